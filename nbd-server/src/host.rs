@@ -16,6 +16,7 @@ pub(crate) mod mount_table;
 pub(crate) mod mounts;
 pub(crate) mod net;
 pub mod program;
+pub(crate) mod send_queues;
 pub mod shell;
 pub mod unix;
 pub(crate) mod waiting;

@@ -183,3 +183,30 @@ tests:
             exp_annotations:
               summary: "pbx: a certificate of pbx-a expires within a month"
               description: "New connections fail once it has expired. Run replctl certs on pbx-a to see which certificate, and how to renew it."
+
+  - name: one volume runs out of inodes, and one without a limit of inodes runs out of space
+    interval: 1m
+    input_series:
+      - {series: 'repld_file_system_used_bytes{resource="pbx",volume="db"}', values: '10x20'}
+      - {series: 'repld_file_system_available_bytes{resource="pbx",volume="db"}', values: '90x20'}
+      - {series: 'repld_file_system_used_inodes{resource="pbx",volume="db"}', values: '95x20'}
+      - {series: 'repld_file_system_available_inodes{resource="pbx",volume="db"}', values: '5x20'}
+      - {series: 'repld_file_system_used_bytes{resource="pbx",volume="rec"}', values: '85x20'}
+      - {series: 'repld_file_system_available_bytes{resource="pbx",volume="rec"}', values: '15x20'}
+      - {series: 'repld_file_system_used_inodes{resource="pbx",volume="rec"}', values: '0x20'}
+      - {series: 'repld_file_system_available_inodes{resource="pbx",volume="rec"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ReplicatorVolumeFills
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx, volume: rec}
+            exp_annotations:
+              summary: "pbx: the volume rec is 85% full"
+              description: "Delete files, or enlarge the volume. See replctl explain volume-full."
+      - eval_time: 10m
+        alertname: ReplicatorVolumeInodes
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx, volume: db}
+            exp_annotations:
+              summary: "pbx: the volume db uses 95% of its inodes"
+              description: "Delete files, or enlarge the volume. See replctl explain volume-full."

@@ -182,3 +182,17 @@ groups:
         annotations:
           summary: "{{ $labels.resource }}: {{ $labels.peer }} acknowledges slowly"
           description: "The network to that peer or the peer's journal disk is slow."
+      - alert: ReplicatorVolumeFills
+        expr: repld_file_system_used_bytes / (repld_file_system_used_bytes + repld_file_system_available_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }}: the volume {{ $labels.volume }} is {{ $value | humanizePercentage }} full"
+          description: "Delete files, or enlarge the volume. See replctl explain volume-full."
+      - alert: ReplicatorVolumeInodes
+        expr: repld_file_system_used_inodes / (repld_file_system_used_inodes + repld_file_system_available_inodes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }}: the volume {{ $labels.volume }} uses {{ $value | humanizePercentage }} of its inodes"
+          description: "Delete files, or enlarge the volume. See replctl explain volume-full."

@@ -206,9 +206,12 @@ fn the_page_has_exactly_the_documented_metrics() {
             );
         }
     }
-    // A Primary with peers has a sample of every metric.
+    // A Primary with peers has a sample of every metric. `volume-use.sh` tests those of mounts.
     let page = scrape(&dir, "pbx-a");
-    for name in documented.keys() {
+    for name in documented
+        .keys()
+        .filter(|name| !name.starts_with("repld_file_system_"))
+    {
         let is_there = page
             .samples
             .keys()

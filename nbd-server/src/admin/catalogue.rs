@@ -2,12 +2,13 @@
 //!
 //! - [`Code`] lists the codes. `status`, `check`, the metrics and `[notify]` all use them.
 //! - [`Code::entry`] is a code's section of `docs/reference/messages.md`, which is compiled in.
-//! - [`faults`] has the text and the advice of each finding of the daemon.
+//! - [`faults`] and [`load`] have the text and the advice of each finding of the daemon.
 //! - [`Report::codes`] gives the core's states their codes.
 //!
 //! To add a code, add it below and give it a section at the same position in the manual.
 
 pub(crate) mod faults;
+pub(crate) mod load;
 #[cfg(test)]
 mod tests;
 
@@ -68,6 +69,9 @@ codes! {
     StaleConfig "stale-config",
     DiskHangs "disk-hangs",
     DiskFull "disk-full",
+    VolumeFull "volume-full",
+    SlowLink "slow-link",
+    SlowWrites "slow-writes",
     WitnessDisk "witness-disk",
     FilesGone "files-gone",
     DamagedBlocks "damaged-blocks",

@@ -403,6 +403,8 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         Request::Status
         | Request::Watch
         | Request::Events
+        | Request::Counters
+        | Request::LastHour
         | Request::ConfirmStopped { .. }
         | Request::ResumeIo
         | Request::EndHold { .. }

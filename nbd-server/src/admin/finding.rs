@@ -9,6 +9,7 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use super::file_system::FileSystem;
 use super::votes::Votes;
 use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus};
 
@@ -174,6 +175,11 @@ pub struct Report {
     /// The write leases that are in force, sorted by volume.
     #[serde(default)]
     pub write_leases: Vec<WriteLeaseStatus>,
+    /// The file systems that are mounted from the volumes on this host. Null from `repl-witness`,
+    /// and from a version that has neither them nor the requests `counters` and `last-hour`.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub file_systems: Option<Vec<FileSystem>>,
     /// The reservation for a restart of this node or another one; null if there is none.
     #[serde(default)]
     pub restart: Option<RestartStatus>,
@@ -251,6 +257,7 @@ impl From<Status> for Report {
             findings: Vec::new(),
             unlisted_nodes: Vec::new(),
             write_leases: Vec::new(),
+            file_systems: None,
             restart: None,
             started_ms: None,
             votes: Votes::default(),

@@ -8,12 +8,14 @@
 //! Other nodes can be asked for `status` and `watch` ([`remote`]). Data nodes can also move the
 //! service ([`service`]).
 
+pub(crate) mod activity;
 pub(crate) mod advice;
 mod catalogue;
 pub mod client;
 mod client_error;
 pub(crate) mod diagnosis;
 mod event;
+pub(crate) mod file_system;
 mod finding;
 pub(crate) mod hello;
 pub(crate) mod hold;
@@ -35,7 +37,7 @@ pub(crate) mod votes;
 
 pub(crate) use advice::Advice;
 pub use catalogue::Code;
-pub(crate) use catalogue::faults;
+pub(crate) use catalogue::{faults, load};
 pub(crate) use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
 pub use finding::{Finding, Report, Severity, UnlistedNode};

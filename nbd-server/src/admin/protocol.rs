@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::activity::{Counters, Minute};
 use super::votes::Decision;
 use super::{AdminError, Event, ExitCode, Finding, Report, service};
 
@@ -21,6 +22,10 @@ pub enum Request {
     Watch,
     /// Streams [`Response::Event`]: the present state as `exists` events, then every change.
     Events,
+    /// Returns [`Response::Counters`].
+    Counters,
+    /// Returns [`Response::LastHour`].
+    LastHour,
     /// Makes the node Primary; answers when the exports serve.
     Promote {
         /// How long to try, in milliseconds.
@@ -248,6 +253,8 @@ impl Request {
             Self::Status
             | Self::Watch
             | Self::Events
+            | Self::Counters
+            | Self::LastHour
             | Self::Adjust { dry_run: true, .. }
             | Self::PreviewConfig { .. }
             | Self::SetFindings { .. }
@@ -290,6 +297,10 @@ pub enum Response {
     Status(Box<Report>),
     /// The answer to `events`.
     Event(Event),
+    /// The counters of the node's I/O since `repld` started.
+    Counters(Counters),
+    /// The node's I/O by minute, the current minute first.
+    LastHour(Vec<Minute>),
     /// The answer to `service`.
     Service(service::ServiceView),
     /// A command was carried out.

@@ -266,7 +266,7 @@ async fn send_line(socket: &Socket, response: &Response) -> io::Result<()> {
 impl Origin {
     fn is_allowed(self, request: &Request) -> bool {
         match request {
-            Request::Status | Request::Watch => true,
+            Request::Status | Request::Watch | Request::Counters | Request::LastHour => true,
             Request::Service { request } => match request {
                 ServiceRequest::Show => true,
                 ServiceRequest::Report(_) => self == Self::Host,

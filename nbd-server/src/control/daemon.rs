@@ -14,6 +14,7 @@ use replicator::io::AdminCommand;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::activity::Activity;
 use super::admin::{Admin, Handler, Origin};
 use super::clients::Clients;
 use super::commands::Commands;
@@ -28,6 +29,7 @@ use super::selffence::{Order, SelfFence, Watchdog};
 use super::service::Service;
 use super::siblings::Siblings;
 use super::sockets::{Door, Sockets};
+use super::space::Space;
 use super::status::StatusBuilder;
 use super::{Listeners, checks, events, notify, runtime};
 use crate::admin::protocol::Request;
@@ -125,6 +127,7 @@ pub fn serve(
 struct Daemon {
     cx: Rc<Context>,
     trust: Rc<Trust>,
+    activity: Rc<Activity>,
     admin: Admin,
     clients: Rc<Clients>,
     commands: Commands,
@@ -138,6 +141,7 @@ struct Daemon {
     service: Service,
     siblings: Rc<Siblings>,
     sockets: Rc<Sockets>,
+    space: Space,
     status: Rc<StatusBuilder>,
 }
 
@@ -163,6 +167,7 @@ impl Daemon {
         };
         let watchdog = config.watchdog.as_ref().map(open).transpose()?;
         Ok(Self {
+            activity: Rc::new(Activity::new(&cx)),
             admin: Admin::new(&cx),
             clients,
             commands: Commands::new(&cx),
@@ -176,6 +181,7 @@ impl Daemon {
             service: Service::new(&cx),
             siblings: Rc::new(Siblings::new(&cx)),
             sockets: Rc::new(Sockets::new(&cx, accepted)),
+            space: Space::default(),
             status: Rc::new(StatusBuilder::new(&cx)),
             trust,
             cx,
@@ -233,6 +239,7 @@ impl Daemon {
         // The first lookup of a peer's name must not wait behind the checks on the worker thread.
         self.peers.start();
         checks::start(&self.cx, &probes);
+        self.space.watch(&probes);
         self.service.watch(&probes);
         runtime::spawn(Rc::clone(&self.trust).run());
         runtime::spawn(Rc::clone(&self.scrub).run());
@@ -240,9 +247,11 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.holds).run());
         runtime::spawn(Rc::clone(&self.siblings).run());
         runtime::spawn(events::run(Rc::clone(&self.cx), report.clone()));
-        runtime::spawn(notify::run(Rc::clone(&self.cx), report));
         let peers = Rc::clone(&self.peers);
-        runtime::spawn(Rc::clone(&self.fencing).run(move |peer| peers.state(peer)));
+        let link = move |peer| peers.state(peer);
+        runtime::spawn(Rc::clone(&self.activity).run(report.clone(), link.clone()));
+        runtime::spawn(notify::run(Rc::clone(&self.cx), report));
+        runtime::spawn(Rc::clone(&self.fencing).run(link));
         let clients = Rc::clone(&self.clients);
         runtime::spawn(Rc::clone(&self.self_fence).run(move |order| match order {
             Order::Refuse(is_refusing) => clients.set_refusing(is_refusing),

@@ -23,12 +23,14 @@
 //! | `selffence` | disconnects clients and starves the watchdog without a lease |
 //! | `service` | the `[failover]` service and planned moves |
 //! | `status`, `siblings` | build the status |
+//! | `activity`, `space` | I/O counters and slow writes; the use of mounted volumes |
 //! | `checks` | the periodic checks of the host |
 //! | `metrics`, `notify`, `events` | metrics, alerts and the event history |
 //!
 //! All parts may use `common`, [`runtime`] and [`packets`]. `common` has the `Context` with the
 //! config and the data thread, the findings, and the trust in TLS connections.
 
+mod activity;
 mod adjust;
 mod admin;
 mod checks;
@@ -50,6 +52,7 @@ mod selffence;
 mod service;
 mod siblings;
 mod sockets;
+mod space;
 mod status;
 #[cfg(test)]
 mod testing;

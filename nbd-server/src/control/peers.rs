@@ -31,10 +31,11 @@ use tokio::sync::Notify;
 
 use self::link::Link;
 use crate::admin::hello::{self, Purpose, Query, WrongAddress};
-use crate::channel::ToData;
+use crate::channel::{Stream, ToData};
 use crate::config::{Config, Node};
 use crate::control::common::{Context, LinkState, Party, Trust};
 use crate::control::runtime::{self, Socket};
+use crate::host::send_queues::SocketId;
 use crate::host::waiting::WaitingRoom;
 
 /// The most connections that have not identified themselves yet.
@@ -297,6 +298,9 @@ impl Peers {
             .admit(&socket, party)
             .map_err(PeerError::Refused)?;
         let (stream, tls) = socket.into_parts().ok_or(PeerError::HungUp)?;
+        if let Stream::Tcp(socket) = &stream {
+            self.links[peer].socket.set(SocketId::of(socket));
+        }
         self.links[peer].encrypted.set(tls.is_some());
         self.links[peer].digest.set(Some(hello.digest));
         self.links[peer].numbers.set(translated);

@@ -6,6 +6,7 @@
 //! device, so it cannot block on one.
 
 pub(crate) mod holder;
+pub(crate) mod space;
 pub(crate) mod waiting;
 
 use std::fs;

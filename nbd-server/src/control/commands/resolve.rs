@@ -104,6 +104,8 @@ impl Commands {
             Request::Status
             | Request::Watch
             | Request::Events
+            | Request::Counters
+            | Request::LastHour
             | Request::Adjust { .. }
             | Request::PreviewConfig { .. }
             | Request::SetFindings { .. }

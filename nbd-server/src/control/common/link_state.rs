@@ -1,5 +1,7 @@
 //! The state of the connection to a peer, as a value for the parts that only read it.
 
+use crate::host::send_queues::SocketId;
+
 /// The control thread's knowledge of one peer at one moment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LinkState {
@@ -7,6 +9,8 @@ pub(crate) struct LinkState {
     pub(crate) is_up: bool,
     /// The number of connections that were handed to the data thread.
     pub(crate) connection_count: u64,
+    /// The socket of the latest connection.
+    pub(crate) socket: Option<SocketId>,
     /// Whether the connection is encrypted; `None` without a connection.
     pub(crate) is_encrypted: Option<bool>,
     /// Whether the peer is connected and too old to translate node numbers.

@@ -16,6 +16,7 @@ impl Daemon {
         let damage = self.scrub.findings(&status, snapshot);
         Report {
             write_leases: self.clients.lease_statuses(snapshot),
+            file_systems: Some(self.space.file_systems()),
             restart: self.restarts.status(snapshot),
             started_ms: Some(self.restarts.started_ms),
             ..self.status.add_findings(status, snapshot, &facts, damage)

@@ -115,6 +115,8 @@ impl Daemon {
                 .await
                 .map(Some)
                 .map(noted),
+            Request::Counters => Ok(Response::Counters(self.activity.counters())),
+            Request::LastHour => Ok(Response::LastHour(self.activity.last_hour())),
             Request::PreviewConfig { text } => {
                 let preview = reload.adjust_to(text.as_bytes(), true, 0).await;
                 preview.map(Some).map(noted)

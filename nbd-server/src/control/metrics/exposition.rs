@@ -65,6 +65,8 @@ impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
         self.states(&mut page)?;
+        let mounted = self.status.file_systems.as_deref();
+        super::file_systems::encode(&mut page, mounted.unwrap_or_default())?;
         self.records(&mut page)?;
         self.bounds(&mut page)?;
         self.data_thread(&mut page)?;

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use crate::config::Config;
 use crate::control::common::LinkState;
+use crate::host::send_queues::SocketId;
 
 /// The control thread's state of the connection to one peer.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub(super) struct Link {
     pub(super) up: Cell<bool>,
     /// The number of connections that were handed to the data thread.
     pub(super) connection_count: Cell<u64>,
+    /// The socket of the latest connection.
+    pub(super) socket: Cell<Option<SocketId>>,
     /// Whether the current connection is encrypted.
     pub(super) encrypted: Cell<bool>,
     /// The latest reason why there is no connection.
@@ -48,6 +51,7 @@ impl Default for Link {
             wanted: Cell::new(true),
             up: Cell::new(false),
             connection_count: Cell::new(0),
+            socket: Cell::new(None),
             encrypted: Cell::new(false),
             reason: RefCell::default(),
             wrong_address: RefCell::default(),
@@ -68,6 +72,7 @@ impl Link {
         LinkState {
             is_up: self.up.get(),
             connection_count: self.connection_count.get(),
+            socket: self.socket.get(),
             is_encrypted: self.is_encrypted(),
             lacks_node_list: self.lacks_node_list(),
             stands_alone: !self.wanted.get(),

@@ -159,3 +159,39 @@ fn the_inner_mount_goes_first_and_the_device_returns_with_its_options() {
     ];
     assert_eq!(commands, expected.join(" && "));
 }
+
+#[test]
+fn each_reachable_file_system_that_answers_from_memory_is_measured_once() {
+    let host = Host::new();
+    host.write("sys/block/nbd0/nbd0p1/partition", "1");
+    host.write("sys/block/nbd0/nbd0p1/holders/dm-3/dev", "253:3");
+    let whole = "30 1 43:0 / /srv/pbx ro - ext4 /dev/nbd0 rw\n";
+    for (table, expected) in [
+        (
+            format!("29 1 43:0 /etc /etc/a rw - ext4 /dev/nbd0 rw\n{whole}"),
+            Some(true),
+        ),
+        (whole.replace("43:0", "253:3"), Some(false)),
+        (
+            whole.replace("43:0", "0:50").replace("ext4", "btrfs"),
+            Some(false),
+        ),
+        (whole.replace("43:0", "43:32"), None),
+        (whole.replace("ext4", "fuseblk"), None),
+        (
+            format!("{whole}31 30 0:9 / /srv/pbx/below rw - nfs x rw"),
+            Some(true),
+        ),
+        (format!("{whole}31 30 0:9 / /srv/pbx rw - nfs x rw"), None),
+        (format!("{whole}31 1 0:9 / /srv rw - nfs x rw"), None),
+    ] {
+        host.write(
+            "proc/self/mountinfo",
+            &format!("1 1 8:1 / / rw - ext4 /dev/sda1 rw\n{table}"),
+        );
+        let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]);
+        assert!(mounted.iter().all(space::Mounted::is_writable));
+        let can_grow = Vec::from_iter(mounted.iter().map(|m| m.can_grow));
+        assert_eq!(can_grow, expected.as_slice(), "{table}");
+    }
+}

@@ -1,0 +1,149 @@
+//! Measures the file systems that are mounted from a node's volumes.
+//!
+//! A mount is busy while a `statfs` on it runs, and a volume's I/O can wait indefinitely. So only
+//! file systems that answer from memory are asked, and no descriptor is kept open.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use nix::sys::statvfs::statvfs;
+
+use super::{Recorded, read_trimmed, records};
+use crate::admin::file_system::FileSystem;
+use crate::config::Node;
+use crate::host::lossy;
+use crate::host::mount_table::{self, Mount};
+
+/// The file systems whose `statfs` does no I/O. FAT may scan its table, and FUSE asks a process.
+const KINDS: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
+/// The most file systems in a report, which must fit into one line of the admin protocol.
+const MOUNTS_MAX: usize = 24;
+/// A longer mount point is cut in the report.
+const POINT_CHARS_MAX: usize = 128;
+
+/// A file system on a volume.
+#[derive(Debug)]
+pub(crate) struct Mounted {
+    /// The export's name. The empty name refers to the only volume.
+    export: String,
+    mount: Mount,
+    /// Whether `replctl resize --grow` can enlarge the file system.
+    pub(crate) can_grow: bool,
+}
+
+impl Mounted {
+    /// Whether the file system takes writes. The sandbox of `repld` may see a read-only mount of it.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.mount.options.starts_with("rw")
+    }
+}
+
+/// Returns the node's mounted file systems with their use. `only_volume` names the default export.
+pub(crate) fn measure(node: &Node, only_volume: &str) -> Vec<(Mounted, FileSystem)> {
+    let measure = |mounted: Mounted| {
+        let found = statvfs(&mounted.mount.point).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
+        let point = mounted
+            .mount
+            .point
+            .to_string_lossy()
+            .replace(char::is_control, " ");
+        let volume = if mounted.export.is_empty() {
+            only_volume
+        } else {
+            &mounted.export
+        };
+        let file_system = FileSystem {
+            volume: volume.to_owned(),
+            mount_point: point.chars().take(POINT_CHARS_MAX).collect(),
+            used_bytes: bytes(found.blocks().saturating_sub(found.blocks_free())),
+            available_bytes: bytes(found.blocks_available()),
+            used_inodes: found.files().saturating_sub(found.files_free()),
+            available_inodes: found.files_free(),
+        };
+        Some((mounted, file_system))
+    };
+    let root = Path::new("/");
+    let mut measured = Vec::from_iter(mounted_under(root, node).into_iter().filter_map(measure));
+    if !measured.is_empty() {
+        // After an unmount, the path has led to the file system below the mount point.
+        let still = mounted_under(root, node);
+        measured.retain(|(before, _)| still.iter().any(|now| now.mount.id == before.mount.id));
+    }
+    measured
+}
+
+pub(super) fn mounted_under(root: &Path, node: &Node) -> Vec<Mounted> {
+    let devices = Vec::from_iter(records(root).filter_map(|r| Recorded::read(root, &r, node)));
+    if devices.is_empty() {
+        return Vec::new();
+    }
+    let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
+    let table = mount_table::parse(&table);
+    let mut all = Vec::new();
+    for device in devices {
+        for block in stacked_on(&device.block) {
+            let Some(mount) = mount_of(&table, &block) else {
+                continue;
+            };
+            let is_kernel_nbd = block == device.block && !block.join("loop").exists();
+            all.push(Mounted {
+                export: device.volume.clone(),
+                mount: mount.clone(),
+                can_grow: is_kernel_nbd && ["ext4", "xfs"].contains(&mount.kind.as_str()),
+            });
+        }
+    }
+    all.sort_by_key(|m| (m.export.clone(), m.mount.point.clone()));
+    all.dedup_by(|a, b| a.export == b.export && a.mount.id == b.mount.id);
+    all.truncate(MOUNTS_MAX);
+    all
+}
+
+/// Returns the directories in `/sys` of a device, its partitions, and LVM or LUKS on top of them.
+fn stacked_on(block: &Path) -> Vec<PathBuf> {
+    let entries = |dir: &Path| {
+        fs::read_dir(dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|e| e.path())
+    };
+    let partitions = entries(block).filter(|dir| dir.join("partition").exists());
+    let above = partitions.chain(entries(&block.join("holders")));
+    above
+        .flat_map(|dir| stacked_on(&dir))
+        .chain([block.to_owned()])
+        .collect()
+}
+
+/// Returns one mount of a device: that of its root directory, in preference to a bind mount.
+fn mount_of<'a>(table: &'a [Mount], block: &Path) -> Option<&'a Mount> {
+    let number = read_trimmed(&block.join("dev"))?;
+    let source = match read_trimmed(&block.join("dm/name")) {
+        Some(name) => Path::new("/dev/mapper").join(name),
+        None => Path::new("/dev").join(block.file_name()?),
+    };
+    // Btrfs shows a device number of its own.
+    let is_on_device = |m: &&Mount| m.device == number || m.kind == "btrfs" && m.source == source;
+    let mounts = table.iter().filter(is_on_device);
+    mounts
+        .filter(|m| KINDS.contains(&m.kind.as_str()) && !is_covered(table, m))
+        .min_by_key(|m| m.root.as_os_str().len())
+}
+
+/// Whether the path of a mount point leads into another mount, as `ProtectHome` arranges it.
+fn is_covered(table: &[Mount], mount: &Mount) -> bool {
+    let parent = |child: &&Mount| table.iter().find(|m| m.id == child.parent);
+    let chain = Vec::from_iter(std::iter::successors(Some(mount), parent).take(table.len()));
+    let is_on_top = |other: &Mount| other.parent == mount.id && other.point == mount.point;
+    let is_in_the_way = |other: &Mount| {
+        let covers = |m: &&Mount| {
+            other.parent == m.parent && other.point != m.point && m.point.starts_with(&other.point)
+        };
+        other.id != other.parent && chain.iter().any(covers)
+    };
+    table
+        .iter()
+        .any(|other| is_on_top(other) || is_in_the_way(other))
+}
