@@ -9,6 +9,7 @@ mod help;
 mod requests;
 mod storage;
 mod suggest;
+mod top;
 mod verb;
 mod votes;
 
@@ -148,7 +149,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::AddVolume { .. }
         | Verb::AutoFailover { .. }
         | Verb::Web { .. } => Config::load(&cli.config)?,
-        Verb::Status { .. } | Verb::Events { .. } | Verb::CanStop { .. } => {
+        Verb::Status { .. } | Verb::Top(_) | Verb::Events { .. } | Verb::CanStop { .. } => {
             in_use::load(&cli.config, &name, Renamed::Follow)?
         }
         _ => in_use::load(&cli.config, &name, Renamed::Refuse)?,
@@ -225,6 +226,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let shown = show_status(&config, node, named, json, watch);
             return crate::drbd::or_progress(shown, &config, node, json);
         }
+        Verb::Top(args) => return top::run(&config, node, &args),
         Verb::RestoreVote => return votes::restore_vote(&config, node),
         Verb::OverruleWitness => return votes::overrule_witness(&config, node),
         Verb::Promote(PromoteArgs { timeout, force }) => {

@@ -29,6 +29,7 @@ mod signals;
 mod status;
 #[cfg(test)]
 mod testing;
+mod top;
 mod verify;
 mod web;
 

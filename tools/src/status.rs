@@ -12,11 +12,14 @@ use nbd_server::internal::admin::Cause;
 use crate::output::readable;
 
 mod all;
+mod mounts;
 #[cfg(test)]
 mod tests;
+mod top;
 pub(crate) use all::{Asked, all};
 #[cfg(test)]
 pub(crate) use tests::example;
+pub(crate) use top::{latency, number, top};
 
 #[derive(Clone, Copy)]
 enum Colour {
@@ -232,6 +235,7 @@ pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
         ]
     }));
     out.push_str(&aligned(&rows, colour));
+    out.push_str(&mounts::table([status], colour));
     out.push_str(&aligned(&peers, colour));
     out.extend(status.verify.running.as_ref().and_then(verification));
     for peer in &status.peers {

@@ -110,6 +110,7 @@ impl Operator {
                 "replctl can-stop --wait 3600",
                 "replctl explain no-quorum",
                 "replctl events --since 12h",
+                "replctl top",
                 "replctl adjust --dry-run",
                 "replctl adjust",
                 "replctl suspend-io",

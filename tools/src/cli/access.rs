@@ -19,7 +19,9 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
     let (socket, meta) = (node.admin_socket(), node.meta_path());
     // The exit code is the one that each verb has when it cannot do its work.
     let (paths, code): (Vec<PathBuf>, _) = match verb {
-        Verb::Status { all: true, .. } | Verb::CanStop { .. } => (vec![key], ExitCode::Unreachable),
+        Verb::Status { all: true, .. } | Verb::Top(_) | Verb::CanStop { .. } => {
+            (vec![key], ExitCode::Unreachable)
+        }
         Verb::Create { .. } | Verb::Drbd(_) => (vec![socket, meta, key], ExitCode::Failed),
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
         Verb::Certs(_) => (vec![key], ExitCode::Failed),

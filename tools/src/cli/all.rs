@@ -24,7 +24,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A node's report, or the reason why there is none.
-type Reply = Result<Report, Silence>;
+pub(super) type Reply = Result<Report, Silence>;
 
 /// The JSON output.
 #[derive(Serialize)]
@@ -81,7 +81,7 @@ pub(super) fn show_all(
         };
         let shown: Vec<_> = replies
             .iter()
-            .map(|s| s.as_deref().map(without_clock_values).map_err(Clone::clone))
+            .map(|s| s.as_ref().map(without_clock_values).map_err(Clone::clone))
             .collect();
         if last.as_ref() == Some(&shown) {
             continue;
@@ -115,7 +115,7 @@ fn ask(config: &Config, node: &Node, to: &Node) -> Reply {
     status_of(answer)
 }
 
-fn status_of(answer: Response) -> Reply {
+pub(super) fn status_of(answer: Response) -> Reply {
     match answer {
         Response::Status(status) => Ok(*status),
         Response::Error(error) => Err(error.message.into()),
@@ -123,7 +123,7 @@ fn status_of(answer: Response) -> Reply {
     }
 }
 
-fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {
+pub(super) fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {
     Client::query_remote(config, node, to).or_else(|error| {
         if to.name != node.name {
             return Err(error);
@@ -181,7 +181,7 @@ fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Re
 }
 
 /// Fails if no node answered.
-fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<(), Failure> {
+pub(super) fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<(), Failure> {
     let errors: Option<Vec<_>> = replies
         .iter()
         .map(|s| Some(s.as_ref().err()?.why.as_str()))

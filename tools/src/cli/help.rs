@@ -54,7 +54,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Volumes", &["add-volume", "resize", "remove-volume"]),
     (
         "Diagnosis",
-        &["check", "explain", "events", "verify", "dump"],
+        &["check", "explain", "top", "events", "verify", "dump"],
     ),
 ];
 
@@ -509,6 +509,12 @@ const VERBS: &[VerbHelp] = &[
         examples: &[("Look up a code", "replctl explain no-quorum")],
         related: &["status", "check"],
         page: "reference/messages.md",
+    },
+    VerbHelp {
+        verb: "top",
+        examples: &[("Find out why writes are slow", "replctl top")],
+        related: &["status"],
+        page: "guides/status.md",
     },
     VerbHelp {
         verb: "events",

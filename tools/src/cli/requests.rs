@@ -7,7 +7,7 @@ use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::{DiskState, Event, Report, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
-use nbd_server::internal::admin::{Cause, Request, Response};
+use nbd_server::internal::admin::{Cause, FileSystem, Request, Response};
 use serde::Serialize;
 
 use crate::bar::{Waiting, Watcher};
@@ -198,13 +198,14 @@ impl Screen {
 }
 
 /// Returns the status without the values that change with time alone, for comparing two statuses.
-pub(super) fn without_clock_values(status: &Status) -> Status {
-    Status {
+pub(super) fn without_clock_values(status: &Report) -> (Status, Option<Vec<FileSystem>>) {
+    let steady = Status {
         // Round to seconds, so that only a stall of the data thread counts as a change.
         last_progress_ms: status.last_progress_ms.map(|ms| ms / 1000),
         lease_left_ms: None,
-        ..status.clone()
-    }
+        ..status.status.clone()
+    };
+    (steady, status.file_systems.clone())
 }
 
 /// Prints the status; with `watch`, again at every change. `named` is whether `--node` was given.
@@ -354,11 +355,14 @@ mod tests {
     #[test]
     fn only_a_stall_of_whole_seconds_counts_as_a_change() {
         let at = |ms| {
-            without_clock_values(&Status {
-                last_progress_ms: Some(ms),
-                lease_left_ms: Some(ms),
-                ..status::example()
-            })
+            without_clock_values(
+                &Status {
+                    last_progress_ms: Some(ms),
+                    lease_left_ms: Some(ms),
+                    ..status::example()
+                }
+                .into(),
+            )
         };
         assert_eq!(at(0), at(999));
         assert_ne!(at(999), at(1000));

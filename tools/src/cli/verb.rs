@@ -388,6 +388,11 @@ pub(super) enum Verb {
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
+    /// Show the load, and the disk or link that writes wait for
+    ///
+    /// Shows the requests, throughput and mean latency of each volume and each journal. It asks all
+    /// nodes, so it works on any host. Press Ctrl-C to end it.
+    Top(super::top::TopArgs),
     /// Follow state changes, or show past ones
     ///
     /// Prints the current state, then one line for each change until interrupted.

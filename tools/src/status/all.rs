@@ -45,6 +45,8 @@ pub(crate) fn all(
     ];
     nodes.extend(answers.iter().map(|answer| node(answer, answers)));
     out.push_str(&aligned(&volumes(answers), colour));
+    let reports = answers.iter().filter_map(|answer| answer.said.ok());
+    out.push_str(&super::mounts::table(reports, colour));
     out.push_str(&aligned(&nodes, colour));
 
     let mut said = BTreeSet::new();

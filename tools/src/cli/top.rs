@@ -1,0 +1,163 @@
+//! `replctl top`: reads the counters of all nodes at intervals, and prints their differences.
+
+use std::io::IsTerminal;
+use std::time::{Duration, Instant, SystemTime};
+
+use clap::Args;
+use nbd_server::admin::client::Client;
+use nbd_server::admin::remote::OLDER_PAUSE;
+use nbd_server::admin::{Report, timestamp};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::activity::Counters;
+use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
+use serde::Serialize;
+
+use super::all::{Reply, connect, judge, require_an_answer, status_of};
+use super::requests::Screen;
+use crate::output::Reader;
+use crate::top::{Measured, Top};
+use crate::{Failure, status};
+
+/// The pause before a silent node is asked again. Each attempt can delay the screen by seconds.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+pub(super) struct TopArgs {
+    /// The time that each screen covers
+    #[arg(long, value_name = "SECS", default_value_t = 1,
+          value_parser = clap::value_parser!(u64).range(1..=3600))]
+    interval: u64,
+    /// Exit after this many screens; 0 never exits [default: 0 on a terminal, 1 in a pipe or with
+    /// --json]
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Print JSON, one line for each screen
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct TopJson<'a> {
+    resource: &'a str,
+    time: String,
+    verdict: &'a Judgement,
+    #[serde(flatten)]
+    top: &'a Top,
+}
+
+/// A node's report and counters. An older node has no counters.
+type Reading = Result<(Report, Option<Counters>), Silence>;
+
+/// The connection to one node.
+#[derive(Default)]
+struct Source {
+    client: Option<Client>,
+    /// The last failure, and the time of the next attempt.
+    silence: Option<(Silence, Instant)>,
+}
+
+impl Source {
+    fn read(&mut self, config: &Config, here: &Node, to: &Node) -> Reading {
+        if let Some((why, _)) = self.silence.as_ref().filter(|(_, at)| Instant::now() < *at) {
+            return Err(why.clone());
+        }
+        // `repld` closes a connection that was idle for a long interval.
+        if let Some(Ok(reading)) = self.client.take().map(|client| self.ask(client)) {
+            return Ok(reading);
+        }
+        let reading = connect(config, here, to).and_then(|client| self.ask(client));
+        reading.inspect_err(|why| {
+            let pause = if why.kind == SilenceKind::Older {
+                OLDER_PAUSE
+            } else {
+                RETRY_PAUSE
+            };
+            self.silence = Some((why.clone(), Instant::now() + pause));
+        })
+    }
+
+    fn ask(&mut self, mut client: Client) -> Reading {
+        let report = status_of(client.request(&Request::Status)?)?;
+        let mut counters = None;
+        if report.file_systems.is_some()
+            && let Response::Counters(read) = client.request(&Request::Counters)?
+        {
+            counters = Some(read);
+        }
+        self.client = Some(client);
+        Ok((report, counters))
+    }
+}
+
+fn read_all(config: &Config, here: &Node, sources: &mut [Source]) -> Vec<Reading> {
+    std::thread::scope(|scope| {
+        let pairs = sources.iter_mut().zip(&config.nodes);
+        let asked =
+            Vec::from_iter(pairs.map(|(source, to)| scope.spawn(|| source.read(config, here, to))));
+        let failed = |_| Err("the query failed".to_owned().into());
+        asked
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(failed))
+            .collect()
+    })
+}
+
+fn replies(readings: &[Reading]) -> Vec<Reply> {
+    readings
+        .iter()
+        .cloned()
+        .map(|reading| Ok(reading?.0))
+        .collect()
+}
+
+fn measured<'a>((before, now): (&Reading, &'a Reading)) -> Measured<'a> {
+    let (report, counters) = now.as_ref().map_err(|silence| silence.why.clone())?;
+    let name = &report.node;
+    match (before, counters) {
+        (_, None) => Err(format!(
+            "{name} runs an older version, which has no counters; upgrade it"
+        )),
+        (Ok((earlier, Some(before))), Some(now)) if earlier.started_ms == report.started_ms => {
+            Ok((report, now.since(before)))
+        }
+        _ => Err(format!("{name} has just begun to answer")),
+    }
+}
+
+/// Runs the command on the host of `here`.
+pub(super) fn run(config: &Config, here: &Node, args: &TopArgs) -> Result<(), Failure> {
+    let screen = Screen::new(args.json);
+    let is_live = std::io::stdout().is_terminal() && !args.json;
+    let count = args.count.unwrap_or((!is_live).into());
+    let mut sources = Vec::from_iter(config.nodes.iter().map(|_| Source::default()));
+    let mut before = read_all(config, here, &mut sources);
+    require_an_answer(config, &replies(&before))?;
+    for shown in 1_u64.. {
+        std::thread::sleep(Duration::from_secs(args.interval));
+        let now = read_all(config, here, &mut sources);
+        let top = &Top::new(
+            config,
+            &Vec::from_iter(before.iter().zip(&now).map(measured)),
+        );
+        let (resource, verdict) = (&config.resource, &judge(config, &replies(&now)));
+        let text = if args.json {
+            let time = timestamp(SystemTime::now());
+            screen.json(
+                &TopJson {
+                    resource,
+                    time,
+                    verdict,
+                    top,
+                },
+                true,
+            )?
+        } else {
+            status::top(resource, verdict, top, screen.colour)
+        };
+        if screen.redraw(&text)? == Reader::Closed || shown == count {
+            break;
+        }
+        before = now;
+    }
+    Ok(())
+}

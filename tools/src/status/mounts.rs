@@ -1,0 +1,34 @@
+//! Formats the use of the mounted volumes.
+
+use nbd_server::admin::Report;
+use nbd_server::internal::admin::FileSystem;
+
+use super::{Cell, Colour, aligned, bytes, cell, plain};
+
+/// Formats a table of the file systems in these reports. Returns nothing if there is none.
+pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: bool) -> String {
+    let headings = ["VOLUME", "USED", "FREE", "SPACE", "INODES", "MOUNTED AT"];
+    let mut rows = vec![headings.map(plain).to_vec()];
+    for report in reports {
+        rows.extend(report.file_systems.iter().flatten().map(|used| {
+            vec![
+                plain(&used.volume),
+                plain(bytes(used.used_bytes)),
+                plain(bytes(used.available_bytes)),
+                share(used.bytes_percent()),
+                share(used.inodes_percent()),
+                plain(format!("{} on {}", used.mount_point, report.node)),
+            ]
+        }));
+    }
+    aligned(&rows, colour)
+}
+
+fn share(percent: u8) -> Cell {
+    let colour = match percent {
+        FileSystem::FULL_PERCENT.. => Colour::Bad,
+        FileSystem::FILLING_PERCENT..FileSystem::FULL_PERCENT => Colour::Warn,
+        _ => Colour::Plain,
+    };
+    cell(format!("{percent}%"), colour)
+}
