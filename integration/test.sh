@@ -14,6 +14,7 @@
 #
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
 #   flips filesystems compare postgres resync released released-final full devices alone attach
+#   volume-use slow-link web-move
 #   leftovers metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker
 #   soak kernel mount mount-faults mount-6.12 mount-faults-6.12
 #   oldest package recovery diagnosis backup operate from-drbd vendors

@@ -23,6 +23,8 @@ use nodes::{NodeAnswer, Nodes, Survey};
 const POLL: Duration = Duration::from_millis(100);
 /// How long an `auto-failover` that has just been started may take to send its first report.
 const FIRST_REPORT: Duration = Duration::from_secs(2);
+/// The default time limit of a move.
+const TIMEOUT_SECS: u64 = 120;
 
 #[derive(Debug, Args)]
 pub(crate) struct MoveArgs {
@@ -30,9 +32,19 @@ pub(crate) struct MoveArgs {
     #[arg(value_name = "NODE")]
     target: String,
     /// How long to wait until the service runs there
-    #[arg(long, value_name = "SECS", default_value_t = 120,
+    #[arg(long, value_name = "SECS", default_value_t = TIMEOUT_SECS,
           value_parser = clap::value_parser!(u64).range(0..=86_400))]
     timeout: u64,
+}
+
+impl MoveArgs {
+    /// The arguments of `replctl move TARGET`.
+    pub(crate) fn to(target: &str) -> Self {
+        Self {
+            target: target.to_owned(),
+            timeout: TIMEOUT_SECS,
+        }
+    }
 }
 
 /// Runs the command on the host of `here`.

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbd_server::admin::Report;
+use nbd_server::admin::service::ServiceView;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Silence;
+use nbd_server::internal::admin::activity::Minute;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -23,6 +25,10 @@ pub(super) struct NodeInfo {
     pub(super) disk: Option<Result<Arc<Report>, Silence>>,
     /// The report from the node's web server, or the reason why the request failed.
     pub(super) host: Option<Result<Arc<Facts>, String>>,
+    /// The state of the managed service on the node, if it is known.
+    pub(super) service: Option<ServiceView>,
+    /// The node's I/O by minute, the current minute first. Empty if it is not known.
+    pub(super) last_hour: Arc<[Minute]>,
 }
 
 /// The latest state of every node, in config order.

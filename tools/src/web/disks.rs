@@ -1,12 +1,14 @@
-//! Polls the `repld` of every node for its status while a browser shows the page.
+//! Polls the `repld` of every node while a browser shows the page.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use nbd_server::admin::Report;
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::remote::OLDER_PAUSE;
+use nbd_server::admin::service::{ServiceRequest, ServiceView};
+use nbd_server::admin::{Report, Role};
 use nbd_server::config::Config;
+use nbd_server::internal::admin::activity::Minute;
 use nbd_server::internal::admin::{Request, Response, Silence, SilenceKind};
 
 use super::board::Board;
@@ -15,6 +17,16 @@ use super::board::Board;
 const EVERY: Duration = Duration::from_millis(500);
 /// The timeout of a status request, after which the node is shown as not answering.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The pause between requests for the last hour, which is much larger than a status.
+const HOUR_EVERY: Duration = Duration::from_secs(5);
+
+/// A connection to a node, with the answers that accompany its status.
+struct Connection {
+    client: Client,
+    service: Option<ServiceView>,
+    last_hour: Arc<[Minute]>,
+    hour_due: Instant,
+}
 
 /// Polls one node's status while a browser shows the page. Never returns.
 pub(super) async fn follow(board: Arc<Board>, node: usize) {
@@ -38,7 +50,13 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
             }
             Err(error) => Err(error.to_string().into()),
         };
-        board.note(node, |info| info.disk = Some(disk));
+        board.note(node, |info| {
+            info.disk = Some(disk);
+            let more = connection
+                .as_ref()
+                .map(|c| (c.service.clone(), Arc::clone(&c.last_hour)));
+            (info.service, info.last_hour) = more.unwrap_or_default();
+        });
         tokio::time::sleep(pause).await;
     }
 }
@@ -48,14 +66,20 @@ fn ask(
     config: &Config,
     me: usize,
     node: usize,
-    client: Option<Client>,
-) -> Result<(Client, Report), Silence> {
-    if let Some(client) = client
-        && let Ok(answer) = status(client)
+    connection: Option<Connection>,
+) -> Result<(Connection, Report), Silence> {
+    if let Some(connection) = connection
+        && let Ok(answer) = connection.poll(config)
     {
         return Ok(answer);
     }
-    Ok(status(connect(config, me, node)?)?)
+    let connection = Connection {
+        client: connect(config, me, node)?,
+        service: None,
+        last_hour: Arc::default(),
+        hour_due: Instant::now(),
+    };
+    Ok(connection.poll(config)?)
 }
 
 /// Connects to the local `repld` through its admin socket, or to a remote `repld` at its
@@ -68,10 +92,32 @@ fn connect(config: &Config, me: usize, node: usize) -> Result<Client, Silence> {
     Client::query_remote(config, from, to)
 }
 
-fn status(mut client: Client) -> Result<(Client, Report), ClientError> {
-    client.submit(&Request::Status)?;
-    match client.receive(Some(PATIENCE))? {
-        Response::Status(status) => Ok((client, *status)),
-        _ => Err(ClientError::Closed),
+impl Connection {
+    fn request(&mut self, request: &Request) -> Result<Response, ClientError> {
+        self.client.submit(request)?;
+        self.client.receive(Some(PATIENCE))
+    }
+
+    fn poll(mut self, config: &Config) -> Result<(Self, Report), ClientError> {
+        let Response::Status(report) = self.request(&Request::Status)? else {
+            return Err(ClientError::Closed);
+        };
+        // A node closes the connection after a request that it does not know.
+        if report.role == Role::Witness || report.is_version_0_1() {
+            return Ok((self, *report));
+        }
+        let request = ServiceRequest::Show;
+        if config.failover.is_some()
+            && let Response::Service(view) = self.request(&Request::Service { request })?
+        {
+            self.service = Some(view);
+        }
+        if report.file_systems.is_some()
+            && Instant::now() >= self.hour_due
+            && let Response::LastHour(minutes) = self.request(&Request::LastHour)?
+        {
+            (self.last_hour, self.hour_due) = (minutes.into(), Instant::now() + HOUR_EVERY);
+        }
+        Ok((self, *report))
     }
 }

@@ -1,4 +1,4 @@
-//! Handles the page's forms: log in, log out, and start or stop a service.
+//! Handles the page's forms: log in, log out, and start, stop or move a service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::app::App;
 use super::client::{Client, Site};
 use super::facts::Action;
 use super::login::{PASSWORD_BYTES_MAX, lock};
-use super::orders::{FRESH, Order, Outcome};
+use super::orders::{FRESH, Order, Outcome, Task};
 use super::responses::{BODY_TIMEOUT, Shared, html, message, to_page};
 use super::sessions::{Cause, IDLE, Session};
 use super::trust::{RANDOM_CHARS, is_equal, random};
@@ -154,7 +154,7 @@ pub(super) async fn log_out(app: Shared, client: Client, body: Body) -> Response
     with_session_cookie(&app, &client, "")
 }
 
-/// Starts or stops a service on one of the hosts.
+/// Starts or stops a service on one of the hosts, or moves the managed service there.
 pub(super) async fn act(app: Shared, client: Client, body: Body) -> Response {
     let form = match Form::read(&client, body).await {
         Ok(form) => form,
@@ -196,7 +196,12 @@ fn submit(
     let node = nodes
         .iter()
         .position(|node| node.name == form.field("node"));
-    let (Some(node), Some(action)) = (node, Action::from_word(form.field("action"))) else {
+    let task = match form.field("action") {
+        "move" => Some(Task::Move),
+        word => Action::from_word(word)
+            .map(|action| Task::Act(action, form.field("service").to_owned())),
+    };
+    let (Some(node), Some(task)) = (node, task) else {
         let text =
             "The command was not run because its node or action is unknown. Reload the page.";
         return Err((StatusCode::BAD_REQUEST, text.to_owned()));
@@ -204,15 +209,13 @@ fn submit(
     let order = Order {
         token: form.field("token").to_owned(),
         node,
-        service: form.field("service").to_owned(),
-        action,
+        task: task.clone(),
     };
-    let what = format!(
-        "{} {} on {}",
-        action.word(),
-        order.service,
-        nodes[node].name
-    );
+    let name = nodes[node].name.clone();
+    let what = match &task {
+        Task::Act(action, service) => format!("{} {service} on {name}", action.word()),
+        Task::Move => format!("move the service to {name}"),
+    };
     let by = format!("{} ({})", session.name, client.address.ip);
     let mut orders = lock(&app.orders);
     if let Some(outcome) = orders.find(&order) {
@@ -227,8 +230,11 @@ fn submit(
         let text = format!("{what}: {why}. Check the current state and try again.");
         return Err((StatusCode::CONFLICT, text));
     }
-    let (app, service) = (Arc::clone(app), order.service.clone());
+    let app = Arc::clone(app);
     let work = async move {
+        let Task::Act(action, service) = task else {
+            return app.host.move_service(&app.board.config, &name, &by).await;
+        };
         if node == app.board.me {
             return app.host.act(&service, action, &by).await;
         }

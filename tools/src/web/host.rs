@@ -1,4 +1,4 @@
-//! Collects this host's report, and starts and stops its services.
+//! Collects this host's report, starts and stops its services, and moves the managed service.
 //!
 //! Results are cached briefly, so many local and remote requests cost no more than a single
 //! request.
@@ -15,6 +15,7 @@ use super::facts::{Action, Facts, Line, Service, Table};
 use super::services::Services;
 use super::timeline;
 use crate::attach::{self, Attached};
+use crate::relocate::{self, MoveArgs};
 
 /// How long service states and attached volumes are cached.
 const SERVICES_AGE: Duration = Duration::from_secs(1);
@@ -35,7 +36,7 @@ pub(super) struct Host {
     phones: Arc<Newest<Option<Result<Table, String>>>>,
     attached: Arc<Newest<Vec<Attached>>>,
     history: Arc<Newest<Timeline>>,
-    /// Held during a start or stop, so that only one runs at a time.
+    /// Held during a start, stop or move, so that only one runs at a time.
     acting: tokio::sync::Mutex<()>,
 }
 
@@ -141,16 +142,39 @@ impl Host {
                 self.node.name
             ));
         };
+        let services = Arc::clone(&self.services);
+        let command = format!("{} {service}", action.word());
+        self.run(by, command, move || services.act(&found, action))
+            .await
+    }
+
+    /// Runs `replctl move` on behalf of the user `by`, and records it like [`Host::act`].
+    pub(super) async fn move_service(
+        &self,
+        config: &Config,
+        to: &str,
+        by: &str,
+    ) -> Result<(), String> {
+        let (config, here, args) = (config.clone(), self.node.clone(), MoveArgs::to(to));
+        let work = move || relocate::run(&config, &here, &args).map_err(|failure| failure.line());
+        self.run(by, format!("move {to}"), work).await
+    }
+
+    async fn run(
+        &self,
+        by: &str,
+        command: String,
+        work: impl FnOnce() -> Result<(), String> + Send + 'static,
+    ) -> Result<(), String> {
         let Ok(_alone) = self.acting.try_lock() else {
             return Err(format!(
-                "another start or stop is running on {}. Try again when it has finished",
+                "another start, stop or move is running on {}. Try again when it has finished",
                 self.node.name
             ));
         };
-        let services = Arc::clone(&self.services);
-        let done = tokio::task::spawn_blocking(move || services.act(&found, action)).await;
+        let done = tokio::task::spawn_blocking(work).await;
         let done = done.unwrap_or_else(|error| Err(error.to_string()));
-        self.keep(by, format!("{} {service}", action.word()), &done);
+        self.keep(by, command, &done);
         done
     }
 

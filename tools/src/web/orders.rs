@@ -1,4 +1,4 @@
-//! Runs each start or stop command once, and only while it is fresh.
+//! Runs each command of the page once, and only while it is fresh.
 //!
 //! Browsers and proxies repeat requests: a double click, a reload, a retry on a closed connection.
 //! A repetition gets the result of the first request. The page uses this to wait for a slow
@@ -23,8 +23,16 @@ pub(super) struct Order {
     pub(super) token: String,
     /// An index into the config's nodes.
     pub(super) node: usize,
-    pub(super) service: String,
-    pub(super) action: Action,
+    pub(super) task: Task,
+}
+
+/// The work that an order asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Task {
+    /// Starts or stops the named service on the node.
+    Act(Action, String),
+    /// Moves the managed service to the node.
+    Move,
 }
 
 /// The result of a command; `None` while it runs.
@@ -65,8 +73,7 @@ mod tests {
         let order = |node| Order {
             token: String::new(),
             node,
-            service: "sip".into(),
-            action: Action::Stop,
+            task: Task::Move,
         };
         let mut orders = Orders::default();
         for node in 0..=ORDERS_MAX {

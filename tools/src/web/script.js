@@ -165,7 +165,8 @@ function say(text, isFailure) {
 
 // Sends a command. The server runs it once, and answers each repetition with its progress.
 async function command(fields) {
-  const what = `${fields.get("action")} ${fields.get("service")} on ${fields.get("node")}`;
+  const object = fields.get("action") === "move" ? "the service to" : `${fields.get("service")} on`;
+  const what = `${fields.get("action")} ${object} ${fields.get("node")}`;
   const unknown = `${what}: the result is unknown because the connection was lost. Check the service and the history.`;
   say(`${what} ...`, false);
   for (let isRunning = false; ; isRunning = true) {
@@ -187,6 +188,8 @@ document.addEventListener("submit", async (event) => {
   const fields = new URLSearchParams(new FormData(form));
   fields.set("action", event.submitter.value);
   form.setAttribute("aria-busy", "true");
+  // The next move needs its own two clicks.
+  form.closest("details.move")?.removeAttribute("open");
   await command(fields);
   form.removeAttribute("aria-busy");
   poll();

@@ -3,7 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::config::{Config, Node, WebControl, WebService};
+use nbd_server::config::{Config, Node, NodeRole, WebControl, WebService};
+use nbd_server::internal::config::full_unit_name;
 use nix::time::{ClockId, clock_gettime};
 
 use super::command::{OUTPUT_BYTES_MAX, Said, run, shell, shortened};
@@ -26,6 +27,8 @@ const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StateChangeT
 /// The configured services and `phones` command of this host.
 pub(super) struct Services {
     services: Vec<WebService>,
+    /// The other units of `[service]`. They have no buttons, because `auto-failover` controls them.
+    managed: Vec<WebService>,
     phones: Option<String>,
     /// The environment variables that are set for the configured commands.
     environment: [(&'static str, String); 3],
@@ -34,8 +37,22 @@ pub(super) struct Services {
 impl Services {
     pub(super) fn new(config: &Config, node: &Node) -> Self {
         let web = config.web.as_ref();
+        let services = web.map(|web| web.services.clone()).unwrap_or_default();
+        let listed = Vec::from_iter(services.iter().filter_map(unit).map(full_unit_name));
+        let declared = config
+            .service
+            .iter()
+            .filter(|_| node.role == NodeRole::Data);
+        let units = declared.flat_map(|declared| &declared.units);
+        let managed = units
+            .filter(|unit| !listed.contains(unit))
+            .map(|unit| WebService {
+                name: unit.trim_end_matches(".service").to_owned(),
+                control: WebControl::Unit(unit.clone()),
+            });
         Self {
-            services: web.map(|web| web.services.clone()).unwrap_or_default(),
+            managed: managed.collect(),
+            services,
             phones: web.and_then(|web| web.phones.clone()),
             environment: [
                 ("REPLICATOR_RESOURCE", config.resource.clone()),
@@ -58,7 +75,8 @@ impl Services {
 
     /// Returns the states of all services, in config order.
     pub(super) fn states(&self) -> Vec<Service> {
-        let units: Vec<&str> = self.services.iter().filter_map(unit).collect();
+        let all = self.managed.iter().chain(&self.services);
+        let units: Vec<&str> = all.clone().filter_map(unit).collect();
         let mut told = if units.is_empty() {
             Ok(Vec::new())
         } else {
@@ -83,7 +101,11 @@ impl Services {
             }
             (WebControl::Unit(_), Err(why)) => unknown(&service.name, why.clone()),
         };
-        self.services.iter().map(state).collect()
+        let mut states = Vec::from_iter(all.map(state));
+        for managed in &mut states[..self.managed.len()] {
+            managed.actions.clear();
+        }
+        states
     }
 
     /// Starts, stops or restarts a service, and waits for the result.
@@ -336,6 +358,7 @@ mod tests {
             },
         };
         let services = |phones: &str| Services {
+            managed: Vec::new(),
             services: vec![service(&file)],
             phones: Some(phones.to_owned()),
             environment: [
@@ -378,6 +401,7 @@ mod tests {
     fn many_phones_are_counted_exactly_or_not_at_all() {
         let phones = |command: &str| {
             let services = Services {
+                managed: Vec::new(),
                 services: Vec::new(),
                 phones: Some(command.to_owned()),
                 environment: ["A", "B", "C"].map(|key| (key, String::new())),

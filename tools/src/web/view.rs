@@ -3,10 +3,12 @@
 //! Names from users, phones and hosts always appear as plain text. maud escapes them, and `bdi`
 //! elements keep a name's text direction from affecting its surroundings.
 
+mod charts;
 mod disk;
 mod history;
 mod nodes;
 mod phones;
+mod service;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -21,7 +23,7 @@ use super::sessions::{IDLE, Session};
 /// changes.
 pub(super) type Part = (&'static str, Markup);
 
-/// Present if the user may start and stop services.
+/// Present if the user may start, stop and move services.
 #[derive(Clone, Copy)]
 pub(super) struct Controls<'a> {
     /// The token that the forms carry.
@@ -67,6 +69,8 @@ pub(super) fn parts(
     vec![
         ("verdict", verdict::part(board, infos)),
         ("nodes", nodes::part(board, infos, controls)),
+        ("service", service::part(board, infos, controls)),
+        ("charts", charts::part(infos)),
         ("disk", disk::part(board, infos)),
         ("history", history::part(board, infos)),
         ("phones", phones::part(board, infos)),

@@ -80,3 +80,28 @@ async fn the_first_view_after_a_pause_does_not_show_old_answers() {
     });
     assert!(board.view().await[0].disk.is_none());
 }
+
+#[tokio::test]
+async fn a_move_has_the_protections_of_the_other_commands() {
+    let scene = Scene::new("anyone");
+    let mut browser = Browser::new(&scene).logged_in().await;
+    let form = browser.form("move").await;
+    for mut sender in [
+        Browser::new(&scene),
+        browser.with("origin", "http://elsewhere.example"),
+    ] {
+        sender.post("/act", &form).await.assert(403, "");
+    }
+    scene.skip(2 * FRESH);
+    browser.post("/act", &form).await.assert(409, "not run");
+    assert!(scene.history().is_empty());
+    // No repld runs, so the checks of `replctl move` refuse it.
+    let form = browser.form("move").await;
+    for _ in 0..2 {
+        browser
+            .post("/act", &form)
+            .await
+            .assert(409, "move the service to a: failed");
+    }
+    assert_eq!(scene.history().len(), 1);
+}

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use nbd_server::admin::{Connection, DiskState, PeerStatus, Replication, Status, VerifyStatus};
 use nbd_server::config::size;
+use nbd_server::internal::admin::FileSystem;
 
 use super::nodes::disk_class;
 use super::{name, primary, status, time};
@@ -25,16 +26,6 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
                 (volumes(told, seen.is_some(), board, infos))
                 @if let Some(primary) = seen { (replication(primary)) }
                 (verification(&told.verify, infos))
-            }
-        }
-        @if let Some(failover) = &board.config.failover {
-            p.quiet {
-                "replctl auto-failover keeps "
-                @match &failover.service {
-                    nbd_server::config::Service::Unit(unit) => (name(unit)),
-                    nbd_server::config::Service::Command(command) => (name(&command.display().to_string())),
-                }
-                " running on the Primary."
             }
         }
     }
@@ -60,11 +51,35 @@ fn volumes(told: &Status, is_primary: bool, board: &Board, infos: &[NodeInfo]) -
                         }
                         @for attached in attached.iter().filter(|attached| attached.volume == volume.name) {
                             ": " (attached.device)
-                            @for place in &attached.mounted { " at " (name(place)) }
+                            @if let Some(place) = attached.mounted.first() { " at " (name(place)) }
+                            @if attached.mounted.len() > 1 { " and " (attached.mounted.len() - 1) " more" }
                         }
                     }
                     (copies(&volume.name, infos))
+                    (usage(&volume.name, infos))
                 }
+            }
+        }
+    }
+}
+
+/// Renders the use of each file system that is mounted from a volume, on any host.
+fn usage(volume: &str, infos: &[NodeInfo]) -> Markup {
+    let reports = infos.iter().flat_map(|info| &info.disk).flatten();
+    let all = reports.flat_map(|report| &report.file_systems).flatten();
+    let mounted = Vec::from_iter(all.filter(|used| used.volume == volume));
+    let class = |percent| match percent {
+        FileSystem::FULL_PERCENT.. => "bad",
+        FileSystem::FILLING_PERCENT..FileSystem::FULL_PERCENT => "warn",
+        _ => "quiet",
+    };
+    html! {
+        @for used in &mounted {
+            span class={ "usage " (class(used.percent())) } {
+                (bar("use", used.percent().into()))
+                @if mounted.len() > 1 { (name(&used.mount_point)) ": " }
+                (size::text(used.used_bytes)) " used (" (used.bytes_percent()) "%), "
+                (size::text(used.available_bytes)) " free, " (used.inodes_percent()) "% of the inodes used"
             }
         }
     }

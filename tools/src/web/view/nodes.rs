@@ -88,6 +88,7 @@ fn disk(status: &Status) -> Markup {
             }
             @if status.fenced == Some(true) { span.bad { "fenced" } }
             @if status.suspended.as_str() != "no" { span.bad { "I/O suspended (" (status.suspended.as_str()) ")" } }
+            span.version { "version " (name(&status.version)) }
         }
     }
 }

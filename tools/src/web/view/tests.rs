@@ -57,10 +57,12 @@ fn shown(text: &str) -> String {
         NodeInfo {
             disk: Some(Ok(Arc::new(status.into()))),
             host: Some(Ok(Arc::new(facts(text)))),
+            ..NodeInfo::default()
         },
         NodeInfo {
             disk: Some(Err(text.to_owned().into())),
             host: Some(Err(text.into())),
+            ..NodeInfo::default()
         },
     ];
     page(&board, None, "", &parts(&board, &infos, None)).into_string()
@@ -103,6 +105,7 @@ fn a_missing_phone_list_is_not_counted_as_zero() {
             phones,
             ..Facts::default()
         }))),
+        ..NodeInfo::default()
     };
     let (none, one) = (host(Some(Ok(Table::default()))), host(facts("100").phones));
     let (failed, pending) = (host(Some(Err("no database".into()))), host(None));
@@ -135,6 +138,7 @@ fn a_resync_has_a_bar_and_the_page_says_who_serves() {
     let info = NodeInfo {
         disk: Some(Ok(Arc::new(status.into()))),
         host: None,
+        ..NodeInfo::default()
     };
     let parts = parts(&board, &[info, NodeInfo::default()], None);
     let part = |id: &str| {
@@ -166,6 +170,7 @@ fn a_split_brain_is_red_and_has_its_commands() {
         NodeInfo {
             disk: Some(Ok(Arc::new(status.into()))),
             host: None,
+            ..NodeInfo::default()
         }
     };
     let infos = [info("a", "b"), info("b", "a")];
@@ -200,6 +205,7 @@ fn answer(node: &str, role: Role, change: impl FnOnce(&mut Status)) -> NodeInfo 
     NodeInfo {
         disk: Some(Ok(Arc::new(status.into()))),
         host: None,
+        ..NodeInfo::default()
     }
 }
 
@@ -207,6 +213,7 @@ fn host(facts: Facts) -> NodeInfo {
     NodeInfo {
         disk: None,
         host: Some(Ok(Arc::new(facts))),
+        ..NodeInfo::default()
     }
 }
 
@@ -460,4 +467,33 @@ fn omitted_phones_are_counted_and_servers_with_the_same_columns_share_a_table() 
         words(phones::part(&board, &infos)),
         "Phones 4 registeredpeerServer100pbx-buserServer100pbx-a100pbx-cand 1 more on pbx-b"
     );
+}
+
+#[test]
+fn a_declared_service_is_listed_and_only_a_user_on_a_data_node_may_move_it() {
+    let site = crate::testing::Site::new("abw");
+    let text = std::fs::read_to_string(&site.config.file).unwrap()
+        + "\n[service]\naddress = '192.0.2.10/24'\nmount = { db = '/srv/<b>' }\n\
+           units = ['asterisk']\nprobe = 'command:/bin/ask secret'\n";
+    let config = nbd_server::config::Config::parse(&site.config.file, &text).unwrap();
+    let nodes = [
+        ("pbx-a", Role::Primary),
+        ("pbx-b", Role::Secondary),
+        ("pbx-w", Role::Witness),
+    ];
+    let infos = nodes.map(|(node, role)| answer(node, role, |_| ()));
+    let user = Some(Controls { token: "" });
+    for (me, controls, buttons) in [(0, user, 1), (1, user, 1), (2, user, 0), (0, None, 0)] {
+        let part = service::part(&Board::new(config.clone(), me), &infos, controls).into_string();
+        for words in [
+            "192.0.2.10/24",
+            "db at /srv/&lt;b&gt;",
+            "asterisk",
+            "/bin/ask<",
+        ] {
+            assert!(part.contains(words), "{part}");
+        }
+        assert_eq!(part.matches("<button").count(), buttons, "{part}");
+        assert_eq!(part.matches("value=\"pbx-b\"").count(), buttons, "{part}");
+    }
 }

@@ -1,0 +1,111 @@
+//! Renders the service that `replctl auto-failover` manages: where it runs, what it consists of,
+//! and the buttons that move it.
+
+use maud::{Markup, html};
+use nbd_server::admin::service::Phase;
+use nbd_server::config::{Node, NodeRole, Service};
+use nbd_server::internal::config::Declared;
+
+use super::{Controls, name, primary, status};
+use crate::web::board::{Board, NodeInfo};
+
+pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<'_>>) -> Markup {
+    let Some(failover) = &board.config.failover else {
+        return html! {};
+    };
+    let nodes = || board.config.nodes.iter().zip(infos);
+    let source = primary(infos).map(|status| &status.node);
+    let targets = nodes().filter(|(node, info)| {
+        node.role == NodeRole::Data && Some(&node.name) != source && status(info).is_some()
+    });
+    html! {
+        h2 { "Service" }
+        (state(board, infos))
+        dl {
+            @match (&board.config.service, &failover.service) {
+                (Some(declared), _) => (parts(declared)),
+                (None, Service::Unit(unit)) => (entry("Unit", [unit])),
+                (None, Service::Command(command)) => (entry("Command", [command.display()])),
+            }
+        }
+        @if let Some(controls) = controls {
+            @if board.node().role == NodeRole::Witness {
+                p.quiet { "A witness may not move the service. Open the page on another node." }
+            } @else {
+                @for (node, _) in targets { (mover(node, controls)) }
+            }
+        }
+    }
+}
+
+/// Renders the state on each host that has processes of the service.
+fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
+    let phase = |info: &NodeInfo| Some(info.service.as_ref()?.report.as_ref()?.phase);
+    let nodes = board.config.nodes.iter().zip(infos);
+    let active = Vec::from_iter(nodes.clone().filter_map(|(node, info)| match phase(info)? {
+        Phase::Running => Some(("good", "Runs", node)),
+        Phase::Starting => Some(("warn", "Starts", node)),
+        Phase::Stopping => Some(("warn", "Stops", node)),
+        _ => None,
+    }));
+    let mut hosts = nodes.filter(|(node, _)| node.role == NodeRole::Data);
+    let is_known = hosts.all(|(_, info)| phase(info).is_some());
+    html! {
+        div #service-state {
+            @for (class, verb, node) in &active {
+                p.service { span class={ "dot " (class) } {} span.name { (verb) " on " (name(&node.name)) } }
+            }
+            @if active.is_empty() {
+                p.service {
+                    span.dot.warn {}
+                    span.name { @if is_known { "Stopped" } @else { "No host reports that it runs" } }
+                }
+            }
+        }
+    }
+}
+
+fn parts(declared: &Declared) -> Markup {
+    let mounts = declared.mounts.iter();
+    html! {
+        (entry("Address", &declared.addresses))
+        (entry("Units", &declared.units))
+        (entry("Mounts", mounts.clone().map(|m| format!("{} at {}", m.volume, m.point.display()))))
+        (entry("Directories", mounts.flat_map(|m| &m.directories).map(|d| d.display())))
+        (entry("Probe", declared.probe.iter().map(probe)))
+        (entry("Gateway", declared.gateway))
+        (entry("Preferred", &declared.prefer))
+    }
+}
+
+/// Omits the arguments of a command, because they may include a password.
+fn probe(probe: &impl ToString) -> String {
+    probe.to_string().split_whitespace().take(1).collect()
+}
+
+/// Renders a term with its values, or nothing if it has none.
+fn entry(term: &str, values: impl IntoIterator<Item: ToString>) -> Markup {
+    let values = Vec::from_iter(values.into_iter().map(|value| value.to_string()));
+    html! {
+        @if !values.is_empty() {
+            dt { (term) }
+            dd { @for (index, value) in values.iter().enumerate() { @if index > 0 { ", " } (name(value)) } }
+        }
+    }
+}
+
+/// The user must expand the warning to reach the button, so that a stray click moves nothing.
+fn mover(to: &Node, controls: Controls<'_>) -> Markup {
+    let id = format!("move-{}", to.name);
+    html! {
+        details.move id=(id) {
+            summary id={ (id) ":summary" } { "Move to " (name(&to.name)) "…" }
+            form.act action="act" method="post" {
+                p { "The service stops, and then starts on " (name(&to.name)) ". Calls in progress can be dropped." }
+                input type="hidden" name="token" value=(controls.token);
+                input type="hidden" name="node" value=(to.name);
+                button id={ (id) ":move" } name="action" value="move" { "Move now" }
+            }
+        }
+    }
+}
