@@ -26,6 +26,10 @@ pub mod admin {
         pub use crate::admin::lookup::*;
     }
 
+    pub mod placement {
+        pub use crate::admin::placement::*;
+    }
+
     pub mod votes {
         pub use crate::admin::votes::*;
     }

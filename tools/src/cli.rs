@@ -176,6 +176,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
             requests::refuse_other_node(node)?;
             return crate::relocate::run(&config, node, &args);
         }
+        Verb::Maintenance(args) => {
+            requests::refuse_other_node(node)?;
+            return crate::relocate::orders::maintenance(&config, node, &args);
+        }
+        Verb::Service(args) => {
+            requests::refuse_other_node(node)?;
+            return crate::relocate::orders::service(&config, node, &args);
+        }
         Verb::Drbd(args) => return crate::drbd::run(&config, node, &args, &confirm::give_up_drbd),
         Verb::CanStop { withdraw: true, .. } => return Ok(can_stop::withdraw(node)?),
         Verb::CanStop { wait, announce, .. } => {

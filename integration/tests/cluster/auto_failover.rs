@@ -3,6 +3,7 @@
 //! lost (P1).
 
 mod moves;
+mod orders;
 mod restarts;
 mod verdicts;
 

@@ -4,6 +4,9 @@ use std::fmt;
 
 use integration::Rng;
 
+/// From this seed on, a plan with `auto-failover` also has maintenance, a stopped service, or both.
+const FIRST_WITH_ORDERS: u64 = 1000;
+
 /// A node's name.
 pub(crate) type Node = &'static str;
 
@@ -72,6 +75,8 @@ pub(crate) enum Step {
     MoveTo(Node),
     RestartInPlace(Node),
     RemoveFromWitness,
+    Maintenance(Node),
+    StopService(Node),
     // The remaining steps are histories that begin with a healthy cluster.
     ForceAndReturn {
         forced: Node,
@@ -119,10 +124,19 @@ impl Plan {
         if rng.in_eight(if layout == ReplWitness { 4 } else { 2 }) {
             plan.steps.push(plan.history(&mut rng));
         }
+        let histories = plan.steps.len();
         while plan.steps.len() < count {
             let step = plan.ordinary_step(&mut rng);
             if plan.allows(step) {
                 plan.steps.push(step);
+            }
+        }
+        if plan.has_failover && seed >= FIRST_WITH_ORDERS {
+            let host = pick(&mut rng, layout.hosts());
+            let both = [Step::Maintenance(host), Step::StopService(host)];
+            for order in pick(&mut rng, &[&both[..1], &both[1..], &both]) {
+                let places = Vec::from_iter(histories..=plan.steps.len());
+                plan.steps.insert(pick(&mut rng, &places), *order);
             }
         }
         plan

@@ -91,6 +91,8 @@ impl Site {
             Step::SuspendIo => self.try_on_primary("replctl suspend-io --timeout 5")?,
             Step::MoveTo(host) => self.move_to(host)?,
             Step::RestartInPlace(host) => self.try_on(host, "replctl restart"),
+            Step::Maintenance(host) => self.try_on(host, "replctl maintenance on"),
+            Step::StopService(host) => self.try_on(host, "replctl service stop --timeout 10"),
             Step::RemoveFromWitness => self.try_on(
                 "pbx-w",
                 "repl-witness remove $(repl-witness list | grep -o 'pbx-[0-9a-f]\\{16\\}' | head -n 1)",

@@ -10,6 +10,7 @@ use std::ops::Deref;
 use serde::{Deserialize, Serialize};
 
 use super::file_system::FileSystem;
+use super::placement::ServiceStatus;
 use super::votes::Votes;
 use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus};
 
@@ -187,6 +188,10 @@ pub struct Report {
     /// it. Null from a version without write leases.
     #[serde(default)]
     pub started_ms: Option<u64>,
+    /// The state of the service. Null from a witness, and from a version without maintenance.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub service: Option<ServiceStatus>,
     /// The reasons why votes do not count. This field is no interface.
     #[doc(hidden)]
     #[serde(default)]
@@ -260,6 +265,7 @@ impl From<Status> for Report {
             file_systems: None,
             restart: None,
             started_ms: None,
+            service: None,
             votes: Votes::default(),
             diagnosis: None,
         }

@@ -22,6 +22,7 @@ pub(crate) mod hold;
 pub mod lease;
 mod line;
 pub(crate) mod lookup;
+pub(crate) mod placement;
 pub(crate) mod protocol;
 pub mod remote;
 mod repairs;

@@ -5,6 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::placement::{Fitness, Orders, Storage};
+
 /// A request about the service. The answer is always a [`ServiceView`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -20,6 +22,9 @@ pub enum ServiceRequest {
     Begin(Move),
     /// Withdraws a move that has not begun.
     Cancel(Move),
+    /// Passes on the operator's orders. The node keeps the newer state of each.
+    #[doc(hidden)]
+    Order(Orders),
 }
 
 /// A planned move of the service.
@@ -70,6 +75,15 @@ pub struct ServiceReport {
     pub failures: u64,
     /// The move that `replctl auto-failover` has received, once it has no promotion in progress.
     pub accepted: Option<Move>,
+    /// The orders that `replctl auto-failover` follows. `None` from a version without orders.
+    #[doc(hidden)]
+    pub orders: Option<Orders>,
+    /// How well this host could run the service.
+    #[doc(hidden)]
+    pub fitness: Fitness,
+    /// The pause between attempts, while a failed service stays on this host.
+    #[doc(hidden)]
+    pub retry_pause_s: Option<u64>,
 }
 
 /// The state of the service as one `repld` has it.
@@ -83,4 +97,10 @@ pub struct ServiceView {
     pub planned: Option<Move>,
     /// Whether this node must give up the service for that move.
     pub begun: bool,
+    /// This node's copy of the operator's orders. `None` from a version without orders.
+    #[doc(hidden)]
+    pub orders: Option<Orders>,
+    /// Whether that copy is durable.
+    #[doc(hidden)]
+    pub storage: Storage,
 }

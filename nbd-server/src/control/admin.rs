@@ -272,7 +272,8 @@ impl Origin {
                 ServiceRequest::Report(_) => self == Self::Host,
                 ServiceRequest::Prepare(_)
                 | ServiceRequest::Begin(_)
-                | ServiceRequest::Cancel(_) => self != Self::Network,
+                | ServiceRequest::Cancel(_)
+                | ServiceRequest::Order(_) => self != Self::Network,
             },
             // A device that has followed the Primary is detached on another host.
             Request::ReleaseLease { .. } => self != Self::Network,
@@ -325,6 +326,10 @@ mod tests {
             (ServiceRequest::Prepare(planned()), [true, true, false]),
             (ServiceRequest::Begin(planned()), [true, true, false]),
             (ServiceRequest::Cancel(planned()), [true, true, false]),
+            (
+                ServiceRequest::Order(Default::default()),
+                [true, true, false],
+            ),
             (
                 ServiceRequest::Report(ServiceReport::default()),
                 [true, false, false],

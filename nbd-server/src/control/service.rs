@@ -1,15 +1,21 @@
 //! Relays the state of the `[failover]` service and planned moves ([`crate::admin::service`]), and
-//! reports a failed service or a missing `replctl auto-failover` as findings.
+//! reports a failed service or a missing `replctl auto-failover` as findings. [`register`] stores
+//! the operator's orders.
+
+mod register;
 
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::admin::placement::{Reach, ServiceStatus};
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
-use crate::admin::{AdminError, Connection, ExitCode, Role, Severity, Status, faults};
+use crate::admin::{AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults};
 use crate::config::NodeRole;
 use crate::control::common::{Context, Probes};
+use crate::control::runtime;
 use crate::node::pacemaker;
+use register::Register;
 
 /// The source of the finding about a missing `replctl auto-failover`.
 const SOURCE: &str = "auto-failover";
@@ -32,6 +38,7 @@ pub(super) struct Service {
     cx: Rc<Context>,
     /// The periodic check reads the state from the worker thread.
     state: Arc<Mutex<State>>,
+    register: Rc<Register>,
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
@@ -62,6 +69,7 @@ impl State {
             report: fresh.map(|(_, report)| report.clone()),
             planned: self.planned.as_ref().map(|planned| planned.what.clone()),
             begun: self.planned.as_ref().is_some_and(|planned| planned.begun),
+            ..ServiceView::default()
         }
     }
 
@@ -103,11 +111,62 @@ impl Service {
         Self {
             cx: Rc::clone(cx),
             state: Arc::default(),
+            register: Rc::new(Register::load(cx)),
         }
     }
 
-    /// Starts the periodic check that `replctl auto-failover` runs where it is configured.
+    fn view(&self, now: Instant) -> ServiceView {
+        ServiceView {
+            orders: Some(self.register.orders()),
+            storage: self.register.storage(),
+            ..lock(&self.state).view(now)
+        }
+    }
+
+    /// Returns the service's part of the status, which a witness lacks.
+    pub(super) fn status(&self) -> Option<ServiceStatus> {
+        let is_data = self.cx.config().nodes[self.cx.me].role == NodeRole::Data;
+        is_data.then(|| ServiceStatus::from(&self.view(Instant::now())))
+    }
+
+    /// Returns a finding for each order that is in force.
+    pub(super) fn order_findings(&self) -> Vec<Finding> {
+        let (config, orders) = (self.cx.config(), self.register.orders());
+        let name = &config.nodes[self.cx.me].name;
+        let maintenance = orders
+            .maintenance
+            .is_on
+            .then(|| faults::maintenance(&config, name));
+        let stopped = orders
+            .stopped
+            .is_on
+            .then(|| faults::service_stopped(&config, name));
+        let all = maintenance.into_iter().chain(stopped);
+        all.filter(|_| config.failover.is_some()).collect()
+    }
+
+    fn report_findings(&self, report: &ServiceReport) -> Vec<Finding> {
+        let config = self.cx.config();
+        let name = &config.nodes[self.cx.me].name;
+        let failed = report
+            .failure
+            .as_deref()
+            .map(|how| match report.retry_pause_s {
+                Some(pause_s) => faults::service_retried(&config, name, how, pause_s),
+                None => faults::service_failed(&config, name, how),
+            });
+        let gateway = match report.fitness.gateway {
+            Reach::Lost => Some(faults::no_gateway(&config, name)),
+            Reach::Forbidden => Some(faults::gateway_untested(name)),
+            Reach::Steady | Reach::Silent | Reach::Unknown => None,
+        };
+        failed.into_iter().chain(gateway).collect()
+    }
+
+    /// Starts to store the orders, and to check that `replctl auto-failover` runs where it is
+    /// configured.
     pub(super) fn watch(&self, probes: &Probes) {
+        runtime::spawn(Rc::clone(&self.register).run());
         let shared = Arc::clone(&self.state);
         let mut absent_since = None;
         probes.start(SOURCE, CHECK_PERIOD, move |subject| {
@@ -163,16 +222,22 @@ impl Service {
         match request {
             ServiceRequest::Show => {}
             ServiceRequest::Report(report) => {
-                let finding =
-                    |how| faults::service_failed(&self.cx.config(), &self.cx.node().name, how);
-                let failed = report.failure.as_deref().map(finding);
+                let findings = self.report_findings(&report);
+                self.register.merge(report.orders.unwrap_or_default());
                 lock(&self.state).report = Some((now + REPORT_LIFETIME, report));
                 self.cx.findings.set(SOURCE, Vec::new());
                 let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();
                 let source = "auto-failover".to_owned();
                 self.cx
                     .findings
-                    .set_of_program(source, failed.as_slice(), lifetime_ms)?;
+                    .set_of_program(source, &findings, lifetime_ms)?;
+            }
+            ServiceRequest::Order(orders) => self.register.merge(orders),
+            ServiceRequest::Prepare(_) | ServiceRequest::Begin(_)
+                if self.register.orders().maintenance.is_on =>
+            {
+                let why = "maintenance is on; run replctl maintenance off first";
+                return Err(refused(why.to_owned()));
             }
             ServiceRequest::Prepare(what) => {
                 let lifetime = self.move_lifetime(&what).map_err(refused)?;
@@ -190,7 +255,7 @@ impl Service {
             }
             ServiceRequest::Cancel(what) => lock(&self.state).cancel(&what),
         }
-        Ok(lock(&self.state).view(now))
+        Ok(self.view(now))
     }
 
     /// How long a move stays planned, if this node's config allows it.
@@ -225,7 +290,7 @@ impl Service {
     /// A notice for `demote`, whose effect does not last while `replctl auto-failover` runs.
     pub(super) fn demotion_notice(&self) -> Option<String> {
         let runs = lock(&self.state).view(Instant::now()).report.is_some();
-        runs.then(|| {
+        (runs && !self.register.orders().maintenance.is_on).then(|| {
             "auto-failover promotes a node of its own choice; to choose one, run replctl move NODE"
                 .to_owned()
         })

@@ -27,6 +27,8 @@ const GROUPS: &[(&str, &[&str])] = &[
             "promote",
             "demote",
             "move",
+            "maintenance",
+            "service",
             "attach",
             "detach",
             "adjust",
@@ -326,6 +328,30 @@ const VERBS: &[VerbHelp] = &[
         examples: &[("Run the service on pbx-b from now on", "replctl move pbx-b")],
         related: &["auto-failover", "status"],
         page: "guides/failover.md",
+    },
+    VerbHelp {
+        verb: "maintenance",
+        examples: &[
+            (
+                "Before an upgrade of the phone server",
+                "replctl maintenance on",
+            ),
+            ("Afterwards", "replctl maintenance off"),
+        ],
+        related: &["service", "status"],
+        page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "service",
+        examples: &[
+            (
+                "Stop the service, and let no host take over",
+                "replctl service stop",
+            ),
+            ("Start it again", "replctl service start"),
+        ],
+        related: &["maintenance", "move", "status"],
+        page: "guides/operate.md",
     },
     VerbHelp {
         verb: "attach",

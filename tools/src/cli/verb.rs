@@ -11,6 +11,7 @@ use crate::drbd::DrbdArgs;
 use crate::init::InitArgs;
 use crate::ocf::OcfArgs;
 use crate::relocate::MoveArgs;
+use crate::relocate::orders::{OnOff, OrderArgs, StopStart};
 use crate::restart::RestartArgs;
 
 #[derive(Debug, Subcommand)]
@@ -130,6 +131,18 @@ pub(super) enum Verb {
     ///
     /// Under Pacemaker, or without [failover], it prints the commands to use instead.
     Move(MoveArgs),
+    /// Pause or resume automatic failover on all hosts
+    ///
+    /// During maintenance the service keeps running and the disk stays replicated, but the service
+    /// is not restarted or moved, and no node is promoted. Run it on the host of any data node. The
+    /// setting survives reboots.
+    Maintenance(OrderArgs<OnOff>),
+    /// Stop or start the service, on whichever host it runs
+    ///
+    /// A stopped service starts on no host, even after a reboot. The disk keeps its Primary and
+    /// stays replicated. start also retries a failed service at once. Run it on the host of any
+    /// data node; it returns when the service has stopped, or runs.
+    Service(OrderArgs<StopStart>),
     /// Make this node a Secondary
     ///
     /// The node stops serving its volumes. Unmount and detach them first: the command is refused

@@ -405,6 +405,8 @@ fn format_node(
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
     let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
+    // A new cluster starts without orders, and a replaced node gets them from its peers.
+    let _ = std::fs::remove_file(nbd_server::internal::admin::placement::Orders::path(node));
     let mut rollback = Rollback::default();
     for (store, bytes) in &stores {
         if release.is_none() {

@@ -64,7 +64,7 @@ impl Keeper<'_> {
         if !self.failover.early || !self.service.is_stopped() || now < due {
             return;
         }
-        if !self.leftovers.permit_start() {
+        if !self.placement.allows_start(now) || !self.leftovers.permit_start() {
             return;
         }
         say(

@@ -74,10 +74,7 @@ pub(super) fn judge(
     // Candidates are ranked by log length, then by name.
     let own = order(status.seq.durable, &status.node, former);
     let comes_first = |peer: &&PeerStatus| {
-        let could = peer.connection == Connection::Connected
-            && peer.fenced == Some(false)
-            && peer.membership == Some(Membership::Member)
-            && is_data(config, &peer.name);
+        let could = is_eligible(peer) && is_data(config, &peer.name);
         could && order(peer.durable_seq, &peer.name, former) < own
     };
     let place = status.peers.iter().filter(comes_first).count();
@@ -87,6 +84,13 @@ pub(super) fn judge(
     } else {
         Standing::Early { place }
     }
+}
+
+/// Whether a peer is connected, and a majority would accept it as Primary.
+pub(super) fn is_eligible(peer: &PeerStatus) -> bool {
+    peer.connection == Connection::Connected
+        && peer.fenced == Some(false)
+        && peer.membership == Some(Membership::Member)
 }
 
 /// Returns a candidate's sort key. The candidate with the smallest key is promoted first.

@@ -24,7 +24,8 @@
 //! process [`replace`] its own program, through the [`control`] socket.
 //!
 //! If the service exits unexpectedly or cannot be started, this node is demoted and gives the other
-//! nodes priority for a while.
+//! nodes priority for a while. [`placement`] has the exceptions: maintenance, a stopped service,
+//! and the choice of a host for `[service]`.
 //!
 //! [`news`] polls `repld` without blocking the main loop, [`judge`] interprets the status, and
 //! [`service`] starts and stops the service. [`track`] and [`reporter`] report the state of the
@@ -40,6 +41,7 @@ mod handover;
 mod judge;
 mod leftovers;
 mod news;
+mod placement;
 mod process;
 mod replace;
 mod reporter;
@@ -67,10 +69,11 @@ use control::Control;
 pub(crate) use control::Running;
 use devices::Devices;
 use early::Early;
-use handover::{Duty, Handover};
+use handover::Handover;
 use judge::{Standing, judge};
 use leftovers::Leftovers;
 use news::{Asked, News};
+use placement::Placement;
 use replace::{State, Successor};
 use reporter::Reporter;
 use reservation::Reservation;
@@ -190,6 +193,7 @@ struct Keeper<'a> {
     demote_at: Moment,
     early: Early,
     handover: Handover,
+    placement: Placement,
     track: Track,
     reporter: Reporter,
     reservation: Reservation,
@@ -260,6 +264,7 @@ impl<'a> Keeper<'a> {
             demote_at: Moment::now(),
             early: Early::new(Moment::now()),
             handover: Handover::default(),
+            placement: Placement::start(config)?,
             track: Track::default(),
             reporter: Reporter::start(node)?,
             reservation: Reservation::default(),
@@ -298,24 +303,22 @@ impl<'a> Keeper<'a> {
         self.reservation.read(self.config, self.node, status);
         let reserved = self.is_reserved(now);
         let restarts = reserved || answer.as_ref().is_some_and(|answer| answer.peer_restarts);
-        let standing = status.map_or(standing, |status| self.follow_move(status, standing, now));
+        self.follow_orders(answer.as_ref(), standing, now);
+        let standing = status.map_or(standing, |status| self.place(status, standing, now));
         let standing = match standing {
             Standing::Fit { .. } | Standing::Early { .. } if restarts => Standing::Secondary,
             standing => standing,
         };
-        self.report(status, now);
         self.note(&standing, now);
+        self.seek_better_host(status, now);
+        self.report(status, now);
         if let (Standing::Primary { lease_until }, Some(answer)) = (&standing, answer) {
             self.term = Term::of(answer, *lease_until);
         }
         self.asked.look();
         self.cancellation.look();
         if let Some(said) = self.service.look(now) {
-            say(&said);
-            if !self.early.has_ended(now) {
-                self.track.fail(&said, now);
-                self.give_up("the service has ended", now);
-            }
+            self.on_end(&said, now);
         }
         if told_to_end && !self.giving_up {
             say(if self.news.is_of_other_node() {
@@ -330,6 +333,8 @@ impl<'a> Keeper<'a> {
         let quiet = self.early.is_quiet();
         if self.service.is_wanted() && !quiet && (!holds || self.giving_up) {
             self.stop(now, holds);
+        } else if self.service.is_wanted() && self.placement.permission.demands_stop() {
+            self.service.stop(now.after(self.failover.stop_timeout));
         }
         if !holds && !quiet {
             // An expiring lease cuts short the timeout of a clean stop that is in progress.
@@ -369,31 +374,10 @@ impl<'a> Keeper<'a> {
         false
     }
 
-    /// Applies a planned move. Returns the standing that this node acts on.
-    fn follow_move(&mut self, status: &Status, standing: Standing, now: Moment) -> Standing {
-        let view = self.reporter.view();
-        match self.handover.duty(view, status, standing, now) {
-            Duty::None => standing,
-            Duty::Wait => Standing::Secondary,
-            Duty::TakeOver(first) => {
-                self.not_before = now;
-                first
-            }
-            Duty::Release(to) => {
-                if !std::mem::replace(&mut self.giving_up, true) {
-                    say(&format!(
-                        "moving to {to}: stopping the service and demoting this node"
-                    ));
-                }
-                standing
-            }
-        }
-    }
-
     /// Reports the state of the service to `repld`.
     fn report(&mut self, status: Option<&Status>, now: Moment) {
         let served = status.filter(|status| status.primary.is_some() && !self.giving_up);
-        let epoch = served.map(|status| status.epoch);
+        let epoch = served.filter(|_| self.is_term_stable()).map(|s| s.epoch);
         self.track.follow(epoch, self.failover.start_delay, now);
         let phase = if self.service.is_stopped() {
             Phase::Stopped
@@ -407,6 +391,7 @@ impl<'a> Keeper<'a> {
         let mut report = self.track.report(phase, now);
         // A promotion that is still being tried would succeed as soon as the Primary steps down.
         report.accepted = self.handover.accepted().filter(|_| !self.asked.is_open());
+        self.add_placement(&mut report, status, now);
         self.reporter.offer(report);
     }
 
@@ -471,14 +456,16 @@ impl<'a> Keeper<'a> {
         if self.service.is_wanted()
             || !self.service.is_stopped()
             || now < self.not_before
+            || !self.placement.allows_start(now)
             || now < since.after(self.failover.start_delay)
         {
             return;
         }
         if self.leftovers.hangs(now) {
             let why = "the devices and mounts of its last run cannot be removed; see dmesg";
-            self.track.fail(why, now);
-            return self.give_up(
+            self.placement.permission.on_start();
+            return self.fail(
+                why,
                 &format!("the service cannot be started, because {why}"),
                 now,
             );
@@ -488,10 +475,10 @@ impl<'a> Keeper<'a> {
         }
         say("this node is Primary: starting the service");
         self.devices.spare();
+        self.placement.permission.on_start();
         if let Err(why) = self.service.start() {
             say(&why);
-            self.track.fail(&why, now);
-            self.give_up("the service cannot be started", now);
+            self.fail(&why, "the service cannot be started", now);
         }
     }
 
@@ -566,6 +553,7 @@ impl<'a> Keeper<'a> {
             force: false,
         };
         self.retry_at = now.after(RETRY);
+        self.placement.permission.on_promotion();
         self.not_before = now;
         self.asked.ask(self.node, request, &self.news);
     }

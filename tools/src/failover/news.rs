@@ -29,6 +29,8 @@ pub(super) struct Answer {
     pub(super) status: Arc<Status>,
     /// Whether this node has granted a reservation to another node that restarts.
     pub(super) peer_restarts: bool,
+    /// Whether this version of `repld` stores the operator's orders.
+    pub(super) stores_orders: bool,
     /// The `repld` process that answered, if it could be identified.
     pub(super) process: Option<Arc<Process>>,
 }
@@ -79,6 +81,7 @@ impl News {
                                 put(Some(Answer {
                                     at,
                                     peer_restarts: restart.is_some_and(|r| r.node != node.name),
+                                    stores_orders: report.service.is_some(),
                                     status: Arc::new(report.status),
                                     process: process.clone(),
                                 }));
@@ -234,6 +237,7 @@ mod tests {
             at,
             status: Arc::new(crate::status::example()),
             peer_restarts: false,
+            stores_orders: false,
             process: None,
         };
         let news = News {

@@ -18,6 +18,7 @@ use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::command::STATE;
+use super::placement::Permission;
 use super::service::Passed;
 use super::track::Track;
 use super::{Keeper, Moment, Standing, say};
@@ -75,6 +76,8 @@ pub(super) struct State {
     former: Option<String>,
     not_before: Moment,
     track: Track,
+    #[serde(default)]
+    permission: Permission,
 }
 
 impl State {
@@ -165,13 +168,15 @@ impl Keeper<'_> {
         (self.lease_until, self.given_until) = (state.lease_until, state.given_until);
         (self.former, self.not_before) = (state.former, state.not_before);
         self.track = state.track;
+        self.placement.permission = state.permission;
     }
 
     /// Carries out an ordered replacement, unless an operation is in progress whose state the new
     /// program would lack.
     pub(super) fn replace_if_ordered(&mut self, standing: &Standing, now: Moment) {
+        let is_settled = self.service.is_wanted() || !self.placement.permission.allows_start(now);
         let is_steady = match standing {
-            Standing::Primary { .. } => self.has_lease(now) && self.service.is_wanted(),
+            Standing::Primary { .. } => self.has_lease(now) && is_settled,
             Standing::Secondary | Standing::Silent => self.service.is_stopped(),
             Standing::Fit { .. } | Standing::Early { .. } => false,
         };
@@ -199,6 +204,7 @@ impl Keeper<'_> {
             former: self.former.clone(),
             not_before: self.not_before,
             track: self.track.clone(),
+            permission: self.placement.permission.clone(),
         };
         let program = &self.successor.program;
         let mut command = self.successor.command();

@@ -5,6 +5,7 @@ use nbd_server::admin::{
     AdminError, Connection, DiskState, ExitCode, Membership, Replication, Status, Suspended,
 };
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::placement::Reach;
 use nbd_server::pacemaker;
 
 use super::nodes::{NodeAnswer, Survey};
@@ -31,6 +32,12 @@ pub(super) fn names(config: &Config, here: &Node, to: &str) -> Result<(), Failur
     refuse(ExitCode::Usage, format!("{problem} {}", data.join(", ")))
 }
 
+/// Whether Pacemaker manages the resource. Its files may be left over from before a change to
+/// auto-failover.
+pub(super) fn has_pacemaker(here: &Node, survey: &Survey) -> bool {
+    survey.answering().all(|node| node.report().is_none()) && pacemaker::manages(here)
+}
+
 /// Refuses the move if Pacemaker manages the resource, because Pacemaker would undo it.
 pub(super) fn manager(
     config: &Config,
@@ -38,8 +45,7 @@ pub(super) fn manager(
     survey: &Survey,
     to: &str,
 ) -> Result<(), Failure> {
-    // Pacemaker's files may be left over from before a change to auto-failover.
-    if survey.answering().any(|node| node.report().is_some()) || !pacemaker::manages(here) {
+    if !has_pacemaker(here, survey) {
         return Ok(());
     }
     let text = format!(
@@ -86,6 +92,12 @@ pub(super) fn cluster<'a>(
         let text = format!("the cluster has never had a Primary; on {to} run replctl promote");
         return refuse(ExitCode::Failed, text);
     }
+    if survey.orders().maintenance.is_on {
+        return refuse(
+            ExitCode::Failed,
+            "maintenance is on; run replctl maintenance off first",
+        );
+    }
     runs_auto_failover(config, target)?;
     let source = survey.primary();
     if source.is_some_and(|source| source.name() == to) {
@@ -95,6 +107,13 @@ pub(super) fn cluster<'a>(
     if let Some(source) = source {
         runs_auto_failover(config, source)?;
         can_hand_over(&source.status, to)?;
+        let gateway = |node: &NodeAnswer| node.report().map(|report| report.fitness.gateway);
+        if gateway(target) == Some(Reach::Lost) && !gateway(source).is_some_and(Reach::is_cut_off) {
+            let text = format!(
+                "the gateway does not answer {to}; repair its link to the phones' network first"
+            );
+            return refuse(ExitCode::Failed, text);
+        }
     }
     for (name, answer) in &survey.0 {
         let mut peers = survey.answering().flat_map(|node| &node.status.peers);
@@ -123,7 +142,7 @@ fn too_old<T>(name: &str) -> Result<T, Failure> {
     refuse(ExitCode::Failed, text)
 }
 
-fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(), Failure> {
+pub(super) fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(), Failure> {
     let (name, resource) = (node.name(), &config.resource);
     if node.service.is_none() {
         return too_old(name);

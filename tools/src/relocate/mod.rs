@@ -5,9 +5,12 @@
 //!    No other node will now race the target for the promotion.
 //! 3. Tell the Primary to give up the service. From here the move continues without this command.
 //! 4. Wait until the service runs on the target.
+//!
+//! [`orders`] has the other verbs that steer the service on all nodes.
 
 mod checks;
 mod nodes;
+pub(crate) mod orders;
 
 use std::time::{Duration, Instant};
 
@@ -25,6 +28,8 @@ const POLL: Duration = Duration::from_millis(100);
 const FIRST_REPORT: Duration = Duration::from_secs(2);
 /// The default time limit of a move.
 const TIMEOUT_SECS: u64 = 120;
+/// How long the nodes may take to accept a move that `auto-failover` begins, in seconds.
+const ACCEPT_TIMEOUT_SECS: u64 = 15;
 
 #[derive(Debug, Args)]
 pub(crate) struct MoveArgs {
@@ -61,14 +66,8 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     let target = checks::cluster(config, &survey, to).map_err(unchanged)?;
     let source = survey.primary();
     let planned = Move::new(to, source.unwrap_or(target).status.epoch);
-    if source.is_none_or(|source| source.name() != to)
-        && let Err(failure) = hand_over(&nodes, &survey, &planned, &wait)
-    {
-        for node in survey.answering() {
-            // A move that cannot be cancelled expires.
-            let _ = nodes.send(node.name(), ServiceRequest::Cancel(planned.clone()));
-        }
-        return Err(failure);
+    if source.is_none_or(|source| source.name() != to) {
+        begin(&nodes, &survey, &planned, &wait)?;
     }
     let failures = target.report().map_or(0, |report| report.failures);
     let explain = |failure| await_service_failure(&nodes, to, failures).unwrap_or(failure);
@@ -79,8 +78,34 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
             ))
         })?;
     }
-    eprintln!("replctl: the service runs on {to}");
+    if survey.orders().stopped.is_on {
+        eprintln!("replctl: {to} is Primary; the service starts there with replctl service start");
+    } else {
+        eprintln!("replctl: the service runs on {to}");
+    }
     Ok(())
+}
+
+/// Begins a move from `here` to the data node `to`, unless `here` is no longer Primary.
+pub(crate) fn give_to(config: &Config, here: &Node, to: &str) -> Result<(), Failure> {
+    let nodes = Nodes { config, here };
+    let survey = nodes.survey();
+    checks::cluster(config, &survey, to).map_err(unchanged)?;
+    let Some(source) = survey.primary().filter(|node| node.name() == here.name) else {
+        return Ok(());
+    };
+    let planned = Move::new(to, source.status.epoch);
+    begin(&nodes, &survey, &planned, &Wait::new(ACCEPT_TIMEOUT_SECS))
+}
+
+/// Begins a move, or withdraws it from all nodes.
+fn begin(nodes: &Nodes<'_>, survey: &Survey, planned: &Move, wait: &Wait) -> Result<(), Failure> {
+    hand_over(nodes, survey, planned, wait).inspect_err(|_| {
+        for node in survey.answering() {
+            // A move that cannot be cancelled expires.
+            let _ = nodes.send(node.name(), ServiceRequest::Cancel(planned.clone()));
+        }
+    })
 }
 
 fn first_survey(nodes: &Nodes<'_>) -> Survey {
@@ -136,11 +161,9 @@ fn hand_over(
 
 /// Returns the failure of the service on `to`, if that node has reported more than `failures`.
 fn service_failure(survey: &Survey, to: &str, failures: u64) -> Option<Failure> {
-    let report = survey.get(to).ok()?.report()?;
-    let how = report.failure.as_deref().unwrap_or("see its log");
-    (report.failures > failures).then(|| {
+    survey.new_failure(to, failures).map(|how| {
         Failure::Failed(format!(
-            "the service failed on {to} ({how}), so another node takes over; run replctl status --all"
+            "the service failed on {to} ({how}), so another node takes over if one can; run replctl status --all"
         ))
     })
 }
@@ -174,7 +197,8 @@ fn next_step(survey: &Survey, planned: &Move, failures: u64) -> Result<Option<St
     let name = primary.name();
     if name == to {
         let runs = report.is_some_and(|report| report.phase == Phase::Running);
-        return Ok((!runs).then(|| format!("the service to start on {to}")));
+        let is_done = runs || survey.orders().stopped.is_on;
+        return Ok((!is_done).then(|| format!("the service to start on {to}")));
     }
     if primary.status.epoch > planned.epoch {
         let why = match target {
@@ -240,7 +264,7 @@ mod tests {
 
     /// Returns the answers of `pbx-a` to `pbx-c`: a role and an epoch, or none. The service is in
     /// `phase` and has failed twice on each node.
-    fn survey(nodes: [Option<(Role, u64)>; 3], phase: Phase) -> Survey {
+    pub(super) fn survey(nodes: [Option<(Role, u64)>; 3], phase: Phase) -> Survey {
         let (mut report, mut service) = (ServiceReport::default(), ServiceView::default());
         (report.phase, report.failures) = (phase, 2);
         service.report = Some(report);

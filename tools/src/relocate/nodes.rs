@@ -4,6 +4,7 @@ use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use nbd_server::admin::{Role, Status};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::placement::Orders;
 use nbd_server::internal::admin::{Request, Response};
 
 use crate::Failure;
@@ -18,6 +19,11 @@ pub(super) struct NodeAnswer {
 impl NodeAnswer {
     pub(super) fn name(&self) -> &str {
         &self.status.node
+    }
+
+    /// Returns the node's copy of the orders, unless its version has none.
+    pub(super) fn orders(&self) -> Option<Orders> {
+        self.service.as_ref()?.orders
     }
 
     /// Returns the report of the node's `replctl auto-failover`, if that is running.
@@ -38,6 +44,18 @@ impl Survey {
 
     pub(super) fn answering(&self) -> impl Iterator<Item = &NodeAnswer> {
         self.0.iter().filter_map(|(_, answer)| answer.as_ref().ok())
+    }
+
+    /// Returns the newest orders of all nodes.
+    pub(super) fn orders(&self) -> Orders {
+        let copies = self.answering().filter_map(NodeAnswer::orders);
+        copies.fold(Orders::default(), Orders::merged)
+    }
+
+    /// Returns how the service failed on `name`, if it has done so more than `failures` times.
+    pub(super) fn new_failure(&self, name: &str, failures: u64) -> Option<&str> {
+        let report = self.get(name).ok()?.report()?;
+        (report.failures > failures).then(|| report.failure.as_deref().unwrap_or("see its log"))
     }
 
     /// Returns the Primary of the newest epoch. A node that was cut off may still report an older

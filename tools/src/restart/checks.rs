@@ -158,8 +158,14 @@ fn service_obstacle(
             "a move to {to} is in progress; try again when it has ended"
         ));
     }
+    let is_held = view.orders.is_some_and(|orders| orders.hold_service())
+        || view
+            .report
+            .as_ref()
+            .is_some_and(|r| r.retry_pause_s.is_some());
     let state = match view.report.as_ref().map(|report| report.phase) {
         Some(Phase::Running) => return None,
+        Some(Phase::Stopped) if is_held => return None,
         Some(Phase::Starting) => "the service is still starting",
         Some(Phase::Stopping) => "the service is stopping",
         Some(_) => "the service has not started yet",

@@ -50,7 +50,7 @@ pub(super) fn await_ready(mut failover: Failover) -> Guarded {
     guarded
 }
 
-fn assert_refused(scene: &Scene, node: usize, verb: &[&str], code: i32, cause: &str) {
+pub(super) fn assert_refused(scene: &Scene, node: usize, verb: &[&str], code: i32, cause: &str) {
     let (found, message) = scene.ctl_with_input(node, verb, "");
     assert!(
         found == code && message.contains(cause),

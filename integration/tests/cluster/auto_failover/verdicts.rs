@@ -13,7 +13,7 @@ fn verdict(scene: &Scene) -> (String, String) {
     (text("health"), text("text"))
 }
 
-fn await_verdict(scene: &Scene, condition: impl Fn(&str, &str) -> bool) {
+pub(super) fn await_verdict(scene: &Scene, condition: impl Fn(&str, &str) -> bool) {
     let began = Instant::now();
     loop {
         let (health, text) = verdict(scene);

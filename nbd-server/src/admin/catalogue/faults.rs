@@ -375,3 +375,69 @@ pub(crate) fn no_auto_failover(
     )
     .with_advice([Advice::run(node, "start auto-failover", command)])
 }
+
+/// The service has failed, and stays on this node because no other host would do better.
+pub(crate) fn service_retried(config: &Config, node: &str, how: &str, pause_s: u64) -> Finding {
+    let failed = service_failed(config, node, how);
+    let text = format!(
+        "no other host can run the service, so {node} retries it after a pause of {pause_s} s: {}",
+        failed.text
+    );
+    let retry = Advice::replctl(config, node, "retry at once", "service start");
+    Finding::new(Code::ServiceFailed, Severity::Down, text, failed.remedy)
+        .with_advice(failed.advice)
+        .with_advice([retry])
+}
+
+/// An operator has run `replctl maintenance on`.
+pub(crate) fn maintenance(config: &Config, node: &str) -> Finding {
+    let text = "maintenance is on: the service is not restarted, and no host takes over";
+    let step = Advice::replctl(
+        config,
+        node,
+        "end the maintenance when the work is done",
+        "maintenance off",
+    );
+    degraded(
+        Code::Maintenance,
+        text,
+        "to end it, run replctl maintenance off",
+    )
+    .with_advice([step])
+}
+
+/// An operator has run `replctl service stop`.
+pub(crate) fn service_stopped(config: &Config, node: &str) -> Finding {
+    let text = "an operator has stopped the service on all hosts";
+    let step = Advice::replctl(config, node, "start the service", "service start");
+    Finding {
+        spares_service: true,
+        ..degraded(Code::ServiceStopped, text, "run replctl service start").with_advice([step])
+    }
+}
+
+/// The gateway of `[service]` does not answer this host. The verdict compares the hosts, because a
+/// gateway that is dead for all makes none of them a worse choice.
+pub(crate) fn no_gateway(config: &Config, node: &str) -> Finding {
+    let gateway = config.service.as_ref().and_then(|service| service.gateway);
+    let gateway = gateway.map_or_else(|| "of [service]".to_owned(), |ip| ip.to_string());
+    let text = format!("the gateway {gateway} does not answer {node}, so phones may not reach it");
+    gateway_fault(
+        node,
+        text,
+        "check the link to the phones' network, and that the gateway answers ping",
+    )
+}
+
+/// `replctl auto-failover` may not open an ICMP socket.
+pub(crate) fn gateway_untested(node: &str) -> Finding {
+    let text = format!("auto-failover on {node} may not send pings, so the gateway is not tested");
+    gateway_fault(node, text, "run auto-failover as root, with CAP_NET_RAW")
+}
+
+fn gateway_fault(node: &str, text: String, remedy: &str) -> Finding {
+    Finding {
+        spares_service: true,
+        ..degraded(Code::NoGateway, text, remedy).with_advice([Advice::manual(node, remedy)])
+    }
+}

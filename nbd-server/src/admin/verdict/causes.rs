@@ -2,6 +2,7 @@
 //! the Primary's lost redundancy, gets no entry of its own.
 
 mod links;
+mod orders;
 mod votes;
 
 use replicator::internal::Ailment;
@@ -41,6 +42,7 @@ pub(super) fn find(
             }
         }
     }
+    causes.extend(orders::find(survey, primary));
     if let Some(quorum) = quorum {
         let remaining = seen_by_primary(survey, quorum, &causes);
         causes.extend(remaining);
@@ -96,6 +98,8 @@ fn of_findings(survey: &Survey<'_>, report: &Report) -> Vec<Cause> {
         let urgency = match (finding.code(), finding.severity) {
             // The cause for the link says more.
             (Some(Code::Standalone), _) if finding.advice.is_empty() => return None,
+            // An order is one cause for the whole cluster.
+            (Some(Code::Maintenance | Code::ServiceStopped), _) => return None,
             // A node must not be promoted with the history that it is about to give up.
             (Some(Code::NoAutoFailover), _) if has_rift && is_outside(survey, name) => return None,
             (Some(Code::NoAutoFailover), Severity::Notice) => Urgency::Notice,

@@ -74,7 +74,8 @@ pub(super) fn substitutes<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a R
 
 /// The nodes that `auto-failover` is about to promote.
 pub(super) fn heirs<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
-    let is_automatic = survey.config.failover.is_some() && !is_new(survey);
+    let is_automatic =
+        survey.config.failover.is_some() && !is_new(survey) && !survey.in_maintenance();
     candidates(survey).filter(move |report| is_automatic && unfitness(report).is_none())
 }
 
@@ -127,6 +128,8 @@ pub(super) fn cause(survey: &Survey<'_>, service: Service<'_>, known: &[Cause]) 
             let text = "promote this node, unless a cluster manager does that";
             let step = Advice::replctl(config, &best.node, text, "promote");
             ("no node is Primary", Some(step))
+        } else if survey.in_maintenance() {
+            ("no node is promoted during maintenance", None)
         } else {
             let step = heirs(survey)
                 .next()

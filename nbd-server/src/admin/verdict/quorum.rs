@@ -271,7 +271,14 @@ impl<'a> Quorum<'a> {
         if !node.has_copy {
             return None;
         }
+        if self.survey.in_maintenance() {
+            return Some("in maintenance".to_owned());
+        }
         let report = self.survey.report(node.name)?;
+        let lacks_gateway = |report: &Report| report.service.is_some_and(|s| s.gateway_lost);
+        if lacks_gateway(report) && !self.survey.report(self.primary).is_some_and(lacks_gateway) {
+            return Some("cut off from the phones' network".to_owned());
+        }
         let is_cut = |name: &str| peer(report, name).is_some_and(|view| !is_connected(view));
         let lost = self.others.iter().filter(|n| n.has_vote && is_cut(n.name));
         let lost: Vec<_> = lost.map(|other| other.name).collect();

@@ -88,6 +88,11 @@ fn judge_alone(
 
 fn with_primary(survey: &Survey<'_>, quorum: &Quorum<'_>, node: &str) -> Stopping {
     let primary = quorum.primary;
+    if node == primary && survey.in_maintenance() {
+        return Stopping::Never(format!(
+            "no node takes over from {node} during maintenance; run replctl maintenance off first"
+        ));
+    }
     let (continues, effect, reasons) = if node == primary {
         let effect = format!("no other node can take over from {node}");
         (quorum.has_successor(), effect, quorum.weaknesses())

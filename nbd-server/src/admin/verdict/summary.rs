@@ -4,6 +4,7 @@ use super::quorum::Quorum;
 use super::survey::{Service, Survey};
 use super::words::{after, list};
 use super::{Cause, outage};
+use crate::admin::service::Phase;
 use crate::admin::{Code, Suspended};
 
 /// Returns who serves, and the rest of the line.
@@ -24,9 +25,20 @@ pub(super) fn summary(
                 true => ", with writes held until replctl resume-io",
                 false => "",
             };
+            // Without an order, a stopped service is about to start.
+            let is_stopped = report.is_some_and(|report| {
+                (report.has(Code::Maintenance) || report.has(Code::ServiceStopped))
+                    && report
+                        .service
+                        .is_some_and(|s| s.phase == Some(Phase::Stopped))
+            });
+            let (what, stopped) = match is_stopped {
+                true => (" the disk", ", but the service is stopped"),
+                false => ("", ""),
+            };
             (
-                format!("{primary} serves"),
-                format!("{held}; {}", outlook(quorum)),
+                format!("{primary} serves{what}"),
+                format!("{held}{stopped}; {}", outlook(quorum)),
             )
         }
         _ => (

@@ -4,7 +4,7 @@ use replicator::internal::Ailment;
 
 use super::{Reply, older};
 use crate::admin::{
-    Connection, Health, Membership, PeerStatus, Report, Role, Silence, SilenceKind, Status,
+    Code, Connection, Health, Membership, PeerStatus, Report, Role, Silence, SilenceKind, Status,
     Suspended,
 };
 use crate::config::{Config, Node, NodeRole};
@@ -114,6 +114,11 @@ impl<'a> Survey<'a> {
     /// Whether every node was asked. Advice that can lose data needs that.
     pub(super) fn is_complete(&self) -> bool {
         self.replies.iter().all(|(_, reply)| reply.is_some())
+    }
+
+    /// Whether any node has the order for maintenance, which then spreads to the others.
+    pub(super) fn in_maintenance(&self) -> bool {
+        self.reports().any(|report| report.has(Code::Maintenance))
     }
 
     pub(super) fn is_witness(&self, name: &str) -> bool {

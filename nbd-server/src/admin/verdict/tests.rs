@@ -1,6 +1,7 @@
 //! The verdict's predictions for each typical state of a cluster.
 
 mod advice;
+mod placement;
 mod scene;
 mod silent_primary;
 mod votes;

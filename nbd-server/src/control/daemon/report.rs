@@ -13,13 +13,15 @@ impl Daemon {
         let facts = self.facts(snapshot);
         let mut status = self.status.build(snapshot, &facts);
         self.siblings.complete(&mut status);
-        let damage = self.scrub.findings(&status, snapshot);
+        let mut findings = self.scrub.findings(&status, snapshot);
+        findings.extend(self.service.order_findings());
         Report {
             write_leases: self.clients.lease_statuses(snapshot),
             file_systems: Some(self.space.file_systems()),
             restart: self.restarts.status(snapshot),
             started_ms: Some(self.restarts.started_ms),
-            ..self.status.add_findings(status, snapshot, &facts, damage)
+            service: self.service.status(),
+            ..self.status.add_findings(status, snapshot, &facts, findings)
         }
     }
 
