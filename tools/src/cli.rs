@@ -63,7 +63,7 @@ Exit codes:
 
 /// Runs `replctl` with these arguments, prints any error, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
-    if let Some(code) = crate::failover::run_supervisor_if_asked() {
+    if let Some(code) = crate::failover::run_helper_if_asked() {
         return code;
     }
     let args: Vec<_> = args.into_iter().collect();

@@ -17,6 +17,7 @@ mod help;
 mod host;
 mod in_use;
 mod init;
+mod netlink;
 mod ocf;
 mod on_disk;
 mod output;

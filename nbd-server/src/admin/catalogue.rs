@@ -83,6 +83,8 @@ codes! {
     MountWaits "mount-waits",
     NoHolder "no-holder",
     SocketLost "socket-lost",
+    ServiceDown "service-down",
+    ServiceUnfit "service-unfit",
     ServiceFailed "service-failed",
     NoAutoFailover "no-auto-failover",
     Maintenance "maintenance",

@@ -292,6 +292,10 @@ impl Request {
 /// An answer of the daemon.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a response is never stored in bulk"
+)]
 pub enum Response {
     /// The answer to `status` and `watch`.
     Status(Box<Report>),

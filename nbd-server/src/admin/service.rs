@@ -84,6 +84,12 @@ pub struct ServiceReport {
     /// The pause between attempts, while a failed service stays on this host.
     #[doc(hidden)]
     pub retry_pause_s: Option<u64>,
+    /// Why the service of `[service]` does not work, although it was started on this host.
+    #[doc(hidden)]
+    pub trouble: Option<String>,
+    /// Why this host could not start that service.
+    #[doc(hidden)]
+    pub obstacle: Option<String>,
 }
 
 /// The state of the service as one `repld` has it.

@@ -200,6 +200,7 @@ impl Request {
 /// An answer of the daemon.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[allow(clippy::large_enum_variant, reason = "the variants are released")]
 pub enum Response {
     /// The answer to `status` and `watch`.
     Status(Box<Status>),

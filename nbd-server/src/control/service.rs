@@ -160,7 +160,18 @@ impl Service {
             Reach::Forbidden => Some(faults::gateway_untested(name)),
             Reach::Steady | Reach::Silent | Reach::Unknown => None,
         };
-        failed.into_iter().chain(gateway).collect()
+        let down = report
+            .trouble
+            .as_deref()
+            .map(|why| faults::service_down(&config, name, why));
+        let unfit = report
+            .obstacle
+            .as_deref()
+            .map(|why| faults::service_unfit(name, why));
+        [failed, down, unfit, gateway]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Starts to store the orders, and to check that `replctl auto-failover` runs where it is

@@ -64,7 +64,22 @@ pub(crate) fn remove(socket: &Path, say: &(dyn Fn(&str) + Sync)) {
         }
         !owner.runs_its_command()
     };
-    let left: Vec<_> = State::all().filter(is_left).collect();
+    remove_all(&Vec::from_iter(State::all().filter(is_left)), say);
+}
+
+/// Removes each volume's device and its mounts, unless that device serves something else by now.
+pub(crate) fn remove_devices<'a>(
+    socket: &Path,
+    devices: impl Iterator<Item = (&'a str, &'a PathBuf)>,
+    say: &(dyn Fn(&str) + Sync),
+) {
+    let own = devices.filter_map(|(volume, device)| {
+        Some(State::of(device)).filter(|state| state.has_volume(volume, socket))
+    });
+    remove_all(&Vec::from_iter(own), say);
+}
+
+fn remove_all(left: &[State], say: &(dyn Fn(&str) + Sync)) {
     if left.is_empty() {
         return;
     }
@@ -96,7 +111,7 @@ pub(crate) fn remove(socket: &Path, say: &(dyn Fn(&str) + Sync)) {
         }
     });
     detach_all();
-    for state in &left {
+    for state in left {
         let device = state.device().display();
         say(&if state.exists() {
             format!(
@@ -104,7 +119,7 @@ pub(crate) fn remove(socket: &Path, say: &(dyn Fn(&str) + Sync)) {
                  that have files on it open, or the service cannot start here"
             )
         } else {
-            format!("detached {device}, which the service had left")
+            format!("detached {device}, which the service had used")
         });
     }
 }

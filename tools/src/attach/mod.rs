@@ -14,6 +14,7 @@
 
 mod attachment;
 mod block;
+mod choice;
 mod detach;
 mod devices;
 mod existing;
@@ -55,6 +56,7 @@ use lease::Terms;
 use lock::Lock;
 use state::State;
 
+pub(crate) use choice::{device_for, works};
 pub(crate) use detach::{DetachArgs, detach};
 pub(crate) use devices::{
     Attached, attached, devices, fail_waiting, holder_obstacles, in_use, replace_holders,

@@ -8,16 +8,10 @@
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
-use nix::errno::Errno;
 use nix::libc;
-use nix::sys::socket::{self, AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType};
+use nix::sys::socket::SockProtocol;
 
-const HEADER_BYTES: usize = 16;
-const GENERIC_HEADER_BYTES: usize = 4;
-const ATTRIBUTE_HEADER_BYTES: usize = 4;
-/// More than the longest answer, which is the description of the family.
-const ANSWER_BYTES_MAX: usize = 8192;
-const NESTED: u16 = libc::NLA_F_NESTED as u16;
+use crate::netlink::{self, NESTED, attribute, find, u16_at};
 
 const CONNECT: u8 = 1;
 const DISCONNECT: u8 = 2;
@@ -63,12 +57,7 @@ impl Nbd {
     /// Opens the interface for `/dev/nbdINDEX`. Fails with [`io::ErrorKind::NotFound`] if the
     /// kernel has none in this network namespace.
     pub(super) fn open(index: u32, identifier: Option<String>) -> io::Result<Self> {
-        let socket = socket::socket(
-            AddressFamily::Netlink,
-            SockType::Raw,
-            SockFlag::SOCK_CLOEXEC,
-            SockProtocol::NetlinkGeneric,
-        )?;
+        let socket = netlink::open(SockProtocol::NetlinkGeneric)?;
         let answer = call(
             &socket,
             libc::GENL_ID_CTRL as u16,
@@ -160,63 +149,13 @@ impl Nbd {
     }
 }
 
-/// Sends a request and waits for its acknowledgement. Returns the attributes of the answer.
 fn call(socket: &OwnedFd, family: u16, command: u8, attributes: &[u8]) -> io::Result<Vec<u8>> {
-    let request = message(family, command, attributes);
-    socket::send(socket.as_raw_fd(), &request, MsgFlags::empty())?;
-    let mut answer = Vec::new();
-    let mut buffer = [0; ANSWER_BYTES_MAX];
-    loop {
-        let length = match socket::recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
-            Err(Errno::EINTR) => continue,
-            other => other?,
-        };
-        if read_answer(&buffer[..length], &mut answer)? {
-            return Ok(answer);
-        }
-    }
-}
-
-/// Appends the attributes in a datagram to `answer`. Returns whether the request is acknowledged.
-fn read_answer(mut datagram: &[u8], answer: &mut Vec<u8>) -> io::Result<bool> {
-    let malformed = || io::Error::from(io::ErrorKind::InvalidData);
-    while !datagram.is_empty() {
-        let length = u32::from_ne_bytes(*datagram.first_chunk().ok_or_else(malformed)?) as usize;
-        let body = datagram.get(HEADER_BYTES..length).ok_or_else(malformed)?;
-        let (first, attributes) = body.split_first_chunk().ok_or_else(malformed)?;
-        if u16_at(datagram, 4) == Some(libc::NLMSG_ERROR as u16) {
-            return match i32::from_ne_bytes(*first) {
-                0 => Ok(true),
-                code => Err(io::Error::from_raw_os_error(code.saturating_neg())),
-            };
-        }
-        answer.extend(attributes);
-        datagram = datagram.get(padded(length)..).unwrap_or_default();
-    }
-    Ok(false)
+    netlink::exchange(socket, &message(family, command, attributes))
 }
 
 fn message(family: u16, command: u8, attributes: &[u8]) -> Vec<u8> {
     const VERSION: u8 = 1;
-    let length = (HEADER_BYTES + GENERIC_HEADER_BYTES + attributes.len()) as u32;
-    let flags = (libc::NLM_F_REQUEST | libc::NLM_F_ACK) as u16;
-    // Only one request is open at a time, so it needs no sequence number and no port.
-    let parts: [&[u8]; 6] = [
-        &length.to_ne_bytes(),
-        &family.to_ne_bytes(),
-        &flags.to_ne_bytes(),
-        &[0; 8],
-        &[command, VERSION, 0, 0],
-        attributes,
-    ];
-    parts.concat()
-}
-
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = ATTRIBUTE_HEADER_BYTES + value.len();
-    let mut bytes = [&(length as u16).to_ne_bytes(), &kind.to_ne_bytes(), value].concat();
-    bytes.resize(padded(length), 0);
-    bytes
+    netlink::request(family, 0, &[&[command, VERSION, 0, 0], attributes].concat())
 }
 
 fn number(kind: u16, value: u64) -> Vec<u8> {
@@ -227,26 +166,6 @@ fn sockets(descriptors: &[RawFd]) -> Vec<u8> {
     let item = |fd: &RawFd| attribute(SOCK_ITEM | NESTED, &attribute(SOCK_FD, &fd.to_ne_bytes()));
     let items: Vec<u8> = descriptors.iter().flat_map(item).collect();
     attribute(SOCKETS | NESTED, &items)
-}
-
-/// Returns the value of the first attribute of this kind.
-fn find(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    loop {
-        let length = usize::from(u16_at(attributes, 0)?);
-        let value = attributes.get(ATTRIBUTE_HEADER_BYTES..length)?;
-        if u16_at(attributes, 2)? & !NESTED == kind {
-            return Some(value);
-        }
-        attributes = attributes.get(padded(length)..)?;
-    }
-}
-
-fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_ne_bytes(*bytes.get(at..)?.first_chunk()?))
-}
-
-fn padded(length: usize) -> usize {
-    length.next_multiple_of(4)
 }
 
 #[cfg(test)]

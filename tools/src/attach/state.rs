@@ -135,16 +135,19 @@ impl State {
 
     /// Returns whether the record names the requested volume. Links in socket paths are resolved.
     pub(super) fn is_of(&self, request: &AttachRequest<'_>) -> bool {
-        self.recorded().is_some_and(|what| {
-            what.trim_end()
-                .split_once('\n')
-                .is_some_and(|(volume, socket)| {
-                    // An empty export name selects the only volume.
-                    let is_any = volume.is_empty() || request.volume.is_empty();
-                    (is_any || volume == request.volume)
-                        && real(Path::new(socket)) == real(request.socket)
-                })
-        })
+        self.has_volume(request.volume, request.socket)
+    }
+
+    /// Like [`Self::is_of`], for a volume of the `repld` at `socket`.
+    pub(super) fn has_volume(&self, volume: &str, socket: &Path) -> bool {
+        let what = self.recorded().unwrap_or_default();
+        what.trim_end()
+            .split_once('\n')
+            .is_some_and(|(name, server)| {
+                // An empty export name selects the only volume.
+                let is_any = name.is_empty() || volume.is_empty();
+                (is_any || name == volume) && real(Path::new(server)) == real(socket)
+            })
     }
 
     /// Records the volume and socket. Call this before attaching.

@@ -221,6 +221,9 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
     findings.extend(open_data_dir(node));
     findings.extend(host::check(config, running));
     findings.extend(services::check(config, running));
+    if let Some(declared) = config.service.as_ref().filter(|_| is_data_node(node)) {
+        findings.extend(services::check_declared(declared));
+    }
     findings.extend(start::sandbox(config, node));
     if !running {
         findings.extend(peers::own_addresses(node));

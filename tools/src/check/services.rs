@@ -6,6 +6,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use nbd_server::config::{Config, Service};
+use nbd_server::internal::config::Declared;
 use nbd_server::startup;
 
 use super::{Finding, fail, pass, warning};
@@ -36,7 +37,7 @@ pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
             ),
         });
     }
-    if let Some(failover) = &config.failover {
+    if let (Some(failover), None) = (&config.failover, &config.service) {
         findings.push(match &failover.service {
             Service::Command(command) => program("failover", command, "[failover] command"),
             Service::Unit(_) if !Path::new("/run/systemd/system").exists() => fail(
@@ -48,6 +49,19 @@ pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// Checks that a data node has the units and networks of `[service]`. `repld` runs without them.
+pub(super) fn check_declared(declared: &Declared) -> Vec<Finding> {
+    let obstacles = crate::failover::obstacles(declared);
+    if obstacles.is_empty() {
+        return vec![pass(
+            "service",
+            "this host has the units and networks of [service]",
+        )];
+    }
+    let warn = |text| warning("service", Code::ServiceUnfit, text);
+    obstacles.into_iter().map(warn).collect()
 }
 
 /// Checks that a program exists and is executable.

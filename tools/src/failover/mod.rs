@@ -30,16 +30,18 @@
 //! [`news`] polls `repld` without blocking the main loop, [`judge`] interprets the status, and
 //! [`service`] starts and stops the service. [`track`] and [`reporter`] report the state of the
 //! service to `repld`, and [`handover`] follows a planned move. [`leftovers`] cleans up after a
-//! command.
+//! command. [`declared`] runs the service of `[service]`.
 
 mod command;
 mod control;
+mod declared;
 mod descendants;
 mod devices;
 mod early;
 mod handover;
 mod judge;
 mod leftovers;
+mod managed;
 mod news;
 mod placement;
 mod process;
@@ -51,7 +53,6 @@ mod supervisor;
 mod term;
 mod track;
 
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::thread::park_timeout;
 use std::time::Duration;
@@ -67,18 +68,19 @@ use serde::{Deserialize, Serialize};
 use crate::{Failure, signals};
 use control::Control;
 pub(crate) use control::Running;
+pub(crate) use declared::obstacles;
 use devices::Devices;
 use early::Early;
 use handover::Handover;
 use judge::{Standing, judge};
 use leftovers::Leftovers;
+use managed::Managed;
+pub(crate) use managed::run_helper_if_asked;
 use news::{Asked, News};
 use placement::Placement;
 use replace::{State, Successor};
 use reporter::Reporter;
 use reservation::Reservation;
-use service::Service;
-pub(crate) use supervisor::run_if_asked as run_supervisor_if_asked;
 use term::Term;
 use track::Track;
 
@@ -128,7 +130,7 @@ pub(crate) fn run(config: &Config, node: &Node, offer: Option<&str>) -> Result<(
     let Some(failover) = &config.failover else {
         return Err(Failure::Usage(format!(
             "{} has no [failover] table: add one on every node, with unit = \"pbx.target\" or \
-             command = \"/usr/local/sbin/pbx\"",
+             command = \"/usr/local/sbin/pbx\", or run replctl protect",
             config.file.display()
         )));
     };
@@ -162,7 +164,7 @@ struct Keeper<'a> {
     failover: &'a Failover,
     node: &'a Node,
     news: News,
-    service: Service,
+    service: Managed,
     /// The length of the current lease.
     lease: Duration,
     /// The configured length of future leases.
@@ -205,17 +207,6 @@ struct Keeper<'a> {
 
 impl<'a> Keeper<'a> {
     fn new(config: &'a Config, node: &'a Node, failover: &'a Failover) -> Result<Self, Failure> {
-        let place = Path::new(&node.run_dir);
-        let environment = [
-            ("REPLICATOR_RESOURCE", config.resource.clone()),
-            ("REPLICATOR_NODE", node.name.clone()),
-            ("REPLICATOR_CONFIG", config.file.display().to_string()),
-            (
-                "REPLICATOR_NBD_SOCKET",
-                node.nbd_socket().display().to_string(),
-            ),
-            ("REPLICATOR_RUN_DIR", place.display().to_string()),
-        ];
         say(&format!(
             "watching node {} of resource {}",
             node.name, config.resource
@@ -236,11 +227,8 @@ impl<'a> Keeper<'a> {
         {
             park_timeout(TICK);
         }
-        let service = match &state {
-            Some(state) => Service::resume(state.service.clone(), &failover.service, &environment)
-                .map_err(|error| Failure::Failed(format!("cannot resume the service: {error}")))?,
-            None => Service::new(&failover.service, &environment),
-        };
+        let passed = state.as_ref().map(|state| state.service.clone());
+        let service = Managed::new(config, node, failover, passed).map_err(Failure::Failed)?;
         let successor = Successor::new(failover);
         let mut keeper = Self {
             config,
@@ -312,8 +300,8 @@ impl<'a> Keeper<'a> {
         self.note(&standing, now);
         self.seek_better_host(status, now);
         self.report(status, now);
-        if let (Standing::Primary { lease_until }, Some(answer)) = (&standing, answer) {
-            self.term = Term::of(answer, *lease_until);
+        if let (Standing::Primary { lease_until }, Some(answer)) = (&standing, &answer) {
+            self.term = Term::of(answer.clone(), *lease_until);
         }
         self.asked.look();
         self.cancellation.look();
@@ -330,7 +318,8 @@ impl<'a> Keeper<'a> {
         }
         self.follow_early(early, now);
         let holds = reserved || self.has_lease(now);
-        let quiet = self.early.is_quiet();
+        // A quiet service answers no clients, so it may run without the lease.
+        let quiet = self.follow_lease(status, holds, now) || self.early.is_quiet();
         if self.service.is_wanted() && !quiet && (!holds || self.giving_up) {
             self.stop(now, holds);
         } else if self.service.is_wanted() && self.placement.permission.demands_stop() {
@@ -391,6 +380,7 @@ impl<'a> Keeper<'a> {
         let mut report = self.track.report(phase, now);
         // A promotion that is still being tried would succeed as soon as the Primary steps down.
         report.accepted = self.handover.accepted().filter(|_| !self.asked.is_open());
+        self.service.add_to(&mut report);
         self.add_placement(&mut report, status, now);
         self.reporter.offer(report);
     }
@@ -446,9 +436,13 @@ impl<'a> Keeper<'a> {
     /// Returns the time at which the service must be killed so that it cannot overlap with the
     /// service on another node.
     fn end_of_service(&self, now: Moment) -> Moment {
+        self.end_of_lease(now).after(self.failover.start_delay)
+    }
+
+    /// Returns a time shortly before another node can be promoted.
+    fn end_of_lease(&self, now: Moment) -> Moment {
         let until = self.lease_until.max(self.reservation.until());
-        let lease = until.map(|until| until.before(self.lease / KILL_SHARE));
-        lease.unwrap_or(now).after(self.failover.start_delay)
+        until.map_or(now, |until| until.before(self.lease / KILL_SHARE))
     }
 
     fn start(&mut self, now: Moment) {

@@ -329,10 +329,10 @@ pub(crate) fn notify_failed(resource: &str, node: &str, program: &Path, why: &st
     Finding::new(Code::NotifyFailed, Severity::Notice, text, remedy)
 }
 
-/// The `[failover]` service failed.
-pub(crate) fn service_failed(config: &Config, node: &str, how: &str) -> Finding {
+/// Returns the name of the service, and the units whose logs explain it, joined by `-u`.
+fn service_names(config: &Config) -> (String, String) {
     let own_unit = format!("replicator-failover@{}", config.resource);
-    let (name, units) = match (
+    match (
         &config.service,
         config.failover.as_ref().map(|f| &f.service),
     ) {
@@ -343,7 +343,30 @@ pub(crate) fn service_failed(config: &Config, node: &str, how: &str) -> Finding 
         (_, Some(Service::Command(path))) => (path.display().to_string(), own_unit),
         (_, Some(Service::Unit(unit))) => (unit.clone(), format!("{own_unit} -u {unit}")),
         (_, None) => ("of [failover]".to_owned(), own_unit),
-    };
+    }
+}
+
+/// The service of `[service]` is on this node, but does not pass its checks.
+pub(crate) fn service_down(config: &Config, node: &str, why: &str) -> Finding {
+    let (_, units) = service_names(config);
+    let text = format!("the service does not answer on {node}: {why}");
+    let remedy = format!("if that lasts, run journalctl -u {units} on {node}");
+    degraded(Code::ServiceDown, text, remedy).with_advice([repairs::log_of(
+        node,
+        "if that lasts, read the cause",
+        &units,
+    )])
+}
+
+/// This host lacks a unit or a network of `[service]`. `why` includes the remedy.
+pub(crate) fn service_unfit(node: &str, why: &str) -> Finding {
+    let text = format!("{node} could not start the service");
+    degraded(Code::ServiceUnfit, text, why).with_advice([Advice::manual(node, why)])
+}
+
+/// The `[failover]` service failed.
+pub(crate) fn service_failed(config: &Config, node: &str, how: &str) -> Finding {
+    let (name, units) = service_names(config);
     let text = format!("the service {name} failed on {node} ({how})");
     let remedy = format!("on {node} run journalctl -u {units}");
     degraded(Code::ServiceFailed, text, remedy).with_advice([

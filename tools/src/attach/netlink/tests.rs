@@ -1,4 +1,5 @@
 use super::*;
+use crate::netlink::{HEADER_BYTES, read_answer};
 
 fn acknowledgement(code: i32) -> Vec<u8> {
     let mut bytes = message(libc::NLMSG_ERROR as u16, 0, &[]);

@@ -1,0 +1,142 @@
+#!/bin/bash
+# Runs a small declared service on three hosts with systemd: two volumes, an IPv4 and an IPv6
+# address, two units and a probe. No address may ever be on two hosts.
+. "$(dirname "$0")/../lib.sh"
+. "$here/machines.sh"
+. "$here/asterisk/installed.sh"
+need_root
+scratch
+fetch_debian
+make_machines "$debian" "${names[@]}"
+watch_addresses
+for n in "${names[@]}"; do without_phone_system "$n"; done
+power_on "${names[@]}"
+# `die` prints the end of these files.
+for n in "${names[@]}"; do ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"; done
+
+addresses=(192.0.2.10 2001:db8::10)
+{
+    echo 'resource = "pbx"'
+    for n in "${names[@]}"; do
+        printf '[[node]]\nname = "%s"\naddress = "10.0.0.%s:7789"\n' "$n" "${number_of[$n]}"
+        printf 'data_dir = "/var/lib/replicator/pbx"\nrun_dir = "/run/replicator/pbx"\n'
+    done
+    volume_lines data 32MiB
+    volume_lines calls 32MiB
+    cat << 'END'
+[journal]
+size = "32MiB"
+[policy]
+memory = "64MiB"
+disk_timeout_ms = 30000
+lease_ms = 6000
+[tls]
+insecure = true
+[service]
+address = ["192.0.2.10/24", "2001:db8::10/64"]
+mount = { data = "/srv/pbx", calls = "/srv/calls" }
+directories = { data = ["/var/lib/state"], calls = ["/var/spool/the calls"] }
+units = ["base", "top"]
+probe = "command:test ! -e /run/hangs && test ! -e /run/broken"
+END
+} > "$T/pbx.toml"
+cat > "$T/base.service" << 'END'
+[Service]
+ExecStartPre=/bin/sh -c 'rm -f /run/hangs; echo +%N@%H >> /var/lib/state/log'
+ExecStart=/bin/sleep infinity
+ExecStopPost=-/bin/sh -c 'echo -%N@%H >> /var/lib/state/log'
+END
+cp "$T/base.service" "$T/top.service"
+printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
+outside ip address add 2001:db8::fe/64 dev br1 nodad
+for n in "${names[@]}"; do
+    put "$n" /usr/sbin "$bin"/{repld,replctl}
+    put "$n" /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T"/{base,top}.service
+    put "$n" /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
+    put "$n" /etc/replicator -m600 "$T/pbx.toml"
+    run "$n" "ip address add 2001:db8::${number_of[$n]}/64 dev eth1 nodad && mkdir /var/lib/state"
+    run "$n" "replctl create && systemctl start repld@pbx"
+done
+
+says() { [[ $(on "$1" "replctl status --all" 2>&1 | tee "$T/status.log") == *$2* ]]; }
+is_ok() { says "$1" "pbx is ok: ${2:-$1} serves"; }
+holders() { address_history "$1" | tail -n 1 | cut -s -d ' ' -f 2-; }
+addresses_are_on() { [ "$(holders "${addresses[0]}"),$(holders "${addresses[1]}")" = "$1,$1" ]; }
+log_ends() { [[ $(on "$1" "xargs < /var/lib/state/log") == *"$2" ]]; }
+top_pid() { on "$1" "systemctl show -P MainPID top"; }
+is_clean() { on "$1" "! grep -q ' /srv/\| /var/lib/state\| /var/spool' /proc/mounts && ! systemctl -q is-active base top"; }
+# moved_from HOST: whether another host has the addresses. Sets $active to it.
+moved_from() { active=$(holders "${addresses[0]}") && [[ $active == pbx-? && $active != "$1" ]]; }
+
+run pbx-a "replctl promote --timeout 120"
+run pbx-a "replctl attach data /dev/data && mkfs.ext4 -q /dev/data && mount -o X-mount.mkdir /dev/data /srv/pbx"
+run pbx-a "mkdir -p /srv/pbx/var/lib/state && systemctl start replicator-failover@pbx"
+wait_for 30 "the blank volume is named" says pbx-a "volume calls has no*system"
+run pbx-a "replctl service stop"
+is_clean pbx-a || die "the failed start has left something"
+run pbx-a "mkdir -p 'tree/var/spool/the calls' && replctl attach calls /dev/calls && mkfs.ext4 -q -d tree /dev/calls"
+say "a start takes over a mount, formats no volume, and undoes itself"
+
+run pbx-b "systemctl start top"
+for n in pbx-b pbx-c; do run $n "systemctl start replicator-failover@pbx"; done
+run pbx-a "replctl service start"
+wait_for 30 "the service runs" is_ok pbx-a
+wait_for 30 "the Secondary's unit is stopped" is_clean pbx-b
+run pbx-b "rm /var/lib/state/log && ! systemctl start top && ! grep -s + /var/lib/state/log"
+wait_for 10 "the refusal has a message" on pbx-b "journalctl | grep 'top.service may not start here' > /dev/null"
+say "a Secondary's units are stopped, and do not start"
+
+# Nothing talks to the addresses, so only an announcement can correct these entries.
+for ip in "${addresses[@]}"; do outside ip neighbour replace "$ip" dev br1 lladdr 02:00:00:00:01:01 nud stale; done
+run pbx-a "cd '/var/spool/the calls' && echo kept > file && systemd-run --same-dir sleep infinity"
+run pbx-c "replctl move pbx-b"
+log_ends pbx-b "+base@pbx-a +top@pbx-a -top@pbx-a -base@pbx-a +base@pbx-b +top@pbx-b" || die "the order of the units"
+run pbx-b "grep kept '/srv/calls/var/spool/the calls/file'"
+is_clean pbx-a || die "the move has left something"
+is_announced() { [[ $(outside ip neighbour show "$1") == *02:00:00:00:01:02* ]]; }
+for ip in "${addresses[@]}"; do wait_for 5 "$ip is announced" is_announced "$ip"; done
+say "a move keeps the order and the cached writes, ignores an open directory, and is announced"
+
+pid=$(top_pid pbx-b) changes=$(address_history "${addresses[0]}")
+run pbx-b "systemctl reload replicator-failover@pbx"
+wait_for 30 "the service runs" is_ok pbx-b
+[ "$(top_pid pbx-b)" = "$pid" ] && [ "$(address_history "${addresses[0]}")" = "$changes" ] || die "the reload has interrupted the service"
+say "a new auto-failover continues with the units and the addresses"
+
+run pbx-b "replctl maintenance on && touch /run/hangs"
+wait_for 20 "the probe's failure shows" says pbx-b "does not answer"
+cut_cable pbx-b replication
+wait_for 20 "the addresses go" addresses_are_on ""
+mend_cable pbx-b replication
+wait_for 30 "the addresses return" addresses_are_on pbx-b
+[ "$(top_pid pbx-b)" = "$pid" ] || die "a unit was restarted in maintenance"
+say "in maintenance only the addresses follow the lease"
+
+wait_for 30 "maintenance ends" on pbx-b "replctl maintenance off > /dev/null 2>&1"
+wait_for 30 "the restart in place" log_ends pbx-b "-top@pbx-b -base@pbx-b +base@pbx-b +top@pbx-b"
+wait_for 30 "the service runs" is_ok pbx-b
+run pbx-b "touch /run/broken"
+wait_for 30 "the service moves" moved_from pbx-b
+run pbx-b "rm /run/broken"
+wait_for 30 "the service runs" is_ok "$active"
+say "a hung service is restarted in place, and moves when it hangs again"
+
+for fault in "kill --signal=STOP" "kill --signal=KILL" ""; do
+    old=$active
+    cut_cable "$old" replication
+    [ -z "$fault" ] || run "$old" "systemctl $fault replicator-failover@pbx || :"
+    wait_for 30 "another host takes over" moved_from "$old"
+    wait_for 40 "$old cleans up without a quorum" is_clean "$old"
+    mend_cable "$old" replication
+    wait_for 40 "the service runs" is_ok "$active"
+    say "a host that is cut off gives everything up${fault:+, also after systemctl $fault}"
+done
+
+run "$old" "rm /etc/systemd/system/top.service && systemctl daemon-reload"
+wait_for 20 "the missing unit shows" says "$active" "top.service is not"
+say "a Secondary that lacks a unit is reported"
+
+for ip in "${addresses[@]}"; do
+    ! address_history "$ip" | grep 'pbx-. pbx-.' || die "$ip was on two hosts"
+done
+say "no address was ever on two hosts"

@@ -1,0 +1,259 @@
+//! Attaches, checks and mounts the service's volumes, binds its directories, and undoes all that.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use nbd_server::config::Node;
+use nbd_server::internal::config::VolumeMount;
+use nbd_server::internal::host::mount_table;
+
+use super::record::{Point, Record};
+use super::step::{self, Cancel, UNLIMITED};
+use crate::attach;
+use crate::failover::say;
+
+/// The interval at which the file systems write their cache. Phone servers do not sync voicemails
+/// and recordings, and the kernel would keep them in memory for 30 s.
+const SYNC_PERIOD: Duration = Duration::from_secs(1);
+/// The exit code of `blkid` for a device without a known format.
+const NO_FORMAT: i32 = 2;
+
+/// Sets up all volumes and directories. A volume that an operator has already attached or mounted
+/// becomes the service's.
+pub(super) fn set_up(
+    config_file: &Path,
+    node: &Node,
+    record: &mut Record,
+    cancel: Cancel<'_>,
+) -> Result<(), String> {
+    for mount in record.declared.mounts.clone() {
+        let device = attach::device_for(node, &mount.volume);
+        record.devices.push(device.clone());
+        record.save(&node.run_dir)?;
+        // This path still works after an upgrade has replaced the program file.
+        let mut replctl = Command::new("/proc/self/exe");
+        replctl.arg0("replctl").arg("--config").arg(config_file);
+        replctl.args([
+            "--node",
+            &node.name,
+            "attach",
+            "--take-over",
+            "--local",
+            &mount.volume,
+        ]);
+        step::run(replctl.arg(&device), UNLIMITED, cancel)
+            .result()
+            .map_err(|why| format!("volume {} cannot be attached: {why}", mount.volume))?;
+        let block = resolved(&device)?;
+        let mut place = |option: &str, source: &Path, path: &Path| {
+            let point = Point {
+                path: directory(path)?,
+                device: block.clone(),
+            };
+            let mut command = Command::new("mount");
+            command.arg(option).arg(source).arg(&point.path);
+            let is_there = mount_at(&mounts(), &point).is_some();
+            record.points.push(point);
+            record.save(&node.run_dir)?;
+            if is_there {
+                return Ok(());
+            }
+            let mounted = step::run(&mut command, UNLIMITED, cancel).result();
+            mounted
+                .map(drop)
+                .map_err(|why| format!("{} cannot be mounted: {why}", path.display()))
+        };
+        if mounts().iter().all(|mount| mount.source != block) {
+            check_file_system(&mount.volume, &block, cancel)?;
+        }
+        // With `_netdev`, a shutdown would unmount the volume while the units are still stopping.
+        place("-onoatime", &block, &mount.point)?;
+        for directory in &mount.directories {
+            place("--bind", &source(&mount, directory)?, directory)?;
+        }
+    }
+    fault(record).map_or(Ok(()), Err)
+}
+
+fn resolved(path: &Path) -> Result<PathBuf, String> {
+    fs::canonicalize(path).map_err(|error| format!("cannot open {}: {error}", path.display()))
+}
+
+/// Creates a mount point if it is missing, and returns its path as the mount table has it.
+fn directory(path: &Path) -> Result<PathBuf, String> {
+    fs::create_dir_all(path)
+        .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+    resolved(path)
+}
+
+/// Returns the directory's place on the volume. An empty stand-in would let a database start
+/// without its data, so a missing directory is an error.
+fn source(mount: &VolumeMount, directory: &Path) -> Result<PathBuf, String> {
+    let source = mount.source_of(directory);
+    if source.is_dir() {
+        return Ok(source);
+    }
+    Err(format!(
+        "volume {} has no copy of {}: run replctl protect on the host that has those files",
+        mount.volume,
+        directory.display()
+    ))
+}
+
+fn check_file_system(volume: &str, device: &Path, cancel: Cancel<'_>) -> Result<(), String> {
+    let mut blkid = Command::new("blkid");
+    blkid.args(["-p", "-o", "value", "-s", "TYPE"]).arg(device);
+    let found = step::run(&mut blkid, UNLIMITED, cancel);
+    if found.code == Some(NO_FORMAT) {
+        return Err(format!(
+            "volume {volume} has no file system: run replctl protect on the host that has the \
+             service's files"
+        ));
+    }
+    // XFS and btrfs check themselves when they are mounted.
+    if !found.result()?.starts_with("ext") {
+        return Ok(());
+    }
+    let checked = step::run(
+        Command::new("e2fsck").arg("-p").arg(device),
+        UNLIMITED,
+        cancel,
+    );
+    checked.output.lines().for_each(say);
+    match checked.code {
+        // The codes 1 to 3 mean that all errors were corrected.
+        Some(0..=3) => Ok(()),
+        Some(4..=7) => Err(format!(
+            "the file system of volume {volume} needs a repair: run replctl service stop, then \
+             attach the volume on the Primary and run e2fsck on its device"
+        )),
+        _ => checked
+            .result()
+            .map(drop)
+            .map_err(|why| format!("volume {volume} cannot be checked: {why}")),
+    }
+}
+
+fn mounts() -> Vec<mount_table::Mount> {
+    mount_table::parse(&mount_table::read().unwrap_or_default())
+}
+
+/// Returns the topmost mount at the point, if it is of the point's device.
+fn mount_at<'a>(table: &'a [mount_table::Mount], point: &Point) -> Option<&'a mount_table::Mount> {
+    let top = table.iter().rfind(|mount| mount.point == point.path);
+    top.filter(|mount| mount.source == point.device)
+}
+
+/// Describes a device or mount of the record that no longer works. Does no I/O on the volumes.
+pub(super) fn fault(record: &Record) -> Option<String> {
+    if let Some(device) = record.devices.iter().find(|device| !attach::works(device)) {
+        return Some(format!("the device {} has failed", device.display()));
+    }
+    mount_fault(&mounts(), &record.points)
+}
+
+fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String> {
+    points.iter().find_map(|point| {
+        let path = point.path.display();
+        let Some(mount) = mount_at(table, point) else {
+            return Some(format!("{path} is not mounted from its volume"));
+        };
+        let is_stopped = |option| ["ro", "emergency_ro", "shutdown"].contains(&option);
+        let is_read_only = mount.options.split(',').any(is_stopped);
+        is_read_only.then(|| format!("{path} has become read-only; see dmesg"))
+    })
+}
+
+/// Unmounts and detaches everything. The file systems may write their cache until `cancel` holds.
+pub(super) fn take_down(node: &Node, record: &Record, cancel: Cancel<'_>) {
+    for point in record.points.iter().rev() {
+        if mount_at(&mounts(), point).is_none() {
+            continue;
+        }
+        let run = |program, option| {
+            step::run(
+                Command::new(program).arg(option).arg(&point.path),
+                UNLIMITED,
+                cancel,
+            )
+            .result()
+        };
+        // A file system that was frozen for a backup would keep its device.
+        let _ = run("fsfreeze", "--unfreeze");
+        if run("umount", "--no-canonicalize").is_err() {
+            // A program outside the service has a file open. It loses the device, but not its writes.
+            let _ = run("sync", "--file-system");
+        }
+    }
+    let volumes = record
+        .declared
+        .mounts
+        .iter()
+        .map(|mount| mount.volume.as_str());
+    attach::leftovers::remove_devices(&node.nbd_socket(), volumes.zip(&record.devices), &say);
+}
+
+/// Has the file systems write their cache periodically, until this value is dropped.
+pub(super) struct Syncer {
+    failure: Arc<OnceLock<String>>,
+}
+
+impl Syncer {
+    pub(super) fn start(mounts: &[VolumeMount]) -> Result<Self, String> {
+        let failure = Arc::new(OnceLock::new());
+        // A sync waits for the quorum, and for a large copy. So each volume has a thread.
+        for point in mounts.iter().map(|mount| mount.point.clone()) {
+            let wanted = Arc::downgrade(&failure);
+            let sync = move || {
+                while wanted.strong_count() > 0 {
+                    let synced = File::open(&point).and_then(|root| Ok(nix::unistd::syncfs(root)?));
+                    if synced.is_err_and(|error| error.raw_os_error() == Some(nix::libc::EIO))
+                        && let Some(failure) = wanted.upgrade()
+                    {
+                        failure.get_or_init(|| {
+                            format!("{} has I/O errors; see dmesg", point.display())
+                        });
+                    }
+                    std::thread::sleep(SYNC_PERIOD);
+                }
+            };
+            step::spawn("sync", sync)?;
+        }
+        Ok(Self { failure })
+    }
+
+    /// Describes the first I/O error.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_works_only_with_its_own_writable_file_system_on_top() {
+        let own = "2 1 43:0 /x /x rw - ext4 /dev/nbd0 rw,errors=remount-ro\n";
+        let other = "3 2 43:1 / /x rw - ext4 /dev/nbd1 rw\n";
+        let points = [Point {
+            path: "/x".into(),
+            device: "/dev/nbd0".into(),
+        }];
+        for (table, works) in [
+            (own.to_owned(), true),
+            ([other, own].concat(), true),
+            ([own, other].concat(), false),
+            (own.replace("rw,", "ro,"), false),
+            (own.replace("rw,", "rw,emergency_ro,"), false),
+            (String::new(), false),
+        ] {
+            let fault = mount_fault(&mount_table::parse(&table), &points);
+            assert_eq!(fault.is_none(), works, "{table}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Starts, stops and queries the service's units with `systemctl`.
+
+use std::process::Command;
+use std::slice::from_ref;
+use std::time::{Duration, Instant};
+
+use super::step::{self, Cancel, UNLIMITED};
+use crate::failover::say;
+
+/// How long systemd may take to answer, or stay unreachable as during `daemon-reexec`.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long killed units may take to stop before they are killed again. A stop command that hangs
+/// is a new process.
+const KILL_PERIOD: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The state of one unit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Unit {
+    pub(super) activity: Activity,
+    /// Changes with each start.
+    pub(super) invocation: String,
+    /// `loaded`, or the reason why systemd cannot use the unit.
+    load_state: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Activity {
+    Active,
+    /// The unit starts, stops or reloads.
+    Changing,
+    Stopped,
+}
+
+fn systemctl(
+    words: &[&str],
+    units: &[String],
+    limit: Duration,
+    cancel: Cancel<'_>,
+) -> Result<String, String> {
+    // Without a unit, some verbs act on all of them.
+    if units.is_empty() {
+        return Ok(String::new());
+    }
+    step::run(
+        Command::new("systemctl").args(words).args(units),
+        limit,
+        cancel,
+    )
+    .result()
+}
+
+/// Makes systemd read changed drop-ins.
+pub(super) fn reload() -> Result<(), String> {
+    let mut command = Command::new("systemctl");
+    step::run(command.arg("daemon-reload"), ANSWER_TIMEOUT, &|| false)
+        .result()
+        .map(drop)
+}
+
+/// Returns the state of each unit, or `None` if systemd does not answer.
+pub(super) fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
+    let words = ["show", "--property=LoadState,ActiveState,InvocationID"];
+    let states = parse(&systemctl(&words, units, ANSWER_TIMEOUT, cancel).ok()?);
+    (states.len() == units.len()).then_some(states)
+}
+
+fn parse(shown: &str) -> Vec<Unit> {
+    let unit = |block: &str| {
+        let value = |key| block.lines().find_map(|line| line.strip_prefix(key));
+        Some(Unit {
+            activity: match value("ActiveState=")? {
+                "active" => Activity::Active,
+                "inactive" | "failed" => Activity::Stopped,
+                _ => Activity::Changing,
+            },
+            invocation: value("InvocationID=").unwrap_or_default().to_owned(),
+            load_state: value("LoadState=")?.to_owned(),
+        })
+    };
+    shown.split("\n\n").filter_map(unit).collect()
+}
+
+/// Describes each unit that systemd could not start at all.
+pub(super) fn unusable(units: &[String]) -> Vec<String> {
+    let Some(states) = query(units, &|| false) else {
+        return vec!["systemd does not answer, and the units of [service] need it".to_owned()];
+    };
+    let problem = |(name, unit): (&String, Unit)| match unit.load_state.as_str() {
+        "loaded" => None,
+        "not-found" => Some(format!("{name} is not installed: install its package")),
+        "masked" => Some(format!("{name} is masked: run systemctl unmask {name}")),
+        _ => Some(format!("{name} has an error: run systemctl status {name}")),
+    };
+    units.iter().zip(states).filter_map(problem).collect()
+}
+
+/// Starts the units one after the other. Only a unit's own `TimeoutStartSec=` limits its start.
+pub(super) fn start(units: &[String], cancel: Cancel<'_>) -> Result<(), String> {
+    // Starts that the gate has refused count against systemd's start limit.
+    let _ = systemctl(&["reset-failed"], units, ANSWER_TIMEOUT, cancel);
+    for name in units {
+        say(&format!("starting {name}"));
+        let (unit, began) = (from_ref(name), Instant::now());
+        while let Err(why) = systemctl(&["start"], unit, UNLIMITED, cancel) {
+            // `systemctl` also fails if it loses systemd, and the unit may still be starting.
+            let is_stopped = are_stopped(unit, cancel);
+            if is_stopped || cancel() || began.elapsed() > ANSWER_TIMEOUT {
+                say(&why);
+                let cause = is_stopped.then(|| unusable(unit).pop()).flatten();
+                return Err(cause.unwrap_or_else(|| format!("{name} did not start")));
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+    Ok(())
+}
+
+fn are_stopped(units: &[String], cancel: Cancel<'_>) -> bool {
+    let states = query(units, cancel);
+    states.is_some_and(|states| states.iter().all(|unit| unit.activity == Activity::Stopped))
+}
+
+/// Stops the units in reverse order, and kills each one that takes longer than `grace`. Returns
+/// whether all had stopped before `cancel` held.
+pub(super) fn stop(units: &[String], grace: Duration, cancel: Cancel<'_>) -> bool {
+    are_stopped(units, cancel)
+        || units.iter().rev().map(from_ref).all(|unit| {
+            say(&format!("stopping {}", unit[0]));
+            systemctl(&["stop"], unit, grace, cancel).is_ok() || kill(unit, ANSWER_TIMEOUT, cancel)
+        })
+}
+
+/// Kills the units. Returns whether they stop within `limit`.
+pub(super) fn kill(units: &[String], limit: Duration, cancel: Cancel<'_>) -> bool {
+    let began = Instant::now();
+    loop {
+        // The stop job comes first, or `Restart=` would start a killed unit again.
+        let _ = systemctl(&["stop", "--no-block"], units, ANSWER_TIMEOUT, cancel);
+        let _ = systemctl(&["kill", "--signal=SIGKILL"], units, ANSWER_TIMEOUT, cancel);
+        if systemctl(&["stop"], units, KILL_PERIOD, cancel).is_ok() || are_stopped(units, cancel) {
+            return true;
+        }
+        if cancel() || began.elapsed() >= limit {
+            return false;
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_block_of_systemctl_show_is_one_unit() {
+        let block = |state| format!("LoadState=loaded\nActiveState={state}\nInvocationID=7\n");
+        let shown = ["active", "failed", "activating", "inactive"]
+            .map(block)
+            .join("\n");
+        let activities = Vec::from_iter(parse(&shown).iter().map(|unit| unit.activity));
+        use Activity::{Active, Changing, Stopped};
+        assert_eq!(activities, [Active, Stopped, Changing, Stopped]);
+        assert_eq!(parse(""), []);
+    }
+}
