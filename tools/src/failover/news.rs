@@ -11,14 +11,14 @@ use nbd_server::config::Node;
 use nbd_server::internal::admin::{Request, Response};
 
 use super::process::Process;
-use super::{Moment, say};
+use super::{Moment, STOP_SHARE, say};
 use crate::Failure;
 
 /// The normal interval between two status requests.
 const EVERY: Duration = Duration::from_millis(50);
 /// The pause before reconnecting.
 const ABSENT: Duration = Duration::from_millis(100);
-/// A status older than this is ignored.
+/// The shortest time for which a status is valid.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// A status received from `repld`.
@@ -46,6 +46,16 @@ fn pause(status: &Status) -> Duration {
         .filter(|_| status.role != Role::Primary);
     let left = left.filter(|ms| *ms > 0).map(Duration::from_millis);
     left.map_or(EVERY, |left| left.min(EVERY))
+}
+
+/// Returns how long a status is valid. A Primary's status lasts until its service has to stop, so
+/// that a long lease also covers a pause of `repld` or of its host.
+fn validity(status: &Status) -> Duration {
+    let left_ms = status
+        .lease_left_ms
+        .filter(|_| status.role == Role::Primary);
+    let stop_ms = u64::from(status.limits.lease_ms / STOP_SHARE);
+    Duration::from_millis(left_ms.unwrap_or(0).saturating_sub(stop_ms)).max(FRESH)
 }
 
 /// The status poller, which holds the latest status from `repld`.
@@ -130,11 +140,11 @@ impl News {
         lock(&self.other_node).take().map_or(Ok(()), Err)
     }
 
-    /// Returns the latest status, unless it is older than [`FRESH`].
+    /// Returns the latest status, unless it is older than its [`validity`].
     pub(super) fn newest(&self, now: Moment) -> Option<Answer> {
         lock(&self.newest)
             .clone()
-            .filter(|answer| now < answer.at.after(FRESH))
+            .filter(|answer| now < answer.at.after(validity(&answer.status)))
     }
 }
 
@@ -227,6 +237,20 @@ mod tests {
         ] {
             (status.role, status.lease_left_ms) = (role, Some(left_ms));
             assert_eq!(pause(&status).as_millis(), ms, "{role}, {left_ms}");
+        }
+    }
+
+    #[test]
+    fn the_status_of_a_primary_lasts_until_a_quarter_of_its_lease_is_left() {
+        let mut status = crate::status::example();
+        status.limits.lease_ms = 8000;
+        for (role, left_ms, ms) in [
+            (Role::Primary, 7000, 5000),
+            (Role::Primary, 0, 1000),
+            (Role::Secondary, 7000, 1000),
+        ] {
+            (status.role, status.lease_left_ms) = (role, Some(left_ms));
+            assert_eq!(validity(&status).as_millis(), ms, "{role}, {left_ms}");
         }
     }
 
