@@ -130,6 +130,8 @@ pub struct ServiceStatus {
     pub ignores_orders: bool,
     /// The state of the service on this host; null if `auto-failover` does not run.
     pub phase: Option<Phase>,
+    /// Whether the service of `[service]` belongs on this host, but does not answer.
+    pub down: bool,
     /// Whether the gateway has stopped answering this host.
     pub gateway_lost: bool,
 }
@@ -142,6 +144,7 @@ impl From<&ServiceView> for ServiceStatus {
             stopped: orders.stopped.is_on,
             ignores_orders: report.is_some_and(|report| report.orders.is_none()),
             phase: report.map(|report| report.phase),
+            down: report.is_some_and(|r| r.trouble.is_some() || r.retry_pause_s.is_some()),
             gateway_lost: report.is_some_and(|report| report.fitness.gateway == Reach::Lost),
         }
     }

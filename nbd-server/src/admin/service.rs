@@ -92,6 +92,15 @@ pub struct ServiceReport {
     pub obstacle: Option<String>,
 }
 
+impl ServiceReport {
+    /// Whether the service runs, and passes its checks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn works(&self) -> bool {
+        self.phase == Phase::Running && self.trouble.is_none()
+    }
+}
+
 /// The state of the service as one `repld` has it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -89,7 +89,8 @@ impl Cause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Judgement {
-    /// `down` if no node serves, `degraded` if one serves despite a fault, otherwise `ok`.
+    /// `down` if no node serves or the service does not answer, `degraded` with any other fault,
+    /// otherwise `ok`.
     pub health: Health,
     /// The node that serves; null if none does.
     pub serves: Option<String>,
@@ -137,6 +138,7 @@ impl Judgement {
         Self {
             health: match serves {
                 None => Health::Down,
+                Some(name) if survey.is_service_down(name) => Health::Down,
                 Some(_) if has_fault => Health::Degraded,
                 Some(_) => Health::Ok,
             },
@@ -149,7 +151,10 @@ impl Judgement {
             summary,
             may_stop: may_stop.map(|(name, _)| name.clone()).collect(),
             causes,
-            outlook: outlook.trim_start_matches([';', ':', ',', ' ']).to_owned(),
+            outlook: outlook
+                .trim_start_matches(", but")
+                .trim_start_matches([';', ':', ',', ' '])
+                .to_owned(),
             stops,
         }
     }

@@ -35,6 +35,8 @@ pub(super) struct Placement {
     gateway: Gateway,
     /// Whether the last report showed a running service.
     runs_here: bool,
+    /// Whether the last report named something that this host lacks for the service.
+    has_obstacle: bool,
     /// The thread that begins a move, and then pauses.
     mover: Option<JoinHandle<()>>,
 }
@@ -56,12 +58,8 @@ impl Placement {
     }
 
     fn runs_anywhere(&self) -> bool {
-        self.runs_here || self.answers.reports.values().any(is_running)
+        self.runs_here || self.answers.reports.values().any(ServiceReport::works)
     }
-}
-
-fn is_running(report: &ServiceReport) -> bool {
-    report.phase == Phase::Running
 }
 
 fn log_changes(old: Orders, new: Orders) {
@@ -150,7 +148,8 @@ impl Keeper<'_> {
     }
 
     fn fitness(&self, status: Option<&Status>) -> Fitness {
-        let ready = status.filter(|status| choice::is_ready(status) && !self.giving_up);
+        let is_able = !self.giving_up && !self.placement.has_obstacle;
+        let ready = status.filter(|status| is_able && choice::is_ready(status));
         Fitness {
             ready_in_epoch: ready.map(|status| status.epoch),
             gateway: self.placement.gateway.reach(),
@@ -180,6 +179,7 @@ impl Keeper<'_> {
         status: Option<&Status>,
         now: Moment,
     ) {
+        self.placement.has_obstacle = report.obstacle.is_some();
         let permission = &self.placement.permission;
         if report.phase == Phase::Running && permission.is_unit_inactive(now) {
             report.phase = Phase::Stopped;
@@ -187,7 +187,7 @@ impl Keeper<'_> {
         let pause = permission.retry_pause().filter(|_| !self.giving_up);
         report.retry_pause_s = pause.map(|pause| pause.as_secs());
         (report.orders, report.fitness) = (Some(permission.orders()), self.fitness(status));
-        self.placement.runs_here = is_running(report);
+        self.placement.runs_here = report.works();
     }
 
     /// Handles a service that has ended without being asked to.

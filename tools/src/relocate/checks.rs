@@ -104,6 +104,12 @@ pub(super) fn cluster<'a>(
         return Ok(target);
     }
     can_be_primary(&target.status)?;
+    if let Some(why) = target.report().and_then(|report| report.obstacle.as_ref()) {
+        return refuse(
+            ExitCode::Failed,
+            format!("{to} could not start the service: {why}"),
+        );
+    }
     if let Some(source) = source {
         runs_auto_failover(config, source)?;
         can_hand_over(&source.status, to)?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::ClientError;
-use nbd_server::admin::service::{Phase, ServiceRequest};
+use nbd_server::admin::service::{Phase, ServiceReport, ServiceRequest};
 use nbd_server::admin::{AdminError, ExitCode};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::placement::{Orders, Storage, Switch};
@@ -313,9 +313,18 @@ fn start_progress(before: &Survey, survey: &Survey) -> Result<Progress, Failure>
         }
     }
     match survey.primary() {
-        Some(node) if node.report().is_some_and(|r| r.phase == Phase::Running) => Ok(
-            Progress::Done(format!("the service runs on {}", node.name())),
-        ),
+        Some(node) if node.report().is_some_and(ServiceReport::works) => Ok(Progress::Done(
+            format!("the service runs on {}", node.name()),
+        )),
+        Some(node)
+            if survey.orders().maintenance.is_on
+                && node.report().is_some_and(|r| r.phase == Phase::Running) =>
+        {
+            Err(without_effect(
+                "the service does not answer, and is not restarted in maintenance; run replctl service \
+             stop, and then replctl service start",
+            ))
+        }
         Some(node) => Ok(Progress::Awaits(format!(
             "the service to start on {}",
             node.name()
@@ -330,7 +339,7 @@ fn start_progress(before: &Survey, survey: &Survey) -> Result<Progress, Failure>
 #[cfg(test)]
 mod tests {
     use nbd_server::admin::Role;
-    use nbd_server::admin::service::{ServiceReport, ServiceView};
+    use nbd_server::admin::service::ServiceView;
 
     use super::*;
 

@@ -407,7 +407,7 @@ pub(crate) fn service_retried(config: &Config, node: &str, how: &str, pause_s: u
         failed.text
     );
     let retry = Advice::replctl(config, node, "retry at once", "service start");
-    Finding::new(Code::ServiceFailed, Severity::Down, text, failed.remedy)
+    degraded(Code::ServiceFailed, text, failed.remedy)
         .with_advice(failed.advice)
         .with_advice([retry])
 }

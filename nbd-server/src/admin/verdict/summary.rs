@@ -34,6 +34,9 @@ pub(super) fn summary(
             });
             let (what, stopped) = match is_stopped {
                 true => (" the disk", ", but the service is stopped"),
+                false if survey.is_service_down(primary) => {
+                    (" the disk", ", but the service does not answer")
+                }
                 false => ("", ""),
             };
             (

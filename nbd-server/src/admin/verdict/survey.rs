@@ -121,6 +121,13 @@ impl<'a> Survey<'a> {
         self.reports().any(|report| report.has(Code::Maintenance))
     }
 
+    /// Whether a node reports that its service does not answer. Its disk may still be served.
+    pub(super) fn is_service_down(&self, name: &str) -> bool {
+        self.report(name)
+            .and_then(|report| report.service)
+            .is_some_and(|service| service.down)
+    }
+
     pub(super) fn is_witness(&self, name: &str) -> bool {
         let mut nodes = self.nodes();
         nodes.any(|node| node.name == name && node.role == NodeRole::Witness)

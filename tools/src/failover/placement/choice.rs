@@ -61,8 +61,9 @@ impl<'a> Choice<'a> {
         let key =
             |name, log, fitness| (former == Some(name), Reverse(log), self.rank(name, fitness));
         let own = key(&self.status.node, self.status.seq.durable, self.own);
+        let is_last = self.own.ready_in_epoch.is_none();
         let is_better = |(peer, report): (&'a PeerStatus, &ServiceReport)| {
-            u32::from(key(&peer.name, peer.durable_seq, report.fitness) < own)
+            u32::from(is_last || key(&peer.name, peer.durable_seq, report.fitness) < own)
         };
         self.candidates().map(is_better).sum()
     }
@@ -144,6 +145,19 @@ mod tests {
         for (number, change) in UNFIT.into_iter().chain(worse).enumerate() {
             assert_eq!(place(change, None), 0, "{number}");
         }
+    }
+
+    #[test]
+    fn a_host_that_is_not_ready_goes_after_the_former_primary() {
+        let place = ask(
+            Reach::Steady,
+            |_, _| (),
+            |mut choice| {
+                choice.own.ready_in_epoch = None;
+                choice.place(Some("pbx-b"))
+            },
+        );
+        assert_eq!(place, 1);
     }
 
     #[test]

@@ -31,6 +31,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
             } @else {
                 h1 {
                     @match &found.serves {
+                        Some(_) if found.health == Health::Down => "The service is down",
                         Some(node) => { (name(node)) " serves" }
                         None => "Nobody serves",
                     }

@@ -74,6 +74,14 @@ fn a_service_that_waits_for_its_next_attempt_is_down() {
         "a",
         faults::service_retried(&scene.config, "a", "it hangs", 20),
     );
-    scene.nobody("nobody serves: a is Primary, but cannot serve (service-failed)");
+    scene.report("a").service.get_or_insert_default().down = true;
+    let summary =
+        "a serves the disk, but the service does not answer; any one of the others may fail";
+    scene.is(Health::Down, 1, summary);
     assert_eq!(scene.commands().last().unwrap(), "a# replctl service start");
+    scene.kill("w");
+    assert!(
+        !scene.verdict().stop_of("b").is_allowed(),
+        "the disk still needs its majority"
+    );
 }
