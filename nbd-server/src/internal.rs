@@ -83,6 +83,11 @@ pub mod migration {
     pub use crate::node::migration::*;
 }
 
+pub mod protection {
+    pub use crate::admin::inventory::*;
+    pub use crate::node::protection::*;
+}
+
 pub mod sandbox {
     pub use crate::node::sandbox::inside::likely_cause;
 }

@@ -8,6 +8,7 @@ pub(crate) mod listen;
 pub(crate) mod migration;
 pub mod mounts;
 pub mod pacemaker;
+pub(crate) mod protection;
 pub mod running;
 pub mod sandbox;
 pub mod stores;

@@ -145,6 +145,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Certs(_)
         | Verb::Create { .. }
         | Verb::Drbd(_)
+        | Verb::Protect(_)
         | Verb::Dump { .. }
         | Verb::AddVolume { .. }
         | Verb::AutoFailover { .. }
@@ -185,6 +186,11 @@ fn run(cli: Cli) -> Result<(), Failure> {
             return crate::relocate::orders::service(&config, node, &args);
         }
         Verb::Drbd(args) => return crate::drbd::run(&config, node, &args, &confirm::give_up_drbd),
+        Verb::Protect(args) => {
+            requests::refuse_other_node(node)?;
+            let confirm = |effect: &str| confirm::loss(&config.resource, effect);
+            return crate::protect::run(&config, node, &args, &confirm);
+        }
         Verb::CanStop { withdraw: true, .. } => return Ok(can_stop::withdraw(node)?),
         Verb::CanStop { wait, announce, .. } => {
             return can_stop::can_stop(&config, node, Duration::from_secs(wait), announce);

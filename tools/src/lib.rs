@@ -1,5 +1,6 @@
 //! The implementation of `replctl` and `repl-fence`.
 
+mod actions;
 mod attach;
 mod bar;
 mod certs;
@@ -22,6 +23,8 @@ mod ocf;
 mod on_disk;
 mod output;
 mod owner;
+mod programs;
+mod protect;
 mod relocate;
 mod restart;
 mod rollback;

@@ -77,6 +77,7 @@ codes! {
     DamagedBlocks "damaged-blocks",
     NotInConfig "not-in-config",
     DrbdMove "drbd-move",
+    Unprotected "unprotected",
     NoRestart "no-restart",
     StoreMounted "store-mounted",
     DeadMount "dead-mount",

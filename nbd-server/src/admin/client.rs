@@ -411,6 +411,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::Verify { .. }
         | Request::StopVerify
         | Request::PreviewConfig { .. }
+        | Request::Inventory { .. }
         | Request::SetFindings { .. }
         | Request::Service { .. }
         | Request::Connect { .. }

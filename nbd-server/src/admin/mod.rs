@@ -19,6 +19,7 @@ pub(crate) mod file_system;
 mod finding;
 pub(crate) mod hello;
 pub(crate) mod hold;
+pub(crate) mod inventory;
 pub mod lease;
 mod line;
 pub(crate) mod lookup;

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::activity::{Counters, Minute};
+use super::inventory::{Inventory, Query};
 use super::votes::Decision;
 use super::{AdminError, Event, ExitCode, Finding, Report, service};
 
@@ -142,6 +143,11 @@ pub enum Request {
         /// The text of the file.
         text: String,
     },
+    /// Describes this host for `replctl protect`: [`Response::Inventory`]. Changes nothing.
+    Inventory {
+        /// The units and accounts to look up.
+        query: Query,
+    },
     /// Holds writes; answers when the stores contain every acknowledged write. They do not change
     /// until the hold ends.
     SuspendIo {
@@ -257,6 +263,7 @@ impl Request {
             | Self::LastHour
             | Self::Adjust { dry_run: true, .. }
             | Self::PreviewConfig { .. }
+            | Self::Inventory { .. }
             | Self::SetFindings { .. }
             | Self::Service { .. }
             | Self::AwaitRestart => return None,
@@ -312,6 +319,8 @@ pub enum Response {
         /// Additional information for the operator, for example that the quorum is now lost.
         notice: Option<String>,
     },
+    /// The answer to `inventory`, or the reason why the host cannot be examined.
+    Inventory(Result<Inventory, String>),
     /// The answer to `take-lease`.
     Lease(Lease),
     /// The resource's feature level has no write leases.

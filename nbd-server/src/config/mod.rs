@@ -15,6 +15,7 @@ mod parse;
 pub(crate) mod programs;
 mod replica;
 mod scrub;
+pub(crate) mod section;
 pub(crate) mod service;
 pub mod size;
 mod table;

@@ -277,6 +277,7 @@ impl Origin {
             },
             // A device that has followed the Primary is detached on another host.
             Request::ReleaseLease { .. } => self != Self::Network,
+            Request::Inventory { .. } => self != Self::Network,
             _ => self == Self::Host,
         }
     }
@@ -300,6 +301,12 @@ mod tests {
                 Request::ReleaseLease {
                     export,
                     timeout_ms: 0,
+                },
+                [true, true, false],
+            ),
+            (
+                Request::Inventory {
+                    query: Default::default(),
                 },
                 [true, true, false],
             ),

@@ -4,6 +4,7 @@ mod devices;
 mod disks;
 mod files;
 mod host;
+mod protection;
 mod stores;
 
 use std::rc::Rc;
@@ -15,6 +16,7 @@ use crate::control::common::{Context, Probes};
 pub(super) fn start(cx: &Rc<Context>, probes: &Probes) {
     probes.start("devices", devices::PERIOD, devices::watcher());
     if cx.node().role == NodeRole::Data {
+        protection::watch(probes);
         stores::watch(probes);
     }
     files::watch(probes);

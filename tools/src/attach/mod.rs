@@ -63,6 +63,7 @@ pub(crate) use devices::{
 };
 pub(crate) use growth::{check_growable, follow_resize};
 pub(crate) use holder::{HoldArgs, hold};
+pub(crate) use programs::require_programs;
 
 const BLOCK_BYTES_DEFAULT: u32 = 4096;
 /// The pause between attempts.

@@ -9,7 +9,7 @@ use super::{Method, run};
 use crate::Failure;
 
 /// Each program with its package on Debian and on RHEL.
-const PACKAGES: [(&str, &str, &str); 9] = [
+const PACKAGES: [(&str, &str, &str); 12] = [
     ("nbd-client", "nbd-client", "nbd"),
     ("nbdfuse", "libnbd-bin", "nbdfuse"),
     ("fusermount3", "fuse3", "fuse3"),
@@ -18,6 +18,9 @@ const PACKAGES: [(&str, &str, &str); 9] = [
     ("dd", "coreutils", "coreutils"),
     ("modprobe", "kmod", "kmod"),
     ("resize2fs", "e2fsprogs", "e2fsprogs"),
+    ("mkfs.ext4", "e2fsprogs", "e2fsprogs"),
+    ("blkid", "util-linux", "util-linux"),
+    ("rsync", "rsync", "rsync"),
     ("xfs_growfs", "xfsprogs", "xfsprogs"),
 ];
 
@@ -47,6 +50,12 @@ pub(super) fn missing(program: &str) -> String {
         text += &format!(", or add {dir} to PATH");
     }
     text
+}
+
+/// Refuses unless all of these programs are in `PATH`.
+pub(crate) fn require_programs(programs: &[&str]) -> Result<(), Failure> {
+    let absent = programs.iter().find(|program| !is_in_path(program));
+    absent.map_or(Ok(()), |program| Err(Failure::Failed(missing(program))))
 }
 
 /// Refuses unless this host can both attach and detach a device with the given method.

@@ -22,7 +22,9 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
         Verb::Status { all: true, .. } | Verb::Top(_) | Verb::CanStop { .. } => {
             (vec![key], ExitCode::Unreachable)
         }
-        Verb::Create { .. } | Verb::Drbd(_) => (vec![socket, meta, key], ExitCode::Failed),
+        Verb::Create { .. } | Verb::Drbd(_) | Verb::Protect(_) => {
+            (vec![socket, meta, key], ExitCode::Failed)
+        }
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
         Verb::Certs(_) => (vec![key], ExitCode::Failed),
         // These name the file that they cannot open, and may not need the daemon.

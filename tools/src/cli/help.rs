@@ -14,6 +14,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "init",
             "create",
             "certs",
+            "protect",
             "drbd",
             "auto-failover",
             "web",
@@ -202,6 +203,18 @@ const VERBS: &[VerbHelp] = &[
         )],
         related: &["certs roll"],
         page: "guides/witness.md",
+    },
+    VerbHelp {
+        verb: "protect",
+        examples: &[
+            (
+                "On the host with the phone system's data",
+                "replctl protect --address 192.0.2.10/24",
+            ),
+            ("Then on every other data host", "replctl protect"),
+        ],
+        related: &["init", "auto-failover", "move"],
+        page: "reference/protect.md",
     },
     VerbHelp {
         verb: "drbd",

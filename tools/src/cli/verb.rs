@@ -74,6 +74,15 @@ pub(super) enum Verb {
     /// replctl init --from-drbd writes the config, and prints these commands in their order. During
     /// the move, replctl status names the next one.
     Drbd(DrbdArgs),
+    /// Move an installed phone system to the replicated disk
+    ///
+    /// Run it first on the host that has the data. It recognises Asterisk, FreePBX, FreeSWITCH,
+    /// MariaDB and PostgreSQL, shows its plan, and asks. It copies their directories, writes
+    /// [service] to the config, and starts automatic failover. The service stops only for the last
+    /// changes, and the original directories stay.
+    ///
+    /// Then run it without options on every other data host. After an interruption, run it again.
+    Protect(Box<crate::protect::ProtectArgs>),
     /// Test whether the service survives a stop of this host
     ///
     /// Exits 0 if the other nodes can continue, or if nothing is served. Exits 10 if no other node

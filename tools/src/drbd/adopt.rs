@@ -7,12 +7,14 @@ use nbd_server::config::size;
 use nbd_server::internal::migration::Step;
 use nbd_server::tls::identity::{Identity, replctl};
 
-use super::migration::{Migration, refused};
-use super::programs::{sector_bytes, within};
+use super::migration::Migration;
+use super::programs::sector_bytes;
 use super::{State, Takeover, daemon, metadata, pacemaker, revert};
 use crate::Failure;
+use crate::actions::refused;
 use crate::create::{self, Contents, CreateError};
 use crate::output::print;
+use crate::programs::within;
 
 /// How long DRBD may take to connect after an interrupted run has stopped it.
 pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(30);

@@ -6,11 +6,12 @@ use nbd_server::admin::{Membership, Role};
 use nbd_server::internal::admin::Request;
 use nbd_server::internal::migration::Step;
 
-use super::migration::{Actions, Migration, other_reports, refused, unchanged};
-use super::programs::within;
+use super::migration::{Actions, Migration, other_reports};
 use super::service::{self, Side};
 use super::{BackArgs, Confirm, Loss, RunArgs, State, adopt, daemon, metadata, pacemaker, revert};
+use crate::actions::{refused, unchanged};
 use crate::output::print;
+use crate::programs::within;
 use crate::send::send;
 use crate::{Failure, attach};
 

@@ -7,9 +7,9 @@ use std::process::Command;
 use tempfile::NamedTempFile;
 
 use super::cib;
-use super::programs::{ended, output};
 use super::xml::Element;
 use crate::Failure;
+use crate::programs::{ended, output};
 
 /// The running cluster's configuration, or a copy of it in a file.
 #[derive(Clone, Copy)]

@@ -13,11 +13,12 @@ use nix::unistd::Pid;
 
 use super::cibadmin::Cib;
 use super::migration::Migration;
-use super::programs::{drbdadm, output, output_of, unit_is, within};
+use super::programs::drbdadm;
 use super::{cib, service};
 use crate::Failure;
 use crate::dump::is_running;
 use crate::init::start;
+use crate::programs::{output, output_of, unit_is, within};
 use crate::send::send;
 
 /// The time-out of a promotion, and of raising the feature level.

@@ -4,9 +4,10 @@ use nbd_server::internal::migration::Step;
 
 use super::cibadmin::Cib;
 use super::metadata::Generations;
-use super::migration::{Migration, refused, unchanged};
+use super::migration::Migration;
 use super::{Confirm, JoinArgs, Loss, adopt, cib, daemon, revert, service};
 use crate::Failure;
+use crate::actions::{refused, unchanged};
 use crate::create::Contents;
 use crate::output::print;
 

@@ -4,8 +4,9 @@ use std::io::Write;
 
 use super::Disk;
 use super::migration::Migration;
-use super::programs::{drbdadm, output_of};
+use super::programs::drbdadm;
 use crate::Failure;
+use crate::programs::output_of;
 
 /// The current UUID that `drbdadm create-md` writes.
 const JUST_CREATED: u64 = 4;

@@ -13,11 +13,12 @@ use nbd_server::internal::migration::Step;
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 
-use super::programs::{drbdadm, output_of};
+use super::programs::drbdadm;
 use super::record::Record;
 use super::{Disk, Resource, State};
 use crate::Failure;
-use crate::output::print;
+use crate::actions::{Subject, unchanged};
+use crate::programs::output_of;
 
 /// How long another host may take to accept a connection to DRBD's port.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,53 +35,11 @@ pub(super) struct Migration<'a> {
     _lock: File,
 }
 
-type Run = Box<dyn Fn(&mut Migration<'_>) -> Result<(), Failure>>;
-
-/// The actions of a command. Each looks at the host first, so that repeating it is harmless.
-#[derive(Default)]
-pub(super) struct Actions(Vec<(String, Run)>);
-
-impl Actions {
-    pub(super) fn add(
-        &mut self,
-        text: impl Into<String>,
-        run: impl Fn(&mut Migration<'_>) -> Result<(), Failure> + 'static,
-    ) {
-        self.0.push((text.into(), Box::new(run)));
-    }
-
-    /// Prints the actions, and runs none.
-    pub(super) fn show(&self) -> Result<(), Failure> {
-        let mut text = "All checks pass. Nothing was changed. The steps would be:\n".to_owned();
-        for (number, (action, _)) in (1..).zip(&self.0) {
-            text += &format!("  {number}. {action}\n");
-        }
-        print(&text).map(drop)
-    }
-
-    /// Runs the actions in their order, up to the first failure.
-    pub(super) fn run(&self, migration: &mut Migration<'_>) -> Result<(), Failure> {
-        for (number, (text, run)) in (1..).zip(&self.0) {
-            // A lost terminal must not leave the service stopped.
-            let _ = print(&format!("[{number}/{}] {text}\n", self.0.len()));
-            run(migration)?;
-        }
-        Ok(())
-    }
+impl Subject for Migration<'static> {
+    type Of<'a> = Migration<'a>;
 }
 
-/// Returns a refusal that comes before the first change.
-pub(super) fn unchanged(why: impl std::fmt::Display) -> Failure {
-    Failure::Failed(format!("nothing was changed: {why}"))
-}
-
-/// Adds "nothing was changed" to the failure of a check, and keeps the exit code of a usage error.
-pub(super) fn refused(failure: Failure) -> Failure {
-    match failure {
-        Failure::Usage(_) | Failure::Config(_) => failure,
-        _ => unchanged(failure),
-    }
-}
+pub(super) type Actions = crate::actions::Actions<Migration<'static>>;
 
 impl<'a> Migration<'a> {
     pub(super) fn open(config: &'a Config, node: &'a Node, name: &str) -> Result<Self, Failure> {

@@ -13,7 +13,7 @@ use nbd_server::{atomic_file, lossy};
 use super::cib::{self, Managed, Target, Volume};
 use super::cibadmin::{Cib, temporary};
 use super::migration::{Actions, Migration};
-use super::programs::{output_of, sector_bytes, within};
+use super::programs::sector_bytes;
 use super::service::{self, Side, Sources};
 use super::xml::Element;
 use super::{State, daemon};
@@ -21,6 +21,7 @@ use crate::Failure;
 use crate::host::host_name;
 use crate::init::start;
 use crate::output::print;
+use crate::programs::{output_of, within};
 
 /// The file in which Pacemaker keeps its configuration.
 const CIB_FILE: &str = "/var/lib/pacemaker/cib/cib.xml";

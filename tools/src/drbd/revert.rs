@@ -11,9 +11,10 @@ use replicator::journal::scan::scan;
 use replicator::meta::superblock::Superblock;
 
 use super::metadata::{self, Generations, Newest};
-use super::migration::{Migration, refused, unchanged};
+use super::migration::Migration;
 use super::{State, pacemaker, service};
 use crate::Failure;
+use crate::actions::{refused, unchanged};
 use crate::dump::Disk;
 use crate::output::print;
 

@@ -9,8 +9,9 @@ use nbd_server::mounts::unescape;
 use serde::Deserialize;
 
 use super::migration::{Actions, Migration};
-use super::programs::{drbdadm, ended, output, output_of, sector_bytes, unit_is};
+use super::programs::{drbdadm, sector_bytes};
 use super::record::{Mount, Service};
+use crate::programs::{ended, output, output_of, unit_is};
 use crate::{Failure, attach};
 
 /// The number of devices that `modprobe nbd` creates by default.

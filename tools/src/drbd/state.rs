@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use nbd_server::config::BLOCK_BYTES;
 
 use super::Resource;
-use super::programs::output_of;
 use crate::Failure;
+use crate::programs::output_of;
 
 /// The objects of the resource. Each has a kind, such as `device`, and its `key:value` pairs.
 #[derive(Debug)]

@@ -7,9 +7,10 @@ use nbd_server::internal::admin::Advice;
 use nbd_server::internal::migration::{Progress, Step};
 use nbd_server::shell::quoted;
 
-use super::migration::{other_reports, unchanged};
+use super::migration::other_reports;
 use super::{Resource, State};
 use crate::Failure;
+use crate::actions::unchanged;
 use crate::output::print;
 
 /// Refuses to admit a witness while a move has only one copy: every write would then need it.

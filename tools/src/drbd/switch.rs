@@ -8,9 +8,10 @@ use nbd_server::internal::admin::Request;
 use nbd_server::internal::migration::{Step, is_admitted};
 use nbd_server::tls::identity::replctl;
 
-use super::migration::{Actions, Migration, refused, unchanged};
+use super::migration::{Actions, Migration};
 use super::service::{self, Side};
 use super::{SwitchArgs, adopt, back, daemon, pacemaker, revert};
+use crate::actions::{refused, unchanged};
 use crate::bar::Watcher;
 use crate::output::print;
 use crate::send::send;

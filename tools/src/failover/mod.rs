@@ -68,7 +68,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Failure, signals};
 use control::Control;
 pub(crate) use control::Running;
-pub(crate) use declared::obstacles;
+pub(crate) use declared::{interfaces, obstacles, update_drop_ins};
 use devices::Devices;
 use early::Early;
 use handover::Handover;

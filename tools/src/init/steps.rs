@@ -156,7 +156,20 @@ pub(super) fn text(
         (false, true) => "On this host, once repld runs on all hosts:".to_owned(),
         (false, false) => format!("On {}, once repld runs on all hosts:", first.name),
     };
-    steps.add(&heading, commands);
+    if local || start::unit(config).is_none() {
+        steps.add(&heading, commands);
+    } else {
+        steps.add(
+            "For Asterisk, FreePBX or FreeSWITCH, on the host that has its data:",
+            [format!(
+                "replctl{named} protect --address VIRTUAL_IP/PREFIX"
+            )],
+        );
+        steps.add(
+            &format!("Or mount the volumes yourself. {heading}"),
+            commands,
+        );
+    }
     let check = format!("replctl{named}{} check", node_of(me));
     steps.add("If something does not start:", [check]);
     steps.into_text()

@@ -182,7 +182,10 @@ On every host:
   replctl create
   systemctl enable --now repld@pbx
 
-On this host, once repld runs on all hosts:
+For Asterisk, FreePBX or FreeSWITCH, on the host that has its data:
+  replctl protect --address VIRTUAL_IP/PREFIX
+
+Or mount the volumes yourself. On this host, once repld runs on all hosts:
   replctl promote
   modprobe nbd
   replctl attach data /dev/nbd0

@@ -176,7 +176,7 @@ fn service_obstacle(
     ))
 }
 
-pub(super) fn service_view(node: &Node) -> Option<ServiceView> {
+pub(crate) fn service_view(node: &Node) -> Option<ServiceView> {
     let request = ServiceRequest::Show;
     let mut client = Client::connect_to(node).ok()?;
     match client.request(&Request::Service { request }) {

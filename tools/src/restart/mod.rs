@@ -17,6 +17,7 @@ use nbd_server::restart::{self, Options, RestartError};
 
 use crate::bar::Waiting;
 use crate::{Failure, attach, failover};
+pub(crate) use checks::service_view;
 
 /// How long a restarted node may take to catch up with the Primary.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -95,7 +96,7 @@ pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<()
 
 /// Waits until a node that was in contact with the Primary counts again, so that the next host can
 /// be restarted as soon as this command has returned.
-fn await_rejoined(node: &Node, before: &Status) -> Result<(), Failure> {
+pub(crate) fn await_rejoined(node: &Node, before: &Status) -> Result<(), Failure> {
     let counts = |status: &Status| {
         let mut volumes = status.volumes.iter();
         status.primary.is_some()

@@ -108,6 +108,7 @@ impl Commands {
             | Request::LastHour
             | Request::Adjust { .. }
             | Request::PreviewConfig { .. }
+            | Request::Inventory { .. }
             | Request::SetFindings { .. }
             | Request::Service { .. }
             | Request::TakeLease { .. }

@@ -15,6 +15,7 @@ use crate::control::adjust::{Parts, Reload};
 use crate::control::admin::Handler;
 use crate::control::common::LinkState;
 use crate::control::common::deadlines::deadline_in;
+use crate::node::protection;
 
 /// The time-out for adding or growing volumes after SIGHUP, which carries no time-out itself.
 const ADJUST_TIMEOUT_MS: u64 = 30_000;
@@ -120,6 +121,14 @@ impl Daemon {
             Request::PreviewConfig { text } => {
                 let preview = reload.adjust_to(text.as_bytes(), true, 0).await;
                 preview.map(Some).map(noted)
+            }
+            Request::Inventory { query } => {
+                let (config, node) = (self.cx.config(), self.cx.node());
+                let job = move || protection::inventory(&config, &node, &query);
+                let answer = self.cx.worker.run(job).await;
+                Ok(Response::Inventory(
+                    answer.unwrap_or_else(|error| Err(error.to_string())),
+                ))
             }
             Request::TakeLease {
                 volume,

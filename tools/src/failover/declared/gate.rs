@@ -25,7 +25,7 @@ const UNIT: &str = "REPLICATOR_GATE_UNIT";
 static PROGRAM: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::current_exe().ok());
 
 /// Writes the drop-ins of the config's units, and removes those of units that it no longer lists.
-pub(super) fn install(config: &Config, node: &Node) -> Result<(), String> {
+pub(crate) fn install(config: &Config, node: &Node) -> Result<(), String> {
     let program = PROGRAM.as_ref().ok_or("/proc is not mounted")?;
     let file = absolute(&config.file).unwrap_or_else(|_| config.file.clone());
     let units = config

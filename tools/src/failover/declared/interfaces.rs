@@ -20,7 +20,7 @@ use crate::netlink::{self, attribute};
 
 /// A network interface.
 #[derive(Debug, Clone)]
-pub(super) struct Interface {
+pub(crate) struct Interface {
     pub(super) name: String,
     pub(super) index: u32,
 }
@@ -40,7 +40,7 @@ fn octets(ip: IpAddr) -> Vec<u8> {
 }
 
 /// Returns all addresses of this host, each with the name of its interface.
-fn present() -> io::Result<Vec<(String, VirtualAddress)>> {
+pub(crate) fn present() -> io::Result<Vec<(String, VirtualAddress)>> {
     let ip = |address: SockaddrStorage| {
         let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
         v4.or(address.as_sockaddr_in6().map(|v6| v6.ip().into()))
@@ -57,7 +57,7 @@ fn present() -> io::Result<Vec<(String, VirtualAddress)>> {
 }
 
 /// Returns the interface that the config names, or else the one that is in the address's network.
-pub(super) fn find(address: VirtualAddress, name: Option<&str>) -> Result<Interface, String> {
+pub(crate) fn find(address: VirtualAddress, name: Option<&str>) -> Result<Interface, String> {
     let present = present().map_err(|error| format!("cannot list the addresses: {error}"))?;
     let name = name.or_else(|| nearest(&present, address.ip)).ok_or_else(|| {
         format!(
@@ -70,7 +70,7 @@ pub(super) fn find(address: VirtualAddress, name: Option<&str>) -> Result<Interf
 }
 
 /// Returns the interface with the smallest network that contains `ip`.
-fn nearest(present: &[(String, VirtualAddress)], ip: IpAddr) -> Option<&str> {
+pub(crate) fn nearest(present: &[(String, VirtualAddress)], ip: IpAddr) -> Option<&str> {
     let contains = |network: &VirtualAddress| {
         let equal_bits = match (network.ip, ip) {
             (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),

@@ -1,0 +1,200 @@
+#!/bin/bash
+# Tests replctl protect on two hosts and a witness with real systemd, with a small service that
+# notices old data. asterisk/asterisk.sh tests it with a real phone system.
+#
+#   protect.sh            all cases
+#   protect.sh CASE...    only these; each begins and ends with an unprotected service on pbx-a
+# shellcheck disable=SC2154
+. "$(dirname "$0")/../lib.sh"
+. "$here/machines.sh"
+. "$here/asterisk/installed.sh"
+
+protect="replctl protect --yes --address 192.0.2.10/24 --unit notes --directory /var/lib/notes --directory /etc/notes"
+undo="replctl protect --yes --undo"
+file=/etc/replicator/pbx.toml
+data=/var/lib/notes
+
+set_up() {
+    local n init="replctl init pbx --volume data=128MiB --volume more=64MiB --start"
+    init+=" --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
+    make_machines "$debian" pbx-a pbx-b pbx-w
+    for n in pbx-a pbx-b pbx-w; do without_phone_system $n; done
+    power_on pbx-a pbx-b pbx-w
+    put pbx-w /usr/bin "$bin/repl-witness"
+    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
+    run pbx-w "systemctl enable --now repl-witness"
+    for n in pbx-a pbx-b; do
+        put $n /usr/sbin "$bin"/{repld,replctl}
+        put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/* "$here/protect/notes.service"
+        put $n /usr/local/bin "$here"/protect/{notes,interrupt}
+        run $n "mkdir hooks && for p in systemctl rsync mount umount mkfs.ext4; do ln -s /usr/local/bin/interrupt hooks/\$p; done"
+        run $n "useradd -r -N -u 500 notes && install -d -o notes $data '/opt/my notes' && ln -s '/opt/my notes' /etc/notes"
+        run $n "echo $n > $data/origin && ln $data/origin /etc/notes/link && systemctl enable --now notes"
+        run $n "$init"
+        init=$(grep -- --secret "$T/commands.log" | tail -n 1)
+        run $n "printf '\n[policy]\nlease_ms = 5000\ndisk_timeout_ms = 30000\n' >> $file && replctl adjust && cp $file first.toml"
+    done
+    on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
+    run pbx-a "systemctl restart notes"
+}
+
+# refused HOST TEXT COMMAND: the command must fail, and print the text
+refused() {
+    ! on "$1" "$3" > "$T/refused.log" 2>&1 < /dev/null || die "accepted on $1: $3"
+    grep -qF -- "$2" "$T/refused.log" || die "no '$2' from: $3"
+}
+shows() { on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | grep -F -- "$2" > /dev/null; }
+has_newest() { run "$1" "systemctl is-active notes && [ ! -e stale ] && grep -x pbx-a $data/origin && [ $data/origin -ef /etc/notes/link ]"; }
+is_protected() {
+    has_newest "$1"
+    run "$1" "[ $data -ef /srv/pbx$data ] && ! systemctl is-enabled notes && systemctl is-enabled replicator-failover@pbx"
+}
+is_local() {
+    has_newest "$1"
+    run "$1" "! grep -e /srv/ -e notes /proc/mounts && systemctl is-enabled notes && cmp $file first.toml"
+    run "$1" "! systemctl is-enabled replicator-failover@pbx && ! ls /etc/systemd/system/notes.service.d/*"
+}
+# interrupted HOST SIGNAL AT COMMAND: runs the command, and fails if it made fewer than AT calls
+interrupted() {
+    echo "$1# $2 at $3: $4" >> "$T/commands.log"
+    on "$1" ": > calls; PATH=/root/hooks:\$PATH SIGNAL=$2 AT=$3 $4" >> "$T/commands.log" 2>&1
+    on "$1" "sed -n '$3s/^/$2 at /p' calls | cut -c 1-60 | grep ."
+}
+move_to() { run "$1" "rm -f stamp && replctl move $1"; }
+
+refusals() {
+    local n
+    refused pbx-b "no host is protected yet" "replctl protect"
+    refused pbx-a "nothing was changed" "${protect/--yes/}"
+    refused pbx-a "no address of its own" "${protect/192.0.2/198.51.100}"
+    refused pbx-a "not a directory" "$protect --directory /var/lib/none"
+    refused pbx-a "has only 128" "fallocate -l 130M $data/big; $protect"
+    run pbx-a "rm $data/big && cp /usr/lib/systemd/system/{notes,extra}.service"
+    refused pbx-a "pbx-b lacks the unit extra" "$protect --unit extra"
+    run pbx-b "usermod -u 501 notes && chown notes $data && useradd -r -u 500 other"
+    refused pbx-a "user notes has the id 501 on pbx-b" "$protect"
+    for n in pbx-a pbx-b; do
+        run $n "set -e; $(awk -v host="On $n:" '/^[^ ]/ { is_own = $0 == host } is_own && /^ /' "$T/refused.log")"
+        run $n "[ \$(stat -c %U $data) = notes ]"
+    done
+    run pbx-a "$protect --dry-run && replctl status --json | grep '\"primary\": *null'"
+    run pbx-a "replctl promote && replctl attach more /dev/more && echo x | dd of=/dev/more bs=1M seek=30 conv=fsync && replctl detach /dev/more"
+    refused pbx-b "pbx-a is Primary" "$protect"
+    refused pbx-a "no known file system" "$protect --volume more"
+    run pbx-a "replctl attach more /dev/more && dd if=/dev/zero of=/dev/more bs=1M seek=30 count=1 conv=fsync && replctl detach /dev/more && replctl demote"
+    refused pbx-a "still writes to" "exec 7> $data/open; $protect"
+}
+
+round_trip() {
+    local origin attributes
+    origin=/proc/$(< "$T/pbx-a/init")/root$data/origin
+    setfacl -m u:7:r "$origin" && setfattr -n user.kept -v yes "$origin" || die "no attributes"
+    attributes=$(getfattr --absolute-names -d -m - "$origin")
+    run pbx-a "echo pbx | ${protect/--yes/}"
+    is_protected pbx-a
+    wait_for 20 "status names the next host" shows pbx-b "pbx-b cannot take over"
+    refused pbx-b "--address differs" "${protect/2.10/2.20}"
+    interrupted pbx-b KILL 2 "$protect" || die "no kill"
+    run pbx-b "replctl protect --yes && $protect && ! systemctl is-active notes"
+    run pbx-a "cp stamp before && $protect && cmp stamp before"
+    wait_for 20 "all is well" on pbx-a "replctl status --all > /dev/null"
+    refused pbx-a "on pbx-b first" "$undo"
+    move_to pbx-b
+    run pbx-b "touch $data/from-b"
+    run pbx-a "$protect && [ -e $data/origin -a ! -e $data/from-b ] && $undo && ! systemctl is-active notes"
+    run pbx-b "$undo && $undo && ls $data/from-b && grep -x pbx-b $data.before-protect/origin"
+    is_local pbx-b
+    run pbx-b "$protect"
+    run pbx-a "$protect"
+    move_to pbx-a
+    run pbx-b "$undo"
+    run pbx-a "$undo && ls $data/from-b && [ \$(stat -c %U $data) = notes ]"
+    [ "$(getfattr --absolute-names -d -m - "$origin")" = "$attributes" ] || die "attributes were lost"
+}
+
+written_section() {
+    run pbx-a "cat >> $file" << END
+
+[service]
+mount = { data = "/srv/pbx", more = "/srv/more" }
+directories = { data = ["$data", "/opt/my notes"], more = [] }
+units = ["notes"]
+END
+    run pbx-a "replctl protect --yes && systemctl restart notes"
+    run pbx-b "replctl protect --yes"
+    run pbx-a "mkdir /opt/new && mount -t tmpfs new /opt/new && touch /opt/new/old && sed -i 's|more = \[|&\"/opt/new\"|' $file"
+    refused pbx-a "would take over" "replctl protect --yes"
+    run pbx-b "systemctl stop replicator-failover@pbx"
+    run pbx-a "replctl protect --yes && mv /srv/more/opt/new/{old,new}"
+    is_protected pbx-a
+    run pbx-b "replctl protect --yes && grep /opt/new $file && $undo"
+    run pbx-a "$undo && [ \$(ls /opt/new) = new -a \$(ls /opt/new.before-protect) = old ] && umount /opt/new"
+}
+
+used_volume() {
+    run pbx-a "$protect && touch $data/on-volume && systemctl disable --now replicator-failover@pbx"
+    run pbx-a "cp first.toml $file && rm stamp && systemctl enable --now notes"
+    refused pbx-a "already has a copy" "$protect"
+    run pbx-a "$protect --keep local && ls /srv/pbx$data.before-protect/on-volume && [ ! -e $data/on-volume ] && $undo"
+}
+
+failures() {
+    local at
+    refused pbx-a "as before" "touch refuse-volume; $protect"
+    run pbx-a "rm refuse-volume $data/written-on-volume"
+    for ((at = 1; ; at++)); do
+        is_local pbx-a
+        interrupted pbx-a fail $at "$protect" || break
+        # A failed unmount is tried again.
+        ! on pbx-a "sed -n ${at}p calls | grep -q ^umount" || run pbx-a "$undo"
+    done
+    interrupted pbx-a fail 4 "$undo" || die "no failure"
+    wait_for 30 "the service is back on the volume" on pbx-a "systemctl -q is-active notes"
+    is_protected pbx-a
+    run pbx-a "$undo"
+    interrupted pbx-a HUP 5 "$protect" || die "no signal"
+}
+
+# Each kill is followed by a start by hand, which changes the local data if it is allowed.
+kills() {
+    local at is_open=yes
+    for ((at = 1; ${#is_open}; at++)); do
+        is_open=
+        if interrupted pbx-a KILL $at "$protect"; then
+            wait_for 20 "status names the interruption" shows pbx-a "did not finish on pbx-a"
+            refused pbx-b "has not finished on pbx-a" "$protect"
+            run pbx-a "grep -Fx '[service]' $file || systemctl start notes"
+            run pbx-a "replctl protect --yes"
+            is_open=yes
+        fi
+        is_protected pbx-a
+        interrupted pbx-a KILL $at "$undo" && is_open=yes
+        run pbx-a "$undo"
+        is_local pbx-a
+        interrupted pbx-a KILL $at "$protect" > /dev/null
+        run pbx-a "$undo"
+        is_local pbx-a
+    done
+}
+
+power_cut() {
+    interrupted pbx-a KILL 6 "$protect" || die "no kill"
+    power_off pbx-a
+    power_on pbx-a
+    run pbx-a "replctl protect --yes"
+    is_protected pbx-a
+    run pbx-a "$undo"
+}
+
+[ $# != 0 ] || set -- refusals round_trip written_section used_volume failures kills power_cut
+need_root
+need setfacl setfattr
+scratch
+fetch_debian
+set_up
+for case in "$@"; do
+    say "$case"
+    "$case" || die "$case"
+    is_local pbx-a
+done
+say "all cases have passed"

@@ -1,0 +1,102 @@
+//! The read-only query with which `replctl protect` compares the hosts of the data nodes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The most units, and the most accounts, in one query.
+pub const NAMES_MAX: usize = 256;
+/// How long a host may take to ask systemd and its user database.
+pub const WORK: Duration = Duration::from_secs(30);
+
+/// The two kinds of file owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// A user.
+    User,
+    /// A group.
+    Group,
+}
+
+/// A user or a group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// Whether this is a user or a group.
+    pub kind: Kind,
+    /// The name.
+    pub name: String,
+    /// The id that the service's files have.
+    pub id: u32,
+}
+
+/// The units and accounts that a service needs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Query {
+    /// The full names of the units.
+    pub units: Vec<String>,
+    /// The owners of the files.
+    pub accounts: Vec<Account>,
+}
+
+/// One account of a query, as a host has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Found {
+    /// The id of the account's name, if the host has that name.
+    pub id: Option<u32>,
+    /// The name of the account's id, if the host uses that id.
+    pub name: Option<String>,
+}
+
+/// The step that `replctl protect` has reached on a host. It is recorded before its first change.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    /// The command has not run, or was undone.
+    #[default]
+    Idle,
+    /// The local directories have the newest data, and are being copied.
+    Copying,
+    /// The volumes have the data, and `auto-failover` is being started.
+    Starting,
+    /// This host is being set up for a service that another host has protected.
+    Joining,
+    /// Nothing is left to do on this host.
+    Protected,
+    /// `--undo` takes this host out, and another host keeps the service.
+    Leaving,
+    /// `--undo` copies the data from the volumes to the local directories.
+    Returning,
+    /// The local directories have the newest data again, and the units are being started.
+    Returned,
+}
+
+impl Step {
+    /// Returns the arguments of `replctl` that finish the step, unless it is a final one.
+    #[must_use]
+    pub fn continuation(self) -> Option<&'static str> {
+        match self {
+            Self::Idle | Self::Protected => None,
+            Self::Copying | Self::Starting | Self::Joining => Some("protect"),
+            Self::Leaving | Self::Returning | Self::Returned => Some("protect --undo"),
+        }
+    }
+}
+
+/// A host's answer to a [`Query`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inventory {
+    /// Each unit that systemd cannot start, with its load state, such as `not-found`.
+    pub unusable_units: Vec<(String, String)>,
+    /// The accounts, in the order of the query.
+    pub accounts: Vec<Found>,
+    /// Some ids that no user and no group has.
+    pub spare_ids: BTreeSet<u32>,
+    /// The text of `[service]` and `[failover]` in the config file. Empty if it has neither.
+    pub section: String,
+    /// The progress of `replctl protect`.
+    pub step: Step,
+}

@@ -1,0 +1,57 @@
+//! Probes for an unfinished `replctl protect`, and for data nodes on which it has yet to run.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use crate::admin::client::Client;
+use crate::admin::inventory::Query;
+use crate::admin::{Connection, Finding, Role};
+use crate::control::common::{Probes, Subject};
+use crate::node::protection;
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// The pause between two queries to a host, unless that host is known to lack the service.
+const QUIET: Duration = Duration::from_secs(60);
+
+/// Starts the probe.
+pub(super) fn watch(probes: &Probes) {
+    let mut asked = BTreeMap::new();
+    probes.start(
+        "protect",
+        PERIOD,
+        move |subject| match protection::unfinished(&subject.config, &subject.node) {
+            Some(finding) => vec![finding],
+            None => not_joined(subject, &mut asked),
+        },
+    );
+}
+
+fn not_joined(subject: &Subject, asked: &mut BTreeMap<String, Instant>) -> Vec<Finding> {
+    let Subject {
+        config,
+        node,
+        status,
+    } = subject;
+    if config.service.is_none() || status.role != Role::Primary {
+        return Vec::new();
+    }
+    let lacks_service = |name| {
+        let mut client = Client::connect_remote(config, node, config.node(name).ok()?.1).ok()?;
+        let inventory = protection::ask(&mut client, &Query::default()).ok()?;
+        Some(inventory.section.is_empty())
+    };
+    asked.retain(|_, at| at.elapsed() < QUIET);
+    let mut findings = Vec::new();
+    for peer in status.peers.iter().filter(|p| p.role != Role::Witness) {
+        if peer.connection != Connection::Connected {
+            asked.remove(&peer.name);
+        } else if !asked.contains_key(&peer.name) {
+            if lacks_service(&peer.name) == Some(true) {
+                findings.push(protection::not_joined(config, &peer.name));
+            } else {
+                asked.insert(peer.name.clone(), Instant::now());
+            }
+        }
+    }
+    findings
+}

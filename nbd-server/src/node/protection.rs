@@ -1,0 +1,177 @@
+//! The part of `replctl protect` that `repld` shares: a host's inventory, the recorded step, and
+//! the findings that name the next command. Nothing here is an interface of this crate.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use nix::unistd::{Group, User};
+use serde::Deserialize;
+
+use crate::admin::client::Client;
+use crate::admin::inventory::{Account, Found, Inventory, Kind, NAMES_MAX, Query, Step, WORK};
+use crate::admin::protocol::{Request, Response};
+use crate::admin::{Advice, Code, Finding, Severity};
+use crate::config::section::Parts;
+use crate::config::{Config, Node};
+use crate::host::child;
+
+/// Packages take system ids upwards from 100 or downwards from 999, so these are rarely used.
+const SPARE_IDS: Range<u32> = 600..664;
+
+/// Returns the path of the record, which only `replctl` writes.
+#[must_use]
+pub fn record_path(node: &Node) -> PathBuf {
+    node.data_dir.join("protect.json")
+}
+
+/// Returns the path of the file that a running `replctl protect` keeps locked.
+#[must_use]
+pub fn lock_path(node: &Node) -> PathBuf {
+    node.data_dir.join("protect.lock")
+}
+
+fn step(node: &Node) -> io::Result<Step> {
+    #[derive(Deserialize)]
+    struct Stored {
+        step: Step,
+    }
+    match std::fs::read(record_path(node)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Step::Idle),
+        bytes => Ok(serde_json::from_slice::<Stored>(&bytes?)?.step),
+    }
+}
+
+/// Reads the config file as it is now.
+///
+/// # Errors
+/// Returns the reason if the file cannot be read or split.
+pub fn read_parts(config: &Config) -> Result<Parts, String> {
+    let bytes = Config::read(&config.file).map_err(|error| error.to_string())?;
+    let parts = Config::text(&bytes).and_then(|text| Parts::of(&text));
+    parts.ok_or_else(|| {
+        let file = config.file.display();
+        format!("{file} must be valid, with the service's keys below a line [service]: edit it")
+    })
+}
+
+/// Returns the name of a user or group on this host.
+#[must_use]
+pub fn name_of(kind: Kind, id: u32) -> Option<String> {
+    Some(match kind {
+        Kind::User => User::from_uid(id.into()).ok()??.name,
+        Kind::Group => Group::from_gid(id.into()).ok()??.name,
+    })
+}
+
+fn id_of(kind: Kind, name: &str) -> Option<u32> {
+    Some(match kind {
+        Kind::User => User::from_name(name).ok()??.uid.as_raw(),
+        Kind::Group => Group::from_name(name).ok()??.gid.as_raw(),
+    })
+}
+
+/// Returns systemd's load state of a unit, such as `loaded`, `masked` or `not-found`.
+///
+/// # Errors
+/// Returns the reason if systemd does not answer.
+pub fn load_state(unit: &str) -> Result<String, String> {
+    let ask = || {
+        let mut command = Command::new("systemctl");
+        command.args(["show", "-p", "LoadState", "--value", "--", unit]);
+        command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
+        let mut shown = command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        child::finish(&mut shown, WORK, || false)?;
+        let output = shown.wait_with_output()?;
+        let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+        match output.status.success() {
+            true => Ok(text(&output.stdout)),
+            false => Err(io::Error::other(text(&output.stderr))),
+        }
+    };
+    ask().map_err(|error| format!("cannot ask systemd about {unit}: {error}"))
+}
+
+/// Answers a query about this host. This can block.
+///
+/// # Errors
+/// Returns the reason if the query is too long, or systemd or a file cannot be read.
+pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventory, String> {
+    if query.units.len().max(query.accounts.len()) > NAMES_MAX {
+        return Err(format!(
+            "at most {NAMES_MAX} units and {NAMES_MAX} file owners can be compared"
+        ));
+    }
+    let mut unusable_units = Vec::new();
+    for unit in &query.units {
+        let state = load_state(unit)?;
+        if state != "loaded" {
+            unusable_units.push((unit.clone(), state));
+        }
+    }
+    let find = |account: &Account| Found {
+        id: id_of(account.kind, &account.name),
+        name: name_of(account.kind, account.id),
+    };
+    let is_spare = |id: &u32| {
+        name_of(Kind::User, *id)
+            .or(name_of(Kind::Group, *id))
+            .is_none()
+    };
+    let candidates = SPARE_IDS.filter(|_| !query.accounts.is_empty());
+    Ok(Inventory {
+        unusable_units,
+        accounts: query.accounts.iter().map(find).collect(),
+        spare_ids: candidates.filter(is_spare).collect(),
+        section: read_parts(config)?.section,
+        step: step(node)
+            .map_err(|e| format!("cannot read {}: {e}", record_path(node).display()))?,
+    })
+}
+
+/// Sends a query to another host.
+///
+/// # Errors
+/// Returns the reason and the remedy if there is no inventory.
+pub fn ask(client: &mut Client, query: &Query) -> Result<Inventory, String> {
+    let query = query.clone();
+    let sent = client.submit(&Request::Inventory { query });
+    match sent.and_then(|()| client.receive(Some(WORK))) {
+        Ok(Response::Inventory(answer)) => answer,
+        Ok(Response::Error(_)) => Err(
+            "its repld refuses the query; install this version there, and run replctl restart"
+                .to_owned(),
+        ),
+        Ok(_) => Err("its answer is no inventory; install this version there".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Reports a `replctl protect` that has not finished on this host.
+pub(crate) fn unfinished(config: &Config, node: &Node) -> Option<Finding> {
+    let (verb, name) = (step(node).ok()?.continuation()?, &node.name);
+    let lock = File::open(lock_path(node)).map(|lock| lock.try_lock_shared());
+    if matches!(lock, Ok(Err(TryLockError::WouldBlock))) {
+        let text = format!("replctl {verb} is running on {name}");
+        return Some(Finding::new(Code::Unprotected, Severity::Notice, text, ""));
+    }
+    let text = format!("replctl {verb} did not finish on {name}, so the service may be stopped");
+    Some(next_command(config, name, &text, "finish it", verb))
+}
+
+/// Reports a data node whose config lacks the service.
+pub(crate) fn not_joined(config: &Config, host: &str) -> Finding {
+    let text = format!("{host} cannot take over the service, because its config has no [service]");
+    next_command(config, host, &text, "set it up for the service", "protect")
+}
+
+fn next_command(config: &Config, host: &str, text: &str, what: &str, verb: &str) -> Finding {
+    let remedy = format!("run replctl {verb} on {host}");
+    let advice = Advice::replctl(config, host, what, &format!("{verb} --yes"));
+    Finding::new(Code::Unprotected, Severity::Degraded, text, remedy).with_advice([advice])
+}

@@ -1,0 +1,273 @@
+//! The state of one run of `replctl protect`, and its changes to the config and the daemons.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use nbd_server::admin::Role;
+use nbd_server::admin::client::status_of;
+use nbd_server::admin::service::ServiceReport;
+use nbd_server::config::{Config, ConfigError, Node};
+use nbd_server::internal::admin::Request;
+use nbd_server::internal::config::{Declared, VolumeMount, full_unit_name};
+use nbd_server::internal::host::durable;
+use nbd_server::internal::protection::{Step, lock_path, read_parts};
+use nbd_server::tls::identity::replctl;
+
+use super::record::Record;
+use super::tree::cannot;
+use super::units::UnitState;
+use super::{systems, units};
+use crate::actions::Subject;
+use crate::output::{print, readable};
+use crate::programs::within;
+use crate::send::send;
+use crate::{Failure, failover, init, restart};
+
+/// How long to wait for the lock. `repld` tests it for an instant.
+const LOCK_WAIT: Duration = Duration::from_secs(2);
+const PROMOTE_TIMEOUT_MS: u64 = 60_000;
+/// How long `repld` or `auto-failover` may take to be ready after its start.
+pub(super) const DAEMON_WAIT: Duration = Duration::from_secs(60);
+/// How long a refused restart is repeated. A detached client's connection ends a moment later.
+const RESTART_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) struct Job<'a> {
+    pub(super) config: &'a Config,
+    pub(super) node: &'a Node,
+    pub(super) record: Record,
+    /// The parsed section of the record.
+    pub(super) service: Declared,
+    /// The unit of `auto-failover`.
+    pub(super) failover_unit: String,
+    /// The mounts, each with only the directories that this run copies.
+    pub(super) pending: Vec<VolumeMount>,
+    /// The Unix time from which changes may be missing in the copy.
+    pub(super) copied_seconds: Option<i64>,
+    /// Set by a termination signal.
+    pub(super) interrupted: Arc<AtomicBool>,
+    /// Keeps a second `replctl protect` out.
+    pub(super) lock: File,
+}
+
+impl Subject for Job<'static> {
+    type Of<'a> = Job<'a>;
+}
+
+pub(super) type Actions = crate::actions::Actions<Job<'static>>;
+
+/// The work of one run, before the operator has confirmed it.
+pub(super) struct Plan {
+    /// The text above the list of actions.
+    pub(super) summary: String,
+    pub(super) warnings: Vec<String>,
+    /// The end of the sentence "If you continue, ...".
+    pub(super) effect: String,
+    /// The step that is recorded before the first action.
+    pub(super) step: Step,
+    pub(super) actions: Actions,
+    /// Runs after a failed action, and returns a sentence about the state of the service.
+    pub(super) recover: fn(&mut Job<'_>) -> Result<String, Failure>,
+    /// The text after the last action.
+    pub(super) outcome: String,
+}
+
+/// Prints a line. A lost terminal must not leave the service stopped.
+pub(super) fn say(text: &str) {
+    let _ = print(&readable(format!("{text}\n")));
+}
+
+/// The recovery of a plan that only has to be repeated.
+pub(super) fn advise_repeat(job: &mut Job<'_>) -> Result<String, Failure> {
+    let verb = job.record.step.continuation().unwrap_or("protect");
+    Ok(format!(
+        "Fix that, and run `{}` to continue",
+        job.command(verb)
+    ))
+}
+
+impl<'a> Job<'a> {
+    pub(super) fn open(config: &'a Config, node: &'a Node) -> Result<Self, Failure> {
+        let unit = init::start::unit(config).ok_or_else(|| {
+            Failure::Usage(
+                "protect needs the config in /etc/replicator, where the units read it".into(),
+            )
+        })?;
+        let path = lock_path(node);
+        let lock = File::create(&path).map_err(cannot("write", &path))?;
+        let busy = "another replctl protect, or its rsync, is running on this host: wait for it";
+        within(LOCK_WAIT, || {
+            lock.try_lock().map_err(|_| Failure::Failed(busy.into()))
+        })?;
+        Ok(Self {
+            config,
+            node,
+            record: Record::load(node)?,
+            service: Declared::default(),
+            failover_unit: unit.replace("repld@", "replicator-failover@"),
+            pending: Vec::new(),
+            copied_seconds: None,
+            interrupted: Arc::default(),
+            lock,
+        })
+    }
+
+    pub(super) fn command(&self, arguments: &str) -> String {
+        format!("{} {arguments}", replctl(self.config))
+    }
+
+    pub(super) fn reach(&mut self, step: Step) -> Result<(), Failure> {
+        self.record.save(self.node, step)
+    }
+
+    pub(super) fn save(&mut self) -> Result<(), Failure> {
+        self.reach(self.record.step)
+    }
+
+    /// Records that this host is protected. Its local directories are old from now on.
+    pub(super) fn finish(&mut self) -> Result<(), Failure> {
+        self.record.copies.clear();
+        self.record.asides.clear();
+        self.record.formatting = None;
+        self.reach(Step::Protected)
+    }
+
+    pub(super) fn check_interrupt(&self) -> Result<(), Failure> {
+        match self.interrupted.load(Ordering::Relaxed) {
+            true => Err(Failure::Failed("interrupted".into())),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the section of the config file, or else that of an unfinished run.
+    pub(super) fn own_section(&self) -> Result<Option<String>, Failure> {
+        if self.config.service.is_some() {
+            return Ok(Some(
+                read_parts(self.config).map_err(Failure::Failed)?.section,
+            ));
+        }
+        Ok(self
+            .record
+            .step
+            .continuation()
+            .map(|_| self.record.section.clone()))
+    }
+
+    /// Checks a section with the config's parser, and makes it the one of this run.
+    pub(super) fn use_section(&mut self, section: String) -> Result<(), Failure> {
+        let mut parts = read_parts(self.config).map_err(Failure::Failed)?;
+        parts.section = section;
+        let config =
+            Config::parse(&self.config.file, &parts.text()).map_err(|error| match error {
+                // The file does not have that line yet.
+                ConfigError::Refused { refusal, .. } => Failure::Usage(refusal.to_string()),
+                other => other.into(),
+            })?;
+        let scripted =
+            "another host runs the unit or command of [failover]: remove that table there";
+        self.service = config.service.ok_or(Failure::Failed(scripted.into()))?;
+        self.record.section = parts.section;
+        Ok(())
+    }
+
+    /// Replaces the section in the config file. An empty text removes it.
+    pub(super) fn write_section(&self, section: &str) -> Result<(), Failure> {
+        let (file, mut parts) = (
+            &self.config.file,
+            read_parts(self.config).map_err(Failure::Failed)?,
+        );
+        let old = std::mem::replace(&mut parts.section, section.to_owned());
+        let write = || {
+            if old.lines().eq(section.lines()) {
+                return durable::sync_name(file);
+            }
+            let before = std::fs::metadata(file)?;
+            let mode = before.mode() & 0o777;
+            if !old.is_empty() {
+                durable::write(
+                    &file.with_extension("old-service"),
+                    old.as_bytes(),
+                    mode,
+                    true,
+                )?;
+            }
+            durable::write(file, parts.text().as_bytes(), mode, true)?;
+            std::os::unix::fs::chown(file, Some(before.uid()), Some(before.gid()))?;
+            std::fs::set_permissions(file, before.permissions())
+        };
+        write().map_err(cannot("write", file))
+    }
+
+    /// Removes the drop-ins of units that the config file no longer lists.
+    pub(super) fn remove_drop_ins(&self) -> Result<(), Failure> {
+        failover::update_drop_ins(&Config::load(&self.config.file)?, self.node)
+            .map_err(Failure::Failed)
+    }
+
+    pub(super) fn directories(&self) -> Vec<PathBuf> {
+        self.service
+            .mounts
+            .iter()
+            .flat_map(|mount| mount.directories.clone())
+            .collect()
+    }
+
+    /// Returns the service's units, and those that would start them. Notes the state of each one
+    /// that the record lacks.
+    pub(super) fn note_units(&mut self) -> Result<Vec<String>, Failure> {
+        let mut names = Vec::new();
+        for starter in systems::of_units(&self.service.units)
+            .iter()
+            .flat_map(|s| &s.starters)
+        {
+            names.extend(units::find(&full_unit_name(starter))?);
+        }
+        for unit in &self.service.units {
+            names.extend(units::triggers(unit)?);
+        }
+        names.sort();
+        names.retain(|name| !self.service.units.contains(name));
+        names.extend(self.service.units.clone());
+        for name in &names {
+            if self.record.units.iter().all(|unit| unit.name != *name) {
+                self.record.units.push(UnitState::of(name));
+            }
+        }
+        Ok(names)
+    }
+
+    /// Returns the report of this host's `auto-failover`, if that runs.
+    pub(super) fn report(&self) -> Option<ServiceReport> {
+        restart::service_view(self.node)?.report
+    }
+
+    /// Runs `systemctl WORDS...` for the unit of `auto-failover`.
+    pub(super) fn failover(&self, words: &[&str]) -> Result<(), Failure> {
+        units::systemctl(words, &self.failover_unit)
+    }
+
+    pub(super) fn is_primary(&self) -> Result<bool, Failure> {
+        Ok(status_of(self.node)?.role == Role::Primary)
+    }
+
+    pub(super) fn promote(&self) -> Result<(), Failure> {
+        let (timeout_ms, force) = (PROMOTE_TIMEOUT_MS, false);
+        if !self.is_primary()? {
+            send(self.node, &Request::Promote { timeout_ms, force })?;
+        }
+        Ok(())
+    }
+
+    /// Restarts `repld` in place, because it reads the section only at its start.
+    pub(super) fn restart_repld(&self) -> Result<(), Failure> {
+        let before = status_of(self.node)?;
+        within(RESTART_WAIT, || {
+            let restarted = nbd_server::restart::request(self.node, &Default::default());
+            restarted.map_err(|error| Failure::Failed(format!("replctl restart failed: {error}")))
+        })?;
+        restart::await_rejoined(self.node, &before)
+    }
+}

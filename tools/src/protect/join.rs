@@ -1,0 +1,118 @@
+//! The plan for each further host: takes the section from a protected host, and copies no data.
+
+use std::time::Duration;
+
+use nbd_server::admin::Code;
+use nbd_server::admin::client::Client;
+use nbd_server::admin::service::Phase;
+use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::protection::Step;
+
+use super::args::ProtectArgs;
+use super::hosts::{Host, Others};
+use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
+use super::tree::Survey;
+use super::{checks, network, section, units};
+use crate::Failure;
+use crate::programs::{unit_is, within};
+
+/// How long the Primary may take to notice that this host has the section.
+const NOTICE_WAIT: Duration = Duration::from_secs(10);
+
+/// Returns the host whose section this one has to take, if there is one.
+pub(super) fn model<'a>(job: &Job<'_>, others: &'a Others<'a>) -> Option<&'a Host<'a>> {
+    let hosts = || others.hosts.iter().filter(|host| !host.section.is_empty());
+    let serves = |host: &&Host<'_>| {
+        host.report
+            .as_ref()
+            .is_some_and(|r| r.phase == Phase::Running)
+    };
+    let is_new = job.config.service.is_none() || job.record.step == Step::Joining;
+    hosts()
+        .find(serves)
+        .or(hosts().find(|host| is_new && host.step == Step::Protected))
+}
+
+/// Runs all checks, and returns the plan. Returns `None` if this host has joined already.
+pub(super) fn plan(
+    job: &mut Job<'_>,
+    others: &Others<'_>,
+    model: &Host<'_>,
+    args: &ProtectArgs,
+) -> Result<Option<Plan>, Failure> {
+    let (me, other) = (&job.node.name, model.node.clone());
+    job.use_section(model.section.clone())?;
+    section::check_agrees(&args.options, &job.service, &other.name)?;
+    checks::programs(job, &[])?;
+    checks::directories(job)?;
+    network::check(&job.service)?;
+    others.compare(&job.service, &Survey::of(job.directories())?, Some(&other))?;
+    let (names, outcome) = (
+        job.note_units()?,
+        format!("{me} can take over the service."),
+    );
+    if job.record.step == Step::Protected
+        && job.config.service.as_ref() == Some(&job.service)
+        && job.report().is_some()
+        && unit_is("is-enabled", &job.failover_unit)
+    {
+        say(&outcome);
+        return Ok(None);
+    }
+    let summary = format!(
+        "{} has protected this service. The files of {me} stay, but are not used.\n\n{}",
+        other.name, job.record.section
+    );
+    let mut actions = Actions::default();
+    if !names.is_empty() {
+        actions.add(
+            format!("disable and stop {}", names.join(", ")),
+            move |_| units::retire(&names),
+        );
+    }
+    let text = format!(
+        "write [service] to {}, and restart repld",
+        job.config.file.display()
+    );
+    actions.add(text, |job| {
+        job.failover(&["stop"])?;
+        job.write_section(&job.record.section)?;
+        job.restart_repld()
+    });
+    actions.add(format!("enable {}", job.failover_unit), move |job| {
+        job.failover(&["enable", "--now"])?;
+        let absent = format!(
+            "auto-failover does not run; see `journalctl -u {}`",
+            job.failover_unit
+        );
+        within(DAEMON_WAIT, || {
+            job.report().ok_or(Failure::Failed(absent.clone()))
+        })?;
+        job.finish()?;
+        // Otherwise the next `status` could still ask for this command.
+        let _ = within(NOTICE_WAIT, || {
+            let mut client = Client::connect_remote(job.config, job.node, &other)?;
+            let Response::Status(report) = client.request(&Request::Status)? else {
+                return Ok(());
+            };
+            let open = report
+                .findings
+                .iter()
+                .filter(|f| f.code() == Some(Code::Unprotected));
+            let is_named = open
+                .flat_map(|f| &f.advice)
+                .any(|step| step.host == job.node.name);
+            (!is_named).then_some(()).ok_or(Failure::UnexpectedAnswer)
+        });
+        Ok(())
+    });
+    Ok(Some(Plan {
+        summary,
+        warnings: checks::restart_warnings(job),
+        effect: format!("{me} stops its own units, and stands by for that service"),
+        step: Step::Joining,
+        actions,
+        recover: advise_repeat,
+        outcome,
+    }))
+}
