@@ -25,10 +25,9 @@ END
 chmod +x "$T/serve"
 # The nodes may draw the same ports, so the pages use another address.
 port=$(free_ports 3)
-MORE_CONFIG="lease_ms = 5000
+MORE_CONFIG="lease_ms = 10000
 [failover]
 command = \"$T/serve\"
-start_delay_ms = 0
 stop_timeout_ms = 60000
 [web]
 listen = \"127.0.0.2:$port\"
@@ -49,6 +48,7 @@ for n in "${names[@]}"; do
 done
 at_end "kill ${pids[*]}; wait ${pids[*]}"
 page=http://127.0.0.2:$((port + 2))/
+wait_for 30 "the service has mounted the volume" mountpoint -q "$T/pbx-a/files"
 wait_for 10 "the page of pbx-c" curl -sfo /dev/null "$page"
 
 /usr/bin/python3 "$here/clients/web_move.py" "$page" "$T" "${SHOTS:-$T}" || die "the browser"

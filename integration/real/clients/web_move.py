@@ -21,6 +21,8 @@ FLAGS = [
     "--disable-gpu",
     "--disable-dev-shm-usage",
     "--no-proxy-server",
+    "--no-first-run",
+    "--disable-extensions",
     "--disable-background-networking",
     "--disable-component-update",
 ]

@@ -8,7 +8,9 @@ need_root
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 
-METRICS="$T/%n.metrics" MORE_CONFIG='lease_ms = 5000' cluster 16MiB data=32MiB
+MORE_CONFIG="lease_ms = 5000
+[metrics]
+listen = '$T/%n.metrics'" cluster 16MiB data=32MiB
 promote pbx-a
 files="$T/my \"files\""
 mkdir "$files" "$T/bound"

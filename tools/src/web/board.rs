@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nbd_server::admin::Report;
-use nbd_server::admin::service::ServiceView;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Silence;
 use nbd_server::internal::admin::activity::Minute;
@@ -25,8 +24,6 @@ pub(super) struct NodeInfo {
     pub(super) disk: Option<Result<Arc<Report>, Silence>>,
     /// The report from the node's web server, or the reason why the request failed.
     pub(super) host: Option<Result<Arc<Facts>, String>>,
-    /// The state of the managed service on the node, if it is known.
-    pub(super) service: Option<ServiceView>,
     /// The node's I/O by minute, the current minute first. Empty if it is not known.
     pub(super) last_hour: Arc<[Minute]>,
 }

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nbd_server::admin::Report;
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::remote::OLDER_PAUSE;
-use nbd_server::admin::service::{ServiceRequest, ServiceView};
-use nbd_server::admin::{Report, Role};
 use nbd_server::config::Config;
 use nbd_server::internal::admin::activity::Minute;
 use nbd_server::internal::admin::{Request, Response, Silence, SilenceKind};
@@ -20,10 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause between requests for the last hour, which is much larger than a status.
 const HOUR_EVERY: Duration = Duration::from_secs(5);
 
-/// A connection to a node, with the answers that accompany its status.
+/// A connection to a node, with the last hour that it has reported.
 struct Connection {
     client: Client,
-    service: Option<ServiceView>,
     last_hour: Arc<[Minute]>,
     hour_due: Instant,
 }
@@ -52,10 +50,8 @@ pub(super) async fn follow(board: Arc<Board>, node: usize) {
         };
         board.note(node, |info| {
             info.disk = Some(disk);
-            let more = connection
-                .as_ref()
-                .map(|c| (c.service.clone(), Arc::clone(&c.last_hour)));
-            (info.service, info.last_hour) = more.unwrap_or_default();
+            let minutes = connection.as_ref().map(|c| Arc::clone(&c.last_hour));
+            info.last_hour = minutes.unwrap_or_default();
         });
         tokio::time::sleep(pause).await;
     }
@@ -69,17 +65,16 @@ fn ask(
     connection: Option<Connection>,
 ) -> Result<(Connection, Report), Silence> {
     if let Some(connection) = connection
-        && let Ok(answer) = connection.poll(config)
+        && let Ok(answer) = connection.poll()
     {
         return Ok(answer);
     }
     let connection = Connection {
         client: connect(config, me, node)?,
-        service: None,
         last_hour: Arc::default(),
         hour_due: Instant::now(),
     };
-    Ok(connection.poll(config)?)
+    Ok(connection.poll()?)
 }
 
 /// Connects to the local `repld` through its admin socket, or to a remote `repld` at its
@@ -98,20 +93,11 @@ impl Connection {
         self.client.receive(Some(PATIENCE))
     }
 
-    fn poll(mut self, config: &Config) -> Result<(Self, Report), ClientError> {
+    fn poll(mut self) -> Result<(Self, Report), ClientError> {
         let Response::Status(report) = self.request(&Request::Status)? else {
             return Err(ClientError::Closed);
         };
         // A node closes the connection after a request that it does not know.
-        if report.role == Role::Witness || report.is_version_0_1() {
-            return Ok((self, *report));
-        }
-        let request = ServiceRequest::Show;
-        if config.failover.is_some()
-            && let Response::Service(view) = self.request(&Request::Service { request })?
-        {
-            self.service = Some(view);
-        }
         if report.file_systems.is_some()
             && Instant::now() >= self.hour_due
             && let Response::LastHour(minutes) = self.request(&Request::LastHour)?

@@ -40,21 +40,42 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<
 
 /// Renders the state on each host that has processes of the service.
 fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
-    let phase = |info: &NodeInfo| Some(info.service.as_ref()?.report.as_ref()?.phase);
-    let nodes = board.config.nodes.iter().zip(infos);
-    let active = Vec::from_iter(nodes.clone().filter_map(|(node, info)| match phase(info)? {
-        Phase::Running => Some(("good", "Runs", node)),
-        Phase::Starting => Some(("warn", "Starts", node)),
-        Phase::Stopping => Some(("warn", "Stops", node)),
-        _ => None,
+    let hosts = board
+        .config
+        .nodes
+        .iter()
+        .zip(infos)
+        .filter(|(node, _)| node.role == NodeRole::Data);
+    let hosts = Vec::from_iter(hosts.map(|(node, info)| {
+        (
+            node,
+            info.disk
+                .iter()
+                .flatten()
+                .find_map(|report| report.service.as_ref()),
+        )
     }));
-    let mut hosts = nodes.filter(|(node, _)| node.role == NodeRole::Data);
-    let is_known = hosts.all(|(_, info)| phase(info).is_some());
+    let active = Vec::from_iter(hosts.iter().filter_map(
+        |&(node, service)| match service?.phase? {
+            Phase::Starting => Some(("warn", "Starts", node)),
+            Phase::Stopping => Some(("warn", "Stops", node)),
+            _ if service?.down => Some(("bad", "Does not answer", node)),
+            Phase::Running => Some(("good", "Runs", node)),
+            _ => None,
+        },
+    ));
+    let is_known = hosts
+        .iter()
+        .all(|(_, service)| service.is_some_and(|s| s.phase.is_some()));
+    let in_maintenance = hosts
+        .iter()
+        .any(|(_, service)| service.is_some_and(|s| s.maintenance));
     html! {
         div #service-state {
             @for (class, verb, node) in &active {
                 p.service { span class={ "dot " (class) } {} span.name { (verb) " on " (name(&node.name)) } }
             }
+            @if in_maintenance { p.why { "In maintenance: a failed service is neither restarted nor moved." } }
             @if active.is_empty() {
                 p.service {
                     span.dot.warn {}
