@@ -105,12 +105,12 @@ pub(super) fn run_if_asked() -> Option<u8> {
     let mut paths = std::env::args_os().skip(1).map(PathBuf::from);
     let (file, run_dir) = (paths.next()?, paths.next()?);
     let is_mounted = |record: Record| record.is_ready && storage::fault(&record).is_none();
-    // A config with a typing error must not open the gate.
+    // A config with a typing error, or on a disk that is still locked, must not open the gate.
     let is_listed = || match Config::load(&file) {
         Ok(config) => config
             .service
             .is_some_and(|service| service.units.contains(&unit)),
-        Err(_) => file.exists(),
+        Err(_) => file.exists() || nbd_server::mounts::unmounted_above(&file, &file).is_some(),
     };
     if Record::load(&run_dir).is_some_and(is_mounted) || !is_listed() {
         return Some(0);
