@@ -26,24 +26,31 @@ answered() {
 
 sql() { on "$active" setpriv --reuid kamailio --regid kamailio --clear-groups "$pgbin/psql" -h /run/postgresql -v ON_ERROR_STOP=1 -AtF ' ' kamailio "$@"; }
 
-# pick_up NAME: creates this round's accounts, starts a call, and starts the registering phones
-pick_up() {
-    round=$T/$1
-    mkdir "$round"
+# enrol NAME COUNT: creates the accounts of the caller, the callee and COUNT more phones, and their
+# files in $round
+enrol() {
     # Each 20 ms of the caller's audio contains its own sequence number.
     /usr/bin/python3 -c 'for i in range(3000): print(end=f"{i:06} " * 22 + f"{i:06}")' > "$round/speech.ulaw"
     sql -q << END || die "no accounts for the phones"
 insert into subscriber (username, domain, ha1)
     select name, 'pbx.example', md5(name || ':pbx.example:secret')
-    from (select 'caller1' union select 'callee1' union select '$1-' || n from generate_series(1, 4000) n) as names(name)
+    from (select 'caller1' union select 'callee1' union select '$1-' || n from generate_series(1, $2) n) as names(name)
     on conflict do nothing;
 END
     # Real accounts are old, so a checkpoint keeps these out of the recovery after the loss.
     on "$active" setpriv --reuid postgres --regid postgres --clear-groups "$pgbin/psql" -q -h /run/postgresql -c checkpoint postgres || die "no checkpoint"
     accounts callee1 > "$round/callee.csv"
     # shellcheck disable=SC2046 # one word each
-    accounts $(seq -f "$1-%g" 4000) > "$round/phones.csv"
-    (phone register callee-register -p 5070 -inf callee.csv -key port 5070 -m 1) || die "the callee does not register"
+    accounts $(seq -f "$1-%g" "$2") > "$round/phones.csv"
+}
+register_callee() (phone register callee-register -p 5071 -mp 9000 -inf callee.csv -key port 5070 -m 1)
+
+# pick_up NAME: creates this round's accounts, starts a call, and starts the registering phones
+pick_up() {
+    round=$T/$1
+    mkdir "$round"
+    enrol "$1" 4000
+    register_callee || die "the callee does not register"
     phone callee callee -p 5070 -mp 6000 -rtp_echo -m 1 &
     callee=$!
     phone caller caller -p 5080 -mp 7000 -m 1 &

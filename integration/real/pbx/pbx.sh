@@ -9,6 +9,7 @@
 #
 #   --plant "NAME..."   one loss with these faults: registrations calls ports recordings cache
 #   --rounds N          N losses; prints the medians of the phones' outage and of its steps
+#   --lease MS          sets lease_ms, and leaves disk_timeout_ms at its default
 #   --loss WHAT         instead of a power cut, kills repld (repld) or the SIP server (pbx), or
 #                       stops auto-failover (stop)
 #   --pacemaker         uses Corosync and Pacemaker instead of `replctl auto-failover`
@@ -17,10 +18,11 @@
 . "$here/cluster-hosts.sh"
 . "$here/cluster-install.sh"
 . "$here/cluster-faults.sh"
+. "$here/pbx/pbx-hosts.sh"
 . "$here/pbx/pbx-pacemaker.sh"
 . "$here/pbx/pbx-phones.sh"
 
-planted=() rounds=1 SWEEP=${SWEEP:-0} loss=power pacemaker=
+planted=() rounds=1 SWEEP=${SWEEP:-0} loss=power
 while [ $# -gt 0 ]; do
     case $1 in
         --pacemaker)
@@ -30,59 +32,15 @@ while [ $# -gt 0 ]; do
             ;;
         --plant) read -ra planted <<< "$2" ;;
         --rounds) rounds=$2 ;;
+        --lease) timeouts="lease_ms = $2" ;;
         --loss) loss=$2 ;;
-        *) echo "usage: pbx.sh [--pacemaker] [--plant \"NAME...\" | --rounds N] [--loss power|repld|pbx|stop]" >&2; exit 2 ;;
+        *) echo "usage: pbx.sh [--pacemaker] [--plant \"NAME...\" | --rounds N] [--lease MS] [--loss power|repld|pbx|stop]" >&2; exit 2 ;;
     esac
     shift 2
 done
 
-need_root
-need nbdfuse losetup fusermount3 mkfs.ext4 blkid setpriv unshare nsenter ip bridge arping corosync-keygen \
-    kamailio kamcmd rtpengine redis-server sipp baresip dnsmasq
-[ -z "$pacemaker" ] || need corosync pacemakerd crm crm_mon crm_verify crmadmin xmllint
-[ -e /dev/fuse ] || skip "no /dev/fuse"
-ls /usr/lib/*/kamailio/modules/db_postgres.so > /dev/null 2>&1 || skip "no package kamailio-postgres-modules"
-pgbin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
-[ -x "$pgbin/postgres" ] || skip "no PostgreSQL server"
-unshare --net --mount --pid --fork true 2> /dev/null || skip "no namespaces of one's own here"
-scratch
-# The database, the SIP server and the recorder run as their own users, which need access.
-chmod 755 "$T"
-vip=192.168.1.100
+install_pbx
 python() { /usr/bin/python3 "$here/pbx.py" "$@"; }
-freezers='' data_hosts=("${names[@]}")
-
-# said LANGUAGE NAME: prints a block of docs/guides/pbx.md
-# run_said HOST NAME: runs such a block on the host
-said() { page=$(realpath "$here/../../docs/guides/pbx.md") block "$@"; }
-run_said() { said sh "$2" > "$T/$2.sh" && on "$1" sh -ex "$T/$2.sh" > "$T/$2.log" 2>&1 || die "$2, as docs/guides/pbx.md has it"; }
-
-network
-{
-    echo 'resource = "pbx"'
-    for i in 1 2 3; do
-        printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
-            "${names[i - 1]}" $net $i "$T"
-    done
-    # The volume from install.md. pbx-setup.sh tests the steps that add the rest to a running
-    # cluster.
-    printf '\n[[volume]]\nname = "data"\nsize = "512MiB"\n\n'
-    # No early start under Pacemaker, which cannot signal the promotion to a running service.
-    said toml volumes | sed "s/256GiB/128MiB/; ${pacemaker:+/^early = /d}"
-    printf '\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "128MiB"\n'
-    # The disk timeout is long because all nodes share one disk with other tests.
-    printf '\n[policy]\nmemory = "96MiB"\ndisk_timeout_ms = 30000\n\n[tls]\ninsecure = true\n'
-} > "$T/pbx.toml"
-lay_out
-# The stand-in for apt-get only checks that the packages are installed.
-printf '#!/bin/sh\nshift && exec dpkg-query -W "$@"\n' > "$T/usr/sbin/apt-get"
-chmod 755 "$T/usr/sbin/apt-get"
-# Save the settings as a Windows editor would, with a BOM and CRLF.
-{
-    printf '\xef\xbb\xbf'
-    { said sh env && printf '%s\n' 'DATA_DEVICE = "/run/host/disk0"' "RECORDINGS_DEVICE='/run/host/disk1'"; } | sed 's/$/\r/'
-} > "$T/etc/replicator/pbx.env"
-configure_corosync
 
 # plant NAME: makes a plausible mistake in the installed phone system. It takes effect at the next
 # start.
@@ -103,41 +61,15 @@ plant() {
 }
 for fault in "${planted[@]}"; do plant "$fault"; done
 
-say "three hosts boot, and the phone system is put on their disk"
-at_end "all_off"
-for n in "${names[@]}"; do
-    build_host "$n"
-    power_on "$n"
-done
-for n in "${names[@]}"; do wait_for 30 "$n answers" on "$n" replctl status > /dev/null 2>&1; done
-run_said "${names[0]}" packages
-run_said "${names[0]}" setup
-if [ -n "$pacemaker" ]; then
-    on "${names[0]}" replctl demote || die "demote"
-    pacemaker_joins
-else
-    for n in "${names[@]}"; do run_said "$n" start; done
-fi
+boot_pbx
 
-# has_address HOST: whether the host is up and has the virtual address
-has_address() { [ "${state[$1]:-off}" = up ] && on "$1" ip -o address show dev eth1 | grep -qF " $vip/"; }
-serves() {
-    for active in "${names[@]}"; do has_address "$active" && return; done
-    return 1
-}
 # moved HOST: whether another host serves, and this one does not
 moved() {
     for active in "${names[@]}"; do [ "$active" = "$1" ] || ! has_address "$active" || break; done
     [ "$active" != "$1" ] && has_address "$active" && ! has_address "$1"
 }
-# Whether both other hosts have caught up. Only then may the next host be lost.
-is_whole() {
-    local n
-    for n in "${names[@]}"; do [ "$n" = "$active" ] || caught_up "$n" "$active" || return; done
-}
 # stays HOST: whether the host still serves. A SIP server that dies alone is restarted in place.
 stays() { active=$1 && has_address "$1"; }
-ctl() { on "$1" replctl "${@:2}"; }
 
 # Prints the failover steps on $active, with their times.
 steps() {

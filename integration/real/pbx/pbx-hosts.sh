@@ -1,0 +1,91 @@
+# shellcheck shell=bash disable=SC2034,SC2154
+# Three hosts in namespaces that run tools/pbx, set up as in docs/guides/pbx.md. Source this file
+# after cluster-install.sh.
+
+vip=192.168.1.100
+freezers='' data_hosts=("${names[@]}")
+# Not empty if Pacemaker runs the service instead of `replctl auto-failover`.
+pacemaker=
+# The timeouts in [policy]. The disk timeout is long because all nodes share one disk with other
+# tests.
+timeouts='disk_timeout_ms = 30000'
+
+# said LANGUAGE NAME: prints a block of docs/guides/pbx.md
+# run_said HOST NAME: runs such a block on the host
+said() { page=$(realpath "$here/../../docs/guides/pbx.md") block "$@"; }
+run_said() { said sh "$2" > "$T/$2.sh" && on "$1" sh -ex "$T/$2.sh" > "$T/$2.log" 2>&1 || die "$2, as docs/guides/pbx.md has it"; }
+
+# Creates the network, and the files that all hosts share.
+install_pbx() {
+    need_root
+    need nbdfuse losetup fusermount3 mkfs.ext4 blkid setpriv unshare nsenter ip bridge arping corosync-keygen \
+        kamailio kamcmd rtpengine redis-server sipp baresip dnsmasq
+    [ -z "$pacemaker" ] || need corosync pacemakerd crm crm_mon crm_verify crmadmin xmllint
+    [ -e /dev/fuse ] || skip "no /dev/fuse"
+    ls /usr/lib/*/kamailio/modules/db_postgres.so > /dev/null 2>&1 || skip "no package kamailio-postgres-modules"
+    pgbin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
+    [ -x "$pgbin/postgres" ] || skip "no PostgreSQL server"
+    unshare --net --mount --pid --fork true 2> /dev/null || skip "no namespaces of one's own here"
+    scratch
+    # The database, the SIP server and the recorder run as their own users, which need access.
+    chmod 755 "$T"
+
+    network
+    {
+        echo 'resource = "pbx"'
+        for i in 1 2 3; do
+            printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
+                "${names[i - 1]}" $net $i "$T"
+        done
+        # The volume from install.md. pbx-setup.sh tests the steps that add the rest to a running
+        # cluster.
+        printf '\n[[volume]]\nname = "data"\nsize = "512MiB"\n\n'
+        # No early start under Pacemaker, which cannot signal the promotion to a running service.
+        said toml volumes | sed "s/256GiB/128MiB/; ${pacemaker:+/^early = /d}"
+        printf '\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "128MiB"\n'
+        printf '\n[policy]\nmemory = "96MiB"\n%s\n\n[tls]\ninsecure = true\n' "$timeouts"
+    } > "$T/pbx.toml"
+    lay_out
+    # The stand-in for apt-get only checks that the packages are installed.
+    printf '#!/bin/sh\nshift && exec dpkg-query -W "$@"\n' > "$T/usr/sbin/apt-get"
+    chmod 755 "$T/usr/sbin/apt-get"
+    # Save the settings as a Windows editor would, with a BOM and CRLF.
+    {
+        printf '\xef\xbb\xbf'
+        { said sh env && printf '%s\n' 'DATA_DEVICE = "/run/host/disk0"' "RECORDINGS_DEVICE='/run/host/disk1'"; } | sed 's/$/\r/'
+    } > "$T/etc/replicator/pbx.env"
+    configure_corosync
+}
+
+# Boots the hosts, and starts the phone system.
+boot_pbx() {
+    local n
+    say "three hosts boot, and the phone system is put on their disk"
+    at_end "all_off"
+    for n in "${names[@]}"; do
+        build_host "$n"
+        power_on "$n"
+    done
+    for n in "${names[@]}"; do wait_for 30 "$n answers" on "$n" replctl status > /dev/null 2>&1; done
+    run_said "${names[0]}" packages
+    run_said "${names[0]}" setup
+    if [ -n "$pacemaker" ]; then
+        on "${names[0]}" replctl demote || die "demote"
+        pacemaker_joins
+    else
+        for n in "${names[@]}"; do run_said "$n" start; done
+    fi
+}
+
+# has_address HOST: whether the host is up and has the virtual address
+has_address() { [ "${state[$1]:-off}" = up ] && on "$1" ip -o address show dev eth1 | grep -qF " $vip/"; }
+serves() {
+    for active in "${names[@]}"; do has_address "$active" && return; done
+    return 1
+}
+# Whether both other hosts have caught up. Only then may the next host be lost.
+is_whole() {
+    local n
+    for n in "${names[@]}"; do [ "$n" = "$active" ] || caught_up "$n" "$active" || return; done
+}
+ctl() { on "$1" replctl "${@:2}"; }
