@@ -129,6 +129,7 @@ codes! {
     OtherVolumes "other-volumes",
     NotConnected "not-connected",
     LostPackets "lost-packets",
+    PartlyEncrypted "partly-encrypted",
 }
 
 impl Code {

@@ -5,7 +5,9 @@
 //! create.
 
 mod backing_files;
+mod block_stack;
 mod contents;
+mod encryption;
 mod host;
 mod peers;
 mod running;
@@ -219,6 +221,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
         findings.extend(contents::check(config, node));
     }
     findings.extend(open_data_dir(node));
+    findings.extend(encryption::check(config, node));
     findings.extend(host::check(config, running));
     findings.extend(services::check(config, running));
     if let Some(declared) = config.service.as_ref().filter(|_| is_data_node(node)) {
