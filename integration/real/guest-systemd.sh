@@ -79,6 +79,8 @@ LimitMEMLOCK=infinity
 # Hosts with their own systemd create their control groups below this unit.
 Delegate=yes
 END
+    # A guest can define this function to prepare each boot of pbx-a.
+    ! declare -F before_systemd > /dev/null || before_systemd
     # An empty $container keeps systemd from detecting a container in the real machine's files.
     container='' exec /lib/systemd/systemd
 }
