@@ -6,7 +6,7 @@ make_hosts
 run pbx-a "cp target/release/* /usr/sbin/ && cp tools/systemd/{repld,replicator-{failover,attach}}@.service /etc/systemd/system/"
 sed -f $share/resize $share/block-2 > /etc/replicator/pbx.toml
 cat >> /etc/replicator/pbx.toml << 'END'
-lease_ms = 8000
+lease_ms = 15000
 [tls]
 insecure = true
 [service]

@@ -116,7 +116,7 @@ fn remove_all(left: &[State], say: &(dyn Fn(&str) + Sync)) {
         say(&if state.exists() {
             format!(
                 "the service has left {device} attached, and it is still in use: stop the programs \
-                 that have files on it open, or the service cannot start here"
+                 that have files on it open, or the next start here can fail"
             )
         } else {
             format!("detached {device}, which the service had used")

@@ -46,18 +46,12 @@ enum State {
 
 impl Addresses {
     pub(super) fn new(declared: &Declared, node: &Node, lease: Duration) -> Self {
+        let ips = declared.addresses.iter().map(|address| address.ip);
         Self {
             list: declared.addresses.clone(),
             interface: declared.interface.clone(),
             lifetime: lease + LIFETIME_MARGIN,
-            guard: Guard::new(
-                node,
-                declared
-                    .addresses
-                    .iter()
-                    .map(|address| address.ip)
-                    .collect(),
-            ),
+            guard: Guard::new(node, ips.collect(), lease),
             state: State::Unknown,
         }
     }

@@ -1,6 +1,6 @@
 //! The address guard: a process that removes the virtual addresses if `auto-failover` dies or hangs.
 //!
-//! `auto-failover` sends it a deadline in every round. The guard removes the addresses when that
+//! `auto-failover` keeps sending it a new deadline. The guard removes the addresses when that
 //! deadline passes, and when `repld` gives up the Primary's role before it. It never adds one.
 //!
 //! Under systemd the guard has a scope of its own, so a kill or freeze of the whole unit of
@@ -39,6 +39,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The pause before a guard that has failed is started again.
 const RESPAWN_PAUSE: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+/// A renewal can arrive an eighth of a lease before the old deadline, so orders must be more frequent.
+const ORDERS_PER_LEASE: u32 = 16;
 const ORDER_BYTES_MAX: usize = 8192;
 /// The guard has an eighth of a lease for its work, so it runs before other processes.
 const NICENESS: i32 = -20;
@@ -55,22 +57,34 @@ struct Order {
 pub(super) struct Guard {
     admin_socket: PathBuf,
     addresses: Vec<IpAddr>,
+    /// The pause between two orders, unless the deadline becomes earlier.
+    period: Duration,
+    /// The time and the deadline of the last order that was delivered.
+    sent: Option<(Moment, Moment)>,
     /// The thread that starts the guard's process, and waits for its end.
     parent: Option<JoinHandle<()>>,
 }
 
 impl Guard {
-    pub(super) fn new(node: &Node, addresses: Vec<IpAddr>) -> Self {
+    pub(super) fn new(node: &Node, addresses: Vec<IpAddr>, lease: Duration) -> Self {
         let admin_socket = node.admin_socket();
         Self {
             admin_socket,
             addresses,
+            period: lease / ORDERS_PER_LEASE,
+            sent: None,
             parent: None,
         }
     }
 
     /// Sends the deadline, and starts the guard if it is missing. Never blocks.
     pub(super) fn order(&mut self, until: Moment) -> Result<(), String> {
+        let now = Moment::now();
+        let is_current =
+            |(at, deadline): (Moment, _)| now < at.after(self.period) && deadline <= until;
+        if self.sent.is_some_and(is_current) {
+            return Ok(());
+        }
         let pid = std::process::id();
         let is_unit = std::env::var("SYSTEMD_EXEC_PID") == Ok(pid.to_string());
         let sent = self.send(&Order {
@@ -78,6 +92,7 @@ impl Guard {
             until,
             restartable: is_unit.then_some(pid.cast_signed()),
         });
+        self.sent = sent.is_ok().then_some((now, until));
         if sent.is_err() && self.parent.as_ref().is_none_or(JoinHandle::is_finished) {
             let admin_socket = self.admin_socket.clone();
             let thread = std::thread::Builder::new().name("guard".into());
@@ -87,7 +102,8 @@ impl Guard {
     }
 
     /// Tells the guard that the addresses are gone, and that no further order is due.
-    pub(super) fn release(&self) {
+    pub(super) fn release(&mut self) {
+        self.sent = None;
         // A guard that does not run needs no release.
         let _ = self.send(&Order {
             addresses: Vec::new(),

@@ -167,7 +167,11 @@ impl DeclaredService {
         let Some(current) = &mut self.current else {
             return;
         };
-        let is_needed = current.exchange.lock().needs_addresses;
+        let is_needed = {
+            let shared = current.exchange.lock();
+            // A lease that returns during the stop must not bring the addresses back.
+            shared.needs_addresses && (shared.is_wanted || !current.addresses.are_gone())
+        };
         let result = current.addresses.follow(situation.until, is_needed);
         let mut shared = current.exchange.lock();
         shared.has_lease = situation.until.is_some();
