@@ -29,7 +29,7 @@ set_up() {
         put $n /usr/local/bin "$here"/protect/{notes,interrupt}
         run $n "mkdir hooks && for p in systemctl rsync mount umount mkfs.ext4; do ln -s /usr/local/bin/interrupt hooks/\$p; done"
         run $n "useradd -r -N -u 500 notes && install -d -o notes $data '/opt/my notes' && ln -s '/opt/my notes' /etc/notes"
-        run $n "echo $n > $data/origin && ln $data/origin /etc/notes/link && systemctl enable --now notes"
+        run $n "echo $n > $data/origin && systemctl enable --now notes"
         run $n "$init"
         init=$(grep -- --secret "$T/commands.log" | tail -n 1)
         run $n "printf '\n[policy]\nlease_ms = 5000\ndisk_timeout_ms = 30000\n' >> $file && replctl adjust && cp $file first.toml"
@@ -44,7 +44,7 @@ refused() {
     grep -qF -- "$2" "$T/refused.log" || die "no '$2' from: $3"
 }
 shows() { on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | grep -F -- "$2" > /dev/null; }
-has_newest() { run "$1" "systemctl is-active notes && [ ! -e stale ] && grep -x pbx-a $data/origin && [ $data/origin -ef /etc/notes/link ]"; }
+has_newest() { run "$1" "systemctl is-active notes && [ ! -e stale ] && grep -x pbx-a $data/origin"; }
 is_protected() {
     has_newest "$1"
     run "$1" "[ $data -ef /srv/pbx$data ] && ! systemctl is-enabled notes && systemctl is-enabled replicator-failover@pbx"
@@ -90,7 +90,7 @@ round_trip() {
     origin=/proc/$(< "$T/pbx-a/init")/root$data/origin
     setfacl -m u:7:r "$origin" && setfattr -n user.kept -v yes "$origin" || die "no attributes"
     attributes=$(getfattr --absolute-names -d -m - "$origin")
-    run pbx-a "echo pbx | ${protect/--yes/}"
+    run pbx-a "ln $data/origin /etc/notes/link && echo pbx | ${protect/--yes/}"
     is_protected pbx-a
     wait_for 20 "status names the next host" shows pbx-b "pbx-b cannot take over"
     refused pbx-b "--address differs" "${protect/2.10/2.20}"
@@ -108,7 +108,7 @@ round_trip() {
     run pbx-a "$protect"
     move_to pbx-a
     run pbx-b "$undo"
-    run pbx-a "$undo && ls $data/from-b && [ \$(stat -c %U $data) = notes ]"
+    run pbx-a "$undo && ls $data/from-b && [ \$(stat -c %U $data) = notes -a $data/origin -ef /etc/notes/link ]"
     [ "$(getfattr --absolute-names -d -m - "$origin")" = "$attributes" ] || die "attributes were lost"
 }
 
