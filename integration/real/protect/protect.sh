@@ -93,6 +93,7 @@ round_trip() {
     run pbx-a "ln $data/origin /etc/notes/link && echo pbx | ${protect/--yes/}"
     is_protected pbx-a
     wait_for 20 "status names the next host" shows pbx-b "pbx-b cannot take over"
+    refused pbx-a "not set up for the service" "replctl can-stop"
     refused pbx-b "--address differs" "${protect/2.10/2.20}"
     interrupted pbx-b KILL 2 "$protect" || die "no kill"
     run pbx-b "replctl protect --yes && $protect && ! systemctl is-active notes"

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::{Code, Report};
+
 /// The most units, and the most accounts, in one query.
 pub const NAMES_MAX: usize = 256;
 /// How long a host may take to ask systemd and its user database.
@@ -99,4 +101,13 @@ pub struct Inventory {
     pub section: String,
     /// The progress of `replctl protect`.
     pub step: Step,
+}
+
+/// Whether a node's report asks for `replctl protect` on `host`.
+#[must_use]
+pub fn awaits_protect(report: &Report, host: &str) -> bool {
+    let findings = report.findings.iter();
+    let open = findings.filter(|finding| finding.code() == Some(Code::Unprotected));
+    open.flat_map(|finding| &finding.advice)
+        .any(|step| step.host == host)
 }

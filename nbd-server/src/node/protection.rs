@@ -167,7 +167,10 @@ pub(crate) fn unfinished(config: &Config, node: &Node) -> Option<Finding> {
 /// Reports a data node whose config lacks the service.
 pub(crate) fn not_joined(config: &Config, host: &str) -> Finding {
     let text = format!("{host} cannot take over the service, because its config has no [service]");
-    next_command(config, host, &text, "set it up for the service", "protect")
+    Finding {
+        spares_service: true,
+        ..next_command(config, host, &text, "set it up for the service", "protect")
+    }
 }
 
 fn next_command(config: &Config, host: &str, text: &str, what: &str, verb: &str) -> Finding {

@@ -112,6 +112,12 @@ fn check_others(job: &Job<'_>, others: &Others<'_>) -> Result<(), Failure> {
                 format!(
                     "the config of {name} declares a service already: run `{protect}` there first"
                 )
+            } else if host
+                .report
+                .as_ref()
+                .is_some_and(|r| r.phase == Phase::Starting && r.failure.is_none())
+            {
+                format!("the service is starting on {name}: repeat this when it runs")
             } else if host.report.is_some() {
                 format!(
                     "{name} would take over during the copy: run `systemctl stop {}` there first, and \

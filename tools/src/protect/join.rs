@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::Code;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::service::Phase;
 use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::protection::Step;
+use nbd_server::internal::protection::{Step, awaits_protect};
 
 use super::args::ProtectArgs;
 use super::hosts::{Host, Others};
@@ -95,13 +94,7 @@ pub(super) fn plan(
             let Response::Status(report) = client.request(&Request::Status)? else {
                 return Ok(());
             };
-            let open = report
-                .findings
-                .iter()
-                .filter(|f| f.code() == Some(Code::Unprotected));
-            let is_named = open
-                .flat_map(|f| &f.advice)
-                .any(|step| step.host == job.node.name);
+            let is_named = awaits_protect(&report, &job.node.name);
             (!is_named).then_some(()).ok_or(Failure::UnexpectedAnswer)
         });
         Ok(())

@@ -7,6 +7,7 @@ use replicator::meta::config::majority;
 
 use super::older;
 use super::survey::{Survey, is_connected, peer};
+use crate::admin::inventory::awaits_protect;
 use crate::admin::{
     Code, Connection, DiskState, Finding, Health, Membership, PeerStatus, Replication, Report,
     Severity, UnlistedNode,
@@ -275,6 +276,11 @@ impl<'a> Quorum<'a> {
             return Some("in maintenance".to_owned());
         }
         let report = self.survey.report(node.name)?;
+        // A host without `[service]` cannot report that it lacks the section, so the Primary does.
+        let primary = self.survey.report(self.primary);
+        if primary.is_some_and(|primary| awaits_protect(primary, node.name)) {
+            return Some("not set up for the service".to_owned());
+        }
         let lacks_gateway = |report: &Report| report.service.is_some_and(|s| s.gateway_lost);
         if lacks_gateway(report) && !self.survey.report(self.primary).is_some_and(lacks_gateway) {
             return Some("cut off from the phones' network".to_owned());
