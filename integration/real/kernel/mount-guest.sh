@@ -141,6 +141,9 @@ grows files nbd0 /mnt/ext4 128
 grows db nbd1 /mnt/xfs 448
 both_write
 say "ext4 and XFS have grown while mounted"
+shows_use() { does 0 pbx-a status; grep -q "^  $1 .*% .*$2 on pbx-a" /run/said; }
+within 10 shows_use files /mnt/ext4
+within 10 shows_use db /mnt/xfs
 
 loss "stopped, pbx-b promoted" 'end TERM pbx-a; promote pbx-b'
 

@@ -42,7 +42,7 @@ pub(crate) fn volume_full(
     let list = format!("du -x {option} {} | sort -h | tail", quoted(mount_point));
     let delete = Advice::run(
         node,
-        "find the largest directories, and delete files there",
+        "see what takes the room; delete old recordings or logs, but no file of a database",
         list,
     );
     let grow = match grown_bytes.map(size::format) {
@@ -55,7 +55,7 @@ pub(crate) fn volume_full(
             "or enlarge the volume with replctl resize, and then its file system",
         ),
     };
-    let remedy = "delete files there, or enlarge it with replctl resize";
+    let remedy = "delete unneeded files, or enlarge it with replctl resize";
     sparing(Code::VolumeFull, severity, &text, remedy).with_advice([delete, grow])
 }
 
