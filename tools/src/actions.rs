@@ -28,11 +28,15 @@ impl<S: Subject> Actions<S> {
         self.0.push((text.into(), Box::new(run)));
     }
 
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(text, _)| text.as_str())
+    }
+
     /// Returns the actions as a numbered list.
     pub(crate) fn list(&self) -> String {
-        let lines = (1..).zip(&self.0);
+        let lines = (1..).zip(self.texts());
         lines
-            .map(|(number, (action, _))| format!("  {number}. {action}\n"))
+            .map(|(number, action)| format!("  {number}. {action}\n"))
             .collect()
     }
 

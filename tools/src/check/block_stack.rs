@@ -29,14 +29,14 @@ pub(super) enum Medium {
 /// The mounts and block devices of a host.
 pub(super) struct Stacks {
     /// The mount point of sysfs.
-    pub sys: PathBuf,
+    pub(super) sys: PathBuf,
     /// The text of the mount table.
-    pub mounts: String,
+    pub(super) mounts: String,
 }
 
 impl Stacks {
     /// Returns the media below a device, or below a file that need not exist yet.
-    pub fn media(&self, path: &Path) -> Vec<Medium> {
+    pub(super) fn media(&self, path: &Path) -> Vec<Medium> {
         self.below_path(path, 0)
     }
 
@@ -138,7 +138,7 @@ mod tests {
 
     impl Stacks {
         /// Builds a sysfs in `sys`, with the root on the disk `plain`, and the LUKS device `luks`.
-        pub fn sample(sys: PathBuf) -> Self {
+        pub(super) fn sample(sys: PathBuf) -> Self {
             let mounts = String::new();
             let mut stacks = Self { sys, mounts };
             stacks.add("plain", ("size", "1"), &[]);
@@ -149,7 +149,7 @@ mod tests {
         }
 
         /// Mounts a device. Its name stands for its number too.
-        pub fn mount(&mut self, device: &str, kind: &str, point: &Path) {
+        pub(super) fn mount(&mut self, device: &str, kind: &str, point: &Path) {
             let point = mounts::real(point).display().to_string();
             let line = format!("1 1 {device} / {point} rw - {kind} /dev/{device} rw\n");
             self.mounts.push_str(&line);

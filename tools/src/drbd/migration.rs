@@ -248,11 +248,12 @@ pub(super) mod tests {
     pub(in crate::drbd) fn texts(add: impl FnOnce(&mut Actions)) -> Vec<String> {
         let mut actions = Actions::default();
         add(&mut actions);
-        actions.0.into_iter().map(|(text, _)| text).collect()
+        actions.texts().map(str::to_owned).collect()
     }
 
     #[test]
     fn a_refusal_says_that_nothing_was_changed_unless_it_is_a_usage_error() {
+        use crate::actions::refused;
         assert_eq!(
             refused(Failure::Failed("busy".into())).to_string(),
             "nothing was changed: busy"
