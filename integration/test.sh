@@ -22,7 +22,7 @@
 # The other parts take minutes each. Most of them boot a guest, and follow a guide under systemd:
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
-#   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2
+#   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk
 #
 # Environment variables:
 #
@@ -269,12 +269,12 @@ suites=(tests)
 # Parts that run after those, with only the low-priority lints beside them. Under load, a failover
 # takes longer than a phone waits. The two guests of from-drbd would take both cores from other
 # clusters.
-alone=(pbx pbx-pacemaker from-drbd)
+alone=(pbx pbx-pacemaker from-drbd asterisk)
 # The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
 # so it would starve the clusters of other parts, or miss its own timeouts beside them.
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks eleven two-hosts mount-unit hosts)
 # The default run leaves these parts out, and "ci" adds some of them.
-slow=(pair released-0.2 "${guests[@]}")
+slow=(asterisk pair released-0.2 "${guests[@]}")
 ci_adds=(two-hosts upgrade)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }

@@ -6,6 +6,8 @@ Summary: Replicated disk in userspace, for clusters of three hosts
 License: MIT OR Apache-2.0
 Recommends: nbdfuse
 Recommends: fuse3
+Recommends: e2fsprogs
+Recommends: rsync
 
 %debug_package
 

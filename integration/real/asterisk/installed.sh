@@ -4,30 +4,28 @@
 
 debian_packages=(
     systemd systemd-sysv dbus iproute2 procps kmod iputils-ping e2fsprogs rsync libnbd-bin fuse3
-    nbd-client mariadb-server odbc-mariadb asterisk asterisk-modules
+    nbd-client mariadb-server odbc-mariadb asterisk asterisk-modules asterisk-voicemail
 )
 
-# bootstrap SUITE DIRECTORY
+# bootstrap DIRECTORY
 bootstrap() {
-    local suite=$1 to=$2 mirror more=()
+    local to=$1 mirror
     mirror=$(debian_mirror) || return
-    # Debian 12 has no Asterisk, and Debian 11's C library is too old for repld.
-    [ "$suite" != bookworm ] || more=("deb $mirror bullseye main" --include=asterisk-voicemail)
     rm -rf --one-file-system "$to"
+    # Debian 12 has no Asterisk, and Debian 11's C library is too old for repld.
     unshare --mount mmdebstrap --mode=root --variant=apt --dpkgopt=force-unsafe-io --include="${debian_packages[*]}" \
-        "$suite" "$to" "deb $mirror $suite main" "${more[@]}" && echo "${debian_packages[*]}" > "$to/complete"
+        bookworm "$to" "deb $mirror "{bookworm,bullseye}" main" && echo "${debian_packages[*]}" > "$to/complete"
 }
 
 # Sets $debian to a root with the packages. The root is kept in target/roots for the next run.
 fetch_debian() {
-    local suite=${SUITE:-bookworm}
     need mmdebstrap apt-get flock
-    debian=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/roots/asterisk-$suite")
+    debian=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/roots/asterisk-bookworm")
     mkdir -p "${debian%/*}"
     (
         flock 9
-        grep -qsxF "${debian_packages[*]}" "$debian/complete" || bootstrap "$suite" "$debian"
-    ) 9> "$debian.lock" > "$T/debian.log" 2>&1 || skip "cannot fetch Debian $suite with Asterisk: $(tail -n 1 "$T/debian.log")"
+        grep -qsxF "${debian_packages[*]}" "$debian/complete" || bootstrap "$debian"
+    ) 9> "$debian.lock" > "$T/debian.log" 2>&1 || skip "cannot fetch Debian with Asterisk: $(tail -n 1 "$T/debian.log")"
 }
 
 # without_phone_system NAME: keeps Asterisk and MariaDB from starting on a machine that is still off

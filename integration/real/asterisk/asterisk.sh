@@ -1,0 +1,38 @@
+#!/bin/bash
+# Follows docs/guides/asterisk.md on two hosts and a witness, with real systemd, Asterisk and
+# MariaDB. Bob's phone registers once, before the cluster exists. After each fault it must be
+# reachable, all call records and voicemail must be there, and the virtual address must never have
+# been on two hosts.
+#
+#   asterisk.sh                   every fault of faults.sh
+#   asterisk.sh power power ...   only these faults; each power cut prints the parts of its outage
+#   LEASE_MS=3000 asterisk.sh     with a longer lease, for an overloaded machine
+. "$(dirname "$0")/../lib.sh"
+. "$here/cluster-page.sh"
+. "$here/machines.sh"
+. "$here/asterisk/installed.sh"
+. "$here/asterisk/calls.sh"
+. "$here/asterisk/guide.sh"
+. "$here/asterisk/checks.sh"
+. "$here/asterisk/faults.sh"
+
+[ $# != 0 ] || set -- "${faults[@]}"
+for fault in "$@"; do
+    [[ " ${faults[*]} " == *" $fault "* ]] || { echo "no fault $fault; choose from: ${faults[*]}" >&2; exit 2; }
+done
+need_root
+need sipp dh journalctl ss /usr/bin/python3
+scratch
+
+fetch_debian
+# Compression would take half of the build time.
+DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb witness > "$T/package.log" 2>&1 ||
+    die "tools/package.sh"
+make_machines "$debian" pbx-a pbx-b pbx-w
+at_end keep_logs
+before_the_guide
+install_packages
+set_it_up
+try_it
+for fault in "$@"; do survive "$fault"; done
+go_back
