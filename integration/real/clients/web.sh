@@ -30,7 +30,9 @@ stop = \"rm $T/asterisk-\$REPLICATOR_NODE\"" cluster 64MiB db=32MiB recordings=2
 promote pbx-a
 
 declare -A web_pid=()
-serve_page() { "$bin/replctl" --config "$config" --node "$1" web >> "$T/$1-web.log" 2>&1 < /dev/null & web_pid[$1]=$!; at_end "kill ${web_pid[$1]}"; }
+serve_page() { "$bin/replctl" --config "$config" --node "$1" web >> "$T/$1-web.log" 2>&1 < /dev/null & web_pid[$1]=$!; }
+# The list is read at the end, because the pid of a replaced server may have been reused.
+at_end 'kill "${web_pid[@]}"'
 for n in "${names[@]}"; do serve_page "$n"; done
 page() { case $1 in pbx-a) echo "http://127.0.0.1:$port" ;; pbx-b) echo "http://127.0.0.1:$((port + 1))" ;; *) echo "http://127.0.0.1:$((port + 2))" ;; esac; }
 for n in "${names[@]}"; do wait_for 10 "the page of $n" curl -sfo /dev/null "$(page "$n")/"; done
@@ -129,6 +131,7 @@ say "a resync was seen, and that all is well again"
 
 kill -KILL "${web_pid[pbx-c]}"
 wait "${web_pid[pbx-c]}" 2> /dev/null
+unset "web_pid[pbx-c]"
 browser see "#stale" "No connection to pbx-c"
 shot stale 390 844
 serve_page pbx-c
