@@ -11,6 +11,8 @@ use crate::config::{Ack, Config, NodeRole};
 
 /// The number of minutes that `repld` remembers.
 pub const MINUTES: usize = 60;
+/// A batch that is pending for less is ordinary jitter, and says less than the mean.
+const JITTER: Duration = Duration::from_millis(250);
 
 /// The completed operations of one kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +88,10 @@ impl Acknowledgements {
     #[must_use]
     pub fn latency(self) -> Duration {
         let pending = Duration::from_nanos(self.pending_nanos);
-        self.done.mean().unwrap_or_default().max(pending)
+        match self.done.mean() {
+            Some(mean) if pending < JITTER => mean,
+            mean => mean.unwrap_or_default().max(pending),
+        }
     }
 }
 

@@ -105,3 +105,15 @@ fn a_rate_covers_only_its_interval() {
         (0.5, 2048, Some(3.0))
     );
 }
+
+#[test]
+fn only_a_long_pending_batch_overrides_the_mean() {
+    use nbd_server::internal::admin::activity::Acknowledgements;
+    for (pending_ms, expected_ms) in [(150, 60.0), (900, 900.0)] {
+        let peer = Acknowledgements {
+            done: took(60),
+            pending_nanos: pending_ms * 1_000_000,
+        };
+        assert_eq!(millis(peer.latency()), expected_ms);
+    }
+}
