@@ -6,7 +6,7 @@
 # wait for leases, disks and guests.
 #
 #   integration/test.sh            the default run, which is the same for every commit
-#   integration/test.sh ci         the default run, then two-hosts and upgrade
+#   integration/test.sh ci         the default run, then service, two-hosts and upgrade
 #   integration/test.sh all        every part, with SWEEP=all unless SWEEP is set
 #   integration/test.sh PART...    only these parts
 #
@@ -23,6 +23,7 @@
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
 #   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk
+#   service service-kernel placement protect
 #
 # Environment variables:
 #
@@ -269,13 +270,13 @@ suites=(tests)
 # Parts that run after those, with only the low-priority lints beside them. Under load, a failover
 # takes longer than a phone waits. The two guests of from-drbd would take both cores from other
 # clusters.
-alone=(pbx pbx-pacemaker from-drbd asterisk)
+alone=(pbx pbx-pacemaker from-drbd service placement protect asterisk)
 # The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
 # so it would starve the clusters of other parts, or miss its own timeouts beside them.
-guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks eleven two-hosts mount-unit hosts)
+guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit hosts)
 # The default run leaves these parts out, and "ci" adds some of them.
-slow=(asterisk pair released-0.2 "${guests[@]}")
-ci_adds=(two-hosts upgrade)
+slow=(service placement protect asterisk pair released-0.2 "${guests[@]}")
+ci_adds=(two-hosts upgrade service)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # A script that no list names joins the default run, so that no test can be forgotten.
