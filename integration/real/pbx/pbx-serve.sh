@@ -45,7 +45,10 @@ for code in 4 8; do
     pbx/setup > setup.log 2>&1 && die "setup formatted a device for which blkid exited with $code"
 done
 mock blkid 'exit 2'
-pbx/setup > setup.log 2>&1 || die "setup"
+# The sync is the last step that writes, so this run leaves a complete database.
+mock sync 'exit 1'
+pbx/setup > setup.log 2>&1 && die "setup ignored a failed sync"
+grep -q "could not be written" setup.log || die "setup"
 
 logged() { grep -qF "$1" serve.log; }
 connects() { setpriv --reuid "$1" --regid "$1" --init-groups psql -Xq -h "$2" -c '' "$1" 2> /dev/null; }
@@ -71,13 +74,17 @@ wait_for 10 "the address is added" logged "virtual address added"
 has_address || die "there is no address"
 for user in kamailio postgres; do connects $user /run/postgresql || die "$user does not reach the database"; done
 wait_for 10 "the failure of arping is logged" logged "arping failed"
+redis-cli -n 1 set call ports > /dev/null
 kill $serve
 wait $serve || die "the service did not stop cleanly"
 
 say "what a killed service left is removed, and a failure to add the address ends the service"
 ip address add 10.9.9.9/32 dev lo && ln -s /run/pbx-postgresql/.s.PGSQL.5432 /run/postgresql/ || die "no leftovers"
 touch no-address
+# A crash can leave a file with its new length, but without the new data.
+truncate -s +100 data/redis/appendonlydir/*.incr.aof
 start_early
+logged "repairing its log" && [ "$(redis-cli -n 1 get call)" = ports ] || die "Redis's log was not repaired"
 echo primary >&3
 wait_for 10 "the service gives up" logged "cannot add"
 wait $serve && die "the service exited with 0"
