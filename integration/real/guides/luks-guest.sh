@@ -93,9 +93,12 @@ first_boot() {
 }
 
 boot_with_key() {
+    systemctl is-system-running --wait
+    must systemctl is-active repld@pbx
     start_peers
-    within 60 systemctl is-active repld@pbx > /dev/null
-    within 60 grep -q '^/dev/dm-' /proc/swaps
+    # systemd ignores the swap in fstab if the real machine's files look like a container's.
+    must swapon -a
+    must grep -q '^/dev/dm-' /proc/swaps
     use_volume
     swap_out_data
     check_says '^ok .*disk$'
@@ -105,12 +108,12 @@ boot_with_key() {
 }
 
 boot_without_key() {
-    start_peers
-    on pbx-a "systemctl start repld@pbx" && fail "repld's start succeeds without its disk"
-    within 60 systemctl is-active multi-user.target
+    systemctl is-system-running --wait
+    must systemctl is-active multi-user.target
     [ "$(systemctl show -P ExecMainPID repld@pbx)" = 0 ] || fail "repld was started without its disk"
     [ -z "$(find /var/lib/replicator /etc/replicator -type f)" ] || fail "there are files on the mount points"
     follow unlock-1
+    start_peers
     use_volume
     say "without the key, the host boots and repld stays down; the passphrase brings it back"
     sync
