@@ -66,7 +66,8 @@ impl Stacks {
                 Some(self.sys.join("dev/block").join(number))
             }
             _ if mounts::is_for_devices(path) => {
-                Some(self.sys.join("class/block").join(path.file_name()?))
+                let real = mounts::real(path);
+                Some(self.sys.join("class/block").join(real.file_name()?))
             }
             _ => None,
         }
