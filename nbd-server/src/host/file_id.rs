@@ -38,3 +38,26 @@ pub(crate) fn device_number(path: &Path) -> Option<u64> {
 pub(crate) fn is_same_file(a: &Path, b: &Path) -> bool {
     FileId::at(a).is_some_and(|a| Some(a) == FileId::at(b))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_is_the_same_file_and_a_copy_is_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let [file, link, copy, missing] = ["a", "b", "c", "d"].map(|name| dir.path().join(name));
+        fs::write(&file, "calls").unwrap();
+        fs::hard_link(&file, &link).unwrap();
+        fs::copy(&file, &copy).unwrap();
+        assert!(is_same_file(&file, &link));
+        assert!(!is_same_file(&file, &copy));
+        assert!(!is_same_file(&missing, &missing));
+    }
+
+    #[test]
+    fn equal_inode_numbers_on_two_file_systems_are_two_files() {
+        // Linux gives both roots the inode number 1.
+        assert!(!is_same_file("/proc".as_ref(), "/sys".as_ref()));
+    }
+}

@@ -83,3 +83,13 @@ fn a_stalled_former_primary_does_not_hide_its_silent_successor() {
         assert_eq!(scene.verdict().serves.as_deref(), serves);
     }
 }
+
+#[test]
+fn a_failover_holds_up_a_stop_only_if_no_node_can_take_over_without_that_host() {
+    for (names, must_wait) in [("abc", true), ("abcde", false)] {
+        let mut scene = Scene::with_failover(names);
+        scene.kill("a");
+        let stop = scene.verdict().stop_of("b");
+        assert_eq!(matches!(stop, Stopping::NotYet(_)), must_wait, "{names}");
+    }
+}
