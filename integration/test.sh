@@ -75,7 +75,7 @@ packages=(
     /usr/lib/python3/dist-packages/psycopg2:python3-psycopg2 cryptsetup:cryptsetup-bin dmsetup:dmsetup
     chromium:chromium chromedriver:chromium-driver /usr/lib/python3/dist-packages/selenium:python3-selenium curl:curl nginx:nginx-light
     kamailio:kamailio /usr/share/doc/kamailio-postgres-modules:kamailio-postgres-modules rtpengine:rtpengine-daemon redis-server:redis-server sipp:sip-tester
-    baresip:baresip-core dnsmasq:dnsmasq-base drbdadm:drbd-utils corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd
+    setfacl:acl setfattr:attr baresip:baresip-core dnsmasq:dnsmasq-base drbdadm:drbd-utils corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd
 )
 
 say() { echo "== $*"; }
