@@ -65,8 +65,13 @@ impl Peers {
         status: Option<&Status>,
         now: Moment,
     ) {
+        // New links after each late status would add handshakes to a busy host, and restart the
+        // wait for the first answers without end.
+        let Some(status) = status else {
+            return;
+        };
         let is_connected = |name: &str| {
-            let mut peers = status.iter().flat_map(|status| &status.peers);
+            let mut peers = status.peers.iter();
             peers.any(|peer| peer.name == name && peer.connection == Connection::Connected)
         };
         self.0.retain(|name, _| is_connected(name));
@@ -153,6 +158,19 @@ fn poll(mut client: Client, mailbox: &Weak<Mutex<Mailbox>>) -> Result<(), Client
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_link_ends_with_its_connection_and_not_with_a_late_status() {
+        let site = crate::testing::Site::new("ab");
+        let (since, mailbox) = (Moment(Duration::ZERO), Arc::default());
+        let mut peers = Peers([("pbx-b".to_owned(), Link { since, mailbox })].into());
+        let mut cut = crate::status::example();
+        cut.peers[0].connection = Connection::Connecting;
+        for (status, links) in [(None, 1), (Some(&cut), 0)] {
+            peers.follow(&site.config, site.node(), status, since);
+            assert_eq!(peers.0.len(), links);
+        }
+    }
 
     #[test]
     fn only_the_first_answer_of_a_peer_is_awaited_and_only_its_report_expires() {
