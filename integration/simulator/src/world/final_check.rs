@@ -109,6 +109,8 @@ impl Cluster {
                 continue;
             }
             match self.promote(node, 3 * SECOND) {
+                // A forced promotion waits for a lease, so a node can still fork during this loop.
+                Ok(()) if self.is_forked(node) => {}
                 Ok(()) => return (!self.is_unrecoverable()).then_some(node),
                 Err(error) => {
                     // The node is invalidating its data. It waits until the Primary replies or the
