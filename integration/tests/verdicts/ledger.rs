@@ -125,6 +125,13 @@ impl Ledger {
         newest.map(|write| write.host)
     }
 
+    /// Like [`Self::writer_since`], but does not wait until the earlier writes have been read. That
+    /// can take many seconds on a busy machine.
+    pub(crate) fn unchecked_writer_since(&self, mark: Mark) -> Option<&'static str> {
+        let newest = *self.book().acknowledged.last()?;
+        (newest.block >= mark.0).then_some(newest.host)
+    }
+
     /// Fails if a write was lost, or two hosts have committed.
     pub(crate) fn check(&self) -> Outcome {
         self.book().violation.clone().map_or(Ok(()), Err)

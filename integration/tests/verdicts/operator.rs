@@ -333,8 +333,9 @@ impl Operator<'_> {
         } else {
             STEADY
         };
-        wait_for(patience, || ledger.writer_since(mark).is_some());
-        let Some(active) = ledger.writer_since(mark) else {
+        wait_for(patience, || ledger.unchecked_writer_since(mark).is_some());
+        let Some(active) = ledger.unchecked_writer_since(mark) else {
+            trace("no prediction is tested: the service does not write");
             return Ok(false);
         };
         // Taking over is the boldest prediction, and a node that is away already the emptiest.
