@@ -131,6 +131,8 @@ pub enum ToData {
     },
     /// Releases this node's reservation, if it has one.
     EndReservation,
+    /// A reload has added or removed `[service]`, which changes the advice in refusals.
+    ServiceDeclared(bool),
 }
 
 /// A command for the data thread.

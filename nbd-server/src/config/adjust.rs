@@ -118,22 +118,30 @@ impl Config {
         changes.apply_now("[tls]", &self.tls, &file.tls);
         changes.apply_now("[notify]", &self.notify, &file.notify);
         changes.defer_to_restart("[watchdog]", &self.watchdog, &mut file.watchdog);
-        changes.defer_to_restart(
-            "[failover] (run replctl restart)",
-            &self.failover,
-            &mut file.failover,
-        );
-        changes.defer_to_restart(
-            "[service] (run replctl restart)",
-            &self.service,
-            &mut file.service,
-        );
+        self.compare_services(&mut file, &mut changes);
         changes.defer_to_restart("[web] (restart replctl web)", &self.web, &mut file.web);
         Ok(Adjustment {
             config: file,
             changed: changes.changed,
             restart: changes.restart,
         })
+    }
+
+    /// A `unit` or `command` waits for a restart, because an early start is set up only then.
+    /// `[service]` does not: with two hosts alone, a restart would interrupt that service.
+    fn compare_services(&self, file: &mut Self, changes: &mut Changes) {
+        let is_scripted = |config: &Self| config.failover.is_some() && config.service.is_none();
+        if is_scripted(self) || is_scripted(file) {
+            let what = "[failover] (run replctl restart)";
+            changes.defer_to_restart(what, &self.failover, &mut file.failover);
+            file.service.clone_from(&self.service);
+        } else {
+            changes.apply_now(
+                "[service] (also run replctl restart --only auto-failover)",
+                &(&self.service, &self.failover),
+                &(&file.service, &file.failover),
+            );
+        }
     }
 
     /// Orders the file's nodes so that every known node keeps its index. A removed node stays in

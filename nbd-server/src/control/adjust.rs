@@ -239,6 +239,11 @@ impl Reload<'_> {
         let (before, now) = (&active.nodes[self.cx.me], &config.nodes[self.cx.me]);
         self.parts.move_listeners(before, now).map_err(refused)?;
         let config = Arc::new(config);
+        if config.service != self.cx.config().service {
+            self.cx
+                .data
+                .send(ToData::ServiceDeclared(config.service.is_some()));
+        }
         self.cx.set_config(Arc::clone(&config));
         self.trust.reload(identity);
         self.parts.follow_config(active);

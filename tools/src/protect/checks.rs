@@ -147,9 +147,3 @@ pub(super) fn warnings(job: &Job<'_>, survey: &Survey) -> Vec<String> {
     }));
     warnings
 }
-
-/// Returns a warning if the Primary needs this node's `repld` for its lease.
-pub(super) fn restart_warnings(job: &Job<'_>) -> Vec<String> {
-    let text = "there is no witness, so the service may restart while repld restarts here.";
-    Vec::from_iter((job.config.nodes.len() == 2).then(|| text.to_owned()))
-}

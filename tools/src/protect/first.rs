@@ -176,12 +176,12 @@ fn actions(job: &mut Job<'_>, keep: Option<Keep>) -> Result<Actions, Failure> {
         volume::release_all(job)
     });
     let text = format!(
-        "write [service] to {}, and restart repld",
+        "write [service] to {}, and reload repld",
         job.config.file.display()
     );
     actions.add(text, |job| {
         job.write_section(&job.record.section)?;
-        job.restart_repld()?;
+        job.reload_repld()?;
         job.check_interrupt()
     });
     actions.add(

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nbd_server::admin::Role;
-use nbd_server::admin::client::status_of;
+use nbd_server::admin::client::{Client, report_of, status_of};
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, ConfigError, Node};
-use nbd_server::internal::admin::Request;
+use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::config::{Declared, VolumeMount, full_unit_name};
 use nbd_server::internal::host::durable;
-use nbd_server::internal::protection::{Step, lock_path, read_parts};
+use nbd_server::internal::protection::{Step, awaits_protect, lock_path, read_parts};
 use nbd_server::tls::identity::replctl;
 
 use super::record::Record;
@@ -32,8 +32,10 @@ const LOCK_WAIT: Duration = Duration::from_secs(2);
 const PROMOTE_TIMEOUT_MS: u64 = 60_000;
 /// How long `repld` or `auto-failover` may take to be ready after its start.
 pub(super) const DAEMON_WAIT: Duration = Duration::from_secs(60);
-/// How long a refused restart is repeated. A detached client's connection ends a moment later.
-const RESTART_WAIT: Duration = Duration::from_secs(5);
+/// How long `repld` may take to reload the config.
+const ADJUST_TIMEOUT_MS: u64 = 30_000;
+/// How long a `repld` may take to notice that this host is protected.
+pub(super) const NOTICE_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Job<'a> {
     pub(super) config: &'a Config,
@@ -132,7 +134,13 @@ impl<'a> Job<'a> {
         self.record.copies.clear();
         self.record.asides.clear();
         self.record.formatting = None;
-        self.reach(Step::Protected)
+        self.reach(Step::Protected)?;
+        // Otherwise the next `status` could still say that this command is running.
+        let _ = within(NOTICE_WAIT, || {
+            let is_named = awaits_protect(&report_of(self.node)?, &self.node.name);
+            (!is_named).then_some(()).ok_or(Failure::UnexpectedAnswer)
+        });
+        Ok(())
     }
 
     pub(super) fn check_interrupt(&self) -> Result<(), Failure> {
@@ -261,13 +269,15 @@ impl<'a> Job<'a> {
         Ok(())
     }
 
-    /// Restarts `repld` in place, because it reads the section only at its start.
-    pub(super) fn restart_repld(&self) -> Result<(), Failure> {
-        let before = status_of(self.node)?;
-        within(RESTART_WAIT, || {
-            let restarted = nbd_server::restart::request(self.node, &Default::default());
-            restarted.map_err(|error| Failure::Failed(format!("replctl restart failed: {error}")))
-        })?;
-        restart::await_rejoined(self.node, &before)
+    /// Makes `repld` read the section. Its notice is about steps that this command takes itself.
+    pub(super) fn reload_repld(&self) -> Result<(), Failure> {
+        let (timeout_ms, dry_run) = (ADJUST_TIMEOUT_MS, false);
+        match Client::connect_to(self.node)?.request(&Request::Adjust {
+            dry_run,
+            timeout_ms,
+        })? {
+            Response::Error(error) => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 }

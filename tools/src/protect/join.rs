@@ -1,7 +1,5 @@
 //! The plan for each further host: takes the section from a protected host, and copies no data.
 
-use std::time::Duration;
-
 use nbd_server::admin::client::Client;
 use nbd_server::admin::service::Phase;
 use nbd_server::internal::admin::{Request, Response};
@@ -9,14 +7,11 @@ use nbd_server::internal::protection::{Step, awaits_protect};
 
 use super::args::ProtectArgs;
 use super::hosts::{Host, Others};
-use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
+use super::job::{Actions, DAEMON_WAIT, Job, NOTICE_WAIT, Plan, advise_repeat, say};
 use super::tree::Survey;
 use super::{checks, network, section, units};
 use crate::Failure;
 use crate::programs::{unit_is, within};
-
-/// How long the Primary may take to notice that this host has the section.
-const NOTICE_WAIT: Duration = Duration::from_secs(10);
 
 /// Returns the host whose section this one has to take, if there is one.
 pub(super) fn model<'a>(job: &Job<'_>, others: &'a Others<'a>) -> Option<&'a Host<'a>> {
@@ -27,9 +22,15 @@ pub(super) fn model<'a>(job: &Job<'_>, others: &'a Others<'a>) -> Option<&'a Hos
             .is_some_and(|r| r.phase == Phase::Running)
     };
     let is_new = job.config.service.is_none() || job.record.step == Step::Joining;
-    hosts()
-        .find(serves)
-        .or(hosts().find(|host| is_new && host.step == Step::Protected))
+    let own = job.own_section().ok().flatten().unwrap_or_default();
+    // A protected standby has nothing to copy, also while the service is stopped.
+    let is_followed = |host: &Host<'_>| {
+        host.is_primary
+            && job.record.step == Step::Protected
+            && host.section.lines().eq(own.lines())
+    };
+    let is_model = |host: &&Host<'_>| host.step == Step::Protected && (is_new || is_followed(host));
+    hosts().find(serves).or(hosts().find(is_model))
 }
 
 /// Runs all checks, and returns the plan. Returns `None` if this host has joined already.
@@ -48,7 +49,7 @@ pub(super) fn plan(
     others.compare(&job.service, &Survey::of(job.directories())?, Some(&other))?;
     let (names, outcome) = (
         job.note_units()?,
-        format!("{me} can take over the service."),
+        format!("{me} is a standby for the service."),
     );
     if job.record.step == Step::Protected
         && job.config.service.as_ref() == Some(&job.service)
@@ -70,13 +71,13 @@ pub(super) fn plan(
         );
     }
     let text = format!(
-        "write [service] to {}, and restart repld",
+        "write [service] to {}, and reload repld",
         job.config.file.display()
     );
     actions.add(text, |job| {
         job.failover(&["stop"])?;
         job.write_section(&job.record.section)?;
-        job.restart_repld()
+        job.reload_repld()
     });
     actions.add(format!("enable {}", job.failover_unit), move |job| {
         job.failover(&["enable", "--now"])?;
@@ -101,7 +102,7 @@ pub(super) fn plan(
     });
     Ok(Some(Plan {
         summary,
-        warnings: checks::restart_warnings(job),
+        warnings: Vec::new(),
         effect: format!("{me} stops its own units, and stands by for that service"),
         step: Step::Joining,
         actions,

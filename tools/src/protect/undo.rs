@@ -1,5 +1,6 @@
 //! The plans of `--undo`, which are also the way back after a failed step.
 
+use nbd_server::admin::client::status_of;
 use nbd_server::internal::admin::Request;
 use nbd_server::internal::protection::Step;
 
@@ -60,6 +61,12 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
 /// Checks that this host can take the data.
 fn check_return(job: &mut Job<'_>, others: &Others<'_>) -> Result<(), Failure> {
     others.refuse_unfinished()?;
+    if status_of(job.node)?.quorum == Some(false) {
+        return Err(Failure::Failed(format!(
+            "the volumes cannot be read without a quorum: `{}` names the remedy",
+            job.command("status --all")
+        )));
+    }
     checks::programs(job, &["rsync", "blkid"])?;
     checks::orders(job)?;
     checks::directories(job)?;
@@ -83,17 +90,17 @@ fn leave(job: &Job<'_>) -> Plan {
         job.failover(&["disable", "--now"])
     });
     actions.add(
-        "remove [service] from the config, and restart repld",
+        "remove [service] from the config, and reload repld",
         |job| {
             job.write_section("")?;
             job.remove_drop_ins()?;
-            job.restart_repld()?;
+            job.reload_repld()?;
             forget(job)
         },
     );
     Plan {
         summary: format!("{me} leaves the service to the other hosts."),
-        warnings: checks::restart_warnings(job),
+        warnings: Vec::new(),
         effect: format!("{me} can no longer take over the service"),
         step: Step::Leaving,
         actions,
@@ -177,7 +184,7 @@ pub(super) fn return_data(job: &mut Job<'_>) -> Result<Actions, Failure> {
         },
     );
     actions.add(
-        "mark the data on the volumes as old, and restart repld",
+        "mark the data on the volumes as old, and reload repld",
         |job| {
             mount_all(job)?;
             transfer::withdraw_all(&job.pending)?;
@@ -208,7 +215,7 @@ fn release(job: &mut Job<'_>, has_config_changed: bool) -> Result<(), Failure> {
     }
     if has_config_changed {
         job.remove_drop_ins()?;
-        job.restart_repld()?;
+        job.reload_repld()?;
     }
     forget(job)
 }

@@ -191,6 +191,11 @@ fn each_setting_is_reported_by_itself_and_applies_at_its_time() {
         ("[scrub]\nevery = \"3d\"", "[scrub]", false),
         ("[tls]\ninsecure = true", "[tls]", false),
         ("[notify]\ncommand = \"/n\"", "[notify]", false),
+        (
+            "[service]\nmount = { db = \"/srv/pbx\" }",
+            "[service] (also run replctl restart --only auto-failover)",
+            false,
+        ),
         ("[watchdog]\ndevice = \"/w\"", "[watchdog]", true),
         (
             "[failover]\nunit = \"pbx.target\"",

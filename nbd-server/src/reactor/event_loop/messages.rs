@@ -99,6 +99,13 @@ impl<C: Core> Server<C> {
                 let granted = self.take_lease((volume, take_over), start, deadline, committed);
                 let _ = decision.send(granted);
             }
+            ToData::ServiceDeclared(promotes) => {
+                let starts_early = false;
+                self.engine.deliver(CoreEvent::Supervised {
+                    starts_early,
+                    promotes,
+                });
+            }
             ToData::EndReservation => {
                 self.engine.deliver(CoreEvent::ReleaseReservation);
             }
