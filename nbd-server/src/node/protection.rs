@@ -157,8 +157,10 @@ pub(crate) fn unfinished(config: &Config, node: &Node) -> Option<Finding> {
     let (verb, name) = (step(node).ok()?.continuation()?, &node.name);
     let lock = File::open(lock_path(node)).map(|lock| lock.try_lock_shared());
     if matches!(lock, Ok(Err(TryLockError::WouldBlock))) {
-        let text = format!("replctl {verb} is running on {name}");
-        return Some(Finding::new(Code::Unprotected, Severity::Notice, text, ""));
+        let text = format!("replctl {verb} is running on {name}, and may have stopped the service");
+        let remedy = "wait until it ends";
+        let finding = Finding::new(Code::Unprotected, Severity::Degraded, text, remedy);
+        return Some(finding.with_advice([Advice::manual(name, remedy)]));
     }
     let text = format!("replctl {verb} did not finish on {name}, so the service may be stopped");
     Some(next_command(config, name, &text, "finish it", verb))

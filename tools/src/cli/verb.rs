@@ -133,12 +133,12 @@ pub(super) enum Verb {
     Promote(PromoteArgs),
     /// Move the service to another node
     ///
-    /// Run it on the host of any data node. It stops the service of [failover] on the Primary,
+    /// Run it on the host of any data node. It stops the service on the Primary,
     /// promotes NODE, and returns when the service runs there. If NODE cannot take over, the
     /// command is refused before anything stops. If NODE fails during the move, another node takes
     /// over.
     ///
-    /// Under Pacemaker, or without [failover], it prints the commands to use instead.
+    /// Under Pacemaker, or without [service] or [failover], it prints the commands to use instead.
     Move(MoveArgs),
     /// Pause or resume automatic failover on all hosts
     ///
@@ -478,7 +478,7 @@ pub(super) enum Verb {
     },
     /// Fail over automatically, without a cluster manager
     ///
-    /// Runs on every data node as replicator-failover@.service, and keeps the [failover] service
+    /// Runs on every data node as replicator-failover@.service, and keeps the configured service
     /// running on the Primary. When a lost Primary's lease expires, the node with the newest data
     /// is promoted and starts the service. A node stops the service before its own lease expires,
     /// so it runs on one host at a time.

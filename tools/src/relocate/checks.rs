@@ -75,7 +75,7 @@ pub(super) fn without_failover(survey: &Survey, to: &str) -> Result<(), Failure>
     let target = survey.get(to).or_else(|why| unreachable(to, why));
     can_be_primary(&target?.status)?;
     let text = format!(
-        "the config has no [failover], so move by hand: {first}on {to} run replctl promote"
+        "the config has no [failover] or [service], so move by hand: {first}on {to} run replctl promote"
     );
     refuse(ExitCode::Failed, text)
 }
@@ -156,9 +156,12 @@ pub(super) fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(
     if node.report().is_some() {
         return Ok(());
     }
-    let text = format!(
-        "auto-failover is not running on {name}; on {name} run systemctl restart replicator-failover@{resource}"
-    );
+    let remedy = match config.service {
+        // That command also starts auto-failover on a host that has the section already.
+        Some(_) if node.status.primary.as_deref() != Some(name) => "replctl protect".to_owned(),
+        _ => format!("systemctl restart replicator-failover@{resource}"),
+    };
+    let text = format!("auto-failover is not running on {name}; on {name} run {remedy}");
     refuse(ExitCode::Failed, text)
 }
 

@@ -332,7 +332,9 @@ fn start_progress(before: &Survey, survey: &Survey) -> Result<Progress, Failure>
         None if survey.orders().maintenance.is_on => Err(without_effect(
             "no node is Primary, and none is promoted in maintenance; run replctl maintenance off",
         )),
-        None => Ok(Progress::Awaits("a node to become Primary".to_owned())),
+        None => Ok(Progress::Awaits(
+            "a node to become Primary (replctl status --all names what is missing)".to_owned(),
+        )),
     }
 }
 
