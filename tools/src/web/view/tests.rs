@@ -327,7 +327,7 @@ fn each_volume_shows_its_own_devices_and_copies() {
         &words(disk::part(&three_nodes(), &infos)),
         &[
             "1 client on pbx-bUpToDate on pbx-a, pbx-brec",
-            "2 clients on pbx-b: nbd7 at /x at /yUpToDate on pbx-bOutdated on pbx-a",
+            "2 clients on pbx-b: nbd7 at /x and 1 moreUpToDate on pbx-bOutdated on pbx-a",
         ],
     );
 }
@@ -471,8 +471,11 @@ fn omitted_phones_are_counted_and_servers_with_the_same_columns_share_a_table() 
 
 #[test]
 fn a_declared_service_is_listed_and_only_a_user_on_a_data_node_may_move_it() {
-    let site = crate::testing::Site::new("abw");
-    let text = std::fs::read_to_string(&site.config.file).unwrap()
+    let site = crate::testing::Site::new("abc");
+    let text = std::fs::read_to_string(site.save_config())
+        .unwrap()
+        .replace("pbx-c", "pbx-w")
+        + "role = 'witness'"
         + "\n[service]\naddress = '192.0.2.10/24'\nmount = { db = '/srv/<b>' }\n\
            units = ['asterisk']\nprobe = 'command:/bin/ask secret'\n";
     let config = nbd_server::config::Config::parse(&site.config.file, &text).unwrap();
