@@ -128,6 +128,9 @@ END
     run pbx-b "systemctl stop replicator-failover@pbx"
     run pbx-a "replctl protect --yes && mv /srv/more/opt/new/{old,new}"
     is_protected pbx-a
+    run pbx-b "systemctl start replicator-failover@pbx"
+    wait_for 20 "status names the old section" shows pbx-a "pbx-b cannot take over the service"
+    refused pbx-a "replctl protect" "replctl move pbx-b"
     run pbx-b "replctl protect --yes && grep /opt/new $file && $undo"
     run pbx-a "$undo && [ \$(ls /opt/new) = new -a \$(ls /opt/new.before-protect) = old ] && umount /opt/new"
 }

@@ -90,6 +90,9 @@ pub struct ServiceReport {
     /// Why this host could not start that service.
     #[doc(hidden)]
     pub obstacle: Option<String>,
+    /// The checksum of the mounts and directories with which this host would start it.
+    #[doc(hidden)]
+    pub storage_digest: Option<u32>,
 }
 
 impl ServiceReport {

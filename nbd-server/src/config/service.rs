@@ -56,6 +56,21 @@ pub struct Declared {
     pub prefer: Option<String>,
 }
 
+impl Declared {
+    /// Returns a checksum of the mounts and directories. A host with another one would run the
+    /// service on other files.
+    #[must_use]
+    pub fn storage_digest(&self) -> u32 {
+        let places = self.mounts.iter().flat_map(|mount| {
+            let paths = mount.directories.iter().chain([&mount.point]);
+            paths.map(|path| format!("{} {}", mount.volume, path.display()))
+        });
+        let mut places = Vec::from_iter(places);
+        places.sort();
+        crc32fast::hash(places.join("\n").as_bytes())
+    }
+}
+
 /// A volume's file system, and the directories that live on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeMount {

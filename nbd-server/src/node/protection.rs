@@ -166,9 +166,11 @@ pub(crate) fn unfinished(config: &Config, node: &Node) -> Option<Finding> {
     Some(next_command(config, name, &text, "finish it", verb))
 }
 
-/// Reports a data node whose config lacks the service.
+/// Reports a data node whose config lacks the Primary's mounts and directories.
 pub(crate) fn not_joined(config: &Config, host: &str) -> Finding {
-    let text = format!("{host} cannot take over the service, because its config has no [service]");
+    let text = format!(
+        "{host} cannot take over the service, because its [service] is missing or has other directories"
+    );
     Finding {
         spares_service: true,
         ..next_command(config, host, &text, "set it up for the service", "protect")

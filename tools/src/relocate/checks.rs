@@ -113,6 +113,14 @@ pub(super) fn cluster<'a>(
     if let Some(source) = source {
         runs_auto_failover(config, source)?;
         can_hand_over(&source.status, to)?;
+        let storage = |node: &NodeAnswer| node.report().and_then(|report| report.storage_digest);
+        if storage(source).is_some_and(|digest| storage(target) != Some(digest)) {
+            let text = format!(
+                "{to} has other mounts or directories under [service], and would use old files; \
+                 run replctl protect on {to}"
+            );
+            return refuse(ExitCode::Failed, text);
+        }
         let gateway = |node: &NodeAnswer| node.report().map(|report| report.fitness.gateway);
         if gateway(target) == Some(Reach::Lost) && !gateway(source).is_some_and(Reach::is_cut_off) {
             let text = format!(

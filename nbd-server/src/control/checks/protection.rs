@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use crate::admin::client::Client;
 use crate::admin::inventory::Query;
 use crate::admin::{Connection, Finding, Role};
+use crate::config::Config;
+use crate::config::service::Declared;
 use crate::control::common::{Probes, Subject};
 use crate::node::protection;
 
@@ -20,7 +22,11 @@ pub(super) fn watch(probes: &Probes) {
         "protect",
         PERIOD,
         move |subject| match protection::unfinished(&subject.config, &subject.node) {
-            Some(finding) => vec![finding],
+            Some(finding) => {
+                // The command may change this host's section.
+                asked.clear();
+                vec![finding]
+            }
             None => not_joined(subject, &mut asked),
         },
     );
@@ -38,7 +44,11 @@ fn not_joined(subject: &Subject, asked: &mut BTreeMap<String, Instant>) -> Vec<F
     let lacks_service = |name| {
         let mut client = Client::connect_remote(config, node, config.node(name).ok()?.1).ok()?;
         let inventory = protection::ask(&mut client, &Query::default()).ok()?;
-        Some(inventory.section.is_empty())
+        let mut parts = protection::read_parts(config).ok()?;
+        parts.section = inventory.section;
+        let theirs = Config::parse(&config.file, &parts.text()).ok()?;
+        let storage = |config: &Config| config.service.as_ref().map(Declared::storage_digest);
+        Some(storage(&theirs) != storage(config))
     };
     asked.retain(|_, at| at.elapsed() < QUIET);
     let mut findings = Vec::new();

@@ -148,6 +148,7 @@ impl DeclaredService {
     pub(super) fn add_to(&self, report: &mut ServiceReport) {
         let current = self.current.as_ref();
         report.trouble = current.and_then(|current| current.exchange.lock().trouble.clone());
+        report.storage_digest = Some(self.declared.storage_digest());
         report.obstacle = self.readiness.first_obstacle();
     }
 
