@@ -33,6 +33,24 @@ pub(super) fn model<'a>(job: &Job<'_>, others: &'a Others<'a>) -> Option<&'a Hos
     hosts().find(serves).or(hosts().find(is_model))
 }
 
+/// Warns of each directory of this host's config that the new section lacks.
+fn dropped_directories(job: &Job<'_>) -> Vec<String> {
+    let mounts = job.config.service.iter().flat_map(|old| &old.mounts);
+    let mut dropped = Vec::from_iter(mounts.flat_map(|mount| &mount.directories));
+    dropped.retain(|dir| {
+        !job.service
+            .mounts
+            .iter()
+            .any(|new| new.directories.contains(dir))
+    });
+    let warn = |dir| {
+        format!(
+            "{dir:?} will no longer be replicated. To keep it, add it to [service] on the Primary first."
+        )
+    };
+    dropped.into_iter().map(warn).collect()
+}
+
 /// Runs all checks, and returns the plan. Returns `None` if this host has joined already.
 pub(super) fn plan(
     job: &mut Job<'_>,
@@ -102,7 +120,7 @@ pub(super) fn plan(
     });
     Ok(Some(Plan {
         summary,
-        warnings: Vec::new(),
+        warnings: dropped_directories(job),
         effect: format!("{me} stops its own units, and stands by for that service"),
         step: Step::Joining,
         actions,

@@ -35,6 +35,9 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
         Step::Joining | Step::Leaving if !has_section => return Ok(Some(leave(job))),
         _ if declaring.is_empty() => {
             check_return(job, others)?;
+            warnings.extend(job.service.addresses.iter().map(|address| {
+                format!("nothing manages {address} afterwards. If the phones use it, add it to the network settings of {me}.")
+            }));
             let silent = others.silent.iter();
             warnings.extend(silent.map(|why| format!("{why}. Run this command there later.")));
             return_data(job)?

@@ -146,7 +146,7 @@ fn check_manager(nodes: &Nodes<'_>, survey: &Survey, order: Order) -> Result<(),
         };
         format!("Pacemaker manages {}: run {command}", nodes.config.resource)
     } else if nodes.config.failover.is_none() {
-        "the config has neither [service] nor [failover], so nothing starts or moves a service; \
+        "the config has neither [service] nor [failover], so this host starts or moves no service; \
          stop and start yours by hand"
             .to_owned()
     } else {
