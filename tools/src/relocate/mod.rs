@@ -26,6 +26,8 @@ use nodes::{NodeAnswer, Nodes, Survey};
 const POLL: Duration = Duration::from_millis(100);
 /// How long an `auto-failover` that has just been started may take to send its first report.
 const FIRST_REPORT: Duration = Duration::from_secs(2);
+/// The longest wait between the last acceptance of a move and its beginning.
+const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// The default time limit of a move.
 const TIMEOUT_SECS: u64 = 120;
 /// How long the nodes may take to accept a move that `auto-failover` begins, in seconds.
@@ -65,9 +67,9 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     }
     let target = checks::cluster(config, &survey, to).map_err(unchanged)?;
     let source = survey.primary();
-    let planned = Move::new(to, source.unwrap_or(target).status.epoch);
+    let mut planned = Move::new(to, source.unwrap_or(target).status.epoch);
     if source.is_none_or(|source| source.name() != to) {
-        begin(&nodes, &survey, &planned, &wait)?;
+        begin(&nodes, &survey, &mut planned, &wait)?;
     }
     let failures = target.report().map_or(0, |report| report.failures);
     let explain = |failure| await_service_failure(&nodes, to, failures).unwrap_or(failure);
@@ -94,12 +96,22 @@ pub(crate) fn give_to(config: &Config, here: &Node, to: &str) -> Result<(), Fail
     let Some(source) = survey.primary().filter(|node| node.name() == here.name) else {
         return Ok(());
     };
-    let planned = Move::new(to, source.status.epoch);
-    begin(&nodes, &survey, &planned, &Wait::new(ACCEPT_TIMEOUT_SECS))
+    let mut planned = Move::new(to, source.status.epoch);
+    begin(
+        &nodes,
+        &survey,
+        &mut planned,
+        &Wait::new(ACCEPT_TIMEOUT_SECS),
+    )
 }
 
 /// Begins a move, or withdraws it from all nodes.
-fn begin(nodes: &Nodes<'_>, survey: &Survey, planned: &Move, wait: &Wait) -> Result<(), Failure> {
+fn begin(
+    nodes: &Nodes<'_>,
+    survey: &Survey,
+    planned: &mut Move,
+    wait: &Wait,
+) -> Result<(), Failure> {
     hand_over(nodes, survey, planned, wait).inspect_err(|_| {
         for node in survey.answering() {
             // A move that cannot be cancelled expires.
@@ -124,7 +136,7 @@ fn first_survey(nodes: &Nodes<'_>) -> Survey {
 fn hand_over(
     nodes: &Nodes<'_>,
     survey: &Survey,
-    planned: &Move,
+    planned: &mut Move,
     wait: &Wait,
 ) -> Result<(), Failure> {
     let source = survey.primary().map(NodeAnswer::name);
@@ -138,10 +150,22 @@ fn hand_over(
     let Some(source) = source else {
         return Ok(());
     };
+    // A promotion that has just failed makes the Primary take a higher epoch after its next
+    // heartbeat, which would end the move. So the epoch has to last for a moment.
+    let settle = SETTLE_MAX.min(Duration::from_millis(nodes.config.policy.lease_ms.into()) / 2);
+    let mut accepted_at = None;
     loop {
         std::thread::sleep(POLL);
         let survey = nodes.survey();
         checks::cluster(nodes.config, &survey, &planned.to).map_err(unchanged)?;
+        if let Some(primary) = survey.primary().filter(|node| node.name() == source)
+            && primary.status.epoch > planned.epoch
+        {
+            wait.check(format!("{source} to keep its epoch"))
+                .map_err(|late| unchanged(Failure::Failed(late)))?;
+            planned.epoch = primary.status.epoch;
+            return hand_over(nodes, &survey, planned, wait);
+        }
         if survey.primary().map(|node| node.status.epoch) != Some(planned.epoch) {
             let text = "the Primary has just changed; try again";
             return Err(unchanged(Failure::Failed(text.to_owned())));
@@ -151,6 +175,9 @@ fn hand_over(
             report.is_some_and(|report| report.accepted.as_ref() != Some(planned))
         };
         let Some(slow) = survey.answering().find(lacks) else {
+            if accepted_at.get_or_insert_with(Instant::now).elapsed() < settle {
+                continue;
+            }
             return nodes.send(source, ServiceRequest::Begin(planned.clone()));
         };
         let step = format!("auto-failover on {} to accept the move", slow.name());
