@@ -81,7 +81,11 @@ fault_isolated() {
 }
 
 fault_killed_supervisor() {
+    local asterisk
+    asterisk=$(main_pid asterisk)
     end_by KILL replicator-failover@pbx
+    # The kill also ends nbdfuse. Asterisk still answers for a moment, but can store no voicemail.
+    wait_for 40 "the next auto-failover stops Asterisk" is_gone "$asterisk"
     settle
     serves_on "$active"
 }
