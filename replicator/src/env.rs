@@ -188,8 +188,13 @@ impl<M: Memory> Env<M> {
             !self.leaves_stores_alone || !op.changes_stores(),
             "a store that this node did not write is left as it is"
         );
-        let ticket = self.tickets.add(what);
+        let ticket = self.ticket(what);
         self.put(Output::Disk { ticket, op });
+    }
+
+    /// Returns the ticket for a new disk operation.
+    pub(crate) fn ticket(&mut self, what: For) -> Ticket {
+        self.tickets.add(what)
     }
 
     /// Releases the ticket of a finished disk operation, and returns the operation's purpose.

@@ -1,7 +1,9 @@
 //! The events of a turn: everything that a driver tells a [`Replica`](crate::Replica).
 
 use crate::io::{ClientOp, Input};
+use crate::meta::bookmark::{Bookmark, UnixMs};
 use crate::types::*;
+use crate::undo::driver::UndoChange;
 use crate::write_lease::{Claim, WriterId};
 
 /// An event for [`Replica::on_event`](crate::Replica::on_event). An event with an `id` is answered
@@ -62,6 +64,19 @@ pub enum Event<'a, B> {
     /// If the Primary needs this node for every commit, the node first asks to be dropped, so that
     /// no write waits for it (M7).
     ShutDown(AdminId),
+    /// The time of day, which labels batches and points. It is the first event of each turn.
+    TimeOfDay(UnixMs),
+    /// The undo file was opened, changed or closed.
+    Undo(UndoChange),
+    /// Appends a bookmark record (U9). Succeeds once the record is committed.
+    Bookmark {
+        /// The id that the reply will carry.
+        id: AdminId,
+        /// The name for the point.
+        name: Bookmark,
+        /// When to stop waiting.
+        deadline: Time,
+    },
 }
 
 impl<'a, B> From<Input<'a, B>> for Event<'a, B> {

@@ -9,3 +9,16 @@ pub use crate::meta::cautions::{
 pub use crate::status::ailment::Ailment;
 pub use crate::view::votes::{Votes, WitnessAhead};
 pub use crate::wire::frame::vote::{Presence, Session, Stance, VoteNote};
+
+/// The undo file, points and bookmarks.
+pub mod undo {
+    pub use crate::disk::RESERVED_BLOCKS;
+    pub use crate::journal::batch::labels::{bookmark_of, time_of};
+    pub use crate::meta::bookmark::*;
+    pub use crate::undo::catalogue::{Catalogue, NodeFile, NodeFiles, PointError};
+    pub use crate::undo::contents::Contents;
+    pub use crate::undo::driver::*;
+    pub use crate::undo::geometry::{FILE_BYTES_MIN, RingId, survivable_bytes};
+    pub use crate::undo::image::Image;
+    pub use crate::undo::point::Point;
+}

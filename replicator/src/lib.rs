@@ -19,6 +19,7 @@
 //! - **P8** Every queue has a bound.
 //! - **P9** No bytes from a peer or a disk can crash the core or get past a check.
 //! - **P10** With the journal drained, a volume's store is its raw image.
+//! - **P12** A point of the undo file returns the exact image of its record, or an I/O error.
 //!
 //! # Modules
 //!
@@ -33,6 +34,7 @@
 //! | [`meta`] | the superblock, the membership, and the journal's label |
 //! | [`recover`] | the recovery of a node's state from its disks |
 //! | [`store`] | the location of each block's newest data, and the block checksums |
+//! | `undo` | the format of the undo file, and reading a volume at an earlier point |
 //! | [`wire`] | the hello and the frames |
 //! | `layout` | the macros that declare the byte layouts of all formats |
 
@@ -62,6 +64,7 @@ pub mod reservation;
 pub mod status;
 pub mod store;
 pub mod types;
+mod undo;
 pub mod view;
 pub mod wire;
 pub mod write_lease;

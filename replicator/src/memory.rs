@@ -20,8 +20,8 @@ pub enum Purpose {
     Edge,
     /// Batches of small writes, control records, journal reads for catch-up and for clients' reads.
     Core,
-    /// Journal reads for an apply, and nothing else. Each apply window frees all of its blocks, so
-    /// the next window gets the full share. Requests that wait for journal space therefore never
+    /// The buffers of the running disk job, and nothing else. Each job frees all of its blocks, so
+    /// the next one gets the full share. Requests that wait for journal space therefore never
     /// wait for memory.
     Apply,
     /// Batches received from a peer.

@@ -300,6 +300,54 @@ bugs! {
         /// Trims are treated as hints, and are not applied to the stores.
         TrimIsAHint,
     }
+    12 {
+        /// The stores are written before the undo file's header is flushed (U1).
+        StoreBeforeUndoFlush,
+        /// The header is written before the chunks that it lists are flushed (U1).
+        HeaderBeforeChunks,
+        /// The blocks that a trim destroys are not saved (U1).
+        TrimNotSaved,
+        /// The blocks that the merge of a resync overwrites are not saved (U1).
+        MergeNotSaved,
+        /// A block counts as saved if its group has changed after the applied record (U1).
+        LastChangedSkipsSave,
+        /// A block that was saved before the newest point is not saved again (U1).
+        SavedOnceForAllPoints,
+        /// A point is offered before its write-back is complete (U2).
+        PointBeforeWriteBack,
+        /// The room of a dropped point is overwritten while the header still lists the point (U2).
+        RingReusedTooEarly,
+        /// A later copy of a block replaces the first one (U3).
+        LastCopyWins,
+        /// A point is made while the stores may hold parts of later records (U3).
+        PointDuringReplay,
+        /// A restart keeps the point of an interrupted write-back (U3).
+        UnfinishedPointKept,
+        /// A point's reader looks for new copies before it reads the store (U4).
+        HeaderBeforeStore,
+        /// A point's reader does not check the blocks from the store (U4).
+        StoredBlockUnchecked,
+        /// A point's reader does not check the blocks from the ring (U4).
+        SavedBlockUnchecked,
+        /// A point's reader takes a damaged chunk for the end of the ring (U4).
+        BrokenRingRead,
+        /// An old block is saved with a new checksum, and without a check (U4).
+        BadBlockSaved,
+        /// The stores are written before the withdrawal of the points is durable (U5).
+        StoreBeforeWithdrawal,
+        /// An undo file is used although the stores have changed without it (U6).
+        UndoOfOtherStores,
+        /// A resync in place keeps the points (U6).
+        InPlaceKeepsPoints,
+        /// Shrinking or removing a volume keeps the points (U6).
+        ShrinkKeepsPoints,
+        /// The blocks of expired points stay in the file (U7).
+        ExpiredNotErased,
+        /// Points expire after an unexplained jump of the clock (U8).
+        ClockJumpErases,
+        /// A fence or a forced promotion ends the lease of an unfinished rewind (U10).
+        FenceEndsRewind,
+    }
 }
 
 #[cfg(feature = "planted")]

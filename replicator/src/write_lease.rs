@@ -138,6 +138,14 @@ pub enum TakeRefusal {
     /// All lease numbers are used up.
     #[error("the resource has used up its write lease numbers")]
     Exhausted,
+    /// The volume is half rewound (U10).
+    #[error(
+        "the volume has an unfinished rewind: replctl status shows how to finish or abandon it"
+    )]
+    Rewinding,
+    /// The resource's feature level is too low for a rewind.
+    #[error("the resource cannot be rewound yet: update all nodes, then run replctl upgrade")]
+    RewindLevel,
 }
 
 /// An order for the driver about a connection with a claim.
@@ -162,6 +170,9 @@ pub struct LeaseView {
     pub is_connected: bool,
     /// Whether the lease belongs to an early start whose writes are not committed yet.
     pub is_provisional: bool,
+    /// Whether the lease belongs to an unfinished rewind. This field is no interface.
+    #[doc(hidden)]
+    pub is_rewinding: bool,
     /// The committed epoch record of this node's term, if the term has accepted the claim.
     pub(crate) served_in: Option<RecordId>,
 }

@@ -5,11 +5,12 @@
 //! chooses its window, and issues its writes.
 
 use super::job::Next;
+use super::undo::SHRUNK;
 use super::writeback::{BLOCKS_MAX, Backlog, PAUSE_NS, RECORDS_MAX, Writeback};
 use super::{Disk, LoadFor};
 use crate::env::{Env, For};
 use crate::io::{DiskOp, PARTS_MAX, Parts};
-use crate::journal::batch;
+use crate::journal::batch::{self, Kind};
 use crate::journal::log::Log;
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::store::extents::{Extent, ExtentMap, Source, extent_of};
@@ -35,6 +36,18 @@ const ZEROED_BLOCKS_DUE: u64 = 1 << 20;
 /// The delay before a load is retried after it found no memory.
 const RETRY_NS: u64 = 1_000_000;
 
+/// The progress of a window.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Phase {
+    /// The old blocks are copied to the undo file. This comes first, while the memory is free.
+    Save,
+    /// The batches are read back. That may shorten the window.
+    Load,
+    /// The undo file becomes durable.
+    Commit,
+    Write,
+}
+
 /// The state of applying: when the next apply is due, and the progress of the current window.
 #[derive(Debug)]
 pub(super) struct Applier {
@@ -42,9 +55,10 @@ pub(super) struct Applier {
     pub(super) active: bool,
     /// The number of the entry after the window.
     pub(super) end: u64,
-    plan: ExtentMap,
-    /// Whether the window's batches are loaded and `plan` is built.
-    planned: bool,
+    pub(super) plan: ExtentMap,
+    /// The value of `end` for which `plan` was built.
+    plan_end: Option<u64>,
+    phase: Phase,
     /// The next volume and block of the plan to write.
     cursor: (VolumeId, u64),
     /// The number of the plan's extents that were submitted to the disk.
@@ -59,6 +73,8 @@ pub(super) struct Applier {
     stop_at: Option<Seq>,
     /// Whether to apply all committed records without delay.
     urgent: bool,
+    /// The number of the last entry that was appended with a bookmark.
+    pub(super) last_bookmark: Option<u64>,
     /// The last record that may have been applied before the last restart. Until the records
     /// through it are applied again, the stores and the checksum table may hold parts of them, and
     /// match no single record.
@@ -72,7 +88,8 @@ impl Applier {
             active: false,
             end: 0,
             plan: ExtentMap::with_capacity(2 * WINDOW_RECORDS_MAX + 2),
-            planned: false,
+            plan_end: None,
+            phase: Phase::Write,
             cursor: (VolumeId(0), 0),
             written: 0,
             touched: 0,
@@ -80,6 +97,7 @@ impl Applier {
             awaits_event: false,
             stop_at: None,
             urgent: false,
+            last_bookmark: None,
             maybe_applied_until,
         }
     }
@@ -94,10 +112,9 @@ impl Applier {
         self.writeback.deadline().filter(|_| !self.awaits_event)
     }
 
-    /// Opens a window that ends before entry `end`. Pass `planned` if the window writes to no
-    /// store.
-    pub(super) fn open_window(&mut self, end: u64, planned: bool) {
-        (self.active, self.end, self.planned) = (true, end, planned);
+    /// Opens a window that ends before entry `end`.
+    fn open_window(&mut self, end: u64, phase: Phase) {
+        (self.active, self.end, self.phase, self.plan_end) = (true, end, phase, None);
         self.awaits_event = false;
         self.plan.clear();
         self.cursor = (VolumeId(0), 0);
@@ -107,6 +124,11 @@ impl Applier {
 
     /// Builds the plan: the newest version of each block in the window.
     fn plan<B: Clone>(&mut self, log: &Log<B>) {
+        if self.plan_end.replace(self.end) == Some(self.end) {
+            return;
+        }
+        self.plan.clear();
+        self.touched = 0;
         let trim = Source::Zero {
             may_deallocate: true,
         };
@@ -121,8 +143,8 @@ impl Applier {
                 .filter(is_write)
                 .for_each(|extent| self.plan.insert(extent));
         }
-        self.planned = true;
     }
+
     /// Builds one store write from `first` and the extents that directly follow it.
     fn gather<B: Buffer>(&mut self, log: &Log<B>, first: Extent) -> DiskOp<B> {
         let mut parts: Parts<B> = Parts::new();
@@ -244,9 +266,12 @@ impl<M: Memory> Disk<M> {
         if from == to {
             return false;
         }
-        // Do not delay a volume change or the first apply: other nodes wait for the change, and
-        // watch whether the stores make any progress.
+        // Do not delay a bookmark, a volume change or the first apply. An operator waits for the
+        // point. Other nodes wait for the change, and watch whether the stores make any progress.
         let is_awaited = log.applied_id().seq == Seq(0)
+            || applier
+                .last_bookmark
+                .is_some_and(|n| (from..to).contains(&n))
             || log.next_volumes_number().is_some_and(|number| number < to);
         let is_due = applier.urgent
             || applier.stop_at.is_some()
@@ -286,7 +311,7 @@ impl<M: Memory> Disk<M> {
                 return Some(Next::Skip);
             }
             // No record is due, but checksum pages are dirty. An empty window writes them.
-            self.applier.open_window(from, true);
+            self.applier.open_window(from, Phase::Write);
             return None;
         }
         // A volumes record gets its own window: earlier records refer to the old volumes, and the
@@ -316,15 +341,48 @@ impl<M: Memory> Disk<M> {
             }
             end += 1;
         }
-        self.applier.open_window(end, false);
+        self.applier
+            .open_window(self.end_for_undo(end), Phase::Save);
         None
+    }
+
+    /// Shortens a window so that it ends with its first bookmark, and has a limited number of old
+    /// blocks to save (U5, U9). A trim is small in the journal, but may have gigabytes to save.
+    fn end_for_undo(&self, end: u64) -> u64 {
+        let Some(blocks_max) = self.undo.window_blocks_max() else {
+            return end;
+        };
+        let mut blocks = 0;
+        for (number, _, record) in self.log.unapplied_records(end) {
+            let mut rest = record.block..record.block + u64::from(record.blocks);
+            match record.kind {
+                Kind::Write => blocks += u64::from(record.blocks),
+                Kind::Zero { .. } => {
+                    while let Some((first, count)) =
+                        self.sums.first_data(record.volume, rest.clone())
+                    {
+                        (blocks, rest.start) = (blocks + count, first + count);
+                    }
+                }
+                _ => {}
+            }
+            if record.is_bookmark() || blocks >= blocks_max.min(WINDOW_BLOCKS_MAX) {
+                return number + 1;
+            }
+        }
+        end
     }
 
     /// Applies the next record, a volumes record, in its own window. The stores must already have
     /// room for the new volumes.
-    pub(crate) fn apply_volumes(&mut self) {
+    pub(crate) fn apply_volumes(&mut self, env: &mut Env<M>) {
+        let next = &self.log.unapplied_volumes()[0].volumes;
+        if !next.covers(self.volumes()) && !planted!(ShrinkKeepsPoints) {
+            self.withdraw_points(env, SHRUNK);
+        }
+        // The record has no blocks to save or load.
         self.applier
-            .open_window(self.log.applied_number() + 1, true);
+            .open_window(self.log.applied_number() + 1, Phase::Commit);
         self.submit_next(super::Job::Apply);
     }
 
@@ -337,7 +395,8 @@ impl<M: Memory> Disk<M> {
         retry_at: &mut Option<Time>,
     ) -> bool {
         let now = env.now();
-        if !self.applier.planned && !self.load_window(env, retry_at) {
+        let was_preparing = self.applier.phase != Phase::Write;
+        if was_preparing && !self.prepare_window(env, retry_at) {
             return false;
         }
         // The backlog is the committed records after this window.
@@ -349,7 +408,7 @@ impl<M: Memory> Disk<M> {
         applier
             .writeback
             .note_committed((to > end).then_some(to), now);
-        if !applier.planned {
+        if was_preparing {
             applier.plan(log);
             applier.writeback.begin_apply(behind, now);
         }
@@ -394,6 +453,22 @@ impl<M: Memory> Disk<M> {
             *in_flight += 1;
         }
         true
+    }
+
+    /// Takes the window through the phases before its writes. Returns `true` once these may start.
+    fn prepare_window(&mut self, env: &mut Env<M>, retry_at: &mut Option<Time>) -> bool {
+        if self.applier.phase == Phase::Save && self.undo.is_active() {
+            self.applier.plan(&self.log);
+        }
+        loop {
+            let phase = self.applier.phase;
+            self.applier.phase = match phase {
+                Phase::Save if self.save_window(env) => Phase::Load,
+                Phase::Load if self.load_window(env, retry_at) => Phase::Commit,
+                Phase::Commit if self.commit_window(env) => Phase::Write,
+                _ => return phase == Phase::Write,
+            };
+        }
     }
 
     /// Loads the window's batches into memory. Returns `true` once all are loaded.
@@ -471,7 +546,8 @@ impl<M: Memory> Disk<M> {
         }
         let sums_written = self.sums.written_by(seq);
         let version = self.update_superblock(|sb| sb.sums_written = sums_written);
-        if self.log.applied_volumes_at() != volumes_at {
+        // If the next window began first, a crash could cost this window's point (U3).
+        if self.log.applied_volumes_at() != volumes_at || self.undo.is_active() {
             self.jobs_after = version;
         }
     }

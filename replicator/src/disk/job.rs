@@ -2,6 +2,7 @@
 
 use super::merge::Merge;
 use super::metadata::Version;
+use super::undo::StageState;
 use crate::io::{DiskError, SideFile};
 use crate::journal::log::{TableAt, Tail};
 use crate::meta::config::ConfigAt;
@@ -66,6 +67,8 @@ pub(crate) enum Job<B> {
     /// Makes it durable that the checksums are unknown for the blocks that an in-place resync is
     /// about to overwrite.
     ForgetSums { serial: u64 },
+    /// Copies the blocks that the merge of this stage will overwrite to the undo file.
+    Preserve(StageState),
     /// Makes the resync's data the node's image, and restarts the log after it, in one superblock
     /// write.
     Switch {
@@ -77,6 +80,8 @@ pub(crate) enum Job<B> {
     /// Durably forgets the checksums of blocks that unapplied records may have changed. Needed
     /// before the log, which identifies those blocks, is discarded.
     Doubt,
+    /// Starts the undo file, adds its hourly points, and erases expired ones.
+    UndoUpkeep,
 }
 
 /// The outcome of a job.
@@ -103,4 +108,15 @@ pub(super) enum Next {
     AtVolumes,
     /// Drop the job: it has no work, or is obsolete.
     Skip,
+}
+
+impl Next {
+    /// The outcome for a job that only writes the undo file, and so skips the common steps.
+    pub(super) fn done_if(is_done: bool) -> Self {
+        if is_done {
+            Self::Done(Ok(()))
+        } else {
+            Self::Wait
+        }
+    }
 }

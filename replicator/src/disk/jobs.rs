@@ -124,6 +124,13 @@ impl<M: Memory> Disk<M> {
         }
     }
 
+    /// Queues a [`Job::UndoUpkeep`], unless one is pending.
+    pub(super) fn submit_undo_upkeep(&mut self) {
+        if !self.has_job(|job| matches!(job, Job::UndoUpkeep)) {
+            self.submit(Job::UndoUpkeep);
+        }
+    }
+
     /// Returns whether a running or queued job matches `predicate`.
     fn has_job(&self, predicate: impl Fn(&Job<M::Buffer>) -> bool) -> bool {
         let current = self.current.iter().map(|current| &current.job);
@@ -195,7 +202,7 @@ impl<M: Memory> Disk<M> {
         let retry = self.current.as_ref().and_then(|current| current.retry_at);
         // A queued apply waits for other jobs, not for a timer.
         let apply = self.applier.due_at().filter(|_| !self.has_apply_job());
-        let all = [retry, apply, self.room.timeout(now)];
+        let all = [retry, apply, self.room.timeout(now), self.undo_timeout(now)];
         all.into_iter().flatten().min()
     }
 
@@ -437,6 +444,14 @@ impl<M: Memory> Disk<M> {
                     MergeStep::Done => {}
                 }
             }
+            Job::Preserve(stage) => {
+                let staged = staged
+                    .as_mut()
+                    .filter(|(serial, _)| *serial == stage.serial);
+                let table = staged.map(|(_, table)| &mut **table);
+                return Next::done_if(self.preserve(env, *stage, table));
+            }
+            Job::UndoUpkeep => return Next::done_if(self.keep_up_undo(env)),
             Job::Doubt => {
                 if !self.journal_is_durable() {
                     return Next::Wait;

@@ -40,6 +40,9 @@ impl<M: Memory> Disk<M> {
         let config = batch::config_of(buffer.bytes(), header);
         let volumes = batch::volumes_of(buffer.bytes(), header);
         let leases = batch::write_leases_of(buffer.bytes(), header);
+        if records[0].is_bookmark() {
+            self.applier.last_bookmark = Some(self.log.next_number());
+        }
         self.log.append(header, records.into_iter(), config, buffer);
         if let Some(volumes) = volumes {
             self.log.note_volumes(volumes);

@@ -4,6 +4,7 @@
 //! field gets the version that will contain the change, and waits for that version. Each write
 //! takes the newest fields when it starts, so no field ever reverts to an older value.
 
+use super::undo::SHRUNK;
 use super::{Disk, Failure, failure};
 use crate::env::{Env, For};
 use crate::io::{DiskError, DiskOp, Parts};
@@ -34,6 +35,8 @@ pub(crate) struct DurableState {
     pub(crate) fences: FenceMarks,
     /// The reasons to doubt a vote or this history.
     pub(crate) cautions: Cautions,
+    /// Whether the points of the undo file are offered.
+    pub(crate) has_undo: bool,
 }
 
 #[derive(Debug)]
@@ -82,6 +85,7 @@ impl<B: Buffer> Metadata<B> {
                 config: superblock.config.clone(),
                 fences,
                 cautions: superblock.cautions,
+                has_undo: superblock.has_undo,
             },
             fences,
             durable_version: Version(superblock.version),
@@ -166,6 +170,15 @@ impl<M: Memory> Disk<M> {
         if !self.metadata.dirty || self.metadata.writing.is_some() {
             return;
         }
+        // The write that lets a resync bypass the undo file also withdraws the points (U6).
+        let restart = self.current.as_ref().and_then(|job| job.restart());
+        if restart.is_some_and(|r| !r.volumes.volumes.covers(self.volumes())) {
+            self.withdraw_points(env, SHRUNK);
+        } else if self.superblock().resync.is_some_and(|r| r.in_place)
+            && !planted!(InPlaceKeepsPoints)
+        {
+            self.withdraw_points(env, "a resync writes directly to its stores");
+        }
         let (log, metadata) = (&self.log, &mut self.metadata);
         let mut floor = log.applied_floor();
         let wanted = &mut metadata.wanted;
@@ -210,6 +223,7 @@ impl<M: Memory> Disk<M> {
                 config: wanted.config.clone(),
                 fences: metadata.fences,
                 cautions: wanted.cautions,
+                has_undo: wanted.has_undo,
             },
             floor_position: floor.position,
             forked_at,

@@ -15,6 +15,7 @@
 //! | `pages` | reads and writes of checksum pages |
 //! | `stage` | writes of the data that a resync receives |
 //! | `room` | space for new and growing volumes |
+//! | `undo` | saving old blocks before they are overwritten |
 
 mod apply;
 mod job;
@@ -25,6 +26,7 @@ mod metadata;
 mod pages;
 mod room;
 mod stage;
+mod undo;
 mod writeback;
 
 pub(crate) use self::job::{Area, Ended, Job, Repair, Restart};
@@ -33,6 +35,8 @@ pub(crate) use self::journal::{Load, LoadFor};
 pub(crate) use self::merge::Merge;
 pub(crate) use self::metadata::Version;
 pub(crate) use self::room::HasRoom;
+pub use self::undo::RESERVED_BLOCKS;
+pub(crate) use self::undo::StageState;
 pub(crate) use crate::store::extents::extent_of;
 
 use std::collections::VecDeque;
@@ -44,12 +48,14 @@ use self::metadata::Metadata;
 use self::pages::Pages;
 use self::room::Room;
 use self::stage::StageWrites;
+use self::undo::Undo;
 use self::writeback::Writeback;
 use crate::env::Env;
 use crate::io::DiskError;
 use crate::journal::log::Log;
 use crate::journal::scan::Decision;
 use crate::memory::{Memory, Purpose};
+use crate::meta::bookmark::UnixMs;
 use crate::recover::Recovered;
 use crate::store::extents::{Extent, ExtentMap};
 use crate::store::recognition::Strange;
@@ -107,6 +113,8 @@ pub(crate) struct Disk<M: Memory> {
     pages_after: Version,
     stage: StageWrites<M::Buffer>,
     room: Room,
+    undo: Undo<M::Buffer>,
+    time_of_day: UnixMs,
     /// Counts the jobs that changed the stores. See [`Self::generation`].
     generation: u64,
     /// Whether this node is stopping.
@@ -150,6 +158,8 @@ impl<M: Memory> Disk<M> {
             pages_after: Version::default(),
             stage: StageWrites::new(resync.map_or(0, |r| r.sizes.iter().sum())),
             room: Room::default(),
+            undo: Undo::new(),
+            time_of_day: UnixMs(0),
             generation: 0,
             draining: false,
             foreign,

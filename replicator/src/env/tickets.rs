@@ -34,6 +34,13 @@ pub(crate) enum For {
     },
     /// Extends or shortens the backing files for a volume change.
     Room,
+    /// An operation on the undo file.
+    Undo,
+    /// A store read for the undo file, into the blocks `first..end` of the saver's buffer.
+    OldBlocks {
+        first: u32,
+        end: u32,
+    },
 }
 
 /// The initial capacity. It exceeds the number of operations in flight in practice, so the table

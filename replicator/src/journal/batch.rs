@@ -12,10 +12,13 @@
 //! chains the batches together. A payload CRC is seeded with the volume and block number, so a
 //! misdirected block fails verification.
 
+pub(crate) mod labels;
+
 use arrayvec::ArrayVec;
 
 use crate::checksum::{Seal, SealError};
 use crate::layout::{Field, Place as _, write_items};
+use crate::meta::bookmark::UnixMs;
 use crate::meta::config::ClusterConfig;
 use crate::meta::volumes::Volumes;
 use crate::meta::write_leases::WriteLeases;
@@ -39,6 +42,12 @@ pub const ZERO_BLOCKS_MAX: u32 = 1 << 14;
 /// The [`Descriptor::block`] of a [`Kind::Volumes`] record that carries the write leases. The
 /// volume table has the block 0.
 pub const WRITE_LEASES_BLOCK: u64 = 1;
+
+/// The [`Descriptor::block`] of a [`Kind::Volumes`] record that carries a bookmark's name.
+pub(crate) const BOOKMARK_BLOCK: u64 = 2;
+
+/// The offset of the Primary's time of day in the header.
+const TIME_AT: usize = 96;
 
 const SEAL: Seal = Seal {
     magic: 0x4843_5441_424c_5052, // "RPLBATCH"
@@ -69,7 +78,7 @@ pub enum Kind {
     /// Ends an epoch cleanly.
     Demote,
     /// Replaces a table about the volumes; its payload block holds the new volume table, or the new
-    /// write leases ([`Descriptor::is_write_leases`]).
+    /// write leases ([`Descriptor::is_write_leases`]). A bookmark record has this kind too.
     Volumes,
 }
 
@@ -323,6 +332,11 @@ impl Draft {
     /// # Panics
     /// If the draft is empty, or `block` is not exactly one block long.
     pub fn write_header(&self, place: &Place, block: &mut [u8]) -> Header {
+        self.write_header_at(place, UnixMs(0), block)
+    }
+
+    /// Like [`Self::write_header`], with the time of day.
+    pub(crate) fn write_header_at(&self, place: &Place, time: UnixMs, block: &mut [u8]) -> Header {
         assert!(!self.records.is_empty());
         assert_eq!(block.len(), BLOCK_BYTES);
         block.fill(0);
@@ -340,6 +354,7 @@ impl Draft {
             checksum: 0,
         };
         header.write(block);
+        TIME_AT.put(&time, block);
         HEADER_BLOCKS_AT.put(&HEADER_BLOCKS, block);
         write_items(&self.records, &mut block[Header::BYTES..]);
         write_items(&self.crcs, &mut block[header.crcs_at()..]);
@@ -363,7 +378,14 @@ impl Descriptor {
     /// Returns whether the record carries the volume table.
     #[must_use]
     pub fn is_volume_table(&self) -> bool {
-        self.kind == Kind::Volumes && !self.is_write_leases()
+        self.kind == Kind::Volumes && !self.is_write_leases() && !self.is_bookmark()
+    }
+
+    /// Returns whether the record is a bookmark. This method is no interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_bookmark(&self) -> bool {
+        self.kind == Kind::Volumes && self.block == BOOKMARK_BLOCK
     }
 
     /// Returns the number of the record's payload blocks.

@@ -1,5 +1,6 @@
 //! A node's durable state besides its log: identity, promises, membership and floors.
 
+pub(crate) mod bookmark;
 pub(crate) mod cautions;
 pub mod config;
 pub mod fences;

@@ -188,6 +188,10 @@ pub struct Superblock {
     /// The reasons to doubt a vote or this history. This field is no interface.
     #[doc(hidden)]
     pub cautions: Cautions,
+    /// Whether the undo file has followed every change of the stores (protocol U6). A version
+    /// without undo clears it with its first write. This field is no interface.
+    #[doc(hidden)]
+    pub has_undo: bool,
 }
 
 /// Why the metadata is unusable.
@@ -262,6 +266,7 @@ layout!(Superblock: 4096 {
     reservation: Unless(3854, |stored: &StoredReservation| stored.duration_ms == 0),
     fences: 3864,
     cautions: CautionsAt,
+    has_undo: Flag(11, 4),
     volumes_at: 3960,
 } if is_valid);
 

@@ -23,6 +23,8 @@ pub enum LeaseState {
     /// The lease belongs to an early start. The writes that the owner was told are done may not all
     /// be in the log (W8).
     Provisional,
+    /// The lease belongs to a rewind, and keeps all other clients out until it is released (U10).
+    Rewinding,
 }
 
 /// The latest lease of one slot of the volume table.
@@ -50,6 +52,10 @@ impl WriteLease {
     #[must_use]
     pub fn is_live(&self) -> bool {
         self.state != LeaseState::Ended
+    }
+
+    pub(crate) fn is_rewinding(&self) -> bool {
+        self.state == LeaseState::Rewinding
     }
 
     /// Whether the node `name` is the owner.
@@ -88,6 +94,7 @@ impl Field for WriteLease {
             LeaseState::Ended => 0,
             LeaseState::Active => 1,
             LeaseState::Provisional => 2,
+            LeaseState::Rewinding => 3,
         };
         let bits = u64::from(self.tag & LOW_24)
             | u64::from(self.owner_crc) << 24
@@ -103,7 +110,7 @@ impl Field for WriteLease {
             0 => LeaseState::Ended,
             1 => LeaseState::Active,
             2 => LeaseState::Provisional,
-            _ => return None,
+            _ => LeaseState::Rewinding,
         };
         (number > 0 || bits == 0).then_some(Self {
             number: LeaseNumber(number),

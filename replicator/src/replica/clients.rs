@@ -4,11 +4,12 @@
 //! while the log has no room, or while their volume has used up its part of it (`shares`). `reads`
 //! assembles the newest committed contents of blocks. `early` serves clients before a promotion,
 //! and `hold` pauses writes for a backup. `write_leases` decides which host may reconnect, and
-//! `writers` applies that to the requests. Answers are released only while the Primary's lease is
-//! valid.
+//! `writers` applies that to the requests. `bookmarks` names points for undo. Answers are released
+//! only while the Primary's lease is valid.
 
 mod admission;
 mod batch;
+pub(super) mod bookmarks;
 pub(super) mod early;
 pub(super) mod hold;
 mod parked;

@@ -8,6 +8,7 @@
 //! | `turn`, `timers` | the steps of a turn, and when the next one is due |
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
 //! | `write_leases`, `reservation` | the events and queries for write leases and reservations |
+//! | `undo` | the events and queries for the undo file, bookmarks and rewinds |
 //! | `votes` | withheld votes and distrusted witnesses |
 //! | `lend` | the context that each mechanism gets |
 //! | `facts` | conditions, role and lease, computed from the state |
@@ -28,6 +29,7 @@ mod stop;
 mod terms;
 mod timers;
 mod turn;
+mod undo;
 mod view;
 mod votes;
 #[cfg(test)]
@@ -37,6 +39,7 @@ mod write_leases;
 use std::ops::Range;
 
 use self::role::Role;
+use super::clients::bookmarks::Bookmarks;
 use super::clients::hold::Hold;
 use super::clients::{self, CLIENT_BLOCKS_MIN, Clients, Origin};
 use super::common::append::AppendGate;
@@ -116,6 +119,7 @@ pub struct Replica<M: Memory> {
 
     clients: Clients<M::Buffer>,
     hold: Hold,
+    bookmarks: Bookmarks,
     volume_changes: VolumeChanges,
 
     resync: Resync,
@@ -187,6 +191,9 @@ impl<M: Memory> Replica<M> {
             Event::RestoreVote(id) => self.restore_vote(id),
             Event::OverruleWitness(id) => self.overrule_witness(id),
             Event::ShutDown(id) => self.shut_down(id),
+            Event::TimeOfDay(time) => self.disk.set_time_of_day(time),
+            Event::Undo(change) => self.disk.change_undo(&mut self.env, change),
+            Event::Bookmark { id, name, deadline } => self.request_bookmark(id, name, deadline),
         }
     }
 

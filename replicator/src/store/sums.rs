@@ -661,6 +661,7 @@ mod writes;
 
 use contents::{Change, Contents};
 pub use digest::PageDigest;
+pub(crate) use page::StoredPage;
 use page::pages_of;
 pub use page::{Found, PageRead, STRIPE_BYTES, STRIPE_PAGES, areas, file_bytes, new_areas, used};
 pub use regions::Regions;

@@ -103,6 +103,7 @@ fn write_leases_and_the_reservation_use_bytes_that_were_zero() {
         write_leases: write_leases::tests::example(),
         reservation: Some(StoredReservation::new("b", 30_000)),
         cautions: Default::default(),
+        has_undo: false,
         ..full()
     };
     let (with, without) = (copies_of(&superblock)[0], copies_of(&full())[0]);
@@ -494,6 +495,7 @@ prop_compose! {
             write_leases: if configured { write_leases::tests::example() } else { WriteLeases::default() },
             reservation: configured.then(|| StoredReservation::new("b", small[0] % 120_000 + 1)),
             cautions: Default::default(),
+has_undo: false,
             volumes: (1..)
                 .zip(volumes)
                 .map(|(n, blocks)| match blocks {

@@ -10,6 +10,7 @@ use crate::disk::Disk;
 use crate::env::Env;
 use crate::io::{AdminError, AdminResult};
 use crate::memory::Memory;
+use crate::meta::bookmark::BOOKMARK_LEVEL;
 use crate::meta::fences::FenceMarks;
 use crate::meta::write_leases::{LeaseState, WriteLease, WriteLeases};
 use crate::replica::common::configs::Configs;
@@ -31,6 +32,17 @@ pub(crate) enum Service {
     Elsewhere,
     /// The node is Primary with open exports and a valid lease, in a term that began at this time.
     Primary(Time),
+}
+
+/// The terms on which a lease is requested.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Taking {
+    /// Only if no other host uses the volume.
+    IfFree,
+    /// Even from another host.
+    Over,
+    /// Even from another host or an unfinished rewind, and to keep all other clients out (U10).
+    ForRewind,
 }
 
 /// The state of one volume that is not in the log.
@@ -143,6 +155,12 @@ impl Leases {
         self.has_opened
     }
 
+    /// Whether a rewind holds the volume, at the committed floor or after the newest change.
+    pub(crate) fn is_rewinding<M: Memory>(&self, disk: &Disk<M>, volume: VolumeId) -> bool {
+        let tables = [committed_table(disk), self.newest(disk)];
+        tables.iter().any(|table| table.get(volume).is_rewinding())
+    }
+
     /// Grants this node the lease of a volume (W2). The caller then calls [`Self::await_commit`].
     pub(super) fn take<M: Memory>(
         &mut self,
@@ -150,14 +168,20 @@ impl Leases {
         disk: &Disk<M>,
         service: Service,
         volume: VolumeId,
-        take_over: bool,
+        taking: Taking,
     ) -> Result<Claim, TakeRefusal> {
         let (me, now) = (env.me(), env.now());
         let serves_since = match service {
             Service::Primary(since) => since,
-            Service::Early => now,
-            Service::None | Service::Elsewhere => return Err(TakeRefusal::NotServing),
+            Service::Early if taking != Taking::ForRewind => now,
+            _ => return Err(TakeRefusal::NotServing),
         };
+        if taking != Taking::ForRewind && self.is_rewinding(disk, volume) {
+            return Err(TakeRefusal::Rewinding);
+        }
+        if taking == Taking::ForRewind && Configs::of(disk).level() < BOOKMARK_LEVEL {
+            return Err(TakeRefusal::RewindLevel);
+        }
         if Configs::of(disk).level() < WRITE_LEASE_LEVEL {
             return Err(TakeRefusal::Level);
         }
@@ -172,7 +196,7 @@ impl Leases {
         let absent_since = usage.seen_at.max(serves_since);
         let free_at = absent_since.after(ABSENCE_LEASES * env.config().lease_ns());
         let is_in_use = is_connected || now < free_at && !planted!(HeldLeaseTaken);
-        if former.is_live() && owner != Some(me) && is_in_use && !take_over {
+        if former.is_live() && owner != Some(me) && is_in_use && taking == Taking::IfFree {
             return Err(TakeRefusal::Held {
                 owner,
                 is_connected,
@@ -186,6 +210,8 @@ impl Leases {
         let is_early = service == Service::Early;
         if is_early && !planted!(EarlyLeaseActiveAtOnce) {
             table.set_state(volume, LeaseState::Provisional);
+        } else if taking == Taking::ForRewind {
+            table.set_state(volume, LeaseState::Rewinding);
         }
         self.end(env, disk, volume, "the volume is attached anew");
         self.pending = Some(table);
@@ -256,7 +282,10 @@ impl Leases {
         let (table, history) = (*self.newest(disk), disk.superblock().history);
         for (volume, lease) in table.iter() {
             let is_fenced = |owner| lease.is_fenced_by(disk.fences().of(owner));
-            let reason = if !table.is_of(history) && !planted!(OtherHistoryServed) {
+            let reason = if lease.is_rewinding() && !planted!(FenceEndsRewind) {
+                // The volume is half rewound, whatever has become of the owner.
+                continue;
+            } else if !table.is_of(history) && !planted!(OtherHistoryServed) {
                 "a node was promoted by force"
             } else if owner_of(env, lease).is_some_and(is_fenced) && !planted!(FenceKeepsLease) {
                 "its owner was fenced"
@@ -281,7 +310,7 @@ impl Leases {
         volume: VolumeId,
     ) {
         let lease = self.newest(disk).get(volume);
-        if !lease.is_live() || planted!(PlainWriteKeepsLease) {
+        if !lease.is_live() || lease.is_rewinding() || planted!(PlainWriteKeepsLease) {
             return;
         }
         let reason = if self.usage(volume).writer.is_none() {
@@ -337,7 +366,7 @@ impl Leases {
             return Err(ClaimRefusal::NotServing);
         }
         let lease = committed.get(volume);
-        let is_granted = lease.backs(claim) && lease.state == LeaseState::Active;
+        let is_granted = lease.backs(claim) && lease.state != LeaseState::Provisional;
         match (is_granted || lasts && planted!(LeaseBeforeCommit), lasts) {
             (true, true) => Ok(()),
             // A Primary with a valid lease knows every committed record. An uncommitted grant may
@@ -523,7 +552,9 @@ impl Leases {
                 None => committed,
             };
             let lease = table.get(volume);
-            *view = (lease.is_live() && table.is_of(history)).then(|| LeaseView {
+            let lasts = lease.is_live() && table.is_of(history) || lease.is_rewinding();
+            *view = lasts.then(|| LeaseView {
+                is_rewinding: lease.is_rewinding(),
                 claim: lease.claim(history),
                 owner: owner_of(env, lease),
                 is_connected: usage.writer.is_some(),

@@ -2,7 +2,7 @@
 //! on it, and drops the parked writes of closed connections (W4, W5).
 
 use super::request::{Origin, Work};
-use super::write_leases::{Leases, Service};
+use super::write_leases::{Leases, Service, Taking};
 use super::{Clients, Context};
 use crate::io::{AdminError, ClientOp};
 use crate::memory::{Buffer, Memory};
@@ -23,15 +23,13 @@ impl<B: Buffer> Clients<B> {
         service: Service,
         (operator, deadline): (AdminId, Time),
         volume: VolumeId,
-        take_over: bool,
+        taking: Taking,
     ) -> Result<Claim, TakeRefusal> {
         if service == Service::Early {
             // The pending table continues this log, and no other.
             self.early.pin_log(cx.disk);
         }
-        let result = self
-            .leases
-            .take(cx.env, cx.disk, service, volume, take_over);
+        let result = self.leases.take(cx.env, cx.disk, service, volume, taking);
         self.drop_writes_of_closed_writers();
         match result {
             Ok(_) if service == Service::Early => cx.env.answer(operator, Ok(())),
@@ -158,26 +156,30 @@ impl<B: Buffer> Clients<B> {
 
     /// Appends the pending table, if there is one. Returns whether writes may be admitted.
     pub(super) fn append_leases<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) -> bool {
-        let Some(table) = self.leases.pending() else {
+        let Some(&table) = self.leases.pending() else {
             return true;
         };
         if planted!(EarlyLeaseBehindWrites) && self.has_unadmitted_early_writes() {
             return true;
         }
-        // The record waits for room like a write, so that it leaves the reserve for a change of
-        // Primary alone.
-        let term = cx
-            .role
-            .term()
-            .filter(|t| t.is_established && !t.is_demoting);
-        let Some(term) = term.filter(|term| self.batch.has_room(cx.disk, *term, 1, 1)) else {
-            return false;
-        };
-        self.batch.close(cx.disk);
-        let record = append_control(cx.env, cx.disk, term.epoch, Control::WriteLeases(table));
+        let record = self.append_like_write(cx, Control::WriteLeases(&table));
         record
-            .inspect(|at| self.leases.on_appended(at.seq))
+            .inspect(|seq| self.leases.on_appended(*seq))
             .is_some()
+    }
+
+    /// Appends a control record if a write would have room too, so that the journal's reserve stays
+    /// free for a change of Primary.
+    pub(super) fn append_like_write<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        record: Control<'_>,
+    ) -> Option<Seq> {
+        let term = cx.role.term().filter(|term| {
+            term.is_established && !term.is_demoting && self.batch.has_room(cx.disk, *term, 1, 1)
+        })?;
+        self.batch.close(cx.disk);
+        append_control(cx.env, cx.disk, term.epoch, record).map(|at| at.seq)
     }
 
     pub(super) fn drop_writes_of_closed_writers(&mut self) {

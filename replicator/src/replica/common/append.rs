@@ -4,7 +4,9 @@ use super::fault::Fault;
 use crate::disk::{Disk, Version};
 use crate::env::Env;
 use crate::journal::batch::{self, Draft, Header, Kind, Place};
+use crate::layout::Field as _;
 use crate::memory::{Buffer, Memory, Purpose};
+use crate::meta::bookmark::Bookmark;
 use crate::meta::config::ClusterConfig;
 use crate::meta::volumes::Volumes;
 use crate::meta::write_leases::WriteLeases;
@@ -17,6 +19,7 @@ pub(crate) enum Control<'a> {
     Membership(&'a ClusterConfig),
     Volumes(&'a Volumes),
     WriteLeases(&'a WriteLeases),
+    Bookmark(&'a Bookmark),
     Demote,
 }
 
@@ -38,7 +41,8 @@ pub(crate) fn append_draft<M: Memory>(
         prev_checksum: tail.checksum,
         committed: disk.committed(),
     };
-    let header = draft.write_header(&place, &mut buffer.bytes_mut()[..BLOCK_BYTES]);
+    let block = &mut buffer.bytes_mut()[..BLOCK_BYTES];
+    let header = draft.write_header_at(&place, disk.time_of_day(), block);
     disk.append(&header, buffer);
 }
 
@@ -53,7 +57,7 @@ pub(crate) fn append_control<M: Memory>(
     let (kind, blocks) = match record {
         Control::Epoch(_) => (Kind::Epoch, 1),
         Control::Membership(_) => (Kind::Membership, 1),
-        Control::Volumes(_) | Control::WriteLeases(_) => (Kind::Volumes, 1),
+        Control::Volumes(_) | Control::WriteLeases(_) | Control::Bookmark(_) => (Kind::Volumes, 1),
         Control::Demote => (Kind::Demote, 0),
     };
     if !disk.log().has_room(1 + blocks, 1, 0) {
@@ -70,6 +74,11 @@ pub(crate) fn append_control<M: Memory>(
         Control::WriteLeases(leases) => {
             block = batch::WRITE_LEASES_BLOCK;
             batch::write_write_leases(leases, payload);
+        }
+        Control::Bookmark(name) => {
+            block = batch::BOOKMARK_BLOCK;
+            payload.fill(0);
+            Some(*name).write(payload);
         }
         Control::Demote => {}
     }
@@ -93,6 +102,7 @@ pub(crate) fn records_are_valid(header: &Header, bytes: &[u8], volumes: &Volumes
         Kind::Volumes if record.is_write_leases() => {
             batch::write_leases_of(bytes, header).is_some()
         }
+        Kind::Volumes if record.is_bookmark() => batch::labels::bookmark_of(bytes).is_some(),
         Kind::Volumes => batch::volumes_of(bytes, header).is_some(),
         Kind::Demote => true,
     })

@@ -1,7 +1,7 @@
 //! Dispatches each finished disk operation and disk job to its mechanism.
 
 use super::Replica;
-use crate::disk::{Ended, Failure, Job, LoadFor, Restart};
+use crate::disk::{Ended, Failure, Job, LoadFor, Restart, StageState};
 use crate::env::For;
 use crate::io::{DiskError, Output};
 use crate::journal::log::TableAt;
@@ -20,6 +20,10 @@ impl<M: Memory> Replica<M> {
             For::PageRead { index } => self.on_sums_page_read(index, result),
             For::Load { slot } => self.on_journal_read(slot, result),
             For::Room => return self.disk.on_room_op_done(&mut self.env, result),
+            For::Undo => return self.disk.on_undo_op_done(&mut self.env, result),
+            For::OldBlocks { first, end } => {
+                return self.disk.on_old_blocks_read(first..end, result);
+            }
             For::Stage { serial } => {
                 return self.with_resync(|resync, cx| resync.on_written(cx, serial, result));
             }
@@ -123,6 +127,8 @@ impl<M: Memory> Replica<M> {
     /// Runs the disk's jobs until one has to wait.
     pub(super) fn run_disk_jobs(&mut self) {
         let is_stopping = self.lifecycle.stop_request.is_some();
+        self.disk
+            .watch_undo(&mut self.env, self.lifecycle.disks_hang);
         self.disk.submit_apply(&mut self.env, is_stopping);
         while self.lifecycle.failure.is_none() {
             let ended = self.disk.run_jobs(&mut self.env, self.resync.stage_table());
@@ -134,7 +140,7 @@ impl<M: Memory> Replica<M> {
                         .prepare_next_table(&mut self.env, &mut self.disk)
                     {
                         self.adopt_volumes(&table);
-                        self.disk.apply_volumes();
+                        self.disk.apply_volumes(&mut self.env);
                     }
                 }
                 None => return,
@@ -167,7 +173,7 @@ impl<M: Memory> Replica<M> {
             Job::Clear { serial, .. } => {
                 self.with_resync(|resync, cx| resync.on_stage_cleared(cx, serial, result))
             }
-            Job::Save { serial, .. } => {
+            Job::Save { serial, .. } | Job::Preserve(StageState { serial, .. }) => {
                 if self.with_resync(|resync, cx| resync.on_saved(cx, serial, result)) {
                     self.advance_resync();
                 }
@@ -176,7 +182,13 @@ impl<M: Memory> Replica<M> {
                 self.with_resync(|resync, cx| resync.on_sums_forgotten(cx, serial))
             }
             Job::Switch { restart, .. } => self.on_image_switched(*restart),
-            Job::Merge(_) => self.with_resync(|resync, cx| resync.on_merged(cx)),
+            Job::Merge(_) => {
+                self.with_resync(|resync, cx| resync.on_merged(cx));
+                // The new image gets its point before the next write-back.
+                self.disk
+                    .watch_undo(&mut self.env, self.lifecycle.disks_hang);
+            }
+            Job::UndoUpkeep => {}
             Job::Doubt => self.become_new_incarnation(),
         }
     }

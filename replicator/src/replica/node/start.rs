@@ -100,6 +100,7 @@ impl<M: Memory> Replica<M> {
             reservations,
             clients: Clients::new(requests_max),
             hold: Hold::default(),
+            bookmarks: Bookmarks::default(),
             volume_changes: VolumeChanges::default(),
             resync,
             block_server: BlockServer::new(),

@@ -45,6 +45,8 @@ impl<M: Memory> Replica<M> {
         timer(self.hold.deadline());
         // The timeout of a change of the write leases.
         timer(self.clients.leases().deadline());
+        // The timeout of a bookmark.
+        timer(self.bookmarks.deadline());
         // The end of a reservation, or the timeout of a request for one.
         timer(self.reservations.deadline());
         // An early phase may start, or must end.
@@ -59,7 +61,7 @@ impl<M: Memory> Replica<M> {
         timer(self.verifier.deadline());
         // The Primary has not answered an invalidation in time.
         timer(self.invalidation.deadline());
-        // The write-back is due, or a failed disk job is retried.
+        // The write-back or the upkeep of the undo file is due, or a failed disk job is retried.
         timer(self.disk.timeout(now));
         earliest
     }

@@ -68,6 +68,7 @@ impl<M: Memory> Replica<M> {
         }
         self.advance_commit();
         self.advance_write_leases();
+        self.advance_bookmarks();
         self.change_membership();
         self.change_volumes();
         self.maintain_term();

@@ -4,7 +4,7 @@
 use super::Replica;
 use crate::io::ClientOp;
 use crate::memory::Memory;
-use crate::replica::clients::write_leases::Service;
+use crate::replica::clients::write_leases::{Service, Taking};
 use crate::replica::common::local::is_blank;
 use crate::types::*;
 use crate::write_lease::*;
@@ -27,6 +27,21 @@ impl<M: Memory> Replica<M> {
         take_over: bool,
         deadline: Time,
     ) -> Result<Claim, TakeRefusal> {
+        let taking = if take_over {
+            Taking::Over
+        } else {
+            Taking::IfFree
+        };
+        self.take_lease(now, (id, deadline), volume, taking)
+    }
+
+    pub(super) fn take_lease(
+        &mut self,
+        now: Time,
+        operator: (AdminId, Time),
+        volume: VolumeId,
+        taking: Taking,
+    ) -> Result<Claim, TakeRefusal> {
         self.env.advance_time(now);
         // Without a majority the record waits, like a write.
         let service = match self.role().term() {
@@ -34,7 +49,7 @@ impl<M: Memory> Replica<M> {
             _ => self.service(),
         };
         let (clients, mut cx) = self.lend_clients();
-        clients.take_lease(&mut cx, service, (id, deadline), volume, take_over)
+        clients.take_lease(&mut cx, service, operator, volume, taking)
     }
 
     pub(super) fn release_lease(&mut self, id: AdminId, claim: Claim, deadline: Time) {

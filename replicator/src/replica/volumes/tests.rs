@@ -108,7 +108,7 @@ impl Node {
             && let Some(table) = self.changes.prepare_next_table(env, disk)
         {
             disk.take_volumes(&table.volumes, table.at);
-            disk.apply_volumes();
+            disk.apply_volumes(env);
         }
         self.finish_room_ops();
     }

@@ -166,6 +166,62 @@ pub(super) fn pages_of(bytes: u64) -> u32 {
         .expect("a volume has less than 2^32 pages")
 }
 
+/// Returns the file offset of one slot of a volume's page.
+fn slot_offset(table: Table, volume: usize, page: u64, slot: usize) -> u64 {
+    let area = u64::from(table.number()) * 2 + slot as u64;
+    stripe_offset(volume as u64, page / STRIPE_PAGES)
+        + area * AREA_BYTES
+        + page % STRIPE_PAGES * BLOCK_BYTES_U64
+}
+
+/// Returns `bytes` as a raw page if they are an intact version of a volume's page.
+fn checked(table: Table, volume: usize, page: u64, bytes: &[u8]) -> Option<&RawPage> {
+    let raw = RawPage::ref_from_bytes(bytes).ok()?;
+    let mut groups = raw.groups.iter();
+    (raw.magic.get() == MAGIC
+        && raw.checksum.get() == checksum(bytes)
+        && raw.format.get() == SUMS_VERSION
+        && raw.table == table.number()
+        && usize::from(raw.volume.get()) == volume
+        && raw.page.get() == page
+        && (1..=NUMBER_MAX).contains(&raw.version.get())
+        && groups.all(|group| group.changed().seq() <= Seq(NUMBER_MAX)))
+    .then_some(raw)
+}
+
+/// One page of the stores' table, for a process that has no table in memory.
+pub(crate) struct StoredPage(Option<RawPage>);
+
+impl StoredPage {
+    /// Reads the newest intact version of a volume's page.
+    pub(crate) fn read(disk: &mut impl BlockRead, volume: VolumeId, page: u64) -> Self {
+        let versions = [0, 1].map(|slot| {
+            let (volume, mut bytes) = (usize::from(volume.0), [0; BLOCK_BYTES]);
+            let offset = slot_offset(Table::Stores, volume, page, slot);
+            disk.read(offset, &mut bytes).ok()?;
+            // A page's first version goes to slot 1, so a blank slot 0 is its version 0.
+            match slot == 0 && is_zero(&bytes) {
+                true => RawPage::read_from_bytes(&bytes).ok(),
+                false => checked(Table::Stores, volume, page, &bytes).copied(),
+            }
+        });
+        Self(
+            versions
+                .into_iter()
+                .flatten()
+                .max_by_key(|raw| raw.version.get()),
+        )
+    }
+
+    /// Returns a block's checksum, if it is known, and its group's last-changed record.
+    pub(crate) fn entry(&self, block: u64) -> Option<(BlockSum, Seq)> {
+        let at = index(block % PAGE_BLOCKS);
+        let group = &self.0.as_ref()?.groups[at / GROUP_SUMS];
+        let sum = BlockSum(group.sums[at % GROUP_SUMS].get());
+        (sum != BlockSum::UNKNOWN).then_some((sum, group.changed().seq()))
+    }
+}
+
 impl SumTable {
     /// Loads a table. The checksums of an unreadable or corrupt page are unknown, and its groups
     /// count as changed by `applied`, the last applied record.
@@ -284,10 +340,7 @@ impl SumTable {
     pub(super) fn slot_offset(&self, page: usize, slot: usize) -> u64 {
         let part = self.part_of(page);
         let page = (page - self.parts[part].first_page as usize) as u64;
-        let area = u64::from(self.table.number()) * 2 + slot as u64;
-        stripe_offset(part as u64, page / STRIPE_PAGES)
-            + area * AREA_BYTES
-            + page % STRIPE_PAGES * BLOCK_BYTES_U64
+        slot_offset(self.table, part, page, slot)
     }
 
     fn load_page(&mut self, page: usize, slots: [&[u8]; 2], applied: Seq) -> Found {
@@ -337,21 +390,9 @@ impl SumTable {
 
     /// Returns `bytes` as a raw page if they are an intact version of `page`.
     fn checked<'a>(&self, page: usize, bytes: &'a [u8]) -> Option<&'a RawPage> {
-        let (raw, part) = (RawPage::ref_from_bytes(bytes).ok()?, self.part_of(page));
+        let part = self.part_of(page);
         let place = page - self.parts[part].first_page as usize;
-        (raw.magic.get() == MAGIC
-            && raw.checksum.get() == checksum(bytes)
-            && raw.format.get() == SUMS_VERSION
-            && raw.table == self.table.number()
-            && usize::from(raw.volume.get()) == part
-            && raw.page.get() == place as u64
-            && raw.version.get() > 0
-            && raw.version.get() <= NUMBER_MAX
-            && raw
-                .groups
-                .iter()
-                .all(|group| group.changed().seq() <= Seq(NUMBER_MAX)))
-        .then_some(raw)
+        checked(self.table, part, place as u64, bytes)
     }
 
     fn take_page(&mut self, page: usize, raw: &RawPage) {

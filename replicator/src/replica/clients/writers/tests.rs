@@ -105,7 +105,12 @@ impl Node {
 
     fn take(&mut self, take_over: bool) -> Result<Claim, TakeRefusal> {
         let service = self.service;
-        self.with(|clients, cx| clients.take_lease(cx, service, OPERATOR, VOLUME, take_over))
+        let taking = if take_over {
+            Taking::Over
+        } else {
+            Taking::IfFree
+        };
+        self.with(|clients, cx| clients.take_lease(cx, service, OPERATOR, VOLUME, taking))
     }
 
     fn check(&self, claim: Claim) -> Result<(), ClaimRefusal> {

@@ -4,7 +4,7 @@
 use super::transfer::{Phase, Transfer};
 use super::{Context, Event, NO_TRANSFER, Resync};
 use crate::config::WithoutRoom;
-use crate::disk::{Disk, Failure, Job, Merge, Restart, Version, is_no_room};
+use crate::disk::{Disk, Failure, Job, Merge, Restart, StageState, Version, is_no_room};
 use crate::env::Env;
 use crate::io::{DiskError, SideFile};
 use crate::journal::log::Tail;
@@ -77,7 +77,8 @@ impl Resync {
         }
     }
 
-    /// Handles the end of [`Job::Save`]. Returns whether the resync should be polled at once.
+    /// Handles the end of [`Job::Save`] or [`Job::Preserve`]. Returns whether the resync should be
+    /// polled at once.
     pub(crate) fn on_saved<M: Memory>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -170,6 +171,15 @@ impl Transfer {
     pub(super) fn switch_image<M: Memory>(&mut self, cx: &mut Context<'_, M>) {
         if !cx.disk.journal_is_durable() || cx.is_candidate || !self.make_room(cx) {
             return;
+        }
+        let stage = StageState {
+            serial: self.serial,
+            record: self.at.id.seq,
+            written: self.stage.written(),
+        };
+        if cx.disk.must_preserve(stage, &self.volumes.volumes) {
+            self.phase = Phase::DiskJob;
+            return cx.disk.submit(Job::Preserve(stage));
         }
         let (current, next) = (cx.disk.volumes(), &self.volumes.volumes);
         let kept: Vec<_> = (0..next.places())

@@ -185,7 +185,7 @@ fn a_blank_peer_replays_the_log_only_if_it_has_the_volumes_and_they_never_change
     bench.rig.commit(Seq(2));
     bench.run_until(|rig| matches!(rig.ended.last(), Some(Ended::AtVolumes)));
     bench.rig.disk.take_volumes(&other, Seq(2));
-    bench.rig.disk.apply_volumes();
+    bench.rig.disk.apply_volumes(&mut bench.rig.env);
     bench.rig.settle();
     assert_eq!(
         start(&mut bench, B, blank(other.digest())),

@@ -1,0 +1,324 @@
+//! Copies old blocks from the stores to the rings (U1).
+//!
+//! The saver works on one *piece* at a time. It lists the blocks, reads them, checks them, and
+//! appends one chunk to each ring. The chunks are written while the next piece is read.
+
+use std::ops::Range;
+use std::task::Poll;
+
+use arrayvec::ArrayVec;
+
+use super::changes::{Change, Changes};
+use super::queue::Queue;
+use super::rings::Rings;
+use crate::disk::pages::Pages;
+use crate::env::{Env, For};
+use crate::io::{DiskError, DiskOp};
+use crate::journal::batch::BATCH_BLOCKS_MAX;
+use crate::memory::{Buffer, Memory, Purpose};
+use crate::store::block_set::BlockSet;
+use crate::store::sums::{BlockSum, GROUP_BLOCKS, SumTable, is_zero};
+use crate::types::*;
+use crate::undo::chunk::{ENTRIES_MAX, Entry, Index};
+use crate::undo::geometry::RingId;
+
+/// The most store reads in flight.
+const READS_MAX: u32 = 32;
+
+/// The most chunks in flight.
+const CHUNKS_MAX: u32 = 4;
+
+/// The fewest blocks that a piece may read, however small the memory is.
+const PIECE_BLOCKS_MIN: u32 = 8;
+
+/// The most blocks that one turn lists. A trim can have billions, and would stall the thread.
+const LISTED_MAX: u64 = 1 << 18;
+
+/// The parts of the disk that the saver uses.
+pub(super) struct Context<'a, M: Memory> {
+    pub(super) env: &'a mut Env<M>,
+    pub(super) queue: &'a mut Queue<M::Buffer>,
+    pub(super) rings: &'a mut Rings<M::Buffer>,
+    pub(super) pages: &'a mut Pages<M::Buffer>,
+    pub(super) sums: &'a mut SumTable,
+    pub(super) applied: Seq,
+}
+
+/// Old blocks of the current piece.
+#[derive(Clone, Copy, Debug)]
+struct Old {
+    entry: Entry,
+    /// Whether each ring needs the blocks.
+    needed: [bool; 2],
+    /// The block of the buffer that the contents are read into, unless they need no read.
+    slot: Option<u32>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    List,
+    Read,
+    Append(RingId),
+}
+
+#[derive(Debug)]
+pub(super) struct Saver<B> {
+    /// The blocks of the current change that are not listed yet. `None` after the last change.
+    change: Option<Change>,
+    step: Step,
+    piece: ArrayVec<Old, ENTRIES_MAX>,
+    /// The volume and block for each block of the buffer.
+    slots: ArrayVec<(VolumeId, u64), ENTRIES_MAX>,
+    buffer: Option<B>,
+    /// The slots whose read has not been issued.
+    unread: BlockSet,
+    /// The slots whose last read has failed. They are tried once more, one at a time.
+    failed: BlockSet,
+    /// The blocks that were recorded as lost.
+    pub(super) lost_blocks: u64,
+}
+
+impl<B: Buffer> Saver<B> {
+    pub(super) fn new() -> Self {
+        Self {
+            change: Some(Change::default()),
+            step: Step::List,
+            piece: ArrayVec::new(),
+            slots: ArrayVec::new(),
+            buffer: None,
+            unread: BlockSet::default(),
+            failed: BlockSet::default(),
+            lost_blocks: 0,
+        }
+    }
+
+    /// Continues to save. Returns `true` once all chunks are written. They still need a commit.
+    pub(super) fn poll<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        changes: &mut Changes<'_>,
+    ) -> bool {
+        loop {
+            let step = self.step;
+            self.step = match step {
+                Step::List if self.change.is_none() => return cx.queue.in_flight == 0,
+                Step::List if self.list(cx, changes) => Step::Read,
+                Step::Read if self.read(cx) => Step::Append(RingId::Recent),
+                Step::Append(id @ RingId::Recent) if self.append(cx, id) => {
+                    Step::Append(RingId::Hourly)
+                }
+                Step::Append(id @ RingId::Hourly) if self.append(cx, id) => {
+                    self.piece.clear();
+                    self.slots.clear();
+                    (self.buffer, self.failed) = (None, BlockSet::default());
+                    Step::List
+                }
+                _ => return false,
+            };
+        }
+    }
+
+    /// Lists blocks. Returns `true` once the piece is full, or there are no more.
+    fn list<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        changes: &mut Changes<'_>,
+    ) -> bool {
+        // A hung file keeps its chunks, and must leave enough memory for the largest batch.
+        let spare = cx
+            .env
+            .memory()
+            .total_blocks(Purpose::Apply)
+            .saturating_sub(BATCH_BLOCKS_MAX);
+        let slots_max = u64::from((spare / (CHUNKS_MAX + 2)).max(PIECE_BLOCKS_MIN))
+            .min(cx.rings.ring(RingId::Recent).blocks() / 4);
+        let mut listed = 0;
+        while let Some(mut change) = self.change.clone() {
+            if listed >= LISTED_MAX {
+                cx.queue.resume_soon(cx.env.now());
+                return false;
+            }
+            if !cx
+                .pages
+                .load(cx.env, cx.sums, change.volume, change.blocks.clone())
+            {
+                changes.prefetch(cx.env, cx.pages, cx.sums, &change);
+                return false;
+            }
+            listed += 1 + change.blocks.end - change.blocks.start;
+            while !self.piece.is_full()
+                && (self.slots.len() as u64) < slots_max
+                && let Some(block) = change.blocks.next()
+            {
+                self.list_block(cx, &change, block);
+            }
+            self.change = Some(change.clone());
+            if !change.blocks.is_empty() {
+                break;
+            }
+            match changes.after(cx.env, cx.pages, cx.sums, &change) {
+                Poll::Ready(next) => self.change = next,
+                Poll::Pending => return false,
+            }
+        }
+        true
+    }
+
+    fn list_block<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        change: &Change,
+        block: u64,
+    ) {
+        let (volume, group) = (change.volume, block / GROUP_BLOCKS);
+        let sum = cx.sums.sum(volume, block);
+        let is_zero = sum == BlockSum::ZERO && !cx.sums.is_marked(volume, group);
+        if change.zeroes && (is_zero || planted!(TrimNotSaved))
+            || planted!(LastChangedSkipsSave) && cx.sums.changed(volume, group) > cx.applied
+        {
+            return;
+        }
+        let needed = cx
+            .rings
+            .each
+            .each_mut()
+            .map(|ring| ring.claim(volume, block));
+        if needed == [false; 2] {
+            return;
+        }
+        let slot = (!is_zero && sum != BlockSum::UNKNOWN).then_some(self.slots.len() as u32);
+        if let Some(slot) = slot {
+            self.slots.push((volume, block));
+            self.unread.add(slot, 1);
+        } else if let Some(last) = self.piece.last_mut()
+            && (last.needed, last.slot) == (needed, None)
+            && (last.entry.volume, last.entry.end(), last.entry.sum) == (volume, block, sum)
+            && last.entry.blocks < u16::MAX
+        {
+            last.entry.blocks += 1;
+            return;
+        }
+        let entry = Entry {
+            volume,
+            block,
+            blocks: 1,
+            sum,
+        };
+        self.piece.push(Old {
+            entry,
+            needed,
+            slot,
+        });
+    }
+
+    /// Reads the piece's blocks. Returns `true` once all are read and checked.
+    fn read<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) -> bool {
+        while cx.queue.store_reads < READS_MAX
+            && let Some(first) = self.unread.iter().next()
+        {
+            if self.buffer.is_none() {
+                self.buffer = cx.env.alloc(Purpose::Apply, self.slots.len() as u32);
+            }
+            let Some(buffer) = &self.buffer else {
+                cx.queue.resume_soon(cx.env.now());
+                return false;
+            };
+            let (volume, block) = self.slots[first as usize];
+            let continues = |slot: &u32| {
+                self.unread.has(*slot)
+                    && !self.failed.has(first)
+                    && self.slots[*slot as usize] == (volume, block + u64::from(slot - first))
+            };
+            let end = (first + 1..).take_while(continues).last().unwrap_or(first) + 1;
+            (first..end).for_each(|slot| self.unread.remove(slot));
+            let (offset, buffer) = (block * BLOCK_BYTES_U64, buffer.slice(first, end - first));
+            cx.env.issue(
+                For::OldBlocks { first, end },
+                DiskOp::StoreRead {
+                    volume,
+                    offset,
+                    buffer,
+                },
+            );
+            cx.queue.store_reads += 1;
+        }
+        if cx.queue.store_reads > 0 {
+            return false;
+        }
+        self.check();
+        true
+    }
+
+    pub(super) fn on_read(&mut self, slots: Range<u32>, result: Result<(), DiskError>) {
+        if result.is_ok() {
+            slots.for_each(|slot| self.failed.remove(slot));
+        } else if !self.failed.has(slots.start) {
+            self.failed.add(slots.start, slots.end - slots.start);
+            self.unread.add(slots.start, slots.end - slots.start);
+        }
+    }
+
+    /// Records each bad block as lost (U4), and drops the data of blocks that hold zeroes.
+    fn check(&mut self) {
+        for Old { entry, slot, .. } in &mut self.piece {
+            if let Some((slot, buffer)) = slot.zip(self.buffer.as_ref()) {
+                let data = block_of(buffer, slot);
+                if planted!(BadBlockSaved) {
+                    entry.sum = BlockSum::of(entry.volume, entry.block, data);
+                } else if self.failed.has(slot)
+                    || !entry.sum.admits(entry.volume, entry.block, data)
+                {
+                    entry.sum = BlockSum::UNKNOWN;
+                } else if is_zero(data) {
+                    entry.sum = BlockSum::ZERO;
+                }
+            }
+            if entry.sum == BlockSum::UNKNOWN {
+                self.lost_blocks += u64::from(entry.blocks);
+            }
+        }
+    }
+
+    /// Appends the blocks that a ring needs. Returns `false` if that has to wait.
+    fn append<M: Memory<Buffer = B>>(&self, cx: &mut Context<'_, M>, id: RingId) -> bool {
+        let needed = || self.piece.iter().filter(|old| old.needed[id as usize]);
+        let slots = || needed().filter_map(|old| old.slot.filter(|_| old.entry.has_data()));
+        let blocks = loop {
+            if !cx.rings.is_committed(cx.env, cx.queue) || cx.queue.in_flight >= CHUNKS_MAX {
+                return false;
+            }
+            let (ring, blocks) = (&mut cx.rings.each[id as usize], 1 + slots().count() as u32);
+            if ring.is_empty() || needed().next().is_none() {
+                return true;
+            }
+            if ring.make_room(blocks) {
+                break blocks;
+            }
+            cx.rings.commit(cx.env, cx.queue);
+        };
+        let Some(mut chunk) = cx.env.alloc(Purpose::Apply, blocks) else {
+            cx.queue.resume_soon(cx.env.now());
+            return false;
+        };
+        if let Some(buffer) = &self.buffer {
+            let targets = chunk.bytes_mut()[BLOCK_BYTES..].chunks_exact_mut(BLOCK_BYTES);
+            for (target, slot) in targets.zip(slots()) {
+                target.copy_from_slice(block_of(buffer, slot));
+            }
+        }
+        let bounds = cx.rings.ring(id).bounds();
+        let index = Index {
+            generation: cx.rings.header.generation,
+            position: bounds.head,
+            applied: cx.applied,
+            previous: bounds.chain,
+            entries: needed().map(|old| old.entry).collect(),
+        };
+        cx.rings.each[id as usize].append(cx.env, cx.queue, &index, chunk);
+        true
+    }
+}
+
+fn block_of<B: Buffer>(buffer: &B, slot: u32) -> &[u8] {
+    &buffer.bytes()[slot as usize * BLOCK_BYTES..][..BLOCK_BYTES]
+}

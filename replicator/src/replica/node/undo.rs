@@ -1,0 +1,83 @@
+//! The driver's calls for the undo file, bookmarks and rewinds.
+
+use super::Replica;
+use crate::io::{AdminError, AdminResult};
+use crate::memory::Memory;
+use crate::meta::bookmark::{BOOKMARK_LEVEL, Bookmark};
+use crate::replica::clients::write_leases::Taking;
+use crate::replica::common::configs::Configs;
+use crate::types::*;
+use crate::undo::driver::{UndoOp, UndoView};
+use crate::write_lease::{Claim, TakeRefusal};
+
+impl<M: Memory> Replica<M> {
+    /// Returns the next operation on the undo file. The driver takes all of them after each turn,
+    /// and answers each with one [`DiskDone`](crate::io::Input::DiskDone).
+    #[doc(hidden)]
+    pub fn poll_undo(&mut self) -> Option<(Ticket, UndoOp<M::Buffer>)> {
+        self.disk.next_undo_op()
+    }
+
+    /// The state of the undo file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn undo(&self) -> UndoView {
+        self.disk.undo_view(self.env.now())
+    }
+
+    /// Like [`Self::take_write_lease`], for a rewind (U10). The lease replaces any other, and lasts
+    /// until it is released or the next rewind replaces it. The driver has checked that the volume
+    /// has no client.
+    ///
+    /// # Errors
+    /// If the lease cannot be taken. No reply follows then.
+    #[doc(hidden)]
+    pub fn take_rewind_lease(
+        &mut self,
+        now: Time,
+        id: AdminId,
+        volume: VolumeId,
+        deadline: Time,
+    ) -> Result<Claim, TakeRefusal> {
+        self.take_lease(now, (id, deadline), volume, Taking::ForRewind)
+    }
+
+    /// Whether a volume has an unfinished rewind, so that the driver must refuse plain clients.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_rewinding(&self, volume: VolumeId) -> bool {
+        self.clients.leases().is_rewinding(&self.disk, volume)
+    }
+
+    pub(super) fn request_bookmark(&mut self, id: AdminId, name: Bookmark, deadline: Time) {
+        match self.check_bookmark() {
+            Ok(()) => self.bookmarks.request(id, name, deadline),
+            refusal => self.env.answer(id, refusal),
+        }
+    }
+
+    fn check_bookmark(&self) -> AdminResult {
+        self.role()
+            .require_primary(&self.env, self.conditions(), "set the mark")?;
+        let obstacle = if Configs::of(&self.disk).level() < BOOKMARK_LEVEL {
+            "the resource has no marks yet: update all nodes, then run replctl upgrade"
+        } else if self.hold.holds_writes() {
+            "writes are held: run replctl resume-io first"
+        } else if !self.is_serving() {
+            // The record must follow all answered writes, also those of an early start (E3).
+            "this node does not serve yet: try again"
+        } else {
+            return Ok(());
+        };
+        Err(AdminError::Failed(obstacle.into()))
+    }
+
+    pub(super) fn advance_bookmarks(&mut self) {
+        if self.bookmarks.deadline().is_some() {
+            let mut bookmarks = std::mem::take(&mut self.bookmarks);
+            let (clients, mut cx) = self.lend_clients();
+            bookmarks.poll(clients, &mut cx);
+            self.bookmarks = bookmarks;
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The undo file, which keeps the old contents of overwritten blocks (U1 to U9).
+//!
+//! This module has the format and the code that reads it. `disk/undo` writes the file.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `geometry` | where the header, the tables and the rings are |
+//! | `header`, `point`, `chunk` | the structures in the file |
+//! | `contents` | reads the header and the tables |
+//! | `catalogue` | the points that a node offers, and the choice of one by time |
+//! | `image` | reads a volume as it was at a point |
+//! | `driver` | the settings, operations and status that the core exchanges with its driver |
+
+pub(crate) mod catalogue;
+pub(crate) mod chunk;
+pub(crate) mod contents;
+pub(crate) mod driver;
+pub(crate) mod geometry;
+pub(crate) mod header;
+pub(crate) mod image;
+pub(crate) mod point;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+//! The points that a node offers. They are read from its files, whether or not the node runs.
+
+use std::cmp::Reverse;
+
+use super::contents::Contents;
+use super::point::Point;
+use crate::io::disk::{BlockRead, DiskError};
+use crate::meta::bookmark::UnixMs;
+use crate::meta::superblock::{MetaError, Superblock};
+use crate::meta::volumes::Volumes;
+use crate::recover::read_superblock;
+use crate::types::*;
+
+/// How often a read is tried whose result a concurrent write of the node may have spoiled.
+pub(super) const ATTEMPTS: usize = 4;
+
+/// One of a node's files.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NodeFile {
+    /// The metadata file.
+    Meta,
+    /// The undo file.
+    Undo,
+    /// The checksum file.
+    Sums,
+    /// The store of a volume.
+    Store(VolumeId),
+}
+
+/// Blocking reads from the files of a node, which may be running.
+pub trait NodeFiles {
+    /// Like [`BlockRead::read`]. The read must see every write that the node has completed, so it
+    /// must bypass the page cache.
+    ///
+    /// # Errors
+    /// The operating system's error number, or [`DiskError::Short`] past the end.
+    fn read(&mut self, file: NodeFile, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
+}
+
+/// One file of a node.
+pub(super) struct One<'a, F>(pub(super) &'a mut F, pub(super) NodeFile);
+
+impl<F: NodeFiles> BlockRead for One<'_, F> {
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.0.read(self.1, offset, buffer)
+    }
+}
+
+/// Why a point cannot be read.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PointError {
+    /// The metadata is unusable.
+    #[error(transparent)]
+    Meta(#[from] MetaError),
+    /// The undo file is unreadable.
+    #[error("the undo file cannot be read: {0}")]
+    Read(#[from] DiskError),
+    /// The undo file does not match the stores, or has no points yet.
+    #[error("this node's undo file is not in use, or has started afresh")]
+    Withdrawn,
+    /// The point was dropped for its age, or for lack of room.
+    #[error("the point has expired, or newer changes have taken its room")]
+    Dropped,
+    /// A chunk after the point is damaged or missing.
+    #[error("the undo file is damaged after this point")]
+    Damaged,
+    /// The contents of one block are lost or damaged.
+    #[error("block {0} of the point is damaged")]
+    BadBlock(u64),
+}
+
+/// Reads the superblock. A running node may replace one copy after the other during an attempt.
+pub(super) fn superblock(files: &mut impl NodeFiles) -> Result<Superblock, MetaError> {
+    let mut read = || read_superblock(&mut One(files, NodeFile::Meta));
+    let chosen = (1..ATTEMPTS).fold(read(), |result, _| result.or_else(|_| read()));
+    Ok(chosen?.superblock)
+}
+
+/// The points of one node.
+#[derive(Clone, Debug)]
+pub struct Catalogue {
+    /// One point for each record, in the order of the records.
+    pub points: Vec<Point>,
+    /// The node's current volumes. Each has the same slot in all points.
+    pub volumes: Volumes,
+}
+
+impl Catalogue {
+    /// Reads the points from the metadata and the undo file.
+    ///
+    /// # Errors
+    /// If one of these is unreadable, or the node has withdrawn its points.
+    pub fn load(files: &mut impl NodeFiles) -> Result<Self, PointError> {
+        // The header runs ahead of the superblock, so it is read second.
+        let superblock = superblock(files)?;
+        let contents = Contents::load(&mut One(files, NodeFile::Undo))?;
+        let contents = contents.filter(|contents| contents.header.matches(&superblock));
+        let mut points = contents.ok_or(PointError::Withdrawn)?.points.concat();
+        // A point enters the table before its write-back begins (U2).
+        let applied = superblock.applied.id.seq;
+        points.retain(|point| point.record.seq <= applied || planted!(PointBeforeWriteBack));
+        // Among the points of one record, keep the named one, or else the one that lasts longest.
+        points.sort_by_key(|p| {
+            (
+                p.record.seq,
+                Reverse((p.bookmark.is_some(), p.ring, p.number)),
+            )
+        });
+        points.dedup_by(|other, kept| {
+            let is_same = other.record == kept.record;
+            kept.follows_gap |= is_same && other.follows_gap;
+            is_same
+        });
+        let volumes = superblock.volumes;
+        Ok(Self { points, volumes })
+    }
+
+    /// Returns the last point before `time` (U8). There are several if a clock was set back, so that
+    /// this time occurred more than once. There is none if all points are later.
+    #[must_use]
+    pub fn last_before(&self, time: UnixMs) -> Vec<&Point> {
+        let runs = self.points.split(|point| point.time >= time);
+        runs.filter_map(<[Point]>::last).collect()
+    }
+}
