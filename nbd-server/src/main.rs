@@ -232,7 +232,10 @@ fn run_node(
     let (control_end, data_end) = channel::connect().map_err(Failure::failed)?;
     // A witness votes and keeps no data.
     let data = node.role == NodeRole::Data;
+    let undo = config.undo_file(node);
     let params = data_thread::Params {
+        obsolete_undo: (data && undo.is_none()).then(|| config.undo_path(node)),
+        undo,
         journal: data.then(|| node.journal_path()),
         meta,
         places,

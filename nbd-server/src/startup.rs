@@ -3,38 +3,27 @@
 
 mod changes;
 
-use std::fs::File;
-use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
 use nix::sys::stat::{major, minor};
 use nix::unistd::{AccessFlags, access};
-use replicator::io::DiskError;
 use replicator::meta::config::Name;
 use replicator::meta::superblock::Superblock;
 use replicator::meta::volumes::{VolumeRecord, Volumes};
-use replicator::recover::{BlockRead, RecoverError, identified, read_superblock};
+use replicator::recover::{RecoverError, identified, read_superblock};
 use replicator::types::ResourceUuid;
 
 pub use self::changes::{Daemon, check_changes};
 use crate::config::{Config, Node, NodeRole, Volume, size};
 use crate::host::lossy;
+use crate::node::cached::CachedFile;
 use crate::reactor::data_path_bytes;
-
-/// The metadata file, read through the page cache.
-struct Meta(File);
-
-impl BlockRead for Meta {
-    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
-        let read = self.0.read_exact_at(buffer, offset);
-        read.map_err(|error| error.raw_os_error().map_or(DiskError::Short, DiskError::Os))
-    }
-}
 
 /// The superblock in a node's `data_dir`, if one can be read.
 #[must_use]
 pub fn superblock(node: &Node) -> Option<Superblock> {
-    let mut meta = Meta(File::open(node.meta_path()).ok()?);
+    let mut meta = CachedFile::open(&node.meta_path()).ok()?;
     Some(read_superblock(&mut meta).ok()?.superblock)
 }
 
@@ -56,7 +45,7 @@ pub fn configured_volumes(config: &Config) -> Volumes {
 pub fn check_role(config: &Config, node: &Node) -> Result<(), String> {
     let (me, _) = config.node(&node.name).map_err(|error| error.to_string())?;
     let replica = config.replica(me)?;
-    let found = File::open(node.meta_path()).map(|meta| identified(&mut Meta(meta), &replica));
+    let found = CachedFile::open(&node.meta_path()).map(|mut meta| identified(&mut meta, &replica));
     match found {
         Ok(Err(error @ RecoverError::Kind { .. })) => Err(error.to_string()),
         _ => Ok(()),

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
 use replicator::ReplicaConfig;
+use replicator::internal::undo::Bookmark;
 use replicator::io::{AdminCommand, DropReason};
 use replicator::types::{NodeId, RecordId, Time, VolumeId};
 use replicator::wire::numbers::Numbers;
@@ -14,6 +15,7 @@ use tokio::sync::oneshot;
 use super::admission::{Admission, EarlyStart, Opening};
 use crate::admin::AdminError;
 use crate::admin::votes::Decision;
+use crate::config::undo::UndoFile;
 use crate::nbd::Terms;
 use crate::tls::Encryption;
 
@@ -120,6 +122,8 @@ pub enum ToData {
         volume: VolumeId,
         /// Whether to end the lease of a host that still uses it.
         take_over: bool,
+        /// Whether the lease is for a rewind, which disconnects all other clients of the volume.
+        for_rewind: bool,
         /// The early start that the caller belongs to.
         start: Option<EarlyStart>,
         /// When to stop waiting for the commit.
@@ -133,6 +137,8 @@ pub enum ToData {
     EndReservation,
     /// A reload has added or removed `[service]`, which changes the advice in refusals.
     ServiceDeclared(bool),
+    /// The undo file of a reloaded config. A file that was given up is created again.
+    Undo(Option<UndoFile>),
 }
 
 /// A command for the data thread.
@@ -167,6 +173,13 @@ pub enum Command {
     },
     /// Decides about a witness's vote.
     Decide(Decision),
+    /// Commits a bookmark.
+    Bookmark {
+        /// The name for the point.
+        name: Bookmark,
+        /// When to stop waiting for the commit.
+        deadline: Time,
+    },
 }
 
 impl From<AdminCommand> for Command {

@@ -1,8 +1,9 @@
-//! The clock of leases and deadlines. Setting the date does not affect it.
+//! The clock of leases and deadlines, which setting the date does not affect, and the time of day.
 
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
+use replicator::internal::undo::UnixMs;
 use replicator::types::Time;
 
 /// Returns the current time on the core's clock. CLOCK_BOOTTIME also advances during a suspend.
@@ -17,4 +18,11 @@ pub fn now() -> Time {
 #[must_use]
 pub fn now_ms() -> u64 {
     now().0 / 1_000_000
+}
+
+/// Returns the time of day. A date before 1970 counts as 0.
+#[must_use]
+pub fn time_of_day() -> UnixMs {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    UnixMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

@@ -169,7 +169,7 @@ fn send_outcome(sender: &Sender<Moved>, bell: Option<&EventFd>, moved: Moved) {
     }
 }
 
-fn disk_error(error: &io::Error) -> DiskError {
+pub(super) fn disk_error(error: &io::Error) -> DiskError {
     DiskError::Os(error.raw_os_error().unwrap_or(Errno::EIO as i32))
 }
 

@@ -5,6 +5,7 @@
 //! in a FIFO queue, which durable writes bypass.
 
 mod active;
+mod undo;
 
 use std::collections::VecDeque;
 use std::io;
@@ -83,6 +84,7 @@ impl Files {
 #[derive(Debug)]
 pub struct Disks {
     files: Files,
+    undo: Option<DirectFile>,
     active: Slab<Active>,
     waiting: VecDeque<Active>,
     /// The results of operations that finished without a ring completion.
@@ -108,6 +110,7 @@ impl Disks {
         zeroes.bytes_mut().fill(0);
         Some(Self {
             files,
+            undo: None,
             active: Slab::new(OPERATIONS_MAX),
             waiting: VecDeque::with_capacity(4 * OPERATIONS_MAX),
             ended: VecDeque::with_capacity(OPERATIONS_MAX),
@@ -267,6 +270,19 @@ impl Disks {
                 unreachable!("resizes were handled above")
             }
         };
+        let (range, (file, kind)) = ((file.cloned(), offset, length), counted);
+        self.enqueue(ring, now, ticket, range, work, Some(Counted { file, kind }));
+    }
+
+    fn enqueue(
+        &mut self,
+        ring: &mut Ring<Tag>,
+        now: Time,
+        ticket: Ticket,
+        (file, offset, length): (Option<DirectFile>, u64, u64),
+        work: Work,
+        counted: Option<Counted>,
+    ) {
         let Some(file) = file.filter(|file| file.contains(offset, length)) else {
             self.ended.push_back((ticket, Err(DiskError::Short)));
             return;
@@ -275,7 +291,7 @@ impl Disks {
             ticket,
             began: now,
             progressed_at: now,
-            file: file.clone(),
+            file,
             offset,
             length,
             done: 0,
@@ -283,10 +299,7 @@ impl Disks {
             failing_since: None,
             again_at: None,
             work,
-            counted: Counted {
-                file: counted.0,
-                kind: counted.1,
-            },
+            counted,
         };
         if active.is_durable() && !self.active.is_full() {
             self.begin(ring, active);
@@ -431,11 +444,13 @@ impl Disks {
             began,
             ..
         } = self.active.remove(key)?;
-        let work = self.meters.disk(counted.file, counted.kind);
-        work.duration.observe(now.since(began));
-        match result {
-            Ok(()) => work.bytes.add(length),
-            Err(_) => work.failed.add(1),
+        if let Some(Counted { file, kind }) = counted {
+            let work = self.meters.disk(file, kind);
+            work.duration.observe(now.since(began));
+            match result {
+                Ok(()) => work.bytes.add(length),
+                Err(_) => work.failed.add(1),
+            }
         }
         self.start_next(ring);
         Some((ticket, result))
@@ -466,6 +481,7 @@ impl Disks {
     pub fn look(&mut self, now: Time) {
         if self.watch.is_due(now) {
             let oldest = self.active.iter().map(|(_, active)| active);
+            let oldest = oldest.filter(|active| active.counted.is_some());
             let oldest = oldest.min_by_key(|active| active.progressed_at);
             self.watch.look(now, oldest.map(Active::operation));
         }

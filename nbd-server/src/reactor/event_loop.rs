@@ -7,6 +7,7 @@
 
 mod hung_disks;
 mod messages;
+mod undo;
 mod writers;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use replicator::meta::superblock::VolumeRecord;
 use replicator::meta::volumes::Volumes;
 use replicator::types::*;
 
+use self::undo::Undo;
 use self::writers::Writers;
 use super::acks::Acknowledgements;
 use super::admin::PendingCommands;
@@ -103,6 +105,7 @@ pub(crate) struct Server<C> {
     bell: Rc<OwnedFd>,
     commands: PendingCommands,
     writers: Writers,
+    undo: Undo,
     publisher: Publisher,
     acks: Acknowledgements,
     clock: TurnClock,
@@ -187,6 +190,7 @@ impl<C: Core> Server<C> {
             bell,
             commands: PendingCommands::default(),
             writers: Writers::new(),
+            undo: Undo::default(),
             acks: Acknowledgements::default(),
             clock: TurnClock::default(),
             completions: Vec::with_capacity(super::OPERATIONS_MAX as usize),
@@ -270,7 +274,7 @@ impl<C: Core> Server<C> {
     fn turn(&mut self) {
         let mut completions = std::mem::take(&mut self.completions);
         self.engine.ring.reap(&mut completions);
-        self.engine.now = engine::now();
+        self.read_clocks();
         self.begin_turn();
         for completion in completions.drain(..) {
             self.dispatch(completion);
@@ -313,6 +317,7 @@ impl<C: Core> Server<C> {
                 // Reset the eventfd first, so that a later message signals it again.
                 let _ = self.control.bell.read();
                 self.take_messages();
+                self.poll_undo_change();
                 while let Some(stores) = self.disks.moved() {
                     if let Some(stores) = stores {
                         self.engine.mapper.stores_are(&stores);
@@ -605,6 +610,7 @@ impl<C: Core> Server<C> {
         for (ticket, op) in self.disk_ops.drain(..) {
             self.disks.start(&mut self.engine.ring, now, ticket, op);
         }
+        self.start_undo_ops();
     }
 
     fn publish(&mut self) {
@@ -614,13 +620,14 @@ impl<C: Core> Server<C> {
         if !self.publisher.turn_ended(now, self.commands.are_answered()) {
             return;
         }
-        let about_to_wait = !self.has_work();
+        let (about_to_wait, undo) = (!self.has_work(), self.undo_view());
         let core = &mut self.engine.core;
         let state = State {
             view: core.view(),
             diagnosis: core.diagnosis(),
             write_leases: core.replica().map(|r| r.write_leases()).unwrap_or_default(),
             reservation: core.replica().and_then(|r| r.reservation()),
+            undo,
             nbd_clients: self.nbd_clients,
             volumes: &self.volumes,
             trouble: self.disks.watch().trouble(),

@@ -18,6 +18,7 @@ use super::record::Recorder;
 use super::ring::{Ring, RingError};
 use super::{Ground, MEMORY_BYTES_MIN, OPERATIONS_MAX, ReactorError, data_path_bytes, sizes};
 use crate::channel::DataEnd;
+use crate::config::undo::UndoFile;
 
 /// Another process that holds the memory for the data path, and frees it as this one takes it.
 pub trait MemorySource: Send + Sync {
@@ -36,6 +37,10 @@ pub struct Params {
     pub meta: PathBuf,
     /// The stores, the checksum file and the stage.
     pub places: BackingFiles,
+    /// The undo file, if the node has one.
+    pub undo: Option<UndoFile>,
+    /// The place of an undo file that an earlier config may have left behind.
+    pub obsolete_undo: Option<PathBuf>,
     /// The memory for payloads. Connection buffers are allocated in addition.
     pub memory_bytes: u64,
     /// The maximum number of client requests in the core at one time.
@@ -132,7 +137,7 @@ pub(crate) fn prepare<C: Core>(
         .metered(Arc::clone(&params.control.meters));
     let mapper = Mapper::start(&places.paths(), &params.control.bell)?;
     let disks = disks.at(places, params.control.bell.clone());
-    Ok(Server::new(Parts {
+    let mut server = Server::new(Parts {
         core,
         ring,
         disks,
@@ -143,7 +148,9 @@ pub(crate) fn prepare<C: Core>(
         summary: params.meta.with_file_name(sums::SUMMARY_FILE),
         control: params.control,
         recorder: params.recorder,
-    })?)
+    })?;
+    server.open_undo(params.undo, params.obsolete_undo, params.meta);
+    Ok(server)
 }
 
 /// Opens the checksum file or the stage. A file shorter than `needed` is rejected, because its

@@ -8,7 +8,7 @@
 //! | [`link`], [`stage`], [`sealed`] | a socket and its encryption |
 //! | [`disk`], [`mod@file`] | I/O on journal, metadata, stores, checksums and stage |
 //! | [`trouble`] | tracking of failed and hung disk operations |
-//! | [`backing_files`] | creating and resizing files |
+//! | [`backing_files`], `undo_file` | creating and resizing files |
 //! | [`summary`] | the checksum summary, which speeds up the next start |
 //! | [`holes`] | allocation maps for BLOCK_STATUS |
 //! | [`engine`] | the state that all connections share |
@@ -49,6 +49,7 @@ pub mod summary;
 pub mod tag;
 pub mod trouble;
 mod turn_clock;
+mod undo_file;
 
 use std::io;
 use std::path::PathBuf;

@@ -1,7 +1,9 @@
 //! Publishes the data thread's snapshot, and notifies the control thread of significant changes.
 
+use std::mem::discriminant;
 use std::sync::{Arc, Mutex};
 
+use replicator::internal::undo::UndoView;
 use replicator::meta::volumes::Volumes;
 use replicator::reservation::ReservationView;
 use replicator::types::{Time, VOLUMES_MAX};
@@ -31,6 +33,7 @@ pub(crate) struct State<'a> {
     pub(crate) diagnosis: Diagnosis,
     pub(crate) write_leases: [Option<LeaseView>; VOLUMES_MAX],
     pub(crate) reservation: Option<ReservationView>,
+    pub(crate) undo: UndoView,
     pub(crate) nbd_clients: [u32; VOLUMES_MAX],
     pub(crate) volumes: &'a Arc<Volumes>,
     pub(crate) trouble: &'a Trouble,
@@ -104,7 +107,7 @@ impl Publisher {
     ) {
         let changed = !self.published || self.has_changed(&state);
         let age = now.since(self.last.at);
-        let counters_changed = state.view != self.last.view;
+        let counters_changed = state.view != self.last.view || state.undo != self.last.undo;
         let is_due = changed
             || age >= HEARTBEAT_NANOS
             || (counters_changed && (about_to_wait || age >= COUNTERS_NANOS));
@@ -116,6 +119,7 @@ impl Publisher {
             diagnosis: state.diagnosis,
             write_leases: state.write_leases,
             reservation: state.reservation,
+            undo: state.undo,
             at: now,
             volumes: Arc::clone(state.volumes),
             nbd_clients: state.nbd_clients,
@@ -166,6 +170,7 @@ impl Publisher {
             || self.last.diagnosis != state.diagnosis
             || self.last.write_leases != state.write_leases
             || self.last.reservation != state.reservation
+            || discriminant(&self.last.undo) != discriminant(&state.undo)
             || last.peers.len() != view.peers.len()
             || last.peers.iter().zip(&view.peers).any(|(before, now)| {
                 before.role != now.role

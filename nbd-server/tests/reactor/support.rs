@@ -426,6 +426,8 @@ impl Node {
     ) -> Self {
         let (control_end, data_end) = channel::connect().expect("an eventfd");
         let params = Params {
+            undo: None,
+            obsolete_undo: None,
             journal: Some(dir.path().join("journal")),
             meta: dir.path().join("meta"),
             places: places(&dir),

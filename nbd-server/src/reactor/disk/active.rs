@@ -39,7 +39,8 @@ pub(super) struct Active {
     /// The time of the next retry. `None` while the operation is in the kernel.
     pub(super) again_at: Option<Time>,
     pub(super) work: Work,
-    pub(super) counted: Counted,
+    /// `None` for an operation on the undo file.
+    pub(super) counted: Option<Counted>,
 }
 
 /// The meter that an operation is counted in.
@@ -101,9 +102,10 @@ impl Active {
     }
 
     /// Returns whether the core handles this error itself. If the stage runs out of space, the
-    /// resync pauses and reports that, so it is not a disk failure.
+    /// resync pauses and reports that, so it is not a disk failure. Nor is a failed undo file.
     pub(super) fn is_handled_by_core(&self, error: DiskError) -> bool {
-        matches!(self.counted.file, DiskFile::Side(SideFile::Stage)) && is_no_room(error)
+        self.counted
+            .is_none_or(|c| c.file == DiskFile::Side(SideFile::Stage) && is_no_room(error))
     }
 
     pub(super) fn operation(&self) -> Operation<'_> {

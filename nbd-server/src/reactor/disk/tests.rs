@@ -187,7 +187,7 @@ fn every_zeroing_method_clears_exactly_its_range() {
                 failing_since: None,
                 again_at: None,
                 work: Work::WriteZeroes,
-                counted: counted(),
+                counted: Some(counted()),
             };
             bench.disks.begin(&mut bench.ring, active);
             bench.wait(1);
@@ -254,7 +254,7 @@ fn a_hole_in_a_device_is_punched_in_aligned_pieces() {
         failing_since: None,
         again_at: None,
         work: Work::Deallocate,
-        counted: counted(),
+        counted: Some(counted()),
     };
     assert_eq!(active.piece(), active.length, "a file needs only one call");
     file.properties.device = true;
@@ -358,7 +358,7 @@ fn an_unsupported_zeroing_method_falls_back_to_the_next() {
         failing_since: None,
         again_at: None,
         work: Work::Deallocate,
-        counted: counted(),
+        counted: Some(counted()),
     };
     assert!(matches!(
         next_step(&mut active, Err(Errno::EOPNOTSUPP)),
@@ -483,7 +483,7 @@ fn a_short_write_is_continued_and_a_write_of_zero_bytes_fails() {
             parts: parts([bench.buffer(1, 1), bench.buffer(2, 2)]),
             durable: false,
         },
-        counted: counted(),
+        counted: Some(counted()),
     };
     assert!(matches!(next_step(&mut active, Ok(4608)), Next::Continue));
     if let Work::Write { parts, .. } = &active.work {
@@ -612,10 +612,10 @@ fn only_a_full_stage_is_left_to_the_core_to_report() {
         failing_since: None,
         again_at: None,
         work: Work::Flush,
-        counted: Counted {
+        counted: Some(Counted {
             file,
             kind: DiskKind::Flush,
-        },
+        }),
     };
     let no_room = DiskError::Os(Errno::ENOSPC as i32);
     let stage = active(DiskFile::Side(SideFile::Stage));

@@ -4,7 +4,7 @@
 use std::sync::mpsc::TryRecvError;
 
 use replicator::wire::numbers::Numbers;
-use replicator::write_lease::WriterId;
+use replicator::write_lease::{TakeRefusal, WriterId};
 
 use super::*;
 use crate::admin::votes::Decision;
@@ -41,6 +41,9 @@ impl<C: Core> Server<C> {
             } => {
                 let link = Link::new(stream, tls, &leftover, &self.pool);
                 match admission {
+                    Admission::Plain { volume, .. } if self.is_rewinding(volume) => {
+                        tracing::info!("refused an NBD client: {}", TakeRefusal::Rewinding);
+                    }
                     Admission::Plain { volume, start } => {
                         let serving = may_serve(&self.engine.core.view(), start);
                         self.add_client(link, (volume, terms), serving, None);
@@ -91,12 +94,14 @@ impl<C: Core> Server<C> {
             ToData::TakeLease {
                 volume,
                 take_over,
+                for_rewind,
                 start,
                 deadline,
                 decision,
                 committed,
             } => {
-                let granted = self.take_lease((volume, take_over), start, deadline, committed);
+                let granted =
+                    self.take_lease(volume, (take_over, for_rewind), start, deadline, committed);
                 let _ = decision.send(granted);
             }
             ToData::ServiceDeclared(promotes) => {
@@ -106,6 +111,7 @@ impl<C: Core> Server<C> {
                     promotes,
                 });
             }
+            ToData::Undo(file) => self.adjust_undo(file),
             ToData::EndReservation => {
                 self.engine.deliver(CoreEvent::ReleaseReservation);
             }
@@ -237,6 +243,7 @@ impl<C: Core> Server<C> {
                 duration_ms,
                 deadline,
             },
+            Command::Bookmark { name, deadline } => CoreEvent::Bookmark { id, name, deadline },
             Command::Decide(Decision::RestoreVote) => CoreEvent::RestoreVote(id),
             Command::Decide(Decision::OverruleWitness) => CoreEvent::OverruleWitness(id),
         };
@@ -247,7 +254,7 @@ impl<C: Core> Server<C> {
 
     /// Refuses a command for the reasons that the core cannot see: attached clients, a hung disk,
     /// or a stop in progress.
-    fn check_command(&self, command: Command) -> Result<(), AdminError> {
+    fn check_command(&mut self, command: Command) -> Result<(), AdminError> {
         if self.stop.is_some() && command != Command::Core(AdminCommand::Drain) {
             return Err(AdminError::new(ExitCode::Failed, "this node is stopping"));
         }
@@ -255,6 +262,13 @@ impl<C: Core> Server<C> {
             return Ok(());
         };
         let in_use = |text: &str| Err(AdminError::new(ExitCode::InUse, text));
+        if let AdminCommand::Resize { volume, .. } | AdminCommand::RemoveVolume { volume, .. } =
+            command
+            && let Some((id, _)) = self.volumes.find(&volume)
+            && self.is_rewinding(id)
+        {
+            return in_use(&TakeRefusal::Rewinding.to_string());
+        }
         match command {
             AdminCommand::Promote { .. } if !self.engine.core.view().serving => {
                 let Some(silence) = &self.disks.watch().trouble().silence else {

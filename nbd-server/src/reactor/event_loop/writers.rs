@@ -94,7 +94,8 @@ impl<C: Core> Server<C> {
 
     pub(super) fn take_lease(
         &mut self,
-        (volume, take_over): (VolumeId, bool),
+        volume: VolumeId,
+        (take_over, for_rewind): (bool, bool),
         start: Option<EarlyStart>,
         deadline: Time,
         committed: AnswerSender,
@@ -108,9 +109,16 @@ impl<C: Core> Server<C> {
             return Err(TakeRefusal::NotServing);
         }
         let id = self.commands.open(committed);
-        let claim = replica
-            .take_write_lease(self.engine.now, id, volume, take_over, deadline)
-            .inspect_err(|_| self.commands.cancel(id))?;
+        let claim = match for_rewind {
+            true => replica.take_rewind_lease(self.engine.now, id, volume, deadline),
+            false => replica.take_write_lease(self.engine.now, id, volume, take_over, deadline),
+        };
+        let claim = claim.inspect_err(|_| self.commands.cancel(id))?;
+        // A plain client may have connected since the rewind found the volume detached.
+        let is_attached = |c: &Client| for_rewind && c.volume() == volume && c.over().is_none();
+        while let Some(key) = self.clients.find(is_attached) {
+            self.supersede(key);
+        }
         let early = view.early.filter(|early| !early.committed);
         Ok(Granted {
             claim,
