@@ -23,7 +23,7 @@
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
 #   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk
-#   service service-kernel placement protect
+#   service service-kernel service-rewind placement protect
 #
 # Environment variables:
 #
@@ -63,7 +63,7 @@ passed=0 failed=0 skipped=0
 
 # Each entry is a required program or file, and the Debian package that provides it.
 packages=(
-    nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio
+    nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio restic:restic
     qemu-img:qemu-utils qemu-storage-daemon:qemu-system-common nbdsh:python3-libnbd stress-ng:stress-ng
     mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs unshare:util-linux losetup:mount ip:iproute2 pgrep:procps insmod:kmod
     patchelf:patchelf nbdkit:nbdkit nft:nftables linux.uml:user-mode-linux /lib/systemd/systemd-udevd:udev debugfs:e2fsprogs /usr/bin/python3:python3
@@ -270,12 +270,12 @@ suites=(tests)
 # Parts that run after those, with only the low-priority lints beside them. Under load, a failover
 # takes longer than a phone waits. The two guests of from-drbd would take both cores from other
 # clusters.
-alone=(pbx pbx-pacemaker from-drbd service placement protect asterisk)
+alone=(pbx pbx-pacemaker from-drbd service service-rewind placement protect asterisk)
 # The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
 # so it would starve the clusters of other parts, or miss its own timeouts beside them.
-guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit hosts)
+guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
 # The default run leaves these parts out, and "ci" adds some of them.
-slow=(service placement protect asterisk pair released-0.2 "${guests[@]}")
+slow=(service service-rewind placement protect asterisk pair released-0.2 "${guests[@]}")
 ci_adds=(two-hosts upgrade service)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }

@@ -30,9 +30,23 @@ pub mod admin {
         pub use crate::admin::placement::*;
     }
 
+    pub mod points {
+        pub use crate::admin::points::*;
+    }
+
+    pub mod undo {
+        pub use crate::admin::undo::*;
+    }
+
     pub mod votes {
         pub use crate::admin::votes::*;
     }
+}
+
+pub mod backup {
+    pub use crate::admin::backup::*;
+    pub use crate::config::backup::Backup;
+    pub use crate::node::backups::{ResultFile, lock_path};
 }
 
 pub mod channel {
@@ -41,6 +55,7 @@ pub mod channel {
 
 pub mod config {
     pub use crate::config::service::*;
+    pub use crate::config::undo::{UNDO_BYTES_MIN, UndoFile};
 }
 
 pub mod control_thread {
@@ -81,6 +96,14 @@ pub mod host {
 
 pub mod migration {
     pub use crate::node::migration::*;
+}
+
+pub mod mounts {
+    pub use crate::node::attached::space::mount_points;
+}
+
+pub mod points {
+    pub use crate::node::points::*;
 }
 
 pub mod protection {

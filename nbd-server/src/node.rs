@@ -3,12 +3,16 @@
 
 pub mod args;
 pub mod attached;
+pub(crate) mod backups;
+pub(crate) mod cached;
 pub mod history;
 pub(crate) mod listen;
 pub(crate) mod migration;
 pub mod mounts;
 pub mod pacemaker;
+pub(crate) mod points;
 pub(crate) mod protection;
 pub mod running;
 pub mod sandbox;
 pub mod stores;
+mod undo_place;

@@ -84,6 +84,21 @@ tests:
               summary: "pbx: no clean verification for two weeks or more"
               description: "replctl status shows the last result. Run replctl verify --repair to verify now."
 
+  - name: a backup is overdue only if no node has a later deadline
+    interval: 1m
+    input_series:
+      - {series: 'repld_backup_overdue_timestamp_seconds{resource="pbx",node="pbx-a"}', values: '60x100'}
+      - {series: 'repld_backup_overdue_timestamp_seconds{resource="pbx",node="pbx-b"}', values: '3600x100'}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: ReplicatorBackupOverdue}
+      - eval_time: 90m
+        alertname: ReplicatorBackupOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx}
+            exp_annotations:
+              summary: "pbx: a backup is overdue"
+              description: "replctl status shows the last good one. Run replctl backup on the Primary."
+
   - name: two nodes serve after a promotion by force, one of another resource does not matter
     interval: 15s
     input_series:
@@ -210,3 +225,17 @@ tests:
             exp_annotations:
               summary: "pbx: the volume db uses 95% of its inodes"
               description: "Delete files, or enlarge the volume. See replctl explain volume-full."
+
+  - name: an undo file holds less than keep
+    interval: 1m
+    input_series:
+      - {series: 'repld_findings{resource="pbx",node="pbx-a",code="undo-room",severity="notice"}', values: '1x20'}
+      - {series: 'repld_findings{resource="pbx",node="pbx-a",code="maintenance",severity="notice"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: ReplicatorUndoLimited
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx, node: pbx-a, code: undo-room}
+            exp_annotations:
+              summary: "pbx: undo on pbx-a needs attention"
+              description: "See replctl explain undo-room."

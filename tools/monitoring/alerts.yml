@@ -99,6 +99,13 @@ groups:
         annotations:
           summary: "{{ $labels.resource }}: a store of {{ $labels.node }} has damaged blocks"
           description: "Check that disk, even if all blocks were repaired."
+      - alert: ReplicatorBackupOverdue
+        expr: max by (resource) (repld_backup_overdue_timestamp_seconds) < time()
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }}: a backup is overdue"
+          description: "replctl status shows the last good one. Run replctl backup on the Primary."
       - alert: ReplicatorVerifiedLongAgo
         # The second part is for nodes of version 0.1.0, which report no deadline.
         expr: >-
@@ -182,6 +189,13 @@ groups:
         annotations:
           summary: "{{ $labels.resource }}: {{ $labels.peer }} acknowledges slowly"
           description: "The network to that peer or the peer's journal disk is slow."
+      - alert: ReplicatorUndoLimited
+        expr: repld_findings{code=~"undo-.*",severity="notice"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }}: undo on {{ $labels.node }} needs attention"
+          description: "See replctl explain {{ $labels.code }}."
       - alert: ReplicatorVolumeFills
         expr: repld_file_system_used_bytes / (repld_file_system_used_bytes + repld_file_system_available_bytes) > 0.8
         for: 5m

@@ -6,6 +6,7 @@ mod all;
 mod can_stop;
 mod confirm;
 mod help;
+mod lost_points;
 mod requests;
 mod storage;
 mod suggest;
@@ -121,6 +122,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
                     requests::refuse_other_node(node)?;
                 }
             }
+            if let Some(at) = &args.at {
+                return crate::undo::attach::attach(&cli.config, cli.node, args, at);
+            }
             return attach::attach(&cli.config, cli.node, args);
         }
         Verb::Detach(args) => return attach::detach(&args),
@@ -195,6 +199,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::CanStop { wait, announce, .. } => {
             return can_stop::can_stop(&config, node, Duration::from_secs(wait), announce);
         }
+        Verb::ServePoint(args) => return crate::undo::attach::serve(&config, node, &args),
+        Verb::Backup(args) => return crate::backup::run(&config, node, &args),
         Verb::Restart(args) => return crate::restart::run(&config, node, &args),
         Verb::AutoFailover { can_resume } => {
             return failover::run(&config, node, can_resume.as_deref());
@@ -218,6 +224,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             if adopt && !allow_stale && (wipe || !node.meta_path().exists()) {
                 create::refuse_stale(&config, node)?;
             }
+            if wipe {
+                lost_points::warn_of_own(&config, node);
+            }
             if wipe && confirm::is_interactive() {
                 confirm::wipe(&config, node, contents)?;
             }
@@ -225,6 +234,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             storage::warn_of_sparse_stores(node, &config.volumes);
         }
         Verb::Invalidate { force, timeout } => {
+            lost_points::warn_of_own(&config, node);
             confirm::invalidate(&config.resource, &node.name)?;
             return invalidate(node, force, timeout * 1000);
         }
@@ -241,6 +251,15 @@ fn run(cli: Cli) -> Result<(), Failure> {
             return crate::drbd::or_progress(shown, &config, node, json);
         }
         Verb::Top(args) => return top::run(&config, node, &args),
+        Verb::Mark(args) => return crate::undo::mark::run(&config, node, &args),
+        Verb::Rewind(args) => {
+            let confirm = |loss: &str| confirm::loss(&config.resource, loss);
+            return crate::undo::rewind::run(&config, node, &args, &confirm);
+        }
+        Verb::Undo(args) => {
+            requests::refuse_other_node(node)?;
+            return crate::undo::list::run(&config, node, &args);
+        }
         Verb::RestoreVote => return votes::restore_vote(&config, node),
         Verb::OverruleWitness => return votes::overrule_witness(&config, node),
         Verb::Promote(PromoteArgs { timeout, force }) => {
@@ -329,6 +348,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => {
             let size = size_of(&size)?;
             if force {
+                lost_points::warn_of_cut(&config, node, &volume, size);
                 confirm::volume(&volume, "loses all data beyond its new size, on all nodes")?;
             }
             if grow {
@@ -352,6 +372,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             return storage::add_volume(&config, node, volume, timeout * 1000);
         }
         Verb::RemoveVolume { volume, timeout } => {
+            lost_points::warn_of_cut(&config, node, &volume, 0);
             confirm::volume(&volume, "is removed from all nodes, with its data")?;
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("remove-volume", timeout_ms);

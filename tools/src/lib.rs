@@ -2,6 +2,7 @@
 
 mod actions;
 mod attach;
+mod backup;
 mod bar;
 mod certs;
 mod check;
@@ -34,6 +35,7 @@ mod status;
 #[cfg(test)]
 mod testing;
 mod top;
+mod undo;
 mod verify;
 mod web;
 

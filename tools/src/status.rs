@@ -12,10 +12,12 @@ use nbd_server::internal::admin::Cause;
 use crate::output::readable;
 
 mod all;
+mod backup;
 mod mounts;
 #[cfg(test)]
 mod tests;
 mod top;
+mod undo;
 pub(crate) use all::{Asked, all};
 #[cfg(test)]
 pub(crate) use tests::example;
@@ -185,6 +187,7 @@ pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     if !facts.is_empty() {
         out.push_str(&format!("  {}\n", facts.join("; ")));
     }
+    out.push_str(&backup::line([status]));
 
     let mut rows = vec![
         ["VOLUME", "SIZE", "DISK", "CLIENTS", "URI"]
@@ -236,6 +239,7 @@ pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     }));
     out.push_str(&aligned(&rows, colour));
     out.push_str(&mounts::table([status], colour));
+    out.push_str(&undo::table([status], colour));
     out.push_str(&aligned(&peers, colour));
     out.extend(status.verify.running.as_ref().and_then(verification));
     for peer in &status.peers {
@@ -274,7 +278,8 @@ fn write_lease(lease: &WriteLeaseStatus) -> String {
         None => "",
     };
     let (volume, number) = (&lease.volume, lease.number);
-    format!("  {volume}: write lease {number} of {owner}{state}\n")
+    let purpose = if lease.rewinding { " for a rewind" } else { "" };
+    format!("  {volume}: write lease {number} of {owner}{purpose}{state}\n")
 }
 
 /// Draws a progress bar that is `percent` full.

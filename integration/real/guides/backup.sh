@@ -2,21 +2,28 @@
 # Runs the commands of docs/guides/backup.md, and checks the restored data. REFRESH=1 writes the
 # real screens to the page.
 . "$(dirname "$0")/../console.sh"
-need fsfreeze e2fsck
+need fsfreeze e2fsck restic curl
 
 head -c 1M /dev/urandom > "$T/greeting.wav"
 has_greeting() { on "$1" "cmp $T/greeting.wav /srv/pbx/greeting.wav"; }
+export RESTIC_CACHE_DIR=$T/cache
+mkdir "$T/sbin" "$T/storage"
+for n in "${names[@]}"; do
+    printf '\n[undo]\nsize = "64MiB"\n[metrics]\nlisten = "/run/metrics.sock"\n' >> "$T/$n/etc/replicator/pbx.toml"
+    on "$n" "mkdir /mnt/backup && mount --bind $T/sbin /usr/local/sbin"
+    at_end "$T/bin/on $n 'replctl backup --clean-up'"
+done
 install_cluster "${names[@]}"
 
 # The file is not synced: the backup procedure has to flush it.
-on pbx-a "mkdir /mnt/backup && cp $T/greeting.wav /srv/pbx/"
+on pbx-a "mount --bind $T/storage /mnt/backup && cp $T/greeting.wav /srv/pbx/"
 at_end "$T/bin/on pbx-a 'replctl resume-io; timeout 10 fsfreeze --unfreeze /srv/pbx'"
-follow backup "Back up a volume"
+follow backup "Back up without undo"
 on pbx-a "e2fsck -fn /mnt/backup/data.img"
 
-printed backup "Back up every night" sh > "$T/bin/nightly"
+printed backup "Back up every night without undo" sh > "$T/bin/nightly"
 chmod 755 "$T/bin/nightly"
-on pbx-b "mkdir /mnt/backup && nightly && test ! -e /mnt/backup/data.img"
+on pbx-b "nightly && test ! -e /mnt/backup/data.img"
 on pbx-a "mkdir /mnt/backup/data.new /mnt/backup/data.new/data.img && ! nightly && rm -r /mnt/backup/data.new"
 on pbx-a "timeout 60 sync -f /srv/pbx && timeout 60 touch /srv/pbx/thawed && e2fsck -fn /mnt/backup/data.img"
 say "the nightly script skips a Secondary, and keeps the last image if the copy fails"
@@ -31,9 +38,103 @@ on pbx-a "rm /mnt/backup/data.new && ! setsid --fork --wait hasty"
 on pbx-a "timeout 60 dd if=/dev/zero of=/srv/pbx/thawed count=1 conv=fsync status=none && nightly"
 say "a script that hangs or is killed leaves no hold and no frozen file system"
 
-on pbx-a "rm /srv/pbx/greeting.wav && echo later > /srv/pbx/later"
-follow backup "Restore one file"
-has_greeting pbx-a
+says() { grep -q -- "$1" "$T/on.out" || die "no \"$1\" in: $(cat "$T/on.out")"; }
+# shows HOST EXPRESSION: waits until the expression holds for b, the key "backup" of the status
+shows() { wait_for 20 "$1 shows $2" holds "$1" "" "(lambda b: $2)(s['backup'])"; }
+# command_is LINES: replaces the configured command
+command_is() { printf '#!/bin/sh\nset -eu\n%s\n' "$1" | install /dev/stdin "$T/sbin/pbx-backup"; }
+# start_blocked HOST BEFORE AFTER: starts a backup whose command waits for `release` between its two
+# parts. Sets the pids of replctl, of its worker and of the command.
+start_blocked() {
+    rm -f "$T/go" "$T/pids"
+    command_is "$2; echo \$PPID \$\$ > $T/pids; until [ -e $T/go ]; do test -d $T; sleep 0.1; done; $3"
+    "$T/bin/on" "$1" "exec replctl backup" > "$T/backup.log" 2>&1 &
+    front=$!
+    node_pid["backup"]=$front
+    wait_for 30 "the command has started" test -s "$T/pids"
+    read -r worker command < "$T/pids"
+}
+await_end() { unset 'node_pid[backup]' && wait "$front" 2> /dev/null; }
+release() { touch "$T/go" && await_end; }
+is_tidy() {
+    [ ! -e "$T/pbx-a/run/replicator/pbx/backup-point" ] && ! grep -qs '^State:.[^Z]' "/proc/$command/status"
+}
+
+# This version of the file is not synced either, and no earlier image has it.
+head -c 1M /dev/urandom > "$T/greeting.wav"
+on pbx-a "rm /mnt/backup/data.img && cp $T/greeting.wav /srv/pbx/"
+follow backup "Back up an image"
+
+printed backup "Back up files with restic" sh | install /dev/stdin "$T/sbin/pbx-backup"
+for n in "${names[@]}"; do
+    printed backup "Back up files with restic" ini > "$T/$n/etc/replicator/restic.env"
+    printed backup "Back up files with restic" toml >> "$T/$n/etc/replicator/pbx.toml"
+    # No new period may begin during the test.
+    echo "hour = $(date -d '12 hours' +%-H)" >> "$T/$n/etc/replicator/pbx.toml"
+    on "$n" "replctl adjust"
+done
+on pbx-b "replctl backup --if-due && ! replctl backup"
+says "backups run on pbx-a"
+follow backup "Back up files with restic"
+on pbx-a "replctl backup --if-due"
+says "already has a good backup"
+
+# The frozen file system keeps the live volume equal to the mark until it has been copied.
+on pbx-a "fsfreeze --freeze /srv/pbx"
+start_blocked pbx-a : "nbdcopy \$REPLICATOR_URI_data - | cmp - $T/expected.img
+    cmp \$REPLICATOR_FILES/data/greeting.wav $T/greeting.wav"
+on pbx-a "nbdcopy 'nbd+unix:///data?socket=/run/replicator/pbx/nbd.sock' $T/expected.img && fsfreeze --unfreeze /srv/pbx"
+on pbx-a "timeout 100 dd if=/dev/urandom of=/srv/pbx/greeting.wav bs=1M count=2 conv=notrunc,fsync"
+on pbx-a "replctl mark overwritten && ! cmp -s /var/lib/replicator/pbx/data.img $T/expected.img"
+on pbx-a "! replctl backup"
+says "still running on pbx-a"
+release || die "the backup differs from its mark"
+is_tidy || die "a good backup has left something behind"
+say "writes complete during a backup, and its image and files stay exact"
+
+command_is "exit 7"
+on pbx-a "! replctl backup && replctl backup -- true && replctl can-stop --wait 60 && { replctl status --all || true; }"
+says "failed on pbx-a.*7.*backup-failed"
+says "last good backup"
+on pbx-b "replctl can-stop --wait 60"
+on pbx-a "curl -s --unix-socket /run/metrics.sock http://localhost/metrics"
+says "^repld_backup_last_failed.* 1$"
+says "^repld_backup_good_timestamp_seconds.* [1-9][0-9]*$"
+say "a failed backup is reported, and every host may still stop"
+
+for victim in front worker all; do
+    began_ms=$(date +%s%3N)
+    start_blocked pbx-a 'cd "$REPLICATOR_FILES/data"' :
+    if [ $victim = all ]; then
+        kill -STOP "$front" "$worker" && kill -KILL "$worker" "$command" "$front"
+    else
+        kill -KILL "${!victim}"
+    fi
+    ! await_end || die "a killed backup has succeeded"
+    shows pbx-a "b['last']['time_ms'] >= $began_ms and 'interrupted' in b['last']['failure']"
+    [ $victim != all ] || on pbx-a "replctl backup --clean-up"
+    wait_for 20 "the clean-up after a kill of $victim" is_tidy
+done
+say "a killed backup counts as failed, and leaves no mount and no command"
+
+# A new size discards all points.
+start_blocked pbx-a : 'nbdcopy "$REPLICATOR_URI_data" null: || true'
+on pbx-a "sed -i 's/^size = \"64MiB\"/size = \"80MiB\"/' /etc/replicator/pbx.toml && echo pbx | replctl adjust"
+wait_for 20 "undo has started afresh" holds pbx-a "" 's["undo"]["size"] == 80 << 20 and s["undo"]["newest_ms"]'
+on pbx-a "date > /srv/pbx/thawed && replctl mark afresh"
+! release && grep -q "is incomplete" "$T/backup.log" || die "a failed read was not reported"
+say "a backup fails if its point is lost, even if the command exits 0"
+command_is true
+on pbx-a "PATH=$(realpath "$bin"):/usr/bin:/bin replctl backup --if-due"
+says "the backup is good"
+say "a failed backup is due again, and works with the PATH of cron"
+
+on pbx-a "echo later > /srv/pbx/later"
+for block in 1 2; do
+    on pbx-a "rm /srv/pbx/greeting.wav"
+    follow backup "Restore one file" $block
+    has_greeting pbx-a
+done
 on pbx-a "grep -x later /srv/pbx/later"
 
 on pbx-a "echo damaged > /srv/pbx/greeting.wav"
@@ -43,10 +144,24 @@ on pbx-a "test ! -e /srv/pbx/later"
 
 # The restore can overrun the journal, so pbx-b may still be in a resync.
 until_healthy pbx-a
+shows pbx-b "b['good'] and b['good'] == b['last']"
 power_off pbx-a
 serve pbx-b
 on pbx-b "mount $T/pbx-b/disk0 /srv/pbx && test ! -e /srv/pbx/later"
 has_greeting pbx-b
 say "the restored volume survives a failover"
+
+on pbx-b "replctl backup --if-due && replctl status"
+says "already has a good backup"
+says "last good backup .* on pbx-a"
+printed backup "Back up files with restic" sh | install /dev/stdin "$T/sbin/pbx-backup"
+on pbx-b "mount --bind $T/storage /mnt/backup && replctl backup"
+says "Files: *0 new, *0 changed"
+shows pbx-c "b['good']['node'] == 'pbx-b'"
+wait_for 20 "pbx-c has saved the result" grep -q pbx-b "$T/pbx-c/var/lib/replicator/pbx/backup.json"
+power_off pbx-b
+on pbx-c "systemctl kill -s KILL repld@pbx && systemctl start repld@pbx"
+shows pbx-c "b['good']['node'] == 'pbx-b'"
+say "the schedule, the increments and the age survive a failover and a restart"
 
 all_followed backup

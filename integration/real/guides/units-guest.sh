@@ -89,7 +89,7 @@ chmod 755 /usr/sbin/asterisk
 printf '[Service]\nExecStart=/usr/sbin/asterisk\n' > /etc/systemd/system/asterisk.service
 must cp -r $share/units/. /etc/systemd/system/
 must systemctl daemon-reload
-verified=$(systemd-analyze verify pbx.target replicator-{failover,reset,verify,web}@pbx.service replicator-verify@pbx.timer 2>&1) || fail "the units: $verified"
+verified=$(systemd-analyze verify pbx.target replicator-{backup,failover,reset,verify,web}@pbx.service replicator-{backup,verify}@pbx.timer 2>&1) || fail "the units: $verified"
 [ -z "$verified" ] || fail "the units: $verified"
 mkdir -p /srv/pbx
 for n in pbx-b pbx-c; do

@@ -7,8 +7,11 @@
 //!
 //! To add a code, add it below and give it a section at the same position in the manual.
 
+pub(crate) mod backups;
 pub(crate) mod faults;
 pub(crate) mod load;
+pub(crate) mod rewinds;
+pub(crate) mod points;
 #[cfg(test)]
 mod tests;
 
@@ -72,6 +75,10 @@ codes! {
     VolumeFull "volume-full",
     SlowLink "slow-link",
     SlowWrites "slow-writes",
+    UndoFailed "undo-failed",
+    UndoRoom "undo-room",
+    UndoClock "undo-clock",
+    UndoLostBlocks "undo-lost-blocks",
     WitnessDisk "witness-disk",
     FilesGone "files-gone",
     DamagedBlocks "damaged-blocks",
@@ -90,8 +97,11 @@ codes! {
     NoAutoFailover "no-auto-failover",
     Maintenance "maintenance",
     ServiceStopped "service-stopped",
+    Rewinding "rewinding",
     NoGateway "no-gateway",
     NotifyFailed "notify-failed",
+    BackupFailed "backup-failed",
+    BackupOverdue "backup-overdue",
     Stopping "stopping",
     Held "held",
     NoAnswer "no-answer",

@@ -9,8 +9,10 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::BackupStatus;
 use super::file_system::FileSystem;
 use super::placement::ServiceStatus;
+use super::undo::UndoStatus;
 use super::votes::Votes;
 use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus};
 
@@ -181,6 +183,10 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(default)]
     pub file_systems: Option<Vec<FileSystem>>,
+    /// The undo file. Null from `repl-witness`, and from a version without undo.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub undo: Option<UndoStatus>,
     /// The reservation for a restart of this node or another one; null if there is none.
     #[serde(default)]
     pub restart: Option<RestartStatus>,
@@ -192,6 +198,10 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(default)]
     pub service: Option<ServiceStatus>,
+    /// The results of backups. Null without `[backup]`, and from a witness.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub backup: Option<BackupStatus>,
     /// The reasons why votes do not count. This field is no interface.
     #[doc(hidden)]
     #[serde(default)]
@@ -245,6 +255,12 @@ impl Report {
         reason.split("; ").next().unwrap_or_default().to_owned()
     }
 
+    /// The leases that lock volumes for an unfinished rewind.
+    #[doc(hidden)]
+    pub fn rewinds(&self) -> impl Iterator<Item = &WriteLeaseStatus> {
+        self.write_leases.iter().filter(|lease| lease.rewinding)
+    }
+
     /// Whether there is a finding with this code.
     #[must_use]
     pub fn has(&self, code: Code) -> bool {
@@ -263,9 +279,11 @@ impl From<Status> for Report {
             unlisted_nodes: Vec::new(),
             write_leases: Vec::new(),
             file_systems: None,
+            undo: None,
             restart: None,
             started_ms: None,
             service: None,
+            backup: None,
             votes: Votes::default(),
             diagnosis: None,
         }

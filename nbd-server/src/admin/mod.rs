@@ -10,6 +10,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod advice;
+pub(crate) mod backup;
 mod catalogue;
 pub mod client;
 mod client_error;
@@ -24,6 +25,7 @@ pub mod lease;
 mod line;
 pub(crate) mod lookup;
 pub(crate) mod placement;
+pub(crate) mod points;
 pub(crate) mod protocol;
 pub mod remote;
 mod repairs;
@@ -33,13 +35,16 @@ pub(crate) mod silence;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod undo;
 pub(crate) mod verdict;
 mod verify;
 pub(crate) mod votes;
 
 pub(crate) use advice::Advice;
 pub use catalogue::Code;
-pub(crate) use catalogue::{faults, load};
+pub(crate) use catalogue::rewinds;
+pub(crate) use catalogue::points::{explain_undo_fault, undo_findings};
+pub(crate) use catalogue::{backups, faults, load};
 pub(crate) use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
 pub use finding::{Finding, Report, Severity, UnlistedNode};

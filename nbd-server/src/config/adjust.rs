@@ -252,6 +252,7 @@ fn compare_local_settings(
     }
     changes.apply_now("nbd_listen", &running.nbd_listen, &file.nbd_listen);
     changes.apply_now("[metrics]", &running.metrics_listen, &file.metrics_listen);
+    changes.apply_now("[backup]", &running.backup, &file.backup);
     changes.defer_to_restart("data_dir", &running.data_dir, &mut file.data_dir);
     changes.defer_to_restart("run_dir", &running.run_dir, &mut file.run_dir);
     changes.defer_to_restart(

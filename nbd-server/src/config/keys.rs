@@ -113,9 +113,11 @@ pub const SECTIONS: &[&Section] = &[
     &NODE,
     &VOLUME,
     &JOURNAL,
+    &UNDO,
     &POLICY,
     &TLS,
     &SCRUB,
+    &BACKUP,
     &SERVICE,
     &FAILOVER,
     &FENCING,
@@ -202,6 +204,19 @@ pub(super) const NODE: Section = Section {
             values: Values::Described("`\"repld\"` or `\"repl-witness\"`"),
             unset: Unset::Literal("\"repld\""),
         },
+        Key {
+            name: "undo_size",
+            about: "The size of this data node's undo file. It also applies without `[undo]`.",
+            values: Values::Described("a size of at least 16 MiB, or `\"none\"`"),
+            unset: Unset::Described("`size` under `[undo]`"),
+        },
+        Key {
+            name: "undo_dir",
+            about: "An existing directory for this data node's undo file, such as one on another \
+                    disk. A change destroys the node's points.",
+            values: NODE_PATH,
+            unset: Unset::Described("`data_dir`"),
+        },
     ],
 };
 
@@ -254,6 +269,27 @@ pub(super) const JOURNAL: Section = Section {
             about: "The file or block device that holds the journal.",
             values: NODE_PATH,
             unset: Unset::Described("`DATA_DIR/journal`"),
+        },
+    ],
+};
+
+pub(super) const UNDO: Section = Section {
+    header: "[undo]",
+    about: "With this table, each data node saves a block's old contents before overwriting it, \
+            so that you can look at an earlier point of the volumes, or rewind to it.",
+    keys: &[
+        Key {
+            name: "size",
+            about: "The size of each data node's undo file. The space is reserved at once. A \
+                    change destroys the node's points.",
+            values: Values::BytesAtLeast(super::undo::UNDO_BYTES_MIN),
+            unset: Unset::Required,
+        },
+        Key {
+            name: "keep",
+            about: "Points older than this are erased. A full file drops points earlier.",
+            values: Values::Described("a whole number with `d`, `h`, `m` or `s`, up to `\"3650d\"`"),
+            unset: Unset::Literal("\"14d\""),
         },
     ],
 };
@@ -378,6 +414,38 @@ pub(super) const SCRUB: Section = Section {
                     load allows.",
             values: Values::Described("a size"),
             unset: Unset::Bytes(limits::SCRUB_RATE_DEFAULT),
+        },
+    ],
+};
+
+pub(super) const BACKUP: Section = Section {
+    header: "[backup]",
+    about: "The backup that `replctl backup` and `replicator-backup@.timer` run. It needs `[undo]`.",
+    keys: &[
+        Key {
+            name: "command",
+            about: "The program that copies the volumes. It must exit 0 only if the copy is good.",
+            values: PATH,
+            unset: Unset::Required,
+        },
+        Key {
+            name: "mount",
+            about: "The volumes whose file systems are mounted for the program.",
+            values: Values::Described("a list such as `[\"data\"]`"),
+            unset: NONE,
+        },
+        Key {
+            name: "every",
+            about: "The period in which one backup is due. `status` warns after two periods \
+                    without a good one.",
+            values: Values::Described("a whole number with `d` or `h`"),
+            unset: Unset::Literal("\"1d\""),
+        },
+        Key {
+            name: "hour",
+            about: "The hour of the local day from which the periods are counted.",
+            values: Values::Described("0 to 23"),
+            unset: Unset::Literal("2"),
         },
     ],
 };

@@ -5,6 +5,7 @@
 //! [`Config::digest`], which peers compare when they connect.
 
 mod adjust;
+pub(crate) mod backup;
 mod error;
 mod failover;
 mod fencing;
@@ -25,6 +26,7 @@ pub(crate) mod testing;
 mod tests;
 mod text;
 mod tls;
+pub(crate) mod undo;
 mod web;
 
 pub use adjust::Adjustment;
@@ -148,6 +150,8 @@ pub struct Node {
     /// The host name of a witness, if the config has one in place of an IP address.
     pub(crate) host_name: Option<String>,
     pub(crate) journal_device: Option<PathBuf>,
+    pub(crate) undo: undo::Settings,
+    pub(crate) backup: Option<backup::Backup>,
     /// One path per volume, in the order of [`Config::volumes`], with `%n` replaced.
     pub(crate) stores: Vec<StorePath>,
 }

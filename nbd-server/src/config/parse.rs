@@ -13,7 +13,7 @@ use super::{
     DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, Daemon, JOURNAL_BYTES_MIN, Journal,
     LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MetricsListen, Node,
     NodeRole, OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath, VOLUMES_MAX, Volume,
-    WITNESSES_MAX, WithoutRoom, keys, text,
+    WITNESSES_MAX, WithoutRoom, keys, text, undo,
 };
 use crate::host::net::collide;
 
@@ -65,15 +65,13 @@ fn config(file: &Path, text: &str) -> Result<Config> {
     let journal = journal(&root)?;
     let policy = policy(&root)?;
     let scrub = super::scrub::scrub(&root)?;
-    let mut nodes = nodes(&root, &volumes, &journal)?;
-    for node in &mut nodes {
-        node.resource.clone_from(&resource);
-    }
+    let mut nodes = nodes(&root, &resource, &volumes, &journal)?;
     metrics(&root, &mut nodes)?;
     let fence_peer = super::fencing::fencing(&root, &nodes, &policy)?;
     let watchdog = super::fencing::watchdog(&root)?;
     let web = super::web::web(&root, &mut nodes)?;
     let volumes: Vec<_> = volumes.into_iter().map(|located| located.value).collect();
+    super::backup::backup(&root, &mut nodes, &volumes)?;
     let service = super::service::service(&root, file, &nodes, &volumes)?;
     let failover = match service {
         Some(_) => Some(super::failover::implied(&root, &resource)?),
@@ -341,6 +339,7 @@ fn check_metrics_path(
         (node.journal_path(), "the journal".to_owned()),
         (node.sums_path(), "the checksums".to_owned()),
         (node.stage_path(), "the resync stage".to_owned()),
+        (node.undo_path(), "the undo file".to_owned()),
     ];
     let stores = node.stores.iter();
     let stores = stores.map(|s| (s.path.clone(), format!("volume {:?}", s.volume)));
@@ -360,13 +359,18 @@ fn check_metrics_path(
 
 fn nodes(
     root: &Table<'_>,
+    resource: &str,
     volumes: &[Located<Volume>],
     journal: &Located<Journal>,
 ) -> Result<Vec<Node>> {
     let mut nodes: Vec<Node> = Vec::new();
     let mut addresses: BTreeMap<SocketAddr, String> = BTreeMap::new();
+    let undo = undo::common(root)?;
     for table in root.tables("node", "[[node]]")? {
-        nodes.push(node(&table, &nodes, &mut addresses, volumes, journal)?);
+        let mut node = node(&table, resource, &nodes, &mut addresses)?;
+        node.undo = undo::of_node(&table, &node, &undo)?;
+        stores(&table, &mut node, volumes, journal)?;
+        nodes.push(node);
         let data = nodes
             .iter()
             .filter(|node| node.role == NodeRole::Data)
@@ -389,10 +393,9 @@ fn nodes(
 /// Parses one `[[node]]` table. `before` are the nodes that precede it in the file.
 fn node(
     table: &Table<'_>,
+    resource: &str,
     before: &[Node],
     addresses: &mut BTreeMap<SocketAddr, String>,
-    volumes: &[Located<Volume>],
-    journal: &Located<Journal>,
 ) -> Result<Node> {
     table.reject_unknown_keys(&keys::NODE)?;
     let (name, name_span) = table.name("name", "name = \"pbx-a\"")?;
@@ -451,10 +454,9 @@ fn node(
     let run_dir_text = dir("run_dir", "run_dir = \"/run/replicator/pbx\"")?;
     let run_dir = table.expand("run_dir", &run_dir_text, &name)?;
 
-    let mut node = Node {
+    let node = Node {
         name,
-        // The caller fills this in.
-        resource: String::new(),
+        resource: resource.to_owned(),
         address: address.value,
         data_dir,
         run_dir,
@@ -466,6 +468,8 @@ fn node(
         daemon,
         host_name,
         journal_device: None,
+        undo: undo::Settings::default(),
+        backup: None,
         stores: Vec::new(),
     };
     for path in [node.nbd_socket(), node.admin_socket()] {
@@ -475,7 +479,6 @@ fn node(
             return table.refuse(&run_dir_text.span, Refusal::SocketPathTooLong { key, path });
         }
     }
-    stores(table, &mut node, volumes, journal)?;
     Ok(node)
 }
 
@@ -550,6 +553,7 @@ fn stores(
         (node.lock_path(), "the lock".to_owned()),
         (node.sums_path(), "the checksums".to_owned()),
         (node.stage_path(), "the resync stage".to_owned()),
+        (node.undo_path(), "the undo file".to_owned()),
     ]);
     let mut claim = |path: &Path, what: String, span: &Range<usize>| match used
         .insert(path.to_owned(), what.clone())

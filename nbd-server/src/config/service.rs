@@ -82,6 +82,18 @@ pub struct VolumeMount {
     pub directories: Vec<PathBuf>,
 }
 
+impl super::Config {
+    /// Whether the service of `auto-failover` may use a volume. Only `[service]` names its volumes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn service_may_use(&self, volume: &str) -> bool {
+        match &self.service {
+            Some(service) => service.mounts.iter().any(|mount| mount.volume == volume),
+            None => self.failover.is_some(),
+        }
+    }
+}
+
 impl VolumeMount {
     /// Returns the place of `directory` on the mounted volume.
     #[must_use]
@@ -248,7 +260,7 @@ impl<'t> Table<'t> {
     }
 
     /// Reads a list of strings. A single string is a list of one.
-    fn list(
+    pub(super) fn list(
         &self,
         key: &'static str,
         value: Option<&'t Spanned<DeValue<'t>>>,

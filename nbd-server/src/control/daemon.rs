@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 
 use super::activity::Activity;
 use super::admin::{Admin, Handler, Origin};
+use super::backups::Backups;
 use super::clients::Clients;
 use super::commands::Commands;
 use super::common::{Context, Probes, Trust};
@@ -23,6 +24,7 @@ use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
 use super::peers::Peers;
+use super::points::Points;
 use super::restart::Restarts;
 use super::scrub::Scrub;
 use super::selffence::{Order, SelfFence, Watchdog};
@@ -129,12 +131,14 @@ struct Daemon {
     trust: Rc<Trust>,
     activity: Rc<Activity>,
     admin: Admin,
+    backups: Rc<Backups>,
     clients: Rc<Clients>,
     commands: Commands,
     fencing: Rc<Fencing>,
     holds: Rc<Holds>,
     metrics: Metrics,
     peers: Rc<Peers>,
+    points: Points,
     restarts: Rc<Restarts>,
     scrub: Rc<Scrub>,
     self_fence: Rc<SelfFence>,
@@ -169,12 +173,14 @@ impl Daemon {
         Ok(Self {
             activity: Rc::new(Activity::new(&cx)),
             admin: Admin::new(&cx),
+            backups: Rc::new(Backups::load(&cx)),
             clients,
             commands: Commands::new(&cx),
             fencing: Rc::new(Fencing::new(&cx)),
             holds: Rc::new(Holds::load(&cx)),
             metrics: Metrics::new(),
             peers: Rc::new(Peers::new(&cx, &trust)),
+            points: Points::new(&cx),
             restarts: Rc::new(Restarts::new(&cx, process)),
             scrub: Rc::new(Scrub::load(&cx)),
             self_fence: Rc::new(SelfFence::new(&cx, watchdog)),
@@ -243,6 +249,8 @@ impl Daemon {
         self.service.watch(&probes);
         runtime::spawn(Rc::clone(&self.trust).run());
         runtime::spawn(Rc::clone(&self.scrub).run());
+        runtime::spawn(Rc::clone(&self.backups).follow_host());
+        runtime::spawn(Rc::clone(&self.backups).follow_peers());
         runtime::spawn(Rc::clone(&self.status).run());
         runtime::spawn(Rc::clone(&self.holds).run());
         runtime::spawn(Rc::clone(&self.siblings).run());

@@ -4,10 +4,12 @@
 //! hangs. Each connection gets one response. The number of connections, their duration and the size
 //! of a request are bounded.
 
+mod backups;
 mod exposition;
 mod file_systems;
 mod http;
 mod page;
+mod undo;
 
 use std::io::{self, Write};
 use std::time::Duration;

@@ -19,11 +19,13 @@
 //! | `holds` | matches `resume-io` with `suspend-io` |
 //! | `restart` | the restart in place |
 //! | `scrub` | scheduled verifications |
+//! | `backups` | the results of backups |
 //! | `fencing` | the fence-peer handler |
 //! | `selffence` | disconnects clients and starves the watchdog without a lease |
 //! | `service` | the `[failover]` service and planned moves |
 //! | `status`, `siblings` | build the status |
 //! | `activity`, `space` | I/O counters and slow writes; the use of mounted volumes |
+//! | `points` | lists the undo points |
 //! | `checks` | the periodic checks of the host |
 //! | `metrics`, `notify`, `events` | metrics, alerts and the event history |
 //!
@@ -33,6 +35,7 @@
 mod activity;
 mod adjust;
 mod admin;
+mod backups;
 mod checks;
 mod clients;
 mod commands;
@@ -45,6 +48,7 @@ mod metrics;
 mod notify;
 pub mod packets;
 mod peers;
+mod points;
 mod restart;
 pub mod runtime;
 mod scrub;

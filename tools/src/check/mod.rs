@@ -14,6 +14,7 @@ mod running;
 mod services;
 mod start;
 mod tls;
+mod undo;
 
 use std::fmt;
 use std::io::IsTerminal;
@@ -133,6 +134,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             node,
             running,
         ));
+        findings.extend(undo::check(config, node, report.as_ref()));
     }
     if let Some(text) = crate::host::denial(&node.admin_socket()) {
         // The program that has this node's addresses may be its own `repld`.
@@ -224,6 +226,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
     findings.extend(encryption::check(config, node));
     findings.extend(host::check(config, running));
     findings.extend(services::check(config, running));
+    findings.extend(services::check_backup(config, node));
     if let Some(declared) = config.service.as_ref().filter(|_| is_data_node(node)) {
         findings.extend(services::check_declared(declared));
     }

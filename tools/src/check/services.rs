@@ -5,7 +5,7 @@
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
-use nbd_server::config::{Config, Service};
+use nbd_server::config::{Config, Node, Service};
 use nbd_server::internal::config::Declared;
 use nbd_server::startup;
 
@@ -62,6 +62,21 @@ pub(super) fn check_declared(declared: &Declared) -> Vec<Finding> {
     }
     let warn = |text| warning("service", Code::ServiceUnfit, text);
     obstacles.into_iter().map(warn).collect()
+}
+
+/// Checks that `[backup]` would work if this node were Primary. `repld` runs without that.
+pub(super) fn check_backup(config: &Config, node: &Node) -> Option<Finding> {
+    let backup = node.backup()?;
+    let runs = crate::backup::check_programs(&backup.command, &backup.mount);
+    Some(match (runs, config.undo_file(node)) {
+        (Err(cause), _) => warning("backup", Code::NoProgram, format!("[backup]: {cause}")),
+        (_, None) => {
+            let text = "backups fail while this node is Primary, because it has no undo file; set \
+                        [undo] size, or its undo_size";
+            warning("backup", Code::BackupFailed, text)
+        }
+        _ => pass("backup", format!("{} can be run", backup.command.display())),
+    })
 }
 
 /// Checks that a program exists and is executable.

@@ -47,6 +47,11 @@ fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
         ("[[node]]", file.digest() != runs.digest()),
         ("[policy]", file.policy != runs.policy),
         ("[scrub]", file.scrub != runs.scrub),
+        (
+            "[backup]",
+            runs.node(&node.name)
+                .is_ok_and(|(_, n)| n.backup() != node.backup()),
+        ),
         ("[fencing]", file.fence_peer != runs.fence_peer),
         ("[notify]", file.notify != runs.notify),
         ("[failover]", file.failover != runs.failover),

@@ -33,6 +33,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "attach",
             "detach",
             "adjust",
+            "backup",
             "suspend-io",
             "resume-io",
             "can-stop",
@@ -54,6 +55,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "disconnect",
         ],
     ),
+    ("Undo", &["undo", "mark", "rewind"]),
     ("Volumes", &["add-volume", "resize", "remove-volume"]),
     (
         "Diagnosis",
@@ -377,6 +379,10 @@ const VERBS: &[VerbHelp] = &[
                 "Test whether it is attached",
                 "replctl attach --check data /dev/nbd0",
             ),
+            (
+                "Attach it as it was at 10:15, beside the live volume",
+                "replctl attach data /dev/nbd1 --at 10:15",
+            ),
         ],
         related: &["detach", "promote"],
         page: "guides/clients.md",
@@ -401,6 +407,18 @@ const VERBS: &[VerbHelp] = &[
         ],
         related: &["check"],
         page: "guides/operate.md",
+    },
+    VerbHelp {
+        verb: "backup",
+        examples: &[
+            ("Run the configured backup now", "replctl backup"),
+            (
+                "Copy an image of the volume data",
+                "replctl backup -- sh -c 'nbdcopy --flush \"$REPLICATOR_URI_data\" data.img'",
+            ),
+        ],
+        related: &["mark", "status", "suspend-io"],
+        page: "guides/backup.md",
     },
     VerbHelp {
         verb: "suspend-io",
@@ -548,6 +566,27 @@ const VERBS: &[VerbHelp] = &[
         examples: &[("Look up a code", "replctl explain no-quorum")],
         related: &["status", "check"],
         page: "reference/messages.md",
+    },
+    VerbHelp {
+        verb: "mark",
+        examples: &[("Before a risky change", "replctl mark 'before the upgrade'")],
+        related: &["undo", "rewind"],
+        page: "guides/rewind.md",
+    },
+    VerbHelp {
+        verb: "rewind",
+        examples: &[
+            ("Take one volume back", "replctl rewind --to 10:15 data"),
+            ("Continue after an interruption", "replctl rewind --finish"),
+        ],
+        related: &["undo", "mark"],
+        page: "guides/rewind.md",
+    },
+    VerbHelp {
+        verb: "undo",
+        examples: &[("See how far back each node reaches", "replctl undo")],
+        related: &["attach", "mark", "rewind"],
+        page: "guides/undo.md",
     },
     VerbHelp {
         verb: "top",

@@ -169,11 +169,14 @@ pub(super) enum Verb {
     ///
     /// On the Primary it also adds new volumes and grows existing ones, on all nodes. It never
     /// shrinks or removes a volume.
+    ///
+    /// It also creates, replaces or removes this node's undo file, and retries one that has failed.
+    /// If that destroys points, it names them, and asks for the resource's name on stdin.
     Adjust {
         /// List the changes without applying them
         #[arg(long)]
         dry_run: bool,
-        /// Seconds to wait for new or larger volumes
+        /// Seconds to wait for new or larger volumes, and for the undo file
         #[arg(long, value_name = "SECS", default_value_t = 30,
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
@@ -200,6 +203,13 @@ pub(super) enum Verb {
               value_parser = clap::value_parser!(u64).range(0..=86_400))]
         timeout: u64,
     },
+    /// Back up the volumes without holding writes
+    ///
+    /// Run it on the Primary, which needs an undo file. It sets a mark, and runs the config's backup
+    /// command or COMMAND. That finds the volume data, as it was at the mark, at the NBD URI in
+    /// $REPLICATOR_URI_data, and mounted volumes below $REPLICATOR_FILES. The backup is good if the
+    /// command exits 0 and no read has failed.
+    Backup(crate::backup::BackupArgs),
     /// Hold writes so that the stores can be copied
     ///
     /// Run it on the Primary. It returns when the stores of this node and of every up-to-date peer
@@ -415,6 +425,25 @@ pub(super) enum Verb {
     /// Shows the requests, throughput and mean latency of each volume and each journal. It asks all
     /// nodes, so it works on any host. Press Ctrl-C to end it.
     Top(super::top::TopArgs),
+    /// List the times and marks that each node can go back to
+    ///
+    /// Shows each node's recent and hourly points, their room, the gaps that resyncs have left, and
+    /// the newest 100 marks. It changes nothing, and also works while this node's repld is stopped.
+    Undo(crate::undo::list::ListArgs),
+    /// Give the present state of all volumes a name
+    ///
+    /// Run it on the Primary. It syncs the mounted volumes, and holds no write. The mark becomes a
+    /// point on every node that has an undo file, and expires like other points.
+    Mark(crate::undo::mark::MarkArgs),
+    /// Take volumes back to an earlier time, on all nodes
+    ///
+    /// All later changes to these volumes are lost. Run it on the Primary, and confirm with the
+    /// resource's name as one line on stdin. Detach the volumes first; the service of [service] is
+    /// stopped and started for you.
+    ///
+    /// It sets a mark first, so that the rewind can be undone. Until it ends, every node refuses
+    /// other clients, also after a failover.
+    Rewind(crate::undo::rewind::RewindArgs),
     /// Follow state changes, or show past ones
     ///
     /// Prints the current state, then one line for each change until interrupted.
@@ -446,6 +475,10 @@ pub(super) enum Verb {
     /// No other client may write to an attached volume, because the device's cache would corrupt
     /// it: detach before you restore a backup. A second device for the same volume on this host is
     /// refused.
+    ///
+    /// With --at, the device shows the last point before that time, and the command prints how to
+    /// mount it. This works on any node that has the point, even while repld is stopped. Writes to
+    /// the device never reach the volume, and are discarded at detach.
     Attach(AttachArgs),
     /// Detach a block device
     ///
@@ -505,6 +538,9 @@ pub(super) enum Verb {
     /// The holder of a device, which attach starts
     #[command(hide = true)]
     Hold(HoldArgs),
+    /// The server of a point, which attach --at starts
+    #[command(hide = true)]
+    ServePoint(crate::undo::attach::ServeArgs),
     /// Demonstrate a failover with three local nodes
     ///
     /// Starts three nodes on loopback, writes to them, kills the Primary, promotes another node and

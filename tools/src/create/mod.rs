@@ -240,7 +240,11 @@ fn failed<'p>(what: &'static str, path: &'p Path) -> impl FnOnce(io::Error) -> C
 /// # Errors
 /// [`CreateError::Unmounted`] with the first such path.
 pub fn refuse_unmounted(config: &Config, node: &Node) -> Result<(), CreateError> {
-    match mounts::unmounted(config, node) {
+    let undo = || {
+        let path = config.undo_file(node)?.path;
+        mounts::unmounted_above(&path, &node.meta_path()).map(|why| (path, why))
+    };
+    match mounts::unmounted(config, node).or_else(undo) {
         None => Ok(()),
         Some((place, why)) => Err(CreateError::Unmounted { place, why }),
     }
@@ -337,6 +341,7 @@ fn format_node(
     if node.role == NodeRole::Witness {
         let bytes = format::witness_format(config, node)?;
         remove_meta(&meta)?;
+        remove_undo_file(config, node)?;
         let mut rollback = Rollback::default();
         write_meta(&meta, &bytes, &mut rollback)?;
         rollback.commit();
@@ -395,9 +400,13 @@ fn format_node(
     let replaced = stores.iter().filter(|_| !keeps).map(|(store, _)| store);
     check_space(config, node, replaced.chain([&stage]))?;
     let format = format::node_format(config, node, contents)?;
+    if let Some(undo) = config.undo_file(node) {
+        make_dir(undo.dir())?;
+    }
 
     // From here until the new metadata is written, `repld` cannot start.
     remove_meta(&meta)?;
+    remove_undo_file(config, node)?;
     if release.is_none() {
         // The record of an adoption would let `drbd revert` give blank disks to DRBD.
         let _ = std::fs::remove_file(nbd_server::internal::migration::record_path(node));
@@ -405,6 +414,10 @@ fn format_node(
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
     let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
+    // A new cluster has no backup, and a replaced node gets the results from its peers.
+    for file in nbd_server::internal::backup::ResultFile::ALL {
+        let _ = std::fs::remove_file(file.path(node));
+    }
     // A new cluster starts without orders, and a replaced node gets them from its peers.
     let _ = std::fs::remove_file(nbd_server::internal::admin::placement::Orders::path(node));
     let mut rollback = Rollback::default();
@@ -455,7 +468,7 @@ fn format_node(
     Ok(())
 }
 
-/// Refuses a node whose journal and checksums do not fit, before the old node is destroyed.
+/// Refuses a node whose reserved files do not fit, before the old node is destroyed.
 ///
 /// `replaced` are the other files that will be emptied. Their space counts as free.
 fn check_space<'p>(
@@ -464,10 +477,15 @@ fn check_space<'p>(
     replaced: impl Iterator<Item = &'p BackingFile> + Clone,
 ) -> Result<(), CreateError> {
     let sizes = config.volumes.iter().map(|volume| volume.size_bytes);
+    let (undo_bytes, what) = match config.undo_file(node) {
+        Some(undo) => (undo.bytes, "journal, checksums and undo file"),
+        None => (0, "journal and checksums"),
+    };
     let files = [
         (node.journal_path(), config.journal.size_bytes),
         (node.sums_path(), sums::used(sizes).map(|(_, b)| b).sum()),
         (node.meta_path(), META_BYTES),
+        (config.undo_path(node), undo_bytes),
     ];
     let id = |path: &Path| space::file_system(path).map(|(id, _)| id);
     for shortage in space::shortages(files.clone()) {
@@ -489,7 +507,7 @@ fn check_space<'p>(
             && shortage.needed_bytes > free
         {
             let text = format!(
-                "journal and checksums need {}, {} are free, and nothing was changed",
+                "{what} need {}, {} are free, and nothing was changed",
                 space::rounded(shortage.needed_bytes),
                 space::rounded(free)
             );
@@ -505,6 +523,15 @@ fn check_space<'p>(
 
 fn remove_meta(meta: &Path) -> Result<(), CreateError> {
     durable::remove(meta).map_err(failed("remove", meta))
+}
+
+/// Removes the old data of a former node. `repld` creates a new undo file when it starts.
+fn remove_undo_file(config: &Config, node: &Node) -> Result<(), CreateError> {
+    let path = config.undo_path(node);
+    if !path.is_file() {
+        return Ok(());
+    }
+    durable::remove(&path).map_err(failed("remove", &path))
 }
 
 fn make_dir(dir: &Path) -> Result<(), CreateError> {

@@ -19,7 +19,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// Lists the descendants, parents first, without the `spared` processes and their descendants.
-pub(super) fn list(spared: &[Pid]) -> Vec<Pid> {
+pub(crate) fn list(spared: &[Pid]) -> Vec<Pid> {
     // The search reads all of /proc, which is not needed if there are no children.
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     if waitid(Id::All, flags) == Err(Errno::ECHILD) {
@@ -50,7 +50,7 @@ pub(super) fn list(spared: &[Pid]) -> Vec<Pid> {
 }
 
 /// Kills the descendants that [`list`] finds, and repeats that until no new one appears.
-pub(super) fn kill(spared: &[Pid]) {
+pub(crate) fn kill(spared: &[Pid]) {
     let mut killed = BTreeSet::new();
     let mut last_new = Instant::now();
     loop {

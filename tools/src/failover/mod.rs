@@ -35,7 +35,7 @@
 mod command;
 mod control;
 mod declared;
-mod descendants;
+pub(crate) mod descendants;
 mod devices;
 mod early;
 mod handover;

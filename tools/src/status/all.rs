@@ -46,7 +46,8 @@ pub(crate) fn all(
     nodes.extend(answers.iter().map(|answer| node(answer, answers)));
     out.push_str(&aligned(&volumes(answers), colour));
     let reports = answers.iter().filter_map(|answer| answer.said.ok());
-    out.push_str(&super::mounts::table(reports, colour));
+    out.push_str(&super::mounts::table(reports.clone(), colour));
+    out.push_str(&super::undo::table(reports, colour));
     out.push_str(&aligned(&nodes, colour));
 
     let mut said = BTreeSet::new();
@@ -73,6 +74,8 @@ pub(crate) fn all(
             out.push_str(&format!("  {remarks}{text}\n"));
         }
     }
+    let reports = answers.iter().filter_map(|answer| answer.said.ok());
+    out.push_str(&super::backup::line(reports));
     out.push_str(&progress(answers));
     out
 }

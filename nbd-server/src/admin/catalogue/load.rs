@@ -9,7 +9,7 @@ use crate::admin::{Advice, Finding, Severity};
 use crate::config::{Config, size};
 use crate::host::shell::quoted;
 
-fn sparing(code: Code, severity: Severity, text: &str, remedy: &str) -> Finding {
+pub(super) fn sparing(code: Code, severity: Severity, text: &str, remedy: &str) -> Finding {
     Finding {
         spares_service: true,
         ..Finding::new(code, severity, text, remedy)

@@ -25,11 +25,17 @@ size = "1GiB"
 [journal]
 size = "1GiB"
 
+[undo]
+size = "1GiB"
+
 [policy]
 
 [tls]
 
 [scrub]
+
+[backup]
+command = "/bin/backup"
 
 [failover]
 command = "/bin/pbx"

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Daemon;
-use crate::admin::Report;
+use crate::admin::{Report, rewinds};
 use crate::channel::Snapshot;
 use crate::control::metrics::Scrape;
 use crate::control::status::Facts;
@@ -15,12 +15,17 @@ impl Daemon {
         self.siblings.complete(&mut status);
         let mut findings = self.scrub.findings(&status, snapshot);
         findings.extend(self.service.order_findings());
+        let write_leases = self.clients.lease_statuses(snapshot);
+        let (config, primary) = (self.cx.config(), status.primary.as_deref());
+        findings.extend(rewinds::unfinished(&config, &write_leases, primary));
+        findings.extend(self.backups.finding(&status));
         Report {
-            write_leases: self.clients.lease_statuses(snapshot),
+            write_leases,
             file_systems: Some(self.space.file_systems()),
             restart: self.restarts.status(snapshot),
             started_ms: Some(self.restarts.started_ms),
             service: self.service.status(),
+            backup: self.backups.status(),
             ..self.status.add_findings(status, snapshot, &facts, findings)
         }
     }

@@ -67,6 +67,8 @@ impl Collector for Scrape {
         self.states(&mut page)?;
         let mounted = self.status.file_systems.as_deref();
         super::file_systems::encode(&mut page, mounted.unwrap_or_default())?;
+        super::backups::encode(&mut page, self.status.backup.as_ref())?;
+        super::undo::encode(&mut page, &self.status.undo.clone().unwrap_or_default())?;
         self.records(&mut page)?;
         self.bounds(&mut page)?;
         self.data_thread(&mut page)?;

@@ -1,0 +1,45 @@
+//! The text and advice of the findings about backups. They leave the node fit to serve.
+
+use super::Code;
+use super::load::sparing;
+use crate::admin::{Advice, Finding, Severity};
+use crate::config::{Config, NodeRole};
+
+fn repeat(config: &Config, primary: &str) -> Advice {
+    Advice::replctl(config, primary, "back up now", "backup")
+}
+
+/// The last backup, which ran on `host`, has failed.
+pub(crate) fn failed(config: &Config, primary: &str, host: &str, why: &str) -> Finding {
+    let text = format!("the last backup failed on {host}: {why}");
+    let log = format!("journalctl -n 50 -u replicator-backup@{}", config.resource);
+    let read = Advice::run(host, "read the backup's output, and correct the cause", log);
+    sparing(
+        Code::BackupFailed,
+        Severity::Degraded,
+        &text,
+        "correct that, and run replctl backup",
+    )
+    .with_advice([read, repeat(config, primary)])
+}
+
+/// No backup has succeeded for two periods.
+pub(crate) fn overdue(config: &Config, primary: &str) -> Finding {
+    let enable = format!(
+        "systemctl enable --now replicator-backup@{}.timer",
+        config.resource
+    );
+    let hosts = config
+        .nodes
+        .iter()
+        .filter(|node| node.role == NodeRole::Data);
+    let steps = hosts.map(|node| Advice::run(&node.name, "enable the timer", &enable));
+    let text = "a backup is overdue: none has succeeded for two periods";
+    sparing(
+        Code::BackupOverdue,
+        Severity::Degraded,
+        text,
+        "run replctl backup, and check its timer",
+    )
+    .with_advice(steps.chain([repeat(config, primary)]))
+}

@@ -1,0 +1,234 @@
+//! Keeps the results of backups for the status, and warns of a failed or overdue one.
+//!
+//! Each data node copies the results from its peers' status and saves them. So a new Primary has
+//! the age of the last good backup, even if the host that made it is gone.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use crate::admin::backup::{BackupStatus, Results};
+use crate::admin::client::{Client, ClientError};
+use crate::admin::protocol::{Request, Response};
+use crate::admin::remote::OLDER_PAUSE;
+use crate::admin::{Connection, Finding, Role, Status, backups};
+use crate::control::common::Context;
+use crate::node::backups::{ResultFile, observe};
+
+/// How often this host's result is read.
+const TICK: Duration = Duration::from_millis(500);
+/// How often each peer is queried.
+const PEER_PERIOD: Duration = Duration::from_secs(5);
+/// A backup is overdue after this many periods. The second one leaves time for the copy.
+const OVERDUE_PERIODS: u64 = 2;
+
+fn now_ms() -> u64 {
+    crate::host::clock::time_of_day().0
+}
+
+/// This node's view of the cluster's backups.
+#[derive(Debug)]
+pub(super) struct Backups {
+    cx: Rc<Context>,
+    results: RefCell<Results>,
+    is_running: Cell<bool>,
+}
+
+impl Backups {
+    pub(super) fn load(cx: &Rc<Context>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            results: RefCell::new(ResultFile::Cluster.load(&cx.node())),
+            is_running: Cell::new(false),
+        }
+    }
+
+    /// Returns `[backup] every`, if this node has that table.
+    fn period(&self) -> Option<Duration> {
+        Some(self.cx.config().nodes[self.cx.me].backup()?.every)
+    }
+
+    /// Reads the results of this host's runs, and saves all results after a change.
+    pub(super) async fn follow_host(self: Rc<Self>) {
+        let (mut saved, mut has_warned) = (self.results.borrow().clone(), false);
+        while !self.cx.is_stopping() {
+            if self.period().is_some() {
+                match self.refresh(&mut saved).await {
+                    Ok(()) => has_warned = false,
+                    Err(_) if std::mem::replace(&mut has_warned, true) => {}
+                    Err(error) => tracing::warn!("cannot save the date of the backup: {error}"),
+                }
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    async fn refresh(&self, saved: &mut Results) -> std::io::Result<()> {
+        let node = self.cx.node();
+        let (own, is_running) = self.cx.worker.run(move || observe(&node)).await?;
+        self.is_running.set(is_running);
+        self.results.borrow_mut().merge(own);
+        self.results
+            .borrow_mut()
+            .since_ms
+            .get_or_insert_with(now_ms);
+        let (node, results) = (self.cx.node(), self.results.borrow().clone());
+        if results != *saved {
+            let save = move || ResultFile::Cluster.save(&node, &results).map(|()| results);
+            *saved = self.cx.worker.run(save).await??;
+        }
+        Ok(())
+    }
+
+    /// Copies the results of the connected data nodes.
+    pub(super) async fn follow_peers(self: Rc<Self>) {
+        let mut not_before = BTreeMap::new();
+        while !self.cx.is_stopping() {
+            for peer in self.peers_to_query() {
+                if not_before.get(&peer).is_none_or(|at| Instant::now() >= *at) {
+                    let pause = self.query(peer).await;
+                    not_before.insert(peer, Instant::now() + pause);
+                }
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    fn peers_to_query(&self) -> Vec<usize> {
+        let peers = self.period().map(|_| self.cx.snapshot().view.peers);
+        peers
+            .iter()
+            .flatten()
+            .filter(|peer| peer.connection == Connection::Connected && peer.role != Role::Witness)
+            .map(|peer| usize::from(peer.node.0))
+            .collect()
+    }
+
+    /// Merges one peer's results, and returns the pause before its next query.
+    async fn query(&self, peer: usize) -> Duration {
+        let (config, me) = (self.cx.config(), self.cx.me);
+        let job = move || {
+            let peer = config.nodes.get(peer).ok_or(ClientError::Closed)?;
+            Client::connect_remote(&config, &config.nodes[me], peer)?.request(&Request::Status)
+        };
+        match self.cx.worker.run(job).await {
+            Ok(Ok(Response::Status(report))) => {
+                let results = report.backup.map(|backup| backup.results);
+                self.results.borrow_mut().merge(results.unwrap_or_default());
+                PEER_PERIOD
+            }
+            Ok(Err(ClientError::Older { .. })) => OLDER_PAUSE,
+            _ => PEER_PERIOD,
+        }
+    }
+
+    /// Returns the `backup` part of the report, or `None` without `[backup]`.
+    pub(super) fn status(&self) -> Option<BackupStatus> {
+        let grace_ms = OVERDUE_PERIODS * self.period()?.as_secs() * 1000;
+        let (results, now_ms) = (self.results.borrow().clone(), now_ms());
+        let good_ms = results.good.as_ref().map(|run| run.time_ms);
+        let from_ms = good_ms.or(results.since_ms).unwrap_or(now_ms);
+        // A date from a clock that was far ahead must not postpone the warning.
+        let is_credible = from_ms <= now_ms.saturating_add(grace_ms);
+        Some(BackupStatus {
+            age_seconds: good_ms.map(|ms| now_ms.saturating_sub(ms) / 1000),
+            overdue_at_ms: if is_credible {
+                from_ms.saturating_add(grace_ms)
+            } else {
+                0
+            },
+            running: self.is_running.get(),
+            results,
+        })
+    }
+
+    /// Returns the warning. Only the Primary has it, so the cluster sends one alert.
+    pub(super) fn finding(&self, status: &Status) -> Option<Finding> {
+        let backup = self.status().filter(|_| status.role == Role::Primary)?;
+        let config = self.cx.config();
+        if let Some(run) = &backup.results.last
+            && let Some(why) = &run.failure
+        {
+            return Some(backups::failed(&config, &status.node, &run.node, why));
+        }
+        (now_ms() > backup.overdue_at_ms).then(|| backups::overdue(&config, &status.node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::Code;
+    use crate::admin::tests::example;
+    use crate::config::backup::Backup;
+    use crate::control::testing::Bench;
+    use crate::node::backups::lock_path;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    fn daily() -> Bench {
+        let bench = Bench::new(2);
+        let backup = Backup {
+            command: "/bin/true".into(),
+            mount: Vec::new(),
+            every: Duration::from_millis(24 * HOUR_MS),
+            hour: 2,
+        };
+        bench.configure(|config| config.nodes[0].backup = Some(backup));
+        bench
+    }
+
+    fn code(backups: &Backups) -> Option<Code> {
+        let finding = backups.finding(&example())?;
+        assert!(finding.spares_service);
+        finding.code()
+    }
+
+    #[test]
+    fn a_backup_is_overdue_two_periods_after_the_last_good_one_or_after_the_setup() {
+        let bench = daily();
+        for (time_ms, is_overdue) in [
+            (now_ms() - 47 * HOUR_MS, false),
+            (now_ms() - 49 * HOUR_MS, true),
+            (now_ms() + 49 * HOUR_MS, true),
+        ] {
+            let backups = Backups::load(&bench.cx);
+            backups.results.borrow_mut().since_ms = Some(time_ms);
+            assert_eq!(code(&backups), is_overdue.then_some(Code::BackupOverdue));
+            backups.results.borrow_mut().since_ms = Some(0);
+            backups
+                .results
+                .borrow_mut()
+                .add(Results::default().next_run("b", 1, time_ms));
+            assert_eq!(code(&backups), is_overdue.then_some(Code::BackupOverdue));
+            assert_eq!(
+                backups.finding(&Status {
+                    role: Role::Secondary,
+                    ..example()
+                }),
+                None
+            );
+        }
+    }
+
+    #[test]
+    fn an_unfinished_backup_fails_once_its_lock_is_free_and_a_restart_keeps_that() {
+        let bench = daily();
+        let (node, backups) = (bench.cx.node(), Backups::load(&bench.cx));
+        let lock = std::fs::File::create(lock_path(&node)).unwrap();
+        lock.lock().unwrap();
+        let mut results = Results::default();
+        let mut run = results.next_run("a", 1, now_ms());
+        run.failure = Some("interrupted".into());
+        results.add(run);
+        ResultFile::Run.save(&node, &results).unwrap();
+        bench.run(async {
+            backups.refresh(&mut Results::default()).await.unwrap();
+            assert_eq!((code(&backups), backups.is_running.get()), (None, true));
+            lock.unlock().unwrap();
+            backups.refresh(&mut Results::default()).await.unwrap();
+        });
+        assert_eq!(code(&Backups::load(&bench.cx)), Some(Code::BackupFailed));
+    }
+}
