@@ -61,6 +61,7 @@ fn a_command_for_another_node_changes_nothing_here() {
         (&["status", "--json"], ""),
         (&["status", "--watch"], ""),
         (&["events"], ""),
+        (&["undo"], ""),
         (&["suspend-io"], ""),
         (&["resume-io"], ""),
         (&["verify"], ""),

@@ -391,6 +391,9 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::Adjust { timeout_ms, .. }
         | Request::TakeLease { timeout_ms, .. }
         | Request::ReleaseLease { timeout_ms, .. }
+        | Request::Mark { timeout_ms, .. }
+        | Request::BeginRewind { timeout_ms, .. }
+        | Request::EndRewind { timeout_ms, .. }
         | Request::LimitedHold { timeout_ms, .. }
         | Request::RemoveVolume { timeout_ms, .. } => {
             ANSWER_TIMEOUT.saturating_add(Duration::from_millis(*timeout_ms))
@@ -405,6 +408,8 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::Events
         | Request::Counters
         | Request::LastHour
+        | Request::Points
+        | Request::HasPoint { .. }
         | Request::ConfirmStopped { .. }
         | Request::ResumeIo
         | Request::EndHold { .. }

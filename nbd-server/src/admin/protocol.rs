@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::activity::{Counters, Minute};
 use super::inventory::{Inventory, Query};
+use super::points::{Offer, Wanted};
 use super::votes::Decision;
 use super::{AdminError, Event, ExitCode, Finding, Report, service};
 
@@ -27,6 +28,13 @@ pub enum Request {
     Counters,
     /// Returns [`Response::LastHour`].
     LastHour,
+    /// Returns [`Response::Points`].
+    Points,
+    /// Returns [`Response::HasPoint`].
+    HasPoint {
+        /// The point to look for.
+        wanted: Wanted,
+    },
     /// Makes the node Primary; answers when the exports serve.
     Promote {
         /// How long to try, in milliseconds.
@@ -137,6 +145,9 @@ pub enum Request {
         dry_run: bool,
         /// How long volumes may take to come or to grow, in milliseconds.
         timeout_ms: u64,
+        /// Whether the operator has confirmed a loss of undo points. Older versions refuse the key.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        discard_points: bool,
     },
     /// Reports what [`Request::Adjust`] would do if the config file had this text. Changes nothing.
     PreviewConfig {
@@ -209,6 +220,29 @@ pub enum Request {
         /// How long to try, in milliseconds.
         timeout_ms: u64,
     },
+    /// Names the present state of all volumes; answers when that is committed.
+    Mark {
+        /// The name for the point.
+        name: String,
+        /// How long to try, in milliseconds.
+        timeout_ms: u64,
+    },
+    /// Like [`Request::TakeLease`], but the lease refuses all other clients until it is released.
+    BeginRewind {
+        /// The name of the volume.
+        volume: String,
+        /// The number of the rewind's lease that the volume must have now, if any.
+        replaces: Option<u32>,
+        /// How long to try, in milliseconds.
+        timeout_ms: u64,
+    },
+    /// Like [`Request::ReleaseLease`], but recorded in the history as the end of a rewind.
+    EndRewind {
+        /// The export name that claims the lease.
+        export: String,
+        /// How long to try, in milliseconds.
+        timeout_ms: u64,
+    },
     /// Replaces the program in place; answers just before the old program stops serving.
     Restart {
         /// How long no other node may be promoted, in milliseconds.
@@ -261,6 +295,8 @@ impl Request {
             | Self::Events
             | Self::Counters
             | Self::LastHour
+            | Self::Points
+            | Self::HasPoint { .. }
             | Self::Adjust { dry_run: true, .. }
             | Self::PreviewConfig { .. }
             | Self::Inventory { .. }
@@ -275,6 +311,15 @@ impl Request {
             }
             Self::ReleaseLease { export, .. } => {
                 format!("detach {}", export.split('@').next().unwrap_or_default())
+            }
+            Self::Mark { name, .. } => {
+                let name = name.parse::<replicator::internal::undo::Bookmark>().ok()?;
+                format!("mark {}", crate::host::shell::quoted(name.as_str()))
+            }
+            Self::BeginRewind { volume, .. } => format!("rewind {volume}"),
+            Self::EndRewind { export, .. } => {
+                let volume = export.split('@').next().unwrap_or_default();
+                format!("rewind {volume} (end)")
             }
             Self::Decide { decision } => decision.verb().to_owned(),
             Self::LimitedHold { limit_ms, .. } => {
@@ -312,6 +357,10 @@ pub enum Response {
     Counters(Counters),
     /// The node's I/O by minute, the current minute first.
     LastHour(Vec<Minute>),
+    /// A summary of the node's undo points.
+    Points(Offer),
+    /// Whether the node has the wanted point.
+    HasPoint(bool),
     /// The answer to `service`.
     Service(service::ServiceView),
     /// A command was carried out.

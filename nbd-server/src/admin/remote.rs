@@ -3,8 +3,8 @@
 //!
 //! The client opens with a [`Query`]. A node that supports remote status answers with a normal
 //! hello. The connection then carries the admin protocol, limited to `status`, `watch`, the I/O
-//! counters and the state of the service; a data node may also move the service. An older node
-//! refuses and closes the connection.
+//! counters, the undo points and the state of the service; a data node may also move the service.
+//! An older node refuses and closes the connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -267,6 +267,7 @@ impl Origin {
     fn is_allowed(self, request: &Request) -> bool {
         match request {
             Request::Status | Request::Watch | Request::Counters | Request::LastHour => true,
+            Request::Points | Request::HasPoint { .. } => true,
             Request::Service { request } => match request {
                 ServiceRequest::Show => true,
                 ServiceRequest::Report(_) => self == Self::Host,

@@ -25,6 +25,7 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
         Verb::Create { .. } | Verb::Drbd(_) | Verb::Protect(_) => {
             (vec![socket, meta, key], ExitCode::Failed)
         }
+        Verb::Undo(_) => (vec![socket, meta, key], ExitCode::Unreachable),
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
         Verb::Certs(_) => (vec![key], ExitCode::Failed),
         // These name the file that they cannot open, and may not need the daemon.

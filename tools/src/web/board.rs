@@ -7,6 +7,7 @@ use nbd_server::admin::Report;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Silence;
 use nbd_server::internal::admin::activity::Minute;
+use nbd_server::internal::admin::points::Offer;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -26,6 +27,8 @@ pub(super) struct NodeInfo {
     pub(super) host: Option<Result<Arc<Facts>, String>>,
     /// The node's I/O by minute, the current minute first. Empty if it is not known.
     pub(super) last_hour: Arc<[Minute]>,
+    /// The node's undo points. `None` also while its status shows no undo file.
+    pub(super) points: Option<Offer>,
 }
 
 /// The latest state of every node, in config order.
@@ -86,6 +89,11 @@ impl Board {
         let _ = viewed
             .wait_for(|viewed| Instant::now() < viewed.until)
             .await;
+    }
+
+    /// Returns the stored state of `node`.
+    pub(super) fn info(&self, node: usize) -> NodeInfo {
+        self.infos.borrow()[node].clone()
     }
 
     /// Applies `change` to the stored state of `node`.

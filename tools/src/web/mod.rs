@@ -4,7 +4,7 @@
 //! The web server runs on every node, and each instance shows the whole cluster. It is a separate
 //! process from `repld`, so a fault in it does not affect the disk. Logins are its only state.
 //!
-//! - **Disk status:** [`disks`] polls the `repld` of every node.
+//! - **Disk status:** [`disks`] and [`points`] poll the `repld` of every node.
 //! - **Host reports:** each web server collects the services, phones and history of its own host
 //!   ([`host`]). The other web servers request that report ([`hosts`]), and authenticate with a key
 //!   derived from the shared config ([`trust`]).
@@ -25,6 +25,7 @@ mod hosts;
 mod login;
 mod orders;
 mod password;
+mod points;
 mod responses;
 mod routes;
 mod server;
@@ -135,6 +136,7 @@ fn start(config: &Config, node: &Node, web: &Web) -> Result<Arc<app::App>, getra
     let trust = Arc::new(trust::Trust::new(&config.resource, web)?);
     for index in 0..config.nodes.len() {
         tokio::spawn(disks::follow(Arc::clone(&board), index));
+        tokio::spawn(points::follow(Arc::clone(&board), index));
         tokio::spawn(hosts::follow(
             Arc::clone(&board),
             Arc::clone(&host),

@@ -11,6 +11,7 @@ mod phones;
 mod service;
 #[cfg(test)]
 mod tests;
+mod undo;
 mod verdict;
 
 use maud::{DOCTYPE, Markup, html};
@@ -73,6 +74,7 @@ pub(super) fn parts(
         ("charts", charts::part(infos)),
         ("disk", disk::part(board, infos)),
         ("history", history::part(board, infos)),
+        ("undo", undo::part(&board.config, infos)),
         ("phones", phones::part(board, infos)),
     ]
 }

@@ -106,6 +106,8 @@ impl Commands {
             | Request::Events
             | Request::Counters
             | Request::LastHour
+            | Request::Points
+            | Request::HasPoint { .. }
             | Request::Adjust { .. }
             | Request::PreviewConfig { .. }
             | Request::Inventory { .. }
@@ -113,6 +115,9 @@ impl Commands {
             | Request::Service { .. }
             | Request::TakeLease { .. }
             | Request::ReleaseLease { .. }
+            | Request::Mark { .. }
+            | Request::BeginRewind { .. }
+            | Request::EndRewind { .. }
             | Request::Restart { .. }
             | Request::AwaitRestart
             | Request::Decide { .. }

@@ -76,6 +76,7 @@ impl Daemon {
         let request = Request::Adjust {
             dry_run: false,
             timeout_ms: ADJUST_TIMEOUT_MS,
+            discard_points: false,
         };
         if let Err(error) = self.answer(request, None).await {
             tracing::warn!("cannot reload the config file after SIGHUP: {error}");
@@ -111,15 +112,18 @@ impl Daemon {
             Request::Adjust {
                 dry_run,
                 timeout_ms,
+                discard_points,
             } => reload
-                .adjust(dry_run, timeout_ms)
+                .adjust(dry_run, timeout_ms, discard_points)
                 .await
                 .map(Some)
                 .map(noted),
             Request::Counters => Ok(Response::Counters(self.activity.counters())),
             Request::LastHour => Ok(Response::LastHour(self.activity.last_hour())),
+            Request::Points => Ok(Response::Points(self.points.offer().await)),
+            Request::HasPoint { wanted } => Ok(Response::HasPoint(self.points.has(wanted).await)),
             Request::PreviewConfig { text } => {
-                let preview = reload.adjust_to(text.as_bytes(), true, 0).await;
+                let preview = reload.adjust_to(text.as_bytes(), true, 0, false).await;
                 preview.map(Some).map(noted)
             }
             Request::Inventory { query } => {
@@ -140,7 +144,19 @@ impl Daemon {
                     .take_lease((&volume, take_over), caller, timeout_ms);
                 Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
             }
-            Request::ReleaseLease { export, timeout_ms } => self
+            Request::Mark { name, timeout_ms } => {
+                self.commands.mark(&name, timeout_ms).await.map(done)
+            }
+            Request::BeginRewind {
+                volume,
+                replaces,
+                timeout_ms,
+            } => {
+                let lease = self.clients.begin_rewind(&volume, replaces, timeout_ms);
+                Ok(lease.await?.map_or(Response::NoLeases {}, Response::Lease))
+            }
+            Request::ReleaseLease { export, timeout_ms }
+            | Request::EndRewind { export, timeout_ms } => self
                 .clients
                 .release_lease(&export, timeout_ms)
                 .await
