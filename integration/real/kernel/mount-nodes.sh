@@ -54,7 +54,7 @@ does() {
 says() { grep -qF -- "$1" /run/said || fail "it does not say \"$1\": $(cat /run/said)"; }
 
 # cluster VOLUME=SIZE...: starts the nodes, and promotes pbx-a. [policy] is the last table of the
-# config.
+# config, and MORE_CONFIG adds others.
 cluster() {
     local n volume port=7789
     {
@@ -65,6 +65,7 @@ cluster() {
             port=$((port + 1))
         done
         for volume in "$@"; do printf '[[volume]]\nname = "%s"\nsize = "%s"\n' "${volume%=*}" "${volume#*=}"; done
+        echo "${MORE_CONFIG:-}"
         printf '[journal]\nsize = "64MiB"\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n'
     } > $config
     must ctl pbx-a certs new > /dev/null

@@ -12,6 +12,7 @@ use super::block::{bytes, opener, user};
 use super::holder::control;
 use super::lease;
 use super::lock::Lock;
+use super::point::home::Home;
 use super::probe::{self, Answer};
 use super::state::{Mark, State};
 use super::{Detached, Method, PAUSE, absolute, fuse, kernel, queue, server};
@@ -126,10 +127,22 @@ pub(super) fn remove_device(state: &State, method: Method, force: bool) -> Resul
         let _ = kernel::resend_soon(state.device(), false);
     }
     control::dismiss(state);
+    let point = state.has(Mark::Point).then(|| Home::of(state.device()));
+    // A hung server would block the disconnection.
+    if let Some(server) = point.as_ref().filter(|_| force) {
+        server.remove();
+    }
     let detached = match method {
         Method::Kernel => kernel::detach(state.device(), force)?,
         _ => fuse::detach(state, force)?,
     };
+    if let Some(server) = point {
+        if let Some(error) = server.first_error() {
+            let device = state.device().display();
+            eprintln!("replctl: warning: the point on {device} had I/O errors, first at {error}");
+        }
+        server.remove();
+    }
     lease::release(state);
     if detached == Detached::StillInUse {
         return state.record_forced_detach();

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use super::block::{is_read_only, user};
 use super::holder::control;
+use super::point::shown::Shown;
 use super::server::{self, Link};
 use super::state::State;
 use super::{AttachRequest, PAUSE, kernel};
@@ -41,6 +42,9 @@ pub(super) fn check_attached(
 ) -> Result<(), Failure> {
     let device = request.device;
     let shown = device.display();
+    if let Some(point) = Shown::of(state) {
+        return Err(point.is_in_the_way(device));
+    }
     let served = kernel::server(device);
     let why = match state.recorded() {
         Some(_) if state.is_force_detached() => force_detached_message(device, user(device)),

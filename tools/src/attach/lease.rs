@@ -208,6 +208,7 @@ mod tests {
             socket: None,
             timeout,
             check: false,
+            at: None,
         }
     }
 

@@ -18,7 +18,7 @@ use nbd_server::internal::host::mount_table::{self, Mount};
 use nbd_server::lossy;
 
 use super::detach::{DetachArgs, detach};
-use super::state::{State, real};
+use super::state::{Mark, State, real};
 use super::{Method, PAUSE, fuse, run, user};
 use crate::Failure;
 use crate::owner::Owner;
@@ -77,6 +77,15 @@ pub(crate) fn remove_devices<'a>(
         Some(State::of(device)).filter(|state| state.has_volume(volume, socket))
     });
     remove_all(&Vec::from_iter(own), say);
+}
+
+/// Removes a point and its mounts from a device that the service needs.
+pub(super) fn evict_point(state: &State) {
+    if state.has(Mark::Point) && state.recorded().is_some() {
+        let device = state.device().display();
+        eprintln!("replctl: detaching the point on {device}, because the live volume needs it");
+        remove_all(std::slice::from_ref(state), &|_| ());
+    }
 }
 
 fn remove_all(left: &[State], say: &(dyn Fn(&str) + Sync)) {

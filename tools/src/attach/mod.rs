@@ -28,6 +28,7 @@ mod lock;
 mod nbd_device;
 mod netlink;
 mod others;
+pub(crate) mod point;
 mod probe;
 mod programs;
 mod queue;
@@ -48,6 +49,7 @@ use nbd_server::internal::migration::Progress;
 use crate::Failure;
 use crate::host::host_name;
 use crate::on_disk;
+use crate::owner::Owner;
 use crate::rollback::Rollback;
 use block::{bytes, is_usable, user};
 use detach::remove_device;
@@ -73,9 +75,14 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 pub(crate) struct AttachArgs {
     /// Name of the volume
-    volume: String,
+    pub(crate) volume: String,
     /// /dev/nbdN (or nbdN), or for nbdfuse the path of the link to create
     device: PathBuf,
+    /// Attach the volume as it was then: 10:15, "2026-03-01 10:15:30", "10m ago", latest, the name
+    /// of a mark, or a record such as 3.1207
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true,
+          conflicts_with_all = ["take_over", "local", "socket"])]
+    pub(crate) at: Option<String>,
     /// The NBD client to use
     #[arg(long, value_enum, default_value_t = Method::Auto)]
     client: Method,
@@ -85,7 +92,7 @@ pub(crate) struct AttachArgs {
     block_size: Option<u32>,
     /// Attach read-only
     #[arg(long)]
-    read_only: bool,
+    pub(crate) read_only: bool,
     /// End another host's write lease on the volume; that host's device fails
     #[arg(long, conflicts_with = "read_only")]
     take_over: bool,
@@ -101,7 +108,22 @@ pub(crate) struct AttachArgs {
     timeout: u64,
     /// Only check: exit 0 if the volume is attached there, 1 if not
     #[arg(long)]
-    check: bool,
+    pub(crate) check: bool,
+}
+
+impl AttachArgs {
+    /// Returns the device's full path, and the client that provides it.
+    fn device_and_method(&self) -> Result<(PathBuf, Method), Failure> {
+        let device = absolute(&self.device)?;
+        let method = self.client.of(&device);
+        if method == Method::Kernel && !kernel::is_nbd(&device) {
+            return Err(Failure::Usage(format!(
+                "{} is not a kernel NBD device: use a name such as /dev/nbd0, or --client fuse",
+                device.display()
+            )));
+        }
+        Ok((device, method))
+    }
 }
 
 /// The NBD client that provides the block device.
@@ -187,14 +209,7 @@ pub(crate) fn attach(
     node: Option<String>,
     args: &AttachArgs,
 ) -> Result<(), Failure> {
-    let device = absolute(&args.device)?;
-    let method = args.client.of(&device);
-    if method == Method::Kernel && !kernel::is_nbd(&device) {
-        return Err(Failure::Usage(format!(
-            "{} is not a kernel NBD device: use a name such as /dev/nbd0, or --client fuse",
-            device.display()
-        )));
-    }
+    let (device, method) = args.device_and_method()?;
     let (socket, terms, former_bytes) = match &args.socket {
         Some(socket) => (socket.clone(), Terms::new(args, None), None),
         None => {
@@ -225,17 +240,16 @@ pub(crate) fn attach(
             device.display()
         )));
     }
+    // A forgotten point must not block a failover.
+    if args.take_over || Owner::of_this_process().is_some() {
+        leftovers::evict_point(&state);
+    }
     if !method.is_attached(&state) {
         programs::require(method, &device)?;
     }
     let mut cause = None;
     loop {
         let refusal = {
-            let busy = |what: &str| {
-                Failure::Failed(format!(
-                    "another replctl is attaching or detaching {what}: try again"
-                ))
-            };
             // A concurrent command could remove this attempt's device, or attach the volume twice.
             let Some(_device) = Lock::take(&device, deadline) else {
                 return Err(busy(&device.display().to_string()));
@@ -301,6 +315,13 @@ pub(crate) fn attach(
     }
 }
 
+/// Returns the refusal for a device or volume whose lock another command holds.
+fn busy(what: &str) -> Failure {
+    Failure::Failed(format!(
+        "another replctl is attaching or detaching {what}: try again"
+    ))
+}
+
 /// Makes one attempt: records the device, takes the write lease, and connects the device.
 fn create_device(
     state: &State,
@@ -349,7 +370,11 @@ fn warn_of_other_clients(request: &AttachRequest<'_>, clients: Option<u32>) {
 }
 
 /// Returns the config and this host's node, after checking that the node has the volume.
-fn load(config: &Path, node: Option<String>, volume: &str) -> Result<(Config, Node), Failure> {
+pub(crate) fn load(
+    config: &Path,
+    node: Option<String>,
+    volume: &str,
+) -> Result<(Config, Node), Failure> {
     let name = node.map_or_else(host_name, Ok)?;
     let config = crate::in_use::load(config, &name, crate::in_use::Renamed::Refuse)?;
     let (_, node): (_, &Node) = config.node(&name)?;

@@ -15,7 +15,7 @@ use nbd_server::shell::quoted;
 
 use super::probe::{self, Answer};
 use super::server::{self, Link};
-use super::state::State;
+use super::state::{POINT_FILE_NAME, State};
 use super::{AttachRequest, fuse, kernel, user};
 
 /// The number of chunks compared. They cover the identifiers that file systems, partition tables
@@ -117,7 +117,8 @@ fn foreign_devices() -> impl Iterator<Item = ForeignDevice> {
         // A loop device on a FUSE file, which may come from nbdfuse.
         let file = lossy::read(block.path().join("loop/backing_file")).ok()?;
         let file = PathBuf::from(file.trim_end());
-        let mount = fuse::mount_of(&mounts, &file)?;
+        // A point can have the same contents as the volume.
+        let mount = fuse::mount_of(&mounts, &file).filter(|_| !file.ends_with(POINT_FILE_NAME))?;
         Some(ForeignDevice {
             remedy: format!(
                 "losetup -d {} && fusermount3 -u {}",

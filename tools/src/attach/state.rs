@@ -21,6 +21,9 @@ const FORCE_DETACHED: &str = "taken away\n";
 /// The file with the newest committed record that a holder has learnt.
 const KNOWN_FILE: &str = "known-record";
 
+/// The name of nbdfuse's file for a point. udev recognizes the point's loop device by it.
+pub(crate) const POINT_FILE_NAME: &str = "replicator-point";
+
 /// An empty file in the record.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Mark {
@@ -32,15 +35,18 @@ pub(super) enum Mark {
     FailAfterRestart,
     /// `detach` has asked the kernel to disconnect the device if nothing has it open.
     Detaching,
+    /// The device shows a point, not the live volume.
+    Point,
 }
 
 impl Mark {
-    fn file(self) -> &'static str {
+    pub(super) fn file(self) -> &'static str {
         match self {
             Self::Held => HOLDER_FILE,
             Self::Committed => "committed",
             Self::FailAfterRestart => "fail-after-restart",
             Self::Detaching => "detaching",
+            Self::Point => "point",
         }
     }
 }
@@ -284,7 +290,9 @@ impl State {
 
     /// Returns the file as which nbdfuse presents the volume.
     pub(super) fn volume(&self) -> PathBuf {
-        self.mount().join("volume")
+        let is_point = self.has(Mark::Point);
+        self.mount()
+            .join(if is_point { POINT_FILE_NAME } else { "volume" })
     }
 
     /// Returns the path at which direct reads reach the server, not a cache.

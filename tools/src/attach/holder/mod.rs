@@ -18,7 +18,7 @@ mod bridge;
 mod connection;
 pub(super) mod control;
 mod keeper;
-mod process;
+pub(super) mod process;
 mod relay;
 mod servers;
 mod shutdown;

@@ -23,7 +23,7 @@ pub(super) const CHECK: Signal = Signal::SIGUSR1;
 
 /// Leaves the caller's session, directory and files, which could keep a device or a mount busy.
 /// Call it before anything is opened.
-pub(super) fn detach_from_caller() {
+pub(in crate::attach) fn detach_from_caller() {
     let _ = nix::unistd::setsid();
     let _ = std::env::set_current_dir("/");
     let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten();
@@ -78,7 +78,7 @@ pub(super) fn stop() -> ! {
 }
 
 /// Returns the path of this program, at which an update installs the next version.
-pub(super) fn program() -> io::Result<PathBuf> {
+pub(in crate::attach) fn program() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let replaced = path.to_str().and_then(|p| p.strip_suffix(" (deleted)"));
     Ok(replaced.map_or_else(|| path.clone(), PathBuf::from))
