@@ -5,6 +5,7 @@
 mod moves;
 mod orders;
 mod restarts;
+mod rewinds;
 mod verdicts;
 
 use std::fs::File;

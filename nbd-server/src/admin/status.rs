@@ -113,6 +113,10 @@ pub struct WriteLeaseStatus {
     /// served the owner in its term.
     #[serde(default)]
     pub known_record: Option<super::lease::KnownRecord>,
+    /// Whether the lease belongs to an unfinished rewind, so that other clients are refused.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub rewinding: bool,
 }
 
 /// A reservation for a restart, which keeps this node from voting for any other node.

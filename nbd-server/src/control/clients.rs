@@ -3,6 +3,7 @@
 
 mod aliases;
 mod leases;
+mod rewinds;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -173,6 +174,7 @@ impl Clients {
             let event = {
                 let mut exports = self.exports.borrow_mut();
                 exports.set_serving(verdict.as_ref().map(drop).map_err(String::clone));
+                exports.set_rewinding(self.rewinding_volumes());
                 if self.cx.is_stopping() {
                     exports.stop();
                 }

@@ -9,6 +9,7 @@ mod resolve;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use replicator::internal::undo::BadBookmark;
 use replicator::io::AdminCommand;
 use replicator::meta::volumes::VolumeRecord;
 use replicator::types::Time;
@@ -17,8 +18,8 @@ use crate::admin::votes::{DECISION_TIMEOUT, Decision};
 use crate::admin::{AdminError, ExitCode};
 use crate::channel::Command;
 use crate::config::Volume;
-use crate::control::common::deadlines::time_until;
-use crate::control::common::{BRIEF, Context, POLL, WORK_MIN};
+use crate::control::common::deadlines::{deadline_in, time_until};
+use crate::control::common::{ANSWER_TIMEOUT, BRIEF, Context, POLL, WORK_MIN};
 use crate::node::stores::Devices;
 
 /// How long a demotion may take. It first applies all pending records.
@@ -78,6 +79,16 @@ impl Commands {
         self.cx
             .run(Command::Decide(decision), DECISION_TIMEOUT)
             .await
+    }
+
+    /// Commits a bookmark.
+    pub(super) async fn mark(&self, name: &str, timeout_ms: u64) -> Result<(), AdminError> {
+        let invalid = |why: BadBookmark| AdminError::new(ExitCode::Usage, why.to_string());
+        let (name, deadline) = (name.parse().map_err(invalid)?, deadline_in(timeout_ms));
+        self.cx.refuse_if_stopping()?;
+        let command = Command::Bookmark { name, deadline };
+        let timeout = time_until(deadline) + ANSWER_TIMEOUT;
+        self.cx.run(command, timeout).await
     }
 
     async fn demote(&self, command: Command) -> Result<(), AdminError> {

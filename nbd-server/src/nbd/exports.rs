@@ -11,6 +11,9 @@ pub struct ExportIndex(pub usize);
 /// Separates a volume's name from the claim of its write lease in an export name.
 pub(crate) const CLAIM_SEPARATOR: char = '@';
 
+const REWINDING: &str =
+    "the volume has an unfinished rewind: replctl status shows how to finish or abandon it";
+
 /// An option whose export name claims a write lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClaimQuery {
@@ -43,6 +46,7 @@ pub struct ExportTable {
     serving: Result<(), String>,
     stopping: bool,
     takes_claims: bool,
+    rewinding: Vec<String>,
 }
 
 /// An error in building an [`ExportTable`].
@@ -93,6 +97,7 @@ impl ExportTable {
             serving: Err(reason.into()),
             stopping: false,
             takes_claims: false,
+            rewinding: Vec::new(),
         })
     }
 
@@ -120,6 +125,21 @@ impl ExportTable {
     pub(super) fn claimed_volume<'a>(&self, name: &'a str) -> Option<&'a str> {
         let parts = name.split_once(CLAIM_SEPARATOR);
         parts.filter(|_| self.takes_claims).map(|parts| parts.0)
+    }
+
+    /// Names the exports that have an unfinished rewind. Only a claim opens them.
+    pub(crate) fn set_rewinding(&mut self, names: Vec<String>) {
+        self.rewinding = names;
+    }
+
+    /// Like [`serving`](Self::serving), for a client that asks for `name`.
+    pub(super) fn admits(&self, name: &str) -> Result<(), &str> {
+        self.serving()?;
+        let is_locked = |(_, export): (_, &Export)| self.rewinding.contains(&export.name);
+        if self.claimed_volume(name).is_none() && self.find(name).is_some_and(is_locked) {
+            return Err(REWINDING);
+        }
+        Ok(())
     }
 
     /// Marks the server as shutting down. Options are then refused with `ERR_SHUTDOWN`, except

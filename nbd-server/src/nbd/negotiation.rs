@@ -428,7 +428,7 @@ impl Negotiation {
             return Err(CloseReason::ExtendedByName);
         }
         let name = valid_name(data).ok_or(CloseReason::InvalidName)?;
-        exports.serving().map_err(|_| CloseReason::NotServing)?;
+        exports.admits(name).map_err(|_| CloseReason::NotServing)?;
         let (index, export) = exports.find(name).ok_or(CloseReason::UnknownExport)?;
         put(
             output,
@@ -516,7 +516,7 @@ fn find<'a>(
     exports: &'a ExportTable,
     reply: &mut Reply<'_>,
 ) -> Option<(ExportIndex, &'a Export)> {
-    if let Err(text) = exports.serving() {
+    if let Err(text) = exports.admits(name) {
         reply.error(ReplyCode::ErrPolicy, text);
         return None;
     }

@@ -569,7 +569,7 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "mark",
-        examples: &[("Before a risky change", "replctl mark 'before the upgrade'")],
+        examples: &[("Before a risky change", "replctl mark before-upgrade")],
         related: &["undo", "rewind"],
         page: "guides/rewind.md",
     },

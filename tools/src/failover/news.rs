@@ -31,6 +31,8 @@ pub(super) struct Answer {
     pub(super) peer_restarts: bool,
     /// Whether this version of `repld` stores the operator's orders.
     pub(super) stores_orders: bool,
+    /// The volumes that an unfinished rewind has locked.
+    pub(super) rewinding: Vec<String>,
     /// The `repld` process that answered, if it could be identified.
     pub(super) process: Option<Arc<Process>>,
 }
@@ -87,11 +89,14 @@ impl News {
                         let at = Moment::now();
                         match client.request(&Request::Status) {
                             Ok(Response::Status(report)) => {
+                                let locked = report.rewinds().map(|lease| lease.volume.clone());
+                                let rewinding = locked.collect();
                                 let (pause, restart) = (pause(&report), report.restart);
                                 put(Some(Answer {
                                     at,
                                     peer_restarts: restart.is_some_and(|r| r.node != node.name),
                                     stores_orders: report.service.is_some(),
+                                    rewinding,
                                     status: Arc::new(report.status),
                                     process: process.clone(),
                                 }));
@@ -262,6 +267,7 @@ mod tests {
             status: Arc::new(crate::status::example()),
             peer_restarts: false,
             stores_orders: false,
+            rewinding: Vec::new(),
             process: None,
         };
         let news = News {

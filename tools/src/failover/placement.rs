@@ -37,6 +37,8 @@ pub(super) struct Placement {
     runs_here: bool,
     /// Whether the last report named something that this host lacks for the service.
     has_obstacle: bool,
+    /// Whether a rewind has locked a volume of the service. A start would fail on every host.
+    awaits_rewind: bool,
     /// The thread that begins a move, and then pauses.
     mover: Option<JoinHandle<()>>,
 }
@@ -54,7 +56,7 @@ impl Placement {
     }
 
     pub(super) fn allows_start(&self, now: Moment) -> bool {
-        !self.answers.are_incomplete && self.permission.allows_start(now)
+        !self.answers.are_incomplete && !self.awaits_rewind && self.permission.allows_start(now)
     }
 
     fn runs_anywhere(&self) -> bool {
@@ -89,6 +91,13 @@ impl Keeper<'_> {
         now: Moment,
     ) {
         let placement = &mut self.placement;
+        if let Some(answer) = answer {
+            let mut locked = answer.rewinding.iter();
+            let awaits = locked.any(|volume| self.config.service_may_use(volume));
+            if !std::mem::replace(&mut placement.awaits_rewind, awaits) && awaits {
+                say("a volume is being rewound: the service cannot start until that ends");
+            }
+        }
         let (old, stored) = (placement.permission.orders(), self.reporter.view().orders);
         let has_orders = stored.is_some() || placement.permission.has_orders();
         let status = answer.filter(|_| has_orders).map(|answer| &*answer.status);

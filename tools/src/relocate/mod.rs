@@ -74,6 +74,12 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     let failures = target.report().map_or(0, |report| report.failures);
     let explain = |failure| await_service_failure(&nodes, to, failures).unwrap_or(failure);
     while let Some(step) = next_step(&nodes.survey(), &planned, failures).map_err(explain)? {
+        if awaits_rewind(config, nodes.here)
+            && nodes.survey().primary().is_some_and(|p| p.name() == to)
+        {
+            eprintln!("replctl: {to} is Primary; the service starts there when the rewind ends");
+            return Ok(());
+        }
         wait.pause(step).map_err(|late| {
             Failure::Failed(format!(
                 "{late}; the move continues, and replctl status --all shows how it ends"
@@ -86,6 +92,14 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
         eprintln!("replctl: the service runs on {to}");
     }
     Ok(())
+}
+
+/// Whether an unfinished rewind keeps the service from starting.
+fn awaits_rewind(config: &Config, here: &Node) -> bool {
+    // A node without a Primary may have missed the end of the rewind.
+    nbd_server::admin::client::report_of(here).is_ok_and(|report| {
+        report.primary.is_some() && report.rewinds().any(|l| config.service_may_use(&l.volume))
+    })
 }
 
 /// Begins a move from `here` to the data node `to`, unless `here` is no longer Primary.

@@ -11,7 +11,7 @@ use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::placement::{Orders, Storage, Switch};
 
 use super::nodes::{NodeAnswer, Nodes, Survey};
-use super::{POLL, Wait, checks, first_survey};
+use super::{POLL, Wait, awaits_rewind, checks, first_survey};
 use crate::Failure;
 
 /// How long a node's disk may take to store the order.
@@ -87,11 +87,22 @@ pub(crate) fn service(
     here: &Node,
     args: &OrderArgs<StopStart>,
 ) -> Result<(), Failure> {
-    run(
-        &Nodes { config, here },
-        Order::Service(args.order),
-        args.timeout,
-    )
+    switch_service(config, here, args.order, args.timeout)
+}
+
+/// Stops or starts the service, and waits for the effect.
+pub(crate) fn switch_service(
+    config: &Config,
+    here: &Node,
+    action: StopStart,
+    timeout_s: u64,
+) -> Result<(), Failure> {
+    if action == StopStart::Start && awaits_rewind(config, here) {
+        let text = "the service cannot start during a rewind: replctl status shows how to finish \
+                    or abandon that";
+        return Err(Failure::Failed(text.to_owned()));
+    }
+    run(&Nodes { config, here }, Order::Service(action), timeout_s)
 }
 
 fn run(nodes: &Nodes<'_>, order: Order, timeout_s: u64) -> Result<(), Failure> {

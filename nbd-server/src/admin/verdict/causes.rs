@@ -3,6 +3,7 @@
 
 mod links;
 mod orders;
+mod rewind;
 mod votes;
 
 use replicator::internal::Ailment;
@@ -42,6 +43,7 @@ pub(super) fn find(
             }
         }
     }
+    causes.extend(rewind::find(survey, primary));
     causes.extend(orders::find(survey, primary));
     if let Some(quorum) = quorum {
         let remaining = seen_by_primary(survey, quorum, &causes);
@@ -98,8 +100,8 @@ fn of_findings(survey: &Survey<'_>, report: &Report) -> Vec<Cause> {
         let urgency = match (finding.code(), finding.severity) {
             // The cause for the link says more.
             (Some(Code::Standalone), _) if finding.advice.is_empty() => return None,
-            // An order is one cause for the whole cluster.
-            (Some(Code::Maintenance | Code::ServiceStopped), _) => return None,
+            // An order or a rewind is one cause for the whole cluster.
+            (Some(Code::Maintenance | Code::ServiceStopped | Code::Rewinding), _) => return None,
             // A node must not be promoted with the history that it is about to give up.
             (Some(Code::NoAutoFailover), _) if has_rift && is_outside(survey, name) => return None,
             (Some(Code::NoAutoFailover), Severity::Notice) => Urgency::Notice,

@@ -23,6 +23,9 @@ pub(super) fn summary(
             let report = survey.report(primary);
             let held = match report.is_some_and(|report| report.suspended == Suspended::User) {
                 true => ", with writes held until replctl resume-io",
+                false if causes.iter().any(|cause| cause.is(Code::Rewinding)) => {
+                    ", except for the volumes of an unfinished rewind"
+                }
                 false => "",
             };
             // Without an order, a stopped service is about to start.

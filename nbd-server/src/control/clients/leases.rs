@@ -113,7 +113,8 @@ impl Clients {
     pub(super) fn self_fence_claims(&self) {
         let mut fenced = self.leases.self_fenced.borrow_mut();
         for (fenced, lease) in fenced.iter_mut().zip(self.cx.snapshot().write_leases) {
-            if let Some(lease) = lease.filter(|lease| lease.is_connected) {
+            // A rewind has no cache, and continues with its claim when the quorum returns.
+            if let Some(lease) = lease.filter(|lease| lease.is_connected && !lease.is_rewinding) {
                 *fenced = Some(lease.claim);
             }
         }
@@ -134,9 +135,22 @@ impl Clients {
         }
         self.serving(start).map_err(|why| self.not_serving(why))?;
         let (volume, name) = self.writable_volume(name)?;
+        self.grant((volume, &name), (take_over, false), start, timeout_ms)
+            .await
+    }
+
+    /// Asks the data thread for a lease, and waits until that is committed.
+    pub(super) async fn grant(
+        &self,
+        (volume, name): (VolumeId, &str),
+        (take_over, for_rewind): (bool, bool),
+        start: Option<EarlyStart>,
+        timeout_ms: u64,
+    ) -> Result<Option<Lease>, AdminError> {
         let deadline = deadline_in(timeout_ms);
         let ((decision, decided), (committed, answer)) = (oneshot::channel(), oneshot::channel());
         self.cx.data.send(ToData::TakeLease {
+            for_rewind,
             volume,
             take_over,
             start,
@@ -147,7 +161,7 @@ impl Clients {
         let granted = match await_data_thread(decided, ANSWER_TIMEOUT).await? {
             Ok(granted) => granted,
             Err(TakeRefusal::Level) => return Ok(None),
-            Err(refusal) => return Err(self.take_refusal(&name, start, refusal)),
+            Err(refusal) => return Err(self.take_refusal(name, start, refusal)),
         };
         let timeout = time_until(deadline) + ANSWER_TIMEOUT;
         await_data_thread(answer, timeout).await??;
@@ -179,7 +193,7 @@ impl Clients {
         Err(AdminError::new(ExitCode::Usage, fault))
     }
 
-    fn not_serving(&self, why: String) -> AdminError {
+    pub(super) fn not_serving(&self, why: String) -> AdminError {
         match self.cx.snapshot().view.primary {
             Some(primary) if usize::from(primary.0) != self.cx.me => {
                 AdminError::new(ExitCode::OtherPrimary, why)
@@ -246,6 +260,7 @@ impl Clients {
                 owner: lease.owner.map(|owner| self.cx.name_of(owner)),
                 connected: has_clients.then_some(lease.is_connected),
                 known_record: lease.known_record(&snapshot.view).map(KnownRecord::of),
+                rewinding: lease.is_rewinding,
             })
         });
         let mut leases: Vec<_> = leases.collect();

@@ -83,7 +83,8 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> Vec<Mounted> {
     let mut all = Vec::new();
     for device in devices {
         for block in stacked_on(&device.block) {
-            let Some(mount) = mount_of(&table, &block) else {
+            let mount = mount_of(&table, &block).filter(|m| KINDS.contains(&m.kind.as_str()));
+            let Some(mount) = mount else {
                 continue;
             };
             let is_kernel_nbd = block == device.block && !block.join("loop").exists();
@@ -98,6 +99,17 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> Vec<Mounted> {
     all.dedup_by(|a, b| a.export == b.export && a.mount.id == b.mount.id);
     all.truncate(MOUNTS_MAX);
     all
+}
+
+/// Returns one mount point of each file system on the node's volumes, of any kind.
+#[must_use]
+pub fn mount_points(node: &Node) -> Vec<PathBuf> {
+    let root = Path::new("/");
+    let table = mount_table::parse(&mount_table::read().unwrap_or_default());
+    let devices = records(root).filter_map(|record| Recorded::read(root, &record, node));
+    let blocks = devices.flat_map(|device| stacked_on(&device.block));
+    let mounts = blocks.filter_map(|block| mount_of(&table, &block));
+    mounts.map(|mount| mount.point.clone()).collect()
 }
 
 /// Returns the directories in `/sys` of a device, its partitions, and LVM or LUKS on top of them.
@@ -128,7 +140,7 @@ fn mount_of<'a>(table: &'a [Mount], block: &Path) -> Option<&'a Mount> {
     let is_on_device = |m: &&Mount| m.device == number || m.kind == "btrfs" && m.source == source;
     let mounts = table.iter().filter(is_on_device);
     mounts
-        .filter(|m| KINDS.contains(&m.kind.as_str()) && !is_covered(table, m))
+        .filter(|m| !is_covered(table, m))
         .min_by_key(|m| m.root.as_os_str().len())
 }
 

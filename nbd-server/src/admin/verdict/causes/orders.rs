@@ -8,8 +8,8 @@ use crate::admin::{Code, Report, Role, faults};
 
 pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
     let is_supervised = |r: &&Report| r.service.is_some_and(|service| service.phase.is_some());
-    let can_start =
-        primary.is_some_and(|name| survey.report(name).is_none_or(|r| is_supervised(&r)));
+    let is_ready = |r: &Report| is_supervised(&r) && !r.has(Code::Rewinding);
+    let can_start = primary.is_some_and(|name| survey.report(name).is_none_or(is_ready));
     let cause = |code, finding: fn(_, _) -> crate::admin::Finding| {
         let hosts = survey.reports().filter(|report| report.has(code));
         let host = hosts.min_by_key(|report| Some(report.node.as_str()) != primary)?;

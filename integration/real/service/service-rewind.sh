@@ -1,0 +1,53 @@
+#!/bin/bash
+# Marks and rewinds the mounted volume of a declared service, on one host with systemd.
+. "$(dirname "$0")/../lib.sh"
+. "$here/machines.sh"
+. "$here/asterisk/installed.sh"
+need_root
+scratch
+fetch_debian
+make_machines "$debian" pbx-a
+without_phone_system pbx-a
+power_on pbx-a
+
+cat > "$T/pbx.toml" << 'END'
+resource = "pbx"
+volume = [{ name = "data", size = "32MiB" }]
+journal = { size = "32MiB" }
+undo = { size = "16MiB" }
+policy = { memory = "64MiB", disk_timeout_ms = 30000, lease_ms = 6000 }
+tls = { insecure = true }
+service = { mount = { data = "/srv/pbx" }, units = ["app"] }
+[[node]]
+name = "pbx-a"
+address = "10.0.0.1:7789"
+data_dir = "/var/lib/replicator/pbx"
+run_dir = "/run/replicator/pbx"
+undo_dir = "/var/lib/replicator/pbx/undo"
+END
+printf '[Service]\nExecStart=/bin/sleep infinity\n' > "$T/app.service"
+put pbx-a /usr/sbin "$bin"/{repld,replctl}
+put pbx-a /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T/app.service"
+put pbx-a /etc/replicator -m600 "$T/pbx.toml"
+undo=/var/lib/replicator/pbx/undo
+run pbx-a "mkdir -p $undo && mkfs.ext4 -q -m 0 $undo.img 64M && mount -o loop $undo.img $undo"
+run pbx-a "replctl create && systemctl start repld@pbx && replctl promote --timeout 120"
+run pbx-a "replctl attach data /dev/data && mkfs.ext4 -q /dev/data && replctl detach /dev/data"
+run pbx-a "systemctl start replicator-failover@pbx"
+wait_for 60 "the service runs" on pbx-a "systemctl -q is-active app"
+app_pid() { on pbx-a "systemctl show -P MainPID app"; }
+
+# Only the mark's own sync brings this file to the volume.
+run pbx-a "echo hello > /srv/pbx/voicemail && replctl mark 'before the upgrade' && rm /srv/pbx/voicemail"
+rewind="replctl rewind --to 'before the upgrade'"
+pid=$(app_pid)
+run pbx-a "! echo no | $rewind 2> /said && grep 'the service is stopped meanwhile' /said"
+[ "$(app_pid)" = "$pid" ] || die "the service was stopped without consent"
+say "a rewind asks before it stops the service"
+
+run pbx-a "fallocate -l 28M $undo/filler && ! $rewind --yes 2> /said && grep 'make room.*Nothing was rewound' /said"
+run pbx-a "systemctl is-active app && test ! -e /srv/pbx/voicemail && rm $undo/filler && sync -f $undo"
+say "a rewind without room changes nothing, and starts the service again"
+
+run pbx-a "echo pbx | $rewind && systemctl is-active app && grep hello /srv/pbx/voicemail"
+say "the service runs again, with the file that was only in the cache at the mark"

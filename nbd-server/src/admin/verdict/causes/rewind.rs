@@ -1,0 +1,21 @@
+//! The cause for an unfinished rewind. Every data node reports it, but it is one cause of the whole
+//! cluster.
+
+use crate::admin::verdict::survey::Survey;
+use crate::admin::verdict::{Cause, Urgency};
+use crate::admin::{Code, rewinds};
+
+pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Option<Cause> {
+    // A node that is behind may still report a rewind that has ended.
+    let newest = || {
+        survey
+            .reports()
+            .max_by_key(|report| (!report.volumes.is_empty(), report.seq.committed))
+    };
+    let report = primary
+        .and_then(|name| survey.report(name))
+        .or_else(newest)?;
+    let finding = rewinds::unfinished(survey.config, &report.write_leases, primary)?;
+    let urgency = primary.map_or(Urgency::Passing, |_| Urgency::First);
+    Some(Cause::new(Code::Rewinding, None, urgency, finding.text).with(finding.advice))
+}

@@ -1,0 +1,51 @@
+//! The leases that lock volumes for a rewind (U10). `replctl rewind` does the rewind itself.
+
+use replicator::meta::config::Name;
+
+use super::Clients;
+use crate::admin::lease::Lease;
+use crate::admin::{AdminError, ExitCode};
+use crate::channel::Snapshot;
+
+/// Returns the locked volumes, with the numbers of their leases.
+fn locks(snapshot: &Snapshot) -> impl Iterator<Item = (Name, u32)> {
+    snapshot.volumes.iter().filter_map(|(id, volume)| {
+        let lease = snapshot.write_leases[usize::from(id.0)]?;
+        lease
+            .is_rewinding
+            .then_some((volume.name, lease.claim.number.0))
+    })
+}
+
+impl Clients {
+    /// Takes a rewind's lease, if the volume's present lock is `replaces`.
+    pub(crate) async fn begin_rewind(
+        &self,
+        name: &str,
+        replaces: Option<u32>,
+        timeout_ms: u64,
+    ) -> Result<Option<Lease>, AdminError> {
+        self.serving(None).map_err(|why| self.not_serving(why))?;
+        let snapshot = self.cx.snapshot();
+        let Some((volume, _)) = snapshot.volumes.find(name) else {
+            return Err(AdminError::new(
+                ExitCode::Usage,
+                format!("there is no volume {name:?}"),
+            ));
+        };
+        let lock = locks(&snapshot).find(|(locked, _)| locked.as_str() == name);
+        if lock.map(|(_, number)| number) != replaces {
+            let text = format!("another rewind of {name} has run meanwhile");
+            return Err(AdminError::new(ExitCode::InUse, text));
+        }
+        let (take_over, for_rewind) = (true, true);
+        self.grant((volume, name), (take_over, for_rewind), None, timeout_ms)
+            .await
+    }
+
+    /// Returns the names of the volumes that refuse clients without a claim.
+    pub(super) fn rewinding_volumes(&self) -> Vec<String> {
+        let snapshot = self.cx.snapshot();
+        locks(&snapshot).map(|(name, _)| name.to_string()).collect()
+    }
+}

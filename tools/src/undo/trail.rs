@@ -1,0 +1,173 @@
+//! The marks that rewinds set. Every node gets them, so a new Primary can finish or abandon a
+//! rewind without the host that began it.
+//!
+//! Each run sets one mark between its locks and its first write, and one before it unlocks:
+//!
+//! ```text
+//! before rewind 7 to record 120 (volumes 0 1)
+//! before rewind 10 to record 95 (volumes 0* 1* 2)    a star: the volume was half rewound already
+//! before rewind 13 to its start (volumes 0* 1* 2*)
+//! after rewind 13 (volumes 0 1 2)
+//! ```
+
+use std::fmt;
+
+use replicator::internal::undo::{Bookmark, Point};
+use replicator::types::{Seq, VolumeId};
+use replicator::write_lease::LeaseNumber;
+
+/// The state that a run gives its volumes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Goal {
+    /// The image of this record.
+    Record(Seq),
+    /// The state before the unfinished rewind, which the run abandons.
+    Start,
+}
+
+/// The contents of one mark's name.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Entry {
+    /// The highest lease of the run. Every lease of a later run is higher.
+    pub(super) run: LeaseNumber,
+    /// `None` once the run has nothing more to write.
+    pub(super) goal: Option<Goal>,
+    /// The volumes, each with whether an earlier run has left it half rewound.
+    pub(super) volumes: Vec<(VolumeId, bool)>,
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let run = self.run;
+        match self.goal {
+            Some(Goal::Record(seq)) => write!(f, "before rewind {run} to record {}", seq.0)?,
+            Some(Goal::Start) => write!(f, "before rewind {run} to its start")?,
+            None => write!(f, "after rewind {run}")?,
+        }
+        f.write_str(" (volumes")?;
+        for (volume, is_partial) in &self.volumes {
+            write!(f, " {}{}", volume.0, if *is_partial { "*" } else { "" })?;
+        }
+        f.write_str(")")
+    }
+}
+
+impl Entry {
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let (head, volumes) = name.strip_suffix(')')?.split_once(" (volumes ")?;
+        let (run, goal) = match Vec::from_iter(head.split(' '))[..] {
+            ["before", "rewind", run, "to", "record", seq] => {
+                (run, Some(Goal::Record(Seq(seq.parse().ok()?))))
+            }
+            ["before", "rewind", run, "to", "its", "start"] => (run, Some(Goal::Start)),
+            ["after", "rewind", run] => (run, None),
+            _ => return None,
+        };
+        let volume = |word: &str| {
+            let slot = word.trim_end_matches('*').parse().ok()?;
+            Some((VolumeId(slot), word.ends_with('*')))
+        };
+        Some(Self {
+            run: LeaseNumber(run.parse().ok()?),
+            goal,
+            volumes: volumes.split(' ').map(volume).collect::<Option<_>>()?,
+        })
+    }
+
+    pub(super) fn bookmark(&self) -> Bookmark {
+        self.to_string().parse().expect("all slots fit into a name")
+    }
+}
+
+/// The state of a locked volume, as far as this node's marks show it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Progress {
+    /// The run has set no mark, or this node lacks it.
+    Unknown,
+    /// The volume may be half rewound. `start` is the index of the point before the first write.
+    Begun { goal: Goal, start: Option<usize> },
+    /// Only the release of the lease is left.
+    Over,
+}
+
+/// Returns the state of `volume`, which the rewind's lease `lease` locks.
+pub(super) fn progress(points: &[Point], volume: VolumeId, lease: LeaseNumber) -> Progress {
+    let labels = Vec::from_iter(points.iter().map(|p| (p.bookmark, p.follows_gap)));
+    follow(&labels, volume, lease)
+}
+
+/// `points` has each point's name, and whether a gap precedes it.
+fn follow(points: &[(Option<Bookmark>, bool)], volume: VolumeId, lease: LeaseNumber) -> Progress {
+    let entries = points.iter().enumerate().filter_map(|(at, (name, _))| {
+        let entry = Entry::parse(name.as_ref()?.as_str())?;
+        let (_, is_partial) = entry.volumes.iter().find(|(id, _)| *id == volume)?;
+        Some((entry.run, at, entry.goal, *is_partial))
+    });
+    // A run that was replaced while it stalled may still set its mark.
+    let mut entries = Vec::from_iter(entries);
+    entries.sort_by_key(|(run, ..)| *run);
+    let Some(&(run, last, goal, _)) = entries.last() else {
+        return Progress::Unknown;
+    };
+    // A gap may hide the end of one rewind, days of work, and the start of another.
+    let has_gap = |after: usize, until: usize| (after + 1..=until).any(|at| points[at].1);
+    match goal {
+        None if lease <= run => Progress::Over,
+        Some(goal) if lease <= run || !has_gap(last, points.len() - 1) => {
+            let mut unended = entries.iter().rev().take_while(|entry| entry.2.is_some());
+            let first = unended.find(|(.., is_partial)| !is_partial);
+            let start = first.map(|entry| entry.1).filter(|at| !has_gap(*at, last));
+            Progress::Begun { goal, start }
+        }
+        _ => Progress::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use replicator::types::VOLUMES_MAX;
+
+    use super::*;
+
+    #[test]
+    fn the_longest_entries_fit_into_a_name_and_are_read_back() {
+        for goal in [None, Some(Goal::Start), Some(Goal::Record(Seq(u64::MAX)))] {
+            let volumes = (0..).map(|slot| (VolumeId(slot), slot > 0));
+            let entry = Entry {
+                run: LeaseNumber(u32::MAX),
+                goal,
+                volumes: volumes.take(VOLUMES_MAX).collect(),
+            };
+            assert_eq!(Entry::parse(entry.bookmark().as_str()), Some(entry));
+        }
+        assert_eq!(Entry::parse("before rewind"), None);
+    }
+
+    #[test]
+    fn a_lock_is_never_attributed_to_a_rewind_that_may_have_ended() {
+        let first = "before rewind 7 to record 5 (volumes 0)";
+        let second = "before rewind 9 to record 5 (volumes 0* 1)";
+        let end = "after rewind 7 (volumes 0)";
+        let goal = Goal::Record(Seq(5));
+        let begun = |start| Progress::Begun { goal, start };
+        let cases: [(&[&str], u16, u32, Progress); 12] = [
+            (&[first, "gap"], 0, 7, begun(Some(0))),
+            (&[first], 1, 8, Progress::Unknown),
+            (&[first], 0, 8, begun(Some(0))),
+            (&[first, "gap"], 0, 8, Progress::Unknown),
+            (&[first, end], 0, 7, Progress::Over),
+            (&[first, end], 0, 8, Progress::Unknown),
+            (&[first, second], 0, 8, begun(Some(0))),
+            (&[first, second], 1, 9, begun(Some(1))),
+            (&[first, "gap", second], 0, 8, begun(None)),
+            (&[first, end, second], 0, 8, begun(None)),
+            (&[first, second, end], 0, 8, begun(None)),
+            (&[second], 0, 8, begun(None)),
+        ];
+        for (names, slot, lease, expected) in cases {
+            let points = Vec::from_iter(names.iter().map(|n| (n.parse().ok(), *n == "gap")));
+            let found = follow(&points, VolumeId(slot), LeaseNumber(lease));
+            assert_eq!(found, expected, "{names:?} {slot} {lease}");
+        }
+    }
+}
