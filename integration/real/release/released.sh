@@ -149,6 +149,14 @@ refuses_upgrade() {
     take_lease | grep -q no-leases || die "a write lease was granted, with released nodes"
     ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q "replctl upgrade" || die "the Primary restarts, with released nodes"
 }
+# with_undo COMMAND...: runs the command with a config that has [undo], which old versions refuse
+with_undo() {
+    local config=$T/undo.toml
+    { cat "$T/pbx.toml"; printf '\n[undo]\nsize = "64MiB"\n'; } > "$config"
+    [ ! -e "$T/pbx.secret" ] || cp -p "$T/pbx.secret" "$T/undo.secret"
+    "$@"
+}
+saves() { ctl "$1" status --json | grep -q '"state": "saving"'; }
 too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version"; }
 
 by old cluster 16MiB db=24MiB
@@ -160,7 +168,8 @@ install new pbx-b
 move pbx-b
 refuses_upgrade pbx-a
 is_early_build || wait_for 30 "old and new nodes encrypt" encrypts pbx-b
-install new pbx-a
+with_undo install new pbx-a
+wait_for 30 "pbx-a has undo points" saves pbx-a
 say "all hosts were upgraded, one after the other, and $(written) blocks written"
 
 install old pbx-a
@@ -175,8 +184,9 @@ say "a released node has taken over from it"
 follows new
 say "new nodes follow a released Primary"
 fail_over pbx-b
-by new start pbx-a
+with_undo by new start pbx-a
 has_everything pbx-a
+wait_for 30 "undo starts afresh after the old version" grep -q "undo starts afresh" "$T/pbx-a.log"
 say "a new node has taken over from it"
 
 ctl pbx-b upgrade || die "upgrade"
@@ -191,7 +201,7 @@ if is_early_build; then
     wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
     kill9 pbx-c
 else
-    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 4, .* this version .* $old_level" "$T/pbx-c.log"
+    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 5, .* this version .* $old_level" "$T/pbx-c.log"
     wait "${node_pid[pbx-c]}" && die "the old repld has exited without an error"
 fi
 by new start pbx-c

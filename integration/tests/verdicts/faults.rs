@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::machine::on_router;
 use crate::plan::Node;
-use crate::site::{CONFIG, Site};
+use crate::site::{CONFIG, Site, UNDO_DIR};
 use crate::trace;
 
 /// The machines of a test restore.
@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     OneWay(Node, Node),
     Cut(Node, Node),
     BadDisk(Node),
+    /// The directory of the undo file is gone.
+    NoUndoDir(Node),
     /// The node has another config file than the rest. The right one is beside it.
     WrongConfig(Node),
     /// This host reaches a copy of the witness.
@@ -37,7 +39,7 @@ impl Fault {
     pub(crate) fn concerns(&self, node: &str) -> bool {
         match *self {
             Self::Off(at) | Self::KeptOff(at) | Self::Frozen(at) => at == node,
-            Self::BadDisk(at) | Self::WrongConfig(at) => at == node,
+            Self::BadDisk(at) | Self::NoUndoDir(at) | Self::WrongConfig(at) => at == node,
             Self::OneWay(one, other) | Self::Cut(one, other) => one == node || other == node,
             Self::WitnessCopy(_) | Self::Lab => true,
         }
@@ -58,6 +60,7 @@ impl Site {
             Fault::Off(node) | Fault::KeptOff(node) => self.power_off(node),
             Fault::Frozen(node) => self.init(node).freeze(),
             Fault::BadDisk(node) => self.init(node).set_bad_disk(true),
+            Fault::NoUndoDir(node) => self.machine(node).must(&format!("rm -rf {UNDO_DIR}")),
             Fault::WrongConfig(node) => {
                 let path = self.machine(node).path(CONFIG);
                 fs::copy(&path, path.with_extension("right")).expect("a config");
@@ -77,6 +80,7 @@ impl Site {
             Fault::Frozen(node) if self.init(node).is_off() => {}
             Fault::Frozen(node) => self.init(node).thaw(),
             Fault::BadDisk(node) => self.init(node).set_bad_disk(false),
+            Fault::NoUndoDir(node) => self.machine(node).must(&format!("mkdir -p {UNDO_DIR}")),
             Fault::WrongConfig(node) => {
                 let path = self.machine(node).path(CONFIG);
                 fs::rename(path.with_extension("right"), &path).expect("the right config");

@@ -6,6 +6,8 @@ use integration::Rng;
 
 /// From this seed on, a plan with `auto-failover` also has maintenance, a stopped service, or both.
 const FIRST_WITH_ORDERS: u64 = 1000;
+/// From this seed on, the hosts have undo instead: a failed file, an unfinished rewind, or both.
+const FIRST_WITH_UNDO: u64 = 10_000;
 
 /// A node's name.
 pub(crate) type Node = &'static str;
@@ -77,6 +79,8 @@ pub(crate) enum Step {
     RemoveFromWitness,
     Maintenance(Node),
     StopService(Node),
+    UndoFails(Node),
+    InterruptRewind,
     // The remaining steps are histories that begin with a healthy cluster.
     ForceAndReturn {
         forced: Node,
@@ -131,7 +135,15 @@ impl Plan {
                 plan.steps.push(step);
             }
         }
-        if plan.has_failover && seed >= FIRST_WITH_ORDERS {
+        if plan.has_undo() {
+            let both = [
+                Step::InterruptRewind,
+                Step::UndoFails(pick(&mut rng, layout.hosts())),
+            ];
+            let added = pick(&mut rng, &[&both[..1], &both[1..], &both]);
+            plan.steps
+                .splice(histories..histories, added.iter().copied());
+        } else if plan.has_failover && seed >= FIRST_WITH_ORDERS {
             let host = pick(&mut rng, layout.hosts());
             let both = [Step::Maintenance(host), Step::StopService(host)];
             for order in pick(&mut rng, &[&both[..1], &both[1..], &both]) {
@@ -140,6 +152,10 @@ impl Plan {
             }
         }
         plan
+    }
+
+    pub(crate) fn has_undo(&self) -> bool {
+        self.seed >= FIRST_WITH_UNDO
     }
 
     fn history(&self, rng: &mut Rng) -> Step {

@@ -14,6 +14,7 @@ use crate::plan::{Layout, Node, Plan};
 use crate::{Outcome, trace, verdict, wait_for};
 
 pub(crate) const CONFIG: &str = "/etc/replicator/pbx.toml";
+pub(crate) const UNDO_DIR: &str = "/var/lib/replicator/undo";
 pub(crate) const LEASE_MS: u64 = 1500;
 /// The exit code of `ssh` if it does not reach the machine.
 pub(crate) const NO_SSH: i32 = 255;
@@ -28,6 +29,7 @@ pub(crate) struct Site {
     pub(crate) faults: Vec<Fault>,
     /// Whether the operator has told a node to go on without the others.
     pub(crate) has_forked: bool,
+    has_undo: bool,
     dir: PathBuf,
     machines: Vec<Init>,
 }
@@ -40,6 +42,7 @@ impl Site {
             ledger: Ledger::default(),
             faults: Vec::new(),
             has_forked: false,
+            has_undo: plan.has_undo(),
             dir: machine::prepare(dir),
             machines: Vec::new(),
         };
@@ -103,6 +106,8 @@ impl Site {
             text += &format!("\n[[node]]\nname = \"{node}\"\naddress = \"{address}:7789\"\n");
             if self.layout.witness() == Some(node) {
                 text += "role = \"witness\"\n";
+            } else if self.has_undo {
+                text += &format!("undo_size = \"32MiB\"\nundo_dir = \"{UNDO_DIR}\"\n");
             }
             text += match self.layout.with_repld().contains(node) {
                 true => {

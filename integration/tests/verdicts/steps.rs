@@ -93,6 +93,8 @@ impl Site {
             Step::RestartInPlace(host) => self.try_on(host, "replctl restart"),
             Step::Maintenance(host) => self.try_on(host, "replctl maintenance on"),
             Step::StopService(host) => self.try_on(host, "replctl service stop --timeout 10"),
+            Step::UndoFails(host) => self.inject(Fault::NoUndoDir(host)),
+            Step::InterruptRewind => self.interrupt_rewind()?,
             Step::RemoveFromWitness => self.try_on(
                 "pbx-w",
                 "repl-witness remove $(repl-witness list | grep -o 'pbx-[0-9a-f]\\{16\\}' | head -n 1)",
@@ -175,6 +177,17 @@ impl Site {
             }
             std::thread::sleep(Duration::from_secs(2));
         }
+        Ok(())
+    }
+
+    /// Starts a rewind that dies at its first write to a file, when it has locked the volume.
+    fn interrupt_rewind(&self) -> Outcome {
+        self.try_on_primary("replctl mark earlier --timeout 10")?;
+        // The rewind names the loss of the writes after the mark.
+        self.try_on_primary(
+            "prlimit --fsize=0 --core=0 replctl rewind --to earlier --yes --timeout 20",
+        )?;
+        self.ledger.give_up();
         Ok(())
     }
 

@@ -222,6 +222,20 @@ pub enum Refusal {
         size::texts(*.0, MEMORY_BYTES_MIN).0, size::text(MEMORY_BYTES_MIN)
     )]
     MemoryTooSmall(u64),
+    /// An undo file is smaller than the minimum.
+    #[error(
+        "the undo file is {}, below the minimum; set {key} = \"16MiB\" or more. To turn undo off, remove [undo], or set undo_size = \"none\" for one node",
+        size::format(*bytes)
+    )]
+    UndoTooSmall {
+        /// The key.
+        key: &'static str,
+        /// The size.
+        bytes: u64,
+    },
+    /// A witness has this key, which only a data node can have.
+    #[error("a witness stores no data, so it has no undo file: remove {0}")]
+    UndoOnWitness(&'static str),
     /// A volume has size 0.
     #[error("the volume's size is 0; set a size, for example size = \"8GiB\"")]
     VolumeEmpty,

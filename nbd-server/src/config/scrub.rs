@@ -57,7 +57,7 @@ pub(super) fn scrub(root: &Table<'_>) -> Result<Scrub> {
 
 /// Parses a whole number of days, hours, minutes or seconds, such as `7d`. Returns `None` for zero
 /// or more than ten years.
-fn parse_duration(text: &str) -> Option<Duration> {
+pub(super) fn parse_duration(text: &str) -> Option<Duration> {
     let number: u64 = text.strip_suffix(['d', 'h', 'm', 's'])?.parse().ok()?;
     let unit = text.chars().last()?;
     let duration = humantime::parse_duration(&format!("{number}{unit}")).ok()?;

@@ -1,5 +1,7 @@
 //! Reloads the config file of a running node. An invalid file changes nothing.
 
+mod undo;
+
 use std::sync::Arc;
 
 use replicator::io::AdminCommand;
@@ -8,6 +10,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::types::{NodeId, Time};
 use replicator::view::Membership;
 
+use self::undo::UndoChange;
 use crate::admin::{AdminError, ExitCode};
 use crate::channel::ToData;
 use crate::config::{Adjustment, Config, Node, NodeRole, Volume, size};
@@ -20,7 +23,7 @@ use crate::node::stores::store_taken;
 use crate::tls::identity::Identity;
 
 /// The outcome of a reload.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Adjusted {
     /// The changes that were applied.
     changed: Vec<String>,
@@ -72,13 +75,16 @@ pub(super) struct Reload<'a> {
 
 impl Reload<'_> {
     /// Reloads the config file and returns the outcome as text. With `dry_run`, changes nothing.
+    /// A change that destroys undo points needs `discard_points`.
     pub(super) async fn adjust(
         &self,
         dry_run: bool,
         timeout_ms: u64,
+        discard_points: bool,
     ) -> Result<String, AdminError> {
         let bytes = Config::read(&self.cx.config().file).map_err(refused)?;
-        self.adjust_to(&bytes, dry_run, timeout_ms).await
+        self.adjust_to(&bytes, dry_run, timeout_ms, discard_points)
+            .await
     }
 
     /// As [`Self::adjust`], with `bytes` as the contents of the file.
@@ -87,6 +93,7 @@ impl Reload<'_> {
         bytes: &[u8],
         dry_run: bool,
         timeout_ms: u64,
+        discard_points: bool,
     ) -> Result<String, AdminError> {
         let file = Config::from_bytes(&self.cx.config().file, bytes).map_err(refused)?;
         self.cx.await_first_snapshot().await;
@@ -129,16 +136,33 @@ impl Reload<'_> {
             .left
             .extend(self.removed_member_warnings(&active, &config));
         self.check_clear_peers(&active, identity.is_some() && !config.tls.insecure)?;
+        let undo = UndoChange::plan(self.cx, &config).await?;
+        if !Arc::ptr_eq(&active, &self.cx.config()) {
+            return Err(refused("another reload ran at the same time: try again"));
+        }
         if !dry_run {
+            if !discard_points {
+                next_start::check_points(self.cx, &config)?;
+            }
             self.apply_config(&active, config, identity)?;
+            if let Some(undo) = &undo {
+                undo.begin(self.cx);
+            }
             running::publish(&active.nodes[self.cx.me].name, bytes);
-            let text = adjusted.text(false).trim_end().replace('\n', "; ");
+            let mut logged = adjusted.clone();
+            logged
+                .changed
+                .extend(undo.as_ref().map(|_| "[undo]".to_owned()));
+            let text = logged.text(false).trim_end().replace('\n', "; ");
             tracing::info!("reloaded the config file: {text}");
         }
         if self.cx.node().role == NodeRole::Data {
             let deadline = (!dry_run).then(|| deadline_in(timeout_ms));
             self.adjust_volumes(&wanted, &volumes, deadline, &mut adjusted)
                 .await;
+            if let Some(undo) = undo {
+                undo.finish(self.cx, deadline, &mut adjusted).await;
+            }
         }
         let text = adjusted.text(dry_run);
         if adjusted.failed.is_empty() {

@@ -6,6 +6,7 @@ mod files;
 mod host;
 mod protection;
 mod stores;
+mod undo;
 
 use std::rc::Rc;
 
@@ -18,6 +19,7 @@ pub(super) fn start(cx: &Rc<Context>, probes: &Probes) {
     if cx.node().role == NodeRole::Data {
         protection::watch(probes);
         stores::watch(probes);
+        super::runtime::spawn(undo::watch(Rc::clone(cx)));
     }
     files::watch(probes);
     disks::watch(cx, probes);

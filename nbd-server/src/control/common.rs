@@ -12,6 +12,7 @@ mod probes;
 pub(crate) mod programs;
 mod readiness;
 mod trust;
+mod undo;
 
 pub(crate) use self::context::{ANSWER_TIMEOUT, Context, await_data_thread, stopping};
 pub(crate) use self::history::resource_event;

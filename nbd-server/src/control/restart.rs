@@ -285,7 +285,8 @@ impl Restarts {
         let (file, node) = (self.cx.config().file.clone(), self.cx.node());
         // The file may have settings that only the new program knows. That program checks it too.
         if let (Ok(config), Some(volumes)) = (Config::load(&file), self.cx.volumes()) {
-            next_start::check(&self.cx, config, volumes).await?;
+            next_start::check(&self.cx, config.clone(), volumes).await?;
+            next_start::check_points(&self.cx, &config)?;
         }
         let name = node.name.clone();
         let started = runtime::unblocked(move || Standby::start(&program, &file, &name)).await;

@@ -233,7 +233,12 @@ fn written(config: &Config, node: &Node) -> Vec<(&'static str, PathBuf, PathBuf)
             .volumes
             .iter()
             .map(|v| file("store", node.store_path(v)));
-        let disks = stores.chain([file("journal", node.journal_path())]);
+        let undo = config
+            .undo_file(node)
+            .map(|undo| dir("undo_dir", undo.dir()));
+        let disks = stores
+            .chain([file("journal", node.journal_path())])
+            .chain(undo);
         written.extend(disks.filter(|(_, _, parent)| *parent != real(&node.data_dir)));
     }
     if let Some(MetricsListen::Unix(socket)) = &node.metrics_listen {

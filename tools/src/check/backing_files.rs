@@ -359,7 +359,11 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     let stores: u64 = stores.map(|v| v.size_bytes).sum();
     let volumes = || config.volumes.iter().map(|volume| volume.size_bytes);
     let checksums: u64 = sums::used(volumes()).map(|(_, bytes)| bytes).sum();
-    let needed = journal + META_BYTES + checksums;
+    let (undo, reserved, largest) = match config.undo_file(node).filter(|undo| on_it(&undo.path)) {
+        Some(undo) => (undo.bytes, "undo file, journal", "undo file"),
+        None => (0, "journal", "journal"),
+    };
+    let needed = journal + META_BYTES + checksums + undo;
     // In the worst case a resync stages a full copy of all volumes beside the stores.
     let most = needed.saturating_add(stores);
     let (free_text, all) = (bytes(free), most.saturating_add(volumes().sum()));
@@ -368,8 +372,8 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
             "space",
             Code::LittleSpace,
             format!(
-                "data_dir {} has {free_text} free, but journal, metadata and checksums need {}; \
-                 free some space or make the journal smaller",
+                "data_dir {} has {free_text} free, but {reserved}, metadata and checksums need {}; \
+                 free some space or make the {largest} smaller",
                 dir.display(),
                 bytes(needed)
             ),

@@ -77,6 +77,7 @@ fn own_files(config: &Config, node: &Node, stacks: &Stacks) -> Vec<Place> {
         files.push(("journal", node.journal_path()));
         files.push(("stage", node.stage_path()));
         files.push(("sums", node.sums_path()));
+        files.extend(config.undo_file(node).map(|undo| ("undo", undo.path)));
         for (_, volume) in on_disk::volumes(config, node).iter() {
             let volume = Volume::named(&volume.name, volume.bytes);
             files.push(("store", node.store_path(&volume)));

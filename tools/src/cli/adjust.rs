@@ -11,7 +11,7 @@ use nbd_server::mounts::real;
 use nbd_server::running;
 use nbd_server::shell::quoted;
 
-use super::{requests, storage};
+use super::{lost_points, requests, storage};
 use crate::Failure;
 use crate::in_use::{self, Renamed};
 use crate::output::{print, readable};
@@ -24,7 +24,7 @@ pub(super) fn adjust(
     timeout_ms: u64,
 ) -> Result<(), Failure> {
     let bytes = Config::read(file)?;
-    Config::from_bytes(file, &bytes)?;
+    let wanted = Config::from_bytes(file, &bytes)?;
     // If the file no longer leads to the daemon, reach it anyway, so that it can report the fault.
     let (config, _) = in_use::choose(file, name, Renamed::Follow)?;
     let (_, node) = config.node(name)?;
@@ -36,7 +36,10 @@ pub(super) fn adjust(
     let own = client.process().ok().and_then(running::config_file);
     let Some(own) = own.filter(|own| is_other(own.as_path())) else {
         drop(client);
-        return storage::growing(node, || requests::adjust(node, dry_run, timeout_ms));
+        let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
+        return storage::growing(node, || {
+            requests::adjust(node, dry_run, timeout_ms, discard_points)
+        });
     };
     let [new, own] = [file, &own].map(|path| quoted(&path.display().to_string()));
     let refuse = |text: String| Err(AdminError::new(ExitCode::Usage, text).into());

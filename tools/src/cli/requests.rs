@@ -7,6 +7,7 @@ use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::{DiskState, Event, Report, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
+use nbd_server::internal::admin::undo::UndoStatus;
 use nbd_server::internal::admin::{Cause, FileSystem, Request, Response};
 use serde::Serialize;
 
@@ -41,10 +42,16 @@ pub(super) fn optional_report(node: &Node) -> Option<Report> {
 }
 
 /// Makes a node reload its config file, and prints the result.
-pub(super) fn adjust(node: &Node, dry_run: bool, timeout_ms: u64) -> Result<(), Failure> {
+pub(super) fn adjust(
+    node: &Node,
+    dry_run: bool,
+    timeout_ms: u64,
+    discard_points: bool,
+) -> Result<(), Failure> {
     let request = Request::Adjust {
         dry_run,
         timeout_ms,
+        discard_points,
     };
     let bar = Waiting::start("adjust", timeout_ms);
     let explained = delay::explain(node);
@@ -60,7 +67,7 @@ pub(super) fn adjust(node: &Node, dry_run: bool, timeout_ms: u64) -> Result<(), 
 /// Makes a running node reload its files. A stopped node reads them at its next start.
 pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
     match Client::connect_to(node) {
-        Ok(_) => adjust(node, false, 30_000),
+        Ok(_) => adjust(node, false, 30_000, false),
         Err(ClientError::Absent { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -198,14 +205,16 @@ impl Screen {
 }
 
 /// Returns the status without the values that change with time alone, for comparing two statuses.
-pub(super) fn without_clock_values(status: &Report) -> (Status, Option<Vec<FileSystem>>) {
+pub(super) fn without_clock_values(
+    status: &Report,
+) -> (Status, Option<Vec<FileSystem>>, Option<UndoStatus>) {
     let steady = Status {
         // Round to seconds, so that only a stall of the data thread counts as a change.
         last_progress_ms: status.last_progress_ms.map(|ms| ms / 1000),
         lease_left_ms: None,
         ..status.status.clone()
     };
-    (steady, status.file_systems.clone())
+    (steady, status.file_systems.clone(), status.undo.clone())
 }
 
 /// Prints the status; with `watch`, again at every change. `named` is whether `--node` was given.

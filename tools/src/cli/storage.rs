@@ -1,6 +1,6 @@
 //! Checks and warnings around the verbs that create, grow or copy stores.
 
-use nbd_server::admin::client::{Client, status_of};
+use nbd_server::admin::client::{Client, report_of, status_of};
 use nbd_server::admin::{AdminError, ExitCode, Suspended};
 use nbd_server::config::{Config, Node, NodeRole, Volume};
 use nbd_server::internal::admin::Request;
@@ -24,22 +24,26 @@ pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {
     }
 }
 
-/// Runs a command that may add or grow volumes, and warns if they have outgrown the disk.
+/// Runs a command that may add or grow volumes or the undo file, and warns if they outgrow the disk.
 pub(super) fn growing(
     node: &Node,
     command: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let volumes = || -> Vec<Volume> {
-        let volumes = status_of(node)
-            .into_iter()
-            .flat_map(|status| status.volumes);
-        volumes.map(|v| Volume::named(&v.name, v.size)).collect()
+    let sizes = || {
+        let report = report_of(node).ok()?;
+        let volumes = report
+            .volumes
+            .iter()
+            .map(|v| Volume::named(&v.name, v.size));
+        Some((
+            Vec::from_iter(volumes),
+            report.undo.and_then(|undo| undo.size),
+        ))
     };
-    let before = volumes();
+    let before = sizes();
     command()?;
-    let after = volumes();
-    if after != before {
-        warn_of_sparse_stores(node, &after);
+    if let Some((volumes, _)) = sizes().filter(|after| Some(after) != before.as_ref()) {
+        warn_of_sparse_stores(node, &volumes);
     }
     Ok(())
 }

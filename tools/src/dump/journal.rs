@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use replicator::internal::undo::{bookmark_of, time_of};
 use replicator::journal::batch::{self, BATCH_BLOCKS_MAX, BatchFault, Header, Kind};
 use replicator::journal::log::INFLIGHT_BLOCKS_MAX;
 use replicator::journal::scan::{Decision, Seen, scan};
@@ -336,6 +337,7 @@ fn list_in_file_order(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure>
                     position += u64::from(header.blocks());
                 } else {
                     batch.records.clear();
+                    batch.mark = None;
                     position += 1;
                 }
                 out.line(Line::Batch(batch))?;
@@ -377,6 +379,7 @@ fn shown(
             Kind::Membership => ("membership", false),
             Kind::Demote => ("demote", false),
             Kind::Volumes if record.is_write_leases() => ("write-leases", false),
+            Kind::Volumes if record.is_bookmark() => ("mark", false),
             Kind::Volumes => ("volumes", false),
         };
         let volume = usize::from(record.volume.0);
@@ -402,6 +405,11 @@ fn shown(
         committed: header.committed.0,
         applied,
         records: records.collect(),
+        time_ms: time_of(bytes).map(|time| time.0),
+        mark: (header.blocks() > 1)
+            .then(|| bookmark_of(bytes))
+            .flatten()
+            .map(|name| name.to_string()),
     }
 }
 

@@ -3,7 +3,10 @@
 use std::fmt;
 
 use nbd_server::config::size;
+use replicator::internal::undo::UnixMs;
 use serde::Serialize;
+
+use crate::undo::when::Clock;
 
 /// One item of the output.
 #[derive(Clone, Debug, Serialize)]
@@ -69,6 +72,8 @@ pub(super) struct Superblock {
     pub(super) write_leases: Vec<WriteLease>,
     pub(super) reservation: Option<Reservation>,
     pub(super) resync: Option<Resync>,
+    /// Whether the undo file has followed every change of the stores.
+    pub(super) undo: bool,
     pub(super) lease_ms: u32,
     pub(super) journal_bytes: u64,
     pub(super) volumes: Vec<Volume>,
@@ -84,6 +89,8 @@ pub(super) struct WriteLease {
     pub(super) owner: Option<String>,
     /// Whether the lease belongs to an early start that is not committed yet.
     pub(super) provisional: bool,
+    /// Whether the lease belongs to an unfinished rewind.
+    pub(super) rewinding: bool,
 }
 
 /// The reservation for a restart that this node has granted.
@@ -139,6 +146,10 @@ pub(super) struct Batch {
     /// Whether the batch has been applied to the stores.
     pub(super) applied: bool,
     pub(super) records: Vec<Record>,
+    /// The Primary's time of day. Versions without undo write none.
+    pub(super) time_ms: Option<u64>,
+    /// The name, if the batch holds a bookmark.
+    pub(super) mark: Option<String>,
 }
 
 /// One record of a batch.
@@ -241,6 +252,8 @@ impl fmt::Display for Superblock {
             let (number, volume, owner) = (lease.number, &lease.volume, known(&lease.owner));
             let state = if lease.provisional {
                 ", provisional"
+            } else if lease.rewinding {
+                ", rewinding"
             } else {
                 ""
             };
@@ -261,6 +274,9 @@ impl fmt::Display for Superblock {
                 "  resync       staged through {}, committed through {}: {state}",
                 resync.staged, resync.committed
             )?;
+        }
+        if self.undo {
+            writeln!(f, "  undo         the undo file follows the stores")?;
         }
         writeln!(f, "  lease        {} ms", self.lease_ms)?;
         for volume in &self.volumes {
@@ -324,9 +340,14 @@ impl fmt::Display for Line {
                     format!("..{}", batch.last)
                 };
                 let records: Vec<_> = batch.records.iter().map(ToString::to_string).collect();
+                let mark = batch.mark.iter().map(|name| format!(" {name:?}"));
+                let time = batch
+                    .time_ms
+                    .map(|ms| format!(" at {}", Clock::system().exact(UnixMs(ms))));
+                let labels: String = mark.chain(time).collect();
                 write!(
                     f,
-                    "  {:>12} {}.{}{end} {}{}",
+                    "  {:>12} {}.{}{end} {}{labels}{}",
                     batch.offset,
                     batch.epoch,
                     batch.first,
@@ -397,6 +418,8 @@ mod tests {
             ),
         ] {
             let batch = Batch {
+                time_ms: None,
+                mark: None,
                 offset: 4096,
                 bytes: 0,
                 epoch: 3,

@@ -157,6 +157,7 @@ fn shown(superblock: &Superblock) -> line::Superblock {
             number: lease.number.0,
             owner: name_of(&|name| lease.is_owned_by(name)),
             provisional: lease.state == LeaseState::Provisional,
+            rewinding: lease.state == LeaseState::Rewinding,
         })
     });
     line::Superblock {
@@ -187,6 +188,7 @@ fn shown(superblock: &Superblock) -> line::Superblock {
             committed: resync.committed.0,
             merging: resync.merging,
         }),
+        undo: superblock.has_undo,
         lease_ms: superblock.lease_ms,
         journal_bytes: superblock.journal_bytes,
         volumes: volumes.collect(),

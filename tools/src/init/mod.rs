@@ -13,6 +13,7 @@ pub(crate) mod start;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -63,6 +64,9 @@ pub(crate) struct InitArgs {
     /// for small volumes]
     #[arg(long, value_name = "SIZE|DEVICE")]
     journal: Option<String>,
+    /// Size of each data host's undo file, or none [default: no file, and a size is proposed]
+    #[arg(long, value_name = "SIZE")]
+    undo: Option<String>,
     /// Directory for the journal, metadata and store files [default: /var/lib/replicator/RESOURCE]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -178,6 +182,9 @@ pub(crate) fn init(file: &Path, mut args: InitArgs, is_interactive: bool) -> Res
         again,
         started.is_ok(),
     ))?;
+    if args.undo.is_none() {
+        print(&undo::proposal(&config, node, plan.on_one_host()))?;
+    }
     started
 }
 
@@ -230,6 +237,7 @@ impl InitArgs {
             ("--port", self.port.map(|port| port.to_string())),
             ("--repl-witness", self.repl_witness.clone()),
             ("--journal", self.journal.clone()),
+            ("--undo", self.undo.clone()),
             ("--data-dir", dir(&self.data_dir)),
             ("--run-dir", dir(&self.run_dir)),
         ] {

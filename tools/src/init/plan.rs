@@ -29,6 +29,7 @@ pub(super) struct Plan {
     nodes: Vec<Node>,
     volumes: Vec<(String, Storage)>,
     journal: Storage,
+    undo_bytes: Option<u64>,
     data_dir: String,
     run_dir: String,
     me: String,
@@ -110,6 +111,11 @@ impl Plan {
                 device: None,
             },
         };
+        let undo = args.undo.as_deref().filter(|text| *text != "none");
+        let undo_bytes = undo
+            .map(size::parse)
+            .transpose()
+            .or_else(|why| usage(format!("--undo: {why}")))?;
         let on_one_host = on_one_host(&nodes);
         Ok(Self {
             resource: resource.to_owned(),
@@ -118,6 +124,7 @@ impl Plan {
             nodes,
             volumes,
             journal,
+            undo_bytes,
             me,
         })
     }
@@ -186,6 +193,12 @@ impl Plan {
             );
         }
         text += &format!("\n[journal]\n{}", storage(&self.journal, "device"));
+        if let Some(bytes) = self.undo_bytes {
+            text += &format!(
+                "\n[undo]\nsize = {}\nkeep = \"14d\"\n",
+                toml(&size::format(bytes))
+            );
+        }
         text
     }
 }

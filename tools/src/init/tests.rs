@@ -473,3 +473,21 @@ fn only_two_hosts_without_a_witness_are_asked_for_one() {
     typed.repl_witness = typed.witness.pop();
     assert_eq!(ask(typed, "none"), (2, "v=10.0.0.4".to_owned()));
 }
+
+#[test]
+fn undo_is_on_only_on_request_and_then_on_every_host() {
+    let mut args = three(&["data=1G"]);
+    for (undo, bytes) in [
+        (None, None),
+        (Some("none"), None),
+        (Some("2G"), Some(2 << 30)),
+    ] {
+        args.undo = undo.map(str::to_owned);
+        let (config, _) = config(&args);
+        assert_eq!(
+            config.undo_file(&config.nodes[1]).map(|file| file.bytes),
+            bytes
+        );
+    }
+    assert!(args.command().contains(" --undo 2G"));
+}

@@ -275,6 +275,7 @@ impl<'a> Job<'a> {
         match Client::connect_to(self.node)?.request(&Request::Adjust {
             dry_run,
             timeout_ms,
+            discard_points: false,
         })? {
             Response::Error(error) => Err(error.into()),
             _ => Ok(()),

@@ -75,7 +75,7 @@ fn reload(
         Ok(())
     };
     (
-        bench.run_with(core, reload.adjust_to(text.as_bytes(), dry_run, 0)),
+        bench.run_with(core, reload.adjust_to(text.as_bytes(), dry_run, 0, false)),
         sent,
     )
 }

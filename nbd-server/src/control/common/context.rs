@@ -14,8 +14,11 @@ use super::deadlines::{deadline_mut, time_until};
 use super::findings::Findings;
 use super::history::History;
 use super::readiness::{BRIEF, Delay, POLL, WORK_MIN, delay};
+use super::undo::UndoOrders;
+use crate::admin::undo::UndoStatus;
 use crate::admin::{AdminError, ExitCode};
 use crate::channel::{Command, DataHandle, Snapshot};
+use crate::config::undo::UndoFile;
 use crate::config::{Config, Node, NodeRole};
 use crate::host::clock::now as boottime;
 use crate::host::worker::Worker;
@@ -35,6 +38,7 @@ pub(crate) struct Context {
     pub(crate) findings: Findings,
     pub(crate) history: History,
     pub(crate) worker: Worker,
+    pub(crate) undo: UndoOrders,
     is_stopping: Cell<bool>,
 }
 
@@ -54,6 +58,7 @@ impl Context {
             changes,
             history: History::new(&config.resource, events),
             worker: Worker::default(),
+            undo: UndoOrders::default(),
             is_stopping: Cell::new(false),
             config: RefCell::new(config),
         }
@@ -71,6 +76,16 @@ impl Context {
 
     pub(crate) fn node(&self) -> Node {
         self.config.borrow().nodes[self.me].clone()
+    }
+
+    /// Returns this node's undo file in the active config.
+    pub(crate) fn undo_file(&self) -> Option<UndoFile> {
+        let config = self.config.borrow();
+        config.undo_file(&config.nodes[self.me])
+    }
+
+    pub(crate) fn undo_status(&self, snapshot: &Snapshot) -> UndoStatus {
+        UndoStatus::new(self.undo_file().as_ref(), self.undo.view(snapshot))
     }
 
     pub(crate) fn name_of(&self, node: NodeId) -> String {

@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use replicator::internal::undo::UnixMs;
 use replicator::meta::label::LABEL_BLOCKS;
 use replicator::meta::volumes::Volumes;
 use replicator::types::BLOCK_BYTES_U64;
 use tokio::sync::oneshot;
 
 use super::context::Context;
+use crate::admin::undo::range_text;
 use crate::admin::{AdminError, ExitCode};
+use crate::config::undo::UndoFile;
 use crate::config::{Config, programs};
-use crate::host::program;
+use crate::host::{clock, program};
 use crate::startup::{self, Daemon};
 
 /// How long the checks of a changed config may take. Clients wait 10 s for the answer.
@@ -57,4 +60,23 @@ pub(crate) async fn check(
                  disk or mount",
         )),
     }
+}
+
+/// Returns the range of the points that a change to the undo file `wanted` would destroy.
+pub(crate) fn lost_points(cx: &Context, wanted: Option<&UndoFile>) -> Option<(UnixMs, UnixMs)> {
+    cx.undo_status(&cx.snapshot())
+        .lost_by(wanted, clock::time_of_day())
+}
+
+/// Refuses a config that destroys undo points.
+pub(crate) fn check_points(cx: &Context, file: &Config) -> Result<(), AdminError> {
+    let (_, node) = file.node(&cx.node().name).map_err(refused)?;
+    lost_points(cx, file.undo_file(node).as_ref()).map_or(Ok(()), |range| {
+        Err(refused(format!(
+            "the config file's undo settings destroy the points of {} {}: restore the settings, or \
+             run replctl adjust and confirm the loss",
+            node.name,
+            range_text(range)
+        )))
+    })
 }

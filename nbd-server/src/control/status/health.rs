@@ -44,6 +44,10 @@ impl StatusBuilder {
         findings.extend(unknown_volumes(&config, &status, diagnosis));
         findings.extend(disconnected(&status));
         findings.extend(damage);
+        if let Some(file) = self.cx.undo_file() {
+            let view = self.cx.undo.view(snapshot);
+            findings.extend(admin::undo_findings(&config, &status.node, &file, view));
+        }
         let expiry = facts.expiry.as_ref();
         findings
             .extend(expiry.and_then(|e| certificate(&config, e, &status.node, SystemTime::now())));
@@ -55,6 +59,7 @@ impl StatusBuilder {
             holds_data: node.member,
         });
         report.unlisted_nodes = nodes.collect();
+        report.undo = Some(self.cx.undo_status(snapshot));
         report.votes = Votes::new(&diagnosis.votes, |node| Some(self.cx.name_of(node)));
         let name_of = |node: NodeId| Some(config.nodes.get(usize::from(node.0))?.name.clone());
         let mut codes = admin::Diagnosis::new(diagnosis, name_of);
