@@ -323,7 +323,8 @@ bugs! {
         PointDuringReplay,
         /// A restart keeps the point of an interrupted write-back (U3).
         UnfinishedPointKept,
-        /// A point's reader looks for new copies before it reads the store (U4).
+        /// A point's reader looks for new copies before it reads the store, and accepts any block
+        /// there that has its checksum (U4).
         HeaderBeforeStore,
         /// A point's reader does not check the blocks from the store (U4).
         StoredBlockUnchecked,
@@ -343,6 +344,8 @@ bugs! {
         ShrinkKeepsPoints,
         /// The blocks of expired points stay in the file (U7).
         ExpiredNotErased,
+        /// The chunks that a crash left behind the head count as erased (U7).
+        UnlistedChunksKept,
         /// Points expire after an unexplained jump of the clock (U8).
         ClockJumpErases,
         /// A fence or a forced promotion ends the lease of an unfinished rewind (U10).

@@ -158,7 +158,7 @@ impl<M: Memory> Disk<M> {
             pages_after: Version::default(),
             stage: StageWrites::new(resync.map_or(0, |r| r.sizes.iter().sum())),
             room: Room::default(),
-            undo: Undo::new(),
+            undo: Undo::new(lost_until),
             time_of_day: UnixMs(0),
             generation: 0,
             draining: false,

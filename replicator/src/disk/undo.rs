@@ -50,6 +50,8 @@ pub(super) struct Undo<B> {
     queue: Queue<B>,
     /// No store changes before this superblock version, which withdraws the points, is durable.
     withdrawn_at: Version,
+    /// The last record that was committed, or lost to damage, when the process started.
+    replay_until: Seq,
     lost_blocks: u64,
 }
 
@@ -89,13 +91,14 @@ impl<B> Active<B> {
 }
 
 impl<B: Buffer> Undo<B> {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(replay_until: Seq) -> Self {
         Self {
             file: None,
             fault: None,
             active: None,
             queue: Queue::new(),
             withdrawn_at: Version::default(),
+            replay_until,
             lost_blocks: 0,
         }
     }
@@ -155,9 +158,17 @@ impl<M: Memory> Disk<M> {
             }),
             None,
         );
-        let Found::Contents(contents) = found else {
+        let Found::Contents(mut contents) = found else {
             return;
         };
+        // An interrupted save leaves chunks in the free room, which no header lists (U7).
+        let was_saving = self.undo.replay_until > self.log.applied_id().seq
+            || self.superblock().resync.is_some();
+        if was_saving && !planted!(UnlistedChunksKept) {
+            for bounds in &mut contents.header.rings {
+                bounds.erased = bounds.head;
+            }
+        }
         // The checksums show a write-back that ran without this file, and that a crash has ended
         // before it changed the superblock.
         let header = &contents.header;
@@ -175,13 +186,19 @@ impl<M: Memory> Disk<M> {
     /// Begins empty rings, unless memory is short. They count once the superblock says so.
     fn start_undo_afresh(&mut self, env: &mut Env<M>, file: File) {
         let applied = self.log.applied_id().seq;
-        let written_until = applied.max(self.maybe_applied_until());
+        // Uncommitted records never reach the stores, and the log may not get that far again.
+        let replay_until = self
+            .undo
+            .replay_until
+            .max(self.superblock().damaged_until.seq);
+        let replay_until = replay_until.min(self.maybe_applied_until());
+        let written_until = applied.max(replay_until).max(self.sums.newest());
         let mut header = Header {
             version: file.version.unwrap_or(0),
             generation: Generation(env.random()),
             incarnation: self.superblock().incarnation,
             file_bytes: file.bytes,
-            saved_until: written_until.max(self.sums.newest()),
+            saved_until: written_until,
             written_until,
             written_time: self.time_of_day,
             ..Header::default()

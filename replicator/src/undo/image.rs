@@ -137,11 +137,12 @@ impl Image {
         let mut page = None;
         for (part, _) in self.parts(blocks.clone()).filter(|(_, s)| s.is_none()) {
             let (store, data) = (NodeFile::Store(self.volume), &mut buffer[bytes(&part)]);
-            if files
+            let is_read = files
                 .read(store, part.start * BLOCK_BYTES_U64, data)
-                .is_ok()
-            {
-                for (block, data) in part.zip(data.chunks_exact(BLOCK_BYTES)) {
+                .is_ok();
+            for (block, data) in part.zip(data.chunks_exact_mut(BLOCK_BYTES)) {
+                // One unreadable block fails the whole read, and the error must name that block.
+                if is_read || files.read(store, block * BLOCK_BYTES_U64, data).is_ok() {
                     changed[index(block)] = self.check_stored(files, &mut page, block, data);
                 }
             }
@@ -150,6 +151,7 @@ impl Image {
         for (mut part, saved) in self.parts(blocks.clone()) {
             let data = &mut buffer[bytes(&part)];
             let bad = match saved {
+                None if planted!(HeaderBeforeStore) => part.find(|b| changed[index(*b)].is_none()),
                 // A change after `saved_until` means that the stores went on without this file.
                 None => part.find(|b| changed[index(*b)].is_none_or(|c| c > header.saved_until)),
                 Some(Saved::Zeroes) => {

@@ -37,10 +37,11 @@ impl Clock {
     /// Compares the clock with the time of day. Returns whether it has accepted a jump.
     pub(super) fn observe(&mut self, time: UnixMs, now: Time, times: UndoTimes) -> bool {
         let step_ms = time.0.wrapping_sub(self.at(now).0).cast_signed();
-        let is_jump = step_ms.unsigned_abs() > times.hour_ms / STEP_DIVISOR;
+        let differs_from = |ms| step_ms.abs_diff(ms) > times.hour_ms / STEP_DIVISOR;
+        let (is_jump, is_new) = (differs_from(0), self.jump_ms.is_none_or(differs_from));
         let is_recent = now.since(self.read_at) / MS_NS < DOUBT_HOURS * times.hour_ms;
-        if is_jump && (is_recent || self.jump_ms.is_none()) && !planted!(ClockJumpErases) {
-            if self.jump_ms.is_none() {
+        if is_jump && (is_recent || is_new) && !planted!(ClockJumpErases) {
+            if is_new {
                 (self.trusted, self.read_at) = (self.at(now), now);
                 self.jump_ms = Some(step_ms);
             }
@@ -95,6 +96,16 @@ mod tests {
         assert_eq!(later(3 * DAY), (START + 3 * DAY, doubt));
         assert_eq!(later(4 * DAY - 1).1, doubt);
         assert_eq!(later(4 * DAY), (START + jump + 4 * DAY, None));
+    }
+
+    #[test]
+    fn a_second_jump_is_doubted_for_a_day_of_its_own() {
+        let (clock, jump) = (&mut restarted_at(START), 400 * DAY);
+        observe(clock, START + HOUR, 0);
+        let mut later = |ms| observe(clock, START + jump + ms, ms).1;
+        assert_eq!(later(DAY - 1), Some(jump.cast_signed()));
+        assert_eq!(later(DAY), Some(jump.cast_signed()));
+        assert_eq!(later(2 * DAY), None);
     }
 
     #[test]

@@ -98,6 +98,15 @@ impl<M: Memory> Disk<M> {
     /// point at the window's end.
     pub(in crate::disk) fn commit_window(&mut self, env: &mut Env<M>) -> bool {
         if let Some(active) = self.undo.active.as_deref_mut().filter(|a| !a.is_finishing) {
+            // A change of the volumes has no first step, and may directly follow a resync.
+            let stores = applied(&self.log);
+            if let Some(file) = self.undo.file
+                && stores.record.seq > active.rings.header.written_until
+            {
+                active
+                    .rings
+                    .add_due_points(env, stores, self.time_of_day, file.times);
+            }
             let last = self.log.entry(self.applier.end - 1);
             let last = last.expect("unapplied entries are in the log");
             let volumes = self.log.volumes_after(last.last);
