@@ -16,6 +16,7 @@ pub mod replies;
 pub mod requests;
 pub mod sums;
 pub mod superblock;
+pub mod undo;
 pub mod uri;
 
 use std::path::Path;
