@@ -75,6 +75,7 @@ struct Summary {
     promotions: u64,
     writes_acknowledged: u64,
     reads_checked: u64,
+    points_checked: u64,
     seeds_per_second: f64,
     virtual_seconds: u64,
     /// A hash of all outputs of the nodes. A change that keeps the core's behaviour keeps this
@@ -101,6 +102,7 @@ pub fn main() -> ExitCode {
         promotions: sum.promotions,
         writes_acknowledged: sum.writes,
         reads_checked: sum.reads,
+        points_checked: sum.undo.points,
         seeds_per_second: (totals.seeds as f64 / seconds * 10.0).round() / 10.0,
         virtual_seconds: sum.time_ns / 1_000_000_000,
         hash: format!("{:016x}", sum.hash),
@@ -122,6 +124,15 @@ pub fn main() -> ExitCode {
     println!(
         "{} runs with owners: {} write leases granted, {} claims accepted, {} refused for good; {} reservations granted",
         sum.owner_runs, sum.write_leases, sum.claims_accepted, sum.claims_refused, sum.reservations
+    );
+    println!(
+        "{} runs with undo: {} points and {} of their blocks checked, {} reads failed with a cause, {} files found erased, {} rewinds begun",
+        sum.undo_runs,
+        sum.undo.points,
+        sum.undo.blocks,
+        sum.undo.errors,
+        sum.undo.erased_files,
+        sum.undo.rewinds
     );
     println!(
         "{} seeds in {seconds:.1} s ({:.1} a second): {} faults, {} promotions, {} operations of clients, {} writes acknowledged and checked, {} reads checked, {} failures",

@@ -123,7 +123,40 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::ReservationOutlastsFence
         | Bug::VotersChangeWhileReserved => 400,
         Bug::ShrinkKeepsLease => 1200,
+        // About two thirds of all runs have undo.
+        Bug::TrimNotSaved
+        | Bug::SavedOnceForAllPoints
+        | Bug::LastCopyWins
+        | Bug::ExpiredNotErased => SAMPLE_SEEDS_MAX,
+        Bug::PointBeforeWriteBack
+        | Bug::StoredBlockUnchecked
+        | Bug::BadBlockSaved
+        | Bug::UndoOfOtherStores => 200,
+        Bug::StoreBeforeUndoFlush
+        | Bug::HeaderBeforeChunks
+        | Bug::RingReusedTooEarly
+        | Bug::MergeNotSaved
+        | Bug::LastChangedSkipsSave
+        | Bug::UnfinishedPointKept
+        | Bug::PointDuringReplay
+        | Bug::HeaderBeforeStore
+        | Bug::SavedBlockUnchecked
+        | Bug::BrokenRingRead
+        | Bug::StoreBeforeWithdrawal
+        | Bug::InPlaceKeepsPoints
+        | Bug::ShrinkKeepsPoints
+        | Bug::UnlistedChunksKept
+        | Bug::ClockJumpErases
+        | Bug::FenceEndsRewind => BY_SCENARIO,
     }
+}
+
+/// The number of seeds for a bug that random runs rarely find. `scenarios/undo.rs` finds it.
+const BY_SCENARIO: u64 = 10_000;
+
+/// Returns whether a bug is left out of the search, unless it is named.
+pub(crate) fn needs_scenario(bug: Bug) -> bool {
+    seeds(bug) == BY_SCENARIO
 }
 
 /// The largest number of seeds that a bug in the sample may need.
@@ -172,7 +205,7 @@ pub(crate) fn prove(
         .iter()
         .copied()
         .filter(|&bug| match which {
-            Which::All => true,
+            Which::All => !needs_scenario(bug),
             Which::Sample => in_sample(bug),
             Which::Named(names) => names.iter().any(|n| n == bug.name()),
         })
@@ -306,7 +339,7 @@ mod tests {
 
     #[test]
     fn every_promise_has_two_bugs_and_one_in_the_sample() {
-        for promise in 1..=10 {
+        for promise in (1..=10).chain([12]) {
             let of = || Bug::ALL.iter().filter(move |b| b.promise() == promise);
             assert!(of().count() >= 2, "P{promise}");
             assert!(of().any(|&b| in_sample(b)), "P{promise}");

@@ -69,6 +69,8 @@ pub(crate) struct Streams {
     pub(crate) owners: Rng,
     /// The course of restarts under a reservation.
     pub(crate) restarts: Rng,
+    /// The points and blocks that are checked.
+    pub(crate) points: Rng,
 }
 
 impl Streams {
@@ -85,6 +87,7 @@ impl Streams {
             numbers: stream("numbers"),
             owners: stream("owners"),
             restarts: stream("restarts"),
+            points: stream("points"),
         }
     }
 }

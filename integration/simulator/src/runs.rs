@@ -1,9 +1,11 @@
 //! Random runs. A seed determines the cluster, its workload and its faults.
 
+use replicator::internal::undo::UndoTimes;
 use replicator::io::AdminCommand;
 use replicator::{AckPolicy, OnNoQuorum, WithoutRoom};
 
 use crate::faults::{choose_victims, garble_frames, inject};
+use crate::model::undo::UndoConfig;
 use crate::rng::Rng;
 use crate::world::{Cluster, MS, Options, SECOND, Tally, US};
 
@@ -52,7 +54,22 @@ fn options(rng: &mut Rng) -> Options {
         sums_pages: usize::MAX,
         shuffled_numbers: false,
         owners: false,
+        undo: Vec::new(),
     }
+}
+
+/// Chooses the undo files. Small rings wrap and overflow, and short times let points expire.
+fn undo_files(rng: &mut Rng, nodes: usize) -> Vec<Option<UndoConfig>> {
+    let times = UndoTimes {
+        keep_ms: rng.pick(&[700, 2000, 6000, 600_000]),
+        hour_ms: rng.pick(&[400, 1500, 5000]),
+        hang_ms: rng.pick(&[300, 1500]),
+    };
+    let file = |_| {
+        let bytes = rng.pick(&[1, 1, 2, 4, 16]) << 20;
+        rng.chance(75).then_some(UndoConfig { bytes, times })
+    };
+    (0..nodes).map(file).collect()
 }
 
 /// Runs one seed and returns its statistics.
@@ -64,7 +81,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 7;
+const VARIATIONS: usize = 8;
 
 /// Returns whether the run of a seed has owners of write leases.
 pub(crate) fn has_owners(seed: u64) -> bool {
@@ -93,6 +110,10 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     options.owners = variations >= 5 && has_owners(seed);
     let mut owners = Rng::stream(seed, "life of owners");
     options.early |= options.owners && owners.chance(15);
+    let mut undo = Rng::stream(seed, "undo");
+    if variations >= 8 && undo.chance(70) {
+        options.undo = undo_files(&mut undo, options.nodes);
+    }
     let mut c = Cluster::new(seed, options);
     // The resource then stays at level 1, without write leases and reservations.
     if variations < 5 || !c.options.owners && owners.chance(20) {

@@ -1,6 +1,7 @@
 //! Checks that requests, queues, disk operations and memory stay within their bounds (P8).
 
 use replicator::OnNoQuorum;
+use replicator::internal::undo::RESERVED_BLOCKS;
 use replicator::memory::{Memory, Purpose};
 use replicator::replica::{INCOMING_MAX, UNAPPLIED_MAX};
 
@@ -98,7 +99,10 @@ pub(crate) fn leaked_memory(node: &Node, net: &Net) -> Option<String> {
     let kept = [
         (Purpose::Client, 0),
         (Purpose::Edge, 0),
-        (Purpose::Core, 4 + 2 * PAGES_MAX),
+        (
+            Purpose::Core,
+            4 + 2 * PAGES_MAX + node.undo.map_or(0, |_| RESERVED_BLOCKS),
+        ),
         (Purpose::Peer, 0),
         (Purpose::Apply, 0),
     ];

@@ -23,6 +23,7 @@ pub(crate) mod rings;
 pub(crate) mod shrinks;
 pub(crate) mod stalls;
 pub(crate) mod stores;
+pub(crate) mod undo;
 pub(crate) mod verify;
 pub(crate) mod votes;
 pub(crate) mod windows;

@@ -6,7 +6,7 @@ use replicator::types::BLOCK_BYTES_U64;
 
 use super::targets::*;
 use crate::model::disk::{EIO, ENOSPC, Fate};
-use crate::model::disk_queue::{JOURNAL, KINDS, META, STAGE, STORE, SUMS};
+use crate::model::disk_queue::{JOURNAL, KINDS, META, STAGE, STORE, SUMS, UNDO};
 use crate::rng::Rng;
 use crate::world::Cluster;
 
@@ -24,14 +24,14 @@ fn some_journal_block(c: &Cluster, node: usize, rng: &mut Rng) -> Option<u64> {
 
 pub(super) fn slow_disk(c: &mut Cluster, rng: &mut Rng) -> bool {
     let node = node(c, rng);
-    c.nodes[node].io.slow[rng.index(KINDS)] = rng.between(1, 60);
+    c.nodes[node].io.slow[rng.index(UNDO)] = rng.between(1, 60);
     true
 }
 
 pub(super) fn hang_disk(c: &mut Cluster, rng: &mut Rng) -> bool {
     let node = node(c, rng);
     let time = rng.below(6 * lease(c));
-    c.nodes[node].io.hung_until[rng.index(KINDS)] = c.now + time;
+    c.nodes[node].io.hung_until[rng.index(UNDO)] = c.now + time;
     true
 }
 

@@ -14,6 +14,7 @@ mod restarts;
 mod schedule;
 mod table;
 mod targets;
+mod undo;
 mod volumes;
 mod witnesses;
 

@@ -14,6 +14,7 @@ use super::owners::*;
 use super::processes::*;
 use super::restarts::*;
 use super::targets::node;
+use super::undo::*;
 use super::volumes::*;
 use super::witnesses::*;
 use crate::rng::Rng;
@@ -175,4 +176,17 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("force while a host is off", 12, 10, force_survivor).since(6),
     fault("restored vote", 50, 10, restore_vote).since(6),
     fault("overruled witness", 20, 10, overrule_witness).since(6),
+    // Undo.
+    fault("bookmark", 60, 5, set_bookmark).since(8),
+    fault("points are read", 100, 5, read_points).since(8),
+    fault("slow reader of a point", 40, 12, race_reader).since(8),
+    fault("crash in a write-back", 40, 10, crash_in_write_back).since(8),
+    fault("step of the time of day", 25, 10, step_clock).since(8),
+    fault("damaged undo file", 20, 8, damage_undo).since(8),
+    fault("old copy of the undo file", 12, 8, restore_old_undo).since(8),
+    fault("failing undo file", 20, 15, fail_undo).since(8),
+    fault("slow undo file", 25, 12, delay_undo).since(8),
+    fault("start without the undo file", 12, 25, start_without_undo).since(8),
+    fault("change of the undo file", 15, 15, change_undo).since(8),
+    fault("undo resumes", 100, 4, resume_undo).since(8),
 ];

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use replicator::internal::undo::UndoOp;
 use replicator::io::*;
 use replicator::memory::Buffer;
 use replicator::meta::volumes::Volumes;
@@ -23,7 +24,9 @@ pub(crate) const STORE: usize = 1;
 pub(crate) const META: usize = 2;
 pub(crate) const SUMS: usize = 3;
 pub(crate) const STAGE: usize = 4;
-pub(crate) const KINDS: usize = 5;
+/// The last kind. The undo file has faults of its own.
+pub(crate) const UNDO: usize = 5;
+pub(crate) const KINDS: usize = 6;
 
 /// The disk that an operation goes to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,6 +36,7 @@ enum Target {
     Store(usize),
     Sums,
     Stage,
+    Undo,
 }
 
 impl Target {
@@ -43,6 +47,7 @@ impl Target {
             Self::Meta => META,
             Self::Sums => SUMS,
             Self::Stage => STAGE,
+            Self::Undo => UNDO,
         }
     }
 
@@ -57,6 +62,7 @@ impl Target {
             Self::Store(volume) => &mut disks.stores[volume],
             Self::Sums => &mut disks.sums,
             Self::Stage => &mut disks.stage,
+            Self::Undo => &mut disks.undo.disk,
         }
     }
 }
@@ -229,6 +235,26 @@ impl Flight {
         }
     }
 
+    /// Prepares an operation on the undo file.
+    pub(crate) fn on_undo(ticket: Ticket, op: UndoOp<SimBuffer>, disks: &Disks, now: u64) -> Self {
+        let operation = match op {
+            UndoOp::Write { offset, buffer } => {
+                Operation::write(offset, Parts::from_iter([buffer]))
+            }
+            UndoOp::Erase { offset, length } => Operation::zero(offset, length),
+            UndoOp::Flush => Operation::Flush {
+                mark: disks.undo.disk.flush_mark(),
+            },
+        };
+        Self {
+            ticket,
+            target: Target::Undo,
+            operation,
+            began: now,
+            batches: Vec::new(),
+        }
+    }
+
     /// Returns the kind of disk that the operation goes to.
     pub(crate) fn kind(&self) -> usize {
         self.target.kind()
@@ -350,7 +376,15 @@ impl DiskQueue {
     /// Returns whether an operation is so late that the driver reports hanging disks.
     pub(crate) fn is_hanging(&self, now: u64) -> bool {
         let mut flights = self.flights.values();
-        flights.any(|f| now.saturating_sub(f.began) >= HANG_NS)
+        flights.any(|f| now.saturating_sub(f.began) >= HANG_NS && f.kind() != UNDO)
+    }
+
+    /// Returns when the oldest operation in flight on a kind of disk began.
+    pub(crate) fn oldest_start(&self, kind: usize) -> Option<u64> {
+        self.flights
+            .values()
+            .find(|f| f.kind() == kind)
+            .map(|f| f.began)
     }
 
     /// Starts an operation. Returns its duration, and the fault from `next_fate` that it suffers.

@@ -1,11 +1,14 @@
 //! The disks of one node, and the lengths and owners of its store files. The core must extend or
 //! create a file before it accesses blocks there.
 
+use replicator::internal::undo::{NodeFile, NodeFiles};
+use replicator::io::DiskError;
 use replicator::meta::config::Name;
 use replicator::meta::volumes::Volumes;
 use replicator::types::VolumeId;
 
-use super::disk::Disk;
+use super::disk::{Disk, block_at};
+use super::undo::UndoFile;
 
 /// The number of stores that each data node has disks for.
 pub(crate) const STORES: usize = 3;
@@ -19,6 +22,7 @@ pub(crate) struct Disks {
     pub(crate) sums: Disk,
     /// The data that a resync has received so far.
     pub(crate) stage: Disk,
+    pub(crate) undo: UndoFile,
     /// The owner and the length of each store's file.
     files: Vec<StoreFile>,
     /// The largest size that the stage has ever had, in blocks.
@@ -42,6 +46,7 @@ impl Disks {
             &mut self.journal,
             &mut self.sums,
             &mut self.stage,
+            &mut self.undo.disk,
         ];
         for disk in files.into_iter().chain(&mut self.stores) {
             disk.complete_flush(u64::MAX);
@@ -57,6 +62,7 @@ impl Disks {
             stores: (0..volumes).map(|_| empty()).collect(),
             sums: empty(),
             stage: empty(),
+            undo: UndoFile::default(),
             files: vec![StoreFile::default(); volumes],
             stage_blocks: 0,
         }
@@ -70,6 +76,7 @@ impl Disks {
             stores: self.stores.iter().map(Disk::copy).collect(),
             sums: self.sums.copy(),
             stage: self.stage.copy(),
+            undo: self.undo.copy(),
             files: self.files.clone(),
             stage_blocks: self.stage_blocks,
         }
@@ -151,9 +158,27 @@ impl Disks {
             stores,
             sums,
             stage,
+            undo,
             files: _,
             stage_blocks: _,
         } = self;
-        stores.iter_mut().chain([meta, journal, sums, stage])
+        stores
+            .iter_mut()
+            .chain([meta, journal, sums, stage, &mut undo.disk])
+    }
+}
+
+/// An adapter through which the reader of a point reads a node's disks.
+pub(crate) struct Files<'a>(pub(crate) &'a Disks);
+
+impl NodeFiles for Files<'_> {
+    fn read(&mut self, file: NodeFile, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let disk = match file {
+            NodeFile::Meta => &self.0.meta,
+            NodeFile::Undo => &self.0.undo.disk,
+            NodeFile::Sums => &self.0.sums,
+            NodeFile::Store(volume) => &self.0.stores[usize::from(volume.0)],
+        };
+        disk.read(block_at(offset), buffer)
     }
 }

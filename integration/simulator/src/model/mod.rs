@@ -20,4 +20,5 @@ pub(crate) mod owners;
 pub(crate) mod restarts;
 pub(crate) mod submit;
 pub(crate) mod summary;
+pub(crate) mod undo;
 pub(crate) mod writers;

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
+use replicator::internal::undo::{UndoView, UnixMs};
 use replicator::io::*;
 use replicator::meta::superblock::{COPIES, Superblock, copy_offset};
 use replicator::meta::volumes::Volumes;
@@ -14,9 +15,9 @@ use replicator::wire::frame::Frame;
 use replicator::wire::hello::FEATURE_LEVEL;
 use replicator::{Replica, ReplicaConfig};
 
-use super::clock::Clock;
+use super::clock::{Clock, MS};
 use super::disk::{Fate, Reading};
-use super::disk_queue::{Completion, DiskQueue, Flight, STORE, SUMS};
+use super::disk_queue::{Completion, DiskQueue, Flight, STORE, SUMS, UNDO};
 use super::disks::Disks;
 use super::ids::volume_id;
 use super::image::blocks_in;
@@ -24,6 +25,7 @@ use super::memory::SimMemory;
 use super::net::End;
 use super::numbering::Numbering;
 use super::summary::Summaries;
+use super::undo::{UndoCall, UndoConfig, UndoFile};
 use super::writers::LeaseCall;
 use crate::rng::Rng;
 
@@ -50,6 +52,8 @@ pub(crate) enum NodeEvent {
     ReleaseReservation,
     RestoreVote(AdminId),
     OverruleWitness(AdminId),
+    Undo(UndoCall),
+    Bookmark(AdminId),
     /// A frame arrives a second time at this end of a connection.
     Repeated(End, Box<Frame>),
 }
@@ -72,6 +76,8 @@ pub(crate) struct Damage {
     pub(crate) wiped: bool,
     /// A bit for each store that was replaced and has not been filled yet.
     pub(crate) replaced_stores: u16,
+    /// An operation on the undo file has failed.
+    pub(crate) undo_failed: bool,
 }
 
 /// The progress of a node's resync, as its frames and its superblock show it.
@@ -101,6 +107,11 @@ pub(crate) struct Node {
     /// The feature level that the node announces to its peers.
     pub(crate) level: u16,
     pub(crate) clock: Clock,
+    /// The time of day at which `clock` read zero.
+    pub(crate) booted_at: UnixMs,
+    pub(crate) undo: Option<UndoConfig>,
+    /// The next process does not open the undo file.
+    pub(crate) starts_without_undo: bool,
 
     /// The core, while the process runs.
     pub(crate) replica: Option<Box<Replica<SimMemory>>>,
@@ -143,6 +154,8 @@ pub(crate) struct Node {
     pub(crate) summaries: Summaries,
     /// An earlier copy of the disks, for a rollback.
     pub(crate) snapshot: Option<Disks>,
+    /// An earlier copy of the undo file alone.
+    pub(crate) old_undo: Option<UndoFile>,
     pub(crate) damage: Damage,
     pub(crate) resync: ResyncProgress,
     /// The volumes that the node was created with.
@@ -161,6 +174,10 @@ impl Node {
             index: usize::from(config.me.0),
             level: FEATURE_LEVEL,
             clock: Clock::default(),
+            // The nodes disagree about the time of day by some seconds.
+            booted_at: UnixMs(1_800_000_000_000 + 1777 * u64::from(config.me.0)),
+            undo: None,
+            starts_without_undo: false,
             replica: None,
             boot: 0,
             inbox: VecDeque::new(),
@@ -183,6 +200,7 @@ impl Node {
             io: DiskQueue::new(),
             summaries: Summaries::default(),
             snapshot: None,
+            old_undo: None,
             damage: Damage::default(),
             resync: ResyncProgress::default(),
             first_volumes,
@@ -197,6 +215,15 @@ impl Node {
 
     pub(crate) fn is_witness(&self) -> bool {
         self.config.is_witness(self.config.me)
+    }
+
+    /// Returns the node's time of day at virtual time `at`.
+    pub(crate) fn time_of_day(&self, at: u64) -> UnixMs {
+        UnixMs(self.booted_at.0 + self.clock.local(at).0 / MS)
+    }
+
+    pub(crate) fn undo_view(&self) -> UndoView {
+        self.replica.as_ref().map_or(UndoView::Off, |r| r.undo())
     }
 
     /// Returns the config as the core receives it.
@@ -232,7 +259,9 @@ impl Node {
     pub(crate) fn start_io(&mut self, id: u64, flight: Flight, mean_ns: u64, rng: &mut Rng) -> u64 {
         let kind = flight.kind();
         let (duration, fault) = self.io.start(id, flight, &mut self.disks, mean_ns, rng);
-        if let Some(fault) = fault {
+        if kind == UNDO {
+            self.disks.undo.is_damaged |= fault.is_some_and(|f| f.is_silent_loss());
+        } else if let Some(fault) = fault {
             self.damage.may_fail |= matches!(fault, Fate::Fails(_));
             // The checksums reveal a lost store write, and the superblock a lost checksum write.
             self.damage.severe |= fault.is_silent_loss() && kind != STORE && kind != SUMS;
@@ -246,7 +275,9 @@ impl Node {
             self.io.arm_merge_flush_failure(id);
         }
         let done = self.io.complete(id, &mut self.disks, rng)?;
-        if done.result.is_err() {
+        if done.kind == UNDO {
+            self.damage.undo_failed |= done.result.is_err();
+        } else if done.result.is_err() {
             // The core must fetch an unreadable store block from a peer, and must repeat a merge
             // whose flush failed. Neither is a reason to stop serving.
             self.damage.may_fail |= done.is_read && done.kind != STORE;

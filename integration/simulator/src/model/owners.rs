@@ -41,5 +41,7 @@ pub(crate) struct Owners {
     pub(crate) depth: usize,
     /// The mean pause between requests, in nanoseconds.
     pub(crate) pause: u64,
+    /// Whether owners also take leases for rewinds.
+    pub(crate) rewind: bool,
     pub(crate) stopped: bool,
 }

@@ -38,6 +38,9 @@ pub(crate) fn submit(
     if unit_offset(request.units.end) > replica.limit(volume) || replica.exports_wait() {
         return Submission::Rejected;
     }
+    if writer.is_none() && replica.is_rewinding(volume) {
+        return Submission::Rejected;
+    }
     if replica.capacity().requests == 0 {
         return Submission::Deferred;
     }

@@ -5,6 +5,14 @@ use std::collections::BTreeMap;
 use replicator::types::RecordId;
 use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal, WriterId};
 
+/// The terms on which a lease is requested.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Taking {
+    IfFree,
+    Over,
+    ForRewind,
+}
+
 /// A call of the core's interface for write leases, which waits for a node's next turn.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeaseCall {
@@ -12,7 +20,7 @@ pub(crate) enum LeaseCall {
     Take {
         id: u64,
         volume: usize,
-        take_over: bool,
+        taking: Taking,
     },
     /// Releases a lease, as command `id`.
     Release { id: u64, claim: Claim },

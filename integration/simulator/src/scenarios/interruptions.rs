@@ -128,7 +128,7 @@ fn resync_interrupt_conflict() {
     // breaks at batches and at acknowledgements.
     for seed in 0..10 {
         let mut c = catching_up(seed);
-        c.nodes[C].io.slow = [5, 100, 5, 5, 5];
+        c.nodes[C].io.slow = [5, 100, 5, 5, 5, 1];
         for round in 0..5 {
             if round % 2 == 0 {
                 c.break_before(A, C, APPEND);

@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// Waits for the immediate result of command `id`, which takes a lease.
-    fn claim_of(&mut self, id: u64) -> Result<Claim, TakeRefusal> {
+    pub(super) fn claim_of(&mut self, id: u64) -> Result<Claim, TakeRefusal> {
         self.run_until(SECOND, |c| c.writers.takes.contains_key(&id));
         self.writers.takes[&id]
     }

@@ -6,6 +6,7 @@ use replicator::io::{AdminResult, Output};
 use replicator::types::{Epoch, HistoryId, Time};
 
 use super::options::Options;
+use super::tally::UndoTally;
 use crate::checks::blocks::BlockTransfers;
 use crate::checks::drains::Drains;
 use crate::checks::early::EarlyClients;
@@ -15,6 +16,7 @@ use crate::checks::progress::Progress;
 use crate::checks::shrinks::Shrinks;
 use crate::checks::stalls::Stalls;
 use crate::checks::stores::Images;
+use crate::checks::undo::{Points, Reader};
 use crate::checks::verify::Verifications;
 use crate::checks::windows::Windows;
 use crate::hash::Hash;
@@ -39,7 +41,11 @@ pub(super) struct Checkers {
     pub(super) early: Vec<EarlyClients>,
     pub(super) fences: Fences,
     pub(super) images: Images,
+    /// One for each node.
+    pub(super) points: Vec<Points>,
     pub(super) progress: Progress,
+    /// The readers of points that stay open, by node.
+    pub(super) readers: BTreeMap<usize, Reader>,
     pub(super) shrinks: Shrinks,
     pub(super) stalls: Stalls,
     pub(super) verifications: Verifications,
@@ -95,6 +101,7 @@ pub(crate) struct Cluster {
     pub(super) hash: Hash,
     pub(super) turns: u64,
     pub(super) operations: u64,
+    pub(super) undo_tally: UndoTally,
     /// The number of completed resyncs.
     pub(crate) resyncs: u64,
     pub(crate) resyncs_in_place: u64,
@@ -134,6 +141,7 @@ impl Cluster {
             hash: Hash::default(),
             turns: 0,
             operations: 0,
+            undo_tally: UndoTally::default(),
             resyncs: 0,
             resyncs_in_place: 0,
             stuck: false,
@@ -157,6 +165,8 @@ impl Cluster {
             cluster
                 .nodes
                 .push(Node::new(config, numbering, disks, volumes.clone()));
+            cluster.nodes[node].undo = cluster.options.undo.get(node).copied().flatten();
+            cluster.checks.points.push(Points::default());
             cluster.reset_clock(node);
             cluster.restart(node);
         }

@@ -8,7 +8,7 @@ use replicator::types::{BLOCK_BYTES_U64, Ticket};
 use super::cluster::Cluster;
 use crate::checks::{limits, stores};
 use crate::model::disk::block_at;
-use crate::model::disk_queue::{Flight, META, SUMS};
+use crate::model::disk_queue::{Flight, META, SUMS, UNDO};
 use crate::model::events::Event;
 use crate::model::memory::SimBuffer;
 use crate::model::node::NodeEvent;
@@ -33,6 +33,12 @@ impl Cluster {
         if flight.flushes(SUMS) {
             stores::check_stage_precedes_table(n, &self.history.log);
         }
+        self.launch(node, id, flight);
+    }
+
+    /// Starts an operation, and schedules its completion.
+    pub(super) fn launch(&mut self, node: usize, id: u64, flight: Flight) {
+        let (n, rng) = (&mut self.nodes[node], &mut self.rng.disks);
         self.hash.number(self.now);
         self.hash.number(flight.fingerprint());
         let duration = n.start_io(id, flight, self.options.disk_ns, rng);
@@ -124,6 +130,11 @@ impl Cluster {
         }
         self.observe_witness(node);
         self.post(node, NodeEvent::Disk(done.ticket, done.result));
+        if done.kind == UNDO && done.result.is_err() {
+            self.checks.points[node].on_file_lost();
+            // A failed flush takes back a header that the reader may have seen.
+            self.checks.readers.remove(&node);
+        }
         if done.kind != META {
             return;
         }
@@ -137,6 +148,7 @@ impl Cluster {
             log.check_superblock(&self.nodes[node], &superblock);
         }
         self.check_stored_write_leases(node);
+        self.observe_points(node);
         if self.nodes[node].forced && self.superblock_is_settled(node) {
             self.observe_fork(node);
         }

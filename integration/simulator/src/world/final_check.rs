@@ -21,6 +21,8 @@ impl Cluster {
     /// promoted, all requests must end and all nodes must catch up. Finally, all stores are drained
     /// and compared with the log. An unrecoverable cluster is not checked.
     pub(crate) fn conclude(&mut self) {
+        self.owners.rewind = false;
+        self.check_final_points();
         if !self.is_unrecoverable() {
             self.check_majority_makes_progress();
         }
@@ -222,6 +224,7 @@ impl Cluster {
     /// policy, writes fail during that time, and also until a membership change that cannot commit
     /// is reverted (M5).
     fn write_until_done(&mut self, primary: usize, block: u64) -> Option<Outcome> {
+        self.abandon_rewinds(primary);
         let began = self.now;
         loop {
             let id = self.write(primary, 0, block, 2);
@@ -353,10 +356,12 @@ impl Cluster {
             .copied()
             .filter(|&n| (!self.nodes[n].damage.severe || all_have_log) && has_log(self, n))
             .collect();
+        intact.iter().for_each(|&node| self.sample_points(node));
         assert_eq!(self.command(primary, AdminCommand::Demote), Ok(()));
         self.run_for(SECOND);
         let mut equal = equal;
         equal.retain(|n| intact.contains(n));
+        equal.iter().for_each(|&node| self.check_idle_undo(node));
         for node in 0..self.nodes.len() {
             if self.up(node) && !self.is_forked(node) {
                 let drained = self.command(node, AdminCommand::Drain);
@@ -580,6 +585,7 @@ impl Cluster {
             let promoted = self.promote(node, 8 * SECOND);
             assert_eq!(promoted, Ok(()), "node {node} has forked and needs no peer");
             self.check_claims_are_decided(node);
+            self.abandon_rewinds(node);
             self.must_write(node, 0, 3, 2);
             self.read_all(node);
             assert_eq!(self.command(node, AdminCommand::Demote), Ok(()));
@@ -590,6 +596,7 @@ impl Cluster {
                     panic!("node {node}, forked: {error}");
                 }
             });
+            self.sample_points(node);
             self.check_no_leak(node);
         }
     }

@@ -111,6 +111,8 @@ impl Cluster {
             claims_accepted: sum(|h| h.write_leases.accepted_count()),
             claims_refused: self.writers.refused_for_good(),
             reservations: self.restarts.granted,
+            undo_runs: u64::from(self.options.has_undo()),
+            undo: self.undo_tally,
             time_ns: self.now,
             hash: self.hash.value(),
             ..Tally::default()

@@ -73,7 +73,10 @@ impl Cluster {
         } else {
             self.options.drift_ppm
         };
-        self.nodes[node].clock = Clock::random(self.now, drift, &mut self.rng.clocks);
+        let n = &mut self.nodes[node];
+        let time = n.time_of_day(self.now);
+        n.clock = Clock::random(self.now, drift, &mut self.rng.clocks);
+        n.booted_at.0 = time.0 - n.clock.local(self.now).0 / MS;
     }
 
     /// Starts a node from its disks.
@@ -91,6 +94,7 @@ impl Cluster {
             return;
         };
         self.check_recovered(node, &recovered);
+        self.checks.points[node].on_start(recovered.scanned.committed);
         // A crash may have completed a write whose completion was never reported.
         self.observe_witness(node);
         self.nodes[node]
@@ -117,6 +121,7 @@ impl Cluster {
             promotes: false,
         };
         replica.on_event(now, supervised);
+        self.open_undo(node, &mut replica, now);
         self.nodes[node].view = self.nodes[node].numbering.view_from_core(replica.view());
         self.nodes[node].replica = Some(Box::new(replica));
         self.wake_by(node, self.now);
@@ -191,6 +196,7 @@ impl Cluster {
                 disk.power_cut(&mut self.rng.disks);
             }
             self.reset_clock(node);
+            self.checks.readers.remove(&node);
         }
         self.within(node, |c| {
             c.checks
@@ -200,6 +206,7 @@ impl Cluster {
             c.drop_clients(node);
         });
         self.nodes[node].end_boot();
+        self.sample_points(node);
         for (conn, side) in self.net.of(node) {
             self.net.close(conn, side);
             self.net.conns[conn].up[side] = false;
@@ -236,6 +243,7 @@ impl Cluster {
         self.nodes[node].disks = disks;
         self.nodes[node].damage.severe = true;
         self.checks.images.on_disks_replaced(node);
+        self.checks.readers.remove(&node);
         self.history.on_disks_replaced(node);
     }
 

@@ -13,11 +13,13 @@ mod lifecycle;
 mod links;
 mod options;
 mod owners;
+mod points;
 mod requests;
 mod restarts;
 mod resync;
 mod tally;
 mod turn;
+mod undo;
 mod writers;
 
 pub(crate) use crate::model::clock::{MS, SECOND, US};

@@ -8,6 +8,7 @@ use replicator::{AckPolicy, OnNoQuorum, ReplicaConfig, WithoutRoom};
 
 use crate::model::clock::US;
 use crate::model::ids::{name, node_id};
+use crate::model::undo::UndoConfig;
 
 /// The size, policies and speeds of a cluster.
 #[derive(Clone, Debug)]
@@ -46,6 +47,8 @@ pub(crate) struct Options {
     pub(crate) shuffled_numbers: bool,
     /// Whether a random run has owners of write leases.
     pub(crate) owners: bool,
+    /// The undo settings of each data node. The list is empty in a cluster without undo.
+    pub(crate) undo: Vec<Option<UndoConfig>>,
 }
 
 impl Default for Options {
@@ -70,6 +73,7 @@ impl Default for Options {
             sums_pages: usize::MAX,
             shuffled_numbers: true,
             owners: false,
+            undo: Vec::new(),
         }
     }
 }
@@ -103,6 +107,10 @@ impl Options {
                 bytes: blocks * BLOCK_BYTES_U64,
             })
             .collect()
+    }
+
+    pub(crate) fn has_undo(&self) -> bool {
+        !self.undo.is_empty()
     }
 
     /// Returns whether drivers keep checksum summaries. They do if not all pages stay in memory.

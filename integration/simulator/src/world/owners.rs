@@ -11,13 +11,14 @@ use crate::model::clock::MS;
 use crate::model::content::UNITS_PER_BLOCK;
 use crate::model::events::Event;
 use crate::model::owners::{Owner, Phase};
-use crate::model::writers::State;
+use crate::model::writers::{State, Taking};
 
 impl Cluster {
     /// Starts owners that compete for the volumes until the clients are stopped.
     pub(crate) fn start_owners(&mut self, depth: usize, pause: u64) {
         (self.owners.depth, self.owners.pause) = (depth, pause);
         let rng = &mut self.rng.owners;
+        self.owners.rewind = self.options.has_undo() && rng.chance(40);
         // The third volume exists only at times.
         let others = (0..rng.between(1, 3)).map(|_| rng.pick(&[0, 0, 0, 1, 1, 2]));
         let volumes: Vec<usize> = [0].into_iter().chain(others).collect();
@@ -108,7 +109,11 @@ impl Cluster {
             return self.reconnect(index, claim);
         }
         let take_over = rng.chance(if early.is_some() { 85 } else { 40 });
-        let id = self.begin_take(node, owner.volume, take_over);
+        let id = if self.owners.rewind && rng.chance(30) {
+            self.begin_take_as(node, owner.volume, Taking::ForRewind)
+        } else {
+            self.begin_take(node, owner.volume, take_over)
+        };
         let boot = self.nodes[node].boot;
         self.enter(index, Phase::Taking { id, node, boot }, 0);
     }

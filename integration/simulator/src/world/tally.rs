@@ -2,6 +2,21 @@
 
 use std::collections::BTreeMap;
 
+/// Counts of the checks of undo.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct UndoTally {
+    /// Points that were read, in part or in full.
+    pub(crate) points: u64,
+    /// Blocks of points that were compared with the log.
+    pub(crate) blocks: u64,
+    /// Reads that failed, each with a cause.
+    pub(crate) errors: u64,
+    /// Files that held no data once all points had expired.
+    pub(crate) erased_files: u64,
+    /// Leases that were granted to rewinds.
+    pub(crate) rewinds: u64,
+}
+
 /// Counts of the work that runs have done and checked.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Tally {
@@ -43,6 +58,9 @@ pub(crate) struct Tally {
     pub(crate) claims_refused: u64,
     /// Reservations that were granted.
     pub(crate) reservations: u64,
+    /// Runs with undo.
+    pub(crate) undo_runs: u64,
+    pub(crate) undo: UndoTally,
     /// A hash of all outputs of the nodes. The same seed always gives the same hash.
     pub(crate) hash: u64,
 }
@@ -70,6 +88,12 @@ impl std::ops::AddAssign for Tally {
         self.claims_accepted += other.claims_accepted;
         self.claims_refused += other.claims_refused;
         self.reservations += other.reservations;
+        self.undo_runs += other.undo_runs;
+        self.undo.points += other.undo.points;
+        self.undo.blocks += other.undo.blocks;
+        self.undo.errors += other.undo.errors;
+        self.undo.erased_files += other.undo.erased_files;
+        self.undo.rewinds += other.undo.rewinds;
         self.hash ^= other.hash;
     }
 }

@@ -8,6 +8,7 @@ use replicator::view::{Role, Suspended, View};
 use replicator::{AckPolicy, Replica};
 
 use super::cluster::Cluster;
+use super::undo::cuts_rewind;
 use crate::checks::{leases, limits, progress, votes};
 
 use crate::model::clock::SECOND;
@@ -44,6 +45,7 @@ impl Cluster {
             .take()
             .expect("the node is running");
         let now = self.local(node, self.now);
+        self.tell_time(node, &mut replica, now);
         let had_events = !self.nodes[node].inbox.is_empty();
         for id in std::mem::take(&mut self.nodes[node].deferred) {
             self.submit_request(node, &mut replica, now, id);
@@ -86,6 +88,7 @@ impl Cluster {
             self.carry_out(node, output);
         }
         self.outputs = outputs;
+        self.drive_undo(node);
         self.after_outputs(node, view);
         if let Some(timeout) = timeout {
             let at = self.nodes[node].clock.global(timeout).max(self.now + 1);
@@ -134,6 +137,10 @@ impl Cluster {
                 replica.on_event(now, Input::BatchSent { conn });
             }
             NodeEvent::Client(id) => self.submit_request(node, replica, now, id),
+            NodeEvent::Admin(id, command) if cuts_rewind(replica, command) => {
+                let refusal = AdminError::Failed("the volume has an unfinished rewind".into());
+                self.admin_reply(node, id.0, Err(refusal));
+            }
             NodeEvent::Admin(id, command) => {
                 self.trace(|| format!("{node} receives {command:?}"));
                 let command = self.nodes[node].numbering.command_for_core(command);
@@ -170,6 +177,12 @@ impl Cluster {
             }
             NodeEvent::RestoreVote(id) => replica.on_event(now, Event::RestoreVote(id)),
             NodeEvent::OverruleWitness(id) => replica.on_event(now, Event::OverruleWitness(id)),
+            NodeEvent::Undo(call) => self.change_undo(node, replica, now, call),
+            NodeEvent::Bookmark(id) => {
+                let name = id.0.to_string().parse().expect("a number is a valid name");
+                let deadline = now.after(2 * SECOND);
+                replica.on_event(now, Event::Bookmark { id, name, deadline });
+            }
             NodeEvent::Repeated(end, frame) => self.pass_frame(replica, now, end, *frame, None),
         }
     }

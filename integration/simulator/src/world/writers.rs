@@ -5,7 +5,7 @@ use replicator::Replica;
 use replicator::internal::Event as CoreEvent;
 use replicator::types::{AdminId, Time};
 use replicator::view::Role;
-use replicator::write_lease::{Claim, WriterEvent};
+use replicator::write_lease::{Claim, TakeRefusal, WriterEvent};
 
 use super::cluster::Cluster;
 use crate::checks::write_leases;
@@ -15,7 +15,7 @@ use crate::model::events::Event;
 use crate::model::ids::volume_id;
 use crate::model::memory::SimMemory;
 use crate::model::node::NodeEvent;
-use crate::model::writers::{Connection, LeaseCall, State};
+use crate::model::writers::{Connection, LeaseCall, State, Taking};
 
 /// The time limit of a command that takes or releases a lease.
 const COMMAND_NS: u64 = 3 * SECOND;
@@ -26,12 +26,18 @@ const FINAL_CLAIMS_MAX: usize = 24;
 impl Cluster {
     /// Starts to take the lease of a volume, and returns the id of the command.
     pub(crate) fn begin_take(&mut self, node: usize, volume: usize, take_over: bool) -> u64 {
-        let id = self.next_id();
-        let call = LeaseCall::Take {
-            id,
-            volume,
-            take_over,
+        let taking = if take_over {
+            Taking::Over
+        } else {
+            Taking::IfFree
         };
+        self.begin_take_as(node, volume, taking)
+    }
+
+    /// Like [`Self::begin_take`], on any terms.
+    pub(crate) fn begin_take_as(&mut self, node: usize, volume: usize, taking: Taking) -> u64 {
+        let id = self.next_id();
+        let call = LeaseCall::Take { id, volume, taking };
         self.post(node, NodeEvent::Lease(call));
         id
     }
@@ -106,19 +112,34 @@ impl Cluster {
     ) {
         let deadline = now.after(COMMAND_NS);
         match call {
-            LeaseCall::Take {
-                id,
-                volume,
-                take_over,
-            } => {
+            LeaseCall::Take { id, volume, taking } => {
                 let slot = volume_id(volume);
-                let result = replica.take_write_lease(now, AdminId(id), slot, take_over, deadline);
+                let is_plain_write = |r: &Request| {
+                    (r.node, r.volume, r.connection) == (node, volume, None)
+                        && r.submitted
+                        && r.is_write()
+                };
+                let result = if taking != Taking::ForRewind {
+                    replica.take_write_lease(
+                        now,
+                        AdminId(id),
+                        slot,
+                        taking == Taking::Over,
+                        deadline,
+                    )
+                } else if self.clients.requests.values().any(is_plain_write) {
+                    // A rewind begins only on a volume without clients.
+                    Err(TakeRefusal::NotServing)
+                } else {
+                    replica.take_rewind_lease(now, AdminId(id), slot, deadline)
+                };
                 self.trace(|| format!("{node} receives {call:?}: {result:?}"));
                 self.writers.takes.insert(id, result);
                 if let Ok(claim) = result {
                     let (n, ids) = (&self.nodes[node], (id, self.last_id));
                     let checker = &mut self.history.write_leases;
-                    checker.on_take(n, ids, (volume, claim), take_over, self.now);
+                    checker.on_take(n, ids, (volume, claim), taking, self.now);
+                    self.undo_tally.rewinds += u64::from(taking == Taking::ForRewind);
                 }
             }
             LeaseCall::Release { id, claim } => {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use replicator::internal::undo::{Bookmark, bookmark_of};
 use replicator::journal::batch::{self, Kind};
 use replicator::meta::config::{ClusterConfig, Standing};
 use replicator::meta::volumes::Volumes;
@@ -55,6 +56,8 @@ pub(crate) struct LogChecker {
     pub(super) tables: Vec<(u64, Rc<Volumes>)>,
     /// The write leases of each batch that carries them, by first record and epoch.
     pub(super) write_leases: BTreeMap<(u64, u64), WriteLeases>,
+    /// The name in each bookmark record, by record and epoch.
+    pub(super) bookmarks: BTreeMap<(u64, u64), Bookmark>,
     /// The node that served each epoch.
     served: BTreeMap<u64, usize>,
     /// The batches that a damaged disk has lost without leaving evidence, by epoch and first
@@ -83,6 +86,7 @@ impl LogChecker {
             volumes: BTreeMap::new(),
             tables: vec![(0, Rc::default())],
             write_leases: BTreeMap::new(),
+            bookmarks: BTreeMap::new(),
             served: BTreeMap::new(),
             silently_lost: BTreeSet::new(),
             unrecoverable: false,
@@ -124,6 +128,8 @@ impl LogChecker {
             let at = (batch.first, batch.epoch);
             fork.write_leases
                 .extend(self.write_leases.get(&at).map(|table| (at, *table)));
+            fork.bookmarks
+                .extend(self.bookmarks.get(&at).map(|name| (at, *name)));
             fork.record_changes(batch, &created.1);
             fork.created.insert(key, created);
             fork.chain.insert(batch.first, batch.clone());
@@ -292,6 +298,10 @@ impl LogChecker {
         if let Some(volumes) = batch::volumes_of(bytes, header) {
             let key = (header.epoch.0, header.first.0);
             self.volumes.entry(key).or_insert_with(|| Rc::new(volumes));
+        }
+        if let Some(name) = bookmark_of(bytes) {
+            self.bookmarks
+                .insert((header.first.0, header.epoch.0), name);
         }
         if let Some(table) = batch::write_leases_of(bytes, header) {
             self.write_leases

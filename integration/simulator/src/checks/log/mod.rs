@@ -7,6 +7,7 @@ mod commits;
 mod members;
 mod metadata;
 mod node_log;
+mod points;
 mod write_leases;
 
 pub(crate) use checker::{LogChecker, Proven};

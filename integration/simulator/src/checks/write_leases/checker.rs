@@ -12,6 +12,7 @@ use replicator::write_lease::Claim;
 use crate::checks::fences::durable_mark;
 use crate::model::clock::MS;
 use crate::model::node::Node;
+use crate::model::writers::Taking;
 
 /// The number and the tag of a lease, which identify one grant within a history.
 pub(super) type Key = (u32, u32);
@@ -47,6 +48,8 @@ pub(super) struct Grant {
     pub(super) record: Option<(u64, u64)>,
     /// Whether the lease was released, or the command that took it has failed.
     pub(super) is_given_up: bool,
+    pub(super) is_released: bool,
+    pub(super) is_rewind: bool,
     /// The last step at which a connection presented the claim successfully, if any.
     pub(super) accepted_at: Option<u64>,
     /// The node that has refused the claim for good, if any.
@@ -190,7 +193,7 @@ impl WriteLeaseChecker {
         node: &Node,
         (command, last_id): (u64, u64),
         (volume, claim): (usize, Claim),
-        take_over: bool,
+        taking: Taking,
         now: u64,
     ) {
         // A plain write has ended the former lease. An early phase makes the record much later.
@@ -209,7 +212,7 @@ impl WriteLeaseChecker {
             volume,
             // An early phase may grant a lease before its node's unfence is durable.
             mark: durable_mark(node, node.index).unfenced(),
-            may_replace: take_over
+            may_replace: taking != Taking::IfFree
                 || follows_takeover
                 || is_exposed
                 || self.has_waited(node, volume, now),
@@ -218,6 +221,8 @@ impl WriteLeaseChecker {
             early_writes: Vec::new(),
             record: None,
             is_given_up: false,
+            is_released: false,
+            is_rewind: taking == Taking::ForRewind,
             accepted_at: None,
             refused_by: None,
         };
@@ -248,7 +253,7 @@ impl WriteLeaseChecker {
 
     pub(crate) fn on_release(&mut self, claim: Claim) {
         if let Some(grant) = self.grants.get_mut(&key_of(claim)) {
-            grant.is_given_up = true;
+            (grant.is_given_up, grant.is_released) = (true, true);
         }
     }
 

@@ -73,11 +73,11 @@ impl WriteLeaseChecker {
             Some("writes that were answered early under it are not committed")
         } else if node.view.serves_early() && is_own_phase {
             None
-        } else if lease.state != LeaseState::Active || live_key(lease) != Some(key) {
+        } else if lease.state == LeaseState::Provisional || live_key(lease) != Some(key) {
             Some("it is not the active lease in the node's log")
         } else if !log.may_be_committed(node.index, granted_at) {
             Some("its record is not committed")
-        } else if durable_mark(node, grant.owner) > grant.mark {
+        } else if durable_mark(node, grant.owner) > grant.mark && !grant.is_rewind {
             Some("its owner was fenced since the grant")
         } else if log.is_cut_between(volume, granted_at.1, node.committed) {
             Some("its volume has shrunk since the grant")
@@ -111,7 +111,7 @@ impl WriteLeaseChecker {
             let (grant, end) = (&self.grants[&key], log.committed_end());
             let lease = log.write_leases_at(end).get(volume_id(grant.volume));
             assert!(
-                lease.state != LeaseState::Active
+                lease.state == LeaseState::Provisional
                     || live_key(lease) != Some(key)
                     || log.is_unrecoverable(),
                 "W3: node {} refuses lease {} for good, but it is active at the committed record {end}",
@@ -166,7 +166,7 @@ impl WriteLeaseChecker {
         }
         let table = log.write_leases_in_log(node.index, node.committed);
         for key in table.iter().filter_map(|(_, lease)| live_key(lease)) {
-            let Some(grant) = self.grants.get(&key) else {
+            let Some(grant) = self.grants.get(&key).filter(|g| !g.is_rewind) else {
                 continue;
             };
             let mut later = self.fences.iter().filter(|(id, _)| **id > grant.last_id);

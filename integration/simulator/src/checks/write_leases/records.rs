@@ -98,6 +98,11 @@ impl WriteLeaseChecker {
             "W2: node {index} replaces lease {} of another node without a takeover, and without a wait of three leases",
             old.number
         );
+        assert!(
+            grant.is_rewind == (new.state == LeaseState::Rewinding)
+                && (grant.is_rewind || old_may_end || old.state != LeaseState::Rewinding),
+            "U10: node {index} replaces {old:?} with {new:?}"
+        );
         grant.record = Some(record);
     }
 
@@ -117,6 +122,12 @@ impl WriteLeaseChecker {
 
     /// Returns whether anything has happened that ends a lease at the Primary `node`.
     fn may_end(&self, node: &Node, volume: VolumeId, lease: WriteLease, nodes: &[Node]) -> bool {
+        if lease.state == LeaseState::Rewinding {
+            // The lease of the next rewind may be released before it has a record (U10).
+            let mut grants = self.grants.range((lease.number.0, 0)..).map(|(_, g)| g);
+            return grants
+                .any(|g| g.volume == usize::from(volume.0) && g.is_rewind && g.is_released);
+        }
         let Some(grant) = live_key(lease).and_then(|key| self.grants.get(&key)) else {
             return true; // The lease has ended, or is from before a fork.
         };

@@ -102,6 +102,11 @@ impl WriteLeaseChecker {
             write.node,
             key.0
         );
+        assert!(
+            !self.grants.get(&key).is_some_and(|g| g.is_rewind),
+            "U10: node {} takes the plain write {stamp} during a rewind",
+            write.node
+        );
         let accepted_at = self.grants.get(&key).and_then(|g| g.accepted_at);
         let export = &self.servers[write.node].exports[&write.volume];
         assert!(
