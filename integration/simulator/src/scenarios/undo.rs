@@ -158,6 +158,19 @@ fn a_staged_resync_leaves_a_gap_and_the_older_points() {
 }
 
 #[test]
+fn a_volume_that_grows_during_a_merge_does_not_hide_the_gap() {
+    let mut c = past_the_journal(1, with_undo(16, LONG));
+    c.restart(C);
+    let merge = c.pause_disk(C, |f| f.writes_to(STORE));
+    let id = c.resize(A, 0, 700, 5 * SECOND);
+    assert_eq!(c.answer(id, 6 * SECOND), Some(Ok(())));
+    c.run_for(SECOND);
+    c.resume_disk(merge);
+    until_applied(&mut c);
+    assert!(readable_points(&mut c).iter().any(|p| p.follows_gap));
+}
+
+#[test]
 fn a_resync_in_place_and_a_shrink_start_undo_afresh() {
     let without_room = replicator::WithoutRoom::InPlace;
     let mut c = at_rest(

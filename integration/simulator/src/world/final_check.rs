@@ -2,8 +2,7 @@
 
 use replicator::io::*;
 use replicator::meta::config::majority;
-use replicator::types::*;
-use replicator::view::{ConnectionState, PeerView};
+use replicator::view::PeerView;
 
 use super::cluster::Cluster;
 use crate::checks::{blocks, limits, stalls, stores, verify};
@@ -543,34 +542,6 @@ impl Cluster {
             self.nodes[node].view.verify
         );
         verify::check_full_repair(&self.nodes[node], &self.nodes, &self.history.log);
-    }
-
-    /// Checks that nodes of different histories show each other as StandAlone (D2).
-    fn check_histories_are_separate(&mut self) {
-        let met = |c: &Self| {
-            let identity = |n: usize| {
-                let superblock = c.nodes[n].disks.meta.superblock()?;
-                let has_one = superblock.uuid != ResourceUuid(0) && !c.nodes[n].view.failed;
-                (c.up(n) && has_one).then_some((superblock.uuid, superblock.history))
-            };
-            let of_two = |a: usize, b: usize| {
-                let (a, b) = (identity(a), identity(b));
-                a.zip(b).is_some_and(|(a, b)| a.0 == b.0 && a.1 != b.1)
-            };
-            (0..c.nodes.len()).all(|node| {
-                c.nodes[node].view.peers.iter().all(|peer| {
-                    peer.connection == ConnectionState::StandAlone
-                        || !of_two(node, usize::from(peer.node.0))
-                })
-            })
-        };
-        if !self.run_until(10 * SECOND, met) {
-            let views = self.nodes.iter().map(|n| &n.view.peers);
-            panic!(
-                "D2: nodes of different histories are not StandAlone: {:?}",
-                views.collect::<Vec<_>>()
-            );
-        }
     }
 
     /// Checks that each forked node can serve again, has kept its data, and drains to raw images.

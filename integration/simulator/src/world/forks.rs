@@ -3,7 +3,11 @@
 //! Once its superblock records a forced promotion, a node is checked against a history of its own,
 //! which begins with its log. The main history counts the node as wiped.
 
+use replicator::types::ResourceUuid;
+use replicator::view::ConnectionState;
+
 use super::cluster::{Cluster, Fork};
+use crate::model::clock::SECOND;
 
 impl Cluster {
     /// Runs `act` with the history of `node` in force.
@@ -61,6 +65,34 @@ impl Cluster {
             self.history.on_disks_replaced(node);
             self.forks.insert(node, Fork { id, history });
             self.nodes[node].forked = true;
+        }
+    }
+
+    /// Checks that nodes of different histories show each other as StandAlone (D2).
+    pub(super) fn check_histories_are_separate(&mut self) {
+        let met = |c: &Self| {
+            let identity = |n: usize| {
+                let superblock = c.nodes[n].disks.meta.superblock()?;
+                let has_one = superblock.uuid != ResourceUuid(0) && !c.nodes[n].view.failed;
+                (c.up(n) && has_one).then_some((superblock.uuid, superblock.history))
+            };
+            let of_two = |a: usize, b: usize| {
+                let (a, b) = (identity(a), identity(b));
+                a.zip(b).is_some_and(|(a, b)| a.0 == b.0 && a.1 != b.1)
+            };
+            (0..c.nodes.len()).all(|node| {
+                c.nodes[node].view.peers.iter().all(|peer| {
+                    peer.connection == ConnectionState::StandAlone
+                        || !of_two(node, usize::from(peer.node.0))
+                })
+            })
+        };
+        if !self.run_until(10 * SECOND, met) {
+            let views = self.nodes.iter().map(|n| &n.view.peers);
+            panic!(
+                "D2: nodes of different histories are not StandAlone: {:?}",
+                views.collect::<Vec<_>>()
+            );
         }
     }
 
