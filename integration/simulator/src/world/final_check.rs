@@ -109,6 +109,10 @@ impl Cluster {
             if !self.up(node) {
                 continue;
             }
+            // A planned lack of space outlasts `restore`, so a merge may stop its node only now.
+            if self.nodes[node].view.failed && self.nodes[node].damage.merge_lacked_room {
+                self.restore(nodes);
+            }
             match self.promote(node, 3 * SECOND) {
                 // A forced promotion waits for a lease, so a node can still fork during this loop.
                 Ok(()) if self.is_forked(node) => {}
