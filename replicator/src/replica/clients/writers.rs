@@ -1,7 +1,7 @@
 //! Applies the write leases to the requests: keeps a lease record ahead of the writes that depend
 //! on it, and drops the parked writes of closed connections (W4, W5).
 
-use super::request::{Origin, Work};
+use super::request::{Origin, Work, Write};
 use super::write_leases::{Leases, Service, Taking};
 use super::{Clients, Context};
 use crate::io::{AdminError, ClientOp};
@@ -31,6 +31,10 @@ impl<B: Buffer> Clients<B> {
         }
         let result = self.leases.take(cx.env, cx.disk, service, volume, taking);
         self.drop_writes_of_closed_writers();
+        if result.is_ok() && taking == Taking::ForRewind {
+            // The write of a plain client would otherwise land in the middle of the rewind (U10).
+            self.drop_parked(|write, _| write.span.volume == volume);
+        }
         match result {
             Ok(_) if service == Service::Early => cx.env.answer(operator, Ok(())),
             Ok(_) => self.leases.await_commit(cx.disk, operator, deadline),
@@ -186,12 +190,18 @@ impl<B: Buffer> Clients<B> {
         if !self.leases.take_has_closed_writer() || planted!(ParkedWriteSurvives) {
             return;
         }
+        self.drop_parked(
+            |write, leases| matches!(write.origin, Origin::Writer(w) if !leases.is_open(w, None)),
+        );
+    }
+
+    fn drop_parked(&mut self, is_dropped: impl Fn(&Write<B>, &Leases) -> bool) {
         let (requests, leases) = (&mut self.requests, &mut self.leases);
         self.parked.retain(|slot| {
             let Work::Write(write) = requests.work(slot) else {
                 unreachable!("only writes are parked");
             };
-            let is_closed = matches!(write.origin, Origin::Writer(w) if !leases.is_open(w, None));
+            let is_closed = is_dropped(write, leases);
             if is_closed {
                 leases.on_request_dropped(requests.remove(slot));
             }

@@ -26,8 +26,8 @@ impl<M: Memory> Replica<M> {
     }
 
     /// Like [`Self::take_write_lease`], for a rewind (U10). The lease replaces any other, and lasts
-    /// until it is released or the next rewind replaces it. The driver has checked that the volume
-    /// has no client.
+    /// until it is released or the next rewind replaces it. The driver must then disconnect the
+    /// volume's plain clients, whose parked writes are dropped.
     ///
     /// # Errors
     /// If the lease cannot be taken. No reply follows then.

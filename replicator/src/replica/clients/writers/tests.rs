@@ -281,6 +281,21 @@ fn a_take_over_closes_the_former_owner_and_drops_its_parked_writes() {
 }
 
 #[test]
+fn a_rewind_drops_the_parked_writes_of_plain_clients() {
+    let mut node = Node::at_level(crate::meta::bookmark::BOOKMARK_LEVEL);
+    node.is_held = true;
+    node.write(None, 1);
+    let service = node.service;
+    node.with(|clients, cx| clients.take_lease(cx, service, OPERATOR, VOLUME, Taking::ForRewind))
+        .unwrap();
+    assert_eq!(node.events(), [WriterEvent::Dropped(ReqId(1))]);
+    node.is_held = false;
+    node.commit();
+    assert!(!node.records().contains(&Record::Write(1)));
+    assert_eq!(node.take(true), Err(TakeRefusal::Rewinding));
+}
+
+#[test]
 fn a_parked_write_of_an_earlier_connection_never_lands() {
     let (mut node, claim) = Node::attached();
     let old = node.open(claim);
