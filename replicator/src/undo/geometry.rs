@@ -21,7 +21,11 @@ const TABLE_BLOCKS_MAX: u64 = 4096;
 
 /// The recent ring gets this fraction of the room. The hourly ring needs more, because it has to
 /// survive the overwriting of all data, and to reach back for days.
-const RECENT_DIVISOR: u64 = 4;
+const RECENT_DIVISOR: u64 = 8;
+
+/// In a small file the recent ring gets twice that fraction, up to this size (512 MiB). It then
+/// holds four write-backs of the largest size.
+const RECENT_BLOCKS_WANTED: u64 = 1 << 17;
 
 /// A full ring frees this fraction of its size at once, because each such step costs a flush.
 pub(crate) const SLACK_DIVISOR: u64 = 32;
@@ -69,7 +73,8 @@ impl Area {
         let file_blocks = file_bytes / BLOCK_BYTES_U64;
         let table_blocks = (file_blocks / 64).clamp(TABLE_BLOCKS_MIN, TABLE_BLOCKS_MAX);
         let rings_start = HEADER_BLOCKS + 2 * table_blocks;
-        let recent = (file_blocks - rings_start) / RECENT_DIVISOR;
+        let room = file_blocks - rings_start;
+        let recent = RECENT_BLOCKS_WANTED.clamp(room / RECENT_DIVISOR, 2 * room / RECENT_DIVISOR);
         let (start, end) = match ring {
             RingId::Recent => (rings_start, rings_start + recent),
             RingId::Hourly => (rings_start + recent, file_blocks),

@@ -143,6 +143,20 @@ fn a_bookmark_is_one_line_of_at_most_200_bytes() {
     );
 }
 
+#[test]
+fn the_size_of_the_file_fixes_the_size_of_each_ring() {
+    for (mib, blocks) in [
+        (1, [59, 177]),
+        (3072, [131_072, 647_164]),
+        (8192, [261_119, 1_827_837]),
+    ] {
+        assert_eq!(
+            RingId::ALL.map(|ring| Area::of(ring, mib << 20).blocks),
+            blocks
+        );
+    }
+}
+
 proptest! {
     #[test]
     fn the_areas_fill_the_file_without_overlap(blocks in 256..1u64 << 20) {
