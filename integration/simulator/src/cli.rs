@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 
 use crate::faults::FAULTS;
-use crate::runs::{has_owners, run};
+use crate::runs::{has_owners, has_undo, run};
 use crate::world::Tally;
 
 /// One seed in this many is run twice, to check that runs are deterministic.
@@ -35,6 +35,9 @@ struct Args {
     /// Skip the seeds whose runs have no owners of write leases
     #[arg(long, conflicts_with = "seed")]
     owners: bool,
+    /// Skip the seeds whose runs have no undo file
+    #[arg(long)]
+    undo: bool,
     /// Print every event of the run
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -246,6 +249,7 @@ fn many(args: &Args, started: Instant) -> Totals {
     let limit = args.seconds.map(Duration::from_secs);
     let threads = args.threads();
     let seeds = (0..).map(|index| from.wrapping_add(index));
+    let seeds = seeds.filter(|&seed| !args.undo || has_undo(seed));
     let seeds = Mutex::new((0_u64..).zip(seeds.filter(|&seed| !args.owners || has_owners(seed))));
     let stop = AtomicBool::new(false);
     let totals = Mutex::new(Totals::default());

@@ -59,7 +59,11 @@ fn options(rng: &mut Rng) -> Options {
 }
 
 /// Chooses the undo files. Small rings wrap and overflow, and short times let points expire.
-fn undo_files(rng: &mut Rng, nodes: usize) -> Vec<Option<UndoConfig>> {
+fn undo_files(seed: u64, nodes: usize) -> Vec<Option<UndoConfig>> {
+    let mut rng = Rng::stream(seed, "undo");
+    if !rng.chance(70) {
+        return Vec::new();
+    }
     let times = UndoTimes {
         keep_ms: rng.pick(&[700, 2000, 6000, 600_000]),
         hour_ms: rng.pick(&[400, 1500, 5000]),
@@ -88,6 +92,12 @@ pub(crate) fn has_owners(seed: u64) -> bool {
     Rng::stream(seed, "with owners").chance(50)
 }
 
+/// Returns whether a node in the run of a seed has an undo file.
+pub(crate) fn has_undo(seed: u64) -> bool {
+    let nodes = options(&mut Rng::stream(seed, "life")).nodes;
+    undo_files(seed, nodes).iter().any(Option::is_some)
+}
+
 /// Runs a seed with only the first `variations` variations, so that a seed from `regressions.txt`
 /// repeats the run that failed.
 fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
@@ -110,9 +120,8 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     options.owners = variations >= 5 && has_owners(seed);
     let mut owners = Rng::stream(seed, "life of owners");
     options.early |= options.owners && owners.chance(15);
-    let mut undo = Rng::stream(seed, "undo");
-    if variations >= 8 && undo.chance(70) {
-        options.undo = undo_files(&mut undo, options.nodes);
+    if variations >= 8 {
+        options.undo = undo_files(seed, options.nodes);
     }
     let mut c = Cluster::new(seed, options);
     // The resource then stays at level 1, without write leases and reservations.

@@ -183,6 +183,9 @@ impl Site {
     /// Starts a rewind that dies at its first write to a file, when it has locked the volume.
     fn interrupt_rewind(&self) -> Outcome {
         self.try_on_primary("replctl mark earlier --timeout 10")?;
+        if self.has_failover {
+            self.try_on_primary("replctl service stop --timeout 10")?;
+        }
         // The rewind names the loss of the writes after the mark.
         self.try_on_primary(
             "prlimit --fsize=0 --core=0 replctl rewind --to earlier --yes --timeout 20",

@@ -10,8 +10,8 @@
 pub(crate) mod backups;
 pub(crate) mod faults;
 pub(crate) mod load;
-pub(crate) mod rewinds;
 pub(crate) mod points;
+pub(crate) mod rewinds;
 #[cfg(test)]
 mod tests;
 

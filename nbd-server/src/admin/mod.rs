@@ -42,8 +42,8 @@ pub(crate) mod votes;
 
 pub(crate) use advice::Advice;
 pub use catalogue::Code;
-pub(crate) use catalogue::rewinds;
 pub(crate) use catalogue::points::{explain_undo_fault, undo_findings};
+pub(crate) use catalogue::rewinds;
 pub(crate) use catalogue::{backups, faults, load};
 pub(crate) use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};

@@ -288,7 +288,9 @@ pub(super) const UNDO: Section = Section {
         Key {
             name: "keep",
             about: "Points older than this are erased. A full file drops points earlier.",
-            values: Values::Described("a whole number with `d`, `h`, `m` or `s`, up to `\"3650d\"`"),
+            values: Values::Described(
+                "a whole number with `d`, `h`, `m` or `s`, up to `\"3650d\"`",
+            ),
             unset: Unset::Literal("\"14d\""),
         },
     ],

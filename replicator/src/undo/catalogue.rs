@@ -77,7 +77,7 @@ pub(super) fn superblock(files: &mut impl NodeFiles) -> Result<Superblock, MetaE
 }
 
 /// The points of one node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Catalogue {
     /// One point for each record, in the order of the records.
     pub points: Vec<Point>,

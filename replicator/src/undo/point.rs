@@ -57,6 +57,24 @@ layout!(Point: 512 {
 const _: () = assert!(Point::BYTES * POINTS_PER_BLOCK as usize == BLOCK_BYTES);
 
 impl Point {
+    /// Returns a point that has only its labels, and no place in a file yet.
+    #[must_use]
+    pub fn labelled(record: RecordId, time: UnixMs) -> Self {
+        Self {
+            record,
+            time,
+            made_at: time,
+            bookmark: None,
+            follows_gap: false,
+            ring: RingId::Recent,
+            sizes: [0; VOLUMES_MAX],
+            generation: Generation(0),
+            number: 0,
+            position: 0,
+            chain: 0,
+        }
+    }
+
     /// Writes the entry into its block of the table, which must be zeroed there.
     pub(crate) fn encode(&self, block: &mut [u8]) {
         let at = (self.number % POINTS_PER_BLOCK) as usize * Self::BYTES;

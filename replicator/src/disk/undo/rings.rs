@@ -164,17 +164,11 @@ impl<B: Buffer> Rings<B> {
 
     fn point(&self, ring: RingId, state: State<'_>, now: Time) -> Point {
         Point {
-            record: state.record,
-            time: self.header.written_time,
             made_at: self.clock.at(now),
-            bookmark: None,
-            follows_gap: false,
             ring,
             sizes: std::array::from_fn(|slot| state.volumes.bytes(VolumeId(slot as u16))),
             generation: self.header.generation,
-            number: 0,
-            position: 0,
-            chain: 0,
+            ..Point::labelled(state.record, self.header.written_time)
         }
     }
 

@@ -1,3 +1,5 @@
+use replicator::types::{Epoch, RecordId, Seq};
+
 use super::*;
 
 /// Central Europe. On 2026-03-29 it skips 02:00 to 03:00, and on 2026-10-25 it repeats that hour.
@@ -18,6 +20,29 @@ fn ms(time: &str) -> UnixMs {
 
 fn when(text: &str) -> When {
     text.parse().unwrap()
+}
+
+/// Returns the points 1.1, 1.2 and so on, from their local times on the day of [`noon`]. A mark's
+/// name may follow the time.
+fn catalogue(lines: &[&str]) -> Catalogue {
+    let point = |(seq, line): (u64, &&str)| {
+        let (time, name) = line.split_once(' ').unwrap_or((line, ""));
+        let record = RecordId {
+            epoch: Epoch(1),
+            seq: Seq(seq),
+        };
+        let mut point = Point::labelled(record, ms(&format!("2026-01-10T{time}+01:00")));
+        point.bookmark = name.parse().ok();
+        point
+    };
+    Catalogue {
+        points: (1..).zip(lines).map(point).collect(),
+        ..Catalogue::default()
+    }
+}
+
+fn choose(catalogue: &Catalogue, text: &str) -> Result<u64, NoPoint> {
+    Ok(when(text).choose(catalogue, &noon())?.point.record.seq.0)
 }
 
 #[test]
@@ -77,4 +102,90 @@ fn a_time_in_a_daylight_saving_change_is_refused_with_choices_that_work() {
         when("02:30").time(&between),
         Ok(Some(ms("2026-10-25T00:30Z")))
     );
+}
+
+#[test]
+fn words_select_the_last_point_before_their_time() {
+    let points = catalogue(&["10:00", "10:14:58 upgrade", "10:15", "11:00"]);
+    for (text, seq) in [
+        ("10:15", 2),
+        ("10:15:01", 3),
+        ("upgrade", 2),
+        ("1.3", 3),
+        ("now", 4),
+    ] {
+        assert_eq!(choose(&points, text), Ok(seq), "{text}");
+    }
+    for text in ["10:00", "1.5", "2.3", "Upgrade", "-999years"] {
+        assert!(
+            matches!(choose(&points, text), Err(NoPoint::Missing(_))),
+            "{text}"
+        );
+    }
+    assert!(matches!(
+        choose(&points, "today 13:00"),
+        Err(NoPoint::Unclear(_))
+    ));
+}
+
+#[test]
+fn ambiguous_words_are_refused_with_the_records() {
+    let points = catalogue(&["10:00 twice", "10:20 latest", "10:10 twice", "10:30"]);
+    for (text, expected) in [
+        ("10:15", ["set back", "1.1 (", "1.3 ("]),
+        ("twice", ["2 marks", "1.1 (", "1.3 ("]),
+        ("latest", ["both", "1.2 (", "1.4 ("]),
+    ] {
+        let refusal = choose(&points, text).unwrap_err().to_string();
+        assert!(
+            expected.iter().all(|part| refusal.contains(part)),
+            "{refusal}"
+        );
+    }
+}
+
+#[test]
+fn every_label_selects_its_point_in_another_zone() {
+    let times = [
+        "09:00",
+        "09:00:00.001",
+        "09:30",
+        "09:30",
+        "10:20",
+        "10:10",
+        "10:30",
+        "15:00",
+    ];
+    let points = catalogue(&times);
+    let printer = Clock {
+        zone: TimeZone::UTC,
+        ..noon()
+    };
+    for point in &points.points {
+        let label = printer.label(&points, point);
+        assert_eq!(choose(&points, &label), Ok(point.record.seq.0), "{label}");
+    }
+    assert_eq!(
+        printer.label(&points, &points.points[0]),
+        "2026-01-10 08:00:00.000 UTC"
+    );
+}
+
+#[test]
+fn a_time_in_a_gap_or_after_the_newest_point_is_flagged() {
+    let mut points = catalogue(&["09:00", "10:00", "11:00"]);
+    points.points[2].follows_gap = true;
+    for (text, expected) in [
+        ("09:30", (false, false)),
+        ("10:00:00.000", (false, false)),
+        ("10:30", (true, false)),
+        ("11:30", (false, true)),
+    ] {
+        let chosen = when(text).choose(&points, &noon()).unwrap();
+        assert_eq!(
+            (chosen.gap.is_some(), chosen.is_past_newest),
+            expected,
+            "{text}"
+        );
+    }
 }
