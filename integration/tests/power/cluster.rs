@@ -132,6 +132,8 @@ impl Node {
         let (control_end, data_end) = channel::connect().expect("an eventfd");
         let config = config(me);
         let params = Params {
+            undo: None,
+            obsolete_undo: None,
             journal: Some(path("journal")),
             meta: path("meta"),
             places: BackingFiles::fixed(
