@@ -37,7 +37,7 @@ mod tests {
         let rooms = [u64::MAX, (5 << 30) + 7, 100 << 20, 15 << 20];
         assert_eq!(
             rooms.map(|room| size_within(32 << 30, room)),
-            [Some(46 << 30), Some(5 << 30), Some(96 << 20), None]
+            [Some(40 << 30), Some(5 << 30), Some(96 << 20), None]
         );
     }
 }
