@@ -308,7 +308,7 @@ fn marks_reach_every_node_and_the_wrong_host_names_the_right_one() {
     expect(&scene, A, "rewind --abandon", 1, "no rewind is unfinished");
     assert_eq!(
         scene
-            .ctl_with_input(A, &["mark", "after rewind 9 (volumes 0)"], "")
+            .ctl_with_input(A, &["mark", "after rewind 9 (volume slots 0)"], "")
             .0,
         2
     );

@@ -15,7 +15,7 @@ use replicator::internal::undo::{BOOKMARK_LEVEL, Bookmark, Point};
 
 use super::local;
 use super::trail::Entry;
-use super::when::Clock;
+use super::when::{Clock, When};
 use crate::Failure;
 use crate::output::print;
 use crate::send::send;
@@ -37,6 +37,14 @@ pub(crate) fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), F
     let (name, timeout) = (args.name, Duration::from_secs(args.timeout));
     if Entry::parse(name.as_str()).is_some() {
         let text = "names of this form belong to replctl rewind: choose another name";
+        return Err(Failure::Usage(text.to_owned()));
+    }
+    if name
+        .as_str()
+        .parse::<When>()
+        .is_ok_and(|words| words.has_meaning(&Clock::system()))
+    {
+        let text = "--at and --to would read this name as a time or a record: add a word to it";
         return Err(Failure::Usage(text.to_owned()));
     }
     let keepers = config
@@ -78,7 +86,19 @@ pub(crate) fn set(
     timeout: Duration,
 ) -> Result<Point, Failure> {
     sync_volumes(node, timeout)?;
-    make_point(config, node, name, timeout)
+    let point = make_point(config, node, name, timeout)?;
+    // A rewind may have begun during the sync.
+    refuse_half_rewound(&report_of(node)?).map(|()| point)
+}
+
+/// A half rewound volume is no state to return to, and must not replace a good backup.
+fn refuse_half_rewound(report: &Report) -> Result<(), Failure> {
+    report.rewinds().next().map_or(Ok(()), |lease| {
+        Err(Failure::Failed(format!(
+            "{} is in the middle of a rewind: replctl status shows how to finish or abandon that",
+            lease.volume
+        )))
+    })
 }
 
 /// Like [`set`], without the sync.
@@ -144,7 +164,9 @@ pub(super) fn ready_primary(node: &Node) -> Result<Report, Failure> {
 
 /// Writes out the caches of the file systems that this host has mounted from the volumes.
 fn sync_volumes(node: &Node, timeout: Duration) -> Result<(), Failure> {
-    for lease in ready_primary(node)?.write_leases {
+    let report = ready_primary(node)?;
+    refuse_half_rewound(&report)?;
+    for lease in report.write_leases {
         if let Some(owner) = lease.owner.filter(|owner| *owner != node.name)
             && lease.connected == Some(true)
         {

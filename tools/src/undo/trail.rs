@@ -4,10 +4,10 @@
 //! Each run sets one mark between its locks and its first write, and one before it unlocks:
 //!
 //! ```text
-//! before rewind 7 to record 120 (volumes 0 1)
-//! before rewind 10 to record 95 (volumes 0* 1* 2)    a star: the volume was half rewound already
-//! before rewind 13 to its start (volumes 0* 1* 2*)
-//! after rewind 13 (volumes 0 1 2)
+//! before rewind 7 to record 120 (volume slots 0 1)
+//! before rewind 10 to record 95 (volume slots 0* 1* 2)    a star: half rewound already
+//! before rewind 13 to its start (volume slots 0* 1* 2*)
+//! after rewind 13 (volume slots 0 1 2)
 //! ```
 
 use std::fmt;
@@ -44,7 +44,7 @@ impl fmt::Display for Entry {
             Some(Goal::Start) => write!(f, "before rewind {run} to its start")?,
             None => write!(f, "after rewind {run}")?,
         }
-        f.write_str(" (volumes")?;
+        f.write_str(" (volume slots")?;
         for (volume, is_partial) in &self.volumes {
             write!(f, " {}{}", volume.0, if *is_partial { "*" } else { "" })?;
         }
@@ -54,7 +54,7 @@ impl fmt::Display for Entry {
 
 impl Entry {
     pub(super) fn parse(name: &str) -> Option<Self> {
-        let (head, volumes) = name.strip_suffix(')')?.split_once(" (volumes ")?;
+        let (head, volumes) = name.strip_suffix(')')?.split_once(" (volume slots ")?;
         let (run, goal) = match Vec::from_iter(head.split(' '))[..] {
             ["before", "rewind", run, "to", "record", seq] => {
                 (run, Some(Goal::Record(Seq(seq.parse().ok()?))))
@@ -77,6 +77,20 @@ impl Entry {
     pub(super) fn bookmark(&self) -> Bookmark {
         self.to_string().parse().expect("all slots fit into a name")
     }
+}
+
+/// Whether a rewind had begun and not ended at `point`, as far as this node's marks show it.
+pub(super) fn is_mid_rewind(points: &[Point], point: &Point) -> bool {
+    let earlier = points.iter().rev().skip_while(|p| p.record != point.record);
+    for other in earlier {
+        match other.bookmark.and_then(|name| Entry::parse(name.as_str())) {
+            Some(entry) if other == point => return entry.volumes.iter().any(|(_, half)| *half),
+            Some(entry) => return entry.goal.is_some(),
+            None if other.follows_gap => break,
+            None => {}
+        }
+    }
+    false
 }
 
 /// The state of a locked volume, as far as this node's marks show it.
@@ -145,9 +159,9 @@ mod tests {
 
     #[test]
     fn a_lock_is_never_attributed_to_a_rewind_that_may_have_ended() {
-        let first = "before rewind 7 to record 5 (volumes 0)";
-        let second = "before rewind 9 to record 5 (volumes 0* 1)";
-        let end = "after rewind 7 (volumes 0)";
+        let first = "before rewind 7 to record 5 (volume slots 0)";
+        let second = "before rewind 9 to record 5 (volume slots 0* 1)";
+        let end = "after rewind 7 (volume slots 0)";
         let goal = Goal::Record(Seq(5));
         let begun = |start| Progress::Begun { goal, start };
         let cases: [(&[&str], u16, u32, Progress); 12] = [

@@ -123,6 +123,9 @@ impl When {
                     "{self} is in the future: it is now {}. For the newest point, use latest",
                     clock.time(clock.now())
                 )),
+                None if self.0.starts_with(['“', '„', '‘']) => NoPoint::Unclear(format!(
+                    "{self} has curly quotes, which the shell does not remove: type straight ones"
+                )),
                 None => NoPoint::Missing(format!(
                     "{self} is not a time, and this node has no such mark or record. Times look \
                      like 10:15, '2026-03-01 10:15:30' or '10m ago'; replctl undo lists the marks"
@@ -131,6 +134,15 @@ impl When {
             1 => Ok(found.remove(0)),
             _ => Err(self.ambiguous(&found, clock)),
         }
+    }
+
+    /// Returns whether the words could select a point even if no mark had them as its name.
+    pub(crate) fn has_meaning(&self, clock: &Clock) -> bool {
+        let is_number = |text: &str| text.parse::<u64>().is_ok();
+        let record = self.0.split_once('.');
+        self.is_latest()
+            || self.time(clock) != Ok(None)
+            || record.is_some_and(|(epoch, seq)| is_number(epoch) && is_number(seq))
     }
 
     /// Returns whether the words ask for the newest point.
@@ -296,7 +308,11 @@ impl Clock {
         let age = humantime::format_duration(std::time::Duration::from_secs(age_s));
         let mark = (point.bookmark).map(|name| format!(", mark {}", quoted(name.as_str())));
         let label = self.label(catalogue, point);
-        format!("{label} ({age} ago{})", mark.unwrap_or_default())
+        let warning = match super::trail::is_mid_rewind(&catalogue.points, point) {
+            true => ", in the middle of a rewind",
+            false => "",
+        };
+        format!("{label} ({age} ago{}{warning})", mark.unwrap_or_default())
     }
 
     /// Parses `[DAY] TIME [ZONE]` in lower case. Without a day, the time is its last occurrence.

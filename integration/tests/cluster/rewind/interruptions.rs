@@ -14,6 +14,9 @@ const DATA: Range<usize> = 0..8 * BLOCK;
 fn marked() -> (Scene, [Vec<u8>; 2]) {
     let mut scene = serving(spec(1, 16));
     let good = change(&scene, A, DATA, 1);
+    for line in ["mark latest", "mark 10:15", "mark 1.5"] {
+        expect(&scene, A, line, 2, "as a time or a record");
+    }
     expect(&scene, A, "mark good", 0, "is set");
     await_points(&mut scene, B, |points| {
         points.iter().any(|p| is_named(p, "good"))
@@ -75,6 +78,9 @@ fn a_command_that_is_killed_at_any_step_is_finished_or_abandoned() {
             expect(&scene, A, abandon, 1, "too late");
         }
         assert!(VOLUMES.iter().any(|volume| is_locked(&scene, A, volume)));
+        for line in ["mark half", "backup -- true"] {
+            expect(&scene, A, line, 1, "in the middle of a rewind");
+        }
         expect(&scene, A, remedy, 0, "");
         assert!(
             images(&scene, A) == expected && !has_file(&scene, A),

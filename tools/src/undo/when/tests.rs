@@ -189,3 +189,22 @@ fn a_time_in_a_gap_or_after_the_newest_point_is_flagged() {
         );
     }
 }
+
+#[test]
+fn a_point_between_the_marks_of_a_rewind_is_described_as_such() {
+    let found = catalogue(&[
+        "10:00",
+        "10:01 before rewind 1 to record 1 (volume slots 0)",
+        "10:02",
+        "10:03 after rewind 1 (volume slots 0)",
+        "10:04",
+    ]);
+    let warns = |point| noon().describe(&found, point).contains("middle");
+    assert!(
+        found
+            .points
+            .iter()
+            .map(warns)
+            .eq([false, false, true, false, false])
+    );
+}
