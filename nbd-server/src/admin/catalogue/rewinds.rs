@@ -37,7 +37,7 @@ pub(crate) fn unfinished(
             ));
         }
         let abandon = step(
-            "only if the rewind is not wanted, abandon it",
+            "only if the rewind is not wanted, or no host can finish it, abandon it",
             "rewind --abandon",
         );
         let loss = format!("the file systems, if {host} lacks the mark from before the rewind");
