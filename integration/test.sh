@@ -6,7 +6,7 @@
 # wait for leases, disks and guests.
 #
 #   integration/test.sh            the default run, which is the same for every commit
-#   integration/test.sh ci         the default run, then service, two-hosts and upgrade
+#   integration/test.sh ci         the default run, then service, service-rewind, two-hosts and upgrade
 #   integration/test.sh all        every part, with SWEEP=all unless SWEEP is set
 #   integration/test.sh PART...    only these parts
 #
@@ -14,7 +14,7 @@
 #
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
 #   flips filesystems compare postgres resync released released-final full devices alone attach
-#   volume-use slow-link web-move
+#   volume-use slow-link web-move undo undo-list
 #   leftovers metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker
 #   soak kernel mount mount-faults mount-6.12 mount-faults-6.12
 #   oldest package recovery diagnosis backup operate from-drbd vendors
@@ -23,7 +23,7 @@
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
 #   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk
-#   service service-kernel service-rewind placement protect
+#   service service-kernel service-rewind placement protect points luks
 #
 # Environment variables:
 #
@@ -276,7 +276,7 @@ alone=(pbx pbx-pacemaker from-drbd service service-rewind placement protect aste
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
 # The default run leaves these parts out, and "ci" adds some of them.
 slow=(service service-rewind placement protect asterisk pair released-0.2 "${guests[@]}")
-ci_adds=(two-hosts upgrade service)
+ci_adds=(two-hosts upgrade service service-rewind)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # A script that no list names joins the default run, so that no test can be forgotten.

@@ -234,7 +234,7 @@ fn run_node(
     let data = node.role == NodeRole::Data;
     let undo = config.undo_file(node);
     let params = data_thread::Params {
-        obsolete_undo: (data && undo.is_none()).then(|| config.undo_path(node)),
+        obsolete_undo: config.obsolete_undo_path(node).filter(|_| data),
         undo,
         journal: data.then(|| node.journal_path()),
         meta,

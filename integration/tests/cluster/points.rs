@@ -25,8 +25,11 @@ fn contents(round: u64) -> Vec<u8> {
 
 /// Sets a mark, and waits until A and B have written it back.
 fn mark(scene: &mut Scene, name: &str) {
-    scene.cluster.expect_done(A, &["mark", name]).unwrap();
-    let committed = scene.cluster.status(A).unwrap().seq.committed;
+    scene
+        .cluster
+        .expect_done(A, &["mark", name])
+        .expect("a mark");
+    let committed = scene.cluster.status(A).expect("a status").seq.committed;
     scene.await_status(B, "the mark is applied", |s| s.seq.applied >= committed);
 }
 
@@ -39,7 +42,10 @@ fn scene(undo_size: &str) -> Scene {
     });
     for node in [A, B] {
         // This returns once the node has its undo file.
-        scene.cluster.expect_done(node, &["adjust"]).unwrap();
+        scene
+            .cluster
+            .expect_done(node, &["adjust"])
+            .expect("adjusted");
     }
     let has_marks = |cluster: &mut Cluster| {
         Ok(cluster
@@ -49,11 +55,11 @@ fn scene(undo_size: &str) -> Scene {
     scene
         .cluster
         .wait("the newest feature level", BOUND, has_marks)
-        .unwrap();
+        .expect("it succeeds");
     scene
         .open(A, "db")
         .write_at(0, &contents(1), false)
-        .unwrap();
+        .expect("it succeeds");
     mark(&mut scene, "first");
     // A write-back begins only when the previous one's point is offered (U3).
     mark(&mut scene, "second");
@@ -68,12 +74,16 @@ struct Served {
 
 impl Served {
     fn start(scene: &Scene, node: usize) -> Self {
-        let (cluster, dir) = (&scene.cluster, tempfile::tempdir().unwrap());
+        let (cluster, dir) = (&scene.cluster, tempfile::tempdir().expect("a directory"));
         let mut command = Command::new(&cluster.programs().replctl);
         command.arg("--config").arg(cluster.config());
         command.args(["--node", cluster.name(node), "serve-point", "db", "first"]);
-        let log = File::create(dir.path().join("log")).unwrap();
-        let process = command.arg(dir.path()).stderr(log).spawn().unwrap();
+        let log = File::create(dir.path().join("log")).expect("a log");
+        let process = command
+            .arg(dir.path())
+            .stderr(log)
+            .spawn()
+            .expect("the server starts");
         let served = Self { process, dir };
         let listens = || unix::listens(&served.dir.path().join("nbd.sock"));
         let waited = child::wait(&served.process, BOUND, listens);
@@ -82,11 +92,11 @@ impl Served {
     }
 
     fn open(&self) -> Client {
-        Client::connect(&Uri::unix("db", self.dir.path().join("nbd.sock"))).unwrap()
+        Client::connect(&Uri::unix("db", self.dir.path().join("nbd.sock"))).expect("connected")
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.dir.path().join("log")).unwrap()
+        fs::read_to_string(self.dir.path().join("log")).expect("a log")
     }
 
     /// Returns `None` for EIO.

@@ -204,6 +204,26 @@ fn points_survive_a_stop_and_a_kill_but_not_a_start_without_undo() {
 }
 
 #[test]
+fn files_with_old_data_are_removed_at_the_start_or_named_by_check() {
+    let mut scene = scene(1, UNDO);
+    oldest_ms(&mut scene, 0);
+    scene.cluster.terminate(0).expect("stopped");
+    let dir = scene.cluster.dir().display();
+    edit(
+        &scene,
+        "[[node]]\n",
+        &format!("[[node]]\nundo_dir = \"{dir}\"\n"),
+    );
+    scene.cluster.start(0).expect("started");
+    oldest_ms(&mut scene, 0);
+    assert!(!file(&scene, 0).exists());
+
+    fs::write(scene.cluster.dir().join("pbx@pbx-a.undo.rewind"), "").expect("written");
+    let checked = scene.cluster.ctl(0, &["check"], BOUND).expect("it runs");
+    assert!(checked.stdout.contains("undo.rewind"), "{}", checked.stdout);
+}
+
+#[test]
 fn expired_data_leaves_the_file_and_its_space_stays_reserved() {
     let mut scene = scene(1, &format!("{UNDO}keep = \"1d\"\n"));
     let (path, secret) = (file(&scene, 0), b"recorded".repeat(512));

@@ -49,6 +49,15 @@ impl Config {
     pub fn undo_path(&self, node: &Node) -> PathBuf {
         node.undo_path()
     }
+
+    /// Returns the place where an earlier config may have left an undo file with old data.
+    #[doc(hidden)]
+    pub fn obsolete_undo_path(&self, node: &Node) -> Option<PathBuf> {
+        match self.undo_file(node) {
+            Some(file) => Some(node.data_dir.join(FILE_NAME)).filter(|path| *path != file.path),
+            None => Some(node.undo_path()),
+        }
+    }
 }
 
 impl Node {

@@ -10,6 +10,7 @@ use replicator::internal::undo::survivable_bytes;
 use super::{Finding, fail, pass, warning};
 use crate::explain::Code;
 use crate::on_disk;
+use crate::undo::rewind;
 use crate::undo::sizing::size_to_survive;
 use crate::undo::when::Clock;
 
@@ -39,6 +40,18 @@ pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Ve
     let replaced = running.and_then(|undo| undo.path.as_deref()).map(Path::new);
     if is_examined && let Some((code, text)) = file.obstacle(node, replaced) {
         findings.push(fail(WHAT, code, text));
+    }
+    let is_over = report.is_some_and(|report| report.rewinds().next().is_none());
+    if is_examined
+        && is_over
+        && let Some(path) = rewind::file_of(config, node)
+    {
+        let text = format!(
+            "{} is left from an interrupted rewind, and its old data never expires: if replctl \
+             status --all shows no rewind, delete the file",
+            path.display()
+        );
+        findings.push(warning(WHAT, Code::Rewinding, text));
     }
     findings.push(reach(&file, on_disk::volumes(config, node).sizes().sum()));
     findings

@@ -82,10 +82,13 @@ impl Names {
         }
     }
 
-    pub(super) fn remove_all(&self) -> io::Result<()> {
+    pub(super) fn existing(&self) -> impl Iterator<Item = &PathBuf> {
         let all = [&self.new, &self.ready, &self.written].into_iter();
         all.filter(|path| path.exists())
-            .try_for_each(|path| durable::remove(path))
+    }
+
+    pub(super) fn remove_all(&self) -> io::Result<()> {
+        self.existing().try_for_each(|path| durable::remove(path))
     }
 }
 

@@ -10,6 +10,7 @@ mod plan;
 mod site;
 mod steps;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
@@ -18,7 +19,7 @@ use nbd_server::admin::client::report_of;
 use nbd_server::config::{Config, Node};
 
 use self::differences::Differences;
-use self::file::{Header, Reader};
+use self::file::{Header, Names, Reader};
 use self::plan::{Part, Plan, Planner};
 use self::site::Site;
 use self::steps::Rest;
@@ -116,6 +117,14 @@ pub(crate) fn run(
     }
     let owes_start = left.is_some_and(|(header, _)| header.starts_service);
     carry_out(site, &report, &plan, stops_service, owes_start)
+}
+
+/// Returns the file of a running or interrupted rewind on this host.
+pub(crate) fn file_of(config: &Config, node: &Node) -> Option<PathBuf> {
+    Names::beside(&config.undo_path(node))
+        .existing()
+        .next()
+        .cloned()
 }
 
 /// Returns this host's rewind file, if it can still be used. Deletes one that never can.
