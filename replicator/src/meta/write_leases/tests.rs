@@ -38,11 +38,18 @@ fn the_encoding_matches_the_golden_bytes() {
 
 #[test]
 fn impossible_leases_are_rejected() {
-    for (what, at, byte) in [("an unknown state", 11, 0xc0), ("no number", 12, 0)] {
-        let mut bytes = encoded(&example());
-        bytes[at] = byte;
-        assert_eq!(WriteLeases::read(&bytes), None, "{what}");
-    }
+    let mut bytes = encoded(&example());
+    bytes[12] = 0;
+    assert_eq!(WriteLeases::read(&bytes), None, "no number");
+}
+
+#[test]
+fn the_fourth_state_is_a_rewind() {
+    let mut bytes = encoded(&example());
+    bytes[11] = 0xc0;
+    let table = WriteLeases::read(&bytes).unwrap();
+    assert!(table.get(VolumeId(0)).is_rewinding());
+    assert_eq!(encoded(&table), bytes);
 }
 
 #[test]
