@@ -68,6 +68,8 @@ pub(crate) struct Damage {
     pub(crate) fatal: bool,
     /// Checksum pages were corrupted or lost.
     pub(crate) sums: bool,
+    /// An invalidation has begun, which first forgets the checksums of unapplied blocks (C4).
+    pub(crate) forgot_sums: bool,
     /// A disk operation has failed, so the node may stop serving.
     pub(crate) may_fail: bool,
     /// A flush has failed during a merge. The node may stop serving only if its journal then fills.

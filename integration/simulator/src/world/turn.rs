@@ -258,7 +258,10 @@ impl Cluster {
                 conn,
                 reason,
                 stand_alone,
-            } => self.drop_connection(node, conn, &reason, stand_alone),
+            } => {
+                self.nodes[node].damage.forgot_sums |= reason == DropReason::Renewed;
+                self.drop_connection(node, conn, &reason, stand_alone);
+            }
             Output::Reach { peer, wanted } => {
                 let n = &mut self.nodes[node];
                 n.wanted[n.numbering.index(peer)] = wanted;

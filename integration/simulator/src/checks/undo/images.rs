@@ -64,7 +64,9 @@ impl Reader {
     pub(crate) fn check_error(&self, n: &Node, error: &PointError) {
         let is_explained = match error {
             PointError::BadBlock(block) => {
-                n.damage.sums || n.disks.stores[self.volume].was_corrupted(*block)
+                n.damage.sums
+                    || n.damage.forgot_sums && n.resync.invalidating
+                    || n.disks.stores[self.volume].was_corrupted(*block)
             }
             // `Points` checks that the loss of the point has a cause.
             PointError::Withdrawn | PointError::Dropped => {
