@@ -114,7 +114,7 @@ fn adjust_adds_a_file_and_destroys_points_only_after_a_confirmation() {
         0,
         "check",
         exit::DONE,
-        &["not of all data", "64MiB"],
+        &["not of all data", "80MiB"],
     );
     expect(&scene, 0, "status --all", exit::DONE, &["of 32 MiB  14d"]);
 
