@@ -268,8 +268,6 @@ impl Operator<'_> {
         match done.code {
             0 => Ok(true),
             NO_SSH => Ok(false),
-            // The advice allows for this refusal, and its next step abandons the rewind.
-            1 if self.site.lost_undo == Some(host) && command.ends_with("--finish") => Ok(false),
             _ if has_hidden_fault => {
                 if self.site.consoles().contains(&host) {
                     self.console = host;

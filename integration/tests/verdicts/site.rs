@@ -29,8 +29,6 @@ pub(crate) struct Site {
     pub(crate) faults: Vec<Fault>,
     /// Whether the operator has told a node to go on without the others.
     pub(crate) has_forked: bool,
-    /// The host that has lost its points, and with them the file of any rewind.
-    pub(crate) lost_undo: Option<Node>,
     has_undo: bool,
     dir: PathBuf,
     machines: Vec<Init>,
@@ -44,7 +42,6 @@ impl Site {
             ledger: Ledger::default(),
             faults: Vec::new(),
             has_forked: false,
-            lost_undo: None,
             has_undo: plan.has_undo(),
             dir: machine::prepare(dir),
             machines: Vec::new(),

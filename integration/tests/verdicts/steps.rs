@@ -93,7 +93,7 @@ impl Site {
             Step::RestartInPlace(host) => self.try_on(host, "replctl restart"),
             Step::Maintenance(host) => self.try_on(host, "replctl maintenance on"),
             Step::StopService(host) => self.try_on(host, "replctl service stop --timeout 10"),
-            Step::UndoFails(host) => { self.lost_undo = Some(host); self.inject(Fault::NoUndoDir(host)); }
+            Step::UndoFails(host) => self.inject(Fault::NoUndoDir(host)),
             Step::InterruptRewind => self.interrupt_rewind()?,
             Step::RemoveFromWitness => self.try_on(
                 "pbx-w",
