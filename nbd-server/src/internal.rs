@@ -111,6 +111,10 @@ pub mod protection {
     pub use crate::node::protection::*;
 }
 
+pub mod rewind {
+    pub use crate::node::rewind::*;
+}
+
 pub mod sandbox {
     pub use crate::node::sandbox::inside::likely_cause;
 }

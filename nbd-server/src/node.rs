@@ -12,6 +12,7 @@ pub mod mounts;
 pub mod pacemaker;
 pub(crate) mod points;
 pub(crate) mod protection;
+pub(crate) mod rewind;
 pub mod running;
 pub mod sandbox;
 pub mod stores;

@@ -40,7 +40,7 @@ use site::Site;
 
 /// The seeds of a default run. They cover each layout with and without `auto-failover`,
 /// maintenance, and undo.
-const SAMPLE: &str = "256,25,122,139,52,53,6,7,1003,10004";
+const SAMPLE: &str = "256,25,122,139,52,53,6,7,1003,10003,10004";
 /// States mostly wait, so many more of them than processors can run at a time.
 const JOBS: usize = 10;
 /// The first argument of the process that runs one state in namespaces of its own.

@@ -117,6 +117,10 @@ pub struct WriteLeaseStatus {
     #[doc(hidden)]
     #[serde(default)]
     pub rewinding: bool,
+    /// Whether this node has the data to finish that rewind; null until it has looked.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub can_finish: Option<bool>,
 }
 
 /// A reservation for a restart, which keeps this node from voting for any other node.

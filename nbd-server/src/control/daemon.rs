@@ -138,7 +138,7 @@ struct Daemon {
     holds: Rc<Holds>,
     metrics: Metrics,
     peers: Rc<Peers>,
-    points: Points,
+    points: Rc<Points>,
     restarts: Rc<Restarts>,
     scrub: Rc<Scrub>,
     self_fence: Rc<SelfFence>,
@@ -180,7 +180,7 @@ impl Daemon {
             holds: Rc::new(Holds::load(&cx)),
             metrics: Metrics::new(),
             peers: Rc::new(Peers::new(&cx, &trust)),
-            points: Points::new(&cx),
+            points: Rc::new(Points::new(&cx)),
             restarts: Rc::new(Restarts::new(&cx, process)),
             scrub: Rc::new(Scrub::load(&cx)),
             self_fence: Rc::new(SelfFence::new(&cx, watchdog)),
@@ -251,6 +251,7 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.scrub).run());
         runtime::spawn(Rc::clone(&self.backups).follow_host());
         runtime::spawn(Rc::clone(&self.backups).follow_peers());
+        runtime::spawn(Rc::clone(&self.points).follow_rewinds());
         runtime::spawn(Rc::clone(&self.status).run());
         runtime::spawn(Rc::clone(&self.holds).run());
         runtime::spawn(Rc::clone(&self.siblings).run());

@@ -1,17 +1,27 @@
 //! Answers queries about this node's undo points. A worker thread reads them from the files.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use replicator::internal::undo::{Catalogue, PointError, RingId, UndoView};
+use replicator::write_lease::LeaseNumber;
 use tokio::sync::Mutex;
 
 use crate::admin::points::{Listing, Offer, READ_TIMEOUT, Ring, Wanted, entries};
+use crate::channel::Snapshot;
 use crate::control::common::Context;
 use crate::host::worker::Worker;
 use crate::node::points::Files;
+use crate::node::rewind::Names;
+use crate::node::rewind::trail::{self, Progress};
+
+/// The shortest pause between two looks at an unfinished rewind.
+const REWIND_PAUSE: Duration = Duration::from_millis(250);
+/// The pause is at least this many times as long as the look, so that it does not slow the rewind.
+const REWIND_PAUSE_FACTOR: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Points {
@@ -19,6 +29,8 @@ pub(super) struct Points {
     reader: Reader,
     /// The last listing. Reading another one costs up to 32 MiB of I/O.
     cached: RefCell<Option<Listing>>,
+    /// For each lease of an unfinished rewind, whether this node has the data to finish it.
+    rewinds: RefCell<BTreeMap<LeaseNumber, bool>>,
 }
 
 impl Points {
@@ -27,6 +39,7 @@ impl Points {
             cx: Rc::clone(cx),
             reader: Reader::default(),
             cached: RefCell::default(),
+            rewinds: RefCell::default(),
         }
     }
 
@@ -66,6 +79,61 @@ impl Points {
         let search = move |catalogue: &Catalogue| wanted.is_among(&entries(catalogue));
         matches!(self.cx.snapshot().undo, UndoView::Saving(_))
             && self.examine(search).await == Ok(Some(true))
+    }
+
+    /// Returns whether this node could finish the rewind that holds `lease`, if that is known.
+    pub(super) fn can_finish(&self, lease: LeaseNumber) -> Option<bool> {
+        self.rewinds.borrow().get(&lease).copied()
+    }
+
+    /// Keeps the answers of [`Self::can_finish`] up to date.
+    pub(super) async fn follow_rewinds(self: Rc<Self>) {
+        let (mut earlier, mut pause) = (self.cx.snapshot(), REWIND_PAUSE);
+        while !self.cx.is_stopping() {
+            tokio::time::sleep(pause).await;
+            let (view, began) = (self.cx.snapshot().view, Instant::now());
+            // The rewind's mark may be among the records that have no points yet.
+            if view.applied >= earlier.view.durable.min(view.durable) {
+                let answers = self.judge_rewinds(&earlier).await;
+                self.rewinds.replace(answers.unwrap_or_default());
+                earlier = self.cx.snapshot();
+            }
+            pause = REWIND_PAUSE.max(began.elapsed() * REWIND_PAUSE_FACTOR);
+        }
+    }
+
+    /// Returns `None` if there is no rewind, or if the disk does not answer.
+    async fn judge_rewinds(&self, snapshot: &Snapshot) -> Option<BTreeMap<LeaseNumber, bool>> {
+        let locks = Vec::from_iter(snapshot.volumes.iter().filter_map(|(volume, _)| {
+            let lease = snapshot.write_leases[usize::from(volume.0)]?;
+            lease.is_rewinding.then_some((volume, lease))
+        }));
+        if locks.is_empty() {
+            return None;
+        }
+        // The file of a host is out of date once another host has taken one of its leases.
+        let mut owners = locks.iter().map(|(_, lease)| lease.owner);
+        let is_owner = owners.all(|owner| owner.is_some_and(|id| usize::from(id.0) == self.cx.me));
+        let (config, node) = (self.cx.config(), self.cx.node());
+        let judge = move || {
+            let names = Names::beside(&config.undo_path(&node));
+            let has_file = is_owner && (names.ready.exists() || names.written.exists());
+            let load = || Catalogue::load(&mut Files::open(&config, &node).ok()?).ok();
+            let catalogue = (!has_file).then(load).flatten();
+            let points = catalogue.map(|found| found.points).unwrap_or_default();
+            BTreeMap::from_iter(locks.iter().map(|(volume, lease)| {
+                let progress = trail::progress(&points, *volume, lease.claim.number);
+                let has_point = progress.target(&points, *volume).is_some();
+                (
+                    lease.claim.number,
+                    has_file || has_point || progress == Progress::Over,
+                )
+            }))
+        };
+        self.reader
+            .run(&self.cx.worker, READ_TIMEOUT, judge)
+            .await
+            .ok()
     }
 
     /// Applies `look` to the catalogue. Returns `None` if the files have no valid one.

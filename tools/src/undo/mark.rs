@@ -10,11 +10,11 @@ use nbd_server::admin::{AdminError, ExitCode, Report, Role, Suspended};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Request;
 use nbd_server::internal::mounts::mount_points;
+use nbd_server::internal::rewind::trail::Entry;
 use nbd_server::shell::quoted;
 use replicator::internal::undo::{BOOKMARK_LEVEL, Bookmark, Point};
 
 use super::local;
-use super::trail::Entry;
 use super::when::{Clock, When};
 use crate::Failure;
 use crate::output::print;

@@ -10,5 +10,4 @@ pub(crate) mod rewind;
 mod select;
 pub(crate) mod serve;
 pub(crate) mod sizing;
-mod trail;
 pub(crate) mod when;

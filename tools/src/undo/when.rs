@@ -7,6 +7,7 @@ use std::str::FromStr;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
+use nbd_server::internal::rewind::trail;
 use nbd_server::shell::quoted;
 use replicator::internal::undo::{Catalogue, Point, UnixMs};
 
@@ -308,7 +309,7 @@ impl Clock {
         let age = humantime::format_duration(std::time::Duration::from_secs(age_s));
         let mark = (point.bookmark).map(|name| format!(", mark {}", quoted(name.as_str())));
         let label = self.label(catalogue, point);
-        let warning = match super::trail::is_mid_rewind(&catalogue.points, point) {
+        let warning = match trail::is_mid_rewind(&catalogue.points, point) {
             true => ", in the middle of a rewind",
             false => "",
         };

@@ -52,6 +52,26 @@ fn switch(scene: &Scene, from: usize, to: usize) {
     scene.promote(to);
 }
 
+fn await_can_finish(scene: &mut Scene, at: usize, expected: bool) {
+    await_report(scene, at, "the node has looked at the rewind", |report| {
+        let answers = report.rewinds().map(|lease| lease.can_finish);
+        answers.eq(VOLUMES.map(|_| Some(expected)))
+    });
+}
+
+/// Returns the first step that the verdict advises for the rewind.
+fn first_advice(scene: &Scene, at: usize) -> serde_json::Value {
+    let all = scene
+        .cluster
+        .ctl(at, &["status", "--all", "--json"], BOUND)
+        .expect("it runs");
+    let all: serde_json::Value = serde_json::from_str(&all.stdout).expect("JSON");
+    let causes = all["verdict"]["causes"].as_array().expect("causes");
+    let causes = Vec::from_iter(causes.iter().filter(|cause| cause["code"] == "rewinding"));
+    assert_eq!(causes.len(), 1, "{all}");
+    causes[0]["advice"][0].clone()
+}
+
 #[test]
 fn a_command_that_is_killed_at_any_step_is_finished_or_abandoned() {
     let (scene, good) = marked();
@@ -81,7 +101,8 @@ fn a_command_that_is_killed_at_any_step_is_finished_or_abandoned() {
         for line in ["mark half", "backup -- true"] {
             expect(&scene, A, line, 1, "in the middle of a rewind");
         }
-        expect(&scene, A, remedy, 0, "");
+        let words = if remedy == finish { "to undo this" } else { "" };
+        expect(&scene, A, remedy, 0, words);
         assert!(
             images(&scene, A) == expected && !has_file(&scene, A),
             "{step:?} {nth}"
@@ -145,15 +166,9 @@ fn a_new_primary_finishes_as_advised_and_the_old_file_is_never_applied() {
         r.health_reason.contains("--abandon on pbx-b")
     });
 
-    let all = scene
-        .cluster
-        .ctl(B, &["status", "--all", "--json"], BOUND)
-        .expect("it runs");
-    let all: serde_json::Value = serde_json::from_str(&all.stdout).expect("JSON");
-    let causes = all["verdict"]["causes"].as_array().expect("causes");
-    let causes = Vec::from_iter(causes.iter().filter(|cause| cause["code"] == "rewinding"));
-    let step = &causes[0]["advice"][0];
-    assert!(causes.len() == 1 && step["host"] == "pbx-b", "{all}");
+    await_can_finish(&mut scene, B, true);
+    let step = first_advice(&scene, B);
+    assert_eq!(step["host"], "pbx-b");
     let line = format!(
         "{} --node pbx-b",
         step["command"].as_str().expect("a command")
@@ -192,6 +207,7 @@ fn after_a_failover_the_old_host_finishes_from_its_file_or_the_new_one_abandons(
     rejoin(&mut scene, A, B);
     expect(&scene, A, "rewind --finish", 11, "pbx-b is Primary");
     switch(&scene, B, A);
+    await_can_finish(&mut scene, A, true);
     expect(&scene, A, "rewind --abandon", 2, "may stay half rewound");
     expect(&scene, A, "rewind --finish", 0, "rewound db, recordings");
     assert!(images(&scene, A) == good);
@@ -200,7 +216,20 @@ fn after_a_failover_the_old_host_finishes_from_its_file_or_the_new_one_abandons(
     switch(&scene, A, B);
     let bad = change(&scene, B, DATA, 3);
     fail_over(&mut scene, (B, A), REWIND, &good[0]);
-    expect(&scene, A, "rewind --yes --finish", 1, "the file of pbx-b");
+    expect(
+        &scene,
+        A,
+        "rewind --yes --finish",
+        1,
+        "neither the rewind's file",
+    );
+    await_can_finish(&mut scene, A, false);
+    await_can_finish(&mut scene, C, true);
+    let step = first_advice(&scene, A);
+    assert!(
+        step["command"].is_null() && step["text"].to_string().contains("pbx-c has it"),
+        "{step}"
+    );
     expect(
         &scene,
         A,

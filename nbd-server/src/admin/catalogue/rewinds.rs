@@ -5,11 +5,13 @@ use crate::admin::{Advice, Finding, Severity, WriteLeaseStatus};
 use crate::config::Config;
 
 /// Returns the finding if one of the leases belongs to a rewind. Without a Primary it has no
-/// advice, because only a Primary accepts the commands.
+/// advice, because only a Primary accepts the commands. `nodes` has the leases as each known node
+/// reports them.
 pub(crate) fn unfinished(
     config: &Config,
     leases: &[WriteLeaseStatus],
     primary: Option<&str>,
+    nodes: &[(&str, &[WriteLeaseStatus])],
 ) -> Option<Finding> {
     let locks = leases.iter().filter(|lease| lease.rewinding);
     let owner = locks
@@ -22,20 +24,37 @@ pub(crate) fn unfinished(
         "{} has begun a rewind, and until it ends clients are refused on {volumes}",
         owner.unwrap_or("a removed node")
     );
-    let remedy = format!(
-        "if it was interrupted, run replctl rewind --finish or replctl rewind --abandon on {}",
-        primary.unwrap_or("the next Primary")
-    );
+    let mut answers = nodes
+        .iter()
+        .map(|(name, own)| (*name, can_finish(leases, own)));
+    let is_stuck = primary.is_some_and(|host| answers.clone().any(|a| a == (host, Some(false))));
+    let able = answers.find_map(|(name, answer)| answer?.then_some(name));
+    let remedy = match primary.unwrap_or("the next Primary") {
+        host if is_stuck => format!(
+            "if it was interrupted, run replctl status --all, because {host} lacks the data to finish it"
+        ),
+        host => format!(
+            "if it was interrupted, run replctl rewind --finish or replctl rewind --abandon on {host}"
+        ),
+    };
     let steps = |host| {
         let step = |text, arguments| {
             Advice::replctl(config, host, text, arguments).confirmed(&config.resource)
         };
-        let mut finish = step("if the rewind no longer runs, finish it", "rewind --finish");
-        if owner != primary {
-            finish = finish.losing(format!(
+        let finish = step("if the rewind no longer runs, finish it", "rewind --finish");
+        let finish = if is_stuck {
+            without_data(
+                host,
+                able,
+                owner.filter(|owner| nodes.iter().all(|(name, _)| name != owner)),
+            )
+        } else if owner != primary {
+            finish.losing(format!(
                 "more changes than planned, if {host} has only an earlier point"
-            ));
-        }
+            ))
+        } else {
+            finish
+        };
         let abandon = step(
             "only if the rewind is not wanted, or no host can finish it, abandon it",
             "rewind --abandon",
@@ -49,4 +68,32 @@ pub(crate) fn unfinished(
         spares_service: true,
         ..finding.with_advice(primary.into_iter().flat_map(steps))
     })
+}
+
+/// Returns whether a node that reports the leases `own` can finish the rewind in `leases`.
+fn can_finish(leases: &[WriteLeaseStatus], own: &[WriteLeaseStatus]) -> Option<bool> {
+    let mut locks = leases.iter().filter(|lease| lease.rewinding);
+    locks.try_fold(true, |all, lock| {
+        let same = own.iter().find(|lease| lease.number == lock.number)?;
+        Some(same.can_finish? && all)
+    })
+}
+
+/// Advises a Primary that lacks the rewind's data. The node `able` has that data. `silent_owner`
+/// has begun the rewind, and its state is unknown.
+fn without_data(primary: &str, able: Option<&str>, silent_owner: Option<&str>) -> Advice {
+    let way = match (able, silent_owner) {
+        (Some(node), _) => {
+            format!("{node} has it: make that node the Primary, and finish it there")
+        }
+        (None, Some(node)) => format!(
+            "{node} may have it: make that node the Primary once it is up, and finish it there"
+        ),
+        (None, None) => {
+            "you can repeat it with replctl rewind --to and a point from replctl undo".to_owned()
+        }
+    };
+    let text =
+        format!("if the rewind no longer runs, {primary} lacks the data to finish it, but {way}");
+    Advice::manual(primary, text)
 }

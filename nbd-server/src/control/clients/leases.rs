@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use replicator::types::{RecordId, VOLUMES_MAX, VolumeId};
-use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
+use replicator::write_lease::{Claim, ClaimRefusal, LeaseNumber, TakeRefusal};
 use tokio::sync::oneshot;
 
 use super::Clients;
@@ -250,7 +250,11 @@ impl Clients {
     }
 
     /// Returns the leases for the status, sorted by volume.
-    pub(crate) fn lease_statuses(&self, snapshot: &Snapshot) -> Vec<WriteLeaseStatus> {
+    pub(crate) fn lease_statuses(
+        &self,
+        snapshot: &Snapshot,
+        can_finish: impl Fn(LeaseNumber) -> Option<bool>,
+    ) -> Vec<WriteLeaseStatus> {
         let has_clients = snapshot.view.serving || snapshot.view.serves_early();
         let leases = snapshot.volumes.iter().filter_map(|(id, volume)| {
             let lease = snapshot.write_leases[usize::from(id.0)]?;
@@ -261,6 +265,7 @@ impl Clients {
                 connected: has_clients.then_some(lease.is_connected),
                 known_record: lease.known_record(&snapshot.view).map(KnownRecord::of),
                 rewinding: lease.is_rewinding,
+                can_finish: can_finish(lease.claim.number),
             })
         });
         let mut leases: Vec<_> = leases.collect();

@@ -15,9 +15,11 @@ impl Daemon {
         self.siblings.complete(&mut status);
         let mut findings = self.scrub.findings(&status, snapshot);
         findings.extend(self.service.order_findings());
-        let write_leases = self.clients.lease_statuses(snapshot);
+        let can_finish = |lease| self.points.can_finish(lease);
+        let write_leases = self.clients.lease_statuses(snapshot, can_finish);
         let (config, primary) = (self.cx.config(), status.primary.as_deref());
-        findings.extend(rewinds::unfinished(&config, &write_leases, primary));
+        let own = [(status.node.as_str(), &write_leases[..])];
+        findings.extend(rewinds::unfinished(&config, &write_leases, primary, &own));
         findings.extend(self.backups.finding(&status));
         Report {
             write_leases,

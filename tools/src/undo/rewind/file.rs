@@ -6,11 +6,12 @@
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crc32fast::Hasher;
 use nbd_server::admin::lease::Lease;
 use nbd_server::internal::host::durable;
+use nbd_server::internal::rewind::Names;
 use serde::{Deserialize, Serialize};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
@@ -61,35 +62,6 @@ pub(super) struct Change<'a> {
     pub(super) bytes: u32,
     /// `None` for zeroes.
     pub(super) data: Option<&'a [u8]>,
-}
-
-/// The names of the file. A rename records each step durably.
-pub(super) struct Names {
-    /// The file is incomplete.
-    pub(super) new: PathBuf,
-    /// The file is complete, and its changes may be written.
-    pub(super) ready: PathBuf,
-    /// All changes are committed.
-    pub(super) written: PathBuf,
-}
-
-impl Names {
-    pub(super) fn beside(undo_file: &Path) -> Self {
-        Self {
-            new: undo_file.with_extension("rewind-new"),
-            ready: undo_file.with_extension("rewind"),
-            written: undo_file.with_extension("rewind-written"),
-        }
-    }
-
-    pub(super) fn existing(&self) -> impl Iterator<Item = &PathBuf> {
-        let all = [&self.new, &self.ready, &self.written].into_iter();
-        all.filter(|path| path.exists())
-    }
-
-    pub(super) fn remove_all(&self) -> io::Result<()> {
-        self.existing().try_for_each(|path| durable::remove(path))
-    }
 }
 
 pub(super) struct Writer {

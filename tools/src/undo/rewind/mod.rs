@@ -17,9 +17,10 @@ use clap::{ArgGroup, Args};
 use nbd_server::admin::Report;
 use nbd_server::admin::client::report_of;
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::rewind::Names;
 
 use self::differences::Differences;
-use self::file::{Header, Names, Reader};
+use self::file::{Header, Reader};
 use self::plan::{Part, Plan, Planner};
 use self::site::Site;
 use self::steps::Rest;

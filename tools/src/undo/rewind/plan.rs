@@ -1,6 +1,7 @@
 //! Decides which volume goes to which point, for `--to`, `--finish` and `--abandon`.
 
 use nbd_server::admin::{Report, VolumeStatus};
+use nbd_server::internal::rewind::trail::{self, Goal, Progress};
 use nbd_server::startup::superblock;
 use replicator::internal::undo::{Catalogue, Point};
 use replicator::meta::volumes::Volumes;
@@ -9,7 +10,6 @@ use replicator::write_lease::LeaseNumber;
 
 use super::site::Site;
 use crate::Failure;
-use crate::undo::trail::{self, Goal, Progress};
 use crate::undo::when::{Clock, NoPoint, When};
 use crate::undo::{local, others, select};
 
@@ -19,6 +19,8 @@ pub(super) struct Part {
     pub(super) id: VolumeId,
     /// The lease of an unfinished rewind, and how far that has come.
     pub(super) former: Option<(u32, Progress)>,
+    /// The point before the unfinished rewind, if this node has it.
+    pub(super) start: Option<Point>,
     /// `None` if the volume is only unlocked.
     pub(super) target: Option<Point>,
 }
@@ -145,14 +147,10 @@ impl<'a> Planner<'a> {
         let (mut parts, points) = (self.locked(), self.points());
         let mut last_goal = Goal::Start;
         for part in parts.iter_mut().filter(|part| part.is_partial()) {
-            let Some((_, Progress::Begun { goal, start })) = part.former else {
+            let Some((_, progress @ Progress::Begun { goal, .. })) = part.former else {
                 return Err(self.cannot_finish("the mark that names the rewind's point"));
             };
-            let target = match goal {
-                Goal::Record(seq) => points.iter().rfind(|point| point.record.seq <= seq),
-                Goal::Start => start.map(|at| &points[at]),
-            };
-            let target = target.filter(|point| point.sizes[usize::from(part.id.0)] > 0);
+            let target = progress.target(points, part.id);
             let target = target.ok_or_else(|| self.cannot_finish("the rewind's point"))?;
             (part.target, last_goal) = (Some(*target), goal);
         }
@@ -173,9 +171,7 @@ impl<'a> Planner<'a> {
             return Err(Failure::Failed(text.to_owned()));
         }
         for part in &mut parts {
-            if let Some((_, Progress::Begun { start, .. })) = part.former {
-                part.target = start.map(|at| self.points()[at]);
-            }
+            part.target = part.start;
         }
         Ok(self.plan(parts, Goal::Start))
     }
@@ -188,10 +184,12 @@ impl<'a> Planner<'a> {
             .rewinds()
             .find(|lease| lease.volume == volume.name);
         let progress = |number| trail::progress(self.points(), id, LeaseNumber(number));
+        let former = lease.map(|lease| (lease.number, progress(lease.number)));
         Part {
             name: volume.name.clone(),
             id,
-            former: lease.map(|lease| (lease.number, progress(lease.number))),
+            former,
+            start: former.and_then(|(_, progress)| progress.start(self.points()).copied()),
             target: None,
         }
     }
@@ -284,20 +282,10 @@ impl<'a> Planner<'a> {
 
     fn cannot_finish(&self, missing: &str) -> Failure {
         let here = &self.site.node.name;
-        let mut owners = self
-            .report
-            .rewinds()
-            .filter_map(|lease| lease.owner.as_ref());
-        let elsewhere = owners.find(|owner| *owner != here).map(|owner| {
-            format!(
-                " To use the file of {owner}, {}, and finish there.",
-                self.promotion(owner)
-            )
-        });
         Failure::Failed(format!(
-            "{here} has neither the rewind's file nor {missing}.{} To go on here, run replctl \
-             rewind --to with a point from replctl undo, or replctl rewind --abandon",
-            elsewhere.unwrap_or_default()
+            "{here} has neither the rewind's file nor {missing}. replctl status --all shows whether \
+             another node can finish it. To go on here, run replctl rewind --to with a point from \
+             replctl undo, or replctl rewind --abandon"
         ))
     }
 }

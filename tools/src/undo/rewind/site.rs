@@ -10,9 +10,9 @@ use nbd_server::admin::lease::Lease;
 use nbd_server::admin::{AdminError, ExitCode, Report};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::rewind::Names;
 use nbd_server::nbd::client::claim::{self, OpenError};
 
-use super::file::Names;
 use crate::Failure;
 use crate::send::send;
 

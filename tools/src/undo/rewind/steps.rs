@@ -9,6 +9,8 @@
 use nbd_server::admin::client::report_of;
 use nbd_server::admin::{AdminError, Report};
 use nbd_server::internal::host::durable;
+use nbd_server::internal::rewind::trail::{Entry, Goal};
+use replicator::internal::undo::Point;
 use replicator::types::VolumeId;
 use replicator::write_lease::LeaseNumber;
 
@@ -19,7 +21,6 @@ use super::site::Site;
 use super::{apply, clients};
 use crate::Failure;
 use crate::undo::mark;
-use crate::undo::trail::{Entry, Goal};
 
 /// Runs steps 1 and 2. `seen` is the report that the plan was made from. After a failure, only the
 /// volumes that were half rewound before stay locked, unless the node can no longer commit.
@@ -84,18 +85,33 @@ fn lock_and_copy(site: &Site<'_>, plan: &Plan, header: &mut Header) -> Result<()
             .collect(),
     };
     let present = mark::make_point(site.config, site.node, entry.bookmark(), site.timeout)?;
-    if plan.goal != Goal::Start && !plan.parts.iter().any(Part::is_partial) {
-        let names = Vec::from_iter(written.iter().map(|part| part.name.as_str())).join(" ");
-        header.outcome += &format!(
-            "to undo this, while replctl undo lists the mark: replctl rewind --to {} {names}\n",
-            present.record
-        );
+    if plan.goal != Goal::Start {
+        header.outcome += &way_back(&written, &present);
     }
     let mut differences = Differences::open(site, &plan.parts, Some(&present))?;
     differences.check_space(false)?;
     let mut file = Writer::create(&site.names, header).map_err(failed)?;
     differences.for_each("copying", |change, _| file.add(change).map_err(failed))?;
     file.publish(&site.names).map_err(failed)
+}
+
+/// Returns the commands that undo a run, whose own mark is `present`.
+fn way_back(written: &[&Part], present: &Point) -> String {
+    let before = |part: &Part| match part.is_partial() {
+        true => part.start.map(|point| point.record),
+        false => Some(present.record),
+    };
+    let line = |group: &[&Part]| {
+        let names = Vec::from_iter(group.iter().map(|part| part.name.as_str())).join(" ");
+        Some(format!(
+            "to undo this, while replctl undo lists the mark: replctl rewind --to {} {names}\n",
+            before(group[0])?
+        ))
+    };
+    written
+        .chunk_by(|a, b| before(a) == before(b))
+        .filter_map(line)
+        .collect()
 }
 
 /// How much of a run is left.

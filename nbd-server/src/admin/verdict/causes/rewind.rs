@@ -15,7 +15,12 @@ pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Option<Cause> 
     let report = primary
         .and_then(|name| survey.report(name))
         .or_else(newest)?;
-    let finding = rewinds::unfinished(survey.config, &report.write_leases, primary)?;
+    let nodes = Vec::from_iter(
+        survey
+            .reports()
+            .map(|r| (r.node.as_str(), &r.write_leases[..])),
+    );
+    let finding = rewinds::unfinished(survey.config, &report.write_leases, primary, &nodes)?;
     let urgency = primary.map_or(Urgency::Passing, |_| Urgency::First);
     Some(Cause::new(Code::Rewinding, None, urgency, finding.text).with(finding.advice))
 }

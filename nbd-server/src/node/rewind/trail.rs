@@ -18,7 +18,7 @@ use replicator::write_lease::LeaseNumber;
 
 /// The state that a run gives its volumes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Goal {
+pub enum Goal {
     /// The image of this record.
     Record(Seq),
     /// The state before the unfinished rewind, which the run abandons.
@@ -27,13 +27,13 @@ pub(super) enum Goal {
 
 /// The contents of one mark's name.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Entry {
+pub struct Entry {
     /// The highest lease of the run. Every lease of a later run is higher.
-    pub(super) run: LeaseNumber,
+    pub run: LeaseNumber,
     /// `None` once the run has nothing more to write.
-    pub(super) goal: Option<Goal>,
+    pub goal: Option<Goal>,
     /// The volumes, each with whether an earlier run has left it half rewound.
-    pub(super) volumes: Vec<(VolumeId, bool)>,
+    pub volumes: Vec<(VolumeId, bool)>,
 }
 
 impl fmt::Display for Entry {
@@ -53,7 +53,8 @@ impl fmt::Display for Entry {
 }
 
 impl Entry {
-    pub(super) fn parse(name: &str) -> Option<Self> {
+    /// Returns `None` if a rewind has not set the mark.
+    pub fn parse(name: &str) -> Option<Self> {
         let (head, volumes) = name.strip_suffix(')')?.split_once(" (volume slots ")?;
         let (run, goal) = match Vec::from_iter(head.split(' '))[..] {
             ["before", "rewind", run, "to", "record", seq] => {
@@ -74,13 +75,14 @@ impl Entry {
         })
     }
 
-    pub(super) fn bookmark(&self) -> Bookmark {
+    /// Returns the name of the mark.
+    pub fn bookmark(&self) -> Bookmark {
         self.to_string().parse().expect("all slots fit into a name")
     }
 }
 
 /// Whether a rewind had begun and not ended at `point`, as far as this node's marks show it.
-pub(super) fn is_mid_rewind(points: &[Point], point: &Point) -> bool {
+pub fn is_mid_rewind(points: &[Point], point: &Point) -> bool {
     let earlier = points.iter().rev().skip_while(|p| p.record != point.record);
     for other in earlier {
         match other.bookmark.and_then(|name| Entry::parse(name.as_str())) {
@@ -95,17 +97,44 @@ pub(super) fn is_mid_rewind(points: &[Point], point: &Point) -> bool {
 
 /// The state of a locked volume, as far as this node's marks show it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Progress {
+pub enum Progress {
     /// The run has set no mark, or this node lacks it.
     Unknown,
-    /// The volume may be half rewound. `start` is the index of the point before the first write.
-    Begun { goal: Goal, start: Option<usize> },
+    /// The volume may be half rewound.
+    Begun {
+        /// The state that the last run was giving it.
+        goal: Goal,
+        /// The index of the point before the first write.
+        start: Option<usize>,
+    },
     /// Only the release of the lease is left.
     Over,
 }
 
+impl Progress {
+    /// Returns the point before the rewind's first write, if the node has it.
+    pub fn start(self, points: &[Point]) -> Option<&Point> {
+        match self {
+            Self::Begun { start, .. } => points.get(start?),
+            Self::Unknown | Self::Over => None,
+        }
+    }
+
+    /// Returns the point from which the node can finish a rewind that has begun.
+    pub fn target(self, points: &[Point], volume: VolumeId) -> Option<&Point> {
+        let point = match self {
+            Self::Begun {
+                goal: Goal::Record(seq),
+                ..
+            } => points.iter().rfind(|p| p.record.seq <= seq),
+            _ => self.start(points),
+        };
+        point.filter(|point| point.sizes[usize::from(volume.0)] > 0)
+    }
+}
+
 /// Returns the state of `volume`, which the rewind's lease `lease` locks.
-pub(super) fn progress(points: &[Point], volume: VolumeId, lease: LeaseNumber) -> Progress {
+pub fn progress(points: &[Point], volume: VolumeId, lease: LeaseNumber) -> Progress {
     let labels = Vec::from_iter(points.iter().map(|p| (p.bookmark, p.follows_gap)));
     follow(&labels, volume, lease)
 }
