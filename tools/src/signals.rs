@@ -1,6 +1,6 @@
 //! Termination signals, for commands that have to clean up before they exit.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -24,27 +24,31 @@ pub(crate) fn termination_flag() -> io::Result<Arc<AtomicBool>> {
     Ok(flag)
 }
 
-/// Prints `warning` if SIGINT ends the process before the returned value is dropped.
+/// Prints `warning` if SIGINT or SIGTERM ends the process before the returned value is dropped.
 ///
-/// An ignored SIGINT stays ignored. After an error there is merely no warning.
+/// An ignored signal stays ignored. After an error there is merely no warning.
 pub(crate) fn warn_of_interrupt(warning: &'static str) -> Option<Arc<()>> {
-    if ignores(&std::fs::read_to_string("/proc/self/status").ok()?, SIGINT) {
-        return None;
-    }
-    let (mut reader, writer) = UnixStream::pair().ok()?;
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let guard = Arc::new(());
-    let wanted = Arc::downgrade(&guard);
-    // A handler cannot be removed again, so the thread ends the process also after the drop.
-    let wait = move || {
-        if reader.read_exact(&mut [0]).is_ok() {
-            if wanted.strong_count() > 0 {
-                eprintln!("\nreplctl: {warning}");
+    for signal in [SIGINT, SIGTERM]
+        .into_iter()
+        .filter(|s| !ignores(&status, *s))
+    {
+        let (mut reader, writer) = UnixStream::pair().ok()?;
+        let wanted = Arc::downgrade(&guard);
+        // A handler cannot be removed again, so the thread ends the process also after the drop.
+        let wait = move || {
+            if reader.read_exact(&mut [0]).is_ok() {
+                if wanted.strong_count() > 0 {
+                    // A closed terminal must not keep the process alive.
+                    let _ = writeln!(io::stderr(), "\nreplctl: {warning}");
+                }
+                let _ = emulate_default_handler(signal);
             }
-            let _ = emulate_default_handler(SIGINT);
-        }
-    };
-    std::thread::Builder::new().spawn(wait).ok()?;
-    pipe::register(SIGINT, writer).ok()?;
+        };
+        std::thread::Builder::new().spawn(wait).ok()?;
+        pipe::register(signal, writer).ok()?;
+    }
     Some(guard)
 }
 

@@ -25,7 +25,11 @@ data_dir = "/var/lib/replicator/pbx"
 run_dir = "/run/replicator/pbx"
 undo_dir = "/var/lib/replicator/pbx/undo"
 END
-printf '[Service]\nExecStart=/bin/sleep infinity\n' > "$T/app.service"
+cat > "$T/app.service" << 'END'
+[Service]
+ExecStart=/bin/sleep infinity
+ExecStop=/bin/sh -c 'while [ -e /hold ]; do sleep 0.1; done'
+END
 put pbx-a /usr/sbin "$bin"/{repld,replctl}
 put pbx-a /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T/app.service"
 put pbx-a /etc/replicator -m600 "$T/pbx.toml"
@@ -49,5 +53,12 @@ run pbx-a "fallocate -l 28M $undo/filler && ! $rewind --yes 2> /said && grep 'ma
 run pbx-a "systemctl is-active app && test ! -e /srv/pbx/voicemail && rm $undo/filler && sync -f $undo"
 say "a rewind without room changes nothing, and starts the service again"
 
-run pbx-a "echo pbx | $rewind && systemctl is-active app && grep hello /srv/pbx/voicemail"
+run pbx-a "touch /hold && systemd-run -u rewind -p StandardError=truncate:/said $rewind --yes"
+wait_for 60 "the service is stopping" on pbx-a "systemctl show -P ActiveState app | grep -q deactivating"
+run pbx-a "systemctl stop rewind && rm /hold && grep 'the service may stay stopped' /said"
+run pbx-a "replctl service stop && replctl service start"
+say "a rewind that gets SIGTERM warns of the stopped service"
+
+run pbx-a "echo pbx | $rewind 2> /said && ! grep 'service start' /said"
+run pbx-a "systemctl is-active app && grep hello /srv/pbx/voicemail"
 say "the service runs again, with the file that was only in the cache at the mark"

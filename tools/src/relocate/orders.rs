@@ -80,6 +80,7 @@ pub(crate) fn maintenance(
         Order::Maintenance(args.order),
         args.timeout,
     )
+    .map(|effect| eprintln!("replctl: {effect}"))
 }
 
 pub(crate) fn service(
@@ -88,15 +89,16 @@ pub(crate) fn service(
     args: &OrderArgs<StopStart>,
 ) -> Result<(), Failure> {
     switch_service(config, here, args.order, args.timeout)
+        .map(|effect| eprintln!("replctl: {effect}"))
 }
 
-/// Stops or starts the service, and waits for the effect.
+/// Stops or starts the service, waits for the effect, and describes it.
 pub(crate) fn switch_service(
     config: &Config,
     here: &Node,
     action: StopStart,
     timeout_s: u64,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     if action == StopStart::Start && awaits_rewind(config, here) {
         let text = "the service cannot start during a rewind: replctl status shows how to finish \
                     or abandon that";
@@ -105,7 +107,7 @@ pub(crate) fn switch_service(
     run(&Nodes { config, here }, Order::Service(action), timeout_s)
 }
 
-fn run(nodes: &Nodes<'_>, order: Order, timeout_s: u64) -> Result<(), Failure> {
+fn run(nodes: &Nodes<'_>, order: Order, timeout_s: u64) -> Result<String, Failure> {
     let mut wait = Wait::new(timeout_s);
     if nodes.here.role == NodeRole::Witness {
         let here = &nodes.here.name;
@@ -128,10 +130,7 @@ fn run(nodes: &Nodes<'_>, order: Order, timeout_s: u64) -> Result<(), Failure> {
     let mut survey = spread(nodes, &before, orders)?;
     loop {
         match progress(nodes.config, order, orders, (&before, &survey))? {
-            Progress::Done(text) => {
-                eprintln!("replctl: {text}");
-                return Ok(());
-            }
+            Progress::Done(text) => return Ok(text),
             Progress::Awaits(step) => wait.pause(step).map_err(|late| {
                 Failure::Failed(format!(
                     "{late}; the order stays in force; run replctl status --all"

@@ -33,6 +33,8 @@ use crate::{Failure, signals};
 const UNFINISHED: &str = "The rewind is unfinished: on the Primary, run replctl rewind --finish, \
                           or replctl rewind --abandon";
 const INTERRUPTED: &str = "interrupted: replctl status shows how to finish or abandon the rewind";
+const INTERRUPTED_WITH_SERVICE: &str = "interrupted, and the service may stay stopped: replctl status \
+                                        --all shows how to go on";
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("action").required(true)))]
@@ -181,7 +183,10 @@ fn carry_out(
     if writes && plan.parts.iter().any(Part::is_partial) {
         Differences::open(site, &plan.parts, None)?.check_space(true)?;
     }
-    let _warned = signals::warn_of_interrupt(INTERRUPTED);
+    let _warned = signals::warn_of_interrupt(match stops_service {
+        true => INTERRUPTED_WITH_SERVICE,
+        false => INTERRUPTED,
+    });
     if stops_service {
         order(site, StopStart::Stop).map_err(|why| steps::leaving(&why, "Nothing was rewound"))?;
     }
@@ -212,7 +217,7 @@ fn complete(site: &Site<'_>, header: &Header, rest: Rest) -> Result<(), Failure>
 /// Starts the service if the rewind has stopped it. Otherwise says how to start a stopped one.
 fn resume_service(site: &Site<'_>, starts: bool) -> Result<(), Failure> {
     if starts {
-        return order(site, StopStart::Start);
+        return order(site, StopStart::Start).map(|effect| eprintln!("replctl: {effect}"));
     }
     if report_of(site.node).is_ok_and(|r| r.service.is_some_and(|service| service.stopped)) {
         eprintln!("replctl: the service is stopped until you run replctl service start");
@@ -220,6 +225,6 @@ fn resume_service(site: &Site<'_>, starts: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn order(site: &Site<'_>, action: StopStart) -> Result<(), Failure> {
+fn order(site: &Site<'_>, action: StopStart) -> Result<String, Failure> {
     orders::switch_service(site.config, site.node, action, site.timeout.as_secs())
 }
