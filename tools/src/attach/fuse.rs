@@ -223,7 +223,7 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
 }
 
 /// Stops nbdfuse with SIGTERM, or with SIGKILL after [`END_TIMEOUT`].
-fn stop_nbdfuse(state: &State) {
+pub(super) fn stop_nbdfuse(state: &State) {
     let deadline = Instant::now() + END_TIMEOUT;
     if let Some(pid) = process(state) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);

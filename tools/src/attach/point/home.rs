@@ -12,6 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -23,9 +24,10 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::Failure;
 use crate::attach::holder::process;
-use crate::attach::{PAUSE, kernel};
+use crate::attach::state::State;
+use crate::attach::{PAUSE, fuse, kernel};
+use crate::{Failure, signals};
 
 const ROOT: &str = "/run/replicator-points";
 /// How long a killed server may take to exit. It may be blocked on a disk.
@@ -115,9 +117,16 @@ impl Home {
         fcntl(&lock, FcntlArg::F_SETLK(&write_lock()))?;
         // The config's warnings are no errors of the point, and `attach` has printed them.
         File::create(self.log())?;
-        // A `detach` in another PID namespace cannot send a signal, but it removes the file.
+        let (ended, dir) = (signals::termination_flag()?, self.0.clone());
         let watch = move || {
+            // A `detach` in another PID namespace cannot send a signal, but it removes the file.
             while lock.metadata().is_ok_and(|file| file.nlink() > 0) {
+                if ended.load(Ordering::Relaxed) {
+                    // nbdfuse survives SIGTERM while its file is open, and would delay a shutdown.
+                    let own = State::all().filter(|state| Self::of(state.device()).0 == dir);
+                    own.for_each(|state| fuse::stop_nbdfuse(&state));
+                    break;
+                }
                 sleep(Duration::from_secs(1));
             }
             std::process::exit(0)
