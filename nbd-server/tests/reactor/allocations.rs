@@ -12,13 +12,16 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::support::{Behaviour, Node};
+use crate::support::{Behaviour, Node, VOLUME_BYTES};
 use nbd_server::admin::client::Client;
 use nbd_server::admin::lease;
+use nbd_server::internal::channel::ToData;
+use nbd_server::internal::config::{UNDO_BYTES_MIN, UndoFile};
 use nbd_server::nbd::client::claim;
 use nbd_server::nbd::protocol::CommandFlags;
 use nbd_server::nbd::wire::request;
 use nbd_server::nbd::{Cookie, Headers, SIMPLE_REPLY_BYTES, Terms};
+use replicator::internal::undo::UndoView;
 use replicator::io::AdminCommand;
 use replicator::types::NodeId;
 use replicator::view::{ConnectionState, Health, PeerView};
@@ -155,6 +158,43 @@ fn replicated_requests_allocate_nothing() {
     for node in nodes {
         node.stop();
     }
+}
+
+/// The file is so small that the recent ring also drops points.
+#[test]
+fn saving_old_blocks_allocates_nothing() {
+    let _one_at_a_time = SERIAL.lock().expect("no other test failed");
+    let dir = tempfile::tempdir().expect("made");
+    let node = Node::real(1, 0, || COUNTED.set(true));
+    let deadline = crate::support::deadline();
+    node.command(AdminCommand::Promote { deadline })
+        .expect("it is alone");
+    let file = UndoFile {
+        path: dir.path().join("undo"),
+        bytes: UNDO_BYTES_MIN,
+        keep_ms: 3_600_000,
+    };
+    assert!(node.handle.send(ToData::Undo(Some(file))));
+    node.wait_for(|snapshot| matches!(snapshot.undo, UndoView::Saving(_)));
+
+    let (mut socket, payload) = (node.client(), vec![7; 1 << 20]);
+    let mut round = || {
+        for n in 0..VOLUME_BYTES >> 20 {
+            let header = request(1, CommandFlags::default(), Cookie(n), n << 20, 1 << 20);
+            socket.write_all(&header).expect("a write");
+            socket.write_all(&payload).expect("its data");
+            socket
+                .read_exact(&mut [0; SIMPLE_REPLY_BYTES])
+                .expect("its reply");
+        }
+    };
+    round();
+    assert_eq!(fewest_allocations(round), 0);
+    node.wait_for(|snapshot| match snapshot.undo {
+        UndoView::Saving(view) => view.rings.iter().any(|r| r.written_bytes > r.bytes),
+        _ => false,
+    });
+    node.stop();
 }
 
 #[test]
