@@ -73,7 +73,7 @@ for n in "${names[@]}"; do
     echo "hour = $(date -d '12 hours' +%-H)" >> "$T/$n/etc/replicator/pbx.toml"
     on "$n" "replctl adjust"
 done
-on pbx-b "replctl backup --if-due && ! replctl backup"
+on pbx-b 'replctl backup --if-due && { replctl backup || code=$?; [ "$code" = 11 ]; }'
 says "backups run on pbx-a"
 follow backup "Back up files with restic"
 on pbx-a "replctl backup --if-due"

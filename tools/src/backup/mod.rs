@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use nbd_server::admin::client::{Client, ClientError, report_of};
-use nbd_server::admin::{Connection, Report, Role};
+use nbd_server::admin::{AdminError, Connection, ExitCode, Report, Role};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::backup::{Backup, BackupStatus, ResultFile, Results, Run};
@@ -69,9 +69,9 @@ impl BackupArgs {
     }
 
     /// Declines to run. For the timer that is no failure.
-    fn decline(&self, why: String) -> Result<(), Failure> {
+    fn decline(&self, code: ExitCode, why: String) -> Result<(), Failure> {
         if !self.if_due {
-            return Err(Failure::Failed(why));
+            return Err(AdminError::new(code, why).into());
         }
         say(&format!("skipped: {why}"));
         Ok(())
@@ -99,17 +99,21 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
     let name = &node.name;
     let report = match report_of(node) {
         Err(error @ ClientError::Absent { .. }) if args.if_due => {
-            return args.decline(error.to_string());
+            return args.decline(ExitCode::Failed, error.to_string());
         }
         report => report?,
     };
     if report.role != Role::Primary {
         let primary = report.primary.as_deref().filter(|primary| primary != name);
+        let code = primary.map_or(ExitCode::Failed, |_| ExitCode::OtherPrimary);
         let primary = primary.unwrap_or("the Primary");
-        return args.decline(format!("{name} is not Primary; backups run on {primary}"));
+        return args.decline(
+            code,
+            format!("{name} is not Primary; backups run on {primary}"),
+        );
     }
     let Some(workspace) = Workspace::lock(node)? else {
-        return args.decline(still_running(name));
+        return args.decline(ExitCode::Failed, still_running(name));
     };
     if let [program, arguments @ ..] = &args.command[..] {
         let job = Job {
@@ -134,7 +138,7 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
     for (peer, status) in peer_statuses(config, node, &report) {
         // A former Primary finishes its backup, because its point stays valid.
         if status.running {
-            return args.decline(still_running(peer));
+            return args.decline(ExitCode::Failed, still_running(peer));
         }
         results.merge(status.results);
     }
@@ -144,7 +148,10 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
     let good = results.last.as_ref().filter(|run| run.failure.is_none());
     let good = good.map(|run| local_seconds(run.time_ms));
     if args.if_due && !schedule::is_due(backup, good, local_seconds(clock.now().0)) {
-        return args.decline("this period already has a good backup".to_owned());
+        return args.decline(
+            ExitCode::Failed,
+            "this period already has a good backup".to_owned(),
+        );
     }
 
     let run = results.next_run(name, report.epoch, clock.now().0);
