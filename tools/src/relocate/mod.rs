@@ -77,8 +77,7 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
         if awaits_rewind(config, nodes.here)
             && nodes.survey().primary().is_some_and(|p| p.name() == to)
         {
-            eprintln!("replctl: {to} is Primary; the service starts there when the rewind ends");
-            return Ok(());
+            break;
         }
         wait.pause(step).map_err(|late| {
             Failure::Failed(format!(
@@ -86,7 +85,9 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
             ))
         })?;
     }
-    if survey.orders().stopped.is_on {
+    if awaits_rewind(config, here) {
+        eprintln!("replctl: {to} is Primary; the service needs replctl rewind --finish there");
+    } else if survey.orders().stopped.is_on {
         eprintln!("replctl: {to} is Primary; the service starts there with replctl service start");
     } else {
         eprintln!("replctl: the service runs on {to}");

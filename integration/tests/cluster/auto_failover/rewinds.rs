@@ -28,7 +28,7 @@ fn the_service_waits_for_the_end_of_a_rewind_and_the_primary_can_move_meanwhile(
         });
     }
     expect(&failover.scene, A, "service start", 1, "during a rewind");
-    expect(&failover.scene, A, "move pbx-b", 0, "when the rewind ends");
+    expect(&failover.scene, A, "move pbx-b", 0, "rewind --finish there");
     assert_eq!(failover.starts(), [""; 0]);
     expect(&failover.scene, 1, "rewind --yes --finish", 0, "rewound");
     assert_eq!(failover.await_start(0), 1);

@@ -44,6 +44,7 @@ pub(crate) fn unfinished(
         let finish = step("if the rewind no longer runs, finish it", "rewind --finish");
         let finish = if is_stuck {
             without_data(
+                config,
                 host,
                 able,
                 owner.filter(|owner| nodes.iter().all(|(name, _)| name != owner)),
@@ -81,19 +82,28 @@ fn can_finish(leases: &[WriteLeaseStatus], own: &[WriteLeaseStatus]) -> Option<b
 
 /// Advises a Primary that lacks the rewind's data. The node `able` has that data. `silent_owner`
 /// has begun the rewind, and its state is unknown.
-fn without_data(primary: &str, able: Option<&str>, silent_owner: Option<&str>) -> Advice {
+fn without_data(
+    config: &Config,
+    primary: &str,
+    able: Option<&str>,
+    silent_owner: Option<&str>,
+) -> Advice {
+    let text =
+        |way: &str| format!("{primary} lacks the data to finish an interrupted rewind, but {way}");
     let way = match (able, silent_owner) {
-        (Some(node), _) => {
-            format!("{node} has it: make that node the Primary, and finish it there")
+        (Some(node), _) if config.failover.is_some() => {
+            let text = text(&format!("{node} has it: move there, and then finish it"));
+            return Advice::replctl(config, primary, text, &format!("move {node}"));
         }
-        (None, Some(node)) => format!(
-            "{node} may have it: make that node the Primary once it is up, and finish it there"
+        (Some(node), _) => format!(
+            "{node} has it: make that node the Primary (replctl move {node} prints the steps)"
         ),
+        (None, Some(node)) => {
+            format!("{node} may have it: make that node the Primary once it is up")
+        }
         (None, None) => {
             "you can repeat it with replctl rewind --to and a point from replctl undo".to_owned()
         }
     };
-    let text =
-        format!("if the rewind no longer runs, {primary} lacks the data to finish it, but {way}");
-    Advice::manual(primary, text)
+    Advice::manual(primary, text(&way))
 }

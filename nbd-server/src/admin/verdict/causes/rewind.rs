@@ -21,6 +21,17 @@ pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Option<Cause> 
             .map(|r| (r.node.as_str(), &r.write_leases[..])),
     );
     let finding = rewinds::unfinished(survey.config, &report.write_leases, primary, &nodes)?;
-    let urgency = primary.map_or(Urgency::Passing, |_| Urgency::First);
+    let urgency = match primary {
+        None => Urgency::Passing,
+        // Other repairs may bring back a node that can finish it.
+        Some(_)
+            if report
+                .rewinds()
+                .any(|lease| lease.can_finish == Some(false)) =>
+        {
+            Urgency::LastResort
+        }
+        Some(_) => Urgency::First,
+    };
     Some(Cause::new(Code::Rewinding, None, urgency, finding.text).with(finding.advice))
 }
