@@ -13,7 +13,11 @@ fn repeat(config: &Config, primary: &str) -> Advice {
 pub(crate) fn failed(config: &Config, primary: &str, host: &str, why: &str) -> Finding {
     let text = format!("the last backup failed on {host}: {why}");
     let log = format!("journalctl -n 50 -u replicator-backup@{}", config.resource);
-    let read = Advice::run(host, "read the backup's output, and correct the cause", log);
+    let read = Advice::run(
+        host,
+        "correct the cause; if the timer ran it, read its output",
+        log,
+    );
     sparing(
         Code::BackupFailed,
         Severity::Degraded,
