@@ -31,18 +31,10 @@ pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Ve
     let text = "the undo settings have changed, so the next start of repld destroys points: restore \
                 the settings to keep them";
     let mut findings = Vec::from_iter(loses_points.then(|| warning(WHAT, Code::StaleConfig, text)));
-    let Some(file) = wanted else {
-        return findings;
-    };
-    // `create` makes the directory. The disk of a failed file may hang, and has its own line.
-    let is_examined = !report.is_some_and(|report| report.has(Code::UndoFailed))
-        && (node.meta_path().exists() || file.dir().exists());
-    let replaced = running.and_then(|undo| undo.path.as_deref()).map(Path::new);
-    if is_examined && let Some((code, text)) = file.obstacle(node, replaced) {
-        findings.push(fail(WHAT, code, text));
-    }
+    // The disk of a failed file may hang, and has its own line.
+    let has_failed = report.is_some_and(|report| report.has(Code::UndoFailed));
     let is_over = report.is_some_and(|report| report.rewinds().next().is_none());
-    if is_examined
+    if !has_failed
         && is_over
         && let Some(path) = rewind::file_of(config, node)
     {
@@ -52,6 +44,15 @@ pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Ve
             path.display()
         );
         findings.push(warning(WHAT, Code::Rewinding, text));
+    }
+    let Some(file) = wanted else {
+        return findings;
+    };
+    // `create` makes the directory.
+    let is_examined = !has_failed && (node.meta_path().exists() || file.dir().exists());
+    let replaced = running.and_then(|undo| undo.path.as_deref()).map(Path::new);
+    if is_examined && let Some((code, text)) = file.obstacle(node, replaced) {
+        findings.push(fail(WHAT, code, text));
     }
     findings.push(reach(&file, on_disk::volumes(config, node).sizes().sum()));
     findings

@@ -238,4 +238,21 @@ fn after_a_failover_the_old_host_finishes_from_its_file_or_the_new_one_abandons(
         "restored db, recordings",
     );
     assert!(images(&scene, A) == bad);
+
+    // The file of pbx-b has old data, even if its config no longer has undo.
+    rejoin(&mut scene, B, A);
+    await_report(&mut scene, B, "the rewind is over", |r| {
+        r.rewinds().next().is_none()
+    });
+    let config = std::fs::read_to_string(scene.cluster.config()).expect("a config");
+    let name = "name = \"pbx-b\"";
+    let changed = config.replace(name, &format!("{name}\nundo_size = \"none\""));
+    assert_ne!(changed, config);
+    std::fs::write(scene.cluster.config(), changed).expect("written");
+    let checked = scene
+        .cluster
+        .ctl(B, &["check"], BOUND)
+        .expect("it runs")
+        .stdout;
+    assert!(checked.contains("undo.rewind"), "{checked}");
 }

@@ -122,12 +122,12 @@ pub(crate) fn run(
     carry_out(site, &report, &plan, stops_service, owes_start)
 }
 
-/// Returns the file of a running or interrupted rewind on this host.
+/// Returns the file of a running or interrupted rewind on this host, also from an earlier config.
 pub(crate) fn file_of(config: &Config, node: &Node) -> Option<PathBuf> {
-    Names::beside(&config.undo_path(node))
-        .existing()
-        .next()
-        .cloned()
+    let mut places = [config.undo_path(node)]
+        .into_iter()
+        .chain(config.obsolete_undo_path(node));
+    places.find_map(|path| Names::beside(&path).existing().next().cloned())
 }
 
 /// Returns this host's rewind file, if it can still be used. Deletes one that never can.
