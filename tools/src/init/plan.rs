@@ -7,6 +7,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use nbd_server::config::{BLOCK_BYTES, JOURNAL_BYTES_MIN, size};
+use nbd_server::internal::config::UNDO_BYTES_MIN;
 
 use super::host::{Host, is_link_local};
 use super::{InitArgs, RESOURCE};
@@ -116,6 +117,12 @@ impl Plan {
             .map(size::parse)
             .transpose()
             .or_else(|why| usage(format!("--undo: {why}")))?;
+        if undo_bytes.is_some_and(|bytes| bytes < UNDO_BYTES_MIN) {
+            return usage(format!(
+                "--undo: give at least {}, or none",
+                size::format(UNDO_BYTES_MIN)
+            ));
+        }
         let on_one_host = on_one_host(&nodes);
         Ok(Self {
             resource: resource.to_owned(),
