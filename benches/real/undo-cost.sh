@@ -2,13 +2,16 @@
 # Measures the cost of undo on volumes that are full of data. Clusters of three nodes with and
 # without [undo] take turns at each job. The table has the median and the range of the rounds.
 #
+# All nodes share one disk. In the cluster "one", only the Primary has undo, so that disk carries the
+# saves of one node, as on a real host. In the cluster "undo" it carries those of all three.
+#
 #   benches/real/undo-cost.sh [--rounds N] [--only "JOB..."] [--older DIR]
 #
 # --older adds a cluster without undo that runs the programs in DIR. The default is 5 rounds.
 . "$(dirname "$0")/../../integration/real/lib.sh"
 . "$(dirname "$0")/day-jobs.sh"
-rounds=5 jobs="calls day write-1 write-32 flush-1 flush-32 sequential read-32" systems=(plain undo)
-declare -A programs=([plain]=$bin [undo]=$bin)
+rounds=5 jobs="calls copy-10 copy-50 write-1 write-32 flush-1 flush-32 sequential read-32" systems=(plain one undo)
+declare -A programs=([plain]=$bin [one]=$bin [undo]=$bin)
 while [ $# -gt 0 ]; do
     case $1 in
         --rounds) rounds=$2 ;;
@@ -50,7 +53,7 @@ commit_time() {
 measure() {
     case $1 in
         calls) commit_time ;;
-        day) commit_time "${copy[@]}" "$(on copy)" --iodepth=128 --rate=50M ;;
+        copy-*) commit_time "${copy[@]}" "$(on copy)" --iodepth=128 "--rate=${1#*-}M" ;;
         write-1) rate 2 --rw=randwrite ;;
         write-32) rate 4 --rw=randwrite --iodepth=32 ;;
         flush-1) rate 2 --rw=randwrite --fsync=1 ;;
@@ -66,6 +69,10 @@ for system in "${systems[@]}"; do
     mkdir "$T"
     MORE_CONFIG=$([ "$system" != undo ] || printf '[undo]\nsize = "1GiB"') \
         cluster 256MiB db=16MiB calls=32MiB copy=512MiB > /dev/null
+    if [ "$system" = one ]; then
+        sed -i "/^name = \"$primary\"/a undo_size = \"1GiB\"" "$config"
+        for name in "${names[@]}"; do ctl "$name" adjust >&2 || die "adjust"; done
+    fi
     promote "$primary"
     for volume in db calls copy; do run --name=fill "$(on $volume)" --rw=write --bs=1M; done
 done
@@ -75,7 +82,7 @@ for ((round = 1; round <= rounds; round++)); do
             system=${systems[(i + round) % ${#systems[@]}]}
             use "$system"
             # After a mark, the hourly ring saves each block again, as in a new hour.
-            [ "$system" != undo ] || ctl "$primary" mark "$job $round" > /dev/null || die "mark"
+            [[ $system == @(older|plain) ]] || ctl "$primary" mark "$job $round" > /dev/null || die "mark"
             measure "$job" >> "$top/$job.$system"
         done
     done
