@@ -126,9 +126,13 @@ impl<M: Memory> Disk<M> {
 
     /// Queues a [`Job::UndoUpkeep`], unless one is pending.
     pub(super) fn submit_undo_upkeep(&mut self) {
-        if !self.has_job(|job| matches!(job, Job::UndoUpkeep)) {
+        if !self.has_upkeep_job() {
             self.submit(Job::UndoUpkeep);
         }
+    }
+
+    pub(super) fn has_upkeep_job(&self) -> bool {
+        self.has_job(|job| matches!(job, Job::UndoUpkeep))
     }
 
     /// Returns whether a running or queued job matches `predicate`.

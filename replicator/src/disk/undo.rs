@@ -21,7 +21,7 @@ pub(crate) use self::steps::StageState;
 
 use std::ops::Range;
 
-use self::clock::Clock;
+use self::clock::{Clock, MS_NS};
 use self::queue::Queue;
 use self::ring::Ring;
 use self::rings::Rings;
@@ -261,7 +261,10 @@ impl<M: Memory> Disk<M> {
 
     pub(super) fn undo_timeout(&self, now: Time) -> Option<Time> {
         let timers = self.undo.queue.timers(self.undo.file?.times.hang_ms);
-        let timers = timers.into_iter().flatten().chain(self.undo_upkeep_at());
+        // An upkeep can be overdue, because the previous one took long or found no memory.
+        let upkeep = self.undo_upkeep_at().filter(|_| !self.has_upkeep_job());
+        let upkeep = upkeep.map(|at| at.max(now.after(MS_NS)));
+        let timers = timers.into_iter().flatten().chain(upkeep);
         timers.filter(|at| *at > now).min()
     }
 

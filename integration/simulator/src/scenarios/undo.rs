@@ -326,6 +326,22 @@ fn the_chunks_of_an_interrupted_save_are_erased() {
     assert_eq!(c.tally().undo.erased_files, 1);
 }
 
+/// A Secondary without peers has no heartbeats, so only its own timers wake it.
+#[test]
+fn upkeep_that_becomes_due_during_another_upkeep_runs() {
+    let mut options = with_undo(4, SHORT);
+    (options.nodes, options.undo) = (1, vec![options.undo[C]]);
+    let mut c = at_rest(1, options);
+    c.must_write(A, 0, 0, 8);
+    c.must_demote(A);
+    c.run_for(SECOND);
+    let flush = c.pause_disk(A, |f| f.flushes(UNDO));
+    c.run_for(2 * SECOND);
+    c.resume_disk(flush);
+    c.check_idle_undo(A);
+    assert_eq!(c.tally().undo.erased_files, 1);
+}
+
 /// These scenarios pass by themselves, as the tests above show.
 #[cfg(feature = "planted")]
 #[test]
