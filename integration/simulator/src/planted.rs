@@ -119,10 +119,10 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::ReservationEndsWithTerm
         | Bug::ReservationByMinority
         | Bug::ReleaseWithoutWait
-        | Bug::LateReleaseAccepted
         | Bug::ReservationOutlastsFence
         | Bug::VotersChangeWhileReserved => 400,
         Bug::ShrinkKeepsLease => 1200,
+        Bug::LateReleaseAccepted => 3000,
         // About two thirds of all runs have undo.
         Bug::TrimNotSaved
         | Bug::SavedOnceForAllPoints
