@@ -1,6 +1,8 @@
 //! `replctl drbd switch` and `finish`: move the service from DRBD to this host's node, and then
 //! admit the other nodes.
 
+use std::time::{Duration, Instant};
+
 use nbd_server::admin::client::status_of;
 use nbd_server::admin::{Connection, PeerStatus, Role};
 use nbd_server::config::{Node, NodeRole};
@@ -19,6 +21,9 @@ use crate::{Failure, check};
 
 /// The time-out of the first copy to a node.
 const ADMISSION_MS: u64 = 86_400_000;
+
+/// How long `finish` waits for a node that was started just before it.
+const CONNECTION_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) fn switch(migration: &mut Migration<'_>, args: &SwitchArgs) -> Result<(), Failure> {
     adopt::refuse_other_move(migration).map_err(refused)?;
@@ -173,6 +178,9 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
              next step"
         )));
     }
+    if !dry_run {
+        await_connections(migration.node);
+    }
     let status = match status_of(migration.node) {
         Err(_) if was_finished => None,
         status => Some(status?).filter(|status| status.role == Role::Primary),
@@ -223,6 +231,21 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
         "The move of {name} is finished. Remove its resource file on every host.\n"
     ))
     .map(drop)
+}
+
+/// Gives the nodes that are not admitted yet a moment to connect to the Primary.
+fn await_connections(node: &Node) {
+    let deadline = Instant::now() + CONNECTION_WAIT;
+    let is_awaited = |peer: &PeerStatus| {
+        !is_admitted(peer.membership) && peer.connection != Connection::Connected
+    };
+    while Instant::now() < deadline
+        && let Ok(status) = status_of(node)
+        && status.role == Role::Primary
+        && status.peers.iter().any(is_awaited)
+    {
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 fn admit(actions: &mut Actions, node: &Node) {
