@@ -76,6 +76,8 @@ refused pbx-a "replctl attach data $T/pbx-a/disk2 --at twice" "2 marks have this
 refused pbx-a "replctl detach --timeout 0 $a" "in use"
 pg "pg_ctl stop -t 300 -D /srv/pbx/postgresql"
 wait $load
+# pg_ctl can return before the server has exited.
+on pbx-a "timeout 60 sh -c 'while fuser -s /srv/pbx/postgresql; do sleep 0.1; done'"
 on pbx-a "umount /srv/pbx && replctl detach $T/pbx-a/disk0 && replctl demote"
 serve pbx-a
 until_healthy pbx-a

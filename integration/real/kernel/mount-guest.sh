@@ -150,7 +150,10 @@ loss "stopped, pbx-b promoted" 'end TERM pbx-a; promote pbx-b'
 touch /run/stop
 must wait $writing
 must wait $inserting
+read -r postmaster < /mnt/xfs/database/postmaster.pid
 must as_postgres pg_ctl stop -s -t 300 -D /mnt/xfs/database
+# pg_ctl returns when the pid file is gone. The server keeps the mount busy until it has exited.
+within 60 test ! -e "/proc/$postmaster"
 must umount /mnt/ext4 /mnt/xfs
 ! dmesg | grep -E 'I/O error|EXT4-fs error|Corruption' >&2 || fail "the kernel has logged errors"
 for device in nbd0 nbd1; do
