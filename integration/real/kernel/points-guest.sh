@@ -33,6 +33,9 @@ for n in 1 2 3; do head -c 100K /dev/urandom > /run/voicemail/$n.wav; done
 for kind in ext4 xfs; do
     does 0 pbx-a attach --timeout 120 $kind /dev/nbd0
     must mkfs.$kind -q -L pbx /dev/nbd0
+    # udev misses a mkfs that ends while it still handles the attach.
+    must udevadm trigger --action=change /dev/nbd0
+    within 30 linked nbd0
     must mount /dev/nbd0 /mnt/$kind
     must cp -r /run/voicemail /mnt/$kind/
     rm -f /run/stop
