@@ -557,7 +557,8 @@ impl Cluster {
             self.run_for(SECOND);
         }
         for node in forked {
-            let promoted = self.promote(node, 8 * SECOND);
+            // A planned lack of space outlasts `restore`, so the node may wait twice for a retry.
+            let promoted = self.promote(node, 15 * SECOND);
             assert_eq!(promoted, Ok(()), "node {node} has forked and needs no peer");
             self.check_claims_are_decided(node);
             self.abandon_rewinds(node);
