@@ -1,7 +1,7 @@
 //! `replctl drbd switch` and `finish`: move the service from DRBD to this host's node, and then
 //! admit the other nodes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nbd_server::admin::client::status_of;
 use nbd_server::admin::{Connection, PeerStatus, Role};
@@ -16,6 +16,7 @@ use super::{SwitchArgs, adopt, back, daemon, pacemaker, revert};
 use crate::actions::{refused, unchanged};
 use crate::bar::Watcher;
 use crate::output::print;
+use crate::programs::within;
 use crate::send::send;
 use crate::{Failure, check};
 
@@ -235,17 +236,16 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
 
 /// Gives the nodes that are not admitted yet a moment to connect to the Primary.
 fn await_connections(node: &Node) {
-    let deadline = Instant::now() + CONNECTION_WAIT;
     let is_awaited = |peer: &PeerStatus| {
         !is_admitted(peer.membership) && peer.connection != Connection::Connected
     };
-    while Instant::now() < deadline
-        && let Ok(status) = status_of(node)
-        && status.role == Role::Primary
-        && status.peers.iter().any(is_awaited)
-    {
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    // The caller reads the status again, and reports each problem with its advice.
+    let _ = within(CONNECTION_WAIT, || match status_of(node) {
+        Ok(status) if status.role == Role::Primary && status.peers.iter().any(is_awaited) => {
+            Err(Failure::Failed("a node is not connected".into()))
+        }
+        _ => Ok(()),
+    });
 }
 
 fn admit(actions: &mut Actions, node: &Node) {
