@@ -1,4 +1,5 @@
-//! The undo file (U1 to U9). Only node C has one. Every read of a point is compared with the log.
+//! The undo file (U1 to U9). One node has it, usually C. Every read of a point is compared with the
+//! log.
 
 use replicator::internal::undo::*;
 use replicator::io::DiskError;

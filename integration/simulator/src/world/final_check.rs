@@ -557,8 +557,9 @@ impl Cluster {
             self.run_for(SECOND);
         }
         for node in forked {
-            // A planned lack of space outlasts `restore`, so the node may wait twice for a retry.
-            let promoted = self.promote(node, 15 * SECOND);
+            // A planned lack of space outlasts `restore`, and costs one more retry of 5 s.
+            let retry_seconds = if self.nodes[node].io.no_room { 5 } else { 0 };
+            let promoted = self.promote(node, (8 + retry_seconds) * SECOND);
             assert_eq!(promoted, Ok(()), "node {node} has forked and needs no peer");
             self.check_claims_are_decided(node);
             self.abandon_rewinds(node);
