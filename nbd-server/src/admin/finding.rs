@@ -210,6 +210,11 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(default)]
     pub diagnosis: Option<Diagnosis>,
+    /// For how long frames from a majority have arrived without a gap, in milliseconds; 0 during a
+    /// gap. Null from a version that does not measure this.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub majority_contact_ms: Option<u64>,
 }
 
 impl Report {
@@ -286,6 +291,7 @@ impl From<Status> for Report {
             backup: None,
             votes: Votes::default(),
             diagnosis: None,
+            majority_contact_ms: None,
         }
     }
 }

@@ -93,6 +93,44 @@ pub struct ServiceReport {
     /// The checksum of the mounts and directories with which this host would start it.
     #[doc(hidden)]
     pub storage_digest: Option<u32>,
+    /// Whether that service is cut off from the network, and waits for this node's next lease.
+    #[doc(hidden)]
+    pub is_silenced: bool,
+    /// A fault that ends no call, such as a stopped web server. The text has the remedy.
+    #[doc(hidden)]
+    pub impairment: Option<String>,
+    /// The latest outages that have ended on this host, the oldest first.
+    #[doc(hidden)]
+    pub outages: Vec<Outage>,
+}
+
+/// A time in which the service, or one of its units, did not work.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    /// When the outage ended, in milliseconds since the host booted. This identifies the outage.
+    pub ended_ms: u64,
+    /// The length of the outage.
+    pub length_ms: u64,
+    /// The step that ended the outage.
+    pub remedy: Remedy,
+    /// The cause, as a clause such as "pbx-a stopped answering".
+    pub cause: String,
+}
+
+/// The step that ended an [`Outage`].
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Remedy {
+    /// The service continued with the same processes, and kept its calls.
+    #[default]
+    Continued,
+    /// These units were restarted on this host. An empty list means the whole service.
+    Restarted(Vec<String>),
+    /// The service came here from this node.
+    MovedFrom(String),
 }
 
 impl ServiceReport {
