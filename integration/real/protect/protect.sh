@@ -32,7 +32,7 @@ set_up() {
         run $n "echo $n > $data/origin && systemctl enable --now notes"
         run $n "$init"
         init=$(grep -- --secret "$T/commands.log" | tail -n 1)
-        run $n "printf '\n[policy]\nlease_ms = 5000\ndisk_timeout_ms = 30000\n' >> $file && replctl adjust && cp $file first.toml"
+        run $n "printf '\n[policy]\ndisk_timeout_ms = 30000\n' >> $file && replctl adjust && cp $file first.toml"
     done
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
     run pbx-a "systemctl restart notes"
@@ -45,8 +45,10 @@ refused() {
 }
 shows() { on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | grep -F -- "$2" > /dev/null; }
 has_newest() { run "$1" "systemctl is-active notes && [ ! -e stale ] && grep -x pbx-a $data/origin"; }
+has_lease() { run "$1" "grep -x 'lease_ms = $2' $file && replctl status --json | grep '\"lease_ms\": *$2'"; }
 is_protected() {
     has_newest "$1"
+    has_lease "$1" 4500
     run "$1" "[ $data -ef /srv/pbx$data ] && ! systemctl is-enabled notes && systemctl is-enabled replicator-failover@pbx"
 }
 is_local() {
@@ -111,6 +113,18 @@ round_trip() {
     run pbx-b "$undo"
     run pbx-a "$undo && ls $data/from-b && [ \$(stat -c %U $data) = notes -a $data/origin -ef /etc/notes/link ]"
     [ "$(getfattr --absolute-names -d -m - "$origin")" = "$attributes" ] || die "attributes were lost"
+}
+
+settings() {
+    run pbx-a "$protect --dry-run | grep -x 'lease_ms = 4500'"
+    run pbx-a "echo 'lease_ms = 4000' >> $file && $protect"
+    run pbx-b "$protect"
+    has_lease pbx-b 4000
+    run pbx-b "replctl check | grep 'lease_ms = 4000.*risky-setting'"
+    run pbx-b "$undo && cmp $file first.toml"
+    run pbx-a "$undo"
+    has_lease pbx-a 4000
+    run pbx-a "cp first.toml $file && replctl adjust"
 }
 
 written_section() {
@@ -190,7 +204,7 @@ power_cut() {
     run pbx-a "$undo"
 }
 
-[ $# != 0 ] || set -- refusals round_trip written_section used_volume failures kills power_cut
+[ $# != 0 ] || set -- refusals round_trip settings written_section used_volume failures kills power_cut
 need_root
 need setfacl setfattr
 scratch

@@ -106,6 +106,7 @@ codes! {
     Held "held",
     NoAnswer "no-answer",
     OtherSettings "other-settings",
+    RiskySetting "risky-setting",
     NoTls "no-tls",
     NoSecret "no-secret",
     BadCertificate "bad-certificate",

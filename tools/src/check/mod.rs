@@ -9,6 +9,7 @@ mod block_stack;
 mod contents;
 mod encryption;
 mod host;
+mod patience;
 mod peers;
 mod running;
 mod services;
@@ -229,6 +230,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
     findings.extend(services::check_backup(config, node));
     if let Some(declared) = config.service.as_ref().filter(|_| is_data_node(node)) {
         findings.extend(services::check_declared(declared));
+        findings.extend(patience::check(config));
     }
     findings.extend(start::sandbox(config, node));
     if !running {

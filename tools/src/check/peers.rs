@@ -244,7 +244,9 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     }
     // The lease is the one setting of `[policy]` that a status shows.
     let (theirs, ours) = (status.limits.lease_ms, config.policy.lease_ms);
-    (theirs != ours).then(|| {
+    // A witness learns a longer lease from the Primary's heartbeats.
+    let shorter = if theirs < ours { other } else { node };
+    (theirs != ours && super::is_data_node(shorter)).then(|| {
         let text = format!(
             "it runs with lease_ms = {theirs}, but {} here has {ours}: use the same file on every host, and run replctl adjust on each",
             config.file.display()

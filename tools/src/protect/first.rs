@@ -10,7 +10,7 @@ use super::args::{Keep, ProtectArgs};
 use super::hosts::Others;
 use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
 use super::tree::{self, Survey};
-use super::{checks, network, section, systems, transfer, undo, units, volume};
+use super::{checks, network, policy, section, systems, transfer, undo, units, volume};
 use crate::Failure;
 use crate::programs::within;
 
@@ -59,6 +59,7 @@ pub(super) fn plan(
         network::check(&job.service)?,
     );
     others.compare(&job.service, &survey, None)?;
+    job.use_settings(policy::settings(policy::LEASE_MS))?;
     let is_repeated = matches!(job.record.step, Step::Copying | Step::Starting);
     if !is_repeated {
         job.record.adds_section = !has_section;
@@ -85,7 +86,7 @@ pub(super) fn plan(
             String::from_iter(names),
             size::text(survey.bytes),
             survey.files,
-            job.record.section
+            job.additions()
         ),
         warnings: checks::warnings(job, &survey),
         effect: format!("the service restarts on {me}, which ends its calls"),

@@ -25,6 +25,7 @@ pub(super) struct Host<'a> {
     pub(super) report: Option<ServiceReport>,
     pub(super) section: String,
     pub(super) step: Step,
+    pub(super) lease_ms: u32,
 }
 
 /// The other data hosts.
@@ -70,6 +71,7 @@ impl<'a> Others<'a> {
                 report: view.report,
                 section: inventory.section,
                 step: inventory.step,
+                lease_ms: status.limits.lease_ms,
             }),
             _ => Err(Failure::UnexpectedAnswer),
         }

@@ -20,7 +20,7 @@ use nbd_server::tls::identity::replctl;
 use super::record::Record;
 use super::tree::cannot;
 use super::units::UnitState;
-use super::{systems, units};
+use super::{policy, systems, units};
 use crate::actions::Subject;
 use crate::output::{print, readable};
 use crate::programs::within;
@@ -181,15 +181,40 @@ impl<'a> Job<'a> {
         Ok(())
     }
 
-    /// Replaces the section in the config file. An empty text removes it.
+    /// Makes this run add those of the `wanted` settings whose keys the config lacks.
+    pub(super) fn use_settings(&mut self, mut wanted: toml::Table) -> Result<(), Failure> {
+        let text = read_parts(self.config).map_err(Failure::Failed)?.rest;
+        wanted.retain(|key, _| policy::value(&text, key).is_none());
+        policy::add(&text, &wanted)?;
+        let settings = &mut self.record.settings;
+        settings.retain(|key, value| policy::value(&text, key).as_ref() == Some(value));
+        settings.extend(wanted);
+        Ok(())
+    }
+
+    /// Returns the settings and the section, as the plan shows them.
+    pub(super) fn additions(&self) -> String {
+        let (settings, section) = (&self.record.settings, &self.record.section);
+        match settings.is_empty() {
+            true => section.clone(),
+            false => format!("[policy]\n{settings}\n{section}"),
+        }
+    }
+
+    /// Replaces the section in the config file, and adds the settings. An empty text removes both.
     pub(super) fn write_section(&self, section: &str) -> Result<(), Failure> {
         let (file, mut parts) = (
             &self.config.file,
             read_parts(self.config).map_err(Failure::Failed)?,
         );
         let old = std::mem::replace(&mut parts.section, section.to_owned());
+        let rest = match section {
+            "" => policy::remove(&parts.rest, &self.record.settings),
+            _ => policy::add(&parts.rest, &self.record.settings)?,
+        };
+        let old_rest = std::mem::replace(&mut parts.rest, rest);
         let write = || {
-            if old.lines().eq(section.lines()) {
+            if old.lines().eq(section.lines()) && old_rest == parts.rest {
                 return durable::sync_name(file);
             }
             let before = std::fs::metadata(file)?;

@@ -9,7 +9,7 @@ use super::args::ProtectArgs;
 use super::hosts::{Host, Others};
 use super::job::{Actions, DAEMON_WAIT, Job, NOTICE_WAIT, Plan, advise_repeat, say};
 use super::tree::Survey;
-use super::{checks, network, section, units};
+use super::{checks, network, policy, section, units};
 use crate::Failure;
 use crate::programs::{unit_is, within};
 
@@ -77,9 +77,11 @@ pub(super) fn plan(
         say(&outcome);
         return Ok(None);
     }
+    job.use_settings(policy::settings(model.lease_ms))?;
     let summary = format!(
         "{} has protected this service. The files of {me} stay, but are not used.\n\n{}",
-        other.name, job.record.section
+        other.name,
+        job.additions()
     );
     let mut actions = Actions::default();
     if !names.is_empty() {

@@ -12,6 +12,7 @@ mod hosts;
 mod job;
 mod join;
 mod network;
+mod policy;
 mod record;
 mod section;
 mod systems;
@@ -34,6 +35,7 @@ use crate::{Failure, signals};
 pub(crate) use args::ProtectArgs;
 use hosts::Others;
 use job::{Job, Plan, say};
+pub(crate) use policy::LEASE_MS;
 
 /// Runs `replctl protect`. `confirm` asks the operator to accept an effect.
 pub(crate) fn run(
@@ -72,14 +74,9 @@ pub(crate) fn run(
         say(&format!("The steps:\n{}", plan.actions.list()));
         confirm(&plan.effect)?;
         // The prompt may have been open for hours.
-        let shown = (job.record.section.clone(), Some(plan.actions.list()));
+        let shown = (job.additions(), Some(plan.actions.list()));
         let now = self::plan(&mut job, args).map_err(refused)?;
-        if shown
-            != (
-                job.record.section.clone(),
-                now.map(|plan| plan.actions.list()),
-            )
-        {
+        if shown != (job.additions(), now.map(|plan| plan.actions.list())) {
             return Err(unchanged(
                 "the cluster has changed meanwhile: run this again",
             ));

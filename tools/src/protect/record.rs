@@ -22,6 +22,8 @@ pub(super) struct Record {
     pub(super) step: Step,
     /// The section of an unfinished run, which the config may lack.
     pub(super) section: String,
+    /// The keys that `protect` adds to `[policy]`, or has added.
+    pub(super) settings: toml::Table,
     /// Whether the config had no section before the run.
     pub(super) adds_section: bool,
     /// Whether `auto-failover` had the service before the run, so that local data may be old.
