@@ -11,6 +11,7 @@
 #
 # A power cut loses the cache of a mounted volume, but not that of the machine's own disk. The
 # machines have no udev and no /dev/nbd*, so volumes are attached with nbdfuse.
+. "$here/machine-kernel.sh"
 
 declare -A cable_of=([replication]=0 [phones]=1 [internet]=2)
 declare -A number_of=([pbx-a]=1 [pbx-b]=2 [pbx-c]=3 [pbx-w]=5)
@@ -27,7 +28,7 @@ make_machines() {
     [ -n "$groups" ] && mkdir "$groups/${T##*/}" || skip "no writable cgroup2"
     ln -s "$groups/${T##*/}" "$T/cgroup"
     ln -s "$root" "$T/debian"
-    at_end remove_machines
+    at_end "T=$T remove_machines"
     make_switch
     for n in "$@"; do
         mkdir -p "$T/$n"/{changes/etc,work,root,disk}
@@ -76,7 +77,10 @@ end_group() {
 outside() { (in_group switch nsenter -t "$(< "$T/switch")" -n -- "$@"); }
 
 # on NAME COMMAND: runs a shell command on that machine, in /root
-on() { (in_group "$1/init.scope" nsenter -t "$(< "$T/$1/init")" -m -u -i -n -p -C -- "${clean_env[@]}" bash -o pipefail -c "cd; $2"); }
+on() {
+    if has_own_kernel "$1"; then on_guest "$@"; return; fi
+    (in_group "$1/init.scope" nsenter -t "$(< "$T/$1/init")" -m -u -i -n -p -C -- "${clean_env[@]}" bash -o pipefail -c "cd; $2")
+}
 # run NAME COMMAND: like `on`, but logs the command and its output, and fails the test if it fails
 run() {
     echo "$1# $2" >> "$T/commands.log"
@@ -84,18 +88,25 @@ run() {
 }
 
 # put NAME DIRECTORY FILE...: copies files to a machine that is on
-put() { install -D -t "/proc/$(< "$T/$1/init")/root$2" "${@:3}" || die "cannot copy to $1"; }
+put() {
+    if has_own_kernel "$1"; then put_on_guest "$@"; else install -D -t "/proc/$(< "$T/$1/init")/root$2" "${@:3}"; fi ||
+        die "cannot copy to $1"
+}
 
 # journal NAME [OPTION...]: prints the machine's journal, even if the machine is off
 journal() { journalctl -q --no-pager -o short-precise -D "$T/$1/changes/var/log/journal" "${@:2}"; }
 
-has_systemd() { pgrep -x -P "$(< "$T/$1/parent")" systemd > "$T/$1/init"; }
+has_systemd() { has_own_kernel "$1" || pgrep -x -P "$(< "$T/$1/parent")" systemd > "$T/$1/init"; }
 has_booted() { [[ $(on "$1" "systemctl is-system-running" 2> /dev/null) =~ running|degraded ]]; }
 # power_on NAME...: boots the machines, and waits until systemd has started all enabled units
 power_on() {
     local n
     for n in "$@"; do
         mkdir "$T/cgroup/$n" || die "$n is already on"
+        if has_own_kernel "$n"; then
+            (boot_guest "$n" >> "$T/$n-boot.log" 2>&1 < /dev/null &)
+            continue
+        fi
         (
             in_group "$n" setsid "${clean_env[@]}" unshare --net "$here/machine-boot.sh" "$T" "$n" "${number_of[$n]}" >> "$T/$n-boot.log" 2>&1 < /dev/null &
             echo $! > "$T/$n/parent"

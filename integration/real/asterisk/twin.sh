@@ -1,0 +1,105 @@
+#!/bin/bash
+# Runs Asterisk and MariaDB twice, side by side: on one unprotected host, and as "replctl protect"
+# leaves them, with no time-out changed. Both hold a call with audio, and get the events of
+# events.sh. After each, both must take a new call and store its record.
+#
+# The script prints the table of docs/reference/figures.md. It fails if the cluster ends a call that
+# the single host keeps, or is silent for much longer, unless the event names the promise for that.
+#
+#   twin.sh                      the events that need no kernel of their own
+#   twin.sh --kernel             the others; pbx-a is then a guest, with the kernel's NBD client
+#   twin.sh [--kernel] NAME...   only these events
+#   twin.sh --list               the names
+. "$(dirname "$0")/../lib.sh"
+. "$here/asterisk/site.sh"
+. "$here/asterisk/events.sh"
+
+# The cluster may be silent for this much longer, which covers the noise of a busy machine.
+margin_seconds=3
+
+kernel=
+case ${1:-} in
+    --kernel) kernel=1; shift ;;
+    --list) for name in "${events[@]}"; do printf '%-26s %s\n' "${needs_kernel[$name]:+--kernel }$name" "${title[$name]}"; done; exit ;;
+esac
+chosen=()
+for name in "${events[@]}"; do [ "${needs_kernel[$name]:-}" != "$kernel" ] || chosen+=("$name"); done
+for name in "$@"; do
+    [[ " ${chosen[*]} " == *" $name "* ]] || { echo "no event $name; choose from: ${chosen[*]}" >&2; exit 2; }
+done
+[ $# = 0 ] || chosen=("$@")
+
+# at_both COMMAND...: runs the command for both sites at the same time
+at_both() {
+    local first code
+    (T=$single; "$@") &
+    first=$!
+    (T=$cluster; "$@")
+    code=$?
+    wait $first && return $code
+}
+
+# Runs an event, and writes the fate of the call to $T/result. The call goes on from one event to the
+# next, and each result begins where the previous one ended.
+undergo() {
+    find_active
+    echo "--- $1, at $(date +%T)" >> "$T/commands.log"
+    if is_cluster || [ -z "${only_cluster[$1]:-}" ]; then eval "${action[$1]}"; fi
+    settle_site
+    takes_calls "$1-$SECONDS"
+    call_since "$(< "$T/mark")" > "$T/result"
+    set_mark
+    [ -z "$kernel" ] || return_to_guest
+}
+set_mark() { call_mark > "$T/mark"; }
+return_to_guest() {
+    find_active
+    [ "$active" = pbx-a ] || { run pbx-b "replctl move pbx-a"; settle_site; set_mark; }
+    ! is_cluster || run pbx-a "grep '^/dev/nbd.* /var/lib/mysql ' /proc/mounts"
+}
+
+fate() { if [ "$1" = 0 ]; then echo kept; else echo "**ended**"; fi; }
+# exceeds A B MARGIN
+exceeds() { awk "BEGIN { exit !($1 > $2 + $3) }"; }
+
+# Prints the row of an event, and adds to $failures.
+judge() {
+    local single_ended single_silence ended silence why=
+    read -r single_ended single_silence < "$single/result"
+    read -r ended silence < "$cluster/result"
+    if [ "$ended" -gt "$single_ended" ]; then
+        if [ "${allowed[$1]:-}" = end ]; then why=${promise[$1]}; else failures+=("$1 ends the call"); fi
+    elif [ -n "${allowed[$1]:-}" ]; then
+        ! exceeds "$silence" "$single_silence" 0 || why=${promise[$1]}
+    elif exceeds "$silence" "$single_silence" $margin_seconds; then
+        failures+=("$1 is silent for $silence s")
+    fi
+    [ -z "${better[$1]:-}" ] || exceeds "$single_silence" "$silence" 0 || failures+=("$1 is no shorter in the cluster")
+    echo "| ${title[$1]} | $(fate "$single_ended") | $single_silence | $(fate "$ended") | $silence |${why:+ $why} |"
+}
+
+need nft fsfreeze
+need_site
+keep_in_memory
+# A site's directory also names its control group, so the name must be unique.
+single=$T/${T##*/}-single cluster=$T/${T##*/}-cluster
+mkdir "$single" "$cluster"
+T=$single make_site "twin${kernel:+-kernel}-single" pbx-a
+T=$cluster make_site "twin${kernel:+-kernel}-cluster" pbx-a pbx-b pbx-w
+for site in "$single" "$cluster"; do
+    if [ -n "$kernel" ]; then T=$site give_own_kernel pbx-a; else T=$site make_disks; fi
+done
+at_both start_site && at_both set_mark || exit 1
+[ -z "$kernel" ] || T=$cluster return_to_guest
+say "both sites hold a call"
+
+failures=()
+echo "| event | one host: call | silence | cluster: call | silence | the promise, if the cluster does worse |"
+echo "|---|---|--:|---|--:|---|"
+for name in "${chosen[@]}"; do
+    at_both undergo "$name" || { failures+=("a site did not recover from $name"); break; }
+    judge "$name"
+    cut -d ' ' -f 1 /proc/loadavg >> "$T/loads"
+done
+[ ! -e "$T/loads" ] || say "load average $(sort -n "$T/loads" | sed -n '1h; ${H; x; s/\n/ to /p}') on $(nproc) CPUs"
+[ ${#failures[@]} = 0 ] || { printf 'FAILED: %s\n' "${failures[@]}" >&2; exit 1; }

@@ -1,0 +1,44 @@
+#!/bin/bash
+# Protects Asterisk with a released version, and updates one machine after the other with "replctl
+# restart". The active host is a guest with the kernel's NBD client. A call with audio must outlive
+# the update, and an outage of the switch afterwards. RELEASED names the released commit.
+. "$(dirname "$0")/../lib.sh"
+. "$here/asterisk/site.sh"
+. "$here/asterisk/events.sh"
+RELEASED=${RELEASED:-1c358ee0}
+. "$here/release/released-build.sh"
+
+# keeps_call LABEL COMMAND...
+keeps_call() {
+    local ended silence
+    "${@:2}"
+    settle_site
+    takes_calls "$1"
+    read -r ended silence < <(call_since "$mark")
+    mark=$(call_mark)
+    [ "$ended" = 0 ] || die "$1: the call has ended"
+    say "$1: the call is kept; longest silence $silence s"
+}
+runs_no_old_program() { on "$1" "! grep '/repl.* (deleted)' <(ls -l /proc/[0-9]*/exe 2> /dev/null)" >> "$T/commands.log"; }
+
+need_site
+build_released
+keep_in_memory
+make_site update-in-call pbx-a pbx-b pbx-w
+give_own_kernel pbx-a
+bin=$released/ci tools=$released/source/tools start_site
+run pbx-a "grep '^/dev/nbd.* /var/lib/mysql ' /proc/mounts"
+say "$commit holds a call"
+
+mark=$(call_mark)
+keeps_call update update_site
+for n in pbx-a pbx-b pbx-w; do wait_for 5 "$n runs only the new programs" runs_no_old_program $n; done
+keeps_call feature-level run pbx-a "replctl upgrade"
+# The units were started by the old version, and the new one must be able to silence them.
+keeps_call switch switch_off 6
+
+run pbx-a "replctl move pbx-b"
+settle_site
+has_records update 1 || die "pbx-b lacks a call record"
+takes_calls moved
+say "pbx-b has taken over"
