@@ -29,12 +29,12 @@ for name in "$@"; do
 done
 [ $# = 0 ] || chosen=("$@")
 
-# at_both COMMAND...: runs the command for both sites at the same time
+# at_both COMMAND...: runs the command for both sites at once, with a processor for each guest
 at_both() {
     local first code
-    (T=$single; "$@") &
+    (T=$single PROCESSOR=${processors[0]} "$@") &
     first=$!
-    (T=$cluster; "$@")
+    (T=$cluster PROCESSOR=${processors[-1]} "$@")
     code=$?
     wait $first && return $code
 }
@@ -80,15 +80,23 @@ judge() {
 
 need nft fsfreeze
 need_site
+read -ra processors < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0)))')
 keep_in_memory
 # A site's directory also names its control group, so the name must be unique.
 single=$T/${T##*/}-single cluster=$T/${T##*/}-cluster
 mkdir "$single" "$cluster"
 T=$single make_site "twin${kernel:+-kernel}-single" pbx-a
 T=$cluster make_site "twin${kernel:+-kernel}-cluster" pbx-a pbx-b pbx-w
-for site in "$single" "$cluster"; do
-    if [ -n "$kernel" ]; then T=$site give_own_kernel pbx-a; else T=$site make_disks; fi
-done
+if [ -n "$kernel" ]; then
+    T=$cluster give_own_kernel pbx-a
+    # A guest is slow, so the single host is one only if an event acts on it.
+    for name in "${chosen[@]}"; do
+        [ -n "${only_cluster[$name]:-}" ] || { T=$single give_own_kernel pbx-a; break; }
+    done
+else
+    T=$single make_disks
+    T=$cluster make_disks
+fi
 at_both start_site && at_both set_mark || exit 1
 [ -z "$kernel" ] || T=$cluster return_to_guest
 say "both sites hold a call"
