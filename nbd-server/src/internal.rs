@@ -14,6 +14,10 @@ pub mod admin {
         pub use crate::admin::activity::*;
     }
 
+    pub mod fitness {
+        pub use crate::admin::verdict::fitness::*;
+    }
+
     pub mod hello {
         pub use crate::admin::hello::*;
     }

@@ -239,3 +239,47 @@ tests:
             exp_annotations:
               summary: "pbx: undo on pbx-a needs attention"
               description: "See replctl explain undo-room."
+
+  - name: the verdict and the outages of the service alert while each node is ok
+    interval: 1m
+    input_series:
+      - {series: 'repld_cluster_health{resource="pbx",node="pbx-a",health="ok"}', values: '1x9 0x2 1x30'}
+      - {series: 'repld_cluster_health{resource="pbx",node="pbx-b",health="ok"}', values: '0x12 1x30'}
+      - {series: 'repld_cluster_health{resource="pbx",node="pbx-a",health="down"}', values: '0x9 1x2 0x30'}
+      - {series: 'repld_cluster_health{resource="pbx",node="pbx-b",health="down"}', values: '1x12 0x30'}
+      - {series: 'repld_service_outages_total{resource="pbx",node="pbx-b",remedy="moved"}', values: '0x12 1x30'}
+      - {series: 'repld_service_outages_total{resource="pbx",node="pbx-b",remedy="continued"}', values: '0 1x11 2x30'}
+      - {series: 'repld_service_outage_seconds_total{resource="pbx",node="pbx-b",remedy="continued"}', values: '0 2x11 20x30'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: ReplicatorClusterDown}
+      - eval_time: 12m
+        alertname: ReplicatorClusterDown
+        exp_alerts:
+          - exp_labels: {severity: critical, resource: pbx}
+            exp_annotations:
+              summary: "pbx: the service is down"
+              description: "Run replctl status --all for the cause and the remedy."
+      - {eval_time: 14m, alertname: ReplicatorClusterDegraded}
+      - eval_time: 6m
+        alertname: ReplicatorClusterDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx}
+            exp_annotations:
+              summary: "pbx: the cluster is not ok"
+              description: "Run replctl status --all on each host for the cause and the remedy."
+      - {eval_time: 30m, alertname: ReplicatorServiceInterrupted}
+      - eval_time: 14m
+        alertname: ReplicatorServiceInterrupted
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx, node: pbx-b, remedy: moved}
+            exp_annotations:
+              summary: "pbx: the service was moved"
+              description: "Run replctl events --since 1h on pbx-b for the cause and the length of the outage."
+      - {eval_time: 8m, alertname: ReplicatorServicePauses}
+      - eval_time: 14m
+        alertname: ReplicatorServicePauses
+        exp_alerts:
+          - exp_labels: {severity: warning, resource: pbx, node: pbx-b, remedy: continued}
+            exp_annotations:
+              summary: "pbx: the service was silent for a while"
+              description: "Run replctl events --since 1h on pbx-b for the causes."

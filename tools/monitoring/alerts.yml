@@ -56,6 +56,32 @@ groups:
         annotations:
           summary: "{{ $labels.resource }}: the lease of the Primary {{ $labels.node }} has expired"
           description: "The Primary cannot reach a majority and acknowledges no writes. Check the other hosts and the network."
+      - alert: ReplicatorClusterDown
+        expr: min by (resource) (repld_cluster_health{health="down"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.resource }}: the service is down"
+          description: "Run replctl status --all for the cause and the remedy."
+      - alert: ReplicatorClusterDegraded
+        expr: min by (resource) (repld_cluster_health{health="ok"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }}: the cluster is not ok"
+          description: "Run replctl status --all on each host for the cause and the remedy."
+      - alert: ReplicatorServiceInterrupted
+        expr: increase(repld_service_outages_total{remedy!="continued"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }}: the service was {{ $labels.remedy }}"
+          description: "Run replctl events --since 1h on {{ $labels.node }} for the cause and the length of the outage."
+      - alert: ReplicatorServicePauses
+        expr: increase(repld_service_outage_seconds_total{remedy="continued"}[1h]) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.resource }}: the service was silent for a while"
+          description: "Run replctl events --since 1h on {{ $labels.node }} for the causes."
 
       # Redundancy.
       - alert: ReplicatorDegraded

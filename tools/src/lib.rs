@@ -32,6 +32,7 @@ mod rollback;
 mod send;
 mod signals;
 mod status;
+mod survey;
 #[cfg(test)]
 mod testing;
 mod top;

@@ -92,6 +92,8 @@ codes! {
     NoHolder "no-holder",
     SocketLost "socket-lost",
     ServiceDown "service-down",
+    ServiceSilenced "service-silenced",
+    ServiceImpaired "service-impaired",
     ServiceUnfit "service-unfit",
     ServiceFailed "service-failed",
     NoAutoFailover "no-auto-failover",

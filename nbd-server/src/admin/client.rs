@@ -157,7 +157,10 @@ impl Client {
     /// Like [`Client::connect_remote`], with the kind of a failure.
     #[doc(hidden)]
     pub fn query_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, Silence> {
-        let stream = remote::connect(config, from, to).map_err(|failed| failed.silence)?;
+        let stream = remote::connect(config, from, to).map_err(|failed| Silence {
+            asked_by: Some(from.name.clone()),
+            ..failed.silence
+        })?;
         Ok(Self::remote(
             stream,
             remote::least_timeout(config, from, to),

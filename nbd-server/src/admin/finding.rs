@@ -141,7 +141,7 @@ impl fmt::Display for Finding {
     }
 }
 
-pub(super) fn bounded_line(text: &str) -> String {
+pub(crate) fn bounded_line(text: &str) -> String {
     let mut line = text.replace(char::is_control, " ");
     if line.len() > TEXT_BYTES_MAX {
         line.truncate(line.floor_char_boundary(TEXT_BYTES_MAX - 3));

@@ -47,6 +47,7 @@ pub(crate) use catalogue::rewinds;
 pub(crate) use catalogue::{backups, faults, load};
 pub(crate) use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
+pub(crate) use finding::bounded_line;
 pub use finding::{Finding, Report, Severity, UnlistedNode};
 pub use line::{LineBuffer, LineError};
 pub use replicator::status::{

@@ -41,6 +41,8 @@ pub struct Silence {
     pub why: String,
     /// Set if the kind is [`SilenceKind::Refused`] because another node has answered.
     pub wrong_address: Option<WrongAddress>,
+    /// The node whose host could not open a connection. `None` after any other failure.
+    pub asked_by: Option<String>,
 }
 
 impl Silence {
@@ -49,6 +51,7 @@ impl Silence {
             kind,
             why,
             wrong_address: None,
+            asked_by: None,
         }
     }
 }

@@ -1,13 +1,17 @@
 //! The one judgement of a cluster: which node serves, which nodes may stop, and for each fault its
-//! cause and the steps that repair it. `status`, `can-stop` and the web page only print it.
+//! cause and the steps that repair it. `status`, the web page, the metrics and `[notify]` show it.
+//! `can-stop`, `restart` and `move` obey it.
 //!
 //! - [`survey`] holds the nodes' replies, and finds the Primary.
 //! - [`quorum`] predicts what the loss of a node does.
+//! - [`fitness`] decides whether a node could run the service, and [`moving`] whether it may get it.
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
 //! - [`older`] reads the reports of released nodes.
 
 mod causes;
+pub(crate) mod fitness;
+mod moving;
 mod older;
 mod outage;
 mod quorum;
@@ -15,12 +19,12 @@ mod stopping;
 mod summary;
 mod survey;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod words;
 
 use serde::Serialize;
 
-use super::{Advice, Code, Health, Report, Silence};
+use super::{AdminError, Advice, Code, Health, Report, Silence};
 use crate::config::Config;
 use quorum::Quorum;
 pub use stopping::Stopping;
@@ -110,6 +114,10 @@ pub struct Judgement {
     pub outlook: String,
     #[serde(skip)]
     stops: Vec<(String, Stopping)>,
+    #[serde(skip)]
+    needed: Vec<String>,
+    #[serde(skip)]
+    moves: Vec<(String, Result<(), AdminError>)>,
 }
 
 impl Judgement {
@@ -156,6 +164,15 @@ impl Judgement {
                 .trim_start_matches([';', ':', ',', ' '])
                 .to_owned(),
             stops,
+            needed: survey
+                .names()
+                .filter(|name| quorum.is_some_and(|q| q.needs(name)))
+                .map(str::to_owned)
+                .collect(),
+            moves: survey
+                .names()
+                .map(|to| (to.to_owned(), moving::judge(&survey, service.primary(), to)))
+                .collect(),
         }
     }
 
@@ -164,6 +181,31 @@ impl Judgement {
     pub fn stop_of(&self, node: &str) -> Stopping {
         let stop = self.stops.iter().find(|(name, _)| name == node);
         stop.map_or_else(|| stopping::unused(node), |(_, stop)| stop.clone())
+    }
+
+    /// The effect of restarting the `repld` of a Secondary or witness in place. Unlike a clean stop,
+    /// that does not release the node from the membership first.
+    #[must_use]
+    pub fn restart_of(&self, node: &str) -> Stopping {
+        let stop = self.stop_of(node);
+        if stop.is_allowed() && self.needed.iter().any(|name| name == node) {
+            return Stopping::NotYet(self.outlook.clone());
+        }
+        stop
+    }
+
+    /// Checks that the service can move to the data node `to` now.
+    ///
+    /// # Errors
+    /// The refusal, with its remedy.
+    pub fn move_to(&self, to: &str) -> Result<(), AdminError> {
+        let found = self.moves.iter().find(|(name, _)| name == to);
+        found.map_or_else(|| moving::unknown(to), |(_, result)| result.clone())
+    }
+
+    /// The causes that lower the health.
+    pub(crate) fn faults(&self) -> impl Iterator<Item = &Cause> {
+        self.causes.iter().filter(|c| c.urgency != Urgency::Notice)
     }
 
     /// Whether two nodes serve different data.

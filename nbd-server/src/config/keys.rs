@@ -600,7 +600,7 @@ pub(super) const WATCHDOG: Section = Section {
 
 pub(super) const NOTIFY: Section = Section {
     header: "[notify]",
-    about: "An optional program that `repld` runs when its node's health changes.",
+    about: "An optional program that `repld` runs after a change of health or an outage.",
     keys: &[
         Key {
             name: "command",

@@ -18,11 +18,13 @@ use super::activity::Activity;
 use super::admin::{Admin, Handler, Origin};
 use super::backups::Backups;
 use super::clients::Clients;
+use super::cluster::Cluster;
 use super::commands::Commands;
 use super::common::{Context, Probes, Trust};
 use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
+use super::outages::Outages;
 use super::peers::Peers;
 use super::points::Points;
 use super::restart::Restarts;
@@ -133,10 +135,12 @@ struct Daemon {
     admin: Admin,
     backups: Rc<Backups>,
     clients: Rc<Clients>,
+    cluster: Rc<Cluster>,
     commands: Commands,
     fencing: Rc<Fencing>,
     holds: Rc<Holds>,
     metrics: Metrics,
+    outages: Rc<Outages>,
     peers: Rc<Peers>,
     points: Rc<Points>,
     restarts: Rc<Restarts>,
@@ -175,10 +179,12 @@ impl Daemon {
             admin: Admin::new(&cx),
             backups: Rc::new(Backups::load(&cx)),
             clients,
+            cluster: Rc::new(Cluster::new(&cx)),
             commands: Commands::new(&cx),
             fencing: Rc::new(Fencing::new(&cx)),
             holds: Rc::new(Holds::load(&cx)),
             metrics: Metrics::new(),
+            outages: Rc::new(Outages::load(&cx)),
             peers: Rc::new(Peers::new(&cx, &trust)),
             points: Rc::new(Points::new(&cx)),
             restarts: Rc::new(Restarts::new(&cx, process)),
@@ -259,7 +265,14 @@ impl Daemon {
         let peers = Rc::clone(&self.peers);
         let link = move |peer| peers.state(peer);
         runtime::spawn(Rc::clone(&self.activity).run(report.clone(), link.clone()));
-        runtime::spawn(notify::run(Rc::clone(&self.cx), report));
+        runtime::spawn(Rc::clone(&self.cluster).run(report.clone()));
+        let (cluster, outages) = (Rc::clone(&self.cluster), Rc::clone(&self.outages));
+        runtime::spawn(notify::run(
+            Rc::clone(&self.cx),
+            report,
+            move || cluster.latest(),
+            async move || outages.take_unsent().await,
+        ));
         runtime::spawn(Rc::clone(&self.fencing).run(link));
         let clients = Rc::clone(&self.clients);
         runtime::spawn(Rc::clone(&self.self_fence).run(move |order| match order {

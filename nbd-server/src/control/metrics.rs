@@ -5,6 +5,7 @@
 //! of a request are bounded.
 
 mod backups;
+mod cluster;
 mod exposition;
 mod file_systems;
 mod http;

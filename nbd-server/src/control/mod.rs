@@ -23,6 +23,8 @@
 //! | `fencing` | the fence-peer handler |
 //! | `selffence` | disconnects clients and starves the watchdog without a lease |
 //! | `service` | the `[failover]` service and planned moves |
+//! | `outages` | records each outage of that service once |
+//! | `cluster` | the verdict on all nodes, for metrics and alerts |
 //! | `status`, `siblings` | build the status |
 //! | `activity`, `space` | I/O counters and slow writes; the use of mounted volumes |
 //! | `points` | lists the undo points |
@@ -38,6 +40,7 @@ mod admin;
 mod backups;
 mod checks;
 mod clients;
+mod cluster;
 mod commands;
 mod common;
 pub(crate) mod daemon;
@@ -46,6 +49,7 @@ mod fencing;
 mod holds;
 mod metrics;
 mod notify;
+mod outages;
 pub mod packets;
 mod peers;
 mod points;

@@ -1,8 +1,12 @@
-//! Runs the `[notify]` command when this node's health changes.
+//! Runs the `[notify]` command when this node's health or the cluster's verdict changes, and after
+//! an outage of the service.
 //!
 //! A change is reported once it has lasted for the configured time. Changes that occur while the
 //! command runs are queued. If the queue is full the oldest is dropped, because the newest has the
 //! current state.
+
+mod message;
+mod verdicts;
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
@@ -12,21 +16,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify as Wakener;
 
 use crate::admin::{Health, Report, faults};
+use crate::control::common::news::{Recovery, Sample};
 use crate::control::common::{Context, programs};
 use crate::control::runtime;
+use message::{Message, codes};
+use verdicts::Verdicts;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
-/// The most changes that wait for the command.
+/// The most changes of one kind that wait for the command.
 const WAITING_MAX: usize = 4;
-
-/// A change of health that is to be reported.
-#[derive(Debug)]
-struct Change {
-    /// The previous health; `None` if the node has been unhealthy since `repld` started.
-    before: Option<Health>,
-    status: Report,
-}
 
 /// Filters out changes of health that do not last.
 #[derive(Debug, Default)]
@@ -80,15 +79,16 @@ impl Watcher {
 /// The changes that wait for the command.
 #[derive(Default)]
 struct Queue {
-    waiting: RefCell<VecDeque<Change>>,
+    waiting: RefCell<VecDeque<Message>>,
     more: Wakener,
 }
 
 impl Queue {
-    fn push(&self, change: Change) {
+    fn push(&self, change: Message) {
         let mut waiting = self.waiting.borrow_mut();
-        if waiting.len() >= WAITING_MAX {
-            waiting.pop_front();
+        let same = (0..waiting.len()).filter(|&index| waiting[index].event == change.event);
+        if let Some(oldest) = same.rev().nth(WAITING_MAX - 1) {
+            waiting.remove(oldest);
             tracing::warn!("the notify command is too slow: a notification was dropped");
         }
         waiting.push_back(change);
@@ -96,18 +96,23 @@ impl Queue {
     }
 }
 
-/// Watches this node's health until the daemon stops.
-pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Report) {
+/// Watches the node and the cluster until the daemon stops. `outage` returns each outage once.
+pub(super) async fn run(
+    cx: Rc<Context>,
+    report: impl Fn() -> Report,
+    sample: impl Fn() -> Option<Sample>,
+    outage: impl AsyncFn() -> Option<Recovery> + 'static,
+) {
     let mut changed = cx.changes.subscribe();
-    let mut watcher = Watcher::default();
+    let (mut watcher, mut verdicts) = (Watcher::default(), Verdicts::default());
     let queue = Rc::new(Queue::default());
-    runtime::spawn(deliver(Rc::clone(&cx), Rc::clone(&queue)));
+    runtime::spawn(deliver(Rc::clone(&cx), Rc::clone(&queue), outage));
     loop {
         changed.mark_unchanged();
         let config = cx.config();
         let Some(notify) = &config.notify else {
             // If a reload adds a command, it is notified as after a start.
-            watcher = Watcher::default();
+            (watcher, verdicts) = Default::default();
             cx.findings.set("notify", Vec::new());
             let _ = changed.changed().await;
             continue;
@@ -117,15 +122,22 @@ pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Report) {
             return;
         }
         let status = report();
+        let causes = status.causes(&config);
         let pause =
             match watcher.observe(status.health, codes(&status), Instant::now(), notify.after) {
                 Decision::Unchanged => TICK,
                 Decision::Wait(left) => left.min(TICK),
                 Decision::Deliver(before) => {
-                    queue.push(Change { before, status });
+                    verdicts.cover(status.health, causes.clone());
+                    queue.push(Message::of_node(before, &status));
                     TICK
                 }
             };
+        if let Some(message) = sample()
+            .and_then(|sample| verdicts.observe(&config.resource, &sample, &causes, notify.after))
+        {
+            queue.push(message);
+        }
         tokio::select! {
             _ = changed.changed() => {}
             () = tokio::time::sleep(pause) => {}
@@ -133,33 +145,35 @@ pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Report) {
     }
 }
 
-/// The codes of the findings that lower the health.
-fn codes(report: &Report) -> BTreeSet<String> {
-    let faults = report
-        .findings
-        .iter()
-        .filter(|f| f.severity.health() != Health::Ok);
-    faults.map(|finding| finding.code.clone()).collect()
-}
-
-/// Runs the command for each queued change, one at a time.
-async fn deliver(cx: Rc<Context>, queue: Rc<Queue>) {
+/// Runs the command for each outage and each queued change, one at a time.
+async fn deliver(cx: Rc<Context>, queue: Rc<Queue>, outage: impl AsyncFn() -> Option<Recovery>) {
+    let mut changed = cx.changes.subscribe();
+    let mut health = Health::Ok;
     loop {
-        let next = queue.waiting.borrow_mut().pop_front();
-        let Some(change) = next else {
-            queue.more.notified().await;
+        changed.mark_unchanged();
+        let config = cx.config();
+        let (resource, node) = (&config.resource, &config.nodes[cx.me].name);
+        let next = outage()
+            .await
+            .map(|recovery| Message::of_outage(resource, health, recovery));
+        let Some(message) = next.or_else(|| queue.waiting.borrow_mut().pop_front()) else {
+            tokio::select! {
+                _ = changed.changed() => {}
+                () = queue.more.notified() => {}
+            }
             continue;
         };
-        let config = cx.config();
         let Some(notify) = &config.notify else {
             continue;
         };
+        health = message.health();
         let mut command = programs::command(&notify.command);
-        command.env("REPLICATOR_CONFIG", &config.file);
-        for (name, value) in environment(&change) {
-            command.env(name, value);
-        }
-        command.arg(sentence(&change));
+        command
+            .env("REPLICATOR_CONFIG", &config.file)
+            .env("REPLICATOR_RESOURCE", resource)
+            .env("REPLICATOR_NODE", node)
+            .envs(message.environment())
+            .arg(&message.sentence);
         let program = notify.command.display();
         let result = programs::run_to_end("notify", command, notify.timeout).await;
         match &result {
@@ -171,49 +185,10 @@ async fn deliver(cx: Rc<Context>, queue: Rc<Queue>) {
             Ok(status) => (!status.success()).then(|| status.to_string()),
             Err(why) => Some(why.to_string()),
         };
-        let (resource, node) = (&config.resource, &change.status.node);
         let finding =
             failure.map(|why| faults::notify_failed(resource, node, &notify.command, &why));
         cx.findings.set("notify", Vec::from_iter(finding));
     }
-}
-
-/// Returns the command's environment variables, except for `REPLICATOR_CONFIG`.
-fn environment(change: &Change) -> [(&'static str, String); 6] {
-    let status = &change.status;
-    let before = change.before.map_or("", Health::as_str);
-    [
-        ("REPLICATOR_RESOURCE", status.resource.clone()),
-        ("REPLICATOR_NODE", status.node.clone()),
-        ("REPLICATOR_OLD_HEALTH", before.to_owned()),
-        ("REPLICATOR_HEALTH", status.health.to_string()),
-        ("REPLICATOR_REASON", one_line(&status.health_reason)),
-        (
-            "REPLICATOR_FINDINGS",
-            Vec::from_iter(codes(status)).join(" "),
-        ),
-    ]
-}
-
-/// Describes the change in one line, which is the command's argument.
-fn sentence(change: &Change) -> String {
-    let status = &change.status;
-    let mut text = format!(
-        "{} on {} is {}",
-        status.resource, status.node, status.health
-    );
-    if let Some(before) = change.before.filter(|before| *before != status.health) {
-        text += &format!(", was {before}");
-    }
-    if !status.health_reason.is_empty() {
-        text += &format!(": {}", status.health_reason);
-    }
-    one_line(&text)
-}
-
-/// Replaces control characters. The text may contain paths, and an argument cannot contain NUL.
-fn one_line(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }
 
 #[cfg(test)]
@@ -272,26 +247,23 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_its_oldest_change() {
+    fn a_full_queue_drops_its_oldest_change_of_the_same_kind() {
         let queue = Queue::default();
-        for epoch in 0..=WAITING_MAX as u64 {
-            let status = crate::admin::Status {
-                epoch,
-                ..crate::admin::tests::example()
-            };
-            queue.push(Change {
-                before: None,
-                status: status.into(),
-            });
+        let events = ["verdict"].into_iter().chain(["health"; WAITING_MAX + 1]);
+        for (number, event) in events.enumerate() {
+            queue.push(Message::change(
+                event,
+                &number.to_string(),
+                (None, Health::Ok),
+                "",
+                [].into(),
+            ));
         }
-        let epochs = Vec::from_iter(
-            queue
-                .waiting
-                .borrow()
-                .iter()
-                .map(|change| change.status.epoch),
+        let waiting = queue.waiting.borrow();
+        assert_eq!(
+            String::from_iter(waiting.iter().map(|m| &m.sentence[..1])),
+            "02345"
         );
-        assert_eq!(epochs, Vec::from_iter(1..=WAITING_MAX as u64));
     }
 
     #[test]
@@ -300,9 +272,12 @@ mod tests {
         let finding = faults::notify_failed("pbx", "a", "/n".as_ref(), "it failed");
         bench.cx.findings.set("notify", vec![finding]);
         bench.run(async {
-            runtime::spawn(run(Rc::clone(&bench.cx), || {
-                crate::admin::tests::example().into()
-            }));
+            runtime::spawn(run(
+                Rc::clone(&bench.cx),
+                || crate::admin::tests::example().into(),
+                || None,
+                async || None,
+            ));
             crate::control::testing::until(|| bench.codes().is_empty()).await;
         });
     }
@@ -317,13 +292,12 @@ mod tests {
         ];
         let findings = findings.map(|(code, severity)| Finding::new(code, severity, "x", ""));
         let status = Report::merge(crate::admin::tests::example(), findings.into());
-        let change = Change {
-            before: Some(Health::Down),
-            status,
-        };
-        assert_eq!(sentence(&change), "pbx on pbx-a is down: x; x");
+        let message = Message::of_node(Some(Health::Down), &status);
+        assert_eq!(message.sentence, "pbx on pbx-a is down: x; x");
         assert!(
-            environment(&change).contains(&("REPLICATOR_FINDINGS", "disk-full disk-hangs".into()))
+            message
+                .environment()
+                .contains(&("REPLICATOR_FINDINGS", "disk-full disk-hangs".into()))
         );
     }
 }

@@ -160,15 +160,19 @@ impl Service {
             Reach::Forbidden => Some(faults::gateway_untested(name)),
             Reach::Steady | Reach::Silent | Reach::Unknown => None,
         };
-        let down = report
-            .trouble
+        let down = match (report.is_silenced, report.trouble.as_deref()) {
+            (true, _) => Some(faults::service_silenced(name)),
+            (false, why) => why.map(|why| faults::service_down(&config, name, why)),
+        };
+        let impaired = report
+            .impairment
             .as_deref()
-            .map(|why| faults::service_down(&config, name, why));
+            .map(|what| faults::service_impaired(&config, name, what));
         let unfit = report
             .obstacle
             .as_deref()
             .map(|why| faults::service_unfit(name, why));
-        [failed, down, unfit, gateway]
+        [failed, down, impaired, unfit, gateway]
             .into_iter()
             .flatten()
             .collect()
@@ -421,6 +425,22 @@ mod tests {
         report(Some("exit status: 1"));
         report(None);
         assert_eq!(bench.codes(), []);
+    }
+
+    #[test]
+    fn a_silenced_service_is_not_reported_as_failing_and_hides_no_impairment() {
+        use crate::admin::Code::{ServiceImpaired, ServiceSilenced};
+        let bench = crate::control::testing::Bench::new(2);
+        let report = ServiceRequest::Report(ServiceReport {
+            is_silenced: true,
+            trouble: Some("no lease".into()),
+            impairment: Some("apache2.service has stopped".into()),
+            ..ServiceReport::default()
+        });
+        Service::new(&bench.cx)
+            .answer(report, crate::admin::tests::example)
+            .unwrap();
+        assert_eq!(bench.codes(), [ServiceSilenced, ServiceImpaired]);
     }
 
     #[test]

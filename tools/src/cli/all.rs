@@ -5,26 +5,22 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-use nbd_server::admin::client::Client;
 use nbd_server::admin::remote::OLDER_PAUSE;
-use nbd_server::admin::{AdminError, ExitCode, Report};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
-use nbd_server::startup;
+use nbd_server::admin::{AdminError, ExitCode};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Judgement, Request, Silence, SilenceKind};
 use serde::Serialize;
 
 use super::requests::{Screen, StatusWithCodes, without_clock_values};
 use crate::output::{Reader, print};
 use crate::status::Asked;
+use crate::survey::{Reply, ask_all, connect, judge, status_of};
 use crate::{Failure, explain, status};
 
 /// How long a watched node may be silent. It normally sends a status every second.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The delay before an unreachable node is queried again.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// A node's report, or the reason why there is none.
-pub(super) type Reply = Result<Report, Silence>;
 
 /// The JSON output.
 #[derive(Serialize)]
@@ -97,58 +93,6 @@ pub(super) fn show_all(
     Ok(())
 }
 
-/// Queries every node for its status, in parallel.
-pub(super) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
-    std::thread::scope(|scope| {
-        let ask = |to| scope.spawn(move || ask(config, node, to));
-        let asked: Vec<_> = config.nodes.iter().map(ask).collect();
-        let joined = asked.into_iter().map(|asked| asked.join());
-        joined
-            .map(|reply| reply.unwrap_or_else(|_| Err("the query failed".to_owned().into())))
-            .collect()
-    })
-}
-
-fn ask(config: &Config, node: &Node, to: &Node) -> Reply {
-    let mut client = connect(config, node, to)?;
-    let answer = client.request(&Request::Status)?;
-    status_of(answer)
-}
-
-pub(super) fn status_of(answer: Response) -> Reply {
-    match answer {
-        Response::Status(status) => Ok(*status),
-        Response::Error(error) => Err(error.message.into()),
-        _ => Err(Failure::UnexpectedAnswer.to_string().into()),
-    }
-}
-
-pub(super) fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {
-    Client::query_remote(config, node, to).or_else(|error| {
-        if to.name != node.name {
-            return Err(error);
-        }
-        // Fall back to the admin socket: the local address may be down, or `repld` may be too old
-        // for remote queries.
-        Client::connect_to(node).map_err(|local| {
-            let is_stopped = Silence::from(local).kind == SilenceKind::NotListening;
-            let obstacle = is_stopped.then(|| obstacle_to_start(config, node));
-            let kind = obstacle.flatten().unwrap_or(error.kind);
-            Silence { kind, ..error }
-        })
-    })
-}
-
-/// Returns why the disks of this host's node would make a start fail.
-fn obstacle_to_start(config: &Config, node: &Node) -> Option<SilenceKind> {
-    if matches!(node.meta_path().try_exists(), Ok(false)) {
-        return Some(SilenceKind::NotCreated);
-    }
-    let superblock = startup::superblock(node).filter(|_| node.role == NodeRole::Data)?;
-    let differs = startup::check_unused_volumes(config, &superblock).is_err();
-    differs.then_some(SilenceKind::OtherVolumes)
-}
-
 /// Forwards each status of one node to `sender`, reconnecting as needed, until the receiver is
 /// dropped.
 fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Reply)>) {
@@ -195,14 +139,6 @@ pub(super) fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<()
         errors.join("; ")
     );
     Err(AdminError::new(ExitCode::Unreachable, text).into())
-}
-
-/// Judges the cluster from the replies of all nodes.
-pub(super) fn judge(config: &Config, replies: &[Reply]) -> Judgement {
-    Judgement::new(
-        config,
-        &Vec::from_iter(replies.iter().map(|reply| Some(reply.as_ref()))),
-    )
 }
 
 fn text(
@@ -256,22 +192,5 @@ mod tests {
         require_an_answer(&site.config, &[silent(), Ok(status::example().into())]).unwrap();
         let failure = require_an_answer(&site.config, &[silent(), silent()]).unwrap_err();
         assert_eq!(failure.exit_code(), ExitCode::Unreachable);
-    }
-
-    #[test]
-    fn a_start_is_hindered_by_missing_metadata_or_other_volumes() {
-        let site = crate::testing::Site::new("a");
-        let (mut config, node) = (site.config.clone(), site.node());
-        assert_eq!(
-            obstacle_to_start(&config, node),
-            Some(SilenceKind::NotCreated)
-        );
-        site.format();
-        assert_eq!(obstacle_to_start(&config, node), None);
-        config.volumes[0].name = "rec".into();
-        assert_eq!(
-            obstacle_to_start(&config, node),
-            Some(SilenceKind::OtherVolumes)
-        );
     }
 }

@@ -12,9 +12,9 @@ use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Role, Severity, Sto
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Advice;
 
-use super::all::{ask_all, judge};
 use super::requests::optional_report;
 use crate::output::print;
+use crate::survey::{ask_all, judge};
 use crate::{Failure, attach};
 
 /// The average pause between two queries of the nodes.

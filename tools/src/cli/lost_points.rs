@@ -5,10 +5,10 @@ use nbd_server::config::{Config, Node};
 use nbd_server::shell::quoted;
 use replicator::internal::undo::{Point, UnixMs};
 
-use super::{all, confirm};
-use crate::Failure;
+use super::confirm;
 use crate::undo::local;
 use crate::undo::when::Clock;
+use crate::{Failure, survey};
 
 /// The most marks that a warning names. It takes the newest.
 const MARKS_MAX: usize = 5;
@@ -48,7 +48,7 @@ pub(super) fn warn_of_cut(config: &Config, me: &Node, volume: &str, bytes: u64) 
         return;
     }
     warn_of_own(config, me);
-    let replies = config.nodes.iter().zip(all::ask_all(config, me));
+    let replies = config.nodes.iter().zip(survey::ask_all(config, me));
     for (node, reply) in replies.filter(|(node, _)| node.name != me.name) {
         match reply.map(|report| report.undo?.range()) {
             Ok(Some(range)) => warn(&describe(node, range, &[])),

@@ -12,9 +12,10 @@ use nbd_server::internal::admin::activity::Counters;
 use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
 use serde::Serialize;
 
-use super::all::{Reply, connect, judge, require_an_answer, status_of};
+use super::all::require_an_answer;
 use super::requests::Screen;
 use crate::output::Reader;
+use crate::survey::{Reply, connect, judge, status_of};
 use crate::top::{Measured, Top};
 use crate::{Failure, status};
 

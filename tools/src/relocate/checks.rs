@@ -1,11 +1,8 @@
 //! The reasons to refuse a move before anything is stopped.
 
 use nbd_server::admin::client::ClientError;
-use nbd_server::admin::{
-    AdminError, Connection, DiskState, ExitCode, Membership, Replication, Status, Suspended,
-};
+use nbd_server::admin::{AdminError, Connection, ExitCode};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::placement::Reach;
 use nbd_server::pacemaker;
 
 use super::nodes::{NodeAnswer, Survey};
@@ -59,7 +56,7 @@ pub(super) fn manager(
 /// Refuses the move with the manual steps, unless the target is already Primary.
 ///
 /// Without `[failover]`, only the operator can stop and start the users of the volumes.
-pub(super) fn without_failover(survey: &Survey, to: &str) -> Result<(), Failure> {
+pub(super) fn without_failover(config: &Config, survey: &Survey, to: &str) -> Result<(), Failure> {
     let mut known = survey.answering().map(|n| n.status.primary.as_deref());
     let primary = survey.primary().map(NodeAnswer::name);
     let first = match primary.or_else(|| known.find_map(|name| name)) {
@@ -72,8 +69,8 @@ pub(super) fn without_failover(survey: &Survey, to: &str) -> Result<(), Failure>
         }
         None => String::new(),
     };
-    let target = survey.get(to).or_else(|why| unreachable(to, why));
-    can_be_primary(&target?.status)?;
+    survey.get(to).or_else(|why| unreachable(to, why))?;
+    survey.judge(config).move_to(to)?;
     let text = format!(
         "the config has no [failover] or [service], so move by hand: {first}on {to} run replctl promote"
     );
@@ -103,16 +100,8 @@ pub(super) fn cluster<'a>(
     if source.is_some_and(|source| source.name() == to) {
         return Ok(target);
     }
-    can_be_primary(&target.status)?;
-    if let Some(why) = target.report().and_then(|report| report.obstacle.as_ref()) {
-        return refuse(
-            ExitCode::Failed,
-            format!("{to} could not start the service: {why}"),
-        );
-    }
     if let Some(source) = source {
         runs_auto_failover(config, source)?;
-        can_hand_over(&source.status, to)?;
         let storage = |node: &NodeAnswer| node.report().and_then(|report| report.storage_digest);
         if storage(source).is_some_and(|digest| storage(target) != Some(digest)) {
             let text = format!(
@@ -121,14 +110,8 @@ pub(super) fn cluster<'a>(
             );
             return refuse(ExitCode::Failed, text);
         }
-        let gateway = |node: &NodeAnswer| node.report().map(|report| report.fitness.gateway);
-        if gateway(target) == Some(Reach::Lost) && !gateway(source).is_some_and(Reach::is_cut_off) {
-            let text = format!(
-                "the gateway does not answer {to}; repair its link to the phones' network first"
-            );
-            return refuse(ExitCode::Failed, text);
-        }
     }
+    survey.judge(config).move_to(to)?;
     for (name, answer) in &survey.0 {
         let mut peers = survey.answering().flat_map(|node| &node.status.peers);
         let alive = peers.any(|p| p.name == *name && p.connection == Connection::Connected);
@@ -173,56 +156,10 @@ pub(super) fn runs_auto_failover(config: &Config, node: &NodeAnswer) -> Result<(
     refuse(ExitCode::Failed, text)
 }
 
-/// Checks the target's own status for reasons why it cannot be promoted.
-fn can_be_primary(status: &Status) -> Result<(), Failure> {
-    let name = &status.node;
-    let mut states = status.volumes.iter().map(|volume| volume.disk_state);
-    let stale = states.find(|state| *state != DiskState::UpToDate);
-    if status.fenced == Some(true) {
-        let text = format!("{name} is fenced; when it is repaired, run repl-fence unfence {name}");
-        return refuse(ExitCode::NoQuorum, text);
-    }
-    let (code, problem) = if status.membership.is_some_and(|m| m != Membership::Member) {
-        (ExitCode::NotUpToDate, "is not a full member".to_owned())
-    } else if status.quorum != Some(true) {
-        (ExitCode::NoQuorum, "reaches no majority".to_owned())
-    } else if let Some(state) = stale.filter(|_| status.epoch > 0) {
-        (ExitCode::NotUpToDate, format!("is {state}, not UpToDate"))
-    } else {
-        return Ok(());
-    };
-    let text = format!("{name} {problem}; run replctl status --all for the cause");
-    refuse(code, text)
-}
-
-/// Checks the Primary's status for reasons why it cannot hand over to `to`.
-fn can_hand_over(primary: &Status, to: &str) -> Result<(), Failure> {
-    let name = &primary.node;
-    if primary.suspended == Suspended::User {
-        let text = format!(
-            "{name} holds writes for a snapshot, which a move would spoil; when the copy is \
-             complete, run replctl resume-io on {name}"
-        );
-        return refuse(ExitCode::Failed, text);
-    }
-    let peer = primary.peers.iter().find(|peer| peer.name == to);
-    let Some(peer) = peer.filter(|peer| peer.connection == Connection::Connected) else {
-        let text = format!("{to} is not connected to {name}; run replctl status --all");
-        return refuse(ExitCode::Failed, text);
-    };
-    if peer.disk_state != DiskState::UpToDate || peer.replication != Replication::Established {
-        let text = format!(
-            "{to} is behind {name}; try again when replctl status --all shows it as UpToDate"
-        );
-        return refuse(ExitCode::NotUpToDate, text);
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use nbd_server::admin::Role;
     use nbd_server::admin::service::{ServiceReport, ServiceView};
+    use nbd_server::admin::{DiskState, Membership, Replication, Role, Status, Suspended};
 
     use super::*;
 
@@ -244,16 +181,15 @@ mod tests {
                 node,
                 role,
                 ..status.clone()
-            },
+            }
+            .into(),
             service: Some(service.clone()),
         };
         names.into_iter().zip(roles).map(answer).collect()
     }
 
     fn check(nodes: Vec<NodeAnswer>) -> Result<(), Failure> {
-        let text = "resource = \"r\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"8GiB\" }]\n\
-            [[node]]\nname = \"a\"\naddress = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
-        let config = Config::parse("r.toml".as_ref(), text).unwrap();
+        let config = crate::testing::Site::new("abc").config.clone();
         let to = nodes[1].name().to_owned();
         let named = |node: NodeAnswer| (node.name().to_owned(), Ok(node));
         let survey = Survey(nodes.into_iter().map(named).collect());
@@ -265,34 +201,42 @@ mod tests {
         check(healthy()).unwrap();
         type Change = fn(&mut [NodeAnswer]);
         let cases: [(Change, u8, &str); 11] = [
-            (|n| n[1].status.fenced = Some(true), 10, "unfence"),
-            (|n| n[1].status.quorum = Some(false), 10, "no majority"),
-            (|n| n[1].status.epoch = 0, 1, "replctl promote"),
+            (|n| n[1].status.status.fenced = Some(true), 10, "unfence"),
+            (
+                |n| n[1].status.status.quorum = Some(false),
+                10,
+                "no majority",
+            ),
+            (|n| n[1].status.status.epoch = 0, 1, "replctl promote"),
             (|n| n[1].service = None, 1, "older version"),
             (|n| n[2].service = None, 1, "older version"),
-            (|n| n[0].status.suspended = Suspended::User, 1, "resume-io"),
+            (
+                |n| n[0].status.status.suspended = Suspended::User,
+                1,
+                "resume-io",
+            ),
             (
                 |n| n[0].service = Some(ServiceView::default()),
                 1,
                 "auto-failover is not running",
             ),
             (
-                |n| n[1].status.membership = Some(Membership::Dropped),
+                |n| n[1].status.status.membership = Some(Membership::Dropped),
                 17,
                 "not a full member",
             ),
             (
-                |n| n[1].status.volumes[0].disk_state = DiskState::Outdated,
+                |n| n[1].status.status.volumes[0].disk_state = DiskState::Outdated,
                 17,
                 "Outdated",
             ),
             (
-                |n| n[0].status.peers[0].replication = Replication::SyncSource,
+                |n| n[0].status.status.peers[0].replication = Replication::SyncSource,
                 17,
                 "is behind",
             ),
             (
-                |n| n[0].status.peers[0].connection = Connection::Connecting,
+                |n| n[0].status.status.peers[0].connection = Connection::Connecting,
                 1,
                 "not connected",
             ),
@@ -326,33 +270,43 @@ mod tests {
 
     #[test]
     fn every_volume_of_the_target_is_up_to_date_once_there_was_a_primary() {
-        let mut status = crate::status::example();
-        crate::testing::add_volume(&mut status, DiskState::Consistent);
-        can_be_primary(&status).unwrap_err();
-        status.epoch = 0;
-        can_be_primary(&status).unwrap();
-        status.quorum = None;
-        can_be_primary(&status).unwrap_err();
+        let config = crate::testing::Site::new("abc").config.clone();
+        for (epoch, quorum, is_ok) in [
+            (3, Some(true), false),
+            (0, Some(true), true),
+            (0, None, false),
+        ] {
+            let mut target = healthy().remove(1);
+            let status = &mut target.status.status;
+            crate::testing::add_volume(status, DiskState::Consistent);
+            (status.epoch, status.quorum) = (epoch, quorum);
+            let survey = Survey(vec![("pbx-b".to_owned(), Ok(target))]);
+            assert_eq!(survey.judge(&config).move_to("pbx-b").is_ok(), is_ok);
+        }
     }
 
     #[test]
     fn the_primary_judges_the_disk_of_the_target_and_of_no_other_peer() {
-        let mut primary = healthy().remove(0).status;
-        primary.peers[1].disk_state = DiskState::Outdated;
-        can_hand_over(&primary, "pbx-b").unwrap();
-        can_hand_over(&primary, "pbx-c").unwrap_err();
+        for (outdated, is_ok) in [(0, false), (1, true)] {
+            let mut nodes = healthy();
+            nodes[0].status.status.peers[outdated].disk_state = DiskState::Outdated;
+            assert_eq!(check(nodes).is_ok(), is_ok);
+        }
     }
 
     #[test]
     fn the_manual_steps_name_a_primary_that_only_the_others_know() {
+        let site = crate::testing::Site::new("abc");
         let nodes = healthy().into_iter().skip(1);
         let survey = Survey(
             nodes
                 .map(|node| (node.name().to_owned(), Ok(node)))
                 .collect(),
         );
-        without_failover(&survey, "pbx-a").unwrap();
-        let text = without_failover(&survey, "pbx-c").unwrap_err().line();
+        without_failover(&site.config, &survey, "pbx-a").unwrap();
+        let text = without_failover(&site.config, &survey, "pbx-c")
+            .unwrap_err()
+            .line();
         assert!(
             text.contains("on pbx-a unmount") && text.ends_with("on pbx-c run replctl promote"),
             "{text}"

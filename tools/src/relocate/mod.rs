@@ -26,6 +26,8 @@ use nodes::{NodeAnswer, Nodes, Survey};
 const POLL: Duration = Duration::from_millis(100);
 /// How long an `auto-failover` that has just been started may take to send its first report.
 const FIRST_REPORT: Duration = Duration::from_secs(2);
+/// How long a finding may outlast its repair, because `repld` checks periodically.
+const FINDING_LAG: Duration = Duration::from_secs(5);
 /// The longest wait between the last acceptance of a move and its beginning.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
 /// The default time limit of a move.
@@ -63,8 +65,9 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     let survey = first_survey(&nodes);
     checks::manager(config, here, &survey, to)?;
     if config.failover.is_none() {
-        return checks::without_failover(&survey, to);
+        return checks::without_failover(config, &survey, to);
     }
+    let survey = await_findings(&nodes, survey, to);
     let target = checks::cluster(config, &survey, to).map_err(unchanged)?;
     let source = survey.primary();
     let mut planned = Move::new(to, source.unwrap_or(target).status.epoch);
@@ -145,6 +148,23 @@ fn first_survey(nodes: &Nodes<'_>) -> Survey {
         }
         std::thread::sleep(POLL);
     }
+}
+
+/// Repeats the survey for a moment while a finding may be the only reason to refuse the move.
+fn await_findings(nodes: &Nodes<'_>, mut survey: Survey, to: &str) -> Survey {
+    let deadline = Instant::now() + FINDING_LAG;
+    while survey.get(to).is_ok_and(|node| node.report().is_some())
+        && !survey.orders().maintenance.is_on
+        && survey
+            .answering()
+            .any(|node| !node.status.findings.is_empty())
+        && survey.judge(nodes.config).move_to(to).is_err()
+        && Instant::now() < deadline
+    {
+        std::thread::sleep(POLL);
+        survey = nodes.survey();
+    }
+    survey
 }
 
 /// Announces the move and tells the Primary to begin (steps 2 and 3 in the module's description).
@@ -320,7 +340,8 @@ mod tests {
                         role,
                         epoch,
                         ..crate::status::example()
-                    },
+                    }
+                    .into(),
                     service: Some(service.clone()),
                 });
                 (

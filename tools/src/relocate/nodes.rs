@@ -2,16 +2,16 @@
 
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
-use nbd_server::admin::{Role, Status};
+use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::placement::Orders;
-use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::admin::{Judgement, Request, Response};
 
 use crate::Failure;
 
 /// The answer of one node.
 pub(super) struct NodeAnswer {
-    pub(super) status: Status,
+    pub(super) status: Report,
     /// `None` if the node is too old to take part in a move.
     pub(super) service: Option<ServiceView>,
 }
@@ -44,6 +44,17 @@ impl Survey {
 
     pub(super) fn answering(&self) -> impl Iterator<Item = &NodeAnswer> {
         self.0.iter().filter_map(|(_, answer)| answer.as_ref().ok())
+    }
+
+    /// Judges the cluster. Only the nodes that have answered count as asked.
+    pub(super) fn judge(&self, config: &Config) -> Judgement {
+        let reply = |node: &Node| {
+            Some(Ok(&self
+                .answering()
+                .find(|n| n.name() == node.name)?
+                .status))
+        };
+        Judgement::new(config, &Vec::from_iter(config.nodes.iter().map(reply)))
     }
 
     /// Returns the newest orders of all nodes.
@@ -94,7 +105,7 @@ impl Nodes<'_> {
             .request(&Request::Status)
             .map_err(|e| named(node, &e))?
         {
-            Response::Status(report) => report.status,
+            Response::Status(report) => *report,
             Response::Error(error) => return Err(error.into()),
             _ => return Err(Failure::UnexpectedAnswer),
         };

@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{Client, report_of};
 use nbd_server::admin::service::{Phase, ServiceRequest, ServiceView};
-use nbd_server::admin::{ExitCode, Role, Status};
+use nbd_server::admin::{ExitCode, Role, Status, Stopping};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::fitness::keeps_majority;
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::{pacemaker, running};
 
-use super::peers::keeps_majority;
 use super::{POLL, no_keeper, peers, refusal};
+use crate::survey::{ask_all, judge};
 use crate::{Failure, attach, failover};
 
 /// The first feature level with reservations.
@@ -18,10 +19,20 @@ const RESERVATION_LEVEL: u16 = 2;
 /// How long to wait for a service that has just been started, or for the first report of
 /// `auto-failover`.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the Primary may take to count a node again that has just been restarted.
+const REJOIN_LAG: Duration = Duration::from_secs(2);
 
 pub(super) fn run(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
     let running = running::find(&config.file, &node.name).map(|daemon| daemon.config);
     peers::check((config, running.as_ref()), node, status)?;
+    if service_view(node)
+        .and_then(|view| view.report)
+        .is_some_and(|report| report.is_silenced)
+    {
+        let text = "the service is silenced here, and a restart could end its calls. Restore the \
+                    majority first (see replctl status --all), or add --force to accept that";
+        return Err(refusal(ExitCode::NoQuorum, text));
+    }
     if status.role != Role::Primary {
         return check_majority(config, node, status);
     }
@@ -34,25 +45,34 @@ pub(super) fn run(config: &Config, node: &Node, status: &Status) -> Result<(), F
     Ok(())
 }
 
-/// Refuses if the Primary needs this node for its majority.
+/// Refuses if the Primary needs this node.
 fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
     let Some(primary) = &status.primary else {
         return Ok(());
     };
-    let ask = || {
-        let mut client = Client::connect_remote(config, node, config.node(primary).ok()?.1).ok()?;
-        match client.request(&Request::Status) {
-            Ok(Response::Status(report)) => Some(report.status),
-            _ => None,
+    let deadline = Instant::now() + REJOIN_LAG;
+    let why = loop {
+        let replies = ask_all(config, node);
+        let verdict = judge(config, &replies);
+        let seen = replies
+            .iter()
+            .flatten()
+            .find(|report| report.node == *primary);
+        let is_judged = seen.is_some() && verdict.serves.is_some();
+        match is_judged.then(|| verdict.restart_of(&node.name)) {
+            Some(Stopping::NotYet(_)) if Instant::now() < deadline => std::thread::sleep(POLL),
+            Some(Stopping::NotYet(why) | Stopping::Never(why)) => break format!(" ({why})"),
+            Some(_) => return Ok(()),
+            // Without a Primary that serves and answers, the connections are the only evidence.
+            None if keeps_majority(seen.map_or(status, |r| &r.status), &[&node.name]) => {
+                return Ok(());
+            }
+            None => break String::new(),
         }
     };
-    // The Primary's connections decide. This node's own are the next best evidence.
-    if keeps_majority(ask().as_ref().unwrap_or(status), &[&node.name]) {
-        return Ok(());
-    }
     let text = format!(
         "the Primary, {primary}, has no majority without {}, so I/O would wait and the service \
-         could be stopped. Start the missing nodes first (see replctl status --all), or add \
+         could be stopped{why}. Start the missing nodes first (see replctl status --all), or add \
          --force to accept that",
         node.name
     );

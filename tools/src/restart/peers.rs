@@ -4,6 +4,7 @@
 use nbd_server::admin::client::ClientError;
 use nbd_server::admin::{Connection, ExitCode, Membership, PeerStatus, Status, remote};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::fitness::keeps_majority;
 
 use super::refusal;
 use crate::Failure;
@@ -96,20 +97,4 @@ fn try_peer(
         "{name} runs with other nodes or addresses, and may not look for {} at {}",
         node.name, node.address
     ))
-}
-
-/// Whether the voters that are connected according to `status` are a majority without `absent`.
-pub(super) fn keeps_majority(status: &Status, absent: &[&str]) -> bool {
-    let peers = status.peers.iter().map(|peer| {
-        let is_up = peer.connection == Connection::Connected;
-        (&peer.name, peer.membership, is_up)
-    });
-    let nodes = peers.chain([(&status.node, status.membership, true)]);
-    let votes = |how| matches!(how, Some(Membership::Member | Membership::Dropped));
-    let voters: Vec<_> = nodes.filter(|(_, how, _)| votes(*how)).collect();
-    let is_absent = |name: &String| absent.contains(&name.as_str());
-    let left = voters
-        .iter()
-        .filter(|(name, _, up)| *up && !is_absent(name));
-    !voters.iter().any(|(name, ..)| is_absent(name)) || left.count() * 2 > voters.len()
 }

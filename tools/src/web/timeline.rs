@@ -86,6 +86,9 @@ impl Past {
                         },
                     );
                 }
+                if let Some(outage) = text("outage") {
+                    say(Weight::Warn, outage.to_owned());
+                }
                 if let Some(role) = text("role") {
                     let is_primary = role == Role::Primary.as_str();
                     if is_primary && !self.is_primary {

@@ -358,6 +358,30 @@ pub(crate) fn service_down(config: &Config, node: &str, why: &str) -> Finding {
     )])
 }
 
+/// The service of `[service]` waits on this node for a lease, with its calls.
+pub(crate) fn service_silenced(node: &str) -> Finding {
+    let text = format!(
+        "the service on {node} is silenced until the node has a lease again; its calls continue \
+         then, unless another host has taken over"
+    );
+    let work = "restore the contact with a majority; do not restart the service or this host, \
+                because that ends the calls";
+    Finding {
+        spares_service: true,
+        ..degraded(Code::ServiceSilenced, text, work).with_advice([Advice::manual(node, work)])
+    }
+}
+
+/// The service of `[service]` has a fault that ends no call. `what` includes the remedy.
+pub(crate) fn service_impaired(config: &Config, node: &str, what: &str) -> Finding {
+    let (_, units) = service_names(config);
+    let step = repairs::log_of(node, "read the cause", &units);
+    Finding {
+        spares_service: true,
+        ..degraded(Code::ServiceImpaired, format!("on {node}, {what}"), "").with_advice([step])
+    }
+}
+
 /// This host lacks a unit or a network of `[service]`. `why` includes the remedy.
 pub(crate) fn service_unfit(node: &str, why: &str) -> Finding {
     let text = format!("{node} could not start the service");

@@ -105,6 +105,8 @@ fn of_findings(survey: &Survey<'_>, report: &Report) -> Vec<Cause> {
             // A node must not be promoted with the history that it is about to give up.
             (Some(Code::NoAutoFailover), _) if has_rift && is_outside(survey, name) => return None,
             (Some(Code::NoAutoFailover), Severity::Notice) => Urgency::Notice,
+            // The operator has to read this before any advice that restarts something.
+            (Some(Code::ServiceSilenced), _) => Urgency::First,
             (_, Severity::Notice) => return None,
             (_, Severity::Down) => Urgency::Absence,
             (_, Severity::Degraded) => Urgency::Fault,

@@ -2,7 +2,8 @@
 
 use replicator::internal::Ailment;
 
-use super::quorum::{reaches_majority_with, unfitness};
+use super::fitness::flaws;
+use super::quorum::reaches_majority_with;
 use super::survey::{Service, Survey, ailment, is_connected};
 use super::words::{after, are};
 use super::{Cause, Urgency, older};
@@ -76,7 +77,7 @@ pub(super) fn substitutes<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a R
 pub(super) fn heirs<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
     let is_automatic =
         survey.config.failover.is_some() && !is_new(survey) && !survey.in_maintenance();
-    candidates(survey).filter(move |report| is_automatic && unfitness(report).is_none())
+    candidates(survey).filter(move |report| is_automatic && flaws(report, None).next().is_none())
 }
 
 /// Returns the node with the longest log, and of several the first.
@@ -253,6 +254,11 @@ fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
     let lost = [away, blank].concat();
     let data: Vec<_> = lost.into_iter().filter(|n| !survey.is_witness(n)).collect();
     let holders = after(", which may be on ", &data.join(" or "));
-    let loss = format!("the acknowledged writes that have not reached {host}{holders}");
+    let silenced = survey.names().find(|name| survey.is_silenced(name));
+    let calls = after(
+        ", and the calls that wait on ",
+        silenced.unwrap_or_default(),
+    );
+    let loss = format!("the acknowledged writes that have not reached {host}{holders}{calls}");
     Some(repairs::force(config, host, &condition).losing(loss))
 }

@@ -1,16 +1,12 @@
 //! Predicts whether the service survives the loss of nodes.
-//!
-//! A prediction errs on the safe side: a finding keeps a node from counting unless it is known to
-//! be harmless, so a new code needs no change here.
 
 use replicator::meta::config::majority;
 
+use super::fitness::{flaws, grave_findings};
 use super::older;
 use super::survey::{Survey, is_connected, peer};
-use crate::admin::inventory::awaits_protect;
 use crate::admin::{
-    Code, Connection, DiskState, Finding, Health, Membership, PeerStatus, Replication, Report,
-    Severity, UnlistedNode,
+    Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, UnlistedNode,
 };
 
 /// The part of a node other than the Primary in the quorum.
@@ -28,32 +24,6 @@ pub(super) struct Standing<'a> {
     pub(super) is_fenced: bool,
     /// Why the node adds no redundancy, worded to follow "NODE is".
     pub(super) fault: Option<&'static str>,
-}
-
-/// Returns the finding that would keep the service from running on a node, or a witness from
-/// voting.
-fn impairment(report: &Report) -> Option<&Finding> {
-    report.findings.iter().find(|finding| match finding.code() {
-        // The grace period delays only the alert.
-        Some(Code::NoAutoFailover) => true,
-        Some(Code::CertificateEnds | Code::NotInConfig | Code::NoRestart) => false,
-        _ => finding.severity != Severity::Notice && !finding.spares_service,
-    })
-}
-
-/// Returns why a node with a good copy would not run the service, worded to follow "NODE is".
-pub(super) fn unfitness(report: &Report) -> Option<String> {
-    if let Some(finding) = impairment(report) {
-        return Some(match finding.code() {
-            Some(Code::NoAutoFailover) => "not running auto-failover".to_owned(),
-            _ => format!("unfit to serve ({})", finding.code),
-        });
-    }
-    // A released reservation lasts for one more lease, which a failover waits for anyway.
-    let restart = report.restart.as_ref().filter(|restart| {
-        restart.node != report.node && restart.left_ms > 2 * u64::from(report.limits.lease_ms)
-    });
-    restart.map(|restart| format!("waiting for a restart of {}", restart.node))
 }
 
 /// Before the first promotion the membership is unknown, and every node counts.
@@ -127,9 +97,16 @@ impl<'a> Standing<'a> {
         let fails =
             link.disk == DiskState::Failed || report.is_some_and(|r| r.has(Code::DiskFailed));
         let is_down = report.is_some_and(|report| report.health == Health::Down);
-        let cannot_vote = is_witness && (is_down || report.and_then(impairment).is_some());
+        let has_grave_finding = match report {
+            Some(report) => grave_findings(report).next().is_some(),
+            // The Primary repeats this finding of its witness.
+            None => {
+                survey.reports().any(|r| r.has(Code::WitnessDisk)) && survey.is_out_of_sight(name)
+            }
+        };
+        let cannot_vote = is_witness && (is_down || has_grave_finding);
         // The connections of a node that hangs stay open for seconds.
-        let is_silent = survey.silence(name).is_some();
+        let is_silent = survey.silence(name).is_some() && !survey.is_out_of_sight(name);
         let fault = match (link.connection, link.membership, link.replication) {
             (Connection::StandAlone, ..) => Some("disconnected"),
             (Connection::Connecting, ..) if survey.is_away(name) => Some("down"),
@@ -275,21 +252,21 @@ impl<'a> Quorum<'a> {
         if self.survey.in_maintenance() {
             return Some("in maintenance".to_owned());
         }
-        let report = self.survey.report(node.name)?;
-        // A host without `[service]` cannot report that it lacks the section, so the Primary does.
-        let primary = self.survey.report(self.primary);
-        if primary.is_some_and(|primary| awaits_protect(primary, node.name)) {
-            return Some("not set up for the service".to_owned());
-        }
-        let lacks_gateway = |report: &Report| report.service.is_some_and(|s| s.gateway_lost);
-        if lacks_gateway(report) && !self.survey.report(self.primary).is_some_and(lacks_gateway) {
-            return Some("cut off from the phones' network".to_owned());
+        let Some(report) = self.survey.report(node.name) else {
+            // Only the node's own report shows whether it would run the service.
+            return self
+                .survey
+                .silence(node.name)
+                .map(|_| "not reachable from this host".to_owned());
+        };
+        if let Some(flaw) = flaws(report, self.survey.report(self.primary)).next() {
+            return Some(flaw.to_string());
         }
         let is_cut = |name: &str| peer(report, name).is_some_and(|view| !is_connected(view));
         let lost = self.others.iter().filter(|n| n.has_vote && is_cut(n.name));
         let lost: Vec<_> = lost.map(|other| other.name).collect();
         let is_isolated = !lost.is_empty() && !self.can_promote_with(|name| !is_cut(name));
-        unfitness(report).or(is_isolated.then(|| format!("cut off from {}", lost.join(" and "))))
+        is_isolated.then(|| format!("cut off from {}", lost.join(" and ")))
     }
 
     /// Whether another node takes over when the Primary is lost.

@@ -81,6 +81,9 @@ fn judge_alone(
         Some(quorum) if quorum.primary == node && outage::heirs(survey).next().is_none() => {
             with_primary(survey, quorum, node)
         }
+        _ if survey.is_silenced(node) => Stopping::NotYet(format!(
+            "the silenced service on {node} can still continue with its calls"
+        )),
         _ if survey.is_away(node) => unused(node),
         _ => without_primary(survey, node),
     }

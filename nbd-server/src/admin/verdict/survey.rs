@@ -111,6 +111,19 @@ impl<'a> Survey<'a> {
         (silence.kind != SilenceKind::Older).then_some(silence)
     }
 
+    /// Whether a node's silence is explained by the asking host, which has lost its own connection
+    /// to that node. The connections of the other nodes then decide whether it counts.
+    pub(super) fn is_out_of_sight(&self, name: &str) -> bool {
+        let asker = self.silence(name).and_then(|s| s.asked_by.as_deref());
+        asker.is_some_and(|asker| self.is_cut(asker, name))
+    }
+
+    /// Whether a node's service waits for a lease.
+    pub(super) fn is_silenced(&self, name: &str) -> bool {
+        self.report(name)
+            .is_some_and(|report| report.has(Code::ServiceSilenced))
+    }
+
     /// Whether every node was asked. Advice that can lose data needs that.
     pub(super) fn is_complete(&self) -> bool {
         self.replies.iter().all(|(_, reply)| reply.is_some())

@@ -2,7 +2,7 @@
 
 mod advice;
 mod placement;
-mod scene;
+pub(crate) mod scene;
 mod silent_primary;
 mod votes;
 
@@ -126,6 +126,29 @@ fn a_node_that_hangs_does_not_count_while_its_connections_are_still_open() {
             assert!(matches!(stop, Stopping::NotYet(_)), "{node} of {names}");
         }
     }
+}
+
+#[test]
+fn a_node_counts_if_only_the_asking_host_has_lost_it() {
+    for names in ["abc", "abw", "abx"] {
+        let (mut scene, third) = (Scene::new(names), &names[2..]);
+        scene.cut("b", third);
+        let everywhere = scene.verdict();
+        scene.hide(third, "b");
+        let on_b = scene.verdict();
+        assert_eq!(
+            (on_b.may_fail, on_b.may_stop),
+            (Some(1), everywhere.may_stop),
+            "{names}"
+        );
+        scene.hide(third, "a");
+        assert!(!scene.verdict().stop_of("b").is_allowed(), "it hangs");
+    }
+    let mut scene = Scene::new("abx");
+    scene.cut("b", "x");
+    scene.hide("x", "b");
+    scene.finds("a", faults::reported_witness_disk("x", "it is full"));
+    assert!(!scene.verdict().stop_of("b").is_allowed());
 }
 
 #[test]

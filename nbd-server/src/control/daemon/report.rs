@@ -58,6 +58,8 @@ impl Daemon {
         Scrape {
             peers: config.peers_of(self.cx.me),
             causes: status.causes(&config),
+            verdict: self.cluster.latest().map(|sample| sample.verdict),
+            outages: self.outages.totals(),
             status,
             verify_clean_at,
             verify_overdue_at,

@@ -7,6 +7,7 @@ use replicator::io::AdminCommand;
 
 use super::Daemon;
 use crate::admin::protocol::{Request, Response};
+use crate::admin::service::ServiceRequest;
 use crate::admin::{AdminError, Report};
 use crate::channel::Stream;
 use crate::config::{Config, Node};
@@ -97,6 +98,9 @@ impl Daemon {
         let noted = |notice| Response::Done { notice };
         match request {
             Request::Service { request } => {
+                if let ServiceRequest::Report(report) = &request {
+                    self.outages.note(&report.outages);
+                }
                 let view = self.service.answer(request, || self.report().status);
                 view.map(Response::Service)
             }

@@ -16,12 +16,15 @@ use replicator::types::{BLOCK_BYTES_U64, Time};
 use super::CONNECTIONS_MAX;
 use super::http::Format;
 use super::page::{Label, Number, Page, one_of, seconds, words_of};
-use crate::admin::{Cause, Connection, DiskState, Health, Replication, Report, Role, Suspended};
+use crate::admin::{
+    Cause, Connection, DiskState, Health, Judgement, Replication, Report, Role, Suspended,
+};
 use crate::channel::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
 use crate::channel::{Snapshot, Usage};
 use crate::control::common::limits::{
     ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
 };
+use crate::control::common::news::Totals;
 use crate::host::clock::now;
 
 /// The inputs of one metrics page.
@@ -32,6 +35,9 @@ pub(crate) struct Scrape {
     pub(crate) status: Report,
     /// The causes that `replctl status` shows for this report.
     pub(crate) causes: Vec<Cause>,
+    /// The latest verdict on the cluster.
+    pub(crate) verdict: Option<Judgement>,
+    pub(crate) outages: Totals,
     /// When the last clean verification ended, in Unix seconds.
     pub(crate) verify_clean_at: Option<u64>,
     /// When the next clean verification is overdue, in Unix seconds.
@@ -65,6 +71,7 @@ impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
         self.states(&mut page)?;
+        super::cluster::encode(&mut page, self)?;
         let mounted = self.status.file_systems.as_deref();
         super::file_systems::encode(&mut page, mounted.unwrap_or_default())?;
         super::backups::encode(&mut page, self.status.backup.as_ref())?;
@@ -713,6 +720,11 @@ mod tests {
             peers: vec![1],
             status: status.into(),
             causes: Vec::new(),
+            verdict: None,
+            outages: [0, 0, 27].map(|count| crate::control::common::news::Total {
+                count,
+                length_ms: count * 2000,
+            }),
             verify_clean_at: Some(21),
             verify_overdue_at: 22,
             snapshot,
@@ -747,6 +759,8 @@ mod tests {
             ("queue_length", "admin_connections", 24),
             ("queue_length", "remote_connections", 25),
             ("queue_length", "metrics_connections", 26),
+            ("service_outages_total", "moved", 27),
+            ("service_outage_seconds_total", "moved", 54),
             ("memory_used_bytes", "apply", 4096),
             ("memory_size_bytes", "apply", 8192),
             ("peer_durable_seq", "", 9123),

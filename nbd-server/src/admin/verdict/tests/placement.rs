@@ -85,3 +85,78 @@ fn a_service_that_waits_for_its_next_attempt_is_down() {
         "the disk still needs its majority"
     );
 }
+
+#[test]
+fn an_impairment_is_named_beside_a_dead_host_and_bars_nothing() {
+    let mut scene = Scene::with_failover("abw");
+    for name in ["b", "a"] {
+        scene.finds(
+            name,
+            faults::service_impaired(&scene.config, name, "apache2 has stopped"),
+        );
+        scene.is(
+            Health::Degraded,
+            1,
+            "a serves; any one of the others may fail",
+        );
+        assert!(scene.verdict().move_to("b").is_ok() && fitness::is_ready(scene.report("b")));
+    }
+    scene.kill("b");
+    assert!(scene.verdict().text.contains("on a, apache2 has stopped"));
+}
+
+#[test]
+fn the_calls_of_a_silenced_service_are_guarded_until_another_host_serves() {
+    let mut scene = Scene::with_failover("abw");
+    scene.finds("b", faults::service_silenced("b"));
+    assert!(scene.verdict().stop_of("b").is_allowed());
+    scene.kill("a");
+    scene.kill("w");
+    scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+    let verdict = scene.verdict();
+    assert!(verdict.causes[0].is(Code::ServiceSilenced) && !verdict.stop_of("b").is_allowed());
+    let steps = verdict.causes.iter().flat_map(|cause| &cause.advice);
+    let commands = Vec::from_iter(steps.filter(|step| step.host == "b" && step.command.is_some()));
+    assert_eq!(commands.len(), 1);
+    assert!(
+        commands[0]
+            .loses
+            .as_ref()
+            .unwrap()
+            .ends_with("the calls that wait on b")
+    );
+}
+
+#[test]
+fn the_verdict_a_move_and_the_placement_agree_on_a_fault_of_the_standby() {
+    for (code, is_fit) in [
+        (Code::DiskFull, false),
+        (Code::DiskHangs, false),
+        (Code::DeadMount, false),
+        (Code::NoRestart, true),
+    ] {
+        let mut scene = Scene::with_failover("abw");
+        scene.finds("b", fault(code));
+        let verdict = scene.verdict();
+        let answers = [
+            verdict.stop_of("a").is_allowed(),
+            verdict.move_to("b").is_ok(),
+            fitness::is_ready(scene.report("b")),
+        ];
+        assert_eq!(answers, [is_fit; 3], "{code:?}");
+    }
+}
+
+#[test]
+fn a_move_may_retry_a_host_or_keep_a_fault_but_needs_a_host_that_can_start() {
+    for (code, hosts, is_ok) in [
+        (Code::ServiceFailed, &["b"][..], true),
+        (Code::DiskFull, &["a", "b"], true),
+        (Code::ServiceUnfit, &["a", "b"], false),
+    ] {
+        let mut scene = Scene::with_failover("abw");
+        scene.cut("b", "w");
+        hosts.iter().for_each(|name| scene.finds(name, fault(code)));
+        assert_eq!(scene.verdict().move_to("b").is_ok(), is_ok, "{code:?}");
+    }
+}

@@ -6,13 +6,13 @@ use crate::config::DEFAULT_FILE;
 
 /// The replies of a cluster. At first all nodes answer and `a` is Primary. A witness that runs
 /// `repld` is named `w`, and one that runs `repl-witness` is named `x`.
-pub(super) struct Scene {
-    pub(super) config: Config,
+pub(crate) struct Scene {
+    pub(crate) config: Config,
     replies: Vec<Result<Report, Silence>>,
 }
 
 impl Scene {
-    pub(super) fn new(names: &str) -> Self {
+    pub(crate) fn new(names: &str) -> Self {
         Self::with(names, "")
     }
 
@@ -44,12 +44,12 @@ impl Scene {
         Self { config, replies }
     }
 
-    pub(super) fn report(&mut self, name: &str) -> &mut Report {
+    pub(crate) fn report(&mut self, name: &str) -> &mut Report {
         let index = self.config.node(name).unwrap().0;
         self.replies[index].as_mut().unwrap()
     }
 
-    pub(super) fn of(&mut self, name: &str) -> &mut Status {
+    pub(crate) fn of(&mut self, name: &str) -> &mut Status {
         &mut self.report(name).status
     }
 
@@ -69,8 +69,17 @@ impl Scene {
         self.replies[self.config.node(name).unwrap().0] = Err(Silence::new(kind, why));
     }
 
+    /// Makes the query of a node fail on the host of `asker`.
+    pub(super) fn hide(&mut self, name: &str, asker: &str) {
+        let silence = Silence {
+            asked_by: Some(asker.to_owned()),
+            ..String::from("no answer").into()
+        };
+        self.replies[self.config.node(name).unwrap().0] = Err(silence);
+    }
+
     /// Ends the connection between two nodes.
-    pub(super) fn cut(&mut self, one: &str, other: &str) {
+    pub(crate) fn cut(&mut self, one: &str, other: &str) {
         for report in self.replies.iter_mut().flatten() {
             let status = &mut report.status;
             let Some(lost) = [(one, other), (other, one)]
@@ -87,7 +96,7 @@ impl Scene {
     }
 
     /// Ends a node's program.
-    pub(super) fn kill(&mut self, name: &str) {
+    pub(crate) fn kill(&mut self, name: &str) {
         self.silence(name, SilenceKind::NotListening);
         for other in self.config.nodes.clone() {
             self.cut(name, &other.name);
@@ -133,7 +142,7 @@ impl Scene {
         };
     }
 
-    pub(super) fn verdict(&self) -> Judgement {
+    pub(crate) fn verdict(&self) -> Judgement {
         let replies = self.replies.iter().map(|reply| Some(reply.as_ref()));
         let verdict = Judgement::new(&self.config, &Vec::from_iter(replies));
         let has_step = verdict.causes.iter().any(|cause| !cause.advice.is_empty());
