@@ -77,6 +77,10 @@ pub mod holder {
 pub mod host {
     pub use crate::host::name;
 
+    pub mod bpf {
+        pub use crate::reactor::bpf::*;
+    }
+
     pub mod child {
         pub use crate::host::child::*;
     }
@@ -95,6 +99,10 @@ pub mod host {
 
     pub mod net {
         pub use crate::host::net::*;
+    }
+
+    pub mod priority {
+        pub use crate::reactor::priority::*;
     }
 }
 

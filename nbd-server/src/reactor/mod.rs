@@ -18,12 +18,14 @@
 //! | [`acks`], [`queues`] | peer latency and queue depths |
 //! | [`flusher`] | protection from memory reclaim deadlocks |
 //! | `exec` | descriptors and signals across a restart in place |
+//! | `bpf`, `priority` | the system calls of `auto-failover` that have no safe wrapper |
 //! | [`record`] | the I/O trace for power-cut tests |
 
 pub mod acks;
 pub mod admin;
 pub mod backing_files;
 mod bounds;
+pub(crate) mod bpf;
 pub mod client;
 pub mod disk;
 pub mod engine;
@@ -36,6 +38,7 @@ pub(crate) mod launch;
 pub mod link;
 pub mod peer;
 pub mod pool;
+pub(crate) mod priority;
 pub(crate) mod publisher;
 pub mod queues;
 pub mod record;

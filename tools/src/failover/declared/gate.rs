@@ -3,6 +3,9 @@
 //! Package upgrades, cron jobs and boots start units on any host. So each service unit gets a
 //! drop-in whose `ExecCondition=` runs this program, before any command of the unit itself. The
 //! drop-ins are in `/etc`, because they must work before `auto-failover` has started.
+//!
+//! The same program attaches the packet filter to the starting unit. Sockets and the members of the
+//! listed units get a drop-in only for that.
 
 use std::fs;
 use std::io;
@@ -12,6 +15,7 @@ use std::sync::LazyLock;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::host::durable;
 
+use super::network::{filter, groups, members};
 use super::record::Record;
 use super::{storage, units};
 use crate::failover::say;
@@ -20,6 +24,11 @@ const UNITS_DIR: &str = "/etc/systemd/system";
 /// The environment variable with the unit that is starting. The arguments are the config file and
 /// `run_dir`. Drop-ins outlive an upgrade, so this form must stay.
 const UNIT: &str = "REPLICATOR_GATE_UNIT";
+
+const SUPERVISOR_DROP_IN: &str = "\
+    # Written by replctl auto-failover. A probe that runs out of memory must not stop the service.\n\
+    [Service]\n\
+    OOMPolicy=continue\n";
 
 /// The kernel forgets the program's path when an upgrade replaces the file.
 static PROGRAM: LazyLock<Option<PathBuf>> = LazyLock::new(|| std::env::current_exe().ok());
@@ -33,35 +42,48 @@ pub(crate) fn install(config: &Config, node: &Node) -> Result<(), String> {
         .as_ref()
         .map_or(&[][..], |service| &service.units);
     let name = format!("50-replicator-{}.conf", config.resource);
-    match update(
-        Path::new(UNITS_DIR),
-        &name,
-        units,
-        [program, &file, &node.run_dir],
-    ) {
+    let members = members::find(units).unwrap_or_else(|why| {
+        say(&format!(
+            "warning: cannot list the parts of the units: {why}"
+        ));
+        Vec::new()
+    });
+    let command = [program, &file, &node.run_dir].map(PathBuf::as_path);
+    let mut texts = drop_ins(units, command, true);
+    if config.service.is_some() {
+        let instance = file.file_stem().unwrap_or_default().display();
+        texts.push((
+            format!("replicator-failover@{instance}.service"),
+            SUPERVISOR_DROP_IN.to_owned(),
+        ));
+    } else {
+        filter::remove_all(&node.run_dir);
+    }
+    // The real name of a listed alias is a member, and a file of the same name would hide the gate.
+    let members_name = format!("51-replicator-{}.conf", config.resource);
+    let (root, members) = (Path::new(UNITS_DIR), drop_ins(&members, command, false));
+    let write =
+        || io::Result::Ok(update(root, &name, &texts)? | update(root, &members_name, &members)?);
+    match write() {
         Ok(true) => units::reload(),
         Ok(false) => Ok(()),
         Err(error) => Err(format!("cannot write to {UNITS_DIR}: {error}")),
     }
 }
 
-/// Returns whether a file has changed.
-fn update(root: &Path, name: &str, units: &[String], command: [&Path; 3]) -> io::Result<bool> {
+/// Writes the text of each unit. Returns whether a file has changed.
+fn update(root: &Path, name: &str, texts: &[(String, String)]) -> io::Result<bool> {
     let dirs = fs::read_dir(root).into_iter().flatten().flatten();
     let mut stale = Vec::from_iter(
         dirs.map(|dir| dir.path().join(name))
             .filter(|file| file.exists()),
     );
     let mut has_changed = false;
-    for (at, unit) in units
-        .iter()
-        .enumerate()
-        .filter(|(_, unit)| unit.ends_with(".service"))
-    {
+    for (unit, text) in texts {
         let dir = root.join(format!("{unit}.d"));
-        let (file, text) = (dir.join(name), drop_in(unit, &units[..at], command));
+        let file = dir.join(name);
         stale.retain(|other| *other != file);
-        if fs::read_to_string(&file).ok().as_ref() != Some(&text) {
+        if fs::read_to_string(&file).ok().as_ref() != Some(text) {
             durable::create_dirs(&dir, 0o755)?;
             durable::write(&file, text.as_bytes(), 0o644, true)?;
             has_changed = true;
@@ -71,18 +93,43 @@ fn update(root: &Path, name: &str, units: &[String], command: [&Path; 3]) -> io:
     Ok(has_changed || !stale.is_empty())
 }
 
-fn drop_in(unit: &str, earlier: &[String], command: [&Path; 3]) -> String {
+/// Returns each unit that needs a drop-in, with its text.
+fn drop_ins(units: &[String], command: [&Path; 3], are_listed: bool) -> Vec<(String, String)> {
+    let all = units
+        .iter()
+        .enumerate()
+        .map(|(at, unit)| (unit, are_listed.then(|| &units[..at])));
+    let all = all.filter(|(unit, _)| groups::has_sockets(unit));
+    Vec::from_iter(all.map(|(unit, earlier)| (unit.clone(), drop_in(unit, earlier, command))))
+}
+
+/// `earlier` has the units that start first, if the config lists this one.
+fn drop_in(unit: &str, earlier: Option<&[String]>, command: [&Path; 3]) -> String {
     let [program, config, run_dir] = command.map(|path| quoted(&path.to_string_lossy()));
-    let (variable, earlier) = (quoted(&format!("{UNIT}={unit}")), earlier.join(" "));
+    let variable = quoted(&format!("{UNIT}={unit}"));
     // Only exit code 255 fails the start; other codes skip it silently. Without the package, the
     // drop-in has no effect.
+    let line = format!(
+        "+/bin/sh -c '[ ! -e \"$$2\" ] || env \"$$@\" || exit 255' sh {variable} {program} \
+         {config} {run_dir}"
+    );
+    let only_filter = |setting| {
+        format!(
+            "# Written by replctl auto-failover. The unit gets the service's packet filter.\n\
+             {setting}=-{line}\n"
+        )
+    };
+    let earlier = match earlier {
+        _ if unit.ends_with(".socket") => return only_filter("[Socket]\nExecStartPre"),
+        None => return only_filter("[Service]\nExecCondition"),
+        Some(earlier) => earlier.join(" "),
+    };
     format!(
         "# Written by replctl auto-failover. The unit starts only on the host that has its files.\n\
          [Unit]\n\
          After={earlier}\n\
          [Service]\n\
-         ExecCondition=+/bin/sh -c '[ ! -e \"$$2\" ] || env \"$$@\" || exit 255' sh {variable} \
-         {program} {config} {run_dir}\n"
+         ExecCondition={line}\n"
     )
 }
 
@@ -112,7 +159,8 @@ pub(super) fn run_if_asked() -> Option<u8> {
             .is_some_and(|service| service.units.contains(&unit)),
         Err(_) => file.exists() || nbd_server::mounts::unmounted_above(&file, &file).is_some(),
     };
-    if Record::load(&run_dir).is_some_and(is_mounted) || !is_listed() {
+    if Record::load(&run_dir).is_some_and(is_mounted) || unit.ends_with(".socket") || !is_listed() {
+        filter::prepare_own_unit(&run_dir);
         return Some(0);
     }
     say(&format!(
@@ -131,7 +179,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let list = |name, units: &[&str]| {
             let units = Vec::from_iter(units.iter().map(|unit| (*unit).to_owned()));
-            update(root.path(), name, &units, [Path::new("/a b/%n$\""); 3]).unwrap()
+            let texts = drop_ins(&units, [Path::new("/a b/%n$\""); 3], true);
+            update(root.path(), name, &texts).unwrap()
         };
         let read = |file| fs::read_to_string(root.path().join(file));
         assert!(list("other", &["a.service"]));

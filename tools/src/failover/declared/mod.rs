@@ -1,19 +1,16 @@
 //! Runs the service of `[service]`.
 //!
 //! The steps that can block belong to a [`run`], which has a thread of its own: [`storage`], then
-//! the [`units`], and then the [`probe`], whose results [`health`] judges. The [`addresses`] belong
-//! to the main loop, because their removal must wait for nothing. The [`guard`] process removes them
+//! the [`units`], and then the [`probe`], whose results [`health`] judges. The addresses of the [`network`] belong
+//! to the main loop, because their removal must wait for nothing. The guard process removes them
 //! if that loop dies or hangs.
 //!
 //! A [`record`] in `run_dir` lists what a run has set up. The next `auto-failover` continues or
 //! undoes that run, and the [`gate`] lets units start only while its directories are mounted.
 
-mod addresses;
-mod announce;
 mod gate;
-mod guard;
 mod health;
-pub(crate) mod interfaces;
+mod network;
 mod probe;
 mod readiness;
 mod record;
@@ -31,8 +28,9 @@ use nbd_server::internal::config::Declared;
 
 use super::service::Passed;
 use super::{Moment, say};
-use addresses::Addresses;
 pub(crate) use gate::install as update_drop_ins;
+pub(crate) use network::interfaces;
+use network::{Exposure, Network};
 use readiness::Readiness;
 pub(crate) use readiness::obstacles;
 use record::Record;
@@ -53,6 +51,7 @@ pub(super) struct DeclaredService {
     node: Node,
     declared: Declared,
     readiness: Readiness,
+    network: Network,
     current: Option<Current>,
 }
 
@@ -60,7 +59,8 @@ pub(super) struct DeclaredService {
 struct Current {
     thread: JoinHandle<()>,
     exchange: Exchange,
-    addresses: Addresses,
+    declared: Declared,
+    is_silent: bool,
 }
 
 impl DeclaredService {
@@ -70,7 +70,9 @@ impl DeclaredService {
         if !nix::unistd::geteuid().is_root() {
             return Err("[service] needs root for its mounts: run this with sudo".to_owned());
         }
+        network::resist_starvation();
         let mut service = Self {
+            network: Network::new(config, node, declared)?,
             config: config.clone(),
             node: node.clone(),
             declared: declared.clone(),
@@ -94,14 +96,14 @@ impl DeclaredService {
     }
 
     fn spawn(&mut self, record: Record, entry: Entry) -> Result<(), String> {
-        let lease = Duration::from_millis(self.config.policy.lease_ms.into());
-        let addresses = Addresses::new(&record.declared, &self.node, lease);
+        let declared = record.declared.clone();
         let exchange = Exchange::new(entry);
         let run = Run::new(&self.config, &self.node, record, exchange.clone());
         self.current = Some(Current {
             thread: step::spawn("service", move || run.carry_out(entry))?,
             exchange,
-            addresses,
+            declared,
+            is_silent: false,
         });
         Ok(())
     }
@@ -155,7 +157,7 @@ impl DeclaredService {
     /// Notices the end of a run. Returns a message, once, if the service has failed.
     pub(super) fn look(&mut self, _: Moment) -> Option<String> {
         let current = self.current.as_ref()?;
-        let has_ended = current.thread.is_finished() && current.addresses.are_gone();
+        let has_ended = current.thread.is_finished() && current.is_silent;
         let failure = current.exchange.lock().failure.take();
         if has_ended {
             self.current = None;
@@ -165,15 +167,28 @@ impl DeclaredService {
 
     /// Adds, renews or removes the addresses, and passes the situation on to the run.
     pub(super) fn follow(&mut self, situation: Situation) {
+        let lease = Duration::from_millis(self.config.policy.lease_ms.into());
         let Some(current) = &mut self.current else {
+            self.network.follow(&self.declared, Exposure::Absent, lease);
             return;
         };
-        let is_needed = {
-            let shared = current.exchange.lock();
-            // A lease that returns during the stop must not bring the addresses back.
-            shared.needs_addresses && (shared.is_wanted || !current.addresses.are_gone())
+        let with_addresses = current.exchange.lock().needs_addresses;
+        let exposure = match situation.until {
+            _ if current.thread.is_finished() => Exposure::Absent,
+            Some(until) => Exposure::Open {
+                until,
+                with_addresses,
+            },
+            None => Exposure::Silent {
+                by: Moment::now().after(lease / 8),
+            },
         };
-        let result = current.addresses.follow(situation.until, is_needed);
+        let seen = self.network.follow(&current.declared, exposure, lease);
+        if seen.silence.is_err() {
+            self.network.kill_units();
+        }
+        current.is_silent = seen.silence == Ok(true);
+        let result = seen.addresses;
         let mut shared = current.exchange.lock();
         shared.has_lease = situation.until.is_some();
         shared.is_excused = situation.is_excused;
@@ -186,5 +201,5 @@ impl DeclaredService {
 
 /// Runs the guard or the gate if this process was started as one, and returns its exit code.
 pub(super) fn run_helper_if_asked() -> Option<u8> {
-    guard::run_if_asked().or_else(gate::run_if_asked)
+    network::run_guard_if_asked().or_else(gate::run_if_asked)
 }

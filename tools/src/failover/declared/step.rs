@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nbd_server::internal::host::child::{self, Waited};
+use nbd_server::internal::host::priority;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::Signal;
 
@@ -71,6 +72,7 @@ fn attempt(command: &mut Command, limit: Duration, cancel: Cancel<'_>) -> io::Re
     // A daemon that the program starts would keep a pipe open.
     let mut log = File::from(memfd_create(c"output", MFdFlags::MFD_CLOEXEC)?);
     command.stdin(Stdio::null()).process_group(0);
+    priority::withhold_from(command);
     let mut program = command
         .stdout(log.try_clone()?)
         .stderr(log.try_clone()?)

@@ -8,15 +8,20 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
-use nbd_server::internal::config::VirtualAddress;
+use nbd_server::internal::config::{Declared, VirtualAddress};
+use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
 use nix::libc;
-use nix::net::if_::if_nametoindex;
-use nix::sys::socket::{SockProtocol, SockaddrStorage};
+use nix::net::if_::{InterfaceFlags, if_nametoindex};
+use nix::sys::socket::{MsgFlags, NetlinkAddr, SockProtocol, SockaddrStorage, bind, recv};
 
 use crate::netlink::{self, attribute};
+
+const IFA_FLAGS: u16 = 8;
+const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 
 /// A network interface.
 #[derive(Debug, Clone)]
@@ -25,9 +30,38 @@ pub(crate) struct Interface {
     pub(super) index: u32,
 }
 
+/// The kernel's notifications about links and addresses.
+pub(super) struct Changes(OwnedFd);
+
+impl Changes {
+    /// The most notifications that one call reads.
+    const BATCH: usize = 64;
+
+    pub(super) fn watch() -> io::Result<Self> {
+        let socket = netlink::open(SockProtocol::NetlinkRoute)?;
+        let groups = libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR;
+        bind(socket.as_raw_fd(), &NetlinkAddr::new(0, groups as u32))?;
+        Ok(Self(socket))
+    }
+
+    /// Returns whether anything has changed since the last call. Never blocks.
+    pub(super) fn take(&self) -> bool {
+        let next = || recv(self.0.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT);
+        let results = std::iter::repeat_with(next).take(Self::BATCH);
+        results
+            .take_while(|result| *result != Err(Errno::EAGAIN))
+            .count()
+            > 0
+    }
+}
+
+/// Returns the interface of an IPv4 address, which can have a label such as `eth0:1`.
+pub(super) fn without_label(name: &str) -> &str {
+    name.split(':').next().unwrap_or(name)
+}
+
 fn named(name: &str) -> io::Result<Interface> {
-    // An IPv4 address can have a label such as `eth0:1`.
-    let name = name.split(':').next().unwrap_or(name).to_owned();
+    let name = without_label(name).to_owned();
     let index = if_nametoindex(name.as_str())?;
     Ok(Interface { name, index })
 }
@@ -56,10 +90,76 @@ pub(crate) fn present() -> io::Result<Vec<(String, VirtualAddress)>> {
     Ok(entries.collect())
 }
 
+/// Like [`present`], with a message for a failure.
+pub(super) fn listed() -> Result<Vec<(String, VirtualAddress)>, String> {
+    present().map_err(|error| format!("cannot list the addresses: {error}"))
+}
+
+/// Returns the addresses that are not the service's.
+pub(super) fn own(
+    present: &[(String, VirtualAddress)],
+    declared: &Declared,
+) -> Vec<(String, VirtualAddress)> {
+    let is_own = |ip| declared.addresses.iter().all(|address| address.ip != ip);
+    Vec::from_iter(
+        present
+            .iter()
+            .filter(|(_, address)| is_own(address.ip))
+            .cloned(),
+    )
+}
+
+pub(super) fn has_carrier(interface: &Interface) -> bool {
+    let up = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_LOWER_UP;
+    let mut entries = getifaddrs().into_iter().flatten();
+    entries.any(|entry| entry.interface_name == interface.name && entry.flags.contains(up))
+}
+
+/// Succeeds if each address has an interface with a carrier. Unless the config names that
+/// interface, it also needs an address of the host's own.
+pub(super) fn check_links(declared: &Declared) -> Result<(), String> {
+    declared.addresses.iter().try_for_each(|address| {
+        let present = listed()?;
+        place(*address, declared, &own(&present, declared))?;
+        let interface = place(*address, declared, &present)?;
+        has_carrier(&interface).then_some(()).ok_or_else(|| {
+            format!(
+                "{} has no carrier: check its cable and the switch",
+                interface.name
+            )
+        })
+    })
+}
+
+/// Returns the interface for an address of a running service. The address stays where it is,
+/// unless another interface has an address of the host's own in a smaller network around it.
+pub(super) fn place(
+    address: VirtualAddress,
+    declared: &Declared,
+    present: &[(String, VirtualAddress)],
+) -> Result<Interface, String> {
+    let holder = present.iter().find(|(_, other)| other.ip == address.ip);
+    let holder = holder.map(|(name, _)| name.as_str());
+    let own = own(present, declared);
+    let around = own.iter().filter(|(_, own)| contains(*own, address.ip));
+    let best = around.max_by_key(|(name, own)| (own.prefix_bits, Some(name.as_str()) == holder));
+    // An interface that has lost only the host's own address is still the right one.
+    let is_bare = holder.is_some_and(|holder| {
+        !own.iter()
+            .any(|(name, own)| name == holder && contains(*own, address.ip))
+    });
+    let best = best.map(|(name, _)| name.as_str()).filter(|_| !is_bare);
+    chosen(address, declared.interface.as_deref().or(best).or(holder))
+}
+
 /// Returns the interface that the config names, or else the one that is in the address's network.
 pub(crate) fn find(address: VirtualAddress, name: Option<&str>) -> Result<Interface, String> {
-    let present = present().map_err(|error| format!("cannot list the addresses: {error}"))?;
-    let name = name.or_else(|| nearest(&present, address.ip)).ok_or_else(|| {
+    let present = listed()?;
+    chosen(address, name.or_else(|| nearest(&present, address.ip)))
+}
+
+fn chosen(address: VirtualAddress, name: Option<&str>) -> Result<Interface, String> {
+    let name = name.ok_or_else(|| {
         format!(
             "no interface is in the network of {address}: give this host its own address there, \
              or set interface under [service]"
@@ -69,17 +169,18 @@ pub(crate) fn find(address: VirtualAddress, name: Option<&str>) -> Result<Interf
         .map_err(|_| format!("there is no interface {name}: correct interface under [service]"))
 }
 
+pub(super) fn contains(network: VirtualAddress, ip: IpAddr) -> bool {
+    let equal_bits = match (network.ip, ip) {
+        (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+        (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    equal_bits >= network.prefix_bits.into()
+}
+
 /// Returns the interface with the smallest network that contains `ip`.
 pub(crate) fn nearest(present: &[(String, VirtualAddress)], ip: IpAddr) -> Option<&str> {
-    let contains = |network: &VirtualAddress| {
-        let equal_bits = match (network.ip, ip) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        equal_bits >= network.prefix_bits.into()
-    };
-    let around = present.iter().filter(|(_, network)| contains(network));
+    let around = present.iter().filter(|(_, network)| contains(*network, ip));
     // The address stays where it is, also if two interfaces are in its network.
     let best = around.max_by_key(|(_, network)| (network.ip == ip, network.prefix_bits));
     best.map(|(name, _)| name.as_str())
@@ -90,16 +191,20 @@ pub(super) fn add(
     address: VirtualAddress,
     interface: &Interface,
     lifetime: Duration,
+    needs_route: bool,
 ) -> io::Result<bool> {
     let valid_s = u32::try_from(lifetime.as_secs()).map_err(io::Error::other)?;
     // IPv6 would choose a preferred address as the source of replication connections.
     let preferred_s = if address.ip.is_ipv4() { valid_s } else { 0 };
     let times = [preferred_s, valid_s, 0, 0].map(u32::to_ne_bytes).concat();
-    let body = [
+    let mut body = [
         describe(address, interface),
         attribute(libc::IFA_CACHEINFO, &times),
     ]
     .concat();
+    if address.ip.is_ipv4() && !needs_route {
+        body.extend(attribute(IFA_FLAGS, &IFA_F_NOPREFIXROUTE.to_ne_bytes()));
+    }
     match call(
         libc::RTM_NEWADDR,
         libc::NLM_F_CREATE | libc::NLM_F_EXCL,
