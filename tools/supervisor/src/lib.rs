@@ -1,0 +1,44 @@
+//! The decisions of `replctl auto-failover`, as a state machine without I/O, clock or randomness.
+//! Only that program and the simulator use this crate. It is no interface.
+//!
+//! A driver passes an [`Observation`] to [`Supervisor::step`] many times a second. It then applies
+//! [`Supervisor::exposure`], carries out the returned [`Action`]s in order, and publishes
+//! [`Supervisor::report`]. The rules A1 to A13 are in `docs/internals/protocol.md`.
+//!
+//! | module | job |
+//! |---|---|
+//! | `machine` | the states and their transitions |
+//! | `lease` | how long no other node can be promoted |
+//! | `claims` | whether a service's data is still current |
+//! | `candidacy` | when this node requests promotion |
+//! | `choice`, `handover` | which host is better; a planned move |
+//! | `permission` | the operator's orders, and the pauses after failures |
+//! | `health` | the smallest remedy for a failed check |
+//! | `track`, `outages` | the failures and outages that are reported |
+
+#![forbid(unsafe_code)]
+
+mod action;
+mod candidacy;
+mod choice;
+mod claims;
+mod handover;
+mod health;
+mod lease;
+mod machine;
+mod observation;
+mod outages;
+mod permission;
+#[cfg(test)]
+mod testing;
+mod time;
+mod track;
+
+pub use action::{Action, Exposure, Outage, Phase, Reason, Remedy, Report};
+pub use machine::{Kind, Memory, Settings, Supervisor};
+pub use observation::{
+    Check, Claim, Cleanup, EarlyPhase, End, Move, NodeView, Observation, Orders, Peer, PeerReport,
+    Probe, Reach, Reservation, Run, ServiceView, Sighting, Sign, Silence, Switch, Unit, UnitState,
+    WriteLease,
+};
+pub use time::Moment;

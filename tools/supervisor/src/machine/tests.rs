@@ -1,0 +1,10 @@
+//! The rules, one at a time. The simulator tests them together.
+
+mod lease;
+mod placement;
+mod silence;
+
+use crate::testing::*;
+use crate::*;
+
+type Change = fn(&mut Bench);
