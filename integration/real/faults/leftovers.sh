@@ -2,7 +2,7 @@
 # auto-failover removes the devices and mounts that a killed command has left, and no others.
 [ -n "${OWN_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || OWN_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
-need nbdfuse fusermount3 losetup mkfs.ext4 findmnt fsfreeze
+need nbdfuse fusermount3 losetup mkfs.ext4 findmnt fsfreeze nbdcopy debugfs
 need_root
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
@@ -73,3 +73,31 @@ kill -TERM "$auto"
 wait "$auto"
 is_clean || die "auto-failover has ended before its cleanup: $(mounts)"
 say "auto-failover cleans up before it ends"
+
+# like_a_container: keeps the current mounts in another namespace, so that no unmount flushes them
+like_a_container() {
+    unshare --mount --propagation private sleep 1000 &
+    container=$!
+    at_end "kill $container"
+    wait_for 10 "the namespace exists" grep -qx sleep "/proc/$container/comm"
+}
+# is_on_volume VOLUME FILE: reads the file without the cache of any mount
+is_on_volume() {
+    nbdcopy "$(uri pbx-a "$1")" "$T/image" && { e2fsck -p "$T/image"; debugfs -R "cat $2" "$T/image"; } 2>&1 | grep -x written
+}
+promote pbx-a
+run_auto_failover
+starts "the service starts again"
+like_a_container
+echo written > "$T/m/fs/last"
+kill -TERM "$auto"
+wait "$auto"
+promote pbx-a
+is_on_volume data last || die "a planned stop has lost the last write"
+umount "$T/m/hand" && ctl pbx-a detach --force "$T/hand"
+at_end "ctl pbx-a detach --force --timeout 2 $T/again"
+ctl pbx-a attach rec "$T/again" && mount "$T/again" "$T/m/hand" || die "the second volume"
+like_a_container
+echo written > "$T/m/hand/last" && umount "$T/m/hand" && ctl pbx-a detach --force "$T/again"
+is_on_volume rec last || die "a detach after an unmount has lost the last write"
+say "a planned stop and a detach flush a file system that another namespace keeps mounted"

@@ -23,8 +23,7 @@ power_on "${names[@]}"
 size = "32MiB"
 [policy]
 memory = "64MiB"
-disk_timeout_ms = 30000
-lease_ms = 6000
+lease_ms = 4500
 [tls]
 insecure = true
 [service]
@@ -96,7 +95,7 @@ has_been_on pbx-c
 say "maintenance survives restarts, a gateway may be IPv6, and the preferred host wins a free choice"
 
 everywhere "touch /run/broken"
-run pbx-c "systemctl kill phones"
+run pbx-c "systemctl kill --signal=KILL phones"
 await "pbx is down: pbx-b serves the disk*pbx-b retries it after a pause of ?0 s"
 run pbx-a "replctl service stop"
 everywhere "rm /run/broken"

@@ -52,10 +52,11 @@ serves
 say "the unit outlives a killed auto-failover and a restart in place"
 
 kill -STOP "${daemon[@]}"
-within 30 is_clean
+within 30 eval "! has_address"
 kill -CONT "${daemon[@]}"
 serves
-say "without a majority a unit that waits for its write is ended, and it starts again afterwards"
+[ "$(writer)" = "$pid" ] || fail "the unit was restarted"
+say "without a majority a unit waits for its write, and continues afterwards"
 
 run pbx-a "systemctl stop replicator-failover@pbx"
 must is_clean

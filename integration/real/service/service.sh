@@ -28,8 +28,7 @@ addresses=(192.0.2.10 2001:db8::10)
 size = "32MiB"
 [policy]
 memory = "64MiB"
-disk_timeout_ms = 30000
-lease_ms = 6000
+lease_ms = 4500
 [tls]
 insecure = true
 [service]
@@ -89,19 +88,35 @@ say "a Secondary's units are stopped, and do not start"
 # Nothing talks to the addresses, so only an announcement can correct these entries.
 for ip in "${addresses[@]}"; do outside ip neighbour replace "$ip" dev br1 lladdr 02:00:00:00:01:01 nud stale; done
 run pbx-a "cd '/var/spool/the calls' && echo kept > file && systemd-run --same-dir sleep infinity"
+# Like a container, this process keeps the file systems mounted, so that no unmount flushes them.
+run pbx-a "systemd-run --property=Type=exec unshare --mount --propagation private sleep infinity"
 run pbx-c "replctl move pbx-b"
 log_ends pbx-b "+base@pbx-a +top@pbx-a -top@pbx-a -base@pbx-a +base@pbx-b +top@pbx-b" || die "the order of the units"
 run pbx-b "grep kept '/srv/calls/var/spool/the calls/file'"
 is_clean pbx-a || die "the move has left something"
 is_announced() { [[ $(outside ip neighbour show "$1") == *02:00:00:00:01:02* ]]; }
 for ip in "${addresses[@]}"; do wait_for 5 "$ip is announced" is_announced "$ip"; done
-say "a move keeps the order and the cached writes, ignores an open directory, and is announced"
+say "a move keeps the order and the cached writes, ignores other users of the mounts, and is announced"
 
 pid=$(top_pid pbx-b) changes=$(address_history "${addresses[0]}")
 run pbx-b "systemctl reload replicator-failover@pbx"
 wait_for 30 "the service runs" is_ok pbx-b
 [ "$(top_pid pbx-b)" = "$pid" ] && [ "$(address_history "${addresses[0]}")" = "$changes" ] || die "the reload has interrupted the service"
 say "a new auto-failover continues with the units and the addresses"
+
+for n in "${names[@]}"; do cut_cable "$n" replication; done
+wait_for 20 "the addresses go" addresses_are_on ""
+for n in pbx-a pbx-c; do wait_for 20 "the lease ends on $n" on $n "replctl status --json | grep '\"lease_left_ms\": *0' > /dev/null"; done
+for n in pbx-a pbx-c pbx-b; do mend_cable $n replication; done
+wait_for 30 "the service continues" is_ok pbx-b
+run pbx-b "systemctl kill --signal=KILL base"
+wait_for 20 "the unit is started again" log_ends pbx-b "+top@pbx-b -base@pbx-b +base@pbx-b"
+run pbx-b "systemctl kill --signal=KILL replicator-failover@pbx || :"
+has_continued_twice() { [ "$(grep -c 'continuing with the service' "$T/pbx-b-failover.log")" = 2 ]; }
+wait_for 20 "the next auto-failover continues" has_continued_twice
+wait_for 30 "the service runs" is_ok pbx-b
+[ "$(top_pid pbx-b)" = "$pid" ] || die "a healthy unit was restarted"
+say "a unit outlives an outage of the switch, a crash of another unit, and a killed auto-failover"
 
 run pbx-b "replctl maintenance on && touch /run/hangs"
 wait_for 20 "the probe's failure shows" says pbx-b "does not answer"
@@ -126,10 +141,11 @@ for fault in "kill --signal=STOP" "kill --signal=KILL" ""; do
     cut_cable "$old" replication
     [ -z "$fault" ] || run "$old" "systemctl $fault replicator-failover@pbx || :"
     wait_for 30 "another host takes over" moved_from "$old"
-    wait_for 40 "$old cleans up without a quorum" is_clean "$old"
+    run "$old" "systemctl is-active top"
     mend_cable "$old" replication
+    wait_for 40 "$old cleans up" is_clean "$old"
     wait_for 40 "the service runs" is_ok "$active"
-    say "a host that is cut off gives everything up${fault:+, also after systemctl $fault}"
+    say "a host that is cut off is silent, and gives up when it sees the new term${fault:+, also after systemctl $fault}"
 done
 
 run "$old" "rm /etc/systemd/system/top.service && systemctl daemon-reload"

@@ -491,6 +491,13 @@ pub(super) const SERVICE: Section = Section {
             unset: NONE,
         },
         Key {
+            name: "essential",
+            about: "Units that calls need even while the probe passes. The service moves if one \
+                    of them keeps failing.",
+            values: Values::Described("a list such as `[\"rtpengine\"]`"),
+            unset: Unset::Described("none; without a probe, all units"),
+        },
+        Key {
             name: "probe",
             about: "Tests the running service. One that fails is restarted, and then moved.",
             values: Values::Described(

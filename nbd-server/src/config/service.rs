@@ -48,6 +48,8 @@ pub struct Declared {
     pub mounts: Vec<VolumeMount>,
     /// The full names of the units, in the order in which they start.
     pub units: Vec<String>,
+    /// The units that calls need even while the probe passes.
+    pub essential: Vec<String>,
     /// The test that shows whether the service works.
     pub probe: Option<Probe>,
     /// An address in the phones' network that answers ping.
@@ -57,6 +59,12 @@ pub struct Declared {
 }
 
 impl Declared {
+    /// Whether the service is down without this unit, whatever the probe shows.
+    #[must_use]
+    pub fn is_essential(&self, unit: &str) -> bool {
+        self.probe.is_none() || self.essential.iter().any(|name| name == unit)
+    }
+
     /// Returns a checksum of the mounts and directories. A host with another one would run the
     /// service on other files.
     #[must_use]
@@ -155,11 +163,14 @@ pub(super) fn service(
             names.join(", ")
         ))
     })?;
+    let mounts = table.mounts(volumes, &mut Places::new(file, nodes))?;
+    let units = table.units()?;
     Ok(Some(Declared {
         addresses,
         interface,
-        mounts: table.mounts(volumes, &mut Places::new(file, nodes))?,
-        units: table.units()?,
+        mounts,
+        essential: table.essential(&units)?,
+        units,
         probe: table.parsed("probe", "probe = \"sip:192.0.2.10\"", str::parse)?,
         gateway,
         prefer,
@@ -211,6 +222,19 @@ impl<'t> Table<'t> {
             units.push(unit);
         }
         Ok(units)
+    }
+
+    fn essential(&self, units: &[String]) -> Result<Vec<String>> {
+        const KEY: &str = "essential";
+        let listed = |name: &str| {
+            let unit = Some(full_unit_name(name)).filter(|unit| units.contains(unit));
+            unit.ok_or("is not in units; add it there too".to_owned())
+        };
+        let names = self.list(KEY, self.get(KEY), "essential = [\"rtpengine\"]")?;
+        names
+            .iter()
+            .map(|name| self.checked(KEY, name, listed))
+            .collect()
     }
 
     fn mounts(&self, volumes: &[Volume], places: &mut Places) -> Result<Vec<VolumeMount>> {

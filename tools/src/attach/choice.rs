@@ -1,14 +1,16 @@
-//! Chooses a device for callers that attach a volume without an operator's choice.
+//! Chooses and follows a device, for callers that attach a volume without an operator.
 
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::Node;
 
+use super::attachment::Attachment;
 use super::block::{is_read_only, opener, user};
 use super::devices::records;
+use super::holder::control;
 use super::state::State;
-use super::{Method, programs};
+use super::{Method, fuse, programs};
 
 /// The module creates this many devices unless it is configured otherwise.
 const KERNEL_DEVICES: u32 = 16;
@@ -47,4 +49,24 @@ fn is_free(device: &Path) -> bool {
 pub(crate) fn works(device: &Path) -> bool {
     let state = State::of(device);
     state.is_attached() && state.failure().is_none() && !state.is_force_detached()
+}
+
+/// Returns the number of the device's write lease, if it has one.
+pub(crate) fn lease_number(device: &Path) -> Option<u32> {
+    Some(Attachment::of(&State::of(device))?.lease.number)
+}
+
+/// Whether the device survives the end of its connection.
+pub(crate) fn reconnects(device: &Path) -> bool {
+    State::of(device).is_held()
+}
+
+/// Fails all requests of the device, now and later, if it belongs to the `repld` at `socket`.
+pub(crate) fn fail(socket: &Path, device: &Path, why: &str) {
+    for (state, _) in records(socket).filter(|(state, _)| state.device() == device) {
+        match state.method() {
+            Method::Kernel => control::fail(&state, why),
+            _ => fuse::kill_nbdfuse(&state),
+        }
+    }
 }

@@ -8,14 +8,14 @@ use clap::Args;
 use nbd_server::lossy;
 
 use super::attachment::Attachment;
-use super::block::{bytes, opener, user};
+use super::block::{bytes, mounted_at, opener, user};
 use super::holder::control;
 use super::lease;
 use super::lock::Lock;
 use super::point::home::Home;
 use super::probe::{self, Answer};
 use super::state::{Mark, State};
-use super::{Detached, Method, PAUSE, absolute, fuse, kernel, queue, server};
+use super::{Detached, Method, PAUSE, absolute, flush, fuse, kernel, queue, server};
 use crate::Failure;
 
 /// Takes a device that was attached away
@@ -67,6 +67,10 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
         let attached: Vec<_> = State::all().filter(State::is_attached).collect();
         eprintln!("replctl: {}", not_attached(&device, &attached));
         return Ok(());
+    }
+    // After an unmount, the caller relies on a flush that another mount namespace has prevented.
+    if args.force && mounted_at(&device).is_empty() {
+        flush::while_served(&state, deadline);
     }
     loop {
         let used = if args.force {

@@ -222,16 +222,22 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
     Ok(Detached::Completely)
 }
 
+/// Kills nbdfuse, which fails the requests that wait for its server.
+pub(super) fn kill_nbdfuse(state: &State) {
+    if let Some(pid) = process(state) {
+        let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
+    }
+}
+
 /// Stops nbdfuse with SIGTERM, or with SIGKILL after [`END_TIMEOUT`].
 pub(super) fn stop_nbdfuse(state: &State) {
     let deadline = Instant::now() + END_TIMEOUT;
     if let Some(pid) = process(state) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
-    while let Some(pid) = process(state) {
+    while process(state).is_some() {
         if Instant::now() >= deadline {
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-            return;
+            return kill_nbdfuse(state);
         }
         sleep(PAUSE / 4);
     }

@@ -134,7 +134,7 @@ fn remove_all(left: &[State], say: &(dyn Fn(&str) + Sync)) {
 }
 
 /// Returns the sysfs directories of the device and of all devices on top of it, lowest first.
-fn stack_of(state: &State) -> Vec<PathBuf> {
+pub(super) fn stack_of(state: &State) -> Vec<PathBuf> {
     let device = match state.method() {
         Method::Kernel => Some(state.device().to_owned()),
         _ => fuse::live_loop_device(state),

@@ -18,6 +18,7 @@ mod choice;
 mod detach;
 mod devices;
 mod existing;
+pub(crate) mod flush;
 mod fuse;
 mod growth;
 mod holder;
@@ -58,7 +59,7 @@ use lease::Terms;
 use lock::Lock;
 use state::State;
 
-pub(crate) use choice::{device_for, works};
+pub(crate) use choice::{device_for, fail, lease_number, reconnects, works};
 pub(crate) use detach::{DetachArgs, detach};
 pub(crate) use devices::{
     Attached, attached, devices, fail_waiting, holder_obstacles, in_use, replace_holders,

@@ -73,6 +73,12 @@ pub(super) fn is_primary(socket: &Path) -> bool {
     status(socket).is_some_and(|status| status.role == admin::Role::Primary)
 }
 
+/// Returns whether the `repld` that has this NBD socket is a Primary whose I/O is not suspended.
+pub(super) fn commits(socket: &Path) -> bool {
+    status(socket)
+        .is_some_and(|s| s.role == admin::Role::Primary && s.suspended == admin::Suspended::No)
+}
+
 /// Returns the Primary according to the `repld` that has this NBD socket.
 pub(super) fn primary(socket: &Path) -> Option<String> {
     status(socket)?.primary

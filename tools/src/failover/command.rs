@@ -17,7 +17,7 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, dup2_stdin};
 use serde::{Deserialize, Serialize};
 
-use super::{descendants, supervisor};
+use super::{descendants, subreaper};
 use crate::owner::SUPERVISOR_NAME;
 
 /// The environment variable with the process id, a space and the state to resume. The id tells the
@@ -60,13 +60,13 @@ impl Supervised {
             .args(ARGUMENTS)
             .envs(environment.iter().map(|(name, value)| (name, value)))
             .env_remove(STATE)
-            .env(supervisor::PROGRAM, program)
-            .envs(early_since_ms.map(|ms| (supervisor::EARLY_SINCE_MS, ms.to_string())))
+            .env(subreaper::PROGRAM, program)
+            .envs(early_since_ms.map(|ms| (subreaper::EARLY_SINCE_MS, ms.to_string())))
             .stdin(OwnedFd::from(theirs))
             .process_group(0)
             .spawn()?;
         if let Some(Ok(line)) = report.next()
-            && line != supervisor::STARTED
+            && line != subreaper::STARTED
         {
             child.wait()?;
             return Err(io::Error::other(line));
@@ -138,12 +138,12 @@ impl Supervised {
 
     /// Writes `primary` to a command that was started early.
     pub(super) fn tell_primary(&self) {
-        self.order(supervisor::PRIMARY);
+        self.order(subreaper::PRIMARY);
     }
 
     /// Sends SIGTERM to the command's process group.
     pub(super) fn stop(&self) {
-        self.order(supervisor::STOP);
+        self.order(subreaper::STOP);
     }
 
     /// Kills the command and every process that it started.
@@ -184,7 +184,7 @@ const ARGUMENTS: &[&str] = if cfg!(test) {
 #[cfg(test)]
 #[test]
 fn only_a_process_that_is_asked_to_becomes_a_supervisor() {
-    match supervisor::run_if_asked() {
+    match subreaper::run_if_asked() {
         Some(code) => std::process::exit(code.into()),
         None => assert_eq!(
             prctl::get_name().map(|name| *name == *SUPERVISOR_NAME),

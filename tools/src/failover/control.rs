@@ -20,8 +20,8 @@ use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Moment;
 use super::replace::Successor;
+use super::{Clock, Moment};
 use crate::Failure;
 
 /// The socket's name in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.

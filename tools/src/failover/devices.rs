@@ -25,11 +25,13 @@ pub(super) struct Devices {
 }
 
 impl Devices {
-    /// Fails the disconnected devices while `is_lost`, and for a moment afterwards.
-    pub(super) fn fail_if(&mut self, is_lost: bool, node: &Node, now: Moment) {
-        if is_lost {
-            self.until = Some(now.after(LINGER));
-        }
+    /// Has the disconnected devices failed, from now on and for a moment.
+    pub(super) fn fail(&mut self, now: Moment) {
+        self.until = Some(now.after(LINGER));
+    }
+
+    /// Begins the next attempt if one is due.
+    pub(super) fn poll(&mut self, node: &Node, now: Moment) {
         self.attempt.take_if(|attempt| attempt.is_finished());
         let wanted = self.until.is_some_and(|until| now < until);
         if !wanted || self.attempt.is_some() || self.next_at.is_some_and(|at| now < at) {

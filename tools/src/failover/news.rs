@@ -6,33 +6,25 @@ use std::thread::{JoinHandle, Thread, park_timeout, sleep};
 use std::time::Duration;
 
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Role, Status};
+use nbd_server::admin::{Report, Role, Status};
 use nbd_server::config::Node;
 use nbd_server::internal::admin::{Request, Response};
 
 use super::process::Process;
-use super::{Moment, STOP_SHARE, say};
+use super::{Clock, Moment, say};
 use crate::Failure;
 
 /// The normal interval between two status requests.
 const EVERY: Duration = Duration::from_millis(50);
 /// The pause before reconnecting.
 const ABSENT: Duration = Duration::from_millis(100);
-/// The shortest time for which a status is valid.
-const FRESH: Duration = Duration::from_secs(1);
 
 /// A status received from `repld`.
 #[derive(Debug, Clone)]
 pub(super) struct Answer {
     /// The time at which the status was requested.
     pub(super) at: Moment,
-    pub(super) status: Arc<Status>,
-    /// Whether this node has granted a reservation to another node that restarts.
-    pub(super) peer_restarts: bool,
-    /// Whether this version of `repld` stores the operator's orders.
-    pub(super) stores_orders: bool,
-    /// The volumes that an unfinished rewind has locked.
-    pub(super) rewinding: Vec<String>,
+    pub(super) status: Arc<Report>,
     /// The `repld` process that answered, if it could be identified.
     pub(super) process: Option<Arc<Process>>,
 }
@@ -48,16 +40,6 @@ fn pause(status: &Status) -> Duration {
         .filter(|_| status.role != Role::Primary);
     let left = left.filter(|ms| *ms > 0).map(Duration::from_millis);
     left.map_or(EVERY, |left| left.min(EVERY))
-}
-
-/// Returns how long a status is valid. A Primary's status lasts until its service has to stop, so
-/// that a long lease also covers a pause of `repld` or of its host.
-fn validity(status: &Status) -> Duration {
-    let left_ms = status
-        .lease_left_ms
-        .filter(|_| status.role == Role::Primary);
-    let stop_ms = u64::from(status.limits.lease_ms / STOP_SHARE);
-    Duration::from_millis(left_ms.unwrap_or(0).saturating_sub(stop_ms)).max(FRESH)
 }
 
 /// The status poller, which holds the latest status from `repld`.
@@ -89,15 +71,10 @@ impl News {
                         let at = Moment::now();
                         match client.request(&Request::Status) {
                             Ok(Response::Status(report)) => {
-                                let locked = report.rewinds().map(|lease| lease.volume.clone());
-                                let rewinding = locked.collect();
-                                let (pause, restart) = (pause(&report), report.restart);
+                                let pause = pause(&report);
                                 put(Some(Answer {
                                     at,
-                                    peer_restarts: restart.is_some_and(|r| r.node != node.name),
-                                    stores_orders: report.service.is_some(),
-                                    rewinding,
-                                    status: Arc::new(report.status),
+                                    status: report.into(),
                                     process: process.clone(),
                                 }));
                                 park_timeout(pause);
@@ -145,11 +122,9 @@ impl News {
         lock(&self.other_node).take().map_or(Ok(()), Err)
     }
 
-    /// Returns the latest status, unless it is older than its [`validity`].
-    pub(super) fn newest(&self, now: Moment) -> Option<Answer> {
-        lock(&self.newest)
-            .clone()
-            .filter(|answer| now < answer.at.after(validity(&answer.status)))
+    /// Returns the latest status, of any age.
+    pub(super) fn newest(&self) -> Option<Answer> {
+        lock(&self.newest).clone()
     }
 }
 
@@ -176,25 +151,12 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Default)]
 pub(super) struct Asked {
     open: Option<JoinHandle<Result<(), Failure>>>,
-    /// Whether the last request was a promotion.
-    is_promotion: bool,
-    /// The time at which the last request was found to be complete.
-    answered: Option<Moment>,
 }
 
 impl Asked {
-    pub(super) fn is_open(&self) -> bool {
-        self.open.is_some()
-    }
-
-    pub(super) fn is_promoting(&self) -> bool {
-        self.is_open() && self.is_promotion
-    }
-
     /// Sends a request without waiting for the response. The response triggers a status poll, so
     /// the request's effect shows at once.
     pub(super) fn ask(&mut self, node: &Node, request: Request, news: &News) {
-        self.is_promotion = matches!(request, Request::Promote { .. });
         let (node, news) = (node.clone(), news.thread.clone());
         let work = move || {
             let answer = Client::connect_to(&node)?.request(&request);
@@ -210,20 +172,14 @@ impl Asked {
         }
     }
 
-    /// Collects the result of the request if it has completed, and logs a failure.
-    pub(super) fn look(&mut self) {
-        let Some(thread) = self.open.take_if(|thread| thread.is_finished()) else {
-            return;
-        };
-        self.answered = Some(Moment::now());
-        if let Ok(Err(failure)) = thread.join() {
+    /// Whether the request has not completed. Logs the failure of one that has.
+    pub(super) fn is_open(&mut self) -> bool {
+        if let Some(thread) = self.open.take_if(|thread| thread.is_finished())
+            && let Ok(Err(failure)) = thread.join()
+        {
             say(&failure.line());
         }
-    }
-
-    /// Whether a status that was requested at `time` reflects all requests sent so far.
-    pub(super) fn is_seen_at(&self, time: Moment) -> bool {
-        !self.is_open() && self.answered.is_none_or(|answered| time >= answered)
+        self.open.is_some()
     }
 }
 
@@ -243,41 +199,5 @@ mod tests {
             (status.role, status.lease_left_ms) = (role, Some(left_ms));
             assert_eq!(pause(&status).as_millis(), ms, "{role}, {left_ms}");
         }
-    }
-
-    #[test]
-    fn the_status_of_a_primary_lasts_until_a_quarter_of_its_lease_is_left() {
-        let mut status = crate::status::example();
-        status.limits.lease_ms = 8000;
-        for (role, left_ms, ms) in [
-            (Role::Primary, 7000, 5000),
-            (Role::Primary, 0, 1000),
-            (Role::Secondary, 7000, 1000),
-        ] {
-            (status.role, status.lease_left_ms) = (role, Some(left_ms));
-            assert_eq!(validity(&status).as_millis(), ms, "{role}, {left_ms}");
-        }
-    }
-
-    #[test]
-    fn a_status_expires_a_second_after_it_was_requested() {
-        let at = Moment::now();
-        let answer = Answer {
-            at,
-            status: Arc::new(crate::status::example()),
-            peer_restarts: false,
-            stores_orders: false,
-            rewinding: Vec::new(),
-            process: None,
-        };
-        let news = News {
-            newest: Arc::new(Mutex::new(Some(answer))),
-            thread: std::thread::current(),
-            other_node: Arc::default(),
-        };
-        assert_eq!(
-            [999, 1000].map(|ms| news.newest(at.after(Duration::from_millis(ms))).is_some()),
-            [true, false]
-        );
     }
 }

@@ -16,12 +16,12 @@ use nbd_server::internal::host::child;
 use nbd_server::program::start_error;
 use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
+use supervisor::Memory;
 
 use super::command::STATE;
-use super::placement::Permission;
+use super::managed::Managed;
+use super::say;
 use super::service::Passed;
-use super::track::Track;
-use super::{Keeper, Moment, Standing, say};
 use crate::Failure;
 
 /// The version of [`State`]. Raise it for a change that an older or newer program cannot read.
@@ -69,15 +69,8 @@ pub(super) fn accept(offer: &str, failover: &Failover) -> Result<(), Failure> {
 #[derive(Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) service: Passed,
-    pub(super) lease: Duration,
-    next_lease: Duration,
-    given_until: Option<Moment>,
-    pub(super) lease_until: Option<Moment>,
-    former: Option<String>,
-    not_before: Moment,
-    track: Track,
-    #[serde(default)]
-    permission: Permission,
+    #[serde(flatten)]
+    pub(super) memory: Memory,
 }
 
 impl State {
@@ -158,58 +151,12 @@ impl Successor {
             self.program.display()
         ))
     }
-}
-
-impl Keeper<'_> {
-    /// Continues where the previous program stopped.
-    pub(super) fn resume(&mut self, state: State) {
-        say("continuing with the state of the previous program");
-        (self.lease, self.next_lease) = (state.lease, state.next_lease);
-        (self.lease_until, self.given_until) = (state.lease_until, state.given_until);
-        (self.former, self.not_before) = (state.former, state.not_before);
-        self.track = state.track;
-        self.placement.permission = state.permission;
-    }
-
-    /// Carries out an ordered replacement, unless an operation is in progress whose state the new
-    /// program would lack.
-    pub(super) fn replace_if_ordered(&mut self, standing: &Standing, now: Moment) {
-        let is_settled = self.service.is_wanted() || !self.placement.permission.allows_start(now);
-        let is_steady = match standing {
-            Standing::Primary { .. } => self.has_lease(now) && is_settled,
-            Standing::Secondary | Standing::Silent => self.service.is_stopped(),
-            Standing::Fit { .. } | Standing::Early { .. } => false,
-        };
-        if !is_steady || self.early.is_quiet() || self.asked.is_open() {
-            return;
-        }
-        let Some(service) = self.service.pass() else {
-            return;
-        };
-        if let Some(failed) = self.control.take_order() {
-            let why = self.execute(service);
-            say(&why);
-            let _ = failed.send(why);
-        }
-    }
 
     /// Executes the installed program. Returns only if that fails, with the reason.
-    fn execute(&self, service: Passed) -> String {
-        let state = State {
-            service,
-            lease: self.lease,
-            next_lease: self.next_lease,
-            given_until: self.given_until,
-            lease_until: self.lease_until,
-            former: self.former.clone(),
-            not_before: self.not_before,
-            track: self.track.clone(),
-            permission: self.placement.permission.clone(),
-        };
-        let program = &self.successor.program;
-        let mut command = self.successor.command();
-        let prepared = self.service.pass_socket(&mut command);
-        let error = match prepared.and_then(|()| Ok(serde_json::to_string(&state)?)) {
+    pub(super) fn execute(&self, state: &State, service: &Managed) -> String {
+        let (program, mut command) = (&self.program, self.command());
+        let prepared = service.pass_socket(&mut command);
+        let error = match prepared.and_then(|()| Ok(serde_json::to_string(state)?)) {
             Ok(state) => {
                 say(&format!("executing {}", program.display()));
                 let state = format!("{} {state}", std::process::id());

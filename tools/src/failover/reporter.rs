@@ -5,8 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
+use nbd_server::admin::service::{
+    Outage, Phase, Remedy, ServiceReport, ServiceRequest, ServiceView,
+};
 use nbd_server::config::Node;
+use nbd_server::internal::admin::placement::{Fitness, Orders, Reach, Switch};
 use nbd_server::internal::admin::{Request, Response};
 
 use crate::Failure;
@@ -65,4 +68,58 @@ fn relay(node: &Node, reports: &Receiver<ServiceReport>, view: &Mutex<ServiceVie
         *view.lock().unwrap_or_else(PoisonError::into_inner) = new.unwrap_or_default();
         std::thread::sleep(pause);
     }
+}
+
+/// Converts the state machine's report. `view` and `orders` are those that it has observed.
+pub(super) fn describe(
+    own: &supervisor::Report,
+    view: ServiceView,
+    orders: Option<Orders>,
+    gateway: Reach,
+) -> ServiceReport {
+    let mut report = ServiceReport::default();
+    report.phase = match own.phase {
+        supervisor::Phase::Stopped => Phase::Stopped,
+        supervisor::Phase::Starting => Phase::Starting,
+        supervisor::Phase::Running => Phase::Running,
+        supervisor::Phase::Stopping => Phase::Stopping,
+    };
+    (report.failure, report.failures) = (own.failure.clone(), own.failures);
+    (report.trouble, report.impairment) = (own.trouble.clone(), own.impairment.clone());
+    report.is_silenced = own.is_silenced;
+    report.accepted = view.planned.filter(|_| own.accepts_move);
+    report.orders = Some(orders.unwrap_or_default());
+    report.fitness = Fitness {
+        ready_in_epoch: own.ready_in_epoch,
+        gateway,
+        has_failed: own.has_failed,
+    };
+    report.retry_pause_s = own.retry_pause.map(|pause| pause.as_secs());
+    report.outages = own.outages.iter().map(outage).collect();
+    report
+}
+
+fn outage(outage: &supervisor::Outage) -> Outage {
+    Outage {
+        ended_ms: millis(outage.ended.0),
+        length_ms: millis(outage.length),
+        remedy: match outage.remedy.clone() {
+            supervisor::Remedy::Continued => Remedy::Continued,
+            supervisor::Remedy::Restarted(units) => Remedy::Restarted(units),
+            supervisor::Remedy::MovedFrom(node) => Remedy::MovedFrom(node),
+        },
+        cause: outage.cause.clone(),
+    }
+}
+
+pub(super) fn orders(orders: supervisor::Orders) -> Orders {
+    let switch = |supervisor::Switch { version, is_on }| Switch { version, is_on };
+    Orders {
+        maintenance: switch(orders.maintenance),
+        stopped: switch(orders.stopped),
+    }
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

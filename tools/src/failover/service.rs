@@ -9,8 +9,8 @@ use std::time::Duration;
 use nbd_server::config;
 use serde::{Deserialize, Serialize};
 
-use super::Moment;
 use super::command::{Processes, Supervised};
+use super::{Clock, Moment};
 
 const SYSTEMCTL: &str = "systemctl";
 
@@ -305,7 +305,7 @@ impl Service {
                                 self.doubt = Some(Doubt::Unreachable);
                                 None
                             }
-                            // The unit has not failed. The keeper starts it if it is wanted.
+                            // The unit has not failed. The state machine starts it if it is wanted.
                             (Some(false), Some(Doubt::Unreachable)) => {
                                 self.state = State::Stopped;
                                 None

@@ -1,5 +1,3 @@
-mod keeper;
-
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
@@ -7,8 +5,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 
-use nbd_server::admin::{Role, to_line};
-use nbd_server::internal::admin::Response;
+use nbd_server::admin::{Role, Status, to_line};
+use nbd_server::config::Failover;
+use nbd_server::internal::admin::{Request, Response};
+use supervisor::{NodeView, Phase};
 
 use super::*;
 
@@ -44,77 +44,94 @@ fn lost() -> Status {
     .expect("a status")
 }
 
-fn judged(change: impl FnOnce(&mut Status)) -> Standing {
-    judged_after("a", change)
-}
-
-/// Returns the standing for [`lost`] with `change` applied, when `former` was the last Primary.
-fn judged_after(former: &str, change: impl FnOnce(&mut Status)) -> Standing {
+/// Returns the observation of [`lost`] with `change` applied.
+fn observed(config: &Config, change: impl FnOnce(&mut Status)) -> NodeView {
     let mut status = lost();
     change(&mut status);
-    let at = Moment(Duration::from_secs(5));
-    judge(&status, &config(), at, Some(former))
-}
-
-#[test]
-fn the_longest_log_is_promoted_first_and_the_first_name_among_equals() {
-    let fit = |place| Standing::Fit { place };
-    assert_eq!(judged(|_| ()), fit(0));
-    assert_eq!(judged(|s| s.peers[1].durable_seq = Some(10)), fit(1));
-    assert_eq!(judged(|s| s.peers[1].durable_seq = None), fit(0));
-    assert_eq!(judged(|s| s.node = "d".into()), fit(1));
-    // A node that cannot be promoted does not rank ahead. Neither does a hung Primary that is still
-    // connected.
-    assert_eq!(
-        judged(|s| {
-            s.peers[1].durable_seq = Some(10);
-            s.peers[1].fenced = Some(true);
-        }),
-        fit(0)
-    );
-    assert_eq!(
-        judged(|s| {
-            s.primary = Some("a".into());
-            s.peers[0].connection = nbd_server::admin::Connection::Connected;
-        }),
-        fit(0)
-    );
-}
-
-#[test]
-fn who_was_primary_last_comes_last() {
-    let back = |s: &mut Status| {
-        s.peers[0].connection = nbd_server::admin::Connection::Connected;
-        s.peers[0].durable_seq = Some(9);
+    let answer = news::Answer {
+        at: Moment::now(),
+        status: Arc::new(status.into()),
+        process: None,
     };
-    // Node a was demoted, and its log is as long as those of the other nodes.
-    assert_eq!(judged(back), Standing::Fit { place: 0 });
-    assert_eq!(judged_after("c", back), Standing::Fit { place: 1 });
-    assert_eq!(judged_after("b", back), Standing::Fit { place: 2 });
+    observe::node(config, &answer, &peers::Reports::new())
 }
 
 #[test]
-fn nobody_is_promoted_while_a_lease_may_run_or_without_the_newest_data() {
+fn nobody_is_promoted_without_a_majority_or_the_newest_data() {
     use nbd_server::admin::{DiskState, Membership};
     let unfit: [fn(&mut Status); 10] = [
-        |s| s.lease_left_ms = Some(1),
-        |s| s.lease_left_ms = None,
         |s| s.epoch = 0,
         |s| s.quorum = Some(false),
         |s| s.fenced = Some(true),
         |s| s.fenced = None,
         |s| s.membership = Some(Membership::Dropped),
         |s| s.volumes[0].disk_state = DiskState::Consistent,
+        |s| crate::testing::add_volume(s, DiskState::Outdated),
         |s| s.volumes.clear(),
-        |s| s.last_progress_ms = Some(60_000),
+        |s| s.last_progress_ms = Some(2000),
+        |s| s.last_progress_ms = None,
     ];
-    for (number, change) in unfit.into_iter().enumerate() {
-        assert_eq!(judged(change), Standing::Secondary, "{number}");
-    }
-    // A Primary's lease is counted from the time of the status request.
-    let standing = judged(|s| (s.role, s.lease_left_ms) = (Role::Primary, Some(700)));
-    let lease_until = Moment(Duration::from_millis(5700));
-    assert_eq!(standing, Standing::Primary { lease_until });
+    let is_fit = |node: NodeView| node.is_electable && node.is_up_to_date;
+    assert!(is_fit(
+        observed(&config(), |s| s.last_progress_ms = Some(1999))
+    ));
+    assert_eq!(
+        unfit.map(|change| is_fit(observed(&config(), change))),
+        [false; 10]
+    );
+}
+
+#[test]
+fn only_a_connected_data_node_that_could_be_promoted_is_waited_for() {
+    let mut config = config();
+    let eligible = |node: NodeView| node.peers.iter().filter(|peer| peer.is_eligible).count();
+    assert_eq!(eligible(observed(&config, |_| ())), 1);
+    assert_eq!(
+        eligible(observed(&config, |s| s.peers[1].fenced = Some(true))),
+        0
+    );
+    let dropped = Some(nbd_server::admin::Membership::Dropped);
+    assert_eq!(
+        eligible(observed(&config, |s| s.peers[1].membership = dropped)),
+        0
+    );
+    config.nodes[2].role = NodeRole::Witness;
+    assert_eq!(eligible(observed(&config, |_| ())), 0);
+}
+
+#[test]
+fn a_program_with_another_service_or_state_cannot_take_over() {
+    let failover = Failover {
+        service: nbd_server::config::Service::Unit("pbx.target".into()),
+        start_delay: Duration::ZERO,
+        stop_timeout: Duration::ZERO,
+        early: false,
+    };
+    let offers = [
+        (1, "unit pbx.target"),
+        (2, "unit pbx.target"),
+        (1, "command pbx.target"),
+    ];
+    let accepts = |(format, service)| {
+        let offer = serde_json::json!({ "format": format, "service": service });
+        replace::accept(&offer.to_string(), &failover).is_ok()
+    };
+    assert_eq!(offers.map(accepts), [true, false, false]);
+}
+
+#[test]
+fn the_state_of_version_0_2_is_read_and_written_unchanged() {
+    let time = serde_json::json!({"secs": 5, "nanos": 7});
+    let switch = serde_json::json!({"version": 9, "is_on": true});
+    let released = serde_json::json!({
+        "service": "unit", "lease": time, "next_lease": time, "given_until": null, "lease_until": time,
+        "former": "a", "not_before": time,
+        "track": {"term": [3, time], "up_since": time, "failure": ["how", time], "failed_at": time, "failures": 1},
+        "permission": {"orders": {"maintenance": switch, "stopped": switch}, "owes_start": true, "restart_at": time,
+                       "pause": time, "is_retrying": true, "running_since": null, "inactive_until": null, "grace_until": null},
+    });
+    let state: replace::State = serde_json::from_str(&released.to_string()).expect("a state");
+    assert_eq!(serde_json::to_value(state).expect("JSON"), released);
 }
 
 fn until(what: &str, mut is: impl FnMut() -> bool) {
@@ -150,54 +167,6 @@ fn say(config: &Config, status: &Arc<Mutex<Status>>) {
 }
 
 #[test]
-fn a_lease_of_another_length_leaves_the_service_alone() {
-    let dir = tempfile::TempDir::new().expect("a directory");
-    let program = dir.path().join("program");
-    std::fs::write(&program, "#!/bin/sh\nexec sleep 600\n").expect("written");
-    let mode = std::fs::Permissions::from_mode(0o755);
-    std::fs::set_permissions(&program, mode).expect("a program");
-    // The lease length differs from the config at startup: shorter in one case, longer in the
-    // other. Then it changes again, and `repld` briefly reports no lease.
-    for (before, now, left, next) in [
-        (600_000, 60_000, 59_000, 600_000),
-        (20_000, 60_000, 19_000, 1000),
-    ] {
-        let mut config = config();
-        config.policy.lease_ms = before;
-        config.nodes[1].run_dir = dir.path().join(before.to_string());
-        std::fs::create_dir(&config.nodes[1].run_dir).expect("a directory");
-        config.failover = Some(Failover {
-            service: nbd_server::config::Service::Command(program.clone()),
-            start_delay: Duration::ZERO,
-            stop_timeout: Duration::from_secs(1),
-            early: false,
-        });
-        let mut status = lost();
-        status.role = Role::Primary;
-        status.limits.lease_ms = now;
-        status.lease_left_ms = Some(left);
-        let status = Arc::new(Mutex::new(status));
-        say(&config, &status);
-        let failover = config.failover.as_ref().expect("it is there");
-        let mut keeper = Keeper::new(&config, &config.nodes[1], failover).expect("it starts");
-        until("the service is started", || {
-            keeper.is_done(false);
-            keeper.service.is_wanted()
-        });
-        {
-            let mut status = status.lock().expect("nobody panicked");
-            status.limits.lease_ms = next;
-            status.lease_left_ms = Some(0);
-        }
-        until("that is seen", || {
-            keeper.is_done(false);
-            keeper.next_lease == Duration::from_millis(next.into())
-        });
-        assert!(keeper.service.is_wanted(), "{before}");
-    }
-}
-
-#[test]
 fn the_end_of_the_lease_cuts_a_slow_clean_stop_short() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let program = dir.path().join("program");
@@ -220,17 +189,17 @@ fn the_end_of_the_lease_cuts_a_slow_clean_stop_short() {
     let status = Arc::new(Mutex::new(status));
     say(&config, &status);
     let failover = config.failover.as_ref().expect("it is there");
-    let mut keeper = Keeper::new(&config, &config.nodes[1], failover).expect("it starts");
+    let mut driver = Driver::new(&config, &config.nodes[1], failover).expect("it starts");
     until("the service ignores SIGTERM", || {
-        keeper.is_done(false);
+        driver.turn(false);
         dir.path().join("ready").exists()
     });
-    keeper.is_done(true);
-    assert!(!keeper.service.is_wanted(), "the clean stop has begun");
+    driver.turn(true);
+    assert_eq!(driver.report().phase, Phase::Stopping);
     status.lock().expect("nobody panicked").lease_left_ms = Some(0);
     until("the service is killed", || {
-        keeper.is_done(true);
-        keeper.service.is_stopped()
+        driver.turn(true);
+        driver.report().phase == Phase::Stopped
     });
 }
 
@@ -257,27 +226,30 @@ fn an_early_start_is_told_primary_only_while_the_lease_runs() {
     });
     let mut released = status.clone();
     released.version = "0.1.0".into();
-    assert_eq!(early::phase(&released), None);
+    assert_eq!(observed(&config, |s| *s = released).early, None);
     let shared = Arc::new(Mutex::new(status.clone()));
     say(&config, &shared);
     let failover = config.failover.as_ref().expect("it is there");
-    let mut keeper = Keeper::new(&config, &config.nodes[1], failover).expect("it starts");
+    let mut driver = Driver::new(&config, &config.nodes[1], failover).expect("it starts");
     until("the service is started early", || {
-        keeper.is_done(false);
-        keeper.early.is_quiet()
+        driver.turn(false);
+        driver.report().phase == Phase::Starting
     });
     status.role = Role::Primary;
-    status.lease_left_ms = Some(0);
+    (status.epoch, status.lease_left_ms) = (4, Some(0));
     status.early.as_mut().expect("it was set").committed = true;
     *shared.lock().expect("nobody panicked") = status;
     until("the promotion is seen", || {
-        keeper.is_done(false);
-        keeper.primary_since.is_some()
+        driver.turn(false);
+        driver.report().ready_in_epoch == Some(4)
     });
-    assert!(keeper.early.is_quiet(), "it was told after the lease");
+    assert!(
+        !dir.path().join("primary").exists(),
+        "it was told after the lease"
+    );
     shared.lock().expect("nobody panicked").lease_left_ms = Some(60_000);
     until("it is told once the lease is renewed", || {
-        keeper.is_done(false);
+        driver.turn(false);
         dir.path().join("primary").exists()
     });
 }
@@ -523,25 +495,6 @@ mod service {
 }
 
 #[test]
-fn what_was_said_before_a_request_was_answered_shows_nothing_of_what_it_did() {
-    let config = config();
-    let before = Moment::now();
-    let mut asked = Asked::default();
-    assert!(asked.is_seen_at(before), "nothing was asked");
-    // No `repld` is listening, so the request completes with an error.
-    let news = News::start(&config.nodes[0]).expect("a thread");
-    asked.ask(&config.nodes[0], Request::Demote { force: true }, &news);
-    assert!(!asked.is_seen_at(Moment::now()), "it is under way");
-    while asked.is_open() {
-        assert!(Moment::now() < before.after(Duration::from_secs(60)));
-        sleep(TICK);
-        asked.look();
-    }
-    assert!(!asked.is_seen_at(before));
-    assert!(asked.is_seen_at(Moment::now()));
-}
-
-#[test]
 fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let mut config = config();
@@ -555,6 +508,7 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
     // This `repld` answers a promotion only after a demotion.
     let listener = UnixListener::bind(config.nodes[1].admin_socket()).expect("a socket");
     let is_demoted = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let (promotions, promoted) = std::sync::mpsc::channel();
     let serve = move |mut stream: std::os::unix::net::UnixStream| {
         let asked = BufReader::new(stream.try_clone().expect("a duplicate"));
         for line in asked.lines().map_while(Result::ok) {
@@ -562,6 +516,7 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
                 Ok(Request::Watch) => return,
                 Ok(Request::Demote { .. }) => is_demoted.store(true, Ordering::Relaxed),
                 Ok(Request::Promote { .. }) => {
+                    let _ = promotions.send(());
                     while !is_demoted.load(Ordering::Relaxed) {
                         sleep(TICK);
                     }
@@ -580,50 +535,10 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
             std::thread::spawn(move || serve(stream));
         }
     });
-    let mut keeper = Keeper::new(&config, &config.nodes[1], &failover).expect("it starts");
+    let mut driver = Driver::new(&config, &config.nodes[1], &failover).expect("it starts");
     until("a promotion is requested", || {
-        keeper.is_done(false);
-        keeper.asked.is_promoting()
+        driver.turn(false);
+        promoted.try_recv().is_ok()
     });
-    until("the shutdown ends", || keeper.is_done(true));
-}
-
-#[test]
-fn one_outdated_volume_or_a_stall_of_two_seconds_prevents_a_promotion() {
-    let outdated = nbd_server::admin::DiskState::Outdated;
-    assert_eq!(
-        judged(|s| crate::testing::add_volume(s, outdated)),
-        Standing::Secondary
-    );
-    let stalled = [Some(1999), Some(2000), None].map(|ms| judged(|s| s.last_progress_ms = ms));
-    assert_eq!(
-        stalled,
-        [
-            Standing::Fit { place: 0 },
-            Standing::Secondary,
-            Standing::Secondary
-        ]
-    );
-}
-
-#[test]
-fn an_early_phase_keeps_the_order_and_lasts_until_the_lease_ends() {
-    let early = |left_ms, quorum| {
-        judged(|s| {
-            s.early = Some(nbd_server::admin::EarlyStatus {
-                since_ms: 7,
-                committed: false,
-            });
-            (s.lease_left_ms, s.quorum, s.peers[1].durable_seq) =
-                (Some(left_ms), Some(quorum), Some(10));
-        })
-    };
-    assert_eq!(
-        [early(1, true), early(0, true), early(1, false)],
-        [
-            Standing::Early { place: 1 },
-            Standing::Fit { place: 1 },
-            Standing::Secondary
-        ]
-    );
+    until("the shutdown ends", || driver.turn(true));
 }

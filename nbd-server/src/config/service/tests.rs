@@ -40,6 +40,21 @@ fn directories_live_on_the_first_mount_of_the_file_unless_they_name_a_volume() {
 }
 
 #[test]
+fn every_unit_is_essential_unless_a_probe_judges_the_service() {
+    for (lines, expected) in [
+        ("", [true; 2]),
+        ("probe = 'sip:192.0.2.10'\nessential = 'a'", [true, false]),
+    ] {
+        let config = parse(&format!("{MOUNT}\nunits = ['a', 'b']\n{lines}")).unwrap();
+        let service = config.service.unwrap();
+        assert_eq!(
+            ["a.service", "b.service"].map(|unit| service.is_essential(unit)),
+            expected
+        );
+    }
+}
+
+#[test]
 fn failover_may_still_set_the_times() {
     let config = parse(&format!("{MOUNT}\n[failover]\nstop_timeout_ms = 700")).unwrap();
     assert_eq!(config.failover.unwrap().stop_timeout.as_millis(), 700);
@@ -63,6 +78,7 @@ fn each_mistake_is_refused_with_its_cause() {
         ("units = 'mariadb asterisk'", "one unit"),
         ("units = ['--all']", "one unit"),
         ("units = ['repld@pbx']", "every host"),
+        ("units = ['a']\nessential = ['b']", "not in units"),
         (&many, "the limit is 64"),
         ("directories = ['etc/asterisk']", "absolute"),
         ("directories = ['/x/../etc']", "absolute"),

@@ -1,17 +1,18 @@
-//! Runs the service of `[service]`.
+//! The driver for `[service]`.
 //!
 //! The steps that can block belong to a [`run`], which has a thread of its own: [`storage`], then
-//! the [`units`], and then the [`probe`], whose results [`health`] judges. The addresses of the [`network`] belong
-//! to the main loop, because their removal must wait for nothing. The guard process removes them
-//! if that loop dies or hangs.
+//! the [`units`], and then the [`checks`]. The main loop sets the service's access to the
+//! [`network`], because silencing must wait for none of those steps.
 //!
 //! A [`record`] in `run_dir` lists what a run has set up. The next `auto-failover` continues or
 //! undoes that run, and the [`gate`] lets units start only while its directories are mounted.
 
+mod checks;
+mod exchange;
 mod gate;
-mod health;
 mod network;
 mod probe;
+mod processes;
 mod readiness;
 mod record;
 mod run;
@@ -25,25 +26,19 @@ use std::time::Duration;
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::config::Declared;
+use supervisor::{Action, Cleanup, End, Exposure, ServiceView, Silence};
 
+use super::say;
 use super::service::Passed;
-use super::{Moment, say};
+use exchange::{Exchange, Order};
 pub(crate) use gate::install as update_drop_ins;
 pub(crate) use network::interfaces;
-use network::{Exposure, Network};
+pub(super) use network::resist_starvation;
+use network::{Network, Seen};
 use readiness::Readiness;
 pub(crate) use readiness::obstacles;
 use record::Record;
-use run::{Entry, Exchange, Run};
-
-/// The node's state, as far as it concerns the service.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Situation {
-    /// The time by which the addresses must be gone. `None` without a lease or reservation.
-    pub(super) until: Option<Moment>,
-    /// Whether a failure has no consequence, as in maintenance or while writes are held.
-    pub(super) is_excused: bool,
-}
+use run::Run;
 
 /// The declared service on this host.
 pub(super) struct DeclaredService {
@@ -52,150 +47,181 @@ pub(super) struct DeclaredService {
     declared: Declared,
     readiness: Readiness,
     network: Network,
+    /// The last exposure, and its result.
+    exposed: Option<(Exposure, Seen)>,
     current: Option<Current>,
 }
 
 /// A run that has not ended.
 struct Current {
+    /// The service as it was started. The config file may have changed since.
+    declared: Declared,
+    start_epoch: Option<u64>,
     thread: JoinHandle<()>,
     exchange: Exchange,
-    declared: Declared,
-    is_silent: bool,
 }
 
 impl DeclaredService {
-    /// Continues with a service that an earlier `auto-failover` has left intact. Otherwise removes
-    /// its remains, and stops units that run on this host's own files.
+    /// Continues with a service that an earlier `auto-failover` has left. Without one, stops the
+    /// units that run on this host's own files.
     pub(super) fn new(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
         if !nix::unistd::geteuid().is_root() {
             return Err("[service] needs root for its mounts: run this with sudo".to_owned());
         }
-        network::resist_starvation();
         let mut service = Self {
-            network: Network::new(config, node, declared)?,
             config: config.clone(),
             node: node.clone(),
             declared: declared.clone(),
             readiness: Readiness::watch(declared)?,
+            network: Network::new(config, node, declared)?,
+            exposed: None,
             current: None,
         };
-        let mut record = Record::load(&node.run_dir).unwrap_or_else(|| Record::new(declared));
-        if record.is_running && storage::fault(&record).is_none() {
+        let mut record = Record::load(&node.run_dir).unwrap_or_else(|| Record::new(declared, None));
+        let progress = if record.is_running && storage::fault(&record).is_none() {
             say("continuing with the service that runs here");
             record.adopt(declared);
-            service.spawn(record, Entry::Watch)?;
+            supervisor::Run::Started
+        } else if record.devices.is_empty() {
+            supervisor::Run::Stopping
         } else {
-            let had_volumes = !record.devices.is_empty();
-            service.spawn(record, Entry::Stop)?;
-            if had_volumes {
-                say("removing what the last auto-failover has left of the service");
-                service.stop(Moment::now());
-            }
-        }
+            say("removing what the last auto-failover has left of the service");
+            supervisor::Run::Abandoned
+        };
+        service.spawn(record, progress)?;
         Ok(service)
     }
 
-    fn spawn(&mut self, record: Record, entry: Entry) -> Result<(), String> {
-        let declared = record.declared.clone();
-        let exchange = Exchange::new(entry);
+    fn spawn(&mut self, record: Record, progress: supervisor::Run) -> Result<(), String> {
+        assert!(self.current.is_none(), "one run at a time");
+        let exchange = Exchange::new(progress, storage::claims(&record));
+        let (declared, start_epoch) = (record.declared.clone(), record.epoch);
         let run = Run::new(&self.config, &self.node, record, exchange.clone());
+        let thread = step::spawn("service", move || run.carry_out(progress))?;
         self.current = Some(Current {
-            thread: step::spawn("service", move || run.carry_out(entry))?,
-            exchange,
             declared,
-            is_silent: false,
+            start_epoch,
+            thread,
+            exchange,
         });
         Ok(())
     }
 
-    pub(super) fn start(&mut self) -> Result<(), String> {
-        assert!(self.is_stopped(), "one run at a time");
-        self.spawn(Record::new(&self.declared), Entry::Start)
+    /// Carries out an action. Fails if a start cannot begin.
+    pub(super) fn act(&mut self, action: Action) -> Result<(), String> {
+        match (action, &self.current) {
+            (Action::Start(epoch), _) => {
+                return self.spawn(
+                    Record::new(&self.declared, Some(epoch)),
+                    supervisor::Run::Starting,
+                );
+            }
+            (Action::Kill, _) => self.network.kill_units(),
+            (Action::Restart(units), Some(current)) => {
+                run::restart(units, &current.exchange, current.thread.thread())
+            }
+            (
+                Action::Stop {
+                    kill_at, is_sick, ..
+                },
+                Some(current),
+            ) => current.order(Order::Stop { kill_at, is_sick }),
+            (Action::Discard(_), Some(current)) => current.order(Order::Discard),
+            (Action::Stop { .. }, None) => {}
+            (action, _) => unreachable!("{action:?} does not apply to this [service]"),
+        }
+        Ok(())
     }
 
-    pub(super) fn stop(&mut self, kill_at: Moment) {
+    pub(super) fn observe(&mut self) -> ServiceView {
+        self.current.take_if(|current| current.thread.is_finished());
+        let mut view = ServiceView {
+            has_obstacle: self.readiness.first_obstacle().is_some(),
+            ..ServiceView::default()
+        };
+        if let Some((exposure, seen)) = &self.exposed {
+            view.silence = match &seen.silence {
+                Ok(true) => Silence::Confirmed,
+                Ok(false) => Silence::Unconfirmed,
+                Err(why) => Silence::Failed(why.clone()),
+            };
+            (view.address_fault, view.link_fault) =
+                (seen.addresses.clone().err(), seen.link.clone().err());
+            // A run has ended only when nothing of it is on the network (A6).
+            if self.current.is_none()
+                && (*exposure != Exposure::Absent || seen.silence == Ok(false))
+            {
+                view.cleanup = Cleanup::Flushes;
+            }
+        }
         if let Some(current) = &self.current {
-            current.exchange.lock().stop_by(kill_at);
-            current.thread.thread().unpark();
+            let mut shared = current.exchange.lock();
+            (view.run, view.start_epoch) = (shared.progress(), current.start_epoch);
+            (view.claims, view.check) = (shared.claims.clone(), shared.check.take());
+            view.end = shared.failure.take().map(|how| End {
+                how,
+                had_started: false,
+            });
         }
+        view
     }
 
-    pub(super) fn kill_at(&mut self, at: Moment) {
-        // Units that run on this host's own files need no lease, and get their full time.
-        let is_ordered = |current: &Current| current.exchange.lock().kill_at.is_some();
-        if self.current.as_ref().is_some_and(is_ordered) {
-            self.stop(at);
+    /// Adds, renews or ends the service's access to the network.
+    pub(super) fn expose(&mut self, exposure: Exposure, lease: Duration) {
+        let current = self.current.as_ref();
+        let wanted = match exposure {
+            Exposure::Absent => network::Exposure::Absent,
+            Exposure::Silent(by) => network::Exposure::Silent { by },
+            Exposure::Open(until) => network::Exposure::Open {
+                until,
+                with_addresses: current.is_some_and(|run| run.exchange.lock().needs_addresses),
+            },
+        };
+        let seen = self.network.follow(
+            current.map_or(&self.declared, |run| &run.declared),
+            wanted,
+            lease,
+        );
+        if let Some(current) = current {
+            let before = std::mem::replace(
+                &mut current.exchange.lock().addresses,
+                seen.addresses.clone(),
+            );
+            if before != seen.addresses {
+                current.thread.thread().unpark();
+            }
         }
+        self.exposed = Some((exposure, seen));
     }
 
-    pub(super) fn is_wanted(&self) -> bool {
-        let current = self.current.as_ref();
-        current.is_some_and(|current| current.exchange.lock().is_wanted)
-    }
-
-    pub(super) fn has_started(&self) -> bool {
-        let current = self.current.as_ref();
-        self.is_wanted() && current.is_some_and(|current| current.exchange.lock().has_started)
-    }
-
-    pub(super) fn is_stopped(&self) -> bool {
-        self.current.is_none()
-    }
-
-    /// The next program finds its state in the record, so it only needs a steady moment.
+    /// The next program finds its state in the record, which lacks the restart of a unit.
     pub(super) fn pass(&self) -> Option<Passed> {
-        (self.is_stopped() || self.has_started()).then_some(Passed::Stopped)
+        let is_steady = |current: &Current| current.exchange.lock().restarting.is_empty();
+        self.current
+            .as_ref()
+            .is_none_or(is_steady)
+            .then_some(Passed::Stopped)
     }
 
     pub(super) fn add_to(&self, report: &mut ServiceReport) {
-        let current = self.current.as_ref();
-        report.trouble = current.and_then(|current| current.exchange.lock().trouble.clone());
+        let seen = self.exposed.as_ref().map(|(_, seen)| seen);
         report.storage_digest = Some(self.declared.storage_digest());
-        report.obstacle = self.readiness.first_obstacle();
+        report.obstacle = seen
+            .and_then(|seen| seen.link.clone().err())
+            .or(self.readiness.first_obstacle());
+        let impairments = report
+            .impairment
+            .take()
+            .into_iter()
+            .chain(seen.and_then(|seen| seen.impairment.clone()));
+        report.impairment = impairments.reduce(|first, second| format!("{first}; {second}"));
     }
+}
 
-    /// Notices the end of a run. Returns a message, once, if the service has failed.
-    pub(super) fn look(&mut self, _: Moment) -> Option<String> {
-        let current = self.current.as_ref()?;
-        let has_ended = current.thread.is_finished() && current.is_silent;
-        let failure = current.exchange.lock().failure.take();
-        if has_ended {
-            self.current = None;
-        }
-        failure
-    }
-
-    /// Adds, renews or removes the addresses, and passes the situation on to the run.
-    pub(super) fn follow(&mut self, situation: Situation) {
-        let lease = Duration::from_millis(self.config.policy.lease_ms.into());
-        let Some(current) = &mut self.current else {
-            self.network.follow(&self.declared, Exposure::Absent, lease);
-            return;
-        };
-        let with_addresses = current.exchange.lock().needs_addresses;
-        let exposure = match situation.until {
-            _ if current.thread.is_finished() => Exposure::Absent,
-            Some(until) => Exposure::Open {
-                until,
-                with_addresses,
-            },
-            None => Exposure::Silent {
-                by: Moment::now().after(lease / 8),
-            },
-        };
-        let seen = self.network.follow(&current.declared, exposure, lease);
-        if seen.silence.is_err() {
-            self.network.kill_units();
-        }
-        current.is_silent = seen.silence == Ok(true);
-        let result = seen.addresses;
-        let mut shared = current.exchange.lock();
-        shared.has_lease = situation.until.is_some();
-        shared.is_excused = situation.is_excused;
-        if shared.addresses != result {
-            shared.addresses = result;
-            current.thread.thread().unpark();
-        }
+impl Current {
+    fn order(&self, order: Order) {
+        self.exchange.lock().order = order;
+        self.thread.thread().unpark();
     }
 }
 

@@ -24,7 +24,7 @@ use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::priority;
 
 use super::step;
-use crate::failover::{Moment, say};
+use crate::failover::{Clock, Moment, say};
 use filter::Filter;
 use guard::{Guard, Order, Stage};
 use interfaces::Changes;
@@ -246,7 +246,7 @@ pub(super) fn run_guard_if_asked() -> Option<u8> {
 
 /// Protects this process from a lack of processor time or memory. The programs that [`step::run`]
 /// starts do not inherit that.
-pub(super) fn resist_starvation() {
+pub(in crate::failover) fn resist_starvation() {
     priority::raise();
 }
 

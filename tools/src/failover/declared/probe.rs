@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::config::Probe;
+use supervisor::{Probe as Answer, Sign};
 
-use super::health::Check;
 use super::step::{self, Cancel};
-use crate::failover::Moment;
+use crate::failover::{Clock, Moment};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,28 +18,31 @@ const RESEND: Duration = Duration::from_millis(250);
 /// The SIP status of a server that is starting or overloaded.
 const UNAVAILABLE: u16 = 503;
 
-/// Runs the probe. A failure has its kind and its description.
-pub(super) fn run(probe: &Probe, cancel: Cancel<'_>) -> Result<(), (Check, String)> {
-    let silent = |why: String| (Check::Silent, format!("the probe {probe} fails: {why}"));
+/// Runs the probe.
+pub(super) fn run(probe: &Probe, cancel: Cancel<'_>) -> Answer {
+    let silent = |error: io::Error| {
+        let sign = (error.kind() == io::ErrorKind::ConnectionRefused).then_some(Sign::Refuses);
+        Answer::Silent(format!("the probe {probe} fails: {error}"), sign)
+    };
     match probe {
         Probe::Sip(server) => match options(*server, cancel) {
-            Ok(UNAVAILABLE) => Err((Check::Starting, format!("{probe} answers {UNAVAILABLE}"))),
+            Ok(UNAVAILABLE) => Answer::Busy(format!("{probe} answers {UNAVAILABLE}")),
             // A refusal, such as 401 or 404, also shows that the server handles requests.
-            Ok(_) => Ok(()),
-            Err(error) => Err(silent(error.to_string())),
+            Ok(_) => Answer::Passes,
+            Err(error) => silent(error),
         },
         Probe::Tcp(server) => repeat(cancel, || TcpStream::connect_timeout(server, RESEND))
-            .map(drop)
-            .map_err(|error| silent(error.to_string())),
+            .map_or_else(silent, |_| Answer::Passes),
         Probe::Command(line) => {
             let ended = step::run(
                 Command::new("/bin/sh").args(["-c", line]),
                 COMMAND_TIMEOUT,
                 cancel,
             );
+            let sign = ended.code.map(|_| Sign::Refuses);
             // The line may hold a password, so it stays out of the status.
-            let failed = |why| (Check::Silent, format!("the probe's command fails: {why}"));
-            ended.result().map(drop).map_err(failed)
+            let failed = |why| Answer::Silent(format!("the probe's command fails: {why}"), sign);
+            ended.result().map_or_else(failed, |_| Answer::Passes)
         }
     }
 }
@@ -57,7 +60,7 @@ fn repeat<T>(cancel: Cancel<'_>, mut attempt: impl FnMut() -> io::Result<T>) -> 
     Err(io::Error::other("no answer"))
 }
 
-/// Sends SIP OPTIONS, and returns the status of the final response.
+/// Sends SIP OPTIONS, and returns the status of the first response.
 fn options(server: SocketAddr, cancel: Cancel<'_>) -> io::Result<u16> {
     // The socket stays unconnected, because a server on 0.0.0.0 may answer from another address.
     let socket = UdpSocket::bind((source_for(server)?, 0))?;
@@ -80,7 +83,7 @@ fn options(server: SocketAddr, cancel: Cancel<'_>) -> io::Result<u16> {
         let sent = Instant::now();
         loop {
             let length = socket.recv(&mut response)?;
-            match final_status(&String::from_utf8_lossy(&response[..length]), &id) {
+            match status_of(&String::from_utf8_lossy(&response[..length]), &id) {
                 Some(status) => return Ok(status),
                 None if sent.elapsed() >= RESEND => return Err(io::ErrorKind::TimedOut.into()),
                 None => {}
@@ -104,9 +107,9 @@ fn source_for(server: SocketAddr) -> io::Result<IpAddr> {
     Ok(route.local_addr()?.ip())
 }
 
-fn final_status(response: &str, call_id: &str) -> Option<u16> {
+fn status_of(response: &str, call_id: &str) -> Option<u16> {
     let status = response.strip_prefix("SIP/2.0 ")?.get(..3)?.parse().ok()?;
-    (status >= 200 && response.contains(call_id)).then_some(status)
+    response.contains(call_id).then_some(status)
 }
 
 #[cfg(test)]
@@ -114,8 +117,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_request_is_repeated_and_only_503_is_no_sign_of_life() {
-        for (status, check) in [(200, None), (401, None), (503, Some(Check::Starting))] {
+    fn a_lost_request_is_repeated_and_every_answer_is_a_sign_of_life() {
+        for status in [100, 200, 401, 503] {
             let server = UdpSocket::bind("127.0.0.1:0").unwrap();
             let probe = Probe::Sip(server.local_addr().unwrap());
             std::thread::spawn(move || {
@@ -130,19 +133,18 @@ mod tests {
                 let other = UdpSocket::bind("127.0.0.2:0").unwrap();
                 other.send_to(response.as_bytes(), client).unwrap();
             });
-            assert_eq!(run(&probe, &|| false).err().map(|(check, _)| check), check);
+            let answer = (status, run(&probe, &|| false));
+            assert!(
+                matches!(answer, (..503, Answer::Passes) | (503, Answer::Busy(_))),
+                "{answer:?}"
+            );
         }
     }
 
     #[test]
-    fn only_a_final_response_to_this_request_counts() {
-        for response in [
-            "SIP/2.0 100 Trying\r\ni: 7a",
-            "SIP/2.0 200 OK\r\ni: 8",
-            "OPTIONS 7a",
-            "SIP/2.0 2",
-        ] {
-            assert_eq!(final_status(response, "7a"), None, "{response}");
+    fn only_a_response_to_this_request_counts() {
+        for response in ["SIP/2.0 200 OK\r\ni: 8", "OPTIONS 7a", "SIP/2.0 2"] {
+            assert_eq!(status_of(response, "7a"), None, "{response}");
         }
     }
 
@@ -157,7 +159,14 @@ mod tests {
             (Probe::Command("true".into()), true),
             (Probe::Command("true && false".into()), false),
         ] {
-            assert_eq!(run(&probe, &|| false).is_ok(), passes, "{probe}");
+            let answer = (passes, run(&probe, &|| false));
+            assert!(
+                matches!(
+                    answer,
+                    (true, Answer::Passes) | (false, Answer::Silent(_, Some(Sign::Refuses)))
+                ),
+                "{probe}"
+            );
         }
     }
 }

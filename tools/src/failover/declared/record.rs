@@ -18,6 +18,8 @@ const FILE: &str = "service-run.json";
 pub(super) struct Record {
     /// The service as it was started. The config file may have changed since.
     pub(super) declared: Declared,
+    /// The epoch in which the run began.
+    pub(super) epoch: Option<u64>,
     /// The device of each mount in `declared`, as far as the start has come.
     pub(super) devices: Vec<PathBuf>,
     /// The mount points without symbolic links, in the order in which they were mounted.
@@ -36,9 +38,10 @@ pub(super) struct Point {
 }
 
 impl Record {
-    pub(super) fn new(declared: &Declared) -> Self {
+    pub(super) fn new(declared: &Declared, epoch: Option<u64>) -> Self {
         Self {
             declared: declared.clone(),
+            epoch,
             ..Self::default()
         }
     }

@@ -1,154 +1,63 @@
-//! One run of the service, on a thread of its own: start, watch, and stop.
+//! One run of the service, on a thread of its own: start, check, and stop.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{Thread, park_timeout};
 use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
+use supervisor::Probe;
 
-use super::health::{Check, Health, Verdict};
+use super::checks::Checks;
+use super::exchange::{Exchange, Order, Shared};
 use super::record::Record;
-use super::storage::{self, Syncer};
-use super::units::{self, Activity};
-use super::{gate, probe};
-use crate::failover::{Moment, say};
+use super::{gate, step, storage, units};
+use crate::attach;
+use crate::failover::{Clock, Moment, say};
 
-/// The pause between two checks of a working service.
+/// The pause between two checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
-/// The pause after a failed check.
+/// The pause after a check that the probe or the storage has failed.
 const RECHECK_PERIOD: Duration = Duration::from_millis(500);
 /// How long each unit of a failed service may take to stop. A hung server never does.
 const FAILED_GRACE: Duration = Duration::from_secs(5);
 /// How long killed units may take to end once their devices have failed.
 const KILLED_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the main loop may try to add the addresses. An interface can appear late at boot.
+/// How long a start waits for the addresses. An interface can appear late at boot.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The step with which a run begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Entry {
-    Start,
-    /// An earlier `auto-failover` has started the service.
-    Watch,
-    /// An earlier `auto-failover` may have left parts of it.
-    Stop,
-}
-
-/// The state that the main loop and the run share.
-pub(super) struct Shared {
-    // The main loop sets these.
-    pub(super) is_wanted: bool,
-    /// The time at which the units are killed, after an order to stop.
-    pub(super) kill_at: Option<Moment>,
-    pub(super) has_lease: bool,
-    pub(super) is_excused: bool,
-    /// Whether the addresses are on this host, or why not.
-    pub(super) addresses: Result<(), String>,
-
-    // The run sets these.
-    pub(super) needs_addresses: bool,
-    /// Whether a check has ended the last start of the units.
-    pub(super) has_started: bool,
-    /// Why the service does not work, while it stays on this host.
-    pub(super) trouble: Option<String>,
-    /// Why the run ends without an order.
-    pub(super) failure: Option<String>,
-}
-
-impl Shared {
-    /// Orders the stop. Never postpones an earlier deadline.
-    pub(super) fn stop_by(&mut self, at: Moment) {
-        self.is_wanted = false;
-        self.kill_at = Some(self.kill_at.map_or(at, |earlier| earlier.min(at)));
-    }
-}
-
-#[derive(Clone)]
-pub(super) struct Exchange(Arc<Mutex<Shared>>);
-
-impl Exchange {
-    pub(super) fn new(entry: Entry) -> Self {
-        Self(Arc::new(Mutex::new(Shared {
-            is_wanted: entry != Entry::Stop,
-            kill_at: None,
-            has_lease: true,
-            is_excused: false,
-            addresses: Err("the addresses are not added yet".to_owned()),
-            needs_addresses: entry == Entry::Watch,
-            has_started: entry == Entry::Watch,
-            trouble: (entry == Entry::Start).then(|| "it is starting".to_owned()),
-            failure: None,
-        })))
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn is_cancelled(&self) -> bool {
-        !self.lock().is_wanted
-    }
-}
 
 pub(super) struct Run {
     config: Config,
     node: Node,
     record: Record,
     exchange: Exchange,
-    main_loop: Thread,
-    health: Health,
-    /// The id of each unit's start at the last check.
-    invocations: Vec<String>,
 }
 
 impl Run {
-    /// Call this from the main loop, which the run wakes when it needs the addresses changed.
     pub(super) fn new(config: &Config, node: &Node, record: Record, exchange: Exchange) -> Self {
         Self {
             config: config.clone(),
             node: node.clone(),
             record,
             exchange,
-            main_loop: std::thread::current(),
-            health: Health::new(),
-            invocations: Vec::new(),
         }
     }
 
-    pub(super) fn carry_out(mut self, entry: Entry) {
+    /// Takes all steps from `progress` on.
+    pub(super) fn carry_out(mut self, progress: supervisor::Run) {
         if let Err(why) = gate::install(&self.config, &self.node) {
             say(&format!(
                 "warning: nothing keeps the units from starting on a Secondary: {why}"
             ));
         }
-        let result = match entry {
-            Entry::Start => self.start().and_then(|()| self.watch()),
-            Entry::Watch => self.watch(),
-            Entry::Stop => Ok(()),
+        let result = match progress {
+            supervisor::Run::Starting => self.start().and_then(|()| self.watch()),
+            supervisor::Run::Started => self.watch(),
+            _ => Ok(()),
         };
         // A step that was cancelled has not failed.
         let failure = result.err().filter(|_| !self.exchange.is_cancelled());
-        let is_sick = failure.is_some() || self.exchange.lock().trouble.is_some();
-        let has_lost_storage = storage::fault(&self.record).is_some();
-        self.tell(|shared| (shared.failure, shared.trouble) = (failure, None));
-        // The main loop answers a failure with the order to stop, and with its deadline.
+        self.exchange.tell(|shared| shared.failure = failure);
         self.pause(Duration::MAX, |_| false);
-        self.stop(if is_sick || has_lost_storage {
-            FAILED_GRACE
-        } else {
-            self.stop_timeout()
-        });
-        self.main_loop.unpark();
-    }
-
-    fn stop_timeout(&self) -> Duration {
-        let failover = self.config.failover.as_ref();
-        failover.expect("[service] implies [failover]").stop_timeout
-    }
-
-    fn tell(&self, change: impl FnOnce(&mut Shared)) {
-        change(&mut self.exchange.lock());
-        self.main_loop.unpark();
+        self.stop();
     }
 
     /// Waits until `is_over` holds, the run is cancelled, or `limit` has passed.
@@ -162,149 +71,140 @@ impl Run {
         }
     }
 
-    fn start(&mut self) -> Result<(), String> {
-        // A unit that runs already has this host's own files open.
-        self.stop_units(FAILED_GRACE)?;
-        say("attaching and mounting the volumes");
-        let cancel = || self.exchange.is_cancelled();
-        storage::set_up(&self.config.file, &self.node, &mut self.record, &cancel)?;
-        self.tell(|shared| shared.needs_addresses = true);
+    fn await_addresses(&self) -> Result<(), String> {
         self.pause(ADDRESS_TIMEOUT, |shared| shared.addresses.is_ok());
-        self.exchange.lock().addresses.clone()?;
-        self.record.is_ready = true;
-        self.record.save(&self.node.run_dir)?;
-        self.start_units()?;
-        self.record.is_running = true;
-        self.record.save(&self.node.run_dir)
+        self.exchange.lock().addresses.clone()
     }
 
-    fn start_units(&mut self) -> Result<(), String> {
-        match units::start(&self.record.declared.units, &|| {
-            self.exchange.is_cancelled()
-        }) {
-            // Maintenance has begun meanwhile, and the operator needs the mounts.
-            Err(why) if self.exchange.lock().is_excused => say(&why),
-            result => result?,
+    fn start(&mut self) -> Result<(), String> {
+        let cancel = || self.exchange.is_cancelled();
+        // A unit that runs already has this host's own files open.
+        if !units::stop(&self.record.declared.units, FAILED_GRACE, &cancel) {
+            return Err("systemd does not stop the units".to_owned());
         }
-        self.health.started(Moment::now());
+        say("attaching and mounting the volumes");
+        storage::set_up(&self.config.file, &self.node, &mut self.record, &cancel)?;
+        let claims = storage::claims(&self.record);
+        self.exchange
+            .tell(|shared| (shared.claims, shared.needs_addresses) = (claims, true));
+        self.await_addresses()?;
+        self.record.is_ready = true;
+        self.record.save(&self.node.run_dir)?;
+        for unit in &self.record.declared.units {
+            // A server that starts without its address stays deaf.
+            self.await_addresses()?;
+            match start_unit(unit, &self.exchange) {
+                Err(why) if cancel() || self.record.declared.is_essential(unit) => return Err(why),
+                Err(why) => say(&why),
+                Ok(()) => {}
+            }
+        }
+        self.record.is_running = true;
+        self.record.save(&self.node.run_dir)?;
+        self.exchange
+            .tell(|shared| shared.reached = supervisor::Run::Started);
         Ok(())
     }
 
-    fn stop_units(&self, grace: Duration) -> Result<(), String> {
-        let cancel = || self.exchange.is_cancelled();
-        let have_stopped = units::stop(&self.record.declared.units, grace, &cancel);
-        have_stopped
-            .then_some(())
-            .ok_or_else(|| "systemd does not stop the units".to_owned())
+    /// Checks the service until the run is cancelled.
+    fn watch(&self) -> Result<(), String> {
+        let mut checks = Checks::start(&self.record, &self.exchange)?;
+        // An adopted run has its addresses, but the main loop has yet to confirm that.
+        self.pause(CHECK_PERIOD, |shared| shared.addresses.is_ok());
+        while !self.exchange.is_cancelled() {
+            let restarts = self.exchange.lock().restarts;
+            let check = checks.run();
+            let passes =
+                check.storage_fault.is_none() && matches!(check.probe, None | Some(Probe::Passes));
+            self.exchange
+                .tell(|shared| shared.check = (shared.restarts == restarts).then_some(check));
+            self.pause(
+                if passes { CHECK_PERIOD } else { RECHECK_PERIOD },
+                |shared| shared.restarts != restarts,
+            );
+        }
+        Ok(())
     }
 
-    /// Checks the service until the run is cancelled, or the service has failed.
-    fn watch(&mut self) -> Result<(), String> {
-        let syncer = Syncer::start(&self.record.declared.mounts)?;
-        loop {
-            let (check, why) = self
-                .check(&syncer)
-                .err()
-                .unwrap_or((Check::Passed, String::new()));
-            if self.exchange.is_cancelled() {
-                return Ok(());
-            }
-            let is_excused = self.exchange.lock().is_excused;
-            match self.health.judge(check, is_excused, Moment::now()) {
-                Verdict::Works => {
-                    let is_news = |shared: &Shared| !shared.has_started || shared.trouble.is_some();
-                    if is_news(&self.exchange.lock()) {
-                        say("the service is up");
-                    }
-                    self.tell(|shared| (shared.has_started, shared.trouble) = (true, None));
-                    self.pause(CHECK_PERIOD, |_| false);
-                    continue;
-                }
-                Verdict::Doubtful => say(&why),
-                Verdict::Starts | Verdict::Excused => {
-                    self.tell(|shared| shared.trouble = Some(why))
-                }
-                Verdict::Failed => return Err(why),
-                Verdict::Restart => {
-                    let why = format!("{why}; restarting the units on this host");
-                    say(&why);
-                    self.tell(|shared| (shared.has_started, shared.trouble) = (false, Some(why)));
-                    self.stop_units(FAILED_GRACE)?;
-                    self.start_units()?;
-                }
-            }
-            self.pause(RECHECK_PERIOD, |_| false);
-        }
-    }
-
-    /// Checks each part, from the bottom up. A failure has its kind and its description.
-    fn check(&mut self, syncer: &Syncer) -> Result<(), (Check, String)> {
-        if let Some(why) = storage::fault(&self.record).or_else(|| syncer.failure()) {
-            return Err((Check::NoStorage, why));
-        }
-        let (declared, cancel) = (&self.record.declared, || self.exchange.is_cancelled());
-        let mut is_new_start = false;
-        // A systemd that does not answer is no reason to stop the service.
-        if let Some(states) = units::query(&declared.units, &cancel) {
-            for (activity, check, words) in [
-                (Activity::Stopped, Check::Down, "has stopped"),
-                (
-                    Activity::Changing,
-                    Check::Starting,
-                    "is starting or stopping",
-                ),
-            ] {
-                if let Some(at) = states.iter().position(|unit| unit.activity == activity) {
-                    return Err((check, format!("{} {words}", declared.units[at])));
-                }
-            }
-            let invocations = Vec::from_iter(states.into_iter().map(|unit| unit.invocation));
-            is_new_start = invocations != self.invocations;
-            self.invocations = invocations;
-        }
-        self.exchange
-            .lock()
-            .addresses
-            .clone()
-            .map_err(|why| (Check::Down, why))?;
-        match declared
-            .probe
-            .as_ref()
-            .map(|probe| probe::run(probe, &cancel))
-        {
-            // Somebody has restarted a unit, so it gets the time of a start.
-            Some(Err((_, why))) if is_new_start => Err((Check::Starting, why)),
-            result => result.unwrap_or(Ok(())),
-        }
-    }
-
-    /// Undoes the start, in reverse. Each unit gets `grace` to stop by itself.
-    fn stop(&mut self, grace: Duration) {
+    /// Undoes the start, in reverse.
+    fn stop(&mut self) {
         if self.record.is_ready {
             (self.record.is_ready, self.record.is_running) = (false, false);
             // The gate also checks the mounts, so it closes in any case.
             let _ = self.record.save(&self.node.run_dir);
         }
-        let units = &self.record.declared.units;
-        let is_late = || {
-            self.exchange
-                .lock()
-                .kill_at
-                .is_some_and(|at| Moment::now() >= at)
+        let failover = self.config.failover.as_ref();
+        let timeout = failover.expect("[service] implies [failover]").stop_timeout;
+        let grace = match self.exchange.order() {
+            Order::Stop { is_sick: false, .. } => timeout,
+            _ => FAILED_GRACE,
         };
-        let have_stopped = units::stop(units, grace, &is_late) || {
+        let is_late = || !matches!(self.exchange.order(), Order::Stop { kill_at, .. } if Moment::now() < kill_at);
+        let is_discarded = || self.exchange.order() == Order::Discard;
+        let fail_devices_if_discarded = || {
+            for device in self.record.devices.iter().filter(|_| is_discarded()) {
+                attach::fail(
+                    &self.node.nbd_socket(),
+                    device,
+                    "auto-failover has given the service up",
+                );
+            }
+        };
+        let units = &self.record.declared.units;
+        let have_stopped = (!is_late() && units::stop(units, grace, &is_late)) || {
+            // A process that waits for a device cannot die, and its last writes must not arrive.
+            fail_devices_if_discarded();
             say("killing the units");
             units::kill(units, Duration::ZERO, &|| false)
         };
-        self.tell(|shared| shared.needs_addresses = false);
+        self.exchange.tell(|shared| shared.needs_addresses = false);
         // Held writes must not keep the service from moving for ever.
-        let deadline = Moment::now().after(self.stop_timeout().max(KILLED_TIMEOUT));
-        let cannot_write = || !self.exchange.lock().has_lease || Moment::now() >= deadline;
-        storage::take_down(&self.node, &self.record, &cannot_write);
+        let deadline = Moment::now().after(timeout.max(KILLED_TIMEOUT));
+        storage::unmount(&self.record, &|| {
+            is_discarded() || Moment::now() >= deadline
+        });
+        fail_devices_if_discarded();
+        storage::detach(&self.node, &self.record);
         // A process that waits for a device ends only now.
         if !have_stopped && !units::kill(units, KILLED_TIMEOUT, &|| false) {
-            say("the units have not stopped, but have neither the volumes nor the addresses");
+            say("the units have not stopped, but have neither the volumes nor the network");
         }
         Record::remove(&self.node.run_dir);
+    }
+}
+
+fn start_unit(unit: &String, exchange: &Exchange) -> Result<(), String> {
+    let result = units::start(unit, &|| exchange.is_cancelled());
+    if result.is_err() {
+        exchange.lock().unstarted.insert(unit.clone());
+    }
+    result
+}
+
+/// Restarts units on a thread, so that a slow start delays no remedy for another unit. Wakes the
+/// thread of the `run` afterwards.
+pub(super) fn restart(names: Vec<String>, exchange: &Exchange, run: &Thread) {
+    // The new thread cannot finish before its units are listed, because it needs this lock.
+    let mut shared = exchange.lock();
+    let (units, exchange, run) = (names.clone(), exchange.clone(), run.clone());
+    let spawned = step::spawn("restart", move || {
+        units::stop(&units, FAILED_GRACE, &|| exchange.is_cancelled());
+        for why in units
+            .iter()
+            .filter_map(|unit| start_unit(unit, &exchange).err())
+        {
+            say(&why);
+        }
+        let mut shared = exchange.lock();
+        shared.restarting.retain(|unit| !units.contains(unit));
+        shared.restarts += 1;
+        run.unpark();
+    });
+    match spawned {
+        Ok(_) => {
+            shared.restarting.extend(names);
+            (shared.restarts, shared.check) = (shared.restarts + 1, None);
+        }
+        Err(why) => say(&why),
     }
 }

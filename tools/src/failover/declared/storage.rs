@@ -4,12 +4,13 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
 use nbd_server::config::Node;
 use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::host::mount_table;
+use supervisor::Claim;
 
 use super::record::{Point, Record};
 use super::step::{self, Cancel, UNLIMITED};
@@ -19,6 +20,8 @@ use crate::failover::say;
 /// The interval at which the file systems write their cache. Phone servers do not sync voicemails
 /// and recordings, and the kernel would keep them in memory for 30 s.
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
+/// A sync that takes this long shows that the service waits for its disk too.
+const SYNC_SLOW: Duration = Duration::from_secs(2);
 /// The exit code of `blkid` for a device without a known format.
 const NO_FORMAT: i32 = 2;
 
@@ -34,19 +37,7 @@ pub(super) fn set_up(
         let device = attach::device_for(node, &mount.volume);
         record.devices.push(device.clone());
         record.save(&node.run_dir)?;
-        // This path still works after an upgrade has replaced the program file.
-        let mut replctl = Command::new("/proc/self/exe");
-        replctl.arg0("replctl").arg("--config").arg(config_file);
-        replctl.args([
-            "--node",
-            &node.name,
-            "attach",
-            "--take-over",
-            "--local",
-            &mount.volume,
-        ]);
-        step::run(replctl.arg(&device), UNLIMITED, cancel)
-            .result()
+        attach(config_file, node, &mount.volume, &device, cancel)
             .map_err(|why| format!("volume {} cannot be attached: {why}", mount.volume))?;
         let block = resolved(&device)?;
         let mut place = |option: &str, source: &Path, path: &Path| {
@@ -77,6 +68,60 @@ pub(super) fn set_up(
         }
     }
     fault(record).map_or(Ok(()), Err)
+}
+
+fn attach(
+    config_file: &Path,
+    node: &Node,
+    volume: &str,
+    device: &Path,
+    cancel: Cancel<'_>,
+) -> Result<String, String> {
+    // This path still works after an upgrade has replaced the program file.
+    let program = format!("/proc/{}/exe", std::process::id());
+    let run = |command: &mut Command| {
+        command
+            .arg("--config")
+            .arg(config_file)
+            .args(["--node", &node.name]);
+        command
+            .args(["attach", "--take-over", "--local", volume])
+            .arg(device);
+        step::run(command, UNLIMITED, cancel)
+    };
+    // Like the holder of a kernel device, nbdfuse must outlive the unit of `auto-failover`.
+    if device.starts_with(&node.run_dir) && std::env::var_os("INVOCATION_ID").is_some() {
+        let mut scope = Command::new("systemd-run");
+        scope.args([
+            "--scope",
+            "--quiet",
+            "--collect",
+            "--property=DefaultDependencies=no",
+        ]);
+        let ended = run(scope
+            .arg(format!("--description=nbdfuse for volume {volume}"))
+            .arg(&program));
+        if ended.code == Some(0) || ended.output.contains("replctl: ") {
+            return ended.result();
+        }
+    }
+    run(Command::new(&program).arg0("replctl")).result()
+}
+
+/// Returns the write lease of each attached device.
+pub(super) fn claims(record: &Record) -> Vec<Claim> {
+    let claim = |(mount, device): (&VolumeMount, &PathBuf)| Claim {
+        volume: mount.volume.clone(),
+        number: attach::lease_number(device),
+        reconnects: attach::reconnects(device),
+    };
+    record
+        .declared
+        .mounts
+        .iter()
+        .zip(&record.devices)
+        .map(claim)
+        .collect()
 }
 
 fn resolved(path: &Path) -> Result<PathBuf, String> {
@@ -168,8 +213,8 @@ fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String>
     })
 }
 
-/// Unmounts and detaches everything. The file systems may write their cache until `cancel` holds.
-pub(super) fn take_down(node: &Node, record: &Record, cancel: Cancel<'_>) {
+/// Unmounts the file systems and writes their cache, until `cancel` holds.
+pub(super) fn unmount(record: &Record, cancel: Cancel<'_>) {
     for point in record.points.iter().rev() {
         if mount_at(&mounts(), point).is_none() {
             continue;
@@ -184,11 +229,16 @@ pub(super) fn take_down(node: &Node, record: &Record, cancel: Cancel<'_>) {
         };
         // A file system that was frozen for a backup would keep its device.
         let _ = run("fsfreeze", "--unfreeze");
-        if run("umount", "--no-canonicalize").is_err() {
-            // A program outside the service has a file open. It loses the device, but not its writes.
-            let _ = run("sync", "--file-system");
-        }
+        let _ = run("umount", "--no-canonicalize");
     }
+    // A container or a shell may still use a file system. It loses the device, but not its writes.
+    for device in &record.devices {
+        attach::flush::device(device, cancel);
+    }
+}
+
+/// Removes the devices, and all mounts that are left.
+pub(super) fn detach(node: &Node, record: &Record) {
     let volumes = record
         .declared
         .mounts
@@ -200,13 +250,17 @@ pub(super) fn take_down(node: &Node, record: &Record, cancel: Cancel<'_>) {
 /// Has the file systems write their cache periodically, until this value is dropped.
 pub(super) struct Syncer {
     failure: Arc<OnceLock<String>>,
+    /// The end of the last sync of each volume.
+    synced_at: Arc<Mutex<Vec<Instant>>>,
 }
 
 impl Syncer {
     pub(super) fn start(mounts: &[VolumeMount]) -> Result<Self, String> {
         let failure = Arc::new(OnceLock::new());
+        let synced_at = Arc::new(Mutex::new(vec![Instant::now(); mounts.len()]));
         // A sync waits for the quorum, and for a large copy. So each volume has a thread.
-        for point in mounts.iter().map(|mount| mount.point.clone()) {
+        for (index, point) in mounts.iter().map(|mount| mount.point.clone()).enumerate() {
+            let synced_at = Arc::clone(&synced_at);
             let wanted = Arc::downgrade(&failure);
             let sync = move || {
                 while wanted.strong_count() > 0 {
@@ -218,12 +272,25 @@ impl Syncer {
                             format!("{} has I/O errors; see dmesg", point.display())
                         });
                     }
+                    synced_at.lock().unwrap_or_else(PoisonError::into_inner)[index] =
+                        Instant::now();
                     std::thread::sleep(SYNC_PERIOD);
                 }
             };
             step::spawn("sync", sync)?;
         }
-        Ok(Self { failure })
+        Ok(Self { failure, synced_at })
+    }
+
+    /// Whether a sync has been waiting for seconds.
+    pub(super) fn waits(&self) -> bool {
+        let times = self
+            .synced_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        times
+            .iter()
+            .any(|at| at.elapsed() > SYNC_PERIOD + SYNC_SLOW)
     }
 
     /// Describes the first I/O error.

@@ -4,6 +4,8 @@ use std::process::Command;
 use std::slice::from_ref;
 use std::time::{Duration, Instant};
 
+use supervisor::UnitState;
+
 use super::step::{self, Cancel, UNLIMITED};
 use crate::failover::say;
 
@@ -17,19 +19,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The state of one unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Unit {
-    pub(super) activity: Activity,
+    pub(super) state: UnitState,
+    /// The control group, or an empty text.
+    pub(super) group: String,
     /// Changes with each start.
     pub(super) invocation: String,
     /// `loaded`, or the reason why systemd cannot use the unit.
     load_state: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Activity {
-    Active,
-    /// The unit starts, stops or reloads.
-    Changing,
-    Stopped,
 }
 
 fn systemctl(
@@ -60,7 +56,10 @@ pub(super) fn reload() -> Result<(), String> {
 
 /// Returns the state of each unit, or `None` if systemd does not answer.
 pub(super) fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
-    let words = ["show", "--property=LoadState,ActiveState,InvocationID"];
+    let words = [
+        "show",
+        "--property=LoadState,ActiveState,InvocationID,ControlGroup",
+    ];
     let states = parse(&systemctl(&words, units, ANSWER_TIMEOUT, cancel).ok()?);
     (states.len() == units.len()).then_some(states)
 }
@@ -69,11 +68,13 @@ fn parse(shown: &str) -> Vec<Unit> {
     let unit = |block: &str| {
         let value = |key| block.lines().find_map(|line| line.strip_prefix(key));
         Some(Unit {
-            activity: match value("ActiveState=")? {
-                "active" => Activity::Active,
-                "inactive" | "failed" => Activity::Stopped,
-                _ => Activity::Changing,
+            state: match value("ActiveState=")? {
+                "active" | "reloading" | "refreshing" => UnitState::Active,
+                "inactive" => UnitState::Stopped,
+                "failed" => UnitState::Failed,
+                _ => UnitState::Changing,
             },
+            group: value("ControlGroup=").unwrap_or_default().to_owned(),
             invocation: value("InvocationID=").unwrap_or_default().to_owned(),
             load_state: value("LoadState=")?.to_owned(),
         })
@@ -95,30 +96,32 @@ pub(super) fn unusable(units: &[String]) -> Vec<String> {
     units.iter().zip(states).filter_map(problem).collect()
 }
 
-/// Starts the units one after the other. Only a unit's own `TimeoutStartSec=` limits its start.
-pub(super) fn start(units: &[String], cancel: Cancel<'_>) -> Result<(), String> {
+/// Starts a unit. Only its own `TimeoutStartSec=` limits that.
+pub(super) fn start(name: &String, cancel: Cancel<'_>) -> Result<(), String> {
+    let (unit, began) = (from_ref(name), Instant::now());
     // Starts that the gate has refused count against systemd's start limit.
-    let _ = systemctl(&["reset-failed"], units, ANSWER_TIMEOUT, cancel);
-    for name in units {
-        say(&format!("starting {name}"));
-        let (unit, began) = (from_ref(name), Instant::now());
-        while let Err(why) = systemctl(&["start"], unit, UNLIMITED, cancel) {
-            // `systemctl` also fails if it loses systemd, and the unit may still be starting.
-            let is_stopped = are_stopped(unit, cancel);
-            if is_stopped || cancel() || began.elapsed() > ANSWER_TIMEOUT {
-                say(&why);
-                let cause = is_stopped.then(|| unusable(unit).pop()).flatten();
-                return Err(cause.unwrap_or_else(|| format!("{name} did not start")));
-            }
-            std::thread::sleep(RETRY_PAUSE);
+    let _ = systemctl(&["reset-failed"], unit, ANSWER_TIMEOUT, cancel);
+    say(&format!("starting {name}"));
+    while let Err(why) = systemctl(&["start"], unit, UNLIMITED, cancel) {
+        // `systemctl` also fails if it loses systemd, and the unit may still be starting.
+        let is_stopped = are_stopped(unit, cancel);
+        if is_stopped || cancel() || began.elapsed() > ANSWER_TIMEOUT {
+            say(&why);
+            let cause = is_stopped.then(|| unusable(unit).pop()).flatten();
+            return Err(cause.unwrap_or_else(|| format!("{name} did not start")));
         }
+        std::thread::sleep(RETRY_PAUSE);
     }
     Ok(())
 }
 
 fn are_stopped(units: &[String], cancel: Cancel<'_>) -> bool {
     let states = query(units, cancel);
-    states.is_some_and(|states| states.iter().all(|unit| unit.activity == Activity::Stopped))
+    states.is_some_and(|states| {
+        states
+            .iter()
+            .all(|unit| matches!(unit.state, UnitState::Stopped | UnitState::Failed))
+    })
 }
 
 /// Stops the units in reverse order, and kills each one that takes longer than `grace`. Returns
@@ -158,9 +161,9 @@ mod tests {
         let shown = ["active", "failed", "activating", "inactive"]
             .map(block)
             .join("\n");
-        let activities = Vec::from_iter(parse(&shown).iter().map(|unit| unit.activity));
-        use Activity::{Active, Changing, Stopped};
-        assert_eq!(activities, [Active, Stopped, Changing, Stopped]);
+        let states = Vec::from_iter(parse(&shown).iter().map(|unit| unit.state));
+        use UnitState::{Active, Changing, Failed, Stopped};
+        assert_eq!(states, [Active, Failed, Changing, Stopped]);
         assert_eq!(parse(""), []);
     }
 }

@@ -11,7 +11,7 @@ use nbd_server::internal::config::{Declared, VirtualAddress};
 
 use super::announce::Announcer;
 use super::{Goal, interfaces, log, not_added};
-use crate::failover::Moment;
+use crate::failover::{Clock, Moment};
 
 /// The least time between two renewals of an address's lifetime.
 const RENEWAL: Duration = Duration::from_millis(900);

@@ -18,7 +18,7 @@ use nbd_server::internal::host::bpf::{self, Direction, Name, Program, Variable};
 use serde::{Deserialize, Serialize};
 
 use super::groups;
-use crate::failover::Moment;
+use crate::failover::{Clock, Moment};
 
 /// The file in `run_dir` with the [`Ids`] of the current run. Later versions must be able to read it.
 const FILE: &str = "service-filter.json";

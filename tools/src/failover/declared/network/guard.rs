@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::filter::Ids;
 use super::{Shared, addresses, log, step};
-use crate::failover::Moment;
+use crate::failover::{Clock, Moment};
 pub(super) use process::run_if_asked;
 
 /// The environment variable that makes this program the guard. It names the admin socket.

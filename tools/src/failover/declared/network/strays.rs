@@ -6,7 +6,7 @@ use std::time::Duration;
 use nbd_server::internal::config::Declared;
 
 use super::{addresses, interfaces};
-use crate::failover::Moment;
+use crate::failover::{Clock, Moment};
 
 /// How long one removal is reported.
 const REPORT_TIME: Duration = Duration::from_secs(30);

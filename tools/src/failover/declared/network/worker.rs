@@ -12,7 +12,7 @@ use super::filter::{self, Filter};
 use super::members::Members;
 use super::strays::Strays;
 use super::{Exposure, Goal, Seen, Shared, interfaces, lock, log, not_added};
-use crate::failover::Moment;
+use crate::failover::{Clock, Moment};
 
 /// The pause between two passes, unless the goal or an interface changes.
 const PERIOD: Duration = Duration::from_millis(500);

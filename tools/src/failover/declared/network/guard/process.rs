@@ -22,7 +22,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_si
 use super::super::filter::{self, Filter};
 use super::super::{addresses, groups, log, resist_starvation};
 use super::{ADMIN_SOCKET, ORDER_PERIOD_MAX, Order, SOCKET, Stage, TOKEN};
-use crate::failover::{Moment, say};
+use crate::failover::{Clock, Moment, say};
 
 /// The process name differs from `replctl`, so that `pkill replctl` spares the guard.
 const NAME: &std::ffi::CStr = c"repl-guard";

@@ -12,7 +12,7 @@ use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::placement::Orders;
 use nbd_server::internal::admin::{Request, Response};
 
-use crate::failover::Moment;
+use super::{Clock, Moment};
 
 /// The pause between two requests to a peer.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -42,6 +42,9 @@ struct Link {
     mailbox: Arc<Mutex<Mailbox>>,
 }
 
+/// The current report of each `auto-failover` and the time of its request, by node.
+pub(super) type Reports = BTreeMap<String, (Moment, ServiceReport)>;
+
 /// The answers of the connected peers.
 #[derive(Default)]
 pub(super) struct Answers {
@@ -49,8 +52,7 @@ pub(super) struct Answers {
     pub(super) orders: Orders,
     /// Whether a peer may have orders that have not arrived yet.
     pub(super) are_incomplete: bool,
-    /// The current report of each `auto-failover`, by node.
-    pub(super) reports: BTreeMap<String, ServiceReport>,
+    pub(super) reports: Reports,
 }
 
 #[derive(Default)]
@@ -110,7 +112,7 @@ impl Peers {
             };
             answers.orders = answers.orders.merged(view.orders.unwrap_or_default());
             if let Some(report) = view.report.as_ref().filter(|_| now < at.after(FRESH)) {
-                answers.reports.insert(name.clone(), report.clone());
+                answers.reports.insert(name.clone(), (*at, report.clone()));
             }
         }
         answers
