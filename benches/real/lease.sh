@@ -5,7 +5,7 @@
 #   benches/real/lease.sh LEASE_MS [SECONDS]      3600 seconds by default
 #
 # 60 phones register once a minute each, and one recorded call follows the other. disk_timeout_ms
-# keeps its default, which is the lease. Several leases can run side by side. The raw record stays
+# keeps its default of 30 s. Several leases can run side by side. The raw record stays
 # in target/lease-LEASE_MS.
 #
 # `integration/real/pbx/pbx.sh --lease LEASE_MS --rounds N` measures the time of a real failover.

@@ -130,3 +130,7 @@ pub mod rewind {
 pub mod sandbox {
     pub use crate::node::sandbox::inside::likely_cause;
 }
+
+pub mod service_run {
+    pub use crate::node::service_run::*;
+}

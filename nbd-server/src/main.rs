@@ -230,6 +230,10 @@ fn run_node(
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 
     let (control_end, data_end) = channel::connect().map_err(Failure::failed)?;
+    let service_run = nbd_server::internal::service_run::path(&node.run_dir);
+    control_end
+        .data
+        .send(channel::ToData::ServiceRunFile(service_run));
     // A witness votes and keeps no data.
     let data = node.role == NodeRole::Data;
     let undo = config.undo_file(node);

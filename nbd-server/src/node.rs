@@ -15,5 +15,6 @@ pub(crate) mod protection;
 pub(crate) mod rewind;
 pub mod running;
 pub mod sandbox;
+pub(crate) mod service_run;
 pub mod stores;
 mod undo_place;

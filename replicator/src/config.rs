@@ -78,7 +78,7 @@ impl ReplicaConfig {
         u64::from(self.lease_ms) * 1_000_000
     }
 
-    /// Returns the interval between a Primary's heartbeats, in nanoseconds: a fifth of the lease.
+    /// Returns the longest interval between heartbeats, in nanoseconds: a fifth of the lease.
     #[must_use]
     pub fn heartbeat_ns(&self) -> u64 {
         self.lease_ns() / 5

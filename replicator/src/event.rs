@@ -22,6 +22,12 @@ pub enum Event<'a, B> {
         /// place of a demotion.
         promotes: bool,
     },
+    /// Whether a service on this host may reach other hosts for as long as the lease lasts. No
+    /// demotion then releases the lease (L4). The driver passes `true` before that service attaches,
+    /// and again after each start.
+    ServiceSetUp(bool),
+    /// The effect of unanswered disk operations has changed.
+    DiskStall(Stall),
     /// A request of a writer, under the same conditions as [`Input::Client`]. It is ignored unless
     /// [`Replica::accepts`](crate::Replica::accepts) it.
     WriterRequest {
@@ -77,6 +83,18 @@ pub enum Event<'a, B> {
         /// When to stop waiting.
         deadline: Time,
     },
+}
+
+/// The effect of the operations that this node's disks have not answered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Stall {
+    /// The disks answer.
+    #[default]
+    None,
+    /// An operation is much later than usual.
+    Slow,
+    /// Clients have waited for the disks for the whole disk timeout (D7).
+    BlocksClients,
 }
 
 impl<'a, B> From<Input<'a, B>> for Event<'a, B> {

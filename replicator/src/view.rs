@@ -1,6 +1,7 @@
 //! A snapshot of a replica, for status, metrics and tests. Snapshots are made and copied
 //! constantly, so they use no heap memory.
 
+pub(crate) mod contact;
 pub(crate) mod votes;
 
 use std::fmt::{self, Write as _};

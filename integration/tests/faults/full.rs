@@ -5,6 +5,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::process::Command;
 
 use integration::{BOUND, MIB, Scene, small};
+use nbd_server::internal::service_run;
 use tempfile::TempDir;
 use tools::cluster::{Spec, exit};
 use tools::demo::workload::{Job, Pace, Stream};
@@ -70,6 +71,32 @@ pub(crate) fn a_node_with_a_full_disk_stops_serving_until_there_is_space() {
     scene.promote(1);
     scene.verify(1);
     scene.stop_and_compare(1);
+}
+
+pub(crate) fn a_primary_with_a_service_waits_for_space() {
+    let disk = SmallDisk::new("72m");
+    let mut scene = Scene::configured(Spec {
+        volumes: vec![("db".into(), 32 * MIB)],
+        journal_bytes: 64 * MIB,
+        ..small()
+    });
+    let dir = scene.cluster.data_dir(0).to_owned();
+    std::fs::create_dir_all(dir.parent().expect("a node's")).expect("made");
+    symlink(disk.0.path(), &dir).expect("in place of the directory");
+    scene.cluster.create_and_start().expect("all start");
+    scene.promote(0);
+    let socket = scene.cluster.nbd_socket(0);
+    std::fs::write(service_run::path(socket.parent().expect("run_dir")), "{}").expect("written");
+
+    let write = Job::Commit { page: 128 << 10 };
+    let stream = Stream::new(1, &scene.volumes[0], 0..32 * MIB, write, Pace::unbounded(4));
+    let load = scene.start_load(0, vec![stream]);
+    scene.await_logged(0, "No space left");
+    disk.mount("remount,size=160m");
+    scene.await_writes(&load, 20);
+    scene.stop_load(load);
+    scene.verify(0);
+    scene.stop_and_compare(0);
 }
 
 pub(crate) fn a_refused_resize_leaves_every_disk_as_free_as_before() {

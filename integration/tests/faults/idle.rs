@@ -7,7 +7,7 @@ use std::process::{Child, Command};
 use integration::{BOUND, Scene, programs, small};
 use tools::cluster::{Port, Spec};
 
-fn shell(line: &str, dir: &Path) {
+pub(super) fn shell(line: &str, dir: &Path) {
     let done = Command::new("sh")
         .args(["-ec", line, "sh"])
         .arg(dir)

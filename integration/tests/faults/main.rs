@@ -15,6 +15,7 @@ mod idle;
 mod links;
 mod loops;
 mod mounts;
+mod patience;
 mod stage;
 
 use integration::{Device, Disk, Network};
@@ -76,6 +77,8 @@ fn main() {
     let on_links = cases!(Network:
         links::a_primary_cut_off_answers_nothing_once_another_one_serves,
         links::a_secondary_cut_off_cannot_be_promoted_and_disturbs_nobody,
+        patience::a_connection_that_an_outage_has_left_stuck_is_replaced,
+        patience::a_service_keeps_the_lease_through_a_demotion_and_a_restart,
         links::a_link_that_loses_one_direction_harms_nothing,
         links::a_network_that_drops_large_packets_is_tolerated_and_reported,
     );
@@ -86,6 +89,7 @@ fn main() {
         failed_tools::certs_client_writes_all_files_or_none,
         failed_tools::certs_nodes_renews_all_certificates_or_none,
         full::a_node_with_a_full_disk_stops_serving_until_there_is_space,
+        full::a_primary_with_a_service_waits_for_space,
         full::a_refused_resize_leaves_every_disk_as_free_as_before,
         full::a_full_data_dir_is_reported_before_a_write_fails,
         full::check_warns_when_other_files_have_taken_the_room_for_a_resync,
@@ -94,6 +98,7 @@ fn main() {
         mounts::a_new_volume_is_not_made_where_its_disk_is_not_mounted,
     );
     let on_loops = cases!(LoopMount:
+        patience::a_frozen_file_system_under_all_nodes_costs_no_term_or_request,
         idle::a_disk_that_stops_taking_writes_is_reported_without_a_write,
     );
     let (disk, device) = (Disk::missing(), Device::missing());

@@ -137,6 +137,8 @@ pub enum ToData {
     EndReservation,
     /// A reload has added or removed `[service]`, which changes the advice in refusals.
     ServiceDeclared(bool),
+    /// The path of the file that exists while a service is set up on this host.
+    ServiceRunFile(std::path::PathBuf),
     /// The undo file of a reloaded config. A file that was given up is created again.
     Undo(Option<UndoFile>),
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use replicator::internal::MajorityContact;
 use replicator::internal::undo::UndoView;
 use replicator::meta::volumes::Volumes;
 use replicator::reservation::ReservationView;
@@ -20,6 +21,8 @@ pub struct Snapshot {
     pub write_leases: [Option<LeaseView>; VOLUMES_MAX],
     /// The reservation that this node keeps, for itself or for another node.
     pub reservation: Option<ReservationView>,
+    /// The latest unbroken contact with a majority of the voters.
+    pub contact: MajorityContact,
     /// The state of the undo file.
     pub undo: UndoView,
     /// When the snapshot was published, on CLOCK_BOOTTIME; 0 before the first. An old snapshot

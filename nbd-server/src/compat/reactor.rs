@@ -295,6 +295,7 @@ pub mod publish {
             (control, about_to_wait): (&ControlHandle, bool),
         ) {
             let state = publisher::State {
+                contact: Default::default(),
                 view,
                 diagnosis: Diagnosis::default(),
                 write_leases: Default::default(),

@@ -5,9 +5,9 @@
 use std::ops::RangeInclusive;
 
 use super::{
-    DISCONNECT_CLIENTS_AFTER_MS_RANGE, DISK_TIMEOUT_MS_RANGE, DROP_AFTER_MS_DEFAULT,
-    DROP_AFTER_MS_RANGE, JOURNAL_BYTES_MIN, LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT,
-    MEMORY_BYTES_MIN, limits,
+    DISCONNECT_CLIENTS_AFTER_MS_RANGE, DISK_TIMEOUT_MS_DEFAULT, DISK_TIMEOUT_MS_RANGE,
+    DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, JOURNAL_BYTES_MIN, LEASE_MS_DEFAULT,
+    LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, limits,
 };
 
 /// A table of the config file, such as `[policy]`.
@@ -324,7 +324,7 @@ pub(super) const POLICY: Section = Section {
             name: "disk_timeout_ms",
             about: "How long a disk may leave a request unanswered before it counts as failed.",
             values: Values::Milliseconds(DISK_TIMEOUT_MS_RANGE),
-            unset: Unset::Described("`lease_ms`"),
+            unset: Unset::Milliseconds(DISK_TIMEOUT_MS_DEFAULT),
         },
         Key {
             name: "drop_after_ms",

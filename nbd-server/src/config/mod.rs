@@ -64,7 +64,9 @@ pub const VOLUME_BYTES_MAX: u64 = 1 << 50;
 pub const LEASE_MS_DEFAULT: u32 = 1000;
 /// The valid values of `lease_ms`.
 pub const LEASE_MS_RANGE: RangeInclusive<u32> = 200..=60_000;
-/// The valid values of `disk_timeout_ms`. Its default is `lease_ms`.
+/// The default of `disk_timeout_ms`. Linux allows a disk the same time for one command.
+pub(crate) const DISK_TIMEOUT_MS_DEFAULT: u32 = 30_000;
+/// The valid values of `disk_timeout_ms`.
 pub const DISK_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 200..=3_600_000;
 /// The default of `drop_after_ms`.
 pub const DROP_AFTER_MS_DEFAULT: u32 = 3000;

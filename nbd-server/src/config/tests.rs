@@ -103,10 +103,10 @@ fn metrics_are_off_unless_configured() {
 }
 
 #[test]
-fn the_disk_timeout_defaults_to_the_lease() {
+fn the_disk_timeout_does_not_depend_on_the_lease() {
     let of = |policy: &str| parse(&format!("{SMALL}[policy]\n{policy}\n")).unwrap();
     let of = |policy: &str| of(policy).policy.disk_timeout_ms;
-    assert_eq!(of("lease_ms = 3000"), 3000);
+    assert_eq!(of("lease_ms = 3000"), 30_000);
     assert_eq!(of("disk_timeout_ms = 400"), 400);
     assert_eq!(of("disk_timeout_ms = 7000\nlease_ms = 3000"), 7000);
 }
@@ -119,7 +119,7 @@ fn the_documented_example_is_accepted() {
     assert_eq!(config.volumes[0].size_bytes, 8 << 30);
     assert_eq!(config.journal.size_bytes, 1 << 30);
     assert_eq!(config.policy.lease_ms, 1000);
-    assert_eq!(config.policy.disk_timeout_ms, 1000);
+    assert_eq!(config.policy.disk_timeout_ms, 30_000);
     assert_eq!(config.policy.drop_after_ms, 3000);
     assert_eq!(config.policy.resync_without_room, super::WithoutRoom::Wait);
     assert_eq!(config.policy.memory_bytes, 256 << 20);

@@ -15,6 +15,7 @@ mod greeting;
 mod link;
 mod pace;
 mod queries;
+mod revive;
 #[cfg(test)]
 mod tests;
 
@@ -65,6 +66,18 @@ enum PeerError {
 }
 
 impl PeerError {
+    /// Whether the attempt has not reached the peer's process, so that another one costs it nothing.
+    fn is_absence(&self) -> bool {
+        use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+        match self {
+            Self::Io(error) => matches!(
+                error.kind(),
+                ConnectionRefused | HostUnreachable | NetworkUnreachable | TimedOut
+            ),
+            other => matches!(other, Self::Timeout(_)),
+        }
+    }
+
     fn refused(error: impl ToString) -> Self {
         Self::Refused(error.to_string())
     }
@@ -300,6 +313,9 @@ impl Peers {
         let (stream, tls) = socket.into_parts().ok_or(PeerError::HungUp)?;
         if let Stream::Tcp(socket) = &stream {
             self.links[peer].socket.set(SocketId::of(socket));
+            // Without a free descriptor, a stuck connection only ends later.
+            let dialled = self.dials(peer).then(|| socket.try_clone().ok());
+            self.links[peer].dialled.replace(dialled.flatten());
         }
         self.links[peer].encrypted.set(tls.is_some());
         self.links[peer].digest.set(Some(hello.digest));

@@ -95,6 +95,8 @@ pub struct Disks {
     watch: Watch,
     /// How long transient errors are retried before the operation fails.
     timeout_nanos: u64,
+    /// Whether a lack of space counts as a transient error.
+    waits_for_room: bool,
     /// The time of the earliest pending retry.
     again_at: Option<Time>,
     /// The paths of the files, which a resize needs.
@@ -118,6 +120,7 @@ impl Disks {
             recorder: Recorder::default(),
             meters: Arc::default(),
             watch: Watch::new(timeout_nanos),
+            waits_for_room: false,
             timeout_nanos,
             again_at: None,
             places: None,
@@ -410,7 +413,13 @@ impl Disks {
             self.recorder.note(|| Event::Ended { key, result });
         }
         let done = active.done;
-        let result = match next_step(active, completion.result) {
+        let next = match completion.result {
+            Err(errno) if self.waits_for_room && active.may_wait_for_room(errno) => {
+                Next::RetryLater(errno)
+            }
+            result => next_step(active, result),
+        };
+        let result = match next {
             Next::Continue => {
                 if active.done > done {
                     active.progressed_at = now;
@@ -523,6 +532,11 @@ impl Disks {
     /// Returns the tracker of failed and hung operations.
     pub fn watch(&self) -> &Watch {
         &self.watch
+    }
+
+    /// Sets whether a store that lacks space is retried until the timeout.
+    pub(super) fn set_waits_for_room(&mut self, waits: bool) {
+        self.waits_for_room = waits;
     }
 
     /// Changes the time after which an operation counts as hung, including those in flight.

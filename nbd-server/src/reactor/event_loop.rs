@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replicator::internal::Event as CoreEvent;
+use replicator::internal::{Event as CoreEvent, Stall};
 use replicator::io::{AdminCommand, DiskOp, Input, LogLevel, LogLine, Output};
 use replicator::meta::superblock::VolumeRecord;
 use replicator::meta::volumes::Volumes;
@@ -115,6 +115,10 @@ pub(crate) struct Server<C> {
     disk_timeout_nanos: u64,
     /// Whether a disk operation has been pending for longer than `disk_timeout_nanos`.
     disks_hang: bool,
+    /// The stall that the core was last told of.
+    stall: Stall,
+    /// The file that exists while a service is set up on this host.
+    service_run_file: Option<PathBuf>,
     /// Whether large zeroing requests had to wait at the last look.
     zeroing_waits: bool,
 }
@@ -198,6 +202,8 @@ impl<C: Core> Server<C> {
             summary: SummaryFile::new(summary, engine::now()),
             disk_timeout_nanos: u64::from(disk_timeout_ms) * 1_000_000,
             disks_hang: false,
+            stall: Stall::None,
+            service_run_file: None,
             zeroing_waits: false,
         })
     }
@@ -626,6 +632,10 @@ impl<C: Core> Server<C> {
             view: core.view(),
             diagnosis: core.diagnosis(),
             write_leases: core.replica().map(|r| r.write_leases()).unwrap_or_default(),
+            contact: core
+                .replica()
+                .map(|r| r.majority_contact())
+                .unwrap_or_default(),
             reservation: core.replica().and_then(|r| r.reservation()),
             undo,
             nbd_clients: self.nbd_clients,

@@ -19,6 +19,7 @@
 //! | [`flusher`] | protection from memory reclaim deadlocks |
 //! | `exec` | descriptors and signals across a restart in place |
 //! | `bpf`, `priority` | the system calls of `auto-failover` that have no safe wrapper |
+//! | `tcp_info` | the kernel's state of a TCP connection |
 //! | [`record`] | the I/O trace for power-cut tests |
 
 pub mod acks;
@@ -50,6 +51,7 @@ pub mod slab;
 pub mod stage;
 pub mod summary;
 pub mod tag;
+pub(crate) mod tcp_info;
 pub mod trouble;
 mod turn_clock;
 mod undo_file;

@@ -3,6 +3,7 @@
 use std::mem::discriminant;
 use std::sync::{Arc, Mutex};
 
+use replicator::internal::MajorityContact;
 use replicator::internal::undo::UndoView;
 use replicator::meta::volumes::Volumes;
 use replicator::reservation::ReservationView;
@@ -33,6 +34,7 @@ pub(crate) struct State<'a> {
     pub(crate) diagnosis: Diagnosis,
     pub(crate) write_leases: [Option<LeaseView>; VOLUMES_MAX],
     pub(crate) reservation: Option<ReservationView>,
+    pub(crate) contact: MajorityContact,
     pub(crate) undo: UndoView,
     pub(crate) nbd_clients: [u32; VOLUMES_MAX],
     pub(crate) volumes: &'a Arc<Volumes>,
@@ -119,6 +121,7 @@ impl Publisher {
             diagnosis: state.diagnosis,
             write_leases: state.write_leases,
             reservation: state.reservation,
+            contact: state.contact,
             undo: state.undo,
             at: now,
             volumes: Arc::clone(state.volumes),

@@ -3,12 +3,14 @@
 
 pub(super) mod ballots;
 pub(super) mod confirmation;
+pub(super) mod contact;
 pub(super) mod departure;
 pub(super) mod distrust;
 pub(super) mod forks;
 pub(super) mod identity;
 pub(super) mod membership;
 pub(super) mod primary_tracker;
+pub(super) mod relief;
 pub(super) mod reservation;
 pub(super) mod voter;
 pub(super) mod witness;

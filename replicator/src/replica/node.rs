@@ -9,6 +9,7 @@
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
 //! | `write_leases`, `reservation` | the events and queries for write leases and reservations |
 //! | `undo` | the events and queries for the undo file, bookmarks and rewinds |
+//! | `patience` | demotions that keep the lease, and stalled disks |
 //! | `votes` | withheld votes and distrusted witnesses |
 //! | `lend` | the context that each mechanism gets |
 //! | `facts` | conditions, role and lease, computed from the state |
@@ -22,6 +23,7 @@ mod facts;
 mod following;
 mod frames;
 mod lend;
+mod patience;
 mod reservation;
 mod role;
 mod start;
@@ -50,9 +52,11 @@ use super::common::resync_throttle::ResyncThrottle;
 use super::common::store_reads::StoreReads;
 use super::consensus::ballots::Ballots;
 use super::consensus::confirmation::Confirmation;
+use super::consensus::contact::ContactMeter;
 use super::consensus::departure::Departure;
 use super::consensus::membership::Membership;
 use super::consensus::primary_tracker::PrimaryTracker;
+use super::consensus::relief::Relief;
 use super::consensus::reservation::Reservations;
 use super::consensus::voter::Voter;
 use super::copies::block_server::BlockServer;
@@ -63,7 +67,7 @@ use super::copies::verify::Verifier;
 use super::volumes::VolumeChanges;
 use crate::disk::{Disk, Failure, Version};
 use crate::env::Env;
-use crate::event::Event;
+use crate::event::{Event, Stall};
 use crate::io::*;
 use crate::memory::{Memory, Purpose};
 use crate::meta::volumes::Volumes;
@@ -112,6 +116,8 @@ pub struct Replica<M: Memory> {
     ballots: Ballots,
     voter: Voter,
     tracker: PrimaryTracker,
+    contact: ContactMeter,
+    relief: Option<Relief>,
     confirmation: Confirmation,
     membership: Membership,
     departure: Departure,
@@ -145,6 +151,9 @@ struct Lifecycle {
     was_blank: bool,
     /// Whether the driver reports that the disks do not respond.
     disks_hang: bool,
+    stall: Stall,
+    /// Whether a service on this host relies on the lease (L4).
+    is_service_set_up: bool,
     /// The number of checksum pages that were lost since the start.
     sums_pages_lost: u32,
     /// A witness's current session (X1).
@@ -173,6 +182,8 @@ impl<M: Memory> Replica<M> {
                 let (clients, mut cx) = self.lend_clients();
                 clients.submit_as(&mut cx, writer, req, op);
             }
+            Event::ServiceSetUp(is_set_up) => self.lifecycle.is_service_set_up = is_set_up,
+            Event::DiskStall(stall) => self.lifecycle.stall = stall,
             Event::WriterEnded(writer) => self.clients.close_writer(self.env.now(), writer),
             Event::ReleaseLease {
                 id,

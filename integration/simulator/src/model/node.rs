@@ -52,6 +52,10 @@ pub(crate) enum NodeEvent {
     ReleaseReservation,
     RestoreVote(AdminId),
     OverruleWitness(AdminId),
+    #[cfg(test)]
+    ServiceSetUp(bool),
+    #[cfg(test)]
+    DiskStall(replicator::internal::Stall),
     Undo(UndoCall),
     Bookmark(AdminId),
     /// A frame arrives a second time at this end of a connection.

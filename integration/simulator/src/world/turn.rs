@@ -177,6 +177,10 @@ impl Cluster {
             }
             NodeEvent::RestoreVote(id) => replica.on_event(now, Event::RestoreVote(id)),
             NodeEvent::OverruleWitness(id) => replica.on_event(now, Event::OverruleWitness(id)),
+            #[cfg(test)]
+            NodeEvent::ServiceSetUp(is) => replica.on_event(now, Event::ServiceSetUp(is)),
+            #[cfg(test)]
+            NodeEvent::DiskStall(stall) => replica.on_event(now, Event::DiskStall(stall)),
             NodeEvent::Undo(call) => self.change_undo(node, replica, now, call),
             NodeEvent::Bookmark(id) => {
                 let name = id.0.to_string().parse().expect("a number is a valid name");

@@ -116,13 +116,7 @@ fn settings_that_need_a_restart_keep_their_running_values() {
         changed,
         restart,
     } = adjusted(&running, &text).unwrap();
-    // `disk_timeout_ms` changes too, because it defaults to `lease_ms`.
-    let expected = [
-        "c has the address 127.0.0.1:8003",
-        "lease_ms",
-        "ack",
-        "disk_timeout_ms",
-    ];
+    let expected = ["c has the address 127.0.0.1:8003", "lease_ms", "ack"];
     assert_eq!(changed, expected);
     assert_eq!(restart, ["data_dir", "store of volume db", "memory"]);
     assert_eq!(config.nodes[0].data_dir, Path::new("/data"));

@@ -7,6 +7,7 @@ use crate::admin::{Report, rewinds};
 use crate::channel::Snapshot;
 use crate::control::metrics::Scrape;
 use crate::control::status::Facts;
+use crate::host::clock;
 
 impl Daemon {
     pub(super) fn report_at(&self, snapshot: &Snapshot) -> Report {
@@ -23,6 +24,7 @@ impl Daemon {
         findings.extend(self.backups.finding(&status));
         Report {
             write_leases,
+            majority_contact_ms: Some(snapshot.contact.length_ms(clock::now())),
             file_systems: Some(self.space.file_systems()),
             restart: self.restarts.status(snapshot),
             started_ms: Some(self.restarts.started_ms),

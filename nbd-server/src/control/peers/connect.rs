@@ -1,5 +1,8 @@
 //! Opens a connection to a node, which may have a host name with several addresses.
 
+use std::net::SocketAddr;
+
+use super::pace::BACKOFF_MAX;
 use super::*;
 use crate::admin::lookup;
 use crate::control::packets::SMALL_SEGMENT_BYTES;
@@ -14,14 +17,15 @@ const HELLO_ROUND_TRIPS: u32 = 4;
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Peers {
-    /// Connects to the node. The caller sets the time limit.
+    /// Connects to the node. The caller sets the time limit. See [`connect_repeatedly`] for `pause`.
     pub(super) async fn connect(
         &self,
         node: &Node,
         segment_bytes: Option<u32>,
+        pause: Duration,
     ) -> io::Result<Socket> {
         if node.host_name.is_none() {
-            return Socket::new(runtime::connect(node.address, segment_bytes).await?);
+            return Socket::new(connect_repeatedly(node.address, segment_bytes, pause).await?);
         }
         let named = node.clone();
         let found = self
@@ -31,7 +35,7 @@ impl Peers {
         let (addresses, mut first_error) = (found.await??, None);
         let timeout = ADDRESS_TIMEOUT.max(self.cx.config().policy.round_trip_max());
         for &address in &addresses {
-            let attempt = runtime::connect(address, segment_bytes);
+            let attempt = connect_repeatedly(address, segment_bytes, pause);
             let result = match addresses.len() {
                 1 => attempt.await,
                 _ => tokio::time::timeout(timeout, attempt)
@@ -51,21 +55,17 @@ impl Peers {
 }
 
 /// Opens a TCP connection. TCP repeats a lost first packet only after a second or more, so further
-/// attempts start every `pause`. The first one stays open, because the peer may be far away.
+/// attempts start every `pause`. The first one and some later ones stay open for longer, because the
+/// peer may be far away.
 async fn connect_repeatedly(
-    peers: &Peers,
-    node: &Node,
+    address: SocketAddr,
     segment_bytes: Option<u32>,
     pause: Duration,
-) -> io::Result<Socket> {
-    if node.host_name.is_some() {
-        // Each further attempt would queue another lookup.
-        return peers.connect(node, segment_bytes).await;
-    }
-    let further = async {
+) -> io::Result<Stream> {
+    let every = async |pause| {
         tokio::time::sleep(pause).await;
         loop {
-            let attempt = peers.connect(node, segment_bytes);
+            let attempt = runtime::connect(address, segment_bytes);
             if let Ok(result) = tokio::time::timeout(pause, attempt).await {
                 return result;
             }
@@ -73,8 +73,9 @@ async fn connect_repeatedly(
     };
     tokio::select! {
         biased;
-        result = peers.connect(node, segment_bytes) => result,
-        result = further => result,
+        result = runtime::connect(address, segment_bytes) => result,
+        result = every(pause) => result,
+        result = every(BACKOFF_MAX), if pause < BACKOFF_MAX => result,
     }
 }
 
@@ -87,7 +88,7 @@ pub(super) async fn attempt(peers: &Peers, peer: usize, pause: Duration) -> Resu
     let began = Instant::now();
     let (socket, answer) = deadline(peers, async {
         let segment_bytes = link.lost_packets.get().map(|_| SMALL_SEGMENT_BYTES);
-        let socket = connect_repeatedly(peers, node, segment_bytes, pause).await?;
+        let socket = peers.connect(node, segment_bytes, pause).await?;
         let hello = peers.hello(&me.name, &node.name);
         let answer = peers.greet(&socket, node, hello).await?;
         answer.check(&peers.expected(&node.name, &me.name))?;

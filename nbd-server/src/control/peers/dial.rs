@@ -1,8 +1,9 @@
 //! Dials the peers whose connections this node has to open.
 
 use super::connect::attempt;
-use super::pace::Pace;
+use super::pace::{Pace, URGENT_PAUSE};
 use super::queries::probe_mtu;
+use super::revive::revive;
 use super::*;
 
 /// How often to probe whether large packets arrive again.
@@ -13,17 +14,30 @@ pub(super) async fn dial(peers: Rc<Peers>, peer: usize) {
     let link = &peers.links[peer];
     let mut pace = Pace::new(peer);
     let lease = || Duration::from_millis(peers.cx.config().policy.lease_ms.into());
+    // Without a majority or a Primary, the service may be waiting for this connection.
+    let hasten = |pause: Duration| {
+        let view = peers.cx.snapshot().view;
+        if view.quorum && view.primary.is_some() {
+            pause
+        } else {
+            pause.min(URGENT_PAUSE)
+        }
+    };
     loop {
         while link.up.get() || !link.wanted.get() || peers.cx.is_stopping() {
             link.changed.notified().await;
         }
-        match attempt(&peers, peer, pace.longest_pause(Instant::now(), lease())).await {
+        let pause = hasten(pace.longest_pause(Instant::now(), lease()));
+        let result = attempt(&peers, peer, pause).await;
+        let is_absent = result.as_ref().is_err_and(PeerError::is_absence);
+        match result {
             Ok(()) => {
                 let began = Instant::now();
                 // A probe must not delay the next attempt.
                 tokio::select! {
                     () = link.ended() => {}
                     () = watch_mtu(&peers, peer) => {}
+                    () = revive(&peers, peer) => {}
                 }
                 pace.on_lost(Instant::now(), began.elapsed());
             }
@@ -39,7 +53,8 @@ pub(super) async fn dial(peers: Rc<Peers>, peer: usize) {
         if peers.cx.snapshot().reservation_of(peer).is_some() {
             pace.reset();
         }
-        tokio::time::sleep(pace.next_pause(Instant::now(), lease())).await;
+        let pause = pace.next_pause(Instant::now(), lease());
+        tokio::time::sleep(if is_absent { hasten(pause) } else { pause }).await;
     }
 }
 

@@ -22,6 +22,8 @@ pub(super) struct Link {
     pub(super) connection_count: Cell<u64>,
     /// The socket of the latest connection.
     pub(super) socket: Cell<Option<SocketId>>,
+    /// A second descriptor of the current connection, if this node has dialled it.
+    pub(super) dialled: RefCell<Option<std::net::TcpStream>>,
     /// Whether the current connection is encrypted.
     pub(super) encrypted: Cell<bool>,
     /// The latest reason why there is no connection.
@@ -52,6 +54,7 @@ impl Default for Link {
             up: Cell::new(false),
             connection_count: Cell::new(0),
             socket: Cell::new(None),
+            dialled: RefCell::default(),
             encrypted: Cell::new(false),
             reason: RefCell::default(),
             wrong_address: RefCell::default(),
@@ -111,6 +114,7 @@ impl Link {
 
     pub(super) fn down(&self) {
         self.up.set(false);
+        self.dialled.take();
         self.changed.notify_one();
     }
 

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest pause.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The longest pause while a service may be waiting for the connection.
+pub(super) const URGENT_PAUSE: Duration = Duration::from_millis(200);
 /// The least number of attempts in the lease after a loss.
 const ATTEMPTS_PER_LEASE: u32 = 10;
 /// A connection that ends sooner counts as a failed attempt: the peer may close each one at once.

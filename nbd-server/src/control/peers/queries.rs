@@ -48,7 +48,7 @@ async fn query(peers: &Peers, peer: usize, query: Query, nodes: NodeList) -> Res
     let config = peers.cx.config();
     let (me, node) = (&config.nodes[peers.cx.me], &config.nodes[peer]);
     let (answer, encrypted) = deadline(peers, async {
-        let socket = peers.connect(node, None).await?;
+        let socket = peers.connect(node, None, BACKOFF_MAX).await?;
         let hello = query.mark(Hello {
             nodes,
             ..peers.hello(&me.name, &node.name)
@@ -80,26 +80,40 @@ async fn query(peers: &Peers, peer: usize, query: Query, nodes: NodeList) -> Res
 /// size of a full packet.
 async fn send_probe(peers: &Peers, peer: usize, is_large: bool) -> (bool, u32) {
     let config = peers.cx.config();
-    let (me, node) = (&config.nodes[peers.cx.me], &config.nodes[peer]);
+    let node = &config.nodes[peer];
     let bytes = Cell::new(0);
     // A probe takes no more round trips than the connection took.
     let timeout = packets::TIMEOUT + peers.links[peer].opened_in.get();
     let answer = tokio::time::timeout(timeout, async {
-        let socket = peers.connect(node, None).await?;
+        let socket = peers.connect(node, None, BACKOFF_MAX).await?;
         let (packet, held) = socket.packet_bytes()?;
         bytes.set(packet);
-        let hello = Query::Mtu.mark(Hello {
-            nodes: NodeList::default(),
-            ..peers.hello(&me.name, &node.name)
-        });
-        let mut hello = hello.encode().to_vec();
-        if is_large {
-            hello.resize(held.max(HELLO_BYTES), 0);
-        }
-        socket.write_all(hello).await?;
-        read_hello(&socket).await
+        probe_on(
+            peers,
+            peer,
+            &socket,
+            if is_large { held } else { HELLO_BYTES },
+        )
+        .await
     });
-    (matches!(answer.await, Ok(Ok(_))), bytes.get())
+    (matches!(answer.await, Ok(Ok(()))), bytes.get())
+}
+
+/// Sends a query without effect that is padded to `bytes`, and waits for the answer.
+pub(super) async fn probe_on(
+    peers: &Peers,
+    peer: usize,
+    socket: &Socket,
+    bytes: usize,
+) -> Result<(), PeerError> {
+    let hello = Query::Mtu.mark(Hello {
+        nodes: NodeList::default(),
+        ..peers.hello(&peers.name_at(peers.cx.me), &peers.name_at(peer))
+    });
+    let mut hello = hello.encode().to_vec();
+    hello.resize(bytes.max(HELLO_BYTES), 0);
+    socket.write_all(hello).await?;
+    read_hello(socket).await.map(drop)
 }
 
 /// Checks whether large packets reach a connected peer. If not, reconnects with small segments.

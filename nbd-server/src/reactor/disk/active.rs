@@ -108,6 +108,17 @@ impl Active {
             .is_none_or(|c| c.file == DiskFile::Side(SideFile::Stage) && is_no_room(error))
     }
 
+    /// Returns whether the operation has failed for lack of space in a sparse file, and may be
+    /// repeated. A failed flush may have discarded earlier writes, so it is never repeated.
+    pub(super) fn may_wait_for_room(&self, errno: Errno) -> bool {
+        let is_sparse =
+            |c: Counted| matches!(c.file, DiskFile::Store(_) | DiskFile::Side(SideFile::Sums));
+        is_no_room(DiskError::Os(errno as i32))
+            && self.counted.is_some_and(is_sparse)
+            && !self.is_durable()
+            && !matches!(self.work, Work::Flush)
+    }
+
     pub(super) fn operation(&self) -> Operation<'_> {
         Operation {
             path: &self.file.path,

@@ -1,16 +1,14 @@
-//! Reacts to hung local disks. Every node reports them to the core, which informs the peers. A
-//! Primary also demotes itself, so that another node can serve.
+//! Reports hung local disks to the core. It informs the peers, and demotes a Primary if another
+//! node can serve.
 
-use replicator::io::{AdminCommand, Input};
-use replicator::view::{ConnectionState, DiskState, PeerView, Suspended};
+use replicator::internal::{Event, Stall};
+use replicator::io::Input;
 
 use super::{Core, Runner, Server};
 use crate::reactor::engine::InWork;
 
 impl<C: Core> Server<C> {
-    /// Retries delayed disk operations, detects hung disks, and demotes this node if clients have
-    /// waited too long for them. No data is lost: the core can demote without its disks, and
-    /// catches up with the log when they respond again.
+    /// Retries delayed disk operations, and detects hung disks.
     pub(super) fn watch_disks(&mut self) {
         let now = self.engine.now;
         self.disks.begin_again(&mut self.engine.ring, now);
@@ -21,35 +19,27 @@ impl<C: Core> Server<C> {
             self.disks_hang = hang;
             self.engine.input(Input::DisksHang(hang));
         }
-        if !hang {
-            return;
+        let stall = if hang && self.are_clients_stuck() {
+            Stall::BlocksClients
+        } else if self.disks.watch().silent_for_nanos() > 0 {
+            Stall::Slow
+        } else {
+            Stall::None
+        };
+        if std::mem::replace(&mut self.stall, stall) != stall {
+            self.engine.deliver(Event::DiskStall(stall));
         }
-        let watch = self.disks.watch();
+    }
+
+    /// Whether a client has waited for the whole disk timeout.
+    fn are_clients_stuck(&self) -> bool {
+        let (now, watch, limit) = (self.engine.now, self.disks.watch(), self.disk_timeout_nanos);
         // A client can be stuck in two ways: its request is in the core without an answer, or it is
         // not admitted because the unwritten data fills the memory or the journal.
         let is_late = |work: &InWork| watch.age(now, work.asked.since) >= limit;
         let unanswered = self.engine.asked.find(is_late).is_some();
         let unadmitted = watch.age(now, self.engine.admitted_at) >= limit
             && self.parked.iter().any(|r| matches!(r, Runner::Client(_)));
-        if !unanswered && !unadmitted {
-            return;
-        }
-        let view = self.engine.core.view();
-        let could_serve = |peer: &&PeerView| {
-            peer.connection == ConnectionState::Connected && peer.disk_state == DiskState::UpToDate
-        };
-        let other = view.peers.iter().find(could_serve);
-        let (true, Suspended::No, Some(_)) = (view.serving, view.suspended, other) else {
-            return;
-        };
-        tracing::error!(
-            "clients have waited {} ms for this node's disks: demoting so that an UpToDate peer \
-             can serve; without automatic failover, run replctl promote there",
-            self.disk_timeout_nanos / 1_000_000
-        );
-        let (answer, _receiver) = tokio::sync::oneshot::channel();
-        let id = self.commands.open(answer);
-        let command = AdminCommand::Demote;
-        self.engine.input(Input::Admin { id, command });
+        unanswered || unadmitted
     }
 }

@@ -18,6 +18,7 @@ impl<C: Core> Server<C> {
             match self.control.receiver.try_recv() {
                 Ok(message) => {
                     self.close_ended_writers();
+                    self.look_for_service();
                     self.handle_message(message);
                 }
                 Err(TryRecvError::Disconnected) if self.stop.is_none() => {
@@ -26,6 +27,17 @@ impl<C: Core> Server<C> {
                 }
                 Err(_) => return,
             }
+        }
+    }
+
+    /// Tells the core whether a service is set up on this host (L4). The file changes before the
+    /// service's first connection and before its demotion, so a look at each message is never late.
+    fn look_for_service(&mut self) {
+        if let Some(file) = &self.service_run_file {
+            let is_set_up = file.try_exists().unwrap_or(true);
+            self.engine.deliver(CoreEvent::ServiceSetUp(is_set_up));
+            // A failure of this node would end that service.
+            self.disks.set_waits_for_room(is_set_up);
         }
     }
 
@@ -111,6 +123,7 @@ impl<C: Core> Server<C> {
                     promotes,
                 });
             }
+            ToData::ServiceRunFile(path) => self.service_run_file = Some(path),
             ToData::Undo(file) => self.adjust_undo(file),
             ToData::EndReservation => {
                 self.engine.deliver(CoreEvent::ReleaseReservation);

@@ -16,6 +16,10 @@ use crate::types::*;
 /// The largest drift between two clocks that the lease tolerates.
 const DRIFT_PERCENT: u64 = 1;
 
+/// The preferred pause between two heartbeats, and the most heartbeats in one lease.
+const RENEWAL_NS: u64 = 250_000_000;
+const RENEWALS_MAX: u64 = 20;
+
 /// With early start, a Primary counts as lost after a silence of the lease divided by this number
 /// (E1).
 pub(crate) const EARLY_SILENCE_DIVISOR: u64 = 4;
@@ -33,6 +37,12 @@ pub(crate) fn lengthened_ns(span_ns: u64) -> u64 {
 /// How long after sending a heartbeat the Primary may rely on the answers to it.
 pub(crate) fn support_ns(config: &ReplicaConfig) -> u64 {
     shortened_ns(config.lease_ns())
+}
+
+/// The pause between two heartbeats. An outage may begin at the end of that pause, so a long lease
+/// gets more than five heartbeats, and outlasts an outage of nearly its own length.
+pub(crate) fn renewal_ns(config: &ReplicaConfig) -> u64 {
+    RENEWAL_NS.clamp(config.lease_ns() / RENEWALS_MAX, config.heartbeat_ns())
 }
 
 /// The longest time that an answer from memory may take. The manual allows a round trip of a third

@@ -14,6 +14,9 @@ pub(crate) const WINDOW_BLOCKS: u64 = 1024;
 /// A peer that lags by more blocks than this is no longer caught up (16 MiB).
 const LAG_BLOCKS_MAX: u64 = 4 * WINDOW_BLOCKS;
 
+/// A peer is *quiet* after this long without a frame: three of the longest pauses between pings.
+const QUIET_NS: u64 = 3 * super::peers::PING_NS_MAX;
+
 /// The state of the stream that the Primary sends to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Feed {
@@ -258,6 +261,12 @@ impl Peer {
             .take_if(|why| matches!(why, Exclusion::Withheld | Exclusion::Distrusted(_)));
         self.disconnected_at = self.exclusion.is_none().then_some(now);
         (self.connection, self.link, self.vote) = Default::default();
+    }
+
+    /// When the peer counts as quiet, unless another frame arrives.
+    pub(crate) fn quiet_at(&self) -> Time {
+        self.connection
+            .map_or(Time(0), |c| c.received_at.after(QUIET_NS))
     }
 
     pub(crate) fn on_receive(&mut self, now: Time) {

@@ -14,7 +14,7 @@ use crate::wire::frame::{Frame, Report};
 
 /// The longest pause between two frames to a peer. A peer whose config differs may have the
 /// shortest possible lease, 200 ms, and closes a connection that is silent for three leases.
-const PING_NS_MAX: u64 = 500_000_000;
+pub(super) const PING_NS_MAX: u64 = 500_000_000;
 
 fn ping_ns(config: &ReplicaConfig) -> u64 {
     (config.lease_ns() / 2).min(PING_NS_MAX)

@@ -85,6 +85,15 @@ impl PrimaryTracker {
         (self.primary, self.primary_epoch) = (Some(node), epoch);
     }
 
+    /// Notes that a lease from before the start can only be that of this node, `me` (L4).
+    pub(crate) fn on_own_lease(&mut self, me: NodeId) {
+        assert!(
+            self.primary.is_none(),
+            "no Primary was seen since the start"
+        );
+        self.primary = Some(me);
+    }
+
     /// Notes that `node` no longer answers clients in `epoch`. Returns whether that ends the newest
     /// known term.
     pub(crate) fn on_term_ended(&mut self, node: NodeId, epoch: Epoch) -> bool {

@@ -273,13 +273,15 @@ impl Voter {
         );
     }
 
-    /// Queues a report that waits until all fence marks are durable.
-    pub(crate) fn confirm_marks(&mut self, conn: ConnId, token: u64) {
-        let pending = self
-            .replies
-            .iter()
-            .find(|(_, r)| matches!(r, Reply::FenceMarks));
-        let version = pending.map_or(Version::default(), |(version, _)| *version);
+    /// Queues a report that waits for a new write of the superblock. It shows that all fence marks
+    /// are durable, and that the disk answers (D7).
+    pub(crate) fn confirm_marks<M: Memory>(
+        &mut self,
+        disk: &mut Disk<M>,
+        conn: ConnId,
+        token: u64,
+    ) {
+        let version = disk.schedule_superblock_write();
         let granted = Epoch(0);
         self.reply_after(
             version,

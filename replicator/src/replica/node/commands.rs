@@ -32,9 +32,7 @@ impl<M: Memory> Replica<M> {
             C::Promote { deadline } => self.promote(id, deadline),
             C::Force { deadline } => self.force(id, deadline),
             C::Demote => {
-                let error = AdminError::Failed("cancelled by a demotion".into());
-                self.ballots.cancel_promotion(&mut self.env, error);
-                self.demote(Some(id));
+                self.demote_on_request(Some(id));
                 None
             }
             C::Drain => {
@@ -129,6 +127,13 @@ impl<M: Memory> Replica<M> {
                 self.continue_invalidation(next)
             }
         }
+    }
+
+    /// Demotes this node, and cancels a promotion that would undo that.
+    pub(super) fn demote_on_request(&mut self, operator: Option<AdminId>) {
+        let error = AdminError::Failed("cancelled by a demotion".into());
+        self.ballots.cancel_promotion(&mut self.env, error);
+        self.demote(operator);
     }
 
     /// Whether this node is a working Primary, so that a promotion has nothing to do.

@@ -127,8 +127,8 @@ impl<M: Memory> Replica<M> {
     /// Runs the disk's jobs until one has to wait.
     pub(super) fn run_disk_jobs(&mut self) {
         let is_stopping = self.lifecycle.stop_request.is_some();
-        self.disk
-            .watch_undo(&mut self.env, self.lifecycle.disks_hang);
+        let are_late = self.are_disks_late();
+        self.disk.watch_undo(&mut self.env, are_late);
         self.disk.submit_apply(&mut self.env, is_stopping);
         while self.lifecycle.failure.is_none() {
             let ended = self.disk.run_jobs(&mut self.env, self.resync.stage_table());
@@ -185,8 +185,8 @@ impl<M: Memory> Replica<M> {
             Job::Merge(_) => {
                 self.with_resync(|resync, cx| resync.on_merged(cx));
                 // The new image gets its point before the next write-back.
-                self.disk
-                    .watch_undo(&mut self.env, self.lifecycle.disks_hang);
+                let are_late = self.are_disks_late();
+                self.disk.watch_undo(&mut self.env, are_late);
             }
             Job::UndoUpkeep => {}
             Job::Doubt => self.become_new_incarnation(),

@@ -259,6 +259,9 @@ impl<M: Memory> Replica<M> {
             .on_mut(conn)
             .is_some_and(|p| p.on_report(report, record));
         self.ballots.on_answer(conn, token);
+        if let Some(relief) = &mut self.relief {
+            relief.on_answer(conn, token);
+        }
         self.learn_fence_marks(Some(node));
         if is_rolled_back {
             // This node's first report could not mention the peer's old acknowledgements, because

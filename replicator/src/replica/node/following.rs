@@ -38,7 +38,11 @@ impl<M: Memory> Replica<M> {
         self.ballots.on_other_primary();
         self.reservations
             .on_primary(&self.env, &mut self.disk, node);
-        if epoch > promised {
+        // The loser of a tied ballot must not take the epoch for its own after a restart (L4).
+        let has_lost_tie = self.role.upstream() != Some(upstream)
+            && epoch == promised
+            && self.disk.superblock().promised_to == self.env.name(self.env.me());
+        if epoch > promised || has_lost_tie {
             voter::promise(&self.env, &mut self.disk, &mut self.tracker, epoch, node);
         }
         if epoch > self.tracker.primary_epoch() {

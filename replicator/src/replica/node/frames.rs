@@ -446,7 +446,9 @@ impl<M: Memory> Replica<M> {
                 },
             );
         } else if token != 0 {
-            self.voter.confirm_marks(conn, token);
+            self.voter.confirm_marks(&mut self.disk, conn, token);
+            // A Primary that looks for a successor also waits for this node's stores (D7).
+            self.disk.apply_now();
         }
     }
 

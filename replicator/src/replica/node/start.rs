@@ -94,6 +94,8 @@ impl<M: Memory> Replica<M> {
             ballots: Ballots::default(),
             voter: Voter::new(),
             tracker,
+            contact: ContactMeter::default(),
+            relief: None,
             confirmation: Confirmation::default(),
             membership: Membership::default(),
             departure: Departure::default(),

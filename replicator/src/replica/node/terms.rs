@@ -131,9 +131,11 @@ impl<M: Memory> Replica<M> {
         };
         let (env, epoch) = (&mut self.env, leader.view().epoch);
         leader.tick(env, &self.disk, &mut self.peers, has_lease);
-        let end = leader.poll_demotion(env, &mut self.disk, &mut self.peers);
+        let keeps_lease = self.lifecycle.is_service_set_up;
+        let end = leader.poll_demotion(env, &mut self.disk, &mut self.peers, keeps_lease);
         match end.or_else(|| leader.check_refusals(env, Configs::of(&self.disk), &self.peers)) {
             Some(TermEnd::Lost) => self.step_down(),
+            Some(TermEnd::LeaseKept) => self.end_term_with_lease(),
             Some(TermEnd::Demoted) => {
                 self.step_down();
                 self.tracker.on_demoted(self.env.me(), epoch);

@@ -47,6 +47,8 @@ impl<M: Memory> Replica<M> {
         while let Some(conn) = self.peers.poll_keepalive(&mut self.env) {
             self.disconnect(conn, DropReason::Silent);
         }
+        self.contact.poll(&self.env, &self.disk, &self.peers);
+        self.recognize_own_lease();
         if self.should_probe() {
             self.tracker.probe(&mut self.env, &mut self.peers);
         }
@@ -71,6 +73,7 @@ impl<M: Memory> Replica<M> {
         self.advance_bookmarks();
         self.change_membership();
         self.change_volumes();
+        self.advance_relief();
         self.maintain_term();
         self.answer_departures();
         self.advance_hold();
@@ -182,6 +185,9 @@ impl<M: Memory> Replica<M> {
             return;
         }
         self.feeder().adapt_to_membership();
+        if self.are_disks_late() {
+            self.feeder().excuse_late_peers();
+        }
         if (self.membership).is_idle(&self.env, &self.disk, &self.peers, &self.confirmation) {
             return;
         }

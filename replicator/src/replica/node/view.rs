@@ -9,6 +9,7 @@ use crate::replica::consensus::ballots::missing_data_advice;
 use crate::replica::status::HealthFacts;
 use crate::status::ailment::Ailment;
 use crate::types::*;
+use crate::view::contact::MajorityContact;
 use crate::view::*;
 
 impl<M: Memory> Replica<M> {
@@ -112,6 +113,13 @@ impl<M: Memory> Replica<M> {
         (view.health, ailment, view.health_reason) = status.verdict(&view, &facts);
         view.notice = status.notice(&view, &facts);
         (view, ailment)
+    }
+
+    /// The latest unbroken contact with a majority of the voters. This method is no interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn majority_contact(&self) -> MajorityContact {
+        self.contact.contact()
     }
 
     /// How far each follower has acknowledged the log. `None` unless this node is Primary.

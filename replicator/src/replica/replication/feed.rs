@@ -150,6 +150,15 @@ impl<M: Memory> Feeder<'_, M> {
         }
     }
 
+    /// Keeps the peers that still send frames from counting as stuck, while this node's own disks
+    /// are late (M6). A drop could not commit, and would exclude a node that may recover first.
+    pub(crate) fn excuse_late_peers(&mut self) {
+        let now = self.env.now();
+        for peer in self.peers.iter_mut().filter(|peer| now < peer.quiet_at()) {
+            peer.set_advanced_at(now);
+        }
+    }
+
     /// Starts and limits feeds after membership changes, and notes which peers have all records.
     pub(crate) fn adapt_to_membership(&mut self) {
         let (now, tail) = (self.env.now(), self.disk.log().tail().id.seq);

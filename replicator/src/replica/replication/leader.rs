@@ -27,7 +27,8 @@ struct Demotion {
     operators: Vec<AdminId>,
     /// The demote record, once it is appended.
     record: Option<Seq>,
-    deadline: Time,
+    /// When to stop waiting for commits. `None` once a demotion without a record has done so.
+    deadline: Option<Time>,
 }
 
 /// The reason why the current term cannot continue.
@@ -35,6 +36,8 @@ struct Demotion {
 pub(crate) enum TermEnd {
     /// The demote record is committed, and the peers have been notified.
     Demoted,
+    /// The demotion is complete without a demote record, so the voters wait for the lease (L4).
+    LeaseKept,
     /// The demotion timed out, or a majority has promised a newer epoch to another node.
     Lost,
     /// A minority keeps rejecting this epoch. This node must move to a higher one (T5).
@@ -112,7 +115,7 @@ impl Leader {
         self.heartbeat += 1;
         self.sent[ring_index(self.heartbeat)] =
             (self.heartbeat, now.after(lease::support_ns(config)));
-        self.next_heartbeat_at = now.after(config.heartbeat_ns());
+        self.next_heartbeat_at = now.after(lease::renewal_ns(config));
         self.repeat_heartbeat(env, disk, peers);
     }
 
@@ -282,23 +285,30 @@ impl Leader {
         let demotion = self.demotion.get_or_insert_with(|| Demotion {
             operators: Vec::new(),
             record: None,
-            deadline: env.now().after(env.config().lease_ns()),
+            deadline: Some(env.now().after(env.config().lease_ns())),
         });
         demotion.operators.extend(operator);
         !std::mem::replace(&mut self.term.is_demoting, true)
     }
 
     /// Advances a demotion: commits the pending records, then a demote record. Without a majority
-    /// the term ends after one lease, without that record.
+    /// the term ends after one lease, without that record. With `keeps_lease` it appends none.
     pub(crate) fn poll_demotion<M: Memory>(
         &mut self,
         env: &mut Env<M>,
         disk: &mut Disk<M>,
         peers: &mut Peers,
+        keeps_lease: bool,
     ) -> Option<TermEnd> {
         let demotion = self.demotion.as_mut()?;
         let (epoch, committed) = (self.term.epoch, disk.committed());
-        if env.now() >= demotion.deadline {
+        let is_late = demotion.deadline.is_none_or(|at| env.now() >= at);
+        let is_committed = committed == disk.log().tail().id.seq;
+        if keeps_lease && demotion.record.is_none() && (is_committed || is_late) {
+            demotion.deadline = None;
+            return Some(TermEnd::LeaseKept);
+        }
+        if is_late {
             return Some(TermEnd::Lost);
         }
         match demotion.record {
@@ -306,7 +316,7 @@ impl Leader {
                 peers.broadcast(env, &Frame::Demoted { epoch, committed });
                 return Some(TermEnd::Demoted);
             }
-            None if committed == disk.log().tail().id.seq => {
+            None if is_committed => {
                 demotion.record =
                     append_control(env, disk, epoch, Control::Demote).map(|id| id.seq);
             }
@@ -355,7 +365,7 @@ impl Leader {
 
     pub(crate) fn deadline(&self, lease_expiry: Time) -> Time {
         let lease = (self.had_lease && lease_expiry.0 != u64::MAX).then_some(lease_expiry);
-        let demotion = self.demotion.as_ref().map(|d| d.deadline);
+        let demotion = self.demotion.as_ref().and_then(|d| d.deadline);
         let optional = [self.announce_commit_at, lease, demotion];
         optional
             .into_iter()

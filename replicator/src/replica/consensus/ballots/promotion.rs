@@ -518,7 +518,9 @@ fn may_keep_all_members<M: Memory>(cx: &Context<'_, M>, grants: &[NodeReport]) -
         return false;
     };
     let has_granted = |incarnation| grants.iter().any(|(_, r)| r.incarnation == incarnation);
-    let mut connected = cx.peers.iter().filter_map(Peer::incarnation);
+    // The connection to a host without power outlasts its lease.
+    let sending = cx.peers.iter().filter(|p| cx.env.now() < p.quiet_at());
+    let mut connected = sending.filter_map(Peer::incarnation);
     member_to_drop(cx, config, grants).is_some()
         && connected.any(|incarnation| config.is_member(incarnation) && !has_granted(incarnation))
 }

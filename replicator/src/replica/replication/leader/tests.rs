@@ -101,7 +101,7 @@ impl Term {
         self.answerable();
         let Bench { rig, peers, .. } = &mut self.bench;
         self.leader
-            .poll_demotion(&mut rig.env, &mut rig.disk, peers)
+            .poll_demotion(&mut rig.env, &mut rig.disk, peers, false)
     }
 
     fn refuse(&mut self, conn: ConnId, promised: Epoch, is_to_this_node: bool) {
