@@ -8,7 +8,8 @@ pub use crate::meta::cautions::{
 };
 pub use crate::status::ailment::Ailment;
 pub use crate::view::contact::MajorityContact;
-pub use crate::view::votes::{Votes, WitnessAhead};
+pub use crate::view::votes::{LastHost, Votes, WitnessAhead};
+pub use crate::wire::frame::vote::EXEMPTION_LEVEL;
 pub use crate::wire::frame::vote::{Presence, Session, Stance, VoteNote};
 
 /// The undo file, points and bookmarks.

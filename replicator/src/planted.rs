@@ -174,6 +174,24 @@ bugs! {
         ForceSkipsLease,
         /// A witness keeps voting in the old history after it has met the forced node (D6).
         WithheldVoteGiven,
+        /// The exemption begins when the drop of the other member is appended (L3).
+        ExemptBeforeCommit,
+        /// The exemption lasts until an addition is committed (L4).
+        ExemptDuringAddition,
+        /// An addition is appended before the voters support the own lease (L5).
+        AdditionWithinOwnLease,
+        /// The only member needs no votes for a new term either (L4).
+        ExemptAfterRestart,
+        /// The exemption continues although a voter has another history (L4).
+        ExemptDespiteFork,
+        /// The exemption continues although a witness withholds its vote (L4).
+        ExemptDespiteWithheld,
+        /// The exemption continues although the Primary is fenced (L4).
+        ExemptDespiteFence,
+        /// The exemption continues although a voter has promised a higher epoch (L4).
+        ExemptDespitePromise,
+        /// The exemption returns as soon as the cause of its end is out of reach (L4).
+        ExemptAgainWithoutVotes,
         /// Two sessions of a witness count as two copies, although it has only restarted (X1).
         RestartTakenForCopy,
         /// A witness acknowledges a config on receipt, before it is durable (N2).

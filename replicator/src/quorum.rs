@@ -59,7 +59,10 @@ pub(crate) fn quorum(
     };
     let votes = count(ClusterConfig::is_voter) + usize::from(confirmed);
     let members = count(ClusterConfig::is_member);
-    let votes_needed = majority(config.voters());
+    let votes_needed = match config.members() {
+        1 if planted!(ExemptAfterRestart) => 1,
+        _ => majority(config.voters()),
+    };
     let members_needed = config.members() - majority(config.members()) + 1;
     if votes < votes_needed || members < members_needed {
         return Err(if votes < votes_needed {

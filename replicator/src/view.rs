@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use arrayvec::{ArrayString, ArrayVec};
 
-use self::votes::Votes;
+use self::votes::{LastHost, Votes};
 use crate::meta::config::{Name, Standing};
 use crate::status::{self, ailment::Ailment};
 pub use crate::status::{ConnectionState, DiskState, FindingKind, Health, ReplicationState, Role};
@@ -296,6 +296,9 @@ pub struct Diagnosis {
     /// The votes that do not count. This field is no interface.
     #[doc(hidden)]
     pub votes: Votes,
+    /// The exemption of the only member. This field is no interface.
+    #[doc(hidden)]
+    pub last_host: LastHost,
 }
 
 /// The progress of the log on this node and its peers. Cheap enough to query in every turn.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::Parser;
 
 use crate::faults::FAULTS;
-use crate::runs::{has_owners, has_undo, run};
+use crate::runs::{has_last_host, has_owners, has_undo, run};
 use crate::world::Tally;
 
 /// One seed in this many is run twice, to check that runs are deterministic.
@@ -38,6 +38,9 @@ struct Args {
     /// Skip the seeds whose runs have no undo file
     #[arg(long)]
     undo: bool,
+    /// Skip the seeds whose runs lack the setting continue_alone
+    #[arg(long)]
+    last_host: bool,
     /// Print every event of the run
     #[arg(long, requires = "seed")]
     trace: bool,
@@ -127,6 +130,10 @@ pub fn main() -> ExitCode {
     println!(
         "{} runs with owners: {} write leases granted, {} claims accepted, {} refused for good; {} reservations granted",
         sum.owner_runs, sum.write_leases, sum.claims_accepted, sum.claims_refused, sum.reservations
+    );
+    println!(
+        "{} runs in which a Primary served without votes",
+        sum.exempt_runs
     );
     println!(
         "{} runs with undo: {} points and {} of their blocks checked, {} reads failed with a cause, {} files found erased, {} rewinds begun",
@@ -250,6 +257,7 @@ fn many(args: &Args, started: Instant) -> Totals {
     let threads = args.threads();
     let seeds = (0..).map(|index| from.wrapping_add(index));
     let seeds = seeds.filter(|&seed| !args.undo || has_undo(seed));
+    let seeds = seeds.filter(|&seed| !args.last_host || has_last_host(seed));
     let seeds = Mutex::new((0_u64..).zip(seeds.filter(|&seed| !args.owners || has_owners(seed))));
     let stop = AtomicBool::new(false);
     let totals = Mutex::new(Totals::default());

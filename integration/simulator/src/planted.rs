@@ -148,10 +148,20 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::UnlistedChunksKept
         | Bug::ClockJumpErases
         | Bug::FenceEndsRewind => BY_SCENARIO,
+        // Only a tenth of all runs have `continue_alone`.
+        Bug::ExemptBeforeCommit
+        | Bug::ExemptDuringAddition
+        | Bug::AdditionWithinOwnLease
+        | Bug::ExemptAfterRestart
+        | Bug::ExemptDespiteFork
+        | Bug::ExemptDespiteWithheld
+        | Bug::ExemptDespiteFence
+        | Bug::ExemptDespitePromise
+        | Bug::ExemptAgainWithoutVotes => BY_SCENARIO,
     }
 }
 
-/// The number of seeds for a bug that random runs rarely find. `scenarios/undo.rs` finds it.
+/// The number of seeds for a bug that random runs rarely find. A scenario finds it.
 const BY_SCENARIO: u64 = 10_000;
 
 /// Returns whether a bug is left out of the search, unless it is named.

@@ -48,6 +48,7 @@ fn options(rng: &mut Rng) -> Options {
         net_ns: rng.between(20, 3000) * US,
         without_room: WithoutRoom::Wait,
         early: false,
+        continues_alone: false,
         drift_ppm: 4000,
         loose_clocks: rng.chance(6),
         larger_journals: 0,
@@ -85,16 +86,24 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 8;
+const VARIATIONS: usize = 9;
 
 /// Returns whether the run of a seed has owners of write leases.
 pub(crate) fn has_owners(seed: u64) -> bool {
     Rng::stream(seed, "with owners").chance(50)
 }
 
+/// Returns whether the run of a seed has two hosts with `continue_alone`.
+pub(crate) fn has_last_host(seed: u64) -> bool {
+    Rng::stream(seed, "last host").chance(10)
+}
+
 /// Returns whether a node in the run of a seed has an undo file.
 pub(crate) fn has_undo(seed: u64) -> bool {
-    let nodes = options(&mut Rng::stream(seed, "life")).nodes;
+    let nodes = match has_last_host(seed) {
+        true => 2,
+        false => options(&mut Rng::stream(seed, "life")).nodes,
+    };
     undo_files(seed, nodes).iter().any(Option::is_some)
 }
 
@@ -103,6 +112,10 @@ pub(crate) fn has_undo(seed: u64) -> bool {
 fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     let mut rng = Rng::stream(seed, "life");
     let mut options = options(&mut rng);
+    if variations >= 9 && has_last_host(seed) {
+        options.continues_alone = true;
+        (options.nodes, options.witnesses) = (2, options.witnesses.max(1));
+    }
     if Rng::stream(seed, "without room").chance(60) {
         options.without_room = WithoutRoom::InPlace;
     }

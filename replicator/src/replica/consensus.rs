@@ -1,11 +1,12 @@
-//! Decides who is Primary and who counts: rules T1 to T7, L2, M1 to M7, F0 to F3, D2 to D6, and
-//! X1 to X3.
+//! Decides who is Primary and who counts: rules T1 to T7, L2 to L5, M1 to M7, F0 to F3, D2 to D6,
+//! and X1 to X3.
 
 pub(super) mod ballots;
 pub(super) mod confirmation;
 pub(super) mod contact;
 pub(super) mod departure;
 pub(super) mod distrust;
+pub(super) mod exemption;
 pub(super) mod forks;
 pub(super) mod identity;
 pub(super) mod membership;

@@ -54,6 +54,7 @@ use super::consensus::ballots::Ballots;
 use super::consensus::confirmation::Confirmation;
 use super::consensus::contact::ContactMeter;
 use super::consensus::departure::Departure;
+use super::consensus::exemption::Exemption;
 use super::consensus::membership::Membership;
 use super::consensus::primary_tracker::PrimaryTracker;
 use super::consensus::relief::Relief;
@@ -121,6 +122,7 @@ pub struct Replica<M: Memory> {
     confirmation: Confirmation,
     membership: Membership,
     departure: Departure,
+    exemption: Exemption,
     reservations: Reservations,
 
     clients: Clients<M::Buffer>,
@@ -177,6 +179,10 @@ impl<M: Memory> Replica<M> {
                 if starts_early {
                     self.clients.enable_early_start();
                 }
+            }
+            Event::ContinueAlone(is_wanted) => {
+                self.exemption
+                    .configure(&mut self.env, &self.disk, &mut self.peers, is_wanted);
             }
             Event::WriterRequest { writer, req, op } => {
                 let (clients, mut cx) = self.lend_clients();

@@ -29,3 +29,14 @@ pub struct WitnessAhead {
     /// The newest record that the witness has seen.
     pub remembered: RecordId,
 }
+
+/// Whether this node needs votes as the only member (L3).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LastHost {
+    /// The node has the setting `continue_alone`.
+    pub is_wanted: bool,
+    /// The node would be exempt as Primary and only member.
+    pub is_available: bool,
+    /// The node is Primary, and renews its lease without votes.
+    pub is_exempt: bool,
+}

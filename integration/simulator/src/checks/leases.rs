@@ -11,6 +11,7 @@ use replicator::types::*;
 use replicator::view::{Role, View};
 use replicator::wire::frame::Frame;
 
+use super::exemption::Exemption;
 use super::log::LogChecker;
 use crate::model::clock::MS;
 use crate::model::net::End;
@@ -45,6 +46,7 @@ struct NodeLeases {
     /// The last peer that an operator confirmed to this node as stopped, and the time.
     confirmed_stopped: Option<(usize, u64)>,
     term: Term,
+    exemption: Exemption,
 }
 
 /// The leases that each node holds and supports.
@@ -52,6 +54,8 @@ pub(crate) struct Leases {
     nodes: Vec<NodeLeases>,
     /// The incarnation that last sent from each end of a connection.
     senders: BTreeMap<End, Incarnation>,
+    /// Whether a Primary has ever had only its own lease.
+    pub(crate) has_served_without_votes: bool,
 }
 
 impl Leases {
@@ -59,6 +63,7 @@ impl Leases {
         Self {
             nodes: (0..nodes).map(|_| NodeLeases::default()).collect(),
             senders: BTreeMap::new(),
+            has_served_without_votes: false,
         }
     }
 
@@ -210,9 +215,48 @@ impl Leases {
         );
     }
 
-    /// Returns the end of a node's lease, on its own clock. While a membership change is pending,
-    /// the lease needs a majority of the voters of every config in force (L1).
+    /// Takes the new view of a node that may continue alone.
+    pub(crate) fn follow_exemption(
+        &mut self,
+        node: &Node,
+        view: &View,
+        now: u64,
+        log: &LogChecker,
+    ) {
+        let supported_until = self.supported_until(node, log);
+        self.has_served_without_votes |=
+            (supported_until..view.lease_until).contains(&node.clock.local(now));
+        let exemption = &mut self.nodes[node.index].exemption;
+        exemption.on_turn(node, view, supported_until, now, log);
+    }
+
+    /// Checks that no other node has an own lease when `primary` begins to serve (L5).
+    pub(crate) fn check_new_primary(
+        &self,
+        primary: usize,
+        now: u64,
+        ended_terms: &[(usize, Epoch)],
+        log: &LogChecker,
+    ) {
+        let stopped = self.nodes[primary].confirmed_stopped.map(|(peer, _)| peer);
+        for (former, leases) in self.nodes.iter().enumerate() {
+            if former != primary && Some(former) != stopped {
+                leases
+                    .exemption
+                    .check_is_over(former, now, ended_terms, log);
+            }
+        }
+    }
+
+    /// Returns the end of a node's lease, on its own clock (L1, L3).
     pub(crate) fn lease_end(&self, node: &Node, log: &LogChecker) -> Time {
+        let own = self.nodes[node.index].exemption.allowed_until;
+        self.supported_until(node, log).max(own)
+    }
+
+    /// Returns until when the voters support a node's lease. While a membership change is pending,
+    /// that needs a majority of the voters of every config in force (L1).
+    fn supported_until(&self, node: &Node, log: &LogChecker) -> Time {
         let committed = node.view.committed.0.max(node.committed);
         let term = &self.nodes[node.index].term;
         let configs = log.configs_in_force(node.index, committed);

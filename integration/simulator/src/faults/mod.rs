@@ -6,6 +6,7 @@
 
 mod corruption;
 mod disks;
+mod last_host;
 mod network;
 mod operators;
 mod owners;

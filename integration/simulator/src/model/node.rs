@@ -43,6 +43,8 @@ pub(crate) enum NodeEvent {
     ShutDown(AdminId),
     /// The operator has changed [`Node::config`].
     Config,
+    /// A reload changes `continue_alone`.
+    ContinueAlone(bool),
     Lease(LeaseCall),
     /// Command `id` asks for a reservation.
     Reserve {
@@ -112,6 +114,8 @@ pub(crate) struct Node {
     pub(crate) numbering: Numbering,
     /// The feature level that the node announces to its peers.
     pub(crate) level: u16,
+    /// The setting `continue_alone`. A start takes it from the cluster's options.
+    pub(crate) continues_alone: bool,
     pub(crate) clock: Clock,
     /// The time of day at which `clock` read zero.
     pub(crate) booted_at: UnixMs,
@@ -179,6 +183,7 @@ impl Node {
         Self {
             index: usize::from(config.me.0),
             level: FEATURE_LEVEL,
+            continues_alone: false,
             clock: Clock::default(),
             // The nodes disagree about the time of day by some seconds.
             booted_at: UnixMs(1_800_000_000_000 + 1777 * u64::from(config.me.0)),

@@ -31,6 +31,7 @@ mod hole_maps;
 mod interruptions;
 mod invalidate;
 mod kept_lease;
+mod last_host;
 mod lifecycle;
 mod membership;
 mod metadata_corruption;

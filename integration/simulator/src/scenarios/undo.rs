@@ -410,7 +410,8 @@ fn scenarios_find_the_planted_bugs_that_are_rare_in_random_runs() {
         .iter()
         .filter(|bug| crate::planted::needs_scenario(**bug))
     {
-        assert!(missed.iter().any(|(listed, _)| listed == bug), "{bug:?}");
+        let mut all = missed.iter().chain(&super::last_host::BUGS);
+        assert!(all.any(|(listed, _)| listed == bug), "{bug:?}");
     }
     missed.retain(|&(bug, scenario)| {
         plant(Some(bug));

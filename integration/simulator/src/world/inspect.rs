@@ -111,6 +111,7 @@ impl Cluster {
             claims_accepted: sum(|h| h.write_leases.accepted_count()),
             claims_refused: self.writers.refused_for_good(),
             reservations: self.restarts.granted,
+            exempt_runs: u64::from(self.history.leases.has_served_without_votes),
             undo_runs: u64::from(self.options.has_undo()),
             undo: self.undo_tally,
             time_ns: self.now,

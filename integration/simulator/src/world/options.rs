@@ -26,6 +26,8 @@ pub(crate) struct Options {
     pub(crate) without_room: WithoutRoom,
     /// Whether clients are served while the lease of a lost Primary runs out.
     pub(crate) early: bool,
+    /// Whether the only member continues without votes.
+    pub(crate) continues_alone: bool,
     /// The memory shares for clients, core, peers and applies, in blocks.
     pub(crate) shares: [u32; 4],
     /// The size of each volume, in blocks.
@@ -63,6 +65,7 @@ impl Default for Options {
             drop_after_ms: 0,
             without_room: WithoutRoom::Wait,
             early: false,
+            continues_alone: false,
             shares: [2048, 2048, 2048, 1024],
             volumes: vec![600, 64],
             disk_ns: 300 * US,

@@ -58,6 +58,8 @@ pub(crate) struct Tally {
     pub(crate) claims_refused: u64,
     /// Reservations that were granted.
     pub(crate) reservations: u64,
+    /// Runs in which a Primary served under its own lease alone.
+    pub(crate) exempt_runs: u64,
     /// Runs with undo.
     pub(crate) undo_runs: u64,
     pub(crate) undo: UndoTally,
@@ -88,6 +90,7 @@ impl std::ops::AddAssign for Tally {
         self.claims_accepted += other.claims_accepted;
         self.claims_refused += other.claims_refused;
         self.reservations += other.reservations;
+        self.exempt_runs += other.exempt_runs;
         self.undo_runs += other.undo_runs;
         self.undo.points += other.undo.points;
         self.undo.blocks += other.undo.blocks;

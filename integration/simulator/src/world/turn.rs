@@ -155,6 +155,10 @@ impl Cluster {
                 let gone = Vec::new();
                 replica.on_event(now, Input::Config { config, gone });
             }
+            NodeEvent::ContinueAlone(is_wanted) => {
+                self.nodes[node].continues_alone = is_wanted;
+                replica.on_event(now, Event::ContinueAlone(is_wanted));
+            }
             NodeEvent::Lease(call) => self.call_for_lease(node, replica, now, call),
             NodeEvent::Reserve { id, duration_ms } => {
                 self.trace(|| format!("{node} reserves {duration_ms} ms as command {id}"));
@@ -203,6 +207,12 @@ impl Cluster {
         if !self.history.log.is_unrecoverable() {
             leases::check_lease_is_kept(&self.nodes, node, view);
         }
+        if self.options.continues_alone {
+            let (n, history) = (&self.nodes[node], &mut self.history);
+            history
+                .leases
+                .follow_exemption(n, view, self.now, &history.log);
+        }
         if view.suspended != Suspended::User {
             self.checks.drains.on_release(node);
         }
@@ -229,6 +239,14 @@ impl Cluster {
                 history
                     .reservations
                     .check_new_primary(node, nodes, self.now, &history.log);
+                if self.checks_timing() {
+                    history.leases.check_new_primary(
+                        node,
+                        self.now,
+                        &self.ended_terms,
+                        &history.log,
+                    );
+                }
             }
         }
         let (n, history) = (&self.nodes[node], &self.history);

@@ -73,7 +73,10 @@ impl<'a> Acks<'a> {
         let has_voted = |n: &Standing| {
             self.configs.lists_as_stopped(n.incarnation) || self.acked_by(n.incarnation) >= at
         };
-        let is_met = |c: &ConfigAt| most_voters(&c.config, has_voted);
+        let is_met = |c: &ConfigAt| {
+            most_voters(&c.config, has_voted)
+                || planted!(ExemptAfterRestart) && c.config.members() == 1
+        };
         self.on_majority(&newest.config) >= at
             && is_met(newest)
             && (planted!(OldVotersForgotten) || self.configs.in_force().iter().all(is_met))

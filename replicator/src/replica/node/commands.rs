@@ -147,8 +147,10 @@ impl<M: Memory> Replica<M> {
 
     pub(super) fn promote(&mut self, id: AdminId, deadline: Time) -> Option<AdminResult> {
         let conditions = self.conditions();
+        // `force` makes no such exception: it is the only way to remove voters that are lost.
+        let is_exempt = self.exemption.is_renewing() && !self.role().is_demoting();
         // A second operator must wait for the exports to open, like the first one.
-        if self.is_working_primary() && !self.ballots.is_opening_term() {
+        if (self.is_working_primary() || is_exempt) && !self.ballots.is_opening_term() {
             Some(Ok(()))
         } else if let error @ Err(_) = ballots::check_campaign(conditions) {
             Some(error)

@@ -281,6 +281,9 @@ impl<M: Memory> Replica<M> {
         self.tracker.on_demoted(node, demoted);
         if is_first {
             self.lend_distrust().on_data_node_met(node);
+            if let Some(peer) = self.peers.get_mut(node) {
+                self.exemption.on_met(&mut self.env, &self.disk, peer);
+            }
         }
         let has_no_feed = self.peers.get(node).is_some_and(|p| p.feed() == Feed::Off);
         if self.role.leader().is_some() && (has_no_feed || token == 0) {
@@ -361,6 +364,7 @@ impl<M: Memory> Replica<M> {
             self.env
                 .warn(format!("not replicating with {name}: {}", why.reason()));
         }
+        self.exemption.on_excluded(&mut self.env, &self.disk, peer);
         // A data node ignores a fork while its own history has a Primary.
         let wait_ns = lease::voter_wait_ns(&self.disk);
         let has_lease = self.tracker.lease_left_ns(self.env.now(), wait_ns) > 0;

@@ -60,8 +60,13 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Until when this node may answer clients as Primary (L1).
+    /// Until when this node may answer clients as Primary (L1, L3).
     pub(super) fn lease_expiry(&self) -> Time {
+        self.voters_lease_expiry().max(self.exemption.expiry())
+    }
+
+    /// Until when a majority of the voters supports this Primary (L1).
+    pub(super) fn voters_lease_expiry(&self) -> Time {
         match self.role {
             Role::Leader(_) => lease::expiry(Configs::of(&self.disk), &self.peers),
             _ => Time(0),

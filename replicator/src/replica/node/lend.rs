@@ -68,7 +68,10 @@ impl<M: Memory> Replica<M> {
         let cx = membership::Context {
             role: self.role(),
             conditions: self.conditions(),
-            has_lease: self.has_lease(),
+            has_lease: self.env.now() < self.voters_lease_expiry(),
+            may_continue_alone: self
+                .exemption
+                .is_available(&self.env, &self.disk, &self.peers),
             env: &mut self.env,
             disk: &self.disk,
             peers: &mut self.peers,

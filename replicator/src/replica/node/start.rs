@@ -99,6 +99,7 @@ impl<M: Memory> Replica<M> {
             confirmation: Confirmation::default(),
             membership: Membership::default(),
             departure: Departure::default(),
+            exemption: Exemption::default(),
             reservations,
             clients: Clients::new(requests_max),
             hold: Hold::default(),

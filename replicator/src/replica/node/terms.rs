@@ -8,6 +8,7 @@ use crate::replica::common::append::{Control, append_control};
 use crate::replica::common::configs::Configs;
 use crate::replica::common::peer::Peer;
 use crate::replica::consensus::ballots::{BallotId, Step};
+use crate::replica::consensus::exemption::TermLease;
 use crate::replica::consensus::forks;
 use crate::replica::replication::feed::Feeder;
 use crate::replica::replication::leader::{Leader, TermEnd};
@@ -155,6 +156,19 @@ impl<M: Memory> Replica<M> {
         }
     }
 
+    /// Lets the only member renew its own lease with the newest heartbeat (L3).
+    pub(super) fn advance_exemption(&mut self) {
+        let Some(leader) = self.role.leader().filter(|_| !self.exemption.is_idle()) else {
+            return;
+        };
+        let lease = leader.view().is_established.then(|| TermLease {
+            asked_until: leader.asked_until(),
+            supported_until: self.voters_lease_expiry(),
+        });
+        self.exemption
+            .advance(&mut self.env, &self.disk, &self.peers, lease);
+    }
+
     pub(super) fn feed_peers(&mut self) {
         let Some(leader) = self.role.leader_mut() else {
             return;
@@ -199,6 +213,7 @@ impl<M: Memory> Replica<M> {
             leader.view().epoch
         ));
         self.clients.on_term_ended(&mut self.env);
+        self.exemption.on_term_ended();
         self.hold.on_term_ended(&mut self.env);
         self.bookmarks.on_term_ended(&mut self.env);
         let (membership, mut cx) = self.lend_membership();

@@ -75,6 +75,7 @@ impl<M: Memory> Replica<M> {
         self.change_volumes();
         self.advance_relief();
         self.maintain_term();
+        self.advance_exemption();
         self.answer_departures();
         self.advance_hold();
         self.advance_votes();
@@ -196,7 +197,10 @@ impl<M: Memory> Replica<M> {
             return;
         };
         let is_allowed = |c: &ConfigAt| self.reservations.allows_change(&c.config, &change.config);
-        if !self.disk.log().config().is_none_or(is_allowed) {
+        let (now, supported_until) = (self.env.now(), self.voters_lease_expiry());
+        if !self.disk.log().config().is_none_or(is_allowed)
+            || !self.exemption.request_change(now, supported_until)
+        {
             return;
         }
         self.clients.close_batch(&mut self.disk);

@@ -166,6 +166,7 @@ impl<M: Memory> Replica<M> {
             verifications_ended,
             damaged_nodes: damaged.bits(),
             votes: self.votes_view(),
+            last_host: self.exemption.view(&self.env, &self.disk, &self.peers),
         }
     }
 }

@@ -84,6 +84,10 @@ impl<M: Memory> Replica<M> {
                 self.lend_distrust().on_distrust(distrust);
                 self.after_distrust(doubted);
             }
+            VoteNote::ContinueAlone(is_wanted) if is_from_data_node => {
+                self.exemption
+                    .on_setting(&mut self.env, &self.disk, peer, is_wanted);
+            }
             _ => {}
         }
     }

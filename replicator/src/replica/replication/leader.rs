@@ -104,6 +104,11 @@ impl Leader {
         self.lease_changed_at
     }
 
+    /// The end of the lease that the newest heartbeat asks for.
+    pub(crate) fn asked_until(&self) -> Time {
+        self.sent[ring_index(self.heartbeat)].1
+    }
+
     /// Sends a new heartbeat to all peers.
     pub(crate) fn send_heartbeat<M: Memory>(
         &mut self,

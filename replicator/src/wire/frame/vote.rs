@@ -9,6 +9,8 @@ use crate::types::*;
 
 /// The first feature level that has these messages.
 pub(crate) const VOTE_NOTES_LEVEL: u16 = 4;
+/// The first feature level at which the only member can continue without votes (L3).
+pub const EXEMPTION_LEVEL: u16 = 6;
 
 /// A random number that a witness draws when it starts, and again at each new connection. So two
 /// copies of a witness differ, even if they were cloned with their memory.
@@ -54,6 +56,8 @@ pub enum VoteNote {
     Sighting(WitnessTag, Presence),
     /// Between data nodes: the sender no longer counts this witness.
     Distrust(Distrust),
+    /// Between data nodes of feature level 6: the sender's `continue_alone` (L3).
+    ContinueAlone(bool),
 }
 
 const KIND_AT: usize = 0;
@@ -100,6 +104,10 @@ impl Field for VoteNote {
                 FLAG_AT.put(&(*reason == DistrustReason::Overruled), out);
                 5
             }
+            Self::ContinueAlone(is_wanted) => {
+                FLAG_AT.put(is_wanted, out);
+                6
+            }
         };
         KIND_AT.put(&kind, out);
     }
@@ -128,6 +136,7 @@ impl Field for VoteNote {
                     false => DistrustReason::Copied,
                 },
             }),
+            6 => Self::ContinueAlone(flag),
             _ => return None,
         })
     }
@@ -149,7 +158,8 @@ mod tests {
             is_serving: true,
         };
         let (lease_left_ms, reason) = (6, DistrustReason::Overruled);
-        let notes: [(VoteNote, &[(usize, u8)]); 5] = [
+        let notes: [(VoteNote, &[(usize, u8)]); 6] = [
+            (VoteNote::ContinueAlone(true), &[(0, 6), (1, 1)]),
             (
                 VoteNote::Stance {
                     stance,
@@ -175,6 +185,6 @@ mod tests {
             assert_eq!(written, expected);
             assert_eq!(VoteNote::read(&written), Some(note));
         }
-        assert_eq!(VoteNote::read(&[6; VoteNote::BYTES]), None);
+        assert_eq!(VoteNote::read(&[7; VoteNote::BYTES]), None);
     }
 }

@@ -40,6 +40,7 @@ pub(super) struct Planner<'a, M: Memory> {
     pub(super) role: RoleView,
     pub(super) conditions: Conditions,
     pub(super) has_lease: bool,
+    may_continue_alone: bool,
 }
 
 impl<'a, M: Memory> Planner<'a, M> {
@@ -52,6 +53,7 @@ impl<'a, M: Memory> Planner<'a, M> {
             role: cx.role,
             conditions: cx.conditions,
             has_lease: cx.has_lease,
+            may_continue_alone: cx.may_continue_alone,
         }
     }
 
@@ -189,9 +191,12 @@ impl<'a, M: Memory> Planner<'a, M> {
         self.peer_for(node).is_some_and(Peer::is_stopping)
     }
 
-    /// Whether the voters that stay are a majority, and support the lease. Otherwise dropping a
-    /// stopping node gains nothing, and keeps that node from being promoted later.
+    /// Whether the voters that stay are a majority, and support the lease, or are not needed (L3).
+    /// Otherwise dropping a stopping node gains nothing, and keeps it from being promoted later.
     fn keeps_lease_after_stops(&self, config: &ClusterConfig) -> bool {
+        if self.may_continue_alone && config.members() == 2 {
+            return true;
+        }
         let supports = |p: &Peer| p.support().is_some_and(|s| self.env.now() < s.until);
         most_voters(config, |n| {
             let peer = self.peers.with_incarnation(n.incarnation);
