@@ -6,6 +6,7 @@ pub mod admin {
     pub use crate::admin::advice::Advice;
     pub use crate::admin::diagnosis::Diagnosis;
     pub use crate::admin::file_system::FileSystem;
+    pub use crate::admin::last_host::LastHost;
     pub use crate::admin::protocol::{Request, Response};
     pub use crate::admin::silence::{Silence, SilenceKind};
     pub use crate::admin::verdict::{Cause, Judgement, Reply};

@@ -371,6 +371,8 @@ fn open_core(
         promotes: config.failover.is_some(),
     };
     replica.on_event(now, supervised);
+    let setting = replicator::internal::Event::ContinueAlone(config.continues_alone);
+    replica.on_event(now, setting);
     Ok(replica)
 }
 

@@ -120,6 +120,7 @@ settings() {
     run pbx-a "echo 'lease_ms = 4000' >> $file && $protect"
     run pbx-b "$protect"
     has_lease pbx-b 4000
+    run pbx-b "grep -x 'continue_alone = true' $file && ! replctl check | grep continue_alone"
     run pbx-b "replctl check | grep 'lease_ms = 4000.*risky-setting'"
     run pbx-b "$undo && cmp $file first.toml"
     run pbx-a "$undo"

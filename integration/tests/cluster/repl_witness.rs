@@ -1,6 +1,7 @@
 //! Two data nodes and `repl-witness`. The witness runs without root, and with io_uring blocked.
 
 mod advice;
+mod last_host;
 mod outages;
 mod votes;
 

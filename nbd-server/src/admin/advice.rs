@@ -64,10 +64,19 @@ impl Advice {
 
     /// Gives the command the line that it asks for as a confirmation.
     #[must_use]
-    pub fn confirmed(mut self, answer: &str) -> Self {
-        self.command = self
-            .command
-            .map(|c| format!("echo {} | {c}", quoted(answer)));
+    pub fn confirmed(self, answer: &str) -> Self {
+        self.confirmed_with(&[answer])
+    }
+
+    /// Gives the command one line for each of its questions.
+    pub(super) fn confirmed_with(mut self, answers: &[&str]) -> Self {
+        let program = if answers.len() == 1 {
+            "echo"
+        } else {
+            r"printf '%s\n'"
+        };
+        let words = Vec::from_iter(answers.iter().map(|answer| quoted(answer))).join(" ");
+        self.command = self.command.map(|c| format!("{program} {words} | {c}"));
         self
     }
 

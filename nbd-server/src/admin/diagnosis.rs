@@ -6,6 +6,8 @@ use replicator::internal::Ailment;
 use replicator::types::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::last_host::LastHost;
+
 /// What a node knows about its own state and about its peers. The words are those of [`Ailment`].
 /// They are strings because a later version may send others.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +17,7 @@ pub struct Diagnosis {
     outsiders: BTreeMap<String, String>,
     /// Whether `confirm-stopped` is enough to promote this one of two nodes.
     pub(crate) can_succeed_alone: bool,
+    pub(crate) last_host: Option<LastHost>,
     /// On `repl-witness`, the name by which its commands know the cluster.
     pub(crate) witness_cluster: Option<String>,
     /// Who has answered instead of a peer, if this node's config has a wrong address.
@@ -33,6 +36,7 @@ impl Diagnosis {
             ailment: core.ailment.map(|ailment| ailment.to_string()),
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,
+            last_host: Some(LastHost::new(core.last_host)),
             witness_cluster: None,
             wrong_address: None,
         }

@@ -21,6 +21,7 @@ mod finding;
 pub(crate) mod hello;
 pub(crate) mod hold;
 pub(crate) mod inventory;
+pub(crate) mod last_host;
 pub mod lease;
 mod line;
 pub(crate) mod lookup;

@@ -226,9 +226,11 @@ pub(super) fn confirm_stopped(
 }
 
 /// A forced promotion. The caller names the loss.
-pub(super) fn force(config: &Config, host: &str, condition: &str) -> Advice {
+pub(super) fn force(config: &Config, survivor: &super::Report, condition: &str) -> Advice {
     let text = format!("only {condition}, continue with this copy alone");
-    Advice::replctl(config, host, text, "promote --force").confirmed(&config.resource)
+    let mut answers = super::last_host::LastHost::unseen(config, survivor);
+    answers.insert(0, &config.resource);
+    Advice::replctl(config, &survivor.node, text, "promote --force").confirmed_with(&answers)
 }
 
 pub(super) fn enrol(config: &Config, host: &str, witness: &Node) -> Advice {

@@ -139,6 +139,8 @@ pub enum ToData {
     ServiceDeclared(bool),
     /// The path of the file that exists while a service is set up on this host.
     ServiceRunFile(std::path::PathBuf),
+    /// A reload has changed `continue_alone`.
+    ContinueAlone(bool),
     /// The undo file of a reloaded config. A file that was given up is created again.
     Undo(Option<UndoFile>),
 }

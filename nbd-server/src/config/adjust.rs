@@ -113,6 +113,11 @@ impl Config {
             &policy.resync_without_room,
         );
         changes.defer_to_restart("memory", &running.memory_bytes, &mut policy.memory_bytes);
+        changes.apply_now(
+            "continue_alone",
+            &self.continues_alone,
+            &file.continues_alone,
+        );
         changes.apply_now("[scrub]", &self.scrub, &file.scrub);
         changes.apply_now("[fencing]", &self.fence_peer, &file.fence_peer);
         changes.apply_now("[tls]", &self.tls, &file.tls);

@@ -336,6 +336,15 @@ pub(super) const POLICY: Section = Section {
             unset: Unset::Milliseconds(DROP_AFTER_MS_DEFAULT),
         },
         Key {
+            name: "continue_alone",
+            about: "A Primary that is the only member keeps serving while the witness is away. \
+                    The witness then cannot stop it for `promote --force`, which asks you to \
+                    confirm that it is off. It needs feature level 6, and the key on all data \
+                    nodes.",
+            values: BOOLEAN,
+            unset: Unset::Literal("false"),
+        },
+        Key {
             name: "disconnect_clients_after_ms",
             about: "A Primary disconnects its NBD clients this long after its lease has expired, \
                     so that file systems get errors instead of hanging. 0 never disconnects them.",

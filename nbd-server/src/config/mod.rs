@@ -104,6 +104,9 @@ pub struct Config {
     pub journal: Journal,
     /// The `[policy]` table: time-outs and the behaviour during faults.
     pub policy: Policy,
+    /// The key `continue_alone` of `[policy]`. This field is no interface.
+    #[doc(hidden)]
+    pub continues_alone: bool,
     /// The `[scrub]` table: periodic verification.
     pub scrub: Scrub,
     /// The `[fencing]` table: the handler that powers off a lost peer.

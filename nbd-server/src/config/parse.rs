@@ -84,6 +84,7 @@ fn config(file: &Path, text: &str) -> Result<Config> {
         volumes,
         journal: journal.value,
         policy,
+        continues_alone: continues_alone(&root)?,
         scrub,
         fence_peer,
         watchdog,
@@ -170,6 +171,14 @@ fn journal(root: &Table<'_>) -> Result<Located<Journal>> {
         },
         span,
     })
+}
+
+fn continues_alone(root: &Table<'_>) -> Result<bool> {
+    let Some(table) = root.section("policy", "a table [policy]")? else {
+        return Ok(false);
+    };
+    let example = "continue_alone = true or continue_alone = false";
+    Ok(table.opt_bool("continue_alone", example)?.unwrap_or(false))
 }
 
 fn policy(root: &Table<'_>) -> Result<Policy> {

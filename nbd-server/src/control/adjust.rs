@@ -268,6 +268,11 @@ impl Reload<'_> {
                 .data
                 .send(ToData::ServiceDeclared(config.service.is_some()));
         }
+        if config.continues_alone != self.cx.config().continues_alone {
+            self.cx
+                .data
+                .send(ToData::ContinueAlone(config.continues_alone));
+        }
         self.cx.set_config(Arc::clone(&config));
         self.trust.reload(identity);
         self.parts.follow_config(active);

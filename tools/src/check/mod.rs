@@ -143,6 +143,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         findings.insert(1, fail("run_dir", Code::Unreadable, text));
     }
     findings.extend(running::check(config, node, &findings));
+    findings.extend(patience::check_level(config, report.as_ref()));
     findings.extend(peers::check(config, node, running));
 
     let mut text: String = findings

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use nbd_server::admin::Report;
 use nbd_server::config::{Ack, Config, NodeRole, OnNoQuorum};
 
 use super::{Finding, pass, warning};
 use crate::explain::Code;
-use crate::protect::LEASE_MS;
+use crate::protect::{LEASE_MS, has_last_host, level_obstacle};
 
 /// A healthy SAN can stall for this long.
 const DISK_STALL_MS: u32 = 20_000;
@@ -20,6 +21,12 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     }
     let warn = |text| warning("policy", Code::RiskySetting, text);
     risks.into_iter().map(warn).collect()
+}
+
+/// Warns if the running resource cannot use `continue_alone`.
+pub(super) fn check_level(config: &Config, report: Option<&Report>) -> Option<Finding> {
+    let text = level_obstacle(report.filter(|_| config.continues_alone)?)?;
+    Some(warning("policy", Code::RiskySetting, text))
 }
 
 fn risks(config: &Config) -> Vec<String> {
@@ -37,6 +44,13 @@ fn risks(config: &Config) -> Vec<String> {
             &format!("lease_ms = {}", policy.lease_ms),
             "a pause of 3 s, as for a VM snapshot, can end all calls",
             &format!("set lease_ms = {LEASE_MS} under [policy]"),
+        );
+    }
+    if has_last_host(config) && !config.continues_alone {
+        name(
+            "continue_alone = false",
+            "the last host stops serving while the witness is away",
+            "install this version, set continue_alone = true under [policy]",
         );
     }
     if policy.disk_timeout_ms <= DISK_STALL_MS {
@@ -104,7 +118,9 @@ mod tests {
     #[test]
     fn each_risky_setting_is_named_in_the_layouts_that_it_harms() {
         type Change = fn(&mut Config);
-        let cases: [(&str, Option<&str>, Change); 10] = [
+        let cases: [(&str, Option<&str>, Change); 12] = [
+            ("abw", Some("continue_alone"), |c| c.continues_alone = false),
+            ("abc", None, |c| c.continues_alone = false),
             ("abw", None, |_| {}),
             ("abw", Some("lease_ms = 1000"), |c| {
                 c.policy.lease_ms = LEASE_MS_DEFAULT
@@ -132,6 +148,7 @@ mod tests {
         for (layout, named, change) in cases {
             let mut config = Site::new(layout).config;
             (config.policy.lease_ms, config.policy.disk_timeout_ms) = (LEASE_MS, 30_000);
+            config.continues_alone = true;
             change(&mut config);
             let risks = risks(&config);
             assert_eq!(risks.len(), named.iter().len(), "{named:?}: {risks:?}");

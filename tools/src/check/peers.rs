@@ -24,7 +24,7 @@ use nbd_server::admin::{Connection, Membership, PeerStatus};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
 use nbd_server::internal::admin::hello::{self, Query};
-use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::admin::{LastHost, Request, Response};
 use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 
@@ -242,17 +242,30 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
         );
         return Some((Code::NotMounted, text));
     }
-    // The lease is the one setting of `[policy]` that a status shows.
+    // A status shows only these two settings of `[policy]`.
+    let differs = |key: &str, theirs: String, ours: String| {
+        (theirs != ours).then(|| {
+            let text = format!(
+                "it runs with {key} = {theirs}, but {} here has {ours}: use the same file on every host, and run replctl adjust on each",
+                config.file.display()
+            );
+            (Code::OtherSettings, text)
+        })
+    };
     let (theirs, ours) = (status.limits.lease_ms, config.policy.lease_ms);
     // A witness learns a longer lease from the Primary's heartbeats.
     let shorter = if theirs < ours { other } else { node };
-    (theirs != ours && super::is_data_node(shorter)).then(|| {
-        let text = format!(
-            "it runs with lease_ms = {theirs}, but {} here has {ours}: use the same file on every host, and run replctl adjust on each",
-            config.file.display()
-        );
-        (Code::OtherSettings, text)
-    })
+    let lease = differs("lease_ms", theirs.to_string(), ours.to_string());
+    let theirs = LastHost::of(&status).is_some_and(|last| last.is_wanted);
+    let alone = differs(
+        "continue_alone",
+        theirs.to_string(),
+        config.continues_alone.to_string(),
+    );
+    let are_hosts = super::is_data_node(node) && super::is_data_node(other);
+    lease
+        .filter(|_| super::is_data_node(shorter))
+        .or(alone.filter(|_| are_hosts))
 }
 
 /// Returns a message if full-size packets are lost on the way to `address`.

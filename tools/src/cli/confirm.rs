@@ -29,6 +29,22 @@ pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
     )))
 }
 
+/// Confirms, before a forced promotion, that a host which needs no votes is off.
+pub(super) fn last_host_is_off(host: &str) -> Result<(), Failure> {
+    let risk = format!(
+        "two hosts would serve if {host} still runs, because with continue_alone no witness can \
+         stop it"
+    );
+    let what = format!("Switch {host} off: {risk}.\nType the name of that host to continue: ");
+    if confirmed(&what, host)? {
+        return Ok(());
+    }
+    Err(Failure::Usage(format!(
+        "not promoted: {risk}. To confirm that {host} is off, give its name as a further line on \
+         stdin"
+    )))
+}
+
 /// Confirms a decision with the resource's name. `loss` says what the decision gives up.
 pub(super) fn loss(resource: &str, loss: &str) -> Result<(), Failure> {
     let what = format!("If you continue, {loss}.\nType the name of the resource to continue: ");

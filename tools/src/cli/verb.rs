@@ -563,6 +563,8 @@ pub(super) struct PromoteArgs {
     /// Power the other hosts off first, and keep them off: they could serve different data (a split
     /// brain). A reachable witness withholds its vote from them. They can rejoin only by discarding
     /// their data with replctl invalidate. Confirm with the resource's name as one line on stdin.
+    /// With continue_alone, add a line with the name of each unreachable host, to confirm that it
+    /// is off.
     #[arg(long)]
     pub(super) force: bool,
 }

@@ -4,8 +4,8 @@
 use nbd_server::admin::client::{Client, report_of};
 use nbd_server::admin::{Connection, Membership, PeerStatus, Report};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::Request;
 use nbd_server::internal::admin::votes::Decision;
+use nbd_server::internal::admin::{LastHost, Request};
 
 use super::confirm;
 use super::requests::optional_report;
@@ -33,7 +33,13 @@ pub(super) fn promote(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
 /// Forces a promotion, and names the nodes that could still serve the old history.
 pub(super) fn force(config: &Config, node: &Node, timeout_ms: u64) -> Result<(), Failure> {
     confirm::force(&config.resource, &node.name)?;
-    let before = report_of(node);
+    let before = match report_of(node) {
+        Err(error) if config.continues_alone => return Err(error.into()),
+        other => other,
+    };
+    for host in before.iter().flat_map(|r| LastHost::unseen(config, r)) {
+        confirm::last_host_is_off(host)?;
+    }
     let request = Request::Promote {
         timeout_ms,
         force: true,

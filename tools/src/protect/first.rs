@@ -59,7 +59,7 @@ pub(super) fn plan(
         network::check(&job.service)?,
     );
     others.compare(&job.service, &survey, None)?;
-    job.use_settings(policy::settings(policy::LEASE_MS))?;
+    let warning = policy::choose(job, others, None)?;
     let is_repeated = matches!(job.record.step, Step::Copying | Step::Starting);
     if !is_repeated {
         job.record.adds_section = !has_section;
@@ -88,7 +88,10 @@ pub(super) fn plan(
             survey.files,
             job.additions()
         ),
-        warnings: checks::warnings(job, &survey),
+        warnings: checks::warnings(job, &survey)
+            .into_iter()
+            .chain(warning)
+            .collect(),
         effect: format!("the service restarts on {me}, which ends its calls"),
         step: if is_repeated {
             job.record.step

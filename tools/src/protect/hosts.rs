@@ -7,7 +7,7 @@ use nbd_server::admin::Role;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::service::{ServiceReport, ServiceRequest};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::admin::{LastHost, Request, Response};
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::protection::{self, Account, Inventory, Kind, Query, Step};
 use nbd_server::shell::quoted;
@@ -26,6 +26,7 @@ pub(super) struct Host<'a> {
     pub(super) section: String,
     pub(super) step: Step,
     pub(super) lease_ms: u32,
+    pub(super) last_host: Option<LastHost>,
 }
 
 /// The other data hosts.
@@ -72,6 +73,7 @@ impl<'a> Others<'a> {
                 section: inventory.section,
                 step: inventory.step,
                 lease_ms: status.limits.lease_ms,
+                last_host: LastHost::of(&status),
             }),
             _ => Err(Failure::UnexpectedAnswer),
         }

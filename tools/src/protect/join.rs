@@ -77,7 +77,8 @@ pub(super) fn plan(
         say(&outcome);
         return Ok(None);
     }
-    job.use_settings(policy::settings(model.lease_ms))?;
+    let mut warnings = dropped_directories(job);
+    warnings.extend(policy::choose(job, others, Some(model))?);
     let summary = format!(
         "{} has protected this service. The files of {me} stay, but are not used.\n\n{}",
         other.name,
@@ -122,7 +123,7 @@ pub(super) fn plan(
     });
     Ok(Some(Plan {
         summary,
-        warnings: dropped_directories(job),
+        warnings,
         effect: format!("{me} stops its own units, and stands by for that service"),
         step: Step::Joining,
         actions,

@@ -35,7 +35,7 @@ use crate::{Failure, signals};
 pub(crate) use args::ProtectArgs;
 use hosts::Others;
 use job::{Job, Plan, say};
-pub(crate) use policy::LEASE_MS;
+pub(crate) use policy::{LEASE_MS, has_last_host, level_obstacle};
 
 /// Runs `replctl protect`. `confirm` asks the operator to accept an effect.
 pub(crate) fn run(

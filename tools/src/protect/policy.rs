@@ -3,18 +3,88 @@
 //! TOML has several ways to write a table. An edit tries each of them, and takes the first result
 //! that parses to the intended config. All other text stays as it is.
 
+use nbd_server::admin::client::report_of;
+use nbd_server::admin::{Connection, Report};
+use nbd_server::config::{Config, NodeRole};
+use nbd_server::internal::admin::LastHost;
+use replicator::internal::EXEMPTION_LEVEL;
 use toml::{Table, Value};
 
+use super::hosts::{Host, Others};
+use super::job::Job;
 use crate::Failure;
 
 /// A service survives a pause of 3 s with this lease, and is back within 8 s of a power cut.
 pub(crate) const LEASE_MS: u32 = 4500;
 
 const TABLE: &str = "policy";
+const CONTINUE_ALONE: &str = "continue_alone";
 
-/// Returns the keys of `[policy]` that `protect` cares for, with these values.
-pub(super) fn settings(lease_ms: u32) -> Table {
-    Table::from_iter([("lease_ms".to_owned(), lease_ms.into())])
+/// Whether the layout can leave the lease of a single host resting on a witness.
+pub(crate) fn has_last_host(config: &Config) -> bool {
+    let hosts = config
+        .nodes
+        .iter()
+        .filter(|n| n.role == NodeRole::Data)
+        .count();
+    hosts <= 2 && hosts < config.nodes.len()
+}
+
+/// Chooses the settings of a run: those of `model`, or else the patient ones. Returns a warning if
+/// an older version is in the way.
+pub(super) fn choose(
+    job: &mut Job<'_>,
+    others: &Others<'_>,
+    model: Option<&Host<'_>>,
+) -> Result<Option<String>, Failure> {
+    let lease_ms = model.map_or(LEASE_MS, |host| host.lease_ms);
+    let mut settings = Table::from_iter([("lease_ms".to_owned(), lease_ms.into())]);
+    let is_wanted = match model {
+        Some(host) => host.last_host.is_some_and(|last| last.is_wanted),
+        None => has_last_host(job.config),
+    };
+    let own = report_of(job.node)?;
+    // An older `repld` refuses a file with the key, and operators copy the file between hosts.
+    let hosts = others.hosts.iter().map(|host| (host.node, host.last_host));
+    let older = hosts
+        .chain([(job.node, LastHost::of(&own))])
+        .find(|(_, last)| last.is_none());
+    let warning = match older {
+        _ if !is_wanted => None,
+        Some((node, _)) => Some(format!(
+            "{} runs an older repld, so the last host will need the witness. After the update, \
+             `{}` names the setting for that.",
+            node.name,
+            job.command("check")
+        )),
+        None => {
+            settings.insert(CONTINUE_ALONE.to_owned(), true.into());
+            level_obstacle(&own).map(|text| text + ".")
+        }
+    };
+    job.use_settings(settings)?;
+    Ok(warning)
+}
+
+/// Returns the remedy if the resource's feature level is too low for `continue_alone`.
+pub(crate) fn level_obstacle(report: &Report) -> Option<String> {
+    // The first promotion chooses the level that all nodes support.
+    let level = match report.epoch {
+        0 => {
+            let peers = report
+                .peers
+                .iter()
+                .filter(|p| p.connection == Connection::Connected);
+            peers.filter_map(|peer| peer.feature_level).min()
+        }
+        _ => report.feature_level,
+    };
+    (level? < EXEMPTION_LEVEL).then(|| {
+        format!(
+            "{CONTINUE_ALONE} has no effect below feature level {EXEMPTION_LEVEL}: update all \
+             nodes, also the witness, and run replctl upgrade on the Primary"
+        )
+    })
 }
 
 /// Parses a config into `[policy]` and all other keys.

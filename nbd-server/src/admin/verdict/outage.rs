@@ -260,5 +260,5 @@ fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
         silenced.unwrap_or_default(),
     );
     let loss = format!("the acknowledged writes that have not reached {host}{holders}{calls}");
-    Some(repairs::force(config, host, &condition).losing(loss))
+    Some(repairs::force(config, survivor, &condition).losing(loss))
 }

@@ -5,6 +5,7 @@ use replicator::meta::config::majority;
 use super::fitness::{flaws, grave_findings};
 use super::older;
 use super::survey::{Survey, is_connected, peer};
+use crate::admin::last_host::LastHost;
 use crate::admin::{
     Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, UnlistedNode,
 };
@@ -233,6 +234,25 @@ impl<'a> Quorum<'a> {
         let (votes, copies) = self.count(which);
         let has_disk = !self.own_disk_hangs;
         self.commits(votes + 1, copies + usize::from(has_disk), has_disk)
+            || has_disk && self.last_host().is_exempt
+    }
+
+    fn last_host(&self) -> LastHost {
+        let report = self.survey.report(self.primary);
+        report.and_then(LastHost::of).unwrap_or_default()
+    }
+
+    /// Whether a node that stops cleanly can commit its own drop, after which the Primary needs no
+    /// votes (M7, L3). That does not hold for a failure, or for a restart in place.
+    pub(super) fn can_release(&self, name: &str) -> bool {
+        self.last_host().is_available
+            && self.survey.config.policy.drop_after_ms > 0
+            && !self.own_disk_hangs
+            && (self.members() == 2 && self.voters() > 2)
+            && self
+                .standing(name)
+                .is_some_and(|n| n.is_member && n.has_copy)
+            && self.can_commit_with(|_| true)
     }
 
     /// Whether the selected nodes can promote one of them without the Primary (T2), and commit.

@@ -103,7 +103,11 @@ fn with_primary(survey: &Survey<'_>, quorum: &Quorum<'_>, node: &str) -> Stoppin
         return unused(node);
     } else {
         let effect = format!("I/O on {primary} stops without {node}");
-        (!quorum.needs(node), effect, quorum.faults())
+        (
+            !quorum.needs(node) || quorum.can_release(node),
+            effect,
+            quorum.faults(),
+        )
     };
     match (continues, list(&reasons).as_str()) {
         (true, "") => Stopping::Safe(format!("the other nodes continue without {node}")),

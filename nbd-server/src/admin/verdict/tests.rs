@@ -1,6 +1,7 @@
 //! The verdict's predictions for each typical state of a cluster.
 
 mod advice;
+mod last_host;
 mod placement;
 pub(crate) mod scene;
 mod silent_primary;

@@ -124,6 +124,9 @@ impl<C: Core> Server<C> {
                 });
             }
             ToData::ServiceRunFile(path) => self.service_run_file = Some(path),
+            ToData::ContinueAlone(is_wanted) => {
+                self.engine.deliver(CoreEvent::ContinueAlone(is_wanted));
+            }
             ToData::Undo(file) => self.adjust_undo(file),
             ToData::EndReservation => {
                 self.engine.deliver(CoreEvent::ReleaseReservation);

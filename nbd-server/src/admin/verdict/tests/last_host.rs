@@ -1,0 +1,50 @@
+//! The predictions for a Primary with `continue_alone`.
+
+use super::*;
+use crate::admin::last_host::LastHost;
+
+fn pair(is_exempt: bool) -> Scene {
+    let mut scene = Scene::new("abw");
+    scene.config.continues_alone = true;
+    scene.diagnosis("a").last_host = Some(LastHost {
+        is_wanted: true,
+        is_available: true,
+        is_exempt,
+    });
+    scene
+}
+
+fn may_stop(scene: &Scene, node: &str) -> bool {
+    scene.verdict().stop_of(node).is_allowed()
+}
+
+#[test]
+fn without_the_witness_the_standby_may_stop_but_not_fail() {
+    let mut scene = pair(false);
+    scene.kill("w");
+    let text = "a serves; if another node fails now, I/O stops: w is down";
+    scene.is(Health::Degraded, 0, text);
+    assert!(may_stop(&scene, "b") && !may_stop(&scene, "a"));
+    scene.config.policy.drop_after_ms = 0;
+    assert!(!may_stop(&scene, "b"));
+}
+
+#[test]
+fn the_only_member_needs_no_witness() {
+    let mut scene = pair(true);
+    scene.resync("b", Membership::Dropped);
+    scene.kill("b");
+    let text = "a serves; no other node can take over now: b is down";
+    scene.is(Health::Degraded, 1, text);
+    assert!(may_stop(&scene, "w") && !may_stop(&scene, "a"));
+}
+
+#[test]
+fn the_advice_to_force_confirms_that_the_other_host_is_off() {
+    let mut scene = pair(false);
+    scene.kill("a");
+    scene.kill("w");
+    scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+    let force = r"!b# printf '%s\n' pbx a | replctl promote --force".to_owned();
+    assert!(scene.commands().contains(&force), "{:?}", scene.commands());
+}
