@@ -135,3 +135,7 @@ pub mod sandbox {
 pub mod service_run {
     pub use crate::node::service_run::*;
 }
+
+pub mod version {
+    pub use crate::node::version::*;
+}

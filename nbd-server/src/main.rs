@@ -60,6 +60,7 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
+    nbd_server::internal::version::set_commit(option_env!("REPLICATOR_COMMIT"));
     // This must precede the first thread, so that all threads inherit the flag. It needs a
     // capability; a failure is logged below.
     let io_flusher = flusher::become_io_flusher();
@@ -77,7 +78,10 @@ fn main() -> ExitCode {
             eprintln!("repld: {}; see repld --help", usage_text(&error));
             return ExitCode::from(2);
         }
-        Err(help) => help.exit(),
+        Err(help) => {
+            nbd_server::internal::version::print_help(&help);
+            return ExitCode::SUCCESS;
+        }
     };
     if is_standby {
         return exit_code(stand_by(&args));

@@ -18,3 +18,4 @@ pub mod sandbox;
 pub(crate) mod service_run;
 pub mod stores;
 mod undo_place;
+pub(crate) mod version;

@@ -79,7 +79,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             return failure.exit_code().into();
         }
         Err(help) => {
-            return match print(&fold(&help.render().to_string())) {
+            let printed = print(&fold(&help.render().to_string()));
+            nbd_server::internal::version::complete_version(&help);
+            return match printed {
                 Ok(_) => ExitCode::Done.into(),
                 Err(failure) => failure.exit_code().into(),
             };

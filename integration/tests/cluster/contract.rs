@@ -322,3 +322,26 @@ fn every_developers_command_is_there() {
     }
     assert_rows_exist("cargo ", &present, &all);
 }
+
+#[test]
+fn the_version_is_one_line_on_stdout_and_the_build_follows_on_stderr() {
+    for name in ["repld", "replctl", "repl-fence", "repl-witness"] {
+        let program = integration::programs().repld.with_file_name(name);
+        let output = std::process::Command::new(program)
+            .arg("--version")
+            .output();
+        let output = output.expect("it runs");
+        assert!(output.status.success());
+        let line = format!("{name} {}\n", env!("CARGO_PKG_VERSION"));
+        assert_eq!(String::from_utf8_lossy(&output.stdout), line);
+        let build = String::from_utf8_lossy(&output.stderr);
+        let level = format!(
+            ", feature level {}\n",
+            replicator::wire::hello::FEATURE_LEVEL
+        );
+        assert!(
+            build.starts_with("commit ") && build.ends_with(&level),
+            "{build}"
+        );
+    }
+}

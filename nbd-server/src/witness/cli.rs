@@ -144,7 +144,10 @@ pub fn main() -> ExitCode {
             eprintln!("{PROGRAM}: {}; see {PROGRAM} --help", usage_text(&error));
             return ExitCode::from(2);
         }
-        Err(help) => help.exit(),
+        Err(help) => {
+            crate::node::version::print_help(&help);
+            return ExitCode::SUCCESS;
+        }
     };
     match run(&cli.dir, cli.verb) {
         Ok(text) => {

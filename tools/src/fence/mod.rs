@@ -143,7 +143,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             return USAGE;
         }
         Err(help) => {
-            return match print(&fold(&help.render().to_string())) {
+            let printed = print(&fold(&help.render().to_string()));
+            nbd_server::internal::version::complete_version(&help);
+            return match printed {
                 Ok(_) => VERIFIED,
                 Err(_) => NOT_VERIFIED,
             };
