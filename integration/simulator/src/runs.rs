@@ -4,7 +4,7 @@ use replicator::internal::undo::UndoTimes;
 use replicator::io::AdminCommand;
 use replicator::{AckPolicy, OnNoQuorum, WithoutRoom};
 
-use crate::faults::{choose_victims, garble_frames, inject};
+use crate::faults::{choose_victims, garble_frames, inject, leave_primary_alone};
 use crate::model::undo::UndoConfig;
 use crate::rng::Rng;
 use crate::world::{Cluster, MS, Options, SECOND, Tally, US};
@@ -100,11 +100,8 @@ pub(crate) fn has_last_host(seed: u64) -> bool {
 
 /// Returns whether a node in the run of a seed has an undo file.
 pub(crate) fn has_undo(seed: u64) -> bool {
-    let nodes = match has_last_host(seed) {
-        true => 2,
-        false => options(&mut Rng::stream(seed, "life")).nodes,
-    };
-    undo_files(seed, nodes).iter().any(Option::is_some)
+    let nodes = options(&mut Rng::stream(seed, "life")).nodes;
+    !has_last_host(seed) && undo_files(seed, nodes).iter().any(Option::is_some)
 }
 
 /// Runs a seed with only the first `variations` variations, so that a seed from `regressions.txt`
@@ -114,7 +111,8 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     let mut options = options(&mut rng);
     if variations >= 9 && has_last_host(seed) {
         options.continues_alone = true;
-        (options.nodes, options.witnesses) = (2, options.witnesses.max(1));
+        (options.nodes, options.witnesses) = (2, 1);
+        options.drop_after_ms = options.drop_after_ms.max(300);
     }
     if Rng::stream(seed, "without room").chance(60) {
         options.without_room = WithoutRoom::InPlace;
@@ -133,7 +131,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     options.owners = variations >= 5 && has_owners(seed);
     let mut owners = Rng::stream(seed, "life of owners");
     options.early |= options.owners && owners.chance(15);
-    if variations >= 8 {
+    if variations >= 8 && !options.continues_alone {
         options.undo = undo_files(seed, options.nodes);
     }
     let mut c = Cluster::new(seed, options);
@@ -167,11 +165,13 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     }
     c.start_clients(clients, depth, pause);
     c.run_for(200 * MS);
-    let first = rng.index(c.nodes.len());
+    let first = rng.index(c.nodes.len() - usize::from(c.options.continues_alone));
     let deadline = c.deadline(first, 5 * SECOND);
     c.admin(first, AdminCommand::Promote { deadline });
     if rng.chance(80) {
         c.run_for(SECOND);
+        // Among other faults, a Primary rarely outlasts its votes.
+        leave_primary_alone(&mut c, &mut rng);
     }
     // Many short runs find more than a few long ones, but some bugs need time.
     let long = rng.chance(30);

@@ -10,8 +10,9 @@ fn hosts(c: &Cluster) -> Option<(usize, usize)> {
     Some((primary, (primary + 1) % c.options.nodes))
 }
 
-/// Cuts the witnesses off, and stops the standby cleanly. It returns within a few leases.
-pub(super) fn leave_primary_alone(c: &mut Cluster, rng: &mut Rng) -> bool {
+/// Cuts the witnesses off, and stops the standby cleanly. It returns within a few leases after the
+/// support of the voters has ended.
+pub(crate) fn leave_primary_alone(c: &mut Cluster, rng: &mut Rng) -> bool {
     let Some((_, standby)) = hosts(c).filter(|(_, standby)| c.up(*standby)) else {
         return false;
     };
@@ -22,7 +23,10 @@ pub(super) fn leave_primary_alone(c: &mut Cluster, rng: &mut Rng) -> bool {
     c.run_until(lease / 2, |c| c.admin_results.contains_key(&id));
     if c.up(standby) {
         c.crash(standby, rng.chance(50));
-        restart_later(c, rng, standby, 3 * lease);
+        c.run_for(lease);
+        if !c.up(standby) {
+            restart_later(c, rng, standby, 3 * lease);
+        }
     }
     true
 }

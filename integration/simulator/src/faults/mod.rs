@@ -19,6 +19,7 @@ mod undo;
 mod volumes;
 mod witnesses;
 
+pub(crate) use last_host::leave_primary_alone;
 pub(crate) use network::garble_frames;
 pub(crate) use schedule::inject;
 pub(crate) use table::FAULTS;

@@ -191,7 +191,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("change of the undo file", 15, 15, change_undo).since(8),
     fault("undo resumes", 100, 4, resume_undo).since(8),
     // The last host.
-    fault("Primary left alone", 90, 5, leave_primary_alone).since(9),
+    fault("Primary left alone", 60, 15, leave_primary_alone).since(9),
     fault("contested change", 50, 12, contest_change).since(9),
     fault("change of continue_alone", 20, 10, change_setting).since(9),
 ];

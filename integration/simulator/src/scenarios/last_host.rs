@@ -250,6 +250,7 @@ fn the_exemption_needs_the_feature_level_and_the_setting_on_both_hosts() {
         assert_loses_lease(&mut c, LEASE);
         c.heal();
         c.restart(B);
+        c.post(B, NodeEvent::ContinueAlone(lacking != B));
         c.run_for(5 * SECOND);
         lose_witness_and_stop_standby(&mut c);
         assert!(is_member(&c));
