@@ -7,6 +7,7 @@ use super::quorum::reaches_majority_with;
 use super::survey::{Service, Survey, ailment, is_connected};
 use super::words::{after, are};
 use super::{Cause, Urgency, older};
+use crate::admin::last_host::LastHost;
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
 
 fn has_disks(report: &Report, is_good: impl Fn(DiskState) -> bool) -> bool {
@@ -83,6 +84,17 @@ pub(super) fn heirs<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report>
 /// Returns the node with the longest log, and of several the first.
 fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
     reports.min_by_key(|report| std::cmp::Reverse((report.epoch, report.seq.durable)))
+}
+
+/// Returns an unreachable host that needs no votes, because the reachable ones are dropped (L3).
+pub(super) fn unseen_last_host<'a>(survey: &Survey<'a>) -> Option<&'a str> {
+    let mut hosts = survey.reports().filter(|r| r.role != Role::Witness);
+    let unseen = LastHost::unseen(survey.config, hosts.clone().next()?);
+    let are_dropped =
+        hosts.all(|r| matches!(r.membership, Some(Membership::Dropped | Membership::Out)));
+    unseen
+        .into_iter()
+        .find(|name| are_dropped && survey.is_away(name))
 }
 
 /// Returns the reason why nobody serves, in a few words.

@@ -47,6 +47,10 @@ pub(super) fn summary(
                 format!("{held}{stopped}; {}", outlook(quorum)),
             )
         }
+        (Service::Absent, _) if let Some(host) = outage::unseen_last_host(survey) => (
+            "no reachable node serves".to_owned(),
+            format!(": {host} may serve alone, if it is only cut off; run replctl status there"),
+        ),
         _ => (
             "nobody serves".to_owned(),
             format!(": {}", outage::why(survey, service, causes)),

@@ -48,3 +48,12 @@ fn the_advice_to_force_confirms_that_the_other_host_is_off() {
     let force = r"!b# printf '%s\n' pbx a | replctl promote --force".to_owned();
     assert!(scene.commands().contains(&force), "{:?}", scene.commands());
 }
+
+#[test]
+fn a_dropped_standby_does_not_claim_that_nobody_serves() {
+    let mut scene = pair(true);
+    scene.resync("b", Membership::Dropped);
+    scene.kill("a");
+    let summary = scene.verdict().summary;
+    assert!(summary.contains("a may serve alone"), "{summary}");
+}
