@@ -174,23 +174,23 @@ bugs! {
         ForceSkipsLease,
         /// A witness keeps voting in the old history after it has met the forced node (D6).
         WithheldVoteGiven,
-        /// The exemption begins when the drop of the other member is appended (L3).
+        /// The exemption begins when the drop of the other member is appended (A1).
         ExemptBeforeCommit,
-        /// The exemption lasts until an addition is committed (L4).
+        /// The exemption lasts until an addition is committed (A2).
         ExemptDuringAddition,
-        /// An addition is appended before the voters support the own lease (L5).
+        /// An addition is appended before the voters support the own lease (A3).
         AdditionWithinOwnLease,
-        /// The only member needs no votes for a new term either (L4).
+        /// The only member needs no votes for a new term either (A2).
         ExemptAfterRestart,
-        /// The exemption continues although a voter has another history (L4).
+        /// The exemption continues although a voter has another history (A2).
         ExemptDespiteFork,
-        /// The exemption continues although a witness withholds its vote (L4).
+        /// The exemption continues although a witness withholds its vote (A2).
         ExemptDespiteWithheld,
-        /// The exemption continues although the Primary is fenced (L4).
+        /// The exemption continues although the Primary is fenced (A2).
         ExemptDespiteFence,
-        /// The exemption continues although a voter has promised a higher epoch (L4).
+        /// The exemption continues although a voter has promised a higher epoch (A2).
         ExemptDespitePromise,
-        /// The exemption returns as soon as the cause of its end is out of reach (L4).
+        /// The exemption returns as soon as the cause of its end is out of reach (A2).
         ExemptAgainWithoutVotes,
         /// Two sessions of a witness count as two copies, although it has only restarted (X1).
         RestartTakenForCopy,

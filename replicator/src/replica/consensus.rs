@@ -1,5 +1,5 @@
-//! Decides who is Primary and who counts: rules T1 to T7, L2 to L5, M1 to M7, F0 to F3, D2 to D6,
-//! and X1 to X3.
+//! Decides who is Primary and who counts: rules T1 to T7, L2, A1 to A3, M1 to M7, F0 to F3,
+//! D2 to D6, and X1 to X3.
 
 pub(super) mod ballots;
 pub(super) mod confirmation;

@@ -1,5 +1,5 @@
-//! Decides from the log and the views when a Primary may have a lease without votes (L3, L4), and
-//! checks that each such lease stays true (L5).
+//! Decides from the log and the views when a Primary may have a lease without votes (A1, A2), and
+//! checks that each such lease stays true (A3).
 
 use replicator::internal::EXEMPTION_LEVEL;
 use replicator::types::{Epoch, Time};
@@ -76,7 +76,7 @@ impl Exemption {
         let has_ended = ended_terms.iter().any(|&(n, e)| n == former && e >= epoch);
         assert!(
             now >= until || has_ended || log.ended_cleanly(epoch.0),
-            "L5: another node serves {} ns before the own lease of node {former} is over",
+            "A3: another node serves {} ns before the own lease of node {former} is over",
             until - now
         );
     }

@@ -1,4 +1,4 @@
-//! The only member continues without votes (L3), until one of the endings of L4.
+//! The only member continues without votes (A1), until one of the endings of A2.
 
 use replicator::internal::EXEMPTION_LEVEL;
 use replicator::view::Membership;
