@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use nbd_server::admin::service::{self, ServiceReport, ServiceView};
-use nbd_server::admin::{
-    Connection, DiskState, Health, Membership, PeerStatus, Replication, Role, Status, Suspended,
-};
+use nbd_server::admin::{Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::placement;
+use nbd_server::internal::admin::{fitness, placement};
 use supervisor::{
     EarlyPhase, Move, NodeView, Orders, Peer, PeerReport, Phase, Reach, Reservation, Switch,
     WriteLease,
@@ -49,7 +47,7 @@ pub(super) fn node(config: &Config, answer: &Answer, reports: &Reports) -> NodeV
         is_electable: is_electable(status)
             && (is_up_to_date(status) || status.votes.superseded_by.is_none()),
         is_up_to_date: is_up_to_date(status),
-        is_ready: is_ready(status),
+        is_ready: fitness::is_ready(status),
         io_waits: status.suspended != Suspended::No,
         durable_seq: status.seq.durable,
         early: early.map(|early| EarlyPhase {
@@ -96,27 +94,14 @@ fn is_up_to_date(status: &Status) -> bool {
             .all(|volume| volume.disk_state == DiskState::UpToDate)
 }
 
-/// Whether a node could take over, judged only by states that the loss of the Primary leaves alone.
-/// Otherwise all nodes would briefly pass each other over, and request promotion together.
-fn is_ready(status: &Status) -> bool {
-    status.quorum == Some(true) && status.health != Health::Down && has_usable_disks(status)
-}
-
 fn peer(status: &Status, peer: &PeerStatus, report: Option<&(Moment, ServiceReport)>) -> Peer {
-    let is_connected = peer.connection == Connection::Connected;
-    let is_eligible =
-        is_connected && peer.fenced == Some(false) && peer.membership == Some(Membership::Member);
-    let ready_in_epoch = report
-        .and_then(|(_, report)| report.fitness.ready_in_epoch)
-        .filter(|_| is_eligible);
+    let reported = report.map(|(_, report)| report.fitness).unwrap_or_default();
     Peer {
         name: peer.name.clone(),
-        is_connected,
-        is_eligible,
-        is_candidate: ready_in_epoch.is_some(),
-        is_heir: ready_in_epoch == Some(status.epoch)
-            && peer.disk_state == DiskState::UpToDate
-            && peer.replication == Replication::Established,
+        is_connected: peer.connection == Connection::Connected,
+        is_eligible: fitness::is_eligible(peer),
+        is_candidate: fitness::is_candidate(peer, reported),
+        is_heir: fitness::is_heir(status, peer, reported),
         durable_seq: peer.durable_seq,
         report: report.map(|(at, report)| PeerReport {
             at: *at,
