@@ -28,7 +28,7 @@ pub enum Event<'a, B> {
     ServiceSetUp(bool),
     /// The effect of unanswered disk operations has changed.
     DiskStall(Stall),
-    /// The setting that lets the only member continue without votes (A1). It is off at the start.
+    /// The setting that lets the only member continue without votes (O1). It is off at the start.
     ContinueAlone(bool),
     /// A request of a writer, under the same conditions as [`Input::Client`]. It is ignored unless
     /// [`Replica::accepts`](crate::Replica::accepts) it.

@@ -174,23 +174,23 @@ bugs! {
         ForceSkipsLease,
         /// A witness keeps voting in the old history after it has met the forced node (D6).
         WithheldVoteGiven,
-        /// The exemption begins when the drop of the other member is appended (A1).
+        /// The exemption begins when the drop of the other member is appended (O1).
         ExemptBeforeCommit,
-        /// The exemption lasts until an addition is committed (A2).
+        /// The exemption lasts until an addition is committed (O2).
         ExemptDuringAddition,
-        /// An addition is appended before the voters support the own lease (A3).
+        /// An addition is appended before the voters support the own lease (O3).
         AdditionWithinOwnLease,
-        /// The only member needs no votes for a new term either (A2).
+        /// The only member needs no votes for a new term either (O2).
         ExemptAfterRestart,
-        /// The exemption continues although a voter has another history (A2).
+        /// The exemption continues although a voter has another history (O2).
         ExemptDespiteFork,
-        /// The exemption continues although a witness withholds its vote (A2).
+        /// The exemption continues although a witness withholds its vote (O2).
         ExemptDespiteWithheld,
-        /// The exemption continues although the Primary is fenced (A2).
+        /// The exemption continues although the Primary is fenced (O2).
         ExemptDespiteFence,
-        /// The exemption continues although a voter has promised a higher epoch (A2).
+        /// The exemption continues although a voter has promised a higher epoch (O2).
         ExemptDespitePromise,
-        /// The exemption returns as soon as the cause of its end is out of reach (A2).
+        /// The exemption returns as soon as the cause of its end is out of reach (O2).
         ExemptAgainWithoutVotes,
         /// Two sessions of a witness count as two copies, although it has only restarted (X1).
         RestartTakenForCopy,

@@ -1,4 +1,4 @@
-//! The exemption of the only member (protocol A1), as a report shows it. Nothing here is an
+//! The exemption of the only member (protocol O1), as a report shows it. Nothing here is an
 //! interface of this crate.
 
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Decides who is Primary and who counts: rules T1 to T7, L2, A1 to A3, M1 to M7, F0 to F3,
+//! Decides who is Primary and who counts: rules T1 to T7, L2, O1 to O3, M1 to M7, F0 to F3,
 //! D2 to D6, and X1 to X3.
 
 pub(super) mod ballots;

@@ -30,7 +30,7 @@ pub struct WitnessAhead {
     pub remembered: RecordId,
 }
 
-/// Whether this node needs votes as the only member (A1).
+/// Whether this node needs votes as the only member (O1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LastHost {
     /// The node has the setting `continue_alone`.

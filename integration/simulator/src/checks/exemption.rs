@@ -1,5 +1,5 @@
-//! Decides from the log and the views when a Primary may have a lease without votes (A1, A2), and
-//! checks that each such lease stays true (A3).
+//! Decides from the log and the views when a Primary may have a lease without votes (O1, O2), and
+//! checks that each such lease stays true (O3).
 
 use replicator::internal::EXEMPTION_LEVEL;
 use replicator::types::{Epoch, Time};
@@ -76,7 +76,7 @@ impl Exemption {
         let has_ended = ended_terms.iter().any(|&(n, e)| n == former && e >= epoch);
         assert!(
             now >= until || has_ended || log.ended_cleanly(epoch.0),
-            "A3: another node serves {} ns before the own lease of node {former} is over",
+            "O3: another node serves {} ns before the own lease of node {former} is over",
             until - now
         );
     }

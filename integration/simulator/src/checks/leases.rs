@@ -230,7 +230,7 @@ impl Leases {
         exemption.on_turn(node, view, supported_until, now, log);
     }
 
-    /// Checks that no other node has an own lease when `primary` begins to serve (A3).
+    /// Checks that no other node has an own lease when `primary` begins to serve (O3).
     pub(crate) fn check_new_primary(
         &self,
         primary: usize,
@@ -248,7 +248,7 @@ impl Leases {
         }
     }
 
-    /// Returns the end of a node's lease, on its own clock (L1, A1).
+    /// Returns the end of a node's lease, on its own clock (L1, O1).
     pub(crate) fn lease_end(&self, node: &Node, log: &LogChecker) -> Time {
         let own = self.nodes[node.index].exemption.allowed_until;
         self.supported_until(node, log).max(own)

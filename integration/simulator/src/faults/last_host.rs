@@ -1,4 +1,4 @@
-//! Faults that begin and end the exemption of the only member (A1 to A3).
+//! Faults that begin and end the exemption of the only member (O1 to O3).
 
 use super::targets::*;
 use crate::rng::Rng;

@@ -1,4 +1,4 @@
-//! The only member continues without votes (A1), until one of the endings of A2.
+//! The only member continues without votes (O1), until one of the endings of O2.
 
 use replicator::internal::EXEMPTION_LEVEL;
 use replicator::view::Membership;

@@ -86,7 +86,7 @@ fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
     reports.min_by_key(|report| std::cmp::Reverse((report.epoch, report.seq.durable)))
 }
 
-/// Returns an unreachable host that needs no votes, because the reachable ones are dropped (A1).
+/// Returns an unreachable host that needs no votes, because the reachable ones are dropped (O1).
 pub(super) fn unseen_last_host<'a>(survey: &Survey<'a>) -> Option<&'a str> {
     let mut hosts = survey.reports().filter(|r| r.role != Role::Witness);
     let unseen = LastHost::unseen(survey.config, hosts.clone().next()?);

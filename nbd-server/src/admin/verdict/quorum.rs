@@ -243,7 +243,7 @@ impl<'a> Quorum<'a> {
     }
 
     /// Whether a node that stops cleanly can commit its own drop, after which the Primary needs no
-    /// votes (M7, A1). That does not hold for a failure, or for a restart in place.
+    /// votes (M7, O1). That does not hold for a failure, or for a restart in place.
     pub(super) fn can_release(&self, name: &str) -> bool {
         self.last_host().is_available
             && self.survey.config.policy.drop_after_ms > 0

@@ -1,4 +1,4 @@
-//! The lease that the only member gives itself (A1 to A3).
+//! The lease that the only member gives itself (O1 to O3).
 //!
 //! T2 lets no other node be promoted without that member, so its term needs no answers to its
 //! heartbeats. The lease still has an end, because the host relies on it after the exemption.
@@ -189,7 +189,7 @@ impl Exemption {
     }
 
     /// Asks whether a membership record may be appended. The voters must first have taken over the
-    /// own lease, because a new member could be promoted (A3).
+    /// own lease, because a new member could be promoted (O3).
     pub(crate) fn request_change(&mut self, now: Time, supported_until: Time) -> bool {
         self.has_waiting_change =
             self.until > now.max(supported_until) && !planted!(AdditionWithinOwnLease);

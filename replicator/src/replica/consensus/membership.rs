@@ -35,9 +35,9 @@ pub(crate) struct Context<'a, M: Memory> {
     pub(crate) confirmation: &'a Confirmation,
     pub(crate) role: RoleView,
     pub(crate) conditions: Conditions,
-    /// Whether a majority of the voters supports the lease. The own lease of A1 does not count.
+    /// Whether a majority of the voters supports the lease. The own lease of O1 does not count.
     pub(crate) has_lease: bool,
-    /// Whether this node would need no votes as the only member (A1).
+    /// Whether this node would need no votes as the only member (O1).
     pub(crate) may_continue_alone: bool,
 }
 

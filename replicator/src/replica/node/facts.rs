@@ -60,7 +60,7 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Until when this node may answer clients as Primary (L1, A1).
+    /// Until when this node may answer clients as Primary (L1, O1).
     pub(super) fn lease_expiry(&self) -> Time {
         self.voters_lease_expiry().max(self.exemption.expiry())
     }

@@ -156,7 +156,7 @@ impl<M: Memory> Replica<M> {
         }
     }
 
-    /// Lets the only member renew its own lease with the newest heartbeat (A1).
+    /// Lets the only member renew its own lease with the newest heartbeat (O1).
     pub(super) fn advance_exemption(&mut self) {
         let Some(leader) = self.role.leader().filter(|_| !self.exemption.is_idle()) else {
             return;

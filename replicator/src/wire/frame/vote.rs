@@ -9,7 +9,7 @@ use crate::types::*;
 
 /// The first feature level that has these messages.
 pub(crate) const VOTE_NOTES_LEVEL: u16 = 4;
-/// The first feature level at which the only member can continue without votes (A1).
+/// The first feature level at which the only member can continue without votes (O1).
 pub const EXEMPTION_LEVEL: u16 = 6;
 
 /// A random number that a witness draws when it starts, and again at each new connection. So two
@@ -56,7 +56,7 @@ pub enum VoteNote {
     Sighting(WitnessTag, Presence),
     /// Between data nodes: the sender no longer counts this witness.
     Distrust(Distrust),
-    /// Between data nodes of feature level 6: the sender's `continue_alone` (A1).
+    /// Between data nodes of feature level 6: the sender's `continue_alone` (O1).
     ContinueAlone(bool),
 }
 

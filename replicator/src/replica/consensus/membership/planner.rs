@@ -191,7 +191,7 @@ impl<'a, M: Memory> Planner<'a, M> {
         self.peer_for(node).is_some_and(Peer::is_stopping)
     }
 
-    /// Whether the voters that stay are a majority, and support the lease, or are not needed (A1).
+    /// Whether the voters that stay are a majority, and support the lease, or are not needed (O1).
     /// Otherwise dropping a stopping node gains nothing, and keeps it from being promoted later.
     fn keeps_lease_after_stops(&self, config: &ClusterConfig) -> bool {
         if self.may_continue_alone && config.members() == 2 {
