@@ -7,11 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::service_run;
 use serde::{Deserialize, Serialize};
 
 use crate::failover::say;
-
-const FILE: &str = "service-run.json";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -47,11 +46,11 @@ impl Record {
     }
 
     pub(super) fn load(run_dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(run_dir.join(FILE)).ok()?).ok()
+        serde_json::from_slice(&fs::read(service_run::path(run_dir)).ok()?).ok()
     }
 
     pub(super) fn save(&self, run_dir: &Path) -> Result<(), String> {
-        let file = run_dir.join(FILE);
+        let file = service_run::path(run_dir);
         let draft = file.with_extension("new");
         let write = || {
             fs::write(&draft, serde_json::to_vec(self)?)?;
@@ -62,7 +61,7 @@ impl Record {
 
     pub(super) fn remove(run_dir: &Path) {
         // A record that stays only causes one more clean-up.
-        let _ = fs::remove_file(run_dir.join(FILE));
+        let _ = fs::remove_file(service_run::path(run_dir));
     }
 
     /// Applies a changed config to a running service, if that needs no restart. A new probe may
