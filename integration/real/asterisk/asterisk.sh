@@ -6,7 +6,6 @@
 #
 #   asterisk.sh                   every fault of faults.sh
 #   asterisk.sh power power ...   only these faults; each power cut prints the parts of its outage
-#   LEASE_MS=3000 asterisk.sh     with a longer lease, for an overloaded machine
 . "$(dirname "$0")/../lib.sh"
 . "$here/cluster-page.sh"
 . "$here/machines.sh"

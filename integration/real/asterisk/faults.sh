@@ -71,13 +71,17 @@ fault_replication() {
     serves_on "$standby"
 }
 
+# The host cannot learn of the failover, so it keeps its silenced service until the cables are back.
 fault_isolated() {
+    local asterisk
+    asterisk=$(main_pid asterisk)
     cut_cable "$victim" replication
     cut_cable "$victim" phones
     serves_on "$standby"
-    wait_for 30 "$victim stops the service and unmounts" is_idle "$victim"
+    ! is_gone "$asterisk" || die "$victim has killed Asterisk without news of a failover"
     mend_cable "$victim" phones
     mend_cable "$victim" replication
+    wait_for 30 "$victim stops the service and unmounts" is_idle "$victim"
 }
 
 fault_killed_supervisor() {
@@ -107,6 +111,9 @@ fault_upgrade() {
     local upgrade="dpkg-reconfigure -f noninteractive asterisk mariadb-server"
     run "$standby" "$upgrade"
     is_idle "$standby" || die "the upgrade has started the phone system on the standby"
+    run "$victim" "$upgrade"
+    settle
+    serves_on "$victim"
     run "$victim" "replctl maintenance on && $upgrade"
     run "$victim" "systemctl start mariadb asterisk && replctl maintenance off"
     serves_on "$victim"

@@ -49,11 +49,6 @@ set_it_up() {
     follow pbx-a init
     line=$(grep -m 1 'replctl init.* --secret' "$T/commands.log") || die "init prints no command for pbx-b"
     run pbx-b "$line"
-    # This is no step of the guide. All machines share one real disk, which other tests can stall.
-    for n in pbx-a pbx-b; do
-        run $n "printf '\n[policy]\ndisk_timeout_ms = 30000\n' >> /etc/replicator/pbx.toml && replctl adjust"
-        [ -z "${LEASE_MS:-}" ] || run $n "echo 'lease_ms = $LEASE_MS' >> /etc/replicator/pbx.toml && systemctl restart repld@pbx"
-    done
     line=$(block sh enrol)
     on pbx-a "${line%% | ssh *}" | run pbx-w "${line##* 203.0.113.5 }" || exit
     follow pbx-a protect
