@@ -44,7 +44,7 @@ cluster_event standby-power "The standby loses power for 6 s" cut_standby_power 
 cluster_event standby-address "The standby's network settings add the virtual address" add_address_to_standby
 cluster_event replication "The replication link fails for 8 s" cut_replication 8
 cluster_event witness-restart "The witness is restarted" run pbx-w "systemctl restart repl-witness"
-cluster_event last-host "The standby is off, and then the Internet line fails for 8 s" leave_last_host 8
+cluster_event last-host "The standby loses power, and 8 s later the Internet line fails for 8 s" leave_last_host 8
 cluster_event witness-away "The Internet line is down, and the standby's \`repld\` stops for 8 s" without_witness stop_standby 8
 cluster_event no-majority "The Internet line is down, and the standby loses power for 6 s" without_witness cut_standby_power 6; may silence "$no_lease"
 cluster_event supervisor-pause "\`auto-failover\` is paused for 3 s" pause_supervisor 3
@@ -122,8 +122,7 @@ stop_standby() { run "$standby" "systemctl stop repld@pbx && sleep $1 && systemc
 without_witness() { cut_cable pbx-w internet; sleep 5; "$@"; mend_cable pbx-w internet; }
 leave_last_host() {
     power_off "$standby"
-    # A call record can only be committed once the standby is dropped.
-    takes_calls alone
+    sleep "$1"
     cut_for pbx-w internet "$1"
     power_on "$standby"
 }

@@ -135,12 +135,12 @@ find_active() {
     active=pbx-a standby=pbx-b
     [[ $(address_history $address | tail -n 1) != *pbx-b ]] || active=pbx-b standby=pbx-a
 }
+database_runs() { find_active; on $active "systemctl -q is-active mariadb"; }
 
 # Waits until the site is healthy, and the call has had audio for two more seconds.
 settle_site() {
     ! is_cluster || wait_for 30 "the cluster is ok" site_is_ok
-    find_active
-    wait_for 30 "MariaDB runs" on $active "systemctl -q is-active mariadb"
+    wait_for 30 "MariaDB runs" database_runs
     wait_for 30 "the call has audio" has_audio_since "$(call_mark)"
 }
 
