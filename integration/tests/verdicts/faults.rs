@@ -26,6 +26,10 @@ pub(crate) enum Fault {
     BadDisk(Node),
     /// The directory of the undo file is gone.
     NoUndoDir(Node),
+    /// The web server of `[service]` does not start.
+    BrokenWeb(Node),
+    /// The cable to the phones is out.
+    NoCarrier(Node),
     /// The node has another config file than the rest. The right one is beside it.
     WrongConfig(Node),
     /// This host reaches a copy of the witness.
@@ -40,6 +44,7 @@ impl Fault {
         match *self {
             Self::Off(at) | Self::KeptOff(at) | Self::Frozen(at) => at == node,
             Self::BadDisk(at) | Self::NoUndoDir(at) | Self::WrongConfig(at) => at == node,
+            Self::BrokenWeb(at) | Self::NoCarrier(at) => at == node,
             Self::OneWay(one, other) | Self::Cut(one, other) => one == node || other == node,
             Self::WitnessCopy(_) | Self::Lab => true,
         }
@@ -65,6 +70,8 @@ impl Site {
                 let path = self.machine(node).path(CONFIG);
                 fs::copy(&path, path.with_extension("right")).expect("a config");
             }
+            Fault::BrokenWeb(host) => self.init(host).set_broken_web(true),
+            Fault::NoCarrier(host) => self.machine(host).must("ip link set switch down"),
             _ => self.change_routes(&fault, "add"),
         }
         self.faults.push(fault);
@@ -85,6 +92,8 @@ impl Site {
                 let path = self.machine(node).path(CONFIG);
                 fs::rename(path.with_extension("right"), &path).expect("the right config");
             }
+            Fault::BrokenWeb(host) => self.init(host).set_broken_web(false),
+            Fault::NoCarrier(host) => self.machine(host).must("ip link set switch up"),
             Fault::WitnessCopy(_) => self.power_off(WITNESS_COPY),
             Fault::Lab => LAB.iter().for_each(|name| self.power_off(name)),
             Fault::OneWay(..) | Fault::Cut(..) => {}

@@ -14,7 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::machine::{Machine, on_router};
-use crate::{clock, wait_for};
+use crate::{alerts, clock, declared, wait_for};
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
@@ -26,6 +26,9 @@ pub(crate) enum Unit {
     Failover,
     /// The service of a cluster without `auto-failover`. It waits on every host for a promotion.
     Service,
+    /// The units of `[service]`, which only `auto-failover` starts.
+    Phones,
+    Web,
 }
 
 impl Unit {
@@ -35,6 +38,8 @@ impl Unit {
             Self::Witness => "repl-witness",
             Self::Failover => "replicator-failover@pbx",
             Self::Service => "pbx",
+            Self::Phones => "phones",
+            Self::Web => "web",
         }
     }
 
@@ -43,8 +48,13 @@ impl Unit {
             Self::Repld => "repld",
             Self::Witness => "repl-witness serve",
             Self::Failover => "replctl auto-failover",
-            Self::Service => "service",
+            Self::Service | Self::Phones => "service",
+            Self::Web => "sleep infinity",
         }
+    }
+
+    fn is_declared(self) -> bool {
+        matches!(self, Self::Phones | Self::Web)
     }
 
     /// Returns whether the unit has `Type=notify`, and so is the node's daemon.
@@ -70,6 +80,8 @@ enum Activity {
 struct State {
     power: Power,
     has_bad_disk: bool,
+    has_broken_web: bool,
+    failed: BTreeSet<Unit>,
     enabled: BTreeSet<Unit>,
     active: BTreeMap<Unit, Activity>,
 }
@@ -87,7 +99,11 @@ impl Init {
         let requests = UnixListener::bind(machine.path("/run/init.sock")).expect("a socket");
         let notices = UnixDatagram::bind(machine.path("/run/notify.sock")).expect("a socket");
         let state = State {
-            enabled: installed.iter().copied().collect(),
+            enabled: installed
+                .iter()
+                .copied()
+                .filter(|unit| !unit.is_declared())
+                .collect(),
             ..State::default()
         };
         let init = Self {
@@ -160,6 +176,9 @@ impl Init {
                 main.wait().expect("a child");
             }
         }
+        if self.installed.contains(&Unit::Phones) {
+            declared::clear_kernel(&self.machine);
+        }
     }
 
     /// Stops all units, as a shutdown does after the guard has let it pass.
@@ -189,6 +208,17 @@ impl Init {
         }
     }
 
+    /// Ends the web server and makes its starts fail, or repairs and starts it.
+    pub(crate) fn set_broken_web(&self, is_broken: bool) {
+        self.state().has_broken_web = is_broken;
+        if is_broken {
+            self.signal(Unit::Web, Signal::SIGKILL);
+        } else if self.is_on() && self.runs(Unit::Phones) {
+            // The next attempt of `auto-failover` may be minutes away.
+            self.start(Unit::Web);
+        }
+    }
+
     /// Sends a signal to all processes of a unit.
     pub(crate) fn signal(&self, unit: Unit, signal: Signal) {
         let mark = format!("UNIT={}", unit.name());
@@ -199,6 +229,10 @@ impl Init {
     }
 
     fn spawn(&self, unit: Unit, state: &mut State) {
+        state.failed.remove(&unit);
+        if unit == Unit::Repld {
+            alerts::note_start(&self.machine);
+        }
         let is_limited = state.has_bad_disk && unit.notifies();
         let limit = if is_limited { "ulimit -S -f 0;" } else { "" };
         let line = format!("trap '' XFSZ; {limit} exec {}", unit.command());
@@ -230,6 +264,14 @@ impl Init {
             self.start(Unit::Repld);
         }
         let mut state = self.state();
+        if unit == Unit::Web && state.has_broken_web {
+            state.failed.insert(unit);
+            return false;
+        }
+        // A request may outlast the power.
+        if state.power == Power::Off {
+            return false;
+        }
         let was_spawned = matches!(state.active.get(&unit), Some(Activity::Runs { .. }));
         if !was_spawned {
             self.spawn(unit, &mut state);
@@ -277,7 +319,9 @@ impl Init {
                         };
                         self.signal(*unit, Signal::SIGKILL);
                         state.active.remove(unit);
-                        if *unit != Unit::Repld || !status.success() {
+                        if unit.is_declared() {
+                            state.failed.insert(*unit);
+                        } else if *unit != Unit::Repld || !status.success() {
                             let again = Activity::RestartsAt(Instant::now() + RESTART_PAUSE);
                             state.active.insert(*unit, again);
                         }
@@ -294,16 +338,38 @@ impl Init {
     fn answer(&self, requests: &UnixListener) {
         for stream in requests.incoming() {
             let (mut stream, mut line) = (stream.expect("a connection"), String::new());
-            // The machine may lose power in the middle of a request.
-            let _ = BufReader::new(&stream).read_line(&mut line);
-            let _ = match self.systemctl(&line) {
-                Ok(()) => stream.write_all(&[0]),
-                Err(why) => writeln!(stream, "\x01{why}"),
-            };
+            // `auto-failover` stops its own units while it is being stopped.
+            let init = self.clone();
+            std::thread::spawn(move || {
+                // The machine may lose power in the middle of a request.
+                let _ = BufReader::new(&stream).read_line(&mut line);
+                let _ = match init.systemctl(&line) {
+                    Ok(shown) => write!(stream, "\0{shown}"),
+                    Err(why) => writeln!(stream, "\x01{why}"),
+                };
+            });
         }
     }
 
-    fn systemctl(&self, line: &str) -> Result<(), String> {
+    /// Returns the unit's block of `systemctl show`.
+    fn show(&self, unit: Unit, line: &str) -> String {
+        let state = self.state();
+        let (activity, invocation) = match state.active.get(&unit) {
+            Some(Activity::Runs { main, .. }) => ("active", main.id().to_string()),
+            _ if state.failed.contains(&unit) => ("failed", String::new()),
+            _ => ("inactive", String::new()),
+        };
+        let all = [
+            ("LoadState", "loaded"),
+            ("ActiveState", activity),
+            ("InvocationID", &invocation),
+        ];
+        let wanted = all.iter().filter(|(key, _)| line.contains(key));
+        Vec::from_iter(wanted.map(|(key, value)| format!("{key}={value}\n"))).concat()
+    }
+
+    fn systemctl(&self, line: &str) -> Result<String, String> {
+        let mut shown = Vec::new();
         let is_now = line.split_whitespace().any(|word| word == "--now");
         let mut words = line.split_whitespace().filter(|w| !w.starts_with('-'));
         let verb = words.next().unwrap_or_default();
@@ -312,6 +378,18 @@ impl Init {
             let unit = units.find(|unit| unit.name() == name.trim_end_matches(".service"));
             let unit = unit.ok_or(format!("Unit {name} not found."))?;
             let (stops, starts) = match verb {
+                "show" => {
+                    shown.push(self.show(unit, line));
+                    continue;
+                }
+                "kill" => {
+                    self.signal(unit, Signal::SIGKILL);
+                    continue;
+                }
+                "reset-failed" => {
+                    self.state().failed.remove(&unit);
+                    continue;
+                }
                 "start" => (false, true),
                 "stop" => (true, false),
                 "restart" => (true, true),
@@ -339,6 +417,6 @@ impl Init {
                 return Err(format!("Job for {name} failed."));
             }
         }
-        Ok(())
+        Ok(shown.join("\n"))
     }
 }

@@ -18,7 +18,8 @@ use tools::demo::{Finished, finish};
 /// The limit for one command. The product's own time-outs are shorter.
 const COMMAND_BOUND: Duration = Duration::from_secs(120);
 const PATH: &str = "/run/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-const OWN_DIRECTORIES: &str = "/etc/replicator /var/lib/replicator /var/lib/repl-witness /run";
+const OWN_DIRECTORIES: &str =
+    "/etc/replicator /etc/systemd/system /var/lib/replicator /var/lib/repl-witness /run";
 
 /// Adds the mount points without changing the real machine, and makes this namespace a router.
 /// `$1` is a scratch directory.
@@ -28,7 +29,7 @@ const PREPARE: &str = r#"
         mkdir -p "$1/upper$dir" "$1/work$dir"
         mount -t overlay none -o "lowerdir=$dir,upperdir=$1/upper$dir,workdir=$1/work$dir" $dir
     done
-    mkdir -p /etc/replicator /var/lib/replicator /var/lib/repl-witness
+    mkdir -p /etc/replicator /etc/systemd/system /var/lib/replicator /var/lib/repl-witness
     cd /proc/sys/net/ipv4
     echo 1 > ip_forward; echo 0 > conf/all/rp_filter; echo 0 > conf/default/rp_filter
     ip link set lo up

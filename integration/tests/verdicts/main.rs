@@ -7,6 +7,9 @@
 //! - Otherwise the operator runs the printed commands. Each must be accepted, and the cluster must
 //!   be `ok` once the injected faults are repaired.
 //!
+//! Before that, [`guards`] compares the verdicts and refusals of all hosts. [`alerts`] checks that
+//! each fault, its end, and each failover is notified.
+//!
 //! Throughout, the [`ledger`] checks P1 and P4: no two hosts commit, and no acknowledged write is
 //! lost unless a command named that loss first.
 //!
@@ -15,7 +18,10 @@
 //! | `VERDICT_SEEDS` | the seeds, such as `17` or `1-200,305`; a single seed prints its whole trace |
 //! | `VERDICT_JOBS` | how many states run at a time |
 
+mod alerts;
+mod declared;
 mod faults;
+mod guards;
 mod init;
 mod ledger;
 mod machine;
@@ -39,8 +45,8 @@ use plan::Plan;
 use site::Site;
 
 /// The seeds of a default run. They cover each layout with and without `auto-failover`,
-/// maintenance, and undo.
-const SAMPLE: &str = "256,25,122,139,52,53,6,7,1003,10003,10004";
+/// maintenance, undo, and `[service]`.
+const SAMPLE: &str = "20013,20577,256,25,122,139,52,53,6,7,1003,10003,10004";
 /// States mostly wait, so many more of them than processors can run at a time.
 const JOBS: usize = 10;
 /// The first argument of the process that runs one state in namespaces of its own.
@@ -104,7 +110,14 @@ fn seeds(list: &str) -> Option<Vec<u64>> {
 
 fn all_states() -> Result<(), Failed> {
     let list = std::env::var("VERDICT_SEEDS").unwrap_or_else(|_| SAMPLE.to_owned());
-    let seeds = seeds(&list).ok_or("VERDICT_SEEDS must look like 17 or 1-200,305")?;
+    let mut seeds = seeds(&list).ok_or("VERDICT_SEEDS must look like 17 or 1-200,305")?;
+    if !declared::can_run() {
+        println!(
+            "the states with [service] are left out: they need {}",
+            declared::REQUIREMENTS
+        );
+        seeds.retain(|seed| !Plan::new(*seed).is_declared());
+    }
     let jobs = std::env::var("VERDICT_JOBS").map_or(Ok(JOBS), |jobs| jobs.parse());
     let jobs = jobs.map_err(|_| "VERDICT_JOBS must be a number")?;
     let (left, failed) = (Mutex::new(seeds.iter().copied()), Mutex::new(Vec::new()));

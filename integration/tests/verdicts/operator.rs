@@ -4,6 +4,7 @@
 //! hand, or a command has not helped, the operator finds and repairs a fault of that node. A
 //! command that can lose data is the last resort.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use integration::{BOUND, Rng};
@@ -12,7 +13,7 @@ use crate::faults::Fault;
 use crate::plan::{Layout, Node, Plan, pick};
 use crate::site::{LEASE_MS, NO_SSH, Site};
 use crate::verdict::{self, Advice, Cause, Health, NOTICE, PAUSE, Verdict};
-use crate::{Outcome, trace, wait_for};
+use crate::{Outcome, alerts, guards, trace, wait_for};
 
 /// How long a verdict has to stand before the operator acts on it.
 const STEADY: Duration = Duration::from_millis(LEASE_MS);
@@ -43,7 +44,9 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
         tried: Vec::new(),
         commands: 0,
     };
+    operator.ask_everywhere(plan)?;
     let healthy = operator.heal()?;
+    alerts::expect_ended(operator.site, &plan.steps)?;
     operator.site.await_writes("although the verdict is ok")?;
     if !operator.take_a_node_away(&healthy)? && plan.layout != Layout::TwoAlone {
         return Err(format!("no node may go, although: {}", healthy.text));
@@ -68,6 +71,34 @@ struct Operator<'a> {
 }
 
 impl Operator<'_> {
+    /// Checks the alerts and the guards of all hosts. In every third state, a host stops despite a
+    /// refusal, and the writes must then stop too.
+    fn ask_everywhere(&mut self, plan: &Plan) -> Outcome {
+        if self.site.consoles().is_empty() {
+            return Ok(());
+        }
+        let verdict = self.steady_verdict()?;
+        alerts::expect_raised(self.site)?;
+        if let Some(host) = guards::check(self.site)?.pop()
+            && plan.seed.is_multiple_of(3)
+            && guards::has_plain_faults(self.site)
+            && self.still_stands(&verdict)?
+        {
+            trace(format!("refusal: {host} may not go, but loses power"));
+            self.site.inject(Fault::Off(host));
+            self.faults_noticed = Instant::now() + NOTICE;
+            self.await_notice();
+            let (ledger, mark) = (&self.site.ledger, self.site.ledger.mark());
+            if wait_for(HESITATION, || ledger.unchecked_writer_since(mark).is_some()) {
+                return Err(format!(
+                    "the service does not need {host}, although: {}",
+                    verdict.text
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Follows the advice until every host says `ok`. The first time that a node may go while
     /// something is wrong, it is taken away.
     fn heal(&mut self) -> Outcome<Verdict> {
@@ -346,6 +377,9 @@ impl Operator<'_> {
             nodes.retain(|node| !verdict.silent.contains(node));
         }
         let node = pick(&mut self.rng, &nodes);
+        let hosts = self.site.layout.hosts().iter();
+        let moves =
+            BTreeMap::from_iter(hosts.map(|host| (*host, alerts::count(self.site, host, "moved"))));
         if may_stop.contains(&node) && self.rng.in_eight(4) {
             trace(format!("prediction: {node} may go, so it is shut down"));
             self.site.shut_down(node);
@@ -365,7 +399,10 @@ impl Operator<'_> {
         }
         // The service has to outlast the old lease, and the end of the node's connections.
         self.await_notice();
-        self.site.await_writes(&when)?;
+        let heir = self.site.await_writes(&when)?;
+        if node == active && is_whole && self.site.has_failover {
+            alerts::expect_outage(self.site, heir, "moved", moves[heir])?;
+        }
         Ok(true)
     }
 

@@ -8,6 +8,8 @@ use integration::Rng;
 const FIRST_WITH_ORDERS: u64 = 1000;
 /// From this seed on, the hosts have undo instead: a failed file, an unfinished rewind, or both.
 const FIRST_WITH_UNDO: u64 = 10_000;
+/// From this seed on, the hosts run a `[service]` instead, which gets one fault of its own.
+const FIRST_DECLARED: u64 = 20_000;
 
 /// A node's name.
 pub(crate) type Node = &'static str;
@@ -81,6 +83,9 @@ pub(crate) enum Step {
     StopService(Node),
     UndoFails(Node),
     InterruptRewind,
+    KillPhones,
+    WebFails(Node),
+    LoseCarrier(Node),
     // The remaining steps are histories that begin with a healthy cluster.
     ForceAndReturn {
         forced: Node,
@@ -120,7 +125,7 @@ impl Plan {
         let mut plan = Self {
             seed,
             layout,
-            has_failover: seed % 8 < 4,
+            has_failover: seed % 8 < 4 || seed >= FIRST_DECLARED,
             primary: pick(&mut rng, layout.hosts()),
             steps: Vec::new(),
         };
@@ -135,7 +140,17 @@ impl Plan {
                 plan.steps.push(step);
             }
         }
-        if plan.has_undo() {
+        if plan.is_declared() {
+            let host = pick(&mut rng, layout.hosts());
+            let all = [
+                Step::KillPhones,
+                Step::WebFails(plan.primary),
+                Step::LoseCarrier(host),
+                Step::PowerOffAllBut(plan.primary),
+                Step::Maintenance(host),
+            ];
+            plan.steps.insert(histories, pick(&mut rng, &all));
+        } else if plan.has_undo() {
             let both = [
                 Step::InterruptRewind,
                 Step::UndoFails(pick(&mut rng, layout.hosts())),
@@ -155,7 +170,11 @@ impl Plan {
     }
 
     pub(crate) fn has_undo(&self) -> bool {
-        self.seed >= FIRST_WITH_UNDO
+        (FIRST_WITH_UNDO..FIRST_DECLARED).contains(&self.seed)
+    }
+
+    pub(crate) fn is_declared(&self) -> bool {
+        self.seed >= FIRST_DECLARED
     }
 
     fn history(&self, rng: &mut Rng) -> Step {
@@ -238,6 +257,11 @@ impl fmt::Display for Plan {
         let with = if self.has_failover { "with" } else { "without" };
         let steps = format!("{:?}", self.steps).replace('"', "");
         let (layout, primary) = (self.layout, self.primary);
-        write!(f, "{layout:?} {with} auto-failover, on {primary}: {steps}")
+        let what = if self.is_declared() {
+            "[service]"
+        } else {
+            "auto-failover"
+        };
+        write!(f, "{layout:?} {with} {what}, on {primary}: {steps}")
     }
 }

@@ -11,7 +11,7 @@ use crate::init::{Init, Unit};
 use crate::ledger::{Ledger, VOLUME_BYTES};
 use crate::machine::{self, Machine, on_router};
 use crate::plan::{Layout, Node, Plan};
-use crate::{Outcome, trace, verdict, wait_for};
+use crate::{Outcome, alerts, declared, trace, verdict, wait_for};
 
 pub(crate) const CONFIG: &str = "/etc/replicator/pbx.toml";
 pub(crate) const UNDO_DIR: &str = "/var/lib/replicator/undo";
@@ -30,6 +30,7 @@ pub(crate) struct Site {
     /// Whether the operator has told a node to go on without the others.
     pub(crate) has_forked: bool,
     has_undo: bool,
+    is_declared: bool,
     dir: PathBuf,
     machines: Vec<Init>,
 }
@@ -43,9 +44,13 @@ impl Site {
             faults: Vec::new(),
             has_forked: false,
             has_undo: plan.has_undo(),
+            is_declared: plan.is_declared(),
             dir: machine::prepare(dir),
             machines: Vec::new(),
         };
+        if site.is_declared {
+            declared::hide_control_groups();
+        }
         for (index, node) in plan.layout.nodes().iter().enumerate() {
             let address = format!("10.77.0.{}", index + 1);
             site.add_machine(node, node, address).machine.route();
@@ -65,6 +70,7 @@ impl Site {
         let this = std::env::current_exe().expect("a test knows its program");
         machine.install("systemctl", &this);
         machine.install_script("journalctl", "tail /run/log");
+        machine.install_script("notify", alerts::SCRIPT);
         let (names, mut units) = if self.layout.with_repld().contains(&node) {
             (&["repld", "replctl", "repl-fence"][..], vec![Unit::Repld])
         } else {
@@ -75,6 +81,10 @@ impl Site {
         }
         if self.layout.hosts().contains(&node) {
             machine.install("service", &this);
+            if self.is_declared {
+                declared::equip(&machine);
+                units.extend([Unit::Phones, Unit::Web]);
+            }
             units.push(match self.has_failover {
                 true => Unit::Failover,
                 false => Unit::Service,
@@ -116,7 +126,10 @@ impl Site {
                 false => "daemon = \"repl-witness\"\n",
             };
         }
-        if self.has_failover {
+        text += alerts::SECTION;
+        if self.is_declared {
+            text += declared::SECTION;
+        } else if self.has_failover {
             text += "\n[failover]\ncommand = \"/run/bin/service\"\n";
         }
         text + &format!(
@@ -147,6 +160,9 @@ impl Site {
             )?;
         }
         self.demand(primary, "replctl promote")?;
+        if self.is_declared {
+            self.demand(primary, declared::FORMAT)?;
+        }
         for init in &self.machines {
             init.start_enabled();
         }
@@ -233,6 +249,15 @@ impl Site {
             let lines: Vec<_> = log.lines().collect();
             let end = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
             println!("--- the end of the log of {}\n{end}", machine.name);
+        }
+    }
+}
+
+/// Loop devices would outlive the namespaces.
+impl Drop for Site {
+    fn drop(&mut self) {
+        if self.is_declared {
+            self.machines.iter().for_each(Init::power_off);
         }
     }
 }

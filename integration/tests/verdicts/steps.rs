@@ -13,7 +13,7 @@ use crate::machine::{Machine, on_router};
 use crate::plan::{Layout, Node, Step};
 use crate::site::{CONFIG, Site, copy};
 use crate::verdict::{self, Health, NOTICE};
-use crate::{Outcome, trace};
+use crate::{Outcome, alerts, trace};
 
 const DATA: &str = "/var/lib/replicator";
 const WITNESS_DATA: &str = "/var/lib/repl-witness";
@@ -95,6 +95,9 @@ impl Site {
             Step::StopService(host) => self.try_on(host, "replctl service stop --timeout 10"),
             Step::UndoFails(host) => self.inject(Fault::NoUndoDir(host)),
             Step::InterruptRewind => self.interrupt_rewind()?,
+            Step::KillPhones => self.kill_phones()?,
+            Step::WebFails(host) => self.inject(Fault::BrokenWeb(host)),
+            Step::LoseCarrier(host) => self.inject(Fault::NoCarrier(host)),
             Step::RemoveFromWitness => self.try_on(
                 "pbx-w",
                 "repl-witness remove $(repl-witness list | grep -o 'pbx-[0-9a-f]\\{16\\}' | head -n 1)",
@@ -160,6 +163,20 @@ impl Site {
         } else {
             self.try_on_primary("replctl demote --force")?;
             self.try_on(host, "replctl promote --timeout 5");
+        }
+        Ok(())
+    }
+
+    /// Crashes the unit that calls need. In a healthy cluster, its restart must be notified.
+    fn kill_phones(&self) -> Outcome {
+        let Some(host) = self.primary()? else {
+            return Ok(());
+        };
+        let is_healthy = verdict::read(self, host)?.health == Health::Ok;
+        let before = alerts::count(self, host, "restarted");
+        self.init(host).signal(Unit::Phones, Signal::SIGKILL);
+        if is_healthy {
+            alerts::expect_outage(self, host, "restarted", before)?;
         }
         Ok(())
     }
