@@ -4,8 +4,8 @@ use replicator::internal::Ailment;
 
 use super::{Reply, older};
 use crate::admin::{
-    Code, Connection, Health, Membership, PeerStatus, Report, Role, Silence, SilenceKind, Status,
-    Suspended,
+    Code, Connection, Health, Membership, PeerStatus, Report, Role, Severity, Silence, SilenceKind,
+    Status, Suspended,
 };
 use crate::config::{Config, Node, NodeRole};
 
@@ -136,9 +136,16 @@ impl<'a> Survey<'a> {
 
     /// Whether a node reports that its service does not answer. Its disk may still be served.
     pub(super) fn is_service_down(&self, name: &str) -> bool {
-        self.report(name)
-            .and_then(|report| report.service)
-            .is_some_and(|service| service.down)
+        let Some(report) = self.report(name) else {
+            return false;
+        };
+        // The guard silences a `[service]` without `auto-failover`. A notice may only be an update.
+        let is_abandoned = self.config.service.is_some()
+            && report
+                .findings
+                .iter()
+                .any(|f| f.code() == Some(Code::NoAutoFailover) && f.severity != Severity::Notice);
+        is_abandoned || report.service.is_some_and(|service| service.down)
     }
 
     pub(super) fn is_witness(&self, name: &str) -> bool {

@@ -160,3 +160,15 @@ fn a_move_may_retry_a_host_or_keep_a_fault_but_needs_a_host_that_can_start() {
         assert_eq!(scene.verdict().move_to("b").is_ok(), is_ok, "{code:?}");
     }
 }
+
+#[test]
+fn a_declared_service_is_down_while_its_host_lacks_auto_failover() {
+    for (name, health) in [("a", Health::Down), ("b", Health::Degraded)] {
+        let mut scene = Scene::with("abw", "[service]\nmount = { db = '/srv/pbx' }\n");
+        scene.finds(
+            name,
+            faults::no_auto_failover(Severity::Degraded, "pbx", name, name == "a"),
+        );
+        assert_eq!(scene.verdict().health, health);
+    }
+}

@@ -20,7 +20,7 @@ impl Scene {
         Self::with(names, "[failover]\nunit = \"pbx.target\"\n")
     }
 
-    fn with(names: &str, more: &str) -> Self {
+    pub(super) fn with(names: &str, more: &str) -> Self {
         let mut text = String::from(
             "resource = \"pbx\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"64MiB\" }]\n",
         );
