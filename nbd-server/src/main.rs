@@ -60,7 +60,7 @@ impl Failure {
 }
 
 fn main() -> ExitCode {
-    nbd_server::internal::version::set_commit(option_env!("REPLICATOR_COMMIT"));
+    nbd_server::internal::version::set_commit(commit::hash!());
     // This must precede the first thread, so that all threads inherit the flag. It needs a
     // capability; a failure is logged below.
     let io_flusher = flusher::become_io_flusher();

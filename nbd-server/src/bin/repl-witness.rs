@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    nbd_server::internal::version::set_commit(option_env!("REPLICATOR_COMMIT"));
+    nbd_server::internal::version::set_commit(commit::hash!());
     nbd_server::witness::main()
 }
