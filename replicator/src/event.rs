@@ -23,7 +23,7 @@ pub enum Event<'a, B> {
         promotes: bool,
     },
     /// Whether a service on this host may reach other hosts for as long as the lease lasts. No
-    /// demotion then releases the lease (L4). The driver passes `true` before that service attaches,
+    /// demotion then releases the lease (L3). The driver passes `true` before that service attaches,
     /// and again after each start.
     ServiceSetUp(bool),
     /// The effect of unanswered disk operations has changed.

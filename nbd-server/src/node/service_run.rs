@@ -1,5 +1,5 @@
 //! The file that exists while a `[service]` is set up on this host. `auto-failover` writes it before
-//! it attaches a volume, and removes it after the stop. `repld` releases no lease meanwhile (L4).
+//! it attaches a volume, and removes it after the stop. `repld` releases no lease meanwhile (L3).
 
 use std::path::{Path, PathBuf};
 

@@ -154,7 +154,7 @@ struct Lifecycle {
     /// Whether the driver reports that the disks do not respond.
     disks_hang: bool,
     stall: Stall,
-    /// Whether a service on this host relies on the lease (L4).
+    /// Whether a service on this host relies on the lease (L3).
     is_service_set_up: bool,
     /// The number of checksum pages that were lost since the start.
     sums_pages_lost: u32,

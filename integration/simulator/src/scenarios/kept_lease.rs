@@ -1,4 +1,4 @@
-//! While a service is set up on the Primary's host, no demotion releases the lease (L4).
+//! While a service is set up on the Primary's host, no demotion releases the lease (L3).
 
 use super::*;
 use crate::model::disk_queue::STORE;

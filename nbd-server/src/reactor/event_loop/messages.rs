@@ -30,7 +30,7 @@ impl<C: Core> Server<C> {
         }
     }
 
-    /// Tells the core whether a service is set up on this host (L4). The file changes before the
+    /// Tells the core whether a service is set up on this host (L3). The file changes before the
     /// service's first connection and before its demotion, so a look at each message is never late.
     fn look_for_service(&mut self) {
         if let Some(file) = &self.service_run_file {

@@ -85,7 +85,7 @@ impl PrimaryTracker {
         (self.primary, self.primary_epoch) = (Some(node), epoch);
     }
 
-    /// Notes that a lease from before the start can only be that of this node, `me` (L4).
+    /// Notes that a lease from before the start can only be that of this node, `me` (L3).
     pub(crate) fn on_own_lease(&mut self, me: NodeId) {
         assert!(
             self.primary.is_none(),

@@ -38,7 +38,7 @@ impl<M: Memory> Replica<M> {
         self.ballots.on_other_primary();
         self.reservations
             .on_primary(&self.env, &mut self.disk, node);
-        // The loser of a tied ballot must not take the epoch for its own after a restart (L4).
+        // The loser of a tied ballot must not take the epoch for its own after a restart (L3).
         let has_lost_tie = self.role.upstream() != Some(upstream)
             && epoch == promised
             && self.disk.superblock().promised_to == self.env.name(self.env.me());

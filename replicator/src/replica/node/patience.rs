@@ -1,4 +1,4 @@
-//! Keeps a service on this host through a restart of the node (L4) and a stall of its disks (D7).
+//! Keeps a service on this host through a restart of the node (L3) and a stall of its disks (D7).
 
 use super::Replica;
 use crate::event::Stall;

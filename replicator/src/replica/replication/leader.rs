@@ -36,7 +36,7 @@ struct Demotion {
 pub(crate) enum TermEnd {
     /// The demote record is committed, and the peers have been notified.
     Demoted,
-    /// The demotion is complete without a demote record, so the voters wait for the lease (L4).
+    /// The demotion is complete without a demote record, so the voters wait for the lease (L3).
     LeaseKept,
     /// The demotion timed out, or a majority has promised a newer epoch to another node.
     Lost,
