@@ -120,6 +120,16 @@ impl Shared {
     }
 }
 
+/// Gives the current exposure to a thread that may have slept through the deadline.
+#[derive(Clone)]
+struct Permit(Arc<Mutex<Shared>>);
+
+impl Permit {
+    fn exposure(&self) -> Exposure {
+        lock(&self.0).goal.exposure.at(Moment::now())
+    }
+}
+
 /// The network of the service on this host, for the whole life of `auto-failover`.
 pub(super) struct Network {
     shared: Arc<Mutex<Shared>>,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use nbd_server::internal::config::{Declared, VirtualAddress};
 
 use super::announce::Announcer;
-use super::{Goal, interfaces, log, not_added};
+use super::{Goal, Permit, interfaces, log, not_added};
 use crate::failover::{Clock, Moment};
 
 /// The least time between two renewals of an address's lifetime.
@@ -30,15 +30,20 @@ struct Held {
 
 impl Addresses {
     /// Adds or renews each address. Succeeds if all are on this host.
-    pub(super) fn hold(&mut self, goal: &Goal) -> Result<(), String> {
+    pub(super) fn hold(&mut self, goal: &Goal, permit: &Permit) -> Result<(), String> {
         let mut result = Ok(());
         for address in &goal.declared.addresses {
-            result = result.and(self.hold_one(*address, goal));
+            result = result.and(self.hold_one(*address, goal, permit));
         }
         result
     }
 
-    fn hold_one(&mut self, address: VirtualAddress, goal: &Goal) -> Result<(), String> {
+    fn hold_one(
+        &mut self,
+        address: VirtualAddress,
+        goal: &Goal,
+        permit: &Permit,
+    ) -> Result<(), String> {
         let (present, now) = (interfaces::listed()?, Moment::now());
         let held = self.0.entry(address.ip).or_insert(Held {
             renew_at: now,
@@ -48,7 +53,7 @@ impl Addresses {
         let own = interfaces::own(&present, &goal.declared);
         let interface = interfaces::place(address, &goal.declared, &present)?;
         if !is_in_place(address, &interface.name, &present, &own) {
-            if !goal.is_guarded {
+            if !goal.is_guarded || !permit.exposure().has_addresses() {
                 return not_added();
             }
             remove(&[address.ip])?;
@@ -74,8 +79,11 @@ impl Addresses {
             }
         }
         if interfaces::has_carrier(&interface) {
-            held.announcer =
-                announcer.or_else(|| Announcer::start(address.ip, interface).map_err(log).ok());
+            held.announcer = announcer.or_else(|| {
+                Announcer::start(address.ip, interface, permit.clone())
+                    .map_err(log)
+                    .ok()
+            });
         }
         Ok(())
     }

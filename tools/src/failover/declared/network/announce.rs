@@ -12,8 +12,8 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::socket::{LinkAddr, MsgFlags, SockaddrIn6, bind, recv, sendto, setsockopt, sockopt};
 use socket2::Socket;
 
-use super::interfaces::{self, Interface};
-use super::{lock, log, step};
+use super::interfaces::Interface;
+use super::{Permit, lock, log, step};
 
 type Mac = [u8; 6];
 
@@ -21,6 +21,8 @@ type Mac = [u8; 6];
 /// open.
 const FIRST_PAUSES_MS: [u64; 5] = [200, 300, 500, 1000, 3000];
 const PAUSE_MS: u64 = 5000;
+/// The pause after another machine's claim, which the neighbours may have cached.
+const DEFENCE_PAUSE: Duration = Duration::from_secs(1);
 /// The number of rounds in a row that begin or end a conflict. A host that resumes has the address
 /// for a moment, and an answer can be lost.
 const CONFLICT_ROUNDS: usize = 2;
@@ -41,10 +43,12 @@ const HOP_LIMIT: i32 = 255;
 pub(super) struct Announcer(Arc<Mutex<Option<Mac>>>);
 
 impl Announcer {
-    pub(super) fn start(ip: IpAddr, interface: Interface) -> Result<Self, String> {
+    pub(super) fn start(ip: IpAddr, interface: Interface, permit: Permit) -> Result<Self, String> {
         let rival = Arc::default();
         let wanted = Arc::downgrade(&rival);
-        step::spawn("announce", move || announce_while(&wanted, ip, &interface))?;
+        step::spawn("announce", move || {
+            announce_while(&wanted, ip, &interface, &permit)
+        })?;
         Ok(Self(rival))
     }
 
@@ -54,15 +58,24 @@ impl Announcer {
     }
 }
 
-fn announce_while(wanted: &Weak<Mutex<Option<Mac>>>, ip: IpAddr, interface: &Interface) {
+fn announce_while(
+    wanted: &Weak<Mutex<Option<Mac>>>,
+    ip: IpAddr,
+    interface: &Interface,
+    permit: &Permit,
+) {
     let (mut recent, mut has_failed) = ([None; CONFLICT_ROUNDS], false);
     for pause_ms in FIRST_PAUSES_MS
         .into_iter()
         .chain(std::iter::repeat(PAUSE_MS))
     {
         let end = Instant::now() + Duration::from_millis(pause_ms);
-        let result = round(ip, interface, end);
-        std::thread::sleep(end.saturating_duration_since(Instant::now()));
+        let result = round(ip, interface, end, permit);
+        let left = end.saturating_duration_since(Instant::now());
+        std::thread::sleep(match result {
+            Ok(Some(_)) => left.min(DEFENCE_PAUSE),
+            _ => left,
+        });
         let Some(rival) = wanted.upgrade() else {
             return;
         };
@@ -86,7 +99,12 @@ fn announce_while(wanted: &Weak<Mutex<Option<Mac>>>, ip: IpAddr, interface: &Int
 
 /// Asks for the address and announces it. Returns another machine that claims it before `end`. An
 /// interface other than Ethernet needs neither.
-fn round(ip: IpAddr, interface: &Interface, end: Instant) -> io::Result<Option<Mac>> {
+fn round(
+    ip: IpAddr,
+    interface: &Interface,
+    end: Instant,
+    permit: &Permit,
+) -> io::Result<Option<Mac>> {
     let links =
         Vec::from_iter(getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied()));
     let link = links
@@ -96,11 +114,8 @@ fn round(ip: IpAddr, interface: &Interface, end: Instant) -> io::Result<Option<M
     let Some((link, mac)) = link.and_then(|link| Some((link, link.addr()?))) else {
         return Ok(None);
     };
-    // The guard may have removed the address while this process was frozen.
-    if !interfaces::present()?
-        .iter()
-        .any(|(_, address)| address.ip == ip)
-    {
+    // A host that resumes must not take the traffic from its successor.
+    if !permit.exposure().has_addresses() {
         return Ok(None);
     }
     let socket = match ip {

@@ -1,11 +1,17 @@
-//! Finds and kills the control groups of units. It does not ask systemd, which may hang.
+//! Finds and kills the control groups of units, without waiting for systemd, which may hang.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use super::step;
 
 /// The places of cgroup v2 in systemd's unified and hybrid layouts.
 const MOUNTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn of_process(process: &str) -> Option<PathBuf> {
     let mut mounts = MOUNTS.iter().map(Path::new);
@@ -76,6 +82,23 @@ pub(super) fn is_populated(group: &Path) -> bool {
 
 /// Sends SIGKILL to all processes of the units.
 pub(super) fn kill(units: &[String]) -> Result<(), String> {
+    kill_groups(units).or_else(|_| ask_systemd_to_kill(units))
+}
+
+/// A host with only cgroup v1 has no other way. One request is open at a time.
+fn ask_systemd_to_kill(units: &[String]) -> Result<(), String> {
+    static REQUEST: Mutex<()> = Mutex::new(());
+    let mut command = Command::new("systemctl");
+    command.args(["kill", "--signal=SIGKILL", "--"]).args(units);
+    let ask = move || {
+        if let Ok(_open) = REQUEST.try_lock() {
+            step::run(&mut command, ANSWER_TIMEOUT, &|| false);
+        }
+    };
+    step::spawn("kill", ask).map(drop)
+}
+
+fn kill_groups(units: &[String]) -> Result<(), String> {
     let mut result = Ok(());
     for group in of(units)? {
         if let Err(error) = fs::write(group.join("cgroup.kill"), "1")

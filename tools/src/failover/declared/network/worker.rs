@@ -11,8 +11,7 @@ use super::addresses::{self, Addresses};
 use super::filter::{self, Filter};
 use super::members::Members;
 use super::strays::Strays;
-use super::{Exposure, Goal, Seen, Shared, interfaces, lock, log, not_added};
-use crate::failover::{Clock, Moment};
+use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log, not_added};
 
 /// The pause between two passes, unless the goal or an interface changes.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -131,9 +130,10 @@ impl Worker {
         lock(&self.shared).members = members;
         let covered = filter::cover(filter.as_deref().map_err(String::as_str), &units);
         // The calls above may have taken long, so the deadline is read again.
-        let exposure = lock(&self.shared).goal.exposure.at(Moment::now());
+        let permit = Permit(Arc::clone(&self.shared));
+        let exposure = permit.exposure();
         if exposure.has_addresses() {
-            seen.addresses = run.addresses.hold(goal);
+            seen.addresses = run.addresses.hold(goal, &permit);
             seen.impairment = run.addresses.conflict();
         } else {
             let held = run.addresses.remove();
