@@ -6,7 +6,7 @@
 # wait for leases, disks and guests.
 #
 #   integration/test.sh            the default run, which is the same for every commit
-#   integration/test.sh ci         the default run, then service, service-rewind, twin-short,
+#   integration/test.sh ci         the default run, then service, service-network, service-rewind, twin-short,
 #                                  two-hosts and upgrade
 #   integration/test.sh all        every part, with SWEEP=all unless SWEEP is set
 #   integration/test.sh PART...    only these parts
@@ -24,7 +24,7 @@
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
 #   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk
-#   service service-kernel service-rewind placement protect points luks
+#   service service-kernel service-network service-rewind placement protect points luks
 #   twin twin-short twin-kernel update-in-call busy-hour (for five minutes)
 #
 # Environment variables:
@@ -276,13 +276,13 @@ suites=(tests)
 # takes longer than a phone waits. The two guests of from-drbd would take both cores from other
 # clusters.
 with_calls=(twin twin-short twin-kernel update-in-call busy-hour)
-alone=(pbx pbx-pacemaker from-drbd service service-rewind placement protect asterisk "${with_calls[@]}")
+alone=(pbx pbx-pacemaker from-drbd service service-network service-rewind placement protect asterisk "${with_calls[@]}")
 # The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
 # so it would starve the clusters of other parts, or miss its own timeouts beside them.
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
 # The default run leaves these parts out, and "ci" adds some of them.
-slow=(service service-rewind placement protect asterisk pair released-0.2 "${with_calls[@]}" "${guests[@]}")
-ci_adds=(two-hosts upgrade service service-rewind twin-short)
+slow=(service service-network service-rewind placement protect asterisk pair released-0.2 "${with_calls[@]}" "${guests[@]}")
+ci_adds=(two-hosts upgrade service service-network service-rewind twin-short)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # A script that no list names joins the default run, so that no test can be forgotten.
