@@ -2,7 +2,7 @@
 # The events of twin.sh. Each begins on a healthy site, and ends with its cause repaired. $active is
 # the host that serves. A sleep here is the length of an event.
 
-declare -A title=() action=() only_cluster=() allowed=() promise=() better=() needs_kernel=()
+declare -A title=() action=() only_cluster=() allowed=() promise=() needs_kernel=()
 events=()
 
 # event NAME TITLE COMMAND...: an event for both sites. The functions below qualify the last event.
@@ -11,11 +11,10 @@ event() { events+=("$1") title[$1]=$2 action[$1]=$(printf '%q ' "${@:3}"); }
 cluster_event() { event "$@"; only_cluster[$1]=1; }
 # may end|silence PROMISE: the cluster may do worse, because of that promise
 may() { allowed[${events[-1]}]=$1 promise[${events[-1]}]=$2; }
-must_do_better() { better[${events[-1]}]=1; }
 on_kernel() { needs_kernel[${events[-1]}]=1; }
 
 no_lease="P4: a host without a lease must be silent"
-looks_dead="A power cut looks the same, and is answered within 8 s; P4 then stops the old host"
+looks_dead="Failover: a power cut looks the same. P4 then stops the old host"
 
 event switch-1 "The switch is off for 1 s" switch_off 1
 event switch-20 "The switch is off for 20 s" switch_off 20; may silence "$no_lease"
@@ -53,10 +52,10 @@ cluster_event guard-kill "\`repl-guard\` is killed" kill_guard
 
 event stun-10 "The host is stopped for 10 s" stun 10; may end "$looks_dead"
 event cables-10 "The host's cables are pulled for 10 s" pull_cables 10; may end "$looks_dead"
-event phones-30 "The host loses the phones' network for 30 s" cut_phones 30; may end "The service moves to a host that reaches the gateway"; must_do_better
+event phones-30 "The host loses the phones' network for 30 s" cut_phones 30; may end "Failover: the service goes to a host that the phones can reach"
 event asterisk-crash "Asterisk crashes" crash asterisk
-event asterisk-freeze "Asterisk freezes, and an operator kills it after 40 s" freeze_asterisk 40; must_do_better
-event power "The host loses power for 15 s" cut_power 15; must_do_better
+event asterisk-freeze "Asterisk freezes, and an operator kills it after 40 s" freeze_asterisk 40
+event power "The host loses power for 15 s" cut_power 15
 
 event memory "A process takes all memory" exhaust_memory; on_kernel
 cluster_event repld-kill "\`repld\` crashes" crash repld@pbx; on_kernel; may silence "$no_lease"
@@ -67,6 +66,13 @@ cluster_event supervisor-kill "\`auto-failover\` crashes" crash replicator-failo
 at_active() { run "$active" "$1"; }
 # each_host COMMAND: runs the command with each host as its argument
 each_host() { local n; for n in $(hosts); do "$1" "$n"; done; }
+# outlast SECONDS: lets a fault last that long. The cluster must have audio again before the repair.
+outlast() {
+    local mark
+    mark=$(call_mark)
+    sleep "$1"
+    ! is_cluster || wait_for 12 "the cluster recovers without a repair" has_audio_since "$mark"
+}
 
 # --- Networks
 
@@ -76,7 +82,7 @@ switch_off() { each_host unplug; sleep "$1"; each_host plug; }
 set_links() { printf "link set %s $1\n" "$active"-{0,1} | outside ip -batch - || die "cannot set the links $1"; }
 pull_cables() { set_links down; sleep "$1"; set_links up; }
 cut_for() { cut_cable "$1" "$2"; sleep "$3"; mend_cable "$1" "$2"; }
-cut_phones() { cut_for "$active" phones "$1"; }
+cut_phones() { cut_cable "$active" phones; outlast "$1"; mend_cable "$active" phones; }
 cut_replication() { cut_for "$active" replication "$1"; }
 
 # The machines have no network manager, so these functions do what it would.
@@ -115,8 +121,8 @@ stun() {
     plug "$active"
     echo 0 > "$T/cgroup/$active/cgroup.freeze"
 }
-cut_power() { power_off "$active"; sleep "$1"; power_on "$active"; }
-cut_standby_power() { active=$standby cut_power "$1"; }
+cut_power() { power_off "$active"; outlast "$1"; power_on "$active"; }
+cut_standby_power() { power_off "$standby"; sleep "$1"; power_on "$standby"; }
 reboot_standby() { reboot_machine "$standby"; }
 stop_standby() { run "$standby" "systemctl stop repld@pbx && sleep $1 && systemctl start repld@pbx"; }
 without_witness() { cut_cable pbx-w internet; sleep 5; "$@"; mend_cable pbx-w internet; }
@@ -155,14 +161,16 @@ replace() {
 }
 # The pause is longer than a lease, so that a late reaction counts for this event.
 crash() { replace KILL "$1"; sleep 5; }
-# suspend_for UNIT SECONDS SIGNAL: stops the main process, and later signals it if it is still there
+# suspend_for UNIT SIGNAL COMMAND...: stops the main process, and signals it after the command
 suspend_for() {
     local pid
     pid=$(main_pid "$1") || die "$1 does not run"
-    at_active "kill -STOP $pid && sleep $2 && { [ ! -d /proc/$pid ] || kill -$3 $pid; }"
+    at_active "kill -STOP $pid"
+    "${@:3}"
+    at_active "[ ! -d /proc/$pid ] || kill -$2 $pid"
 }
-pause_supervisor() { suspend_for replicator-failover@pbx "$1" CONT; }
-freeze_asterisk() { suspend_for asterisk "$1" KILL; }
+pause_supervisor() { suspend_for replicator-failover@pbx CONT sleep "$1"; }
+freeze_asterisk() { suspend_for asterisk KILL outlast "$1"; }
 kill_guard() {
     at_active 'kill -KILL $(pgrep -x repl-guard)'
     wait_for 10 "a new guard runs" on "$active" "pgrep -x -r R,S repl-guard > /dev/null"

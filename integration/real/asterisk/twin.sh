@@ -74,7 +74,6 @@ judge() {
     elif exceeds "$silence" "$single_silence" $margin_seconds; then
         failures+=("$1 is silent for $silence s")
     fi
-    [ -z "${better[$1]:-}" ] || exceeds "$single_silence" "$silence" 0 || failures+=("$1 is no shorter in the cluster")
     echo "| ${title[$1]} | $(fate "$single_ended") | $single_silence | $(fate "$ended") | $silence |${why:+ $why} |"
 }
 
