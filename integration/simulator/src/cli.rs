@@ -41,23 +41,32 @@ struct Args {
     /// Skip the seeds whose runs lack the setting continue_alone
     #[arg(long)]
     last_host: bool,
+    /// Run the supervisor of auto-failover beside each core, with a modelled service
+    #[arg(long, conflicts_with_all = ["owners", "undo", "last_host"])]
+    service: bool,
     /// Print every event of the run
     #[arg(long, requires = "seed")]
     trace: bool,
     /// The number of runs in parallel [default: one per core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Plant all bugs in the core, or only these, and check that each one is found
+    /// Plant all bugs in the core or the supervisor, or only these, and check that each one is found
     #[cfg(feature = "planted")]
     #[arg(long, value_name = "BUG", num_args = 0.., conflicts_with_all = ["seconds", "seed"])]
-    planted: Option<Vec<String>>,
+ planted: Option<Vec<String>>,
     /// Plant only the bugs that are found quickly
     #[cfg(feature = "planted")]
-    #[arg(long, conflicts_with_all = ["seconds", "seed", "planted"])]
+    #[arg(long, conflicts_with_all = ["seconds", "seed", "planted", "service"])]
     planted_sample: bool,
 }
 
+/// The kind of run that a seed stands for.
+#[derive(Clone, Copy)]
+enum Mode { Storage, Service }
+
 impl Args {
+fn mode(&self) -> Mode { if self.service { Mode::Service } else { Mode::Storage } }
+
     fn threads(&self) -> usize {
         self.threads
             .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
@@ -95,7 +104,7 @@ pub fn main() -> ExitCode {
     let args = Args::parse();
     let started = Instant::now();
     let totals = proof(&args).unwrap_or_else(|| match args.seed {
-        Some(seed) => one(seed, args.trace),
+        Some(seed) => one(args.mode(), seed, args.trace),
         None => many(&args, started),
     });
     let seconds = started.elapsed().as_secs_f64();
@@ -116,6 +125,32 @@ pub fn main() -> ExitCode {
     for failure in &totals.failures {
         println!("{failure}");
     }
+match args.mode() { Mode::Storage => print_storage(&sum), Mode::Service => print_service(&sum), }
+    println!(
+        "{} seeds in {seconds:.1} s ({:.1} a second): {} faults, {} promotions, {} operations of clients, {} writes acknowledged and checked, {} reads checked, {} failures",
+        summary.seeds,
+        summary.seeds_per_second,
+        summary.faults,
+        summary.promotions,
+        summary.operations,
+        summary.writes_acknowledged,
+        summary.reads_checked,
+        summary.failures,
+    );
+    println!("{}", serde_json::to_string(&summary).unwrap_or_default());
+    if totals.failures.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
+fn print_service(sum: &Tally) {
+let kinds = Vec::from_iter(sum.faults.iter().map(|(name, count)| format!("{name} {count}")));
+println!("faults: {}", kinds.join(", "));
+}
+
+fn print_storage(sum: &Tally) {
     let count = |name| Some(format!("{name} {}", sum.faults.get(name)?));
     let kinds: Vec<_> = FAULTS.iter().filter_map(|f| count(f.name)).collect();
     println!("faults: {}", kinds.join(", "));
@@ -144,23 +179,6 @@ pub fn main() -> ExitCode {
         sum.undo.erased_files,
         sum.undo.rewinds
     );
-    println!(
-        "{} seeds in {seconds:.1} s ({:.1} a second): {} faults, {} promotions, {} operations of clients, {} writes acknowledged and checked, {} reads checked, {} failures",
-        summary.seeds,
-        summary.seeds_per_second,
-        summary.faults,
-        summary.promotions,
-        summary.operations,
-        summary.writes_acknowledged,
-        summary.reads_checked,
-        summary.failures,
-    );
-    println!("{}", serde_json::to_string(&summary).unwrap_or_default());
-    if totals.failures.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
 }
 
 fn commit() -> String {
@@ -173,16 +191,17 @@ fn commit() -> String {
     }
 }
 
-fn failure(seed: u64, why: &str) -> String {
-    let commit = commit();
+fn failure(mode: Mode, seed: u64, why: &str) -> String {
+    let commit = commit(); let flag = match mode { Mode::Storage => "", Mode::Service => " --service", };
     format!(
-        "seed {seed} failed: {why}\n  on commit {commit}; to replay it with a trace: cargo sim -- --seed {seed} --trace"
+        "seed {seed} failed: {why}\n  on commit {commit}; to replay it with a trace: cargo sim --{flag} --seed {seed} --trace"
     )
 }
 
 /// Runs one seed. Returns its statistics, or the message of its panic.
-fn attempt(seed: u64, trace: bool) -> Result<Tally, String> {
-    catch_unwind(AssertUnwindSafe(|| run(seed, trace))).map_err(|panic| {
+fn attempt(mode: Mode, seed: u64, trace: bool) -> Result<Tally, String> {
+    let run = match mode { Mode::Storage => run, Mode::Service => crate::service::run, };
+catch_unwind(AssertUnwindSafe(|| run(seed, trace))).map_err(|panic| {
         panic
             .downcast_ref::<String>()
             .cloned()
@@ -207,7 +226,12 @@ fn proof(args: &Args) -> Option<Totals> {
         None => return None,
     };
     std::panic::set_hook(Box::new(|_| {}));
-    let proof = prove(which, args.from, args.seeds, args.threads(), attempt);
+    if let Some(names) = args.planted.as_ref().filter(|_| args.service) {
+let failures = crate::service::planted::prove(names, |seed| attempt(Mode::Service, seed, false));
+return Some(Totals { failures, ..Totals::default() });
+}
+let attempt = |seed, trace| attempt(Mode::Storage, seed, trace);
+let proof = prove(which, args.from, args.seeds, args.threads(), attempt);
     Some(Totals {
         seeds: proof.seeds,
         sum: proof.sum,
@@ -215,8 +239,8 @@ fn proof(args: &Args) -> Option<Totals> {
     })
 }
 
-fn twice(seed: u64, first: &Tally) -> Result<(), String> {
-    let second = attempt(seed, false)?;
+fn twice(mode: Mode, seed: u64, first: &Tally) -> Result<(), String> {
+    let second = attempt(mode, seed, false)?;
     if second == *first {
         Ok(())
     } else {
@@ -226,17 +250,17 @@ fn twice(seed: u64, first: &Tally) -> Result<(), String> {
     }
 }
 
-fn one(seed: u64, trace: bool) -> Totals {
+fn one(mode: Mode, seed: u64, trace: bool) -> Totals {
     let mut totals = Totals {
         seeds: 1,
         ..Totals::default()
     };
-    match attempt(seed, trace).and_then(|tally| twice(seed, &tally).map(|()| tally)) {
+    match attempt(mode, seed, trace).and_then(|tally| twice(mode, seed, &tally).map(|()| tally)) {
         Ok(tally) => {
             println!("seed {seed}: {tally:?}");
             totals.sum = tally;
         }
-        Err(why) => totals.failures.push(failure(seed, &why)),
+        Err(why) => totals.failures.push(failure(mode, seed, &why)),
     }
     totals
 }
@@ -254,7 +278,7 @@ fn many(args: &Args, started: Instant) -> Totals {
         1000
     });
     let limit = args.seconds.map(Duration::from_secs);
-    let threads = args.threads();
+    let (mode, threads) = (args.mode(), args.threads());
     let seeds = (0..).map(|index| from.wrapping_add(index));
     let seeds = seeds.filter(|&seed| !args.undo || has_undo(seed));
     let seeds = seeds.filter(|&seed| !args.last_host || has_last_host(seed));
@@ -274,9 +298,9 @@ fn many(args: &Args, started: Instant) -> Totals {
                     {
                         return;
                     }
-                    let result = attempt(seed, false).and_then(|tally| {
+                    let result = attempt(mode, seed, false).and_then(|tally| {
                         if index.is_multiple_of(TWICE) {
-                            twice(seed, &tally)?;
+                            twice(mode, seed, &tally)?;
                         }
                         Ok(tally)
                     });
@@ -288,7 +312,7 @@ fn many(args: &Args, started: Instant) -> Totals {
                         Ok(tally) => totals.sum += tally,
                         Err(why) => {
                             println!("seed {seed} failed");
-                            totals.failures.push(failure(seed, &why));
+                            totals.failures.push(failure(mode, seed, &why));
                             if totals.failures.len() >= 100 {
                                 stop.store(true, Ordering::Relaxed);
                             }

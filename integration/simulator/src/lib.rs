@@ -9,6 +9,7 @@
 //! - `checks`: the checkers. They read the model and never change it.
 //! - `world`: the `Cluster`, which drives the model and reports each event to the checkers.
 //! - `faults` and `scenarios`: scripts that act on a `Cluster`.
+//! - `service`: hosts around a `Cluster`, each with the production supervisor.
 //! - `runs`, `planted` and `cli`: random runs and the command that starts them.
 
 mod checks;
@@ -22,6 +23,7 @@ mod rng;
 mod runs;
 #[cfg(test)]
 mod scenarios;
+mod service;
 mod world;
 
 pub use cli::main;

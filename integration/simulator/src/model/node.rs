@@ -54,9 +54,7 @@ pub(crate) enum NodeEvent {
     ReleaseReservation,
     RestoreVote(AdminId),
     OverruleWitness(AdminId),
-    #[cfg(test)]
     ServiceSetUp(bool),
-    #[cfg(test)]
     DiskStall(replicator::internal::Stall),
     Undo(UndoCall),
     Bookmark(AdminId),

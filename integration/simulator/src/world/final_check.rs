@@ -385,6 +385,11 @@ impl Cluster {
                 self.check_no_leak(node);
             }
         }
+        self.check_client_history();
+    }
+
+    /// Checks that the reads and writes of all clients are linearizable.
+    pub(crate) fn check_client_history(&mut self) {
         if let Err(error) = self.history.oracle.check() {
             panic!("{error}");
         }

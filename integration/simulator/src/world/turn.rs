@@ -181,9 +181,7 @@ impl Cluster {
             }
             NodeEvent::RestoreVote(id) => replica.on_event(now, Event::RestoreVote(id)),
             NodeEvent::OverruleWitness(id) => replica.on_event(now, Event::OverruleWitness(id)),
-            #[cfg(test)]
             NodeEvent::ServiceSetUp(is) => replica.on_event(now, Event::ServiceSetUp(is)),
-            #[cfg(test)]
             NodeEvent::DiskStall(stall) => replica.on_event(now, Event::DiskStall(stall)),
             NodeEvent::Undo(call) => self.change_undo(node, replica, now, call),
             NodeEvent::Bookmark(id) => {
