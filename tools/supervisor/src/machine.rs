@@ -129,8 +129,10 @@ pub struct Supervisor {
     term: Option<(u64, Moment)>,
     /// The earliest time for the next early start.
     early_at: Moment,
-    /// The time for which another host has had the phones' network, and this one has not.
-    disadvantage: Streak,
+    /// The time for which another host has had the gateway, and this one has not.
+    without_gateway: Streak,
+    /// The time for which another host has had a link, and this one has not.
+    without_link: Streak,
     /// The previous observation. During a step it is the current one, without a stale status.
     seen: Observation,
     actions: Vec<Action>,
@@ -159,7 +161,8 @@ impl Supervisor {
             outages: Outages::default(),
             term: None,
             early_at: Moment::default(),
-            disadvantage: Streak::default(),
+            without_gateway: Streak::default(),
+            without_link: Streak::default(),
             seen: Observation::default(),
             actions: Vec::new(),
             report: Report::default(),

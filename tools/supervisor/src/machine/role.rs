@@ -117,19 +117,20 @@ impl Supervisor {
         }
         let serves = matches!(self.state, State::Serving(_)) && service.run == Run::Started;
         let has_link = service.link_fault.is_none() && (!serves || service.address_fault.is_none());
-        let better = choice
-            .and_then(|choice| choice.host_with_network(has_link))
-            .map(str::to_owned);
-        let patience = if has_link {
-            GATEWAY_PATIENCE
-        } else {
-            LINK_PATIENCE
-        };
-        if let (true, Some(to)) = (
-            self.disadvantage.lasts(better.is_some(), patience, now),
-            better,
-        ) {
-            self.disadvantage = Default::default();
+        let better = |has_link| Some(choice.as_ref()?.host_with_network(has_link)?.to_owned());
+        let (by_gateway, by_link) = (better(true), better(false).filter(|_| !has_link));
+        // The pings lag behind a link that returns, so each cause has its own time.
+        let lacks_gateway = self
+            .without_gateway
+            .lasts(by_gateway.is_some(), GATEWAY_PATIENCE, now);
+        let lacks_link = self
+            .without_link
+            .lasts(by_link.is_some(), LINK_PATIENCE, now);
+        if let Some(to) = by_gateway
+            .or(by_link)
+            .filter(|_| lacks_gateway || lacks_link)
+        {
+            (self.without_gateway, self.without_link) = Default::default();
             self.log(format!(
                 "the phones' network reaches {to}, but not this host: moving the service"
             ));
@@ -140,7 +141,10 @@ impl Supervisor {
     /// Lets the peers skip the lease, once both `repld` and the service are gone (A6).
     pub(super) fn report_exit(&mut self) {
         let now = self.seen.now;
-        if matches!(self.state, State::Idle | State::Resigning)
+        // Until the clean-up is past the flush, the addresses may still be on this host.
+        let is_gone = matches!(self.state, State::Idle | State::Resigning)
+            && self.seen.service.cleanup != Cleanup::Flushes;
+        if is_gone
             && self.lease.reserved_epoch(now).is_none()
             && let Some((epoch, until)) = self
                 .term
