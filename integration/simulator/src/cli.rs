@@ -53,7 +53,7 @@ struct Args {
     /// Plant all bugs in the core or the supervisor, or only these, and check that each one is found
     #[cfg(feature = "planted")]
     #[arg(long, value_name = "BUG", num_args = 0.., conflicts_with_all = ["seconds", "seed"])]
- planted: Option<Vec<String>>,
+    planted: Option<Vec<String>>,
     /// Plant only the bugs that are found quickly
     #[cfg(feature = "planted")]
     #[arg(long, conflicts_with_all = ["seconds", "seed", "planted", "service"])]
@@ -62,10 +62,19 @@ struct Args {
 
 /// The kind of run that a seed stands for.
 #[derive(Clone, Copy)]
-enum Mode { Storage, Service }
+enum Mode {
+    Storage,
+    Service,
+}
 
 impl Args {
-fn mode(&self) -> Mode { if self.service { Mode::Service } else { Mode::Storage } }
+    fn mode(&self) -> Mode {
+        if self.service {
+            Mode::Service
+        } else {
+            Mode::Storage
+        }
+    }
 
     fn threads(&self) -> usize {
         self.threads
@@ -125,7 +134,10 @@ pub fn main() -> ExitCode {
     for failure in &totals.failures {
         println!("{failure}");
     }
-match args.mode() { Mode::Storage => print_storage(&sum), Mode::Service => print_service(&sum), }
+    match args.mode() {
+        Mode::Storage => print_storage(&sum),
+        Mode::Service => print_service(&sum),
+    }
     println!(
         "{} seeds in {seconds:.1} s ({:.1} a second): {} faults, {} promotions, {} operations of clients, {} writes acknowledged and checked, {} reads checked, {} failures",
         summary.seeds,
@@ -146,8 +158,12 @@ match args.mode() { Mode::Storage => print_storage(&sum), Mode::Service => print
 }
 
 fn print_service(sum: &Tally) {
-let kinds = Vec::from_iter(sum.faults.iter().map(|(name, count)| format!("{name} {count}")));
-println!("faults: {}", kinds.join(", "));
+    let kinds = Vec::from_iter(
+        sum.faults
+            .iter()
+            .map(|(name, count)| format!("{name} {count}")),
+    );
+    println!("faults: {}", kinds.join(", "));
 }
 
 fn print_storage(sum: &Tally) {
@@ -192,7 +208,11 @@ fn commit() -> String {
 }
 
 fn failure(mode: Mode, seed: u64, why: &str) -> String {
-    let commit = commit(); let flag = match mode { Mode::Storage => "", Mode::Service => " --service", };
+    let commit = commit();
+    let flag = match mode {
+        Mode::Storage => "",
+        Mode::Service => " --service",
+    };
     format!(
         "seed {seed} failed: {why}\n  on commit {commit}; to replay it with a trace: cargo sim --{flag} --seed {seed} --trace"
     )
@@ -200,8 +220,11 @@ fn failure(mode: Mode, seed: u64, why: &str) -> String {
 
 /// Runs one seed. Returns its statistics, or the message of its panic.
 fn attempt(mode: Mode, seed: u64, trace: bool) -> Result<Tally, String> {
-    let run = match mode { Mode::Storage => run, Mode::Service => crate::service::run, };
-catch_unwind(AssertUnwindSafe(|| run(seed, trace))).map_err(|panic| {
+    let run = match mode {
+        Mode::Storage => run,
+        Mode::Service => crate::service::run,
+    };
+    catch_unwind(AssertUnwindSafe(|| run(seed, trace))).map_err(|panic| {
         panic
             .downcast_ref::<String>()
             .cloned()
@@ -227,11 +250,19 @@ fn proof(args: &Args) -> Option<Totals> {
     };
     std::panic::set_hook(Box::new(|_| {}));
     if let Some(names) = args.planted.as_ref().filter(|_| args.service) {
-let failures = crate::service::planted::prove(names, |seed| attempt(Mode::Service, seed, false));
-return Some(Totals { failures, ..Totals::default() });
-}
-let attempt = |seed, trace| attempt(Mode::Storage, seed, trace);
-let proof = prove(which, args.from, args.seeds, args.threads(), attempt);
+        let mut seeds = 0;
+        let failures = crate::service::planted::prove(names, |seed| {
+            seeds += 1;
+            attempt(Mode::Service, seed, false)
+        });
+        return Some(Totals {
+            seeds,
+            failures,
+            ..Totals::default()
+        });
+    }
+    let attempt = |seed, trace| attempt(Mode::Storage, seed, trace);
+    let proof = prove(which, args.from, args.seeds, args.threads(), attempt);
     Some(Totals {
         seeds: proof.seeds,
         sum: proof.sum,

@@ -112,7 +112,7 @@ impl Candidacy {
                     .as_ref()
                     .is_none_or(|report| report.phase != Phase::Stopped)
         });
-        (contact.is_zero() || is_recent) && may_have_calls
+        (contact.is_zero() || is_recent) && may_have_calls && !planted!(NoWaitAfterOutage)
     }
 
     /// Records this node's place in the order of promotion, if it has one. Returns whether the node

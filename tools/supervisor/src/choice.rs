@@ -63,7 +63,8 @@ impl<'a> Choice<'a> {
     /// without a link is no heir.
     pub(crate) fn host_with_network(&self, has_link: bool) -> Option<&'a str> {
         let heirs = self.reports(|peer| peer.is_heir).filter(|(_, report)| {
-            (self.gateway == Reach::Lost && report.gateway == Reach::Steady)
+            (self.gateway == Reach::Lost
+                && (report.gateway == Reach::Steady || planted!(MoveToEqualHost)))
                 || (!has_link && !report.gateway.is_cut_off())
         });
         let best = heirs.min_by_key(|(peer, r)| self.rank(&peer.name, r.gateway, r.has_failed));

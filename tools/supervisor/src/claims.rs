@@ -19,7 +19,7 @@ pub(crate) fn is_superseded(seen: &Observation, me: &str, epoch: u64) -> bool {
         .map(|s| (s.epoch, &s.primary, s.is_fenced));
     own.chain(others).any(|(known, primary, is_fenced)| {
         let is_replaced = known > epoch && primary.as_ref().is_some_and(|name| name != me);
-        is_replaced || (is_fenced && known >= epoch)
+        (is_replaced && !planted!(OtherTermIgnored)) || (is_fenced && known >= epoch)
     })
 }
 
@@ -27,6 +27,7 @@ pub(crate) fn is_superseded(seen: &Observation, me: &str, epoch: u64) -> bool {
 /// only an unbroken term shows that nobody else has written.
 pub(crate) fn are_accepted(service: &ServiceView, node: &NodeView) -> bool {
     service.claims.iter().all(|claim| match claim.number {
+        _ if planted!(ClaimsUnchecked) => true,
         Some(number) => node.write_leases.iter().any(|lease| {
             lease.volume == claim.volume && lease.number == number && lease.is_connected
         }),

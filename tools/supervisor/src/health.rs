@@ -145,7 +145,7 @@ impl Health {
         let is_excused = context.is_excused || context.network_fault.is_some();
         self.follow_probe(check, is_excused, elapsed);
         self.describe(check, context);
-        if !is_excused {
+        if !is_excused || (planted!(RestartWithoutAddress) && !context.is_excused) {
             verdicts.extend(self.remedy(check, context, now));
         }
         verdicts
@@ -166,6 +166,7 @@ impl Health {
         let is_server = check.server.as_ref() == Some(&unit.name);
         let is_last = check.units().all(|unit| unit.state != UnitState::Active);
         unit.is_essential
+            || planted!(EveryUnitEssential)
             || (is_silent && (is_server || is_last))
             || (self.awaits(unit) && unit.state == UnitState::Restarting)
     }
@@ -292,6 +293,7 @@ impl Health {
                 format!("{why}, and the server is frozen")
             }
             Some((Sign::Refuses, time)) if time >= REFUSED_MAX && port_is_due => why.clone(),
+            None if planted!(SilenceIsDeath) && self.silent_for >= FROZEN_MAX => why.clone(),
             _ if self.silent_for >= SILENT_MAX => format!("{why} for {} s", SILENT_MAX.as_secs()),
             _ => return None,
         };

@@ -152,6 +152,9 @@ impl Lease {
     /// Returns the deadline for the guard. A fence can override a reservation, so the guard never
     /// gets more than one lease.
     pub(crate) fn guard_deadline(&self, now: Moment) -> Moment {
+        if planted!(GuardIsLate) {
+            return self.deadline(now).after(self.length);
+        }
         self.deadline(now)
             .min(now.after(self.length - self.margin()))
     }

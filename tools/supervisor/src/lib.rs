@@ -18,6 +18,9 @@
 
 #![forbid(unsafe_code)]
 
+#[macro_use]
+mod planted;
+
 mod action;
 mod candidacy;
 mod choice;
@@ -41,4 +44,6 @@ pub use observation::{
     Probe, Reach, Reservation, Run, ServiceView, Sighting, Sign, Silence, Switch, Unit, UnitState,
     WriteLease,
 };
+#[cfg(feature = "planted")]
+pub use planted::{Bug, plant};
 pub use time::Moment;

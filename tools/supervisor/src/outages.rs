@@ -72,6 +72,7 @@ impl Outages {
     pub(crate) fn on_working(&mut self, at: Moment) {
         let (since, current) = (self.worked_at.replace(at), self.current.take());
         let ended = match self.host.take() {
+            Some(_) if planted!(MoveNotReported) => None,
             Some(host) => {
                 let cause = current.map_or_else(|| format!("{host} stopped answering"), |c| c.0);
                 Some((cause, Remedy::MovedFrom(host)))

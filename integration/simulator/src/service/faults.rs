@@ -58,20 +58,36 @@ impl Site {
                     self.cut(other, me, until);
                 }
             }
-            Fault::LostPhoneSwitch => self.hosts.iter_mut().for_each(|host| extend(&mut host.cx.troubles.no_gateway)),
+            Fault::LostPhoneSwitch => self
+                .hosts
+                .iter_mut()
+                .for_each(|host| extend(&mut host.cx.troubles.no_gateway)),
             Fault::Stun => {
                 extend(&mut troubles.stunned);
                 extend(&mut c.nodes[me].frozen_until);
             }
             Fault::PowerCut => host.cut_power(c, time_ns),
             Fault::DiskStall => c.nodes[me].io.hung_until.iter_mut().for_each(extend),
-            Fault::SharedDiskStall => c.nodes.iter_mut().flat_map(|node| &mut node.io.hung_until).for_each(extend),
+            Fault::SharedDiskStall => c
+                .nodes
+                .iter_mut()
+                .flat_map(|node| &mut node.io.hung_until)
+                .for_each(extend),
             Fault::RepldCrash if c.up(me) => host.repld.crash(c, me, false, time_ns),
             Fault::RepldRestart if is_steady => host.repld.stop(c, me, time_ns),
             Fault::RepldFreeze => extend(&mut c.nodes[me].frozen_until),
             _ if me >= self.setup.hosts => return false,
-            Fault::RestartInPlace if is_steady && self.setup.client == Client::Kernel && c.primary() == Some(me) => host.repld.restart_in_place(c, me, time_ns),
-            Fault::Reboot => return host.driver.as_mut().is_some_and(|driver| driver.shutdown_ns.replace(time_ns).is_none()),
+            Fault::RestartInPlace
+                if is_steady && self.setup.client == Client::Kernel && c.primary() == Some(me) =>
+            {
+                host.repld.restart_in_place(c, me, time_ns)
+            }
+            Fault::Reboot => {
+                return host
+                    .driver
+                    .as_mut()
+                    .is_some_and(|driver| driver.shutdown_ns.replace(time_ns).is_none());
+            }
             Fault::LostCarrier => extend(&mut troubles.no_carrier),
             Fault::LostGateway => extend(&mut troubles.no_gateway),
             Fault::SlowStatus => extend(&mut troubles.slow_status),
@@ -82,14 +98,22 @@ impl Site {
             Fault::KilledGuard => extend(&mut troubles.no_guard),
             Fault::SlowFilter => extend(&mut troubles.slow_filter),
             // A filter that is closed does not open by itself.
-            Fault::BrokenFilter if host.instance.is_none() || host.reaches_trunk(c.now) => extend(&mut host.cx.troubles.broken_filter),
+            Fault::BrokenFilter if host.instance.is_none() || host.reaches_trunk(c.now) => {
+                extend(&mut host.cx.troubles.broken_filter)
+            }
             Fault::Demotion if c.primary() == Some(me) => {
                 c.admin(me, AdminCommand::Demote);
             }
             Fault::Fence => {
                 let asked = (me + 1) % self.setup.hosts;
                 let deadline = c.deadline(asked, 10 * SECOND);
-                c.admin(asked, AdminCommand::Fence { peer: node_id(me), deadline });
+                c.admin(
+                    asked,
+                    AdminCommand::Fence {
+                        peer: node_id(me),
+                        deadline,
+                    },
+                );
             }
             Fault::Move => return other < self.setup.hosts && self.begin_move(me, other),
             Fault::Maintenance => self.toggle(me, |orders| &mut orders.maintenance),
@@ -102,7 +126,9 @@ impl Site {
     fn harm_unit(&mut self, fault: Fault, me: usize, until: u64, rng: &mut Rng) -> bool {
         let (now, host) = (self.c.now, &mut self.hosts[me]);
         let unit = match fault {
-            Fault::UnitCrash | Fault::UnitStop | Fault::BrokenUnit if self.setup.is_declared() => rng.index(UNITS.len()),
+            Fault::UnitCrash | Fault::UnitStop | Fault::BrokenUnit if self.setup.is_declared() => {
+                rng.index(UNITS.len())
+            }
             Fault::DatabaseUpgrade if self.setup.is_declared() => DATABASE,
             Fault::BrokenWeb if self.setup.is_declared() => WEB,
             _ => SERVER,
@@ -111,14 +137,27 @@ impl Site {
         if breaks {
             host.cx.troubles.broken_unit[unit] = until;
         }
-        let started = host.instance.as_mut().filter(|instance| instance.stage == Stage::Started);
-        let Some(units) = started.map(|instance| &mut instance.units).filter(|units| units.is_active(unit)) else {
+        let started = host
+            .instance
+            .as_mut()
+            .filter(|instance| instance.stage == Stage::Started);
+        let Some(units) = started
+            .map(|instance| &mut instance.units)
+            .filter(|units| units.is_active(unit))
+        else {
             return breaks;
         };
         match fault {
-            Fault::ServerCrash | Fault::UnitCrash | Fault::BrokenUnit | Fault::BrokenWeb => units.interrupt(unit, UnitState::Failed, now, None),
+            Fault::ServerCrash | Fault::UnitCrash | Fault::BrokenUnit | Fault::BrokenWeb => {
+                units.interrupt(unit, UnitState::Failed, now, None)
+            }
             _ if !self.setup.is_declared() => return false,
-            Fault::UnitStop => units.interrupt(unit, UnitState::Stopped, now, rng.chance(80).then_some(until)),
+            Fault::UnitStop => units.interrupt(
+                unit,
+                UnitState::Stopped,
+                now,
+                rng.chance(80).then_some(until),
+            ),
             Fault::DatabaseUpgrade => {
                 units.interrupt(unit, UnitState::Stopped, now, Some(until));
                 units.upgrade_until = until + SECOND;
@@ -146,8 +185,15 @@ impl Site {
     fn toggle(&mut self, me: usize, select: fn(&mut Orders) -> &mut Switch) {
         let mut orders = self.hosts[me].repld.orders;
         let switch = select(&mut orders);
-        *switch = Switch { version: self.c.now, is_on: !switch.is_on };
-        for host in self.hosts.iter_mut().filter(|host| answers(&self.c, me, host.cx.me)) {
+        *switch = Switch {
+            version: self.c.now,
+            is_on: !switch.is_on,
+        };
+        for host in self
+            .hosts
+            .iter_mut()
+            .filter(|host| answers(&self.c, me, host.cx.me))
+        {
             host.repld.merge_orders(orders);
         }
     }
@@ -163,10 +209,20 @@ impl Site {
             if orders.stopped.is_on {
                 self.toggle(me, |orders| &mut orders.stopped);
             }
-            let is_fenced = self.c.nodes.iter().any(|node| node.peer(me).is_some_and(|peer| peer.fenced));
+            let is_fenced = self
+                .c
+                .nodes
+                .iter()
+                .any(|node| node.peer(me).is_some_and(|peer| peer.fenced));
             if is_fenced {
                 let deadline = self.c.deadline(me, 5 * SECOND);
-                self.c.admin(me, AdminCommand::Unfence { peer: node_id(me), deadline });
+                self.c.admin(
+                    me,
+                    AdminCommand::Unfence {
+                        peer: node_id(me),
+                        deadline,
+                    },
+                );
             }
             has_found |= is_fenced || orders.maintenance.is_on || orders.stopped.is_on;
         }

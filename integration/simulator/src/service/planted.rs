@@ -10,16 +10,36 @@ const SEEDS_MAX: u64 = 2000;
 /// Returns the seed that last found the bug. The search begins there, so it is usually short.
 fn first_seed(bug: Bug) -> u64 {
     match bug {
-        _ => 0,
+        Bug::StartDuringPromotion => 0,
+        Bug::CommandIgnoresLease => 141,
+        Bug::UnsilencedSurvives => 35,
+        Bug::GuardIsLate => 66,
+        Bug::ClaimsUnchecked => 6,
+        Bug::KillBeforeDevices => 1,
+        Bug::OtherTermIgnored => 20,
+        Bug::ExitReportedEarly => 6,
+        Bug::NoReturn => 6,
+        Bug::NoWaitAfterOutage => 121,
+        Bug::EveryUnitEssential => 18,
+        Bug::SilenceIsDeath => 37,
+        Bug::RestartWithoutAddress => 426,
+        Bug::MoveToEqualHost => 115,
+        Bug::MoveNotReported => 0,
     }
 }
 
 /// Searches for the named bugs, or for all. Returns a line for each one that no seed finds.
-pub(crate) fn prove(names: &[String], attempt: impl Fn(u64) -> Result<Tally, String>) -> Vec<String> {
+pub(crate) fn prove(
+    names: &[String],
+    mut attempt: impl FnMut(u64) -> Result<Tally, String>,
+) -> Vec<String> {
     let all = Vec::from_iter(Bug::ALL.iter().map(|(bug, _)| format!("{bug:?}")));
     let search = |name: &String| {
         let Some(index) = all.iter().position(|known| known == name) else {
-            return Some(format!("there is no bug {name}; choose from {}", all.join(", ")));
+            return Some(format!(
+                "there is no bug {name}; choose from {}",
+                all.join(", ")
+            ));
         };
         let (bug, rule) = Bug::ALL[index];
         for seed in first_seed(bug)..first_seed(bug) + SEEDS_MAX {
@@ -27,7 +47,9 @@ pub(crate) fn prove(names: &[String], attempt: impl Fn(u64) -> Result<Tally, Str
             let result = attempt(seed);
             plant(None);
             // Only the bug may have caused the failure.
-            if let Err(why) = result && attempt(seed).is_ok() {
+            if let Err(why) = result
+                && attempt(seed).is_ok()
+            {
                 println!("{rule} {name}: found by seed {seed}: {why}");
                 return None;
             }
@@ -52,7 +74,10 @@ mod tests {
 
     #[test]
     fn every_planted_bug_is_found() {
-        let attempt = |seed| std::panic::catch_unwind(|| run(seed, false)).map_err(|_| "a check has failed".to_owned());
+        let attempt = |seed| {
+            std::panic::catch_unwind(|| run(seed, false))
+                .map_err(|_| "a check has failed".to_owned())
+        };
         let missed = prove(&[], attempt);
         assert!(missed.is_empty(), "{missed:#?}");
     }

@@ -47,10 +47,24 @@ const FATAL: &[(Fault, u64)] = &[
 ];
 
 /// The faults that weaken a host's means to silence its service.
-const WEAKENING: &[Fault] = &[Fault::BrokenFilter, Fault::SlowFilter, Fault::KilledGuard, Fault::PausedSupervisor, Fault::RestartInPlace];
+const WEAKENING: &[Fault] = &[
+    Fault::BrokenFilter,
+    Fault::SlowFilter,
+    Fault::KilledGuard,
+    Fault::PausedSupervisor,
+    Fault::RestartInPlace,
+];
 
 /// The faults that take the lease away.
-const UNSEATING: &[Fault] = &[Fault::Isolation, Fault::SwitchOutage, Fault::RepldCrash, Fault::Stun, Fault::Fence, Fault::Demotion, Fault::Move];
+const UNSEATING: &[Fault] = &[
+    Fault::Isolation,
+    Fault::SwitchOutage,
+    Fault::RepldCrash,
+    Fault::Stun,
+    Fault::Fence,
+    Fault::Demotion,
+    Fault::Move,
+];
 
 /// The time within which the service returns. It covers a deadlock and the pauses after failures.
 const RETURN_NS: u64 = 300 * SECOND;
@@ -75,17 +89,27 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
         35..55 => (Setup::random(&mut rng), Script::weakened),
         _ => (Setup::random(&mut rng), Script::storm),
     };
-    let mut script = Script { site: Site::new(seed, setup, trace), rng, faults: BTreeMap::new(), calm_at: 0 };
+    let mut script = Script {
+        site: Site::new(seed, setup, trace),
+        rng,
+        faults: BTreeMap::new(),
+        calm_at: 0,
+    };
     script.pause(2 * SECOND);
     plan(&mut script);
     script.site.c.check_client_history();
-    Tally { faults: script.faults, ..script.site.c.tally() }
+    Tally {
+        faults: script.faults,
+        ..script.site.c.tally()
+    }
 }
 
 impl Script {
     fn inject(&mut self, fault: Fault, node: usize, time_ns: u64) {
         if self.site.inject(fault, node, time_ns, &mut self.rng) {
-            self.site.c.trace(|| format!("host {node} suffers {fault:?} for {} ms", time_ns / MS));
+            self.site
+                .c
+                .trace(|| format!("host {node} suffers {fault:?} for {} ms", time_ns / MS));
             *self.faults.entry(fault.name()).or_default() += 1;
             self.calm_at = self.calm_at.max(self.site.c.now + time_ns);
         }
@@ -98,12 +122,16 @@ impl Script {
     /// Returns any node, but usually the one with the newest run of the service.
     fn target(&mut self) -> usize {
         let newest = newest_server(&self.site).filter(|_| self.rng.chance(70));
-        newest.map_or_else(|| self.rng.index(self.site.hosts.len()), |server| server.host)
+        newest.map_or_else(
+            || self.rng.index(self.site.hosts.len()),
+            |server| server.host,
+        )
     }
 
     /// Waits for the end of all faults, and then for the service.
     fn recover(&mut self) {
-        self.site.run_for(self.calm_at.saturating_sub(self.site.c.now));
+        self.site
+            .run_for(self.calm_at.saturating_sub(self.site.c.now));
         if self.faults.contains_key(Fault::Fence.name()) {
             // The command may still be open.
             self.site.run_for(10 * SECOND);
@@ -120,10 +148,16 @@ impl Script {
         let before = newest_server(&self.site);
         for _ in 0..2 {
             let ((fault, seconds), node) = (self.rng.pick(HARMLESS), self.target());
-            let time_ns = self.rng.below(seconds * SECOND * 3 / 2).min(seconds * SECOND);
+            let time_ns = self
+                .rng
+                .below(seconds * SECOND * 3 / 2)
+                .min(seconds * SECOND);
             self.inject(fault, node, time_ns);
             self.recover();
-            assert!(newest_server(&self.site) == before, "{fault:?} alone has ended the calls");
+            assert!(
+                newest_server(&self.site) == before,
+                "{fault:?} alone has ended the calls"
+            );
         }
     }
 
@@ -134,14 +168,19 @@ impl Script {
         while self.faults.is_empty() {
             self.inject(fault, before.host, (seconds + 1) * SECOND);
         }
-        let is_replaced = self.site.run_until(seconds * SECOND, |site| newest_server(site) > Some(before));
+        let is_replaced = self
+            .site
+            .run_until(seconds * SECOND, |site| newest_server(site) > Some(before));
         assert!(is_replaced, "{fault:?} is not answered within {seconds} s");
         self.recover();
     }
 
     /// Takes the lease from a host that lacks some of its means to silence the service.
     fn weakened(&mut self) {
-        let (host, lease_ns) = (self.site.server().expect("the service works"), self.site.setup.lease_ns());
+        let (host, lease_ns) = (
+            self.site.server().expect("the service works"),
+            self.site.setup.lease_ns(),
+        );
         for faults in [WEAKENING, WEAKENING, UNSEATING, Fault::ALL] {
             let (fault, time_ns) = (self.rng.pick(faults), self.rng.below(5 * lease_ns));
             self.inject(fault, host, time_ns);
@@ -155,7 +194,11 @@ impl Script {
         let kinds = Vec::from_iter((0..self.rng.between(2, 8)).map(|_| self.rng.pick(Fault::ALL)));
         for _ in 0..self.rng.between(3, 14) {
             let longest_ns = self.rng.pick(&[2, 6, 12, 30]) * SECOND;
-            let (fault, node, time_ns) = (self.rng.pick(&kinds), self.target(), self.rng.below(longest_ns));
+            let (fault, node, time_ns) = (
+                self.rng.pick(&kinds),
+                self.target(),
+                self.rng.below(longest_ns),
+            );
             self.inject(fault, node, time_ns);
             let longest_ns = self.rng.pick(&[1, 4, 12]) * SECOND;
             self.pause(longest_ns);
@@ -175,7 +218,11 @@ struct Server {
 fn newest_server(site: &Site) -> Option<Server> {
     let servers = site.hosts.iter().filter_map(|host| {
         let instance = host.instance.as_ref()?;
-        Some(Server { began: instance.began, invocation: instance.units.all[SERVER].invocation, host: host.cx.me })
+        Some(Server {
+            began: instance.began,
+            invocation: instance.units.all[SERVER].invocation,
+            host: host.cx.me,
+        })
     });
     servers.max()
 }

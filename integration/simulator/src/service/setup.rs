@@ -63,7 +63,12 @@ impl Setup {
         };
         Self {
             kind,
-            client: rng.pick(&[Client::Kernel, Client::Kernel, Client::Nbdfuse, Client::Plain]),
+            client: rng.pick(&[
+                Client::Kernel,
+                Client::Kernel,
+                Client::Nbdfuse,
+                Client::Plain,
+            ]),
             lease_ms: rng.pick(&[1500, 3000, 4500, 4500]),
             start_delay_ns: start_delay_ms * MS,
             has_probe: kind == Kind::Declared && rng.chance(85),
@@ -114,5 +119,8 @@ impl Setup {
 }
 
 pub(super) fn host_named(name: &str) -> usize {
-    HOSTS.iter().position(|host| *host == name).expect("the name of a host")
+    HOSTS
+        .iter()
+        .position(|host| *host == name)
+        .expect("the name of a host")
 }

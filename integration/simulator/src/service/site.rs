@@ -37,9 +37,18 @@ impl Site {
             c.nodes.iter_mut().for_each(|node| node.level = 1);
         }
         c.run_for(SECOND / 2);
-        c.promote(rng.index(setup.hosts), 20 * SECOND).expect("the first promotion succeeds");
+        c.promote(rng.index(setup.hosts), 20 * SECOND)
+            .expect("the first promotion succeeds");
         let hosts = (0..c.nodes.len()).map(|me| Host::new(me, setup)).collect();
-        let mut site = Self { setup, c, hosts, cuts: BTreeMap::new(), mover: None, checks: Checkers::default(), rng };
+        let mut site = Self {
+            setup,
+            c,
+            hosts,
+            cuts: BTreeMap::new(),
+            mover: None,
+            checks: Checkers::default(),
+            rng,
+        };
         site.settle(30 * SECOND);
         site
     }
@@ -61,14 +70,18 @@ impl Site {
     }
 
     fn tick(&mut self) {
-        let elapsed_ns = self.rng.between(self.setup.tick_ns() / 2, self.setup.tick_ns());
+        let elapsed_ns = self
+            .rng
+            .between(self.setup.tick_ns() / 2, self.setup.tick_ns());
         self.c.run_for(elapsed_ns);
         let now = self.c.now;
         for ((a, b), _) in self.cuts.extract_if(.., |_, until| now >= *until) {
             self.c.heal_link(a, b);
         }
-        self.mover.take_if(|mover| mover.advance(&self.c, &mut self.hosts));
-        self.checks.on_tick(&self.c, &self.hosts[..self.setup.hosts]);
+        self.mover
+            .take_if(|mover| mover.advance(&self.c, &mut self.hosts));
+        self.checks
+            .on_tick(&self.c, &self.hosts[..self.setup.hosts]);
         for host in &mut self.hosts {
             host.advance(&mut self.c, elapsed_ns, &mut self.rng);
         }
@@ -86,7 +99,11 @@ impl Site {
     }
 
     /// Runs until a condition holds, for at most `limit_ns`. Returns whether the condition holds.
-    pub(super) fn run_until(&mut self, limit_ns: u64, mut holds: impl FnMut(&Self) -> bool) -> bool {
+    pub(super) fn run_until(
+        &mut self,
+        limit_ns: u64,
+        mut holds: impl FnMut(&Self) -> bool,
+    ) -> bool {
         let end = self.c.now + limit_ns;
         while self.c.now < end {
             self.tick();
@@ -103,7 +120,9 @@ impl Site {
 
     /// Returns the host on which the service works.
     pub(super) fn server(&self) -> Option<usize> {
-        self.hosts.iter().position(|host| host.working(&self.c).is_some())
+        self.hosts
+            .iter()
+            .position(|host| host.working(&self.c).is_some())
     }
 
     /// Waits until the service works steadily, and all nodes have caught up.
@@ -116,9 +135,20 @@ impl Site {
             site.c.now >= since + SETTLED_NS
         });
         for host in self.hosts.iter().filter(|_| !has_settled) {
-            let (me, report) = (host.cx.me, host.driver.as_ref().map(|driver| driver.machine.report()));
-            self.c.trace(|| format!("host {me}: {report:?} {:?} {:?}", host.instance, self.c.nodes[me].view));
+            let (me, report) = (
+                host.cx.me,
+                host.driver.as_ref().map(|driver| driver.machine.report()),
+            );
+            self.c.trace(|| {
+                format!(
+                    "host {me}: {report:?} {:?} {:?}",
+                    host.instance, self.c.nodes[me].view
+                )
+            });
         }
-        assert!(has_settled, "the service does not return after the faults have ended");
+        assert!(
+            has_settled,
+            "the service does not return after the faults have ended"
+        );
     }
 }

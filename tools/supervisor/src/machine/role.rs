@@ -55,7 +55,7 @@ impl Supervisor {
         if *duty == Duty::TakeOver {
             self.candidacy.rest_until(now);
         }
-        let (place, returns) = (self.place(duty), self.returns());
+        let (place, returns) = (self.place(duty), self.returns() && !planted!(NoReturn));
         if place == Some(0) {
             self.start_early_if_due();
         }
@@ -144,7 +144,7 @@ impl Supervisor {
         // Until the clean-up is past the flush, the addresses may still be on this host.
         let is_gone = matches!(self.state, State::Idle | State::Resigning)
             && self.seen.service.cleanup != Cleanup::Flushes;
-        if is_gone
+        if (is_gone || planted!(ExitReportedEarly))
             && self.lease.reserved_epoch(now).is_none()
             && let Some((epoch, until)) = self
                 .term

@@ -106,6 +106,9 @@ impl Supervisor {
 
     /// Whether the node has a lease, and the previous Primary's service has had its time to stop.
     fn may_answer(&self) -> bool {
+        if planted!(StartDuringPromotion) && self.candidacy.has_open_request() {
+            return true;
+        }
         let (since, now) = (self.lease.primary_since(), self.seen.now);
         self.lease.is_valid(now)
             && since.is_some_and(|at| now.since(at) >= self.settings.start_delay)
@@ -184,7 +187,8 @@ impl Supervisor {
     fn permitted_epoch(&self, epoch: u64) -> Option<u64> {
         let now = self.seen.now;
         if !self.is_declared() {
-            return self.lease.holds(now).then_some(epoch);
+            let is_careless = planted!(CommandIgnoresLease) && self.lease.primary_since().is_some();
+            return (self.lease.holds(now) || is_careless).then_some(epoch);
         }
         let is_same_term = self
             .seen
@@ -287,6 +291,9 @@ impl Supervisor {
 
     /// Whether silencing has failed (A3). A `pause` since the last step may have delayed it too.
     fn is_audible(&self, silenced: &mut Silenced, pause: Duration) -> bool {
+        if planted!(UnsilencedSurvives) {
+            return false;
+        }
         let (now, margin) = (self.seen.now, self.lease.margin());
         if pause > margin || self.seen.service.silence == Silence::Confirmed {
             silenced.confirm_by = silenced.confirm_by.max(now.after(margin));
@@ -337,7 +344,7 @@ impl Supervisor {
     }
 
     fn discard(&mut self, reason: Reason, silenced: Silenced, then: Then) {
-        if reason == Reason::NotSilenced {
+        if reason == Reason::NotSilenced || planted!(KillBeforeDevices) {
             self.actions.push(Action::Kill);
         }
         self.actions.push(Action::Discard(reason));

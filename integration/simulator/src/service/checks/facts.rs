@@ -21,7 +21,11 @@ pub(super) struct Fact {
 
 impl Fact {
     fn record(&mut self, holds: bool, now: u64) {
-        if holds { self.true_at = Some(now) } else { self.false_at = now }
+        if holds {
+            self.true_at = Some(now)
+        } else {
+            self.false_at = now
+        }
     }
 
     /// Returns whether the condition has held at any time from `at` on.
@@ -42,13 +46,16 @@ impl Fact {
 #[derive(Default, Debug)]
 pub(super) struct Facts {
     pub(super) lease: Fact,
+    /// The node has just given up the Primary's role, although the service was on the network.
+    pub(super) deposed: Fact,
+    was_primary: bool,
     /// Less than half of the lease is left, or no status can show more.
     pub(super) doubt: Fact,
     /// Any node records this one as fenced.
     pub(super) fenced: Fact,
     pub(super) fenced_reservation: Fact,
-/// Another node has won a later epoch than that of the service.
-pub(super) other_term: Fact,
+    /// Another node has won a later epoch than that of the service.
+    pub(super) other_term: Fact,
     /// The host's own core follows another Primary, and the supervisor can ask it.
     pub(super) knows_successor: Fact,
     pub(super) unsupervised: Fact,
@@ -74,32 +81,67 @@ impl Facts {
         let (me, now, troubles) = (host.cx.me, c.now, &host.cx.troubles);
         let (view, is_supervised) = (&c.nodes[me].view, host.is_supervised(now));
         let is_primary = c.up(me) && view.role == Role::Primary;
-        let left_ns = if is_primary { view.lease_until.since(c.local(me, now)) } else { 0 };
+        let left_ns = if is_primary {
+            view.lease_until.since(c.local(me, now))
+        } else {
+            0
+        };
         let is_informed = is_supervised && answers(c, me, me) && now >= troubles.slow_status;
         self.lease.record(left_ns > 0, now);
-        self.doubt.record(left_ns < host.cx.setup.lease_ns() / 2 || !is_informed, now);
-        let is_fenced = view.fenced || c.nodes.iter().any(|n| n.peer(me).is_some_and(|peer| peer.fenced));
+        let was_primary = std::mem::replace(&mut self.was_primary, is_primary);
+        self.deposed.record(
+            was_primary && !is_primary && c.up(me) && host.is_audible(now),
+            now,
+        );
+        self.doubt
+            .record(left_ns < host.cx.setup.lease_ns() / 2 || !is_informed, now);
+        let is_fenced = view.fenced
+            || c.nodes
+                .iter()
+                .any(|n| n.peer(me).is_some_and(|peer| peer.fenced));
         self.fenced.record(is_fenced, now);
-        let was_fenced = is_fenced || self.fenced_reservation.held_within(host.cx.setup.tick_ns(), now);
-        self.fenced_reservation.record(was_fenced && host.repld.reservation.is_some(), now);
-        let term = host.instance.as_ref().map_or(u64::MAX, |instance| instance.device.term);
-let has_successor = |view: &View| view.epoch.0 > term && view.primary.is_some_and(|node| node != node_id(me));
-self.other_term.record(c.nodes.iter().any(|node| has_successor(&node.view)), now);
-        self.knows_successor.record(is_informed && has_successor(view), now);
+        let was_fenced = is_fenced
+            || self
+                .fenced_reservation
+                .held_within(host.cx.setup.tick_ns(), now);
+        self.fenced_reservation
+            .record(was_fenced && host.repld.reservation.is_some(), now);
+        let term = host
+            .instance
+            .as_ref()
+            .map_or(u64::MAX, |instance| instance.device.term);
+        let has_successor = |view: &View| {
+            view.epoch.0 > term && view.primary.is_some_and(|node| node != node_id(me))
+        };
+        self.other_term
+            .record(c.nodes.iter().any(|node| has_successor(&node.view)), now);
+        self.knows_successor
+            .record(is_informed && has_successor(view), now);
 
         self.unsupervised.record(!is_supervised, now);
         let (is_slow, is_broken) = (now < troubles.slow_filter, now < troubles.broken_filter);
         self.filter_fault.record(is_slow || is_broken, now);
         let has_guard = host.network.has_guard();
-        self.address_unguarded.record(!has_guard && (!is_supervised || is_slow), now);
-        self.packets_unguarded.record(!has_guard && is_broken && (!is_supervised || now < troubles.stunned + host.cx.setup.tick_ns()), now);
+        self.address_unguarded
+            .record(!has_guard && (!is_supervised || is_slow), now);
+        self.packets_unguarded.record(
+            !has_guard
+                && is_broken
+                && (!is_supervised || now < troubles.stunned + host.cx.setup.tick_ns()),
+            now,
+        );
         self.no_carrier.record(now < troubles.no_carrier, now);
         let lacks_address = host.instance.is_some() && !host.network.is_ready(now);
-        self.no_network.record(now < troubles.no_carrier.max(troubles.no_gateway) || lacks_address, now);
+        self.no_network.record(
+            now < troubles.no_carrier.max(troubles.no_gateway) || lacks_address,
+            now,
+        );
         if let Some(instance) = &host.instance {
-            let is_well = instance.units.ailment.is_none() && !lacks_address && !instance.device.waits(now);
+            let is_well =
+                instance.units.ailment.is_none() && !lacks_address && !instance.device.waits(now);
             self.well.record(is_well && is_supervised, now);
-            self.ailing_since.take_if(|_| self.well.has_lasted(LAG_NS, now));
+            self.ailing_since
+                .take_if(|_| self.well.has_lasted(LAG_NS, now));
             if instance.units.ailment.is_some() {
                 self.ailing_since.get_or_insert(now);
             }
@@ -116,10 +158,18 @@ self.other_term.record(c.nodes.iter().any(|node| has_successor(&node.view)), now
     fn is_dead(&self, instance: &Instance, unit: usize, now: u64) -> bool {
         let units = &instance.units;
         let has_lasted = |since: u64, seconds: u64| now + LAG_NS >= since + seconds * SECOND;
-        let has_ailed = |seconds| self.ailing_since.is_some_and(|since| has_lasted(since, seconds));
-        match (units.all[unit].state, units.ailment.as_ref().filter(|_| unit == SERVER)) {
+        let has_ailed = |seconds| {
+            self.ailing_since
+                .is_some_and(|since| has_lasted(since, seconds))
+        };
+        match (
+            units.all[unit].state,
+            units.ailment.as_ref().filter(|_| unit == SERVER),
+        ) {
             (UnitState::Failed, _) | (_, Some((Ailment::Deaf, _))) => true,
-            (UnitState::Stopped, _) => now >= units.upgrade_until && has_lasted(units.all[unit].since, 20),
+            (UnitState::Stopped, _) => {
+                now >= units.upgrade_until && has_lasted(units.all[unit].since, 20)
+            }
             (_, Some((Ailment::Frozen, _))) => has_ailed(15),
             (_, Some((Ailment::Deadlocked | Ailment::Overloaded, _))) => has_ailed(120),
             (_, None | Some((Ailment::Busy, _))) => false,
@@ -129,5 +179,7 @@ self.other_term.record(c.nodes.iter().any(|node| has_successor(&node.view)), now
 
 /// Returns whether another node has served a term since the service's device was last connected.
 pub(super) fn is_replaced(c: &Cluster, me: usize, instance: &Instance) -> bool {
-    c.nodes.iter().any(|node| node.index != me && node.term > instance.device.term)
+    c.nodes
+        .iter()
+        .any(|node| node.index != me && node.term > instance.device.term)
 }

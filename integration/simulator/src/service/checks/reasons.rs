@@ -15,37 +15,72 @@ pub(super) fn check(c: &Cluster, host: &Host, all: &[Facts], action: &Action) {
     let facts = &all[me];
     match (action, &host.instance) {
         (Action::Start(_), instance) => {
-            let status_at = host.driver.as_ref().and_then(|driver| driver.news.status_at());
-            assert!(status_at.is_some_and(|at| facts.lease.held_since(at)), "A1: host {me} starts the service without a lease");
+            let status_at = host
+                .driver
+                .as_ref()
+                .and_then(|driver| driver.news.status_at());
+            assert!(
+                status_at.is_some_and(|at| facts.lease.held_since(at)),
+                "A1: host {me} starts the service without a lease"
+            );
             assert!(instance.is_none(), "A1: host {me} starts a second run");
-            assert!(!host.repld.orders.stopped.is_on, "A1: host {me} starts against an order");
+            assert!(
+                !host.repld.orders.stopped.is_on,
+                "A1: host {me} starts against an order"
+            );
         }
         (Action::Demote | Action::ReportExit(_), instance) => {
             let ends_term = *action != Action::Demote || c.nodes[me].view.role == Role::Primary;
-            assert!(!(ends_term && host.is_audible(now)), "A6: host {me} is on the network at {action:?}");
-            assert!(instance.as_ref().is_none_or(|instance| instance.device.has_failed()), "A6: host {me} still needs its device at {action:?}");
+            assert!(
+                !(ends_term && host.is_audible(now)),
+                "A6: host {me} is on the network at {action:?}"
+            );
+            assert!(
+                instance
+                    .as_ref()
+                    .is_none_or(|instance| instance.device.has_failed()),
+                "A6: host {me} still needs its device at {action:?}"
+            );
         }
         (Action::MoveTo(to), _) => {
             // The pings need some seconds to show a change.
             let is_worse = facts.no_network.held_since(facts.horizon);
             let is_better = !all[host_named(to)].no_carrier.has_lasted(8 * SECOND, now);
-            assert!(is_worse && is_better, "A12: host {me} moves the service to a host that is no better");
+            assert!(
+                is_worse && is_better,
+                "A12: host {me} moves the service to a host that is no better"
+            );
         }
         (Action::Stop { reason, .. } | Action::Discard(reason), Some(instance)) => {
-            assert!(is_true(*reason, c, host, instance, facts), "A5: host {me} ends the service for the false reason {reason:?}");
+            assert!(
+                is_true(*reason, c, host, instance, facts),
+                "A5: host {me} ends the service for the false reason {reason:?}"
+            );
             let is_stale = matches!(reason, Reason::Superseded | Reason::DataLost);
-            assert!(!is_stale || matches!(action, Action::Discard(_)), "A5: host {me} stops the service before its devices fail");
+            assert!(
+                !is_stale || matches!(action, Action::Discard(_)),
+                "A5: host {me} stops the service before its devices fail"
+            );
         }
         (Action::Kill, Some(instance)) => assert!(
             instance.device.has_failed() || is_true(Reason::NotSilenced, c, host, instance, facts),
             "A5: host {me} kills the service before its devices fail"
         ),
         (Action::Restart(names), Some(instance)) => {
-            assert!(host.has_address(now), "A11: host {me} restarts {names:?} without the address");
-            assert!(!host.repld.orders.maintenance.is_on, "A11: host {me} restarts {names:?} in maintenance");
+            assert!(
+                host.has_address(now),
+                "A11: host {me} restarts {names:?} without the address"
+            );
+            assert!(
+                !host.repld.orders.maintenance.is_on,
+                "A11: host {me} restarts {names:?} in maintenance"
+            );
             for name in names {
                 let is_suspect = !instance.knows_server && is_dead(host, instance, facts, SERVER);
-                assert!(is_suspect || is_dead(host, instance, facts, unit_named(name)), "A9, A10: host {me} restarts {name}, which is not dead");
+                assert!(
+                    is_suspect || is_dead(host, instance, facts, unit_named(name)),
+                    "A9, A10: host {me} restarts {name}, which is not dead"
+                );
             }
         }
         _ => {}
@@ -56,24 +91,45 @@ fn is_dead(host: &Host, instance: &Instance, facts: &Facts, unit: usize) -> bool
     // The end of a maintenance starts a stopped unit at once.
     let state = instance.units.all[unit];
     let was_stopped = state.state == UnitState::Stopped || state.since >= facts.horizon;
-    facts.dead[unit].held_since(facts.horizon) || (was_stopped && host.repld.orders.maintenance.version > 0)
+    facts.dead[unit].held_since(facts.horizon)
+        || (was_stopped && host.repld.orders.maintenance.version > 0)
 }
 
 fn is_true(reason: Reason, c: &Cluster, host: &Host, instance: &Instance, facts: &Facts) -> bool {
     let (me, setup) = (host.cx.me, host.cx.setup);
     let has_doubt = facts.doubt.held_since(facts.horizon);
     match reason {
-        Reason::Shutdown => host.driver.as_ref().is_some_and(|driver| driver.shutdown_ns.is_some()),
-        Reason::Move => host.repld.planned.as_ref().is_some_and(|(planned, _)| planned.has_begun),
-        Reason::Order => host.repld.orders.stopped.is_on || (setup.kind == Kind::Unit && instance.stage == Stage::Failed),
+        Reason::Shutdown => host
+            .driver
+            .as_ref()
+            .is_some_and(|driver| driver.shutdown_ns.is_some()),
+        Reason::Move => host
+            .repld
+            .planned
+            .as_ref()
+            .is_some_and(|(planned, _)| planned.has_begun),
+        Reason::Order => {
+            host.repld.orders.stopped.is_on
+                || (setup.kind == Kind::Unit && instance.stage == Stage::Failed)
+        }
         Reason::Failed => {
-            let mut needed = (0..facts.dead.len()).filter(|&unit| unit == SERVER || !setup.has_probe);
-            instance.stage == Stage::Failed || instance.device.has_failed() || needed.any(|unit| is_dead(host, instance, facts, unit))
+            let mut needed =
+                (0..facts.dead.len()).filter(|&unit| unit == SERVER || !setup.has_probe);
+            instance.stage == Stage::Failed
+                || instance.device.has_failed()
+                || needed.any(|unit| is_dead(host, instance, facts, unit))
         }
         Reason::NoLease => has_doubt && (!setup.is_declared() || instance.is_stopping()),
-Reason::Superseded => is_replaced(c, me, instance) || facts.other_term.held_since(instance.began + 1) || facts.fenced.held_since(instance.began),
+        Reason::Superseded => {
+            is_replaced(c, me, instance)
+                || facts.other_term.held_since(instance.began + 1)
+                || facts.fenced.held_since(instance.began)
+        }
         Reason::DataLost => instance.device.has_failed(),
-        Reason::NotSilenced => facts.filter_fault.held_since(facts.horizon) && (has_doubt || instance.is_stopping() || !instance.device.is_connected(c)),
+        Reason::NotSilenced => {
+            facts.filter_fault.held_since(facts.horizon)
+                && (has_doubt || instance.is_stopping() || !instance.device.is_connected(c))
+        }
         Reason::Abandoned => instance.stage == Stage::Abandoned,
         Reason::EarlyCancelled => false,
     }

@@ -33,19 +33,33 @@ impl Reports {
             let (instance, me) = (host.working(c)?, host.cx.me);
             let watches = |other: &Host| other.is_supervised(now) && answers(c, me, other.cx.me);
             let invocations = instance.units.all.map(|unit| unit.invocation);
-            (hosts.iter().all(watches) && now >= host.cx.troubles.no_systemd).then_some(Processes { host: me, began: instance.began, invocations })
+            (hosts.iter().all(watches) && now >= host.cx.troubles.no_systemd).then_some(Processes {
+                host: me,
+                began: instance.began,
+                invocations,
+            })
         });
-        let same = self.current.filter(|(processes, _)| Some(*processes) == working);
+        let same = self
+            .current
+            .filter(|(processes, _)| Some(*processes) == working);
         self.current = same.or(working.map(|processes| (processes, now)));
         let Some((new, _)) = self.current.filter(|(_, since)| now >= since + NOTICED_NS) else {
             return;
         };
-        let Some((old, until)) = self.known.replace((new, now)).filter(|(old, _)| *old != new) else {
+        let Some((old, until)) = self
+            .known
+            .replace((new, now))
+            .filter(|(old, _)| *old != new)
+        else {
             return;
         };
         let host = &hosts[new.host];
         // A supervisor that has started since knows nothing of the earlier processes.
-        let Some(driver) = host.driver.as_ref().filter(|driver| driver.began + NOTICED_NS <= until) else {
+        let Some(driver) = host
+            .driver
+            .as_ref()
+            .filter(|driver| driver.began + NOTICED_NS <= until)
+        else {
             return;
         };
         let is_reported = driver.machine.report().outages.iter().any(|outage| {
@@ -56,9 +70,14 @@ impl Reports {
                 Remedy::MovedFrom(_) => old.began != new.began,
             };
             let began = ended.saturating_sub(nanos(outage.length));
-            let has_length = began + NOTICED_NS >= until && (old.began == new.began || began <= new.began + SECOND);
+            let has_length = began + NOTICED_NS >= until
+                && (old.began == new.began || began <= new.began + SECOND);
             fits && ended > until && has_length && !outage.cause.is_empty()
         });
-        assert!(is_reported, "A13: host {} does not report the outage", new.host);
+        assert!(
+            is_reported,
+            "A13: host {} does not report the outage",
+            new.host
+        );
     }
 }

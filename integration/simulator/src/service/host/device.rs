@@ -56,17 +56,34 @@ impl Device {
             Client::Plain => Link::Plain(term),
             Client::Kernel | Client::Nbdfuse => Link::Taking(c.begin_take(node, 0, true), boot),
         };
-        let mut device = Self { node, client, link, claim: None, pending: None, connected_at: 0, term, written_at: None };
+        let mut device = Self {
+            node,
+            client,
+            link,
+            claim: None,
+            pending: None,
+            connected_at: 0,
+            term,
+            written_at: None,
+        };
         device.write(c.now);
         device
     }
 
     pub(super) fn write(&mut self, now: u64) {
-        self.pending.get_or_insert(Pending { kind: WRITE, since: now, id: None });
+        self.pending.get_or_insert(Pending {
+            kind: WRITE,
+            since: now,
+            id: None,
+        });
     }
 
     pub(super) fn read(&mut self, now: u64) {
-        self.pending.get_or_insert(Pending { kind: Kind::Read, since: now, id: None });
+        self.pending.get_or_insert(Pending {
+            kind: Kind::Read,
+            since: now,
+            id: None,
+        });
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -75,7 +92,9 @@ impl Device {
 
     /// Returns whether a request has been open for seconds.
     pub(crate) fn waits(&self, now: u64) -> bool {
-        self.pending.as_ref().is_some_and(|pending| now > pending.since + 2 * SECOND)
+        self.pending
+            .as_ref()
+            .is_some_and(|pending| now > pending.since + 2 * SECOND)
     }
 
     pub(super) fn claim(&self) -> supervisor::Claim {
@@ -136,7 +155,9 @@ impl Device {
                 _ => Link::Failed,
             },
             Link::Away(until) if c.now < until => self.link,
-            Link::Away(_) => Link::Claimed(c.begin_open(self.node, 0, self.claim.expect("the lease was taken"))),
+            Link::Away(_) => {
+                Link::Claimed(c.begin_open(self.node, 0, self.claim.expect("the lease was taken")))
+            }
             Link::Plain(_) | Link::Failed => Link::Failed,
         }
     }
@@ -158,7 +179,9 @@ impl Device {
                 let first = rng.below(VOLUME_BLOCKS) * UNITS_PER_BLOCK;
                 let units = first..first + UNITS_PER_BLOCK;
                 pending.id = Some(match self.link {
-                    Link::Claimed(id) => c.send_on(id, Request::new(self.node, pending.kind, 0, units), 0),
+                    Link::Claimed(id) => {
+                        c.send_on(id, Request::new(self.node, pending.kind, 0, units), 0)
+                    }
                     _ => c.request(self.node, pending.kind, 0, units),
                 });
             }

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use replicator::io::AdminCommand;
 use replicator::types::Epoch;
-use supervisor::{Action, Cleanup, Kind, Memory, Moment, Move, Observation, PeerReport, Reservation, Run, Supervisor};
+use supervisor::{
+    Action, Cleanup, Kind, Memory, Moment, Move, Observation, PeerReport, Reservation, Run,
+    Supervisor,
+};
 
 use super::instance::{Instance, Stage};
 use super::news::News;
@@ -36,7 +39,11 @@ impl Host {
         c.trace(|| format!("host {} starts its supervisor", self.cx.me));
         let machine = Supervisor::new(self.cx.setup.settings(self.cx.me), memory);
         self.network.forget_goal();
-        if let Some(instance) = self.instance.as_mut().filter(|_| self.cx.setup.is_declared()) {
+        if let Some(instance) = self
+            .instance
+            .as_mut()
+            .filter(|_| self.cx.setup.is_declared())
+        {
             instance.adopt(c.now);
         }
         self.driver = Some(Box::new(Driver {
@@ -54,7 +61,10 @@ impl Host {
 
     /// Executes a new program in place, if the supervisor can pass its state on.
     pub(crate) fn replace_supervisor(&mut self, c: &Cluster) -> bool {
-        let driver = self.driver.as_ref().filter(|driver| self.is_supervised(c.now) && driver.shutdown_ns.is_none());
+        let driver = self
+            .driver
+            .as_ref()
+            .filter(|driver| self.is_supervised(c.now) && driver.shutdown_ns.is_none());
         let Some(memory) = driver.and_then(|driver| driver.machine.memory()) else {
             return false;
         };
@@ -67,33 +77,52 @@ impl Host {
     pub(crate) fn kill_supervisor(&mut self, c: &mut Cluster, pause_ns: u64) {
         c.trace(|| format!("host {} loses its supervisor", self.cx.me));
         (self.driver, self.cx.troubles.no_supervisor) = (None, c.now + pause_ns);
-        if let Some(mut instance) = self.instance.take_if(|_| self.cx.setup.kind == Kind::Command) {
+        if let Some(mut instance) = self
+            .instance
+            .take_if(|_| self.cx.setup.kind == Kind::Command)
+        {
             instance.device.fail(c);
         }
     }
 
     /// Returns whether the supervisor's main loop runs.
     pub(crate) fn is_supervised(&self, now: u64) -> bool {
-        self.cx.troubles.let_supervisor_run(now) && self.driver.as_ref().is_some_and(|driver| driver.first_step_by.is_none())
+        self.cx.troubles.let_supervisor_run(now)
+            && self
+                .driver
+                .as_ref()
+                .is_some_and(|driver| driver.first_step_by.is_none())
     }
 
     /// Lets the supervisor of host `me` take a step, and returns its actions.
     pub(crate) fn decide(hosts: &mut [Self], me: usize, c: &Cluster, rng: &mut Rng) -> Vec<Action> {
         let cx = hosts[me].cx;
-        let Some(mut driver) = hosts[me].driver.take_if(|_| cx.troubles.let_supervisor_run(c.now)) else {
+        let Some(mut driver) = hosts[me]
+            .driver
+            .take_if(|_| cx.troubles.let_supervisor_run(c.now))
+        else {
             return Vec::new();
         };
         driver.news.poll_status(c, &cx, rng);
-        driver.news.poll_peers(c, &cx, hosts, driver.machine.needs_sightings());
+        driver
+            .news
+            .poll_peers(c, &cx, hosts, driver.machine.needs_sightings());
         driver.news.ping(c.now, &cx);
-        let is_first = driver.first_step_by.take_if(|by| driver.news.status_at().is_some() || cx.moment(c) >= *by).is_some();
+        let is_first = driver
+            .first_step_by
+            .take_if(|by| driver.news.status_at().is_some() || cx.moment(c) >= *by)
+            .is_some();
         let (host, mut actions) = (&mut hosts[me], Vec::new());
         if driver.first_step_by.is_none() {
             let seen = host.observe(&mut driver, is_first, c, rng);
             actions = driver.machine.step(seen);
             if cx.setup.is_declared() {
-                let needs_address = host.instance.as_ref().is_some_and(|instance| instance.needs_address);
-                host.network.expose(c, &cx, driver.machine.exposure(), needs_address);
+                let needs_address = host
+                    .instance
+                    .as_ref()
+                    .is_some_and(|instance| instance.needs_address);
+                host.network
+                    .expose(c, &cx, driver.machine.exposure(), needs_address);
             }
             if answers(c, me, me) {
                 host.repld.published = Some(driver.publish(c.now));
@@ -103,14 +132,23 @@ impl Host {
         actions
     }
 
-    fn observe(&mut self, driver: &mut Driver, is_first: bool, c: &Cluster, rng: &mut Rng) -> Observation {
+    fn observe(
+        &mut self,
+        driver: &mut Driver,
+        is_first: bool,
+        c: &Cluster,
+        rng: &mut Rng,
+    ) -> Observation {
         let (cx, me) = (&self.cx, self.cx.me);
         let mut seen = driver.news.observe(c, cx);
         if answers(c, me, me) {
             driver.has_orders = true;
             driver.planned = self.repld.planned.clone().map(|(planned, _)| planned);
         }
-        driver.news.orders_of_peers().for_each(|orders| self.repld.merge_orders(orders));
+        driver
+            .news
+            .orders_of_peers()
+            .for_each(|orders| self.repld.merge_orders(orders));
         seen.orders = driver.has_orders.then_some(self.repld.orders);
         seen.planned.clone_from(&driver.planned);
         let is_open = |(id, boot)| c.nodes[me].boot == boot && !c.admin_results.contains_key(&id);
@@ -118,7 +156,10 @@ impl Host {
         seen.is_demoting = driver.demotion.is_some_and(is_open);
         seen.shuts_down = driver.shutdown_ns.is_some();
         let limit = seen.now.after(Duration::from_nanos(cx.setup.lease_ns()));
-        seen.reservation = self.repld.reservation.map(|file| Reservation { until: file.until.min(limit), ..file });
+        seen.reservation = self.repld.reservation.map(|file| Reservation {
+            until: file.until.min(limit),
+            ..file
+        });
         match &mut self.instance {
             Some(instance) => seen.service = instance.observe(c, cx, &self.network, rng),
             // A new driver first stops the units that run on the host's own files.
@@ -126,16 +167,22 @@ impl Host {
             None if !self.network.is_cleared() => seen.service.cleanup = Cleanup::Flushes,
             None => {}
         }
-        self.instance.take_if(|instance| instance.stage == Stage::Ended);
+        self.instance
+            .take_if(|instance| instance.stage == Stage::Ended);
         if cx.setup.is_declared() {
-            self.network.describe(c.now, &cx.troubles, &mut seen.service);
+            self.network
+                .describe(c.now, &cx.troubles, &mut seen.service);
         }
         seen
     }
 
     pub(crate) fn act(&mut self, c: &mut Cluster, action: &Action, rng: &mut Rng) {
-        let (me, driver) = (self.cx.me, self.driver.as_mut().expect("the supervisor runs"));
-        let ask = |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
+        let (me, driver) = (
+            self.cx.me,
+            self.driver.as_mut().expect("the supervisor runs"),
+        );
+        let ask =
+            |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
         match *action {
             Action::Log(_) => {}
             Action::Promote(timeout) => {
@@ -146,11 +193,20 @@ impl Host {
             Action::ReportExit(epoch) => {
                 for other in 0..c.nodes.len() {
                     if other != me && answers(c, me, other) {
-                        c.admin(other, AdminCommand::TermEnded { peer: node_id(me), epoch: Epoch(epoch) });
+                        c.admin(
+                            other,
+                            AdminCommand::TermEnded {
+                                peer: node_id(me),
+                                epoch: Epoch(epoch),
+                            },
+                        );
                     }
                 }
             }
-            Action::Start(epoch) => { self.instance = Some(Instance::start(c, &self.cx, epoch)); self.inform_core(c); }
+            Action::Start(epoch) => {
+                self.instance = Some(Instance::start(c, &self.cx, epoch));
+                self.inform_core(c);
+            }
             _ => {
                 if let Some(instance) = &mut self.instance {
                     instance.act(c, &self.cx, action, rng);

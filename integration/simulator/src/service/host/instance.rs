@@ -66,12 +66,16 @@ impl Instance {
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
-        matches!(self.stage, Stage::Stopping(_) | Stage::Flushing(_) | Stage::Ended)
+        matches!(
+            self.stage,
+            Stage::Stopping(_) | Stage::Flushing(_) | Stage::Ended
+        )
     }
 
     /// Hands a `[service]` to a new supervisor.
     pub(super) fn adopt(&mut self, now: u64) {
-        (self.end, self.check, self.check_at, self.knows_server) = (None, None, now + SECOND / 2, false);
+        (self.end, self.check, self.check_at, self.knows_server) =
+            (None, None, now + SECOND / 2, false);
         if self.stage != Stage::Started || self.device.has_failed() {
             (self.stage, self.needs_address) = (Stage::Abandoned, false);
         }
@@ -82,17 +86,31 @@ impl Instance {
         let now = c.now;
         if !self.is_stopping() {
             // Without a probe nothing finds a deaf server, so that one binds to any address.
-            self.units.advance(now, &cx.troubles, network.has_address(now) || !cx.setup.has_probe);
+            self.units.advance(
+                now,
+                &cx.troubles,
+                network.has_address(now) || !cx.setup.has_probe,
+            );
         }
         if self.units.have_processes() && now >= self.io_at {
             self.io_at = now + rng.below(8 * SECOND);
-            if rng.chance(50) { self.device.write(now) } else { self.device.read(now) }
+            if rng.chance(50) {
+                self.device.write(now)
+            } else {
+                self.device.read(now)
+            }
         }
         self.device.advance(c, rng);
     }
 
     /// Takes the next step of the start or the stop.
-    pub(super) fn advance(&mut self, c: &mut Cluster, cx: &Context, network: &Network, rng: &mut Rng) {
+    pub(super) fn advance(
+        &mut self,
+        c: &mut Cluster,
+        cx: &Context,
+        network: &Network,
+        rng: &mut Rng,
+    ) {
         let (now, is_declared) = (c.now, cx.setup.is_declared());
         self.stage = match self.stage {
             Stage::Mounting if self.device.has_failed() => self.fail("the mount has failed"),
@@ -102,16 +120,27 @@ impl Instance {
             }
             Stage::Awaiting(unit, _) if unit == UNITS.len() => Stage::Started,
             Stage::Awaiting(unit, _) if !is_declared || network.is_ready(now) => {
-                self.units.interrupt(unit, UnitState::Changing, now, Some(now + rng.below(400 * MS)));
+                self.units.interrupt(
+                    unit,
+                    UnitState::Changing,
+                    now,
+                    Some(now + rng.below(400 * MS)),
+                );
                 Stage::Launching(unit)
             }
-            Stage::Awaiting(_, since) if now >= since + ADDRESS_TIMEOUT_NS => self.fail("the address is missing"),
+            Stage::Awaiting(_, since) if now >= since + ADDRESS_TIMEOUT_NS => {
+                self.fail("the address is missing")
+            }
             Stage::Launching(unit) => match self.units.all[unit].state {
                 UnitState::Changing => self.stage,
                 UnitState::Failed if !cx.setup.has_probe => self.fail("a unit does not start"),
                 _ => Stage::Awaiting(unit + 1, now),
             },
-            Stage::Started if !is_declared && (self.device.has_failed() || !self.units.is_active(SERVER)) => self.fail("the service has exited"),
+            Stage::Started
+                if !is_declared && (self.device.has_failed() || !self.units.is_active(SERVER)) =>
+            {
+                self.fail("the service has exited")
+            }
             Stage::Stopping(at) if now >= at => {
                 self.units.kill(now);
                 self.needs_address = false;
@@ -120,7 +149,11 @@ impl Instance {
             Stage::Flushing(since) => {
                 self.device.write(now);
                 let is_over = self.device.written_at >= Some(since) || self.device.has_failed();
-                if is_over || !is_declared || now >= since + STOP_TIMEOUT_NS { Stage::Ended } else { self.stage }
+                if is_over || !is_declared || now >= since + STOP_TIMEOUT_NS {
+                    Stage::Ended
+                } else {
+                    self.stage
+                }
             }
             stage => stage,
         };
@@ -131,7 +164,10 @@ impl Instance {
     }
 
     fn fail(&mut self, how: &str) -> Stage {
-        self.end = Some(End { how: how.to_owned(), had_started: self.stage == Stage::Started });
+        self.end = Some(End {
+            how: how.to_owned(),
+            had_started: self.stage == Stage::Started,
+        });
         Stage::Failed
     }
 
@@ -141,11 +177,14 @@ impl Instance {
             Action::Restart(ref names) => {
                 for name in names {
                     let starts_at = Some(now + rng.below(2 * SECOND));
-                    self.units.interrupt(unit_named(name), UnitState::Restarting, now, starts_at);
+                    self.units
+                        .interrupt(unit_named(name), UnitState::Restarting, now, starts_at);
                 }
                 self.check = None;
             }
-            Action::Stop { .. } if cx.setup.kind == Kind::Unit => self.stop_by(now + rng.below(cx.setup.start_delay_ns / 2)),
+            Action::Stop { .. } if cx.setup.kind == Kind::Unit => {
+                self.stop_by(now + rng.below(cx.setup.start_delay_ns / 2))
+            }
             Action::KillAt(_) if cx.setup.kind == Kind::Unit => {}
             Action::Stop { kill_at, .. } => {
                 let longest = rng.pick(&[200 * MS, SECOND, 8 * SECOND]);
@@ -171,7 +210,13 @@ impl Instance {
         };
     }
 
-    pub(super) fn observe(&mut self, c: &Cluster, cx: &Context, network: &Network, rng: &mut Rng) -> ServiceView {
+    pub(super) fn observe(
+        &mut self,
+        c: &Cluster,
+        cx: &Context,
+        network: &Network,
+        rng: &mut Rng,
+    ) -> ServiceView {
         let run = match self.stage {
             Stage::Failed if cx.setup.kind == Kind::Command => {
                 self.stage = Stage::Ended;
@@ -182,46 +227,70 @@ impl Instance {
             Stage::Abandoned => Run::Abandoned,
             _ => Run::Starting,
         };
-        let mut view = ServiceView { run, end: self.end.take(), ..ServiceView::default() };
+        let mut view = ServiceView {
+            run,
+            end: self.end.take(),
+            ..ServiceView::default()
+        };
         if cx.setup.is_declared() {
             view.start_epoch = Some(self.epoch);
-            view.claims.extend(self.device.written_at.map(|_| self.device.claim()));
+            view.claims
+                .extend(self.device.written_at.map(|_| self.device.claim()));
             if run == Run::Started && c.now >= self.check_at {
                 view.check = self.advance_check(c, cx, network, rng);
             }
         } else if self.stage == Stage::Failed && c.now >= self.check_at {
             // systemd is asked every second, and shows an inactive unit each time.
             self.check_at = c.now + SECOND;
-            view.end = Some(End { how: "the unit is inactive".to_owned(), had_started: true });
+            view.end = Some(End {
+                how: "the unit is inactive".to_owned(),
+                had_started: true,
+            });
         }
         view
     }
 
     /// Begins a check, or returns the one that was in progress.
-    fn advance_check(&mut self, c: &Cluster, cx: &Context, network: &Network, rng: &mut Rng) -> Option<Check> {
+    fn advance_check(
+        &mut self,
+        c: &Cluster,
+        cx: &Context,
+        network: &Network,
+        rng: &mut Rng,
+    ) -> Option<Check> {
         let now = c.now;
         if let Some(check) = self.check.take() {
-            let passes = check.storage_fault.is_none() && matches!(check.probe, None | Some(Probe::Passes));
+            let passes =
+                check.storage_fault.is_none() && matches!(check.probe, None | Some(Probe::Passes));
             self.check_at = now + if passes { 2 * SECOND } else { SECOND / 2 };
             return Some(check);
         }
-        let check = self.check.insert(Check { at: cx.moment(c), ..Check::default() });
+        let check = self.check.insert(Check {
+            at: cx.moment(c),
+            ..Check::default()
+        });
         if self.device.has_failed() {
             check.storage_fault = Some("the device has failed".to_owned());
             return None;
         }
-        let units = UNITS.iter().zip(self.units.all).map(|(name, unit)| supervisor::Unit {
-            name: (*name).to_owned(),
-            state: unit.state,
-            invocation: unit.invocation.to_string(),
-            is_essential: !cx.setup.has_probe,
-        });
+        let units = UNITS
+            .iter()
+            .zip(self.units.all)
+            .map(|(name, unit)| supervisor::Unit {
+                name: (*name).to_owned(),
+                state: unit.state,
+                invocation: unit.invocation.to_string(),
+                is_essential: !cx.setup.has_probe,
+            });
         check.units = (now >= cx.troubles.no_systemd).then(|| units.collect());
         (check.io_waits, check.upgrades) = (self.device.waits(now), now < self.units.upgrade_until);
         if cx.setup.has_probe {
             self.knows_server |= check.units.is_some() && self.units.has_open_port(now);
             check.server = self.knows_server.then(|| UNITS[SERVER].to_owned());
-            check.probe = Some(self.units.probe(now, check.io_waits || !network.has_address(now)));
+            check.probe = Some(
+                self.units
+                    .probe(now, check.io_waits || !network.has_address(now)),
+            );
         }
         if let Some(Probe::Silent(..)) = check.probe {
             self.check_at = now + rng.below(2 * SECOND);

@@ -89,7 +89,11 @@ pub(crate) struct Host {
 impl Host {
     pub(super) fn new(me: usize, setup: Setup) -> Self {
         Self {
-            cx: Context { me, setup, troubles: Troubles::default() },
+            cx: Context {
+                me,
+                setup,
+                troubles: Troubles::default(),
+            },
             repld: Repld::default(),
             driver: None,
             network: Network::default(),
@@ -105,7 +109,10 @@ impl Host {
     /// Returns whether packets of the service leave the host.
     pub(super) fn reaches_trunk(&self, now: u64) -> bool {
         now >= self.cx.troubles.stunned
-            && self.instance.as_ref().is_some_and(|instance| instance.units.have_processes())
+            && self
+                .instance
+                .as_ref()
+                .is_some_and(|instance| instance.units.have_processes())
             && (!self.cx.setup.is_declared() || self.network.passes_packets(now, &self.cx.troubles))
     }
 
@@ -115,15 +122,22 @@ impl Host {
 
     /// Returns the service, if all its parts work on this host.
     pub(super) fn working(&self, c: &Cluster) -> Option<&Instance> {
-        self.instance.as_ref().filter(|Instance { stage, units, device, .. }| {
-            *stage == Stage::Started
-                && (0..UNITS.len()).all(|unit| units.is_active(unit))
-                && units.ailment.is_none()
-                && device.is_connected(c)
-                && !device.waits(c.now)
-                && self.reaches_trunk(c.now)
-                && (!self.cx.setup.is_declared() || self.network.is_ready(c.now))
-        })
+        self.instance.as_ref().filter(
+            |Instance {
+                 stage,
+                 units,
+                 device,
+                 ..
+             }| {
+                *stage == Stage::Started
+                    && (0..UNITS.len()).all(|unit| units.is_active(unit))
+                    && units.ailment.is_none()
+                    && device.is_connected(c)
+                    && !device.waits(c.now)
+                    && self.reaches_trunk(c.now)
+                    && (!self.cx.setup.is_declared() || self.network.is_ready(c.now))
+            },
+        )
     }
 
     pub(super) fn cut_power(&mut self, c: &mut Cluster, time_ns: u64) {
@@ -168,10 +182,13 @@ impl Host {
                 instance.advance(c, &self.cx, &self.network, rng);
             }
         }
-        self.instance.take_if(|instance| instance.stage == Stage::Ended); self.inform_core(c); }
+        self.instance
+            .take_if(|instance| instance.stage == Stage::Ended);
+        self.inform_core(c);
+    }
 
-fn inform_core(&mut self, c: &mut Cluster) {
-let is_set_up = self.cx.setup.is_declared() && self.instance.is_some();
-self.repld.inform_core(c, self.cx.me, is_set_up);
+    fn inform_core(&mut self, c: &mut Cluster) {
+        let is_set_up = self.cx.setup.is_declared() && self.instance.is_some();
+        self.repld.inform_core(c, self.cx.me, is_set_up);
     }
 }

@@ -59,7 +59,8 @@ impl Network {
 
     /// Returns whether the last run has left the network, as far as the driver knows.
     pub(super) fn is_cleared(&self) -> bool {
-        self.goal.is_none_or(|(exposure, _)| exposure == Exposure::Absent && self.is_applied)
+        self.goal
+            .is_none_or(|(exposure, _)| exposure == Exposure::Absent && self.is_applied)
     }
 
     pub(super) fn forget_goal(&mut self) {
@@ -67,11 +68,19 @@ impl Network {
     }
 
     /// Takes the steps of the supervisor's main loop.
-    pub(super) fn expose(&mut self, c: &Cluster, cx: &Context, exposure: Exposure, needs_address: bool) {
+    pub(super) fn expose(
+        &mut self,
+        c: &Cluster,
+        cx: &Context,
+        exposure: Exposure,
+        needs_address: bool,
+    ) {
         let is_open = matches!(exposure, Exposure::Open(_));
         let needs_address = needs_address && is_open;
         let before = self.goal.replace((exposure, needs_address));
-        self.is_applied &= before.is_some_and(|(old, needed)| discriminant(&old) == discriminant(&exposure) && needed == needs_address);
+        self.is_applied &= before.is_some_and(|(old, needed)| {
+            discriminant(&old) == discriminant(&exposure) && needed == needs_address
+        });
         self.filter_until = 0;
         match exposure {
             Exposure::Open(at) | Exposure::Silent(at) => {
@@ -79,7 +88,10 @@ impl Network {
                 if is_open {
                     self.filter_until = deadline;
                 }
-                self.guard = (c.now >= cx.troubles.no_guard).then_some(Guard { deadline, overdue_ns: 0 });
+                self.guard = (c.now >= cx.troubles.no_guard).then_some(Guard {
+                    deadline,
+                    overdue_ns: 0,
+                });
             }
             Exposure::Absent if self.is_applied => self.guard = None,
             Exposure::Absent => {}
@@ -112,14 +124,19 @@ impl Network {
         (self.address_until, self.filter_until) = (0, 0);
         let was_patient = guard.overdue_ns < HANG_NS;
         guard.overdue_ns += elapsed_ns;
-        Kills { units: now < troubles.broken_filter, supervisor: was_patient && guard.overdue_ns >= HANG_NS }
+        Kills {
+            units: now < troubles.broken_filter,
+            supervisor: was_patient && guard.overdue_ns >= HANG_NS,
+        }
     }
 
     pub(super) fn describe(&self, now: u64, troubles: &Troubles, view: &mut ServiceView) {
         view.silence = match self.goal {
             _ if !self.is_applied => Silence::Unconfirmed,
             None | Some((Exposure::Open(_), _)) => Silence::Unconfirmed,
-            Some((Exposure::Silent(_), _)) if now < troubles.broken_filter => Silence::Failed("there is no packet filter".to_owned()),
+            Some((Exposure::Silent(_), _)) if now < troubles.broken_filter => {
+                Silence::Failed("there is no packet filter".to_owned())
+            }
             Some(_) => Silence::Confirmed,
         };
         view.address_fault = (!self.is_ready(now)).then(|| "the address is missing".to_owned());

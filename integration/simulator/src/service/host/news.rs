@@ -59,8 +59,17 @@ impl News {
         self.newest.take_if(|answer| answer.boot != boot);
         self.in_transit.take_if(|answer| answer.boot != boot);
         if self.in_transit.is_none() && answers(c, cx.me, cx.me) {
-            let delay = if now < cx.troubles.slow_status { rng.below(cx.setup.lease_ns() / 5) } else { u64::from(rng.chance(30)) };
-            self.in_transit = Some(Answer { status: status(c, cx), asked_at: now, arrives_at: now + delay, boot });
+            let delay = if now < cx.troubles.slow_status {
+                rng.below(cx.setup.lease_ns() / 5)
+            } else {
+                u64::from(rng.chance(30))
+            };
+            self.in_transit = Some(Answer {
+                status: status(c, cx),
+                asked_at: now,
+                arrives_at: now + delay,
+                boot,
+            });
         }
         if let Some(answer) = self.in_transit.take_if(|answer| now >= answer.arrives_at) {
             if answer.status.is_primary {
@@ -70,11 +79,22 @@ impl News {
         }
     }
 
-    pub(super) fn poll_peers(&mut self, c: &Cluster, cx: &Context, hosts: &[Host], needs_sightings: bool) {
+    pub(super) fn poll_peers(
+        &mut self,
+        c: &Cluster,
+        cx: &Context,
+        hosts: &[Host],
+        needs_sightings: bool,
+    ) {
         let now = c.now;
         for peer in self.newest.iter().flat_map(|answer| &answer.status.peers) {
             let link = &mut self.links[host_named(&peer.name)];
-            let new = Link { since: now, ask_at: now + 1, orders: None, published: None };
+            let new = Link {
+                since: now,
+                ask_at: now + 1,
+                orders: None,
+                published: None,
+            };
             *link = peer.is_connected.then(|| link.take().unwrap_or(new));
         }
         for other in (0..hosts.len()).filter(|&other| other != cx.me && answers(c, cx.me, other)) {
@@ -122,7 +142,8 @@ impl News {
             for peer in &mut node.peers {
                 let link = self.links[host_named(&peer.name)].as_ref();
                 let published = link.and_then(|link| link.published.as_ref());
-                let fresh = published.filter(|published| now.since(published.report.at) < REPORT_FRESH);
+                let fresh =
+                    published.filter(|published| now.since(published.report.at) < REPORT_FRESH);
                 let ready_in_epoch = fresh.and_then(|published| published.ready_in_epoch);
                 peer.is_candidate &= ready_in_epoch.is_some();
                 peer.is_heir &= ready_in_epoch == Some(node.epoch);
@@ -130,11 +151,15 @@ impl News {
             }
             node
         });
-        let is_awaited = |link: &Link| link.orders.is_none() && c.now < link.since + ORDERS_PATIENCE_NS;
+        let is_awaited =
+            |link: &Link| link.orders.is_none() && c.now < link.since + ORDERS_PATIENCE_NS;
         Observation {
             now,
             node,
-            exited_epoch: self.term.filter(|term| term.1 != c.nodes[cx.me].boot).map(|term| term.0),
+            exited_epoch: self
+                .term
+                .filter(|term| term.1 != c.nodes[cx.me].boot)
+                .map(|term| term.0),
             sightings: self.sightings.iter().flatten().cloned().collect(),
             awaits_orders: self.links.iter().flatten().any(is_awaited),
             gateway: self.gateway(),

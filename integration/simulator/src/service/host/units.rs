@@ -14,7 +14,10 @@ pub(crate) const WEB: usize = 2;
 const WARM_UP_NS: u64 = SECOND;
 
 pub(crate) fn unit_named(name: &str) -> usize {
-    UNITS.iter().position(|unit| *unit == name).expect("the name of a unit")
+    UNITS
+        .iter()
+        .position(|unit| *unit == name)
+        .expect("the name of a unit")
 }
 
 /// Why a server that runs does not pass the probe.
@@ -51,8 +54,17 @@ pub(crate) struct Units {
 
 impl Units {
     pub(super) fn new() -> Self {
-        let unit = Unit { state: UnitState::Stopped, since: 0, starts_at: None, invocation: 0 };
-        Self { all: [unit; UNITS.len()], ailment: None, upgrade_until: 0 }
+        let unit = Unit {
+            state: UnitState::Stopped,
+            since: 0,
+            starts_at: None,
+            invocation: 0,
+        };
+        Self {
+            all: [unit; UNITS.len()],
+            ailment: None,
+            upgrade_until: 0,
+        }
     }
 
     pub(crate) fn is_active(&self, unit: usize) -> bool {
@@ -60,12 +72,25 @@ impl Units {
     }
 
     pub(crate) fn have_processes(&self) -> bool {
-        self.all.iter().any(|unit| !matches!(unit.state, UnitState::Stopped | UnitState::Failed))
+        self.all
+            .iter()
+            .any(|unit| !matches!(unit.state, UnitState::Stopped | UnitState::Failed))
     }
 
     /// Puts a unit into a state in which it does not work, until `starts_at`.
-    pub(crate) fn interrupt(&mut self, unit: usize, state: UnitState, now: u64, starts_at: Option<u64>) {
-        self.all[unit] = Unit { state, since: now, starts_at, ..self.all[unit] };
+    pub(crate) fn interrupt(
+        &mut self,
+        unit: usize,
+        state: UnitState,
+        now: u64,
+        starts_at: Option<u64>,
+    ) {
+        self.all[unit] = Unit {
+            state,
+            since: now,
+            starts_at,
+            ..self.all[unit]
+        };
         self.ailment.take_if(|_| unit == SERVER);
     }
 
