@@ -23,6 +23,9 @@ const SOURCE: &str = "auto-failover";
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// How long it may be absent before the node is degraded. systemd restarts it within a second.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
+/// The grace period beside a `[service]`, which the guard silences within a lease. It covers only an
+/// update in place.
+const SERVING_GRACE: Duration = Duration::from_millis(500);
 /// The grace period if it has never reported. An operator starts it after the first promotion.
 const FIRST_START_GRACE: Duration = Duration::from_secs(30);
 /// How often the absence is checked.
@@ -199,8 +202,9 @@ impl Service {
                 return Vec::new();
             }
             let absent_for = now - *absent_since.get_or_insert(now);
-            let (severity, node) = (severity(has_run, absent_for), &subject.node);
             let is_primary = subject.status.role == Role::Primary;
+            let serves = is_primary && subject.config.service.is_some();
+            let (severity, node) = (severity(has_run, serves, absent_for), &subject.node);
             vec![faults::no_auto_failover(
                 severity,
                 &node.resource,
@@ -312,11 +316,11 @@ impl Service {
     }
 }
 
-fn severity(has_run: bool, absent_for: Duration) -> Severity {
-    let grace = if has_run {
-        RESTART_GRACE
-    } else {
-        FIRST_START_GRACE
+fn severity(has_run: bool, serves: bool, absent_for: Duration) -> Severity {
+    let grace = match (has_run, serves) {
+        (true, true) => SERVING_GRACE,
+        (true, false) => RESTART_GRACE,
+        (false, _) => FIRST_START_GRACE,
     };
     if absent_for < grace {
         Severity::Notice
@@ -366,8 +370,8 @@ mod tests {
 
     #[test]
     fn auto_failover_that_never_started_degrades_the_node_after_a_grace_period() {
-        assert_eq!(severity(false, RESTART_GRACE), Severity::Notice);
-        assert_eq!(severity(false, FIRST_START_GRACE), Severity::Degraded);
+        assert_eq!(severity(false, true, RESTART_GRACE), Severity::Notice);
+        assert_eq!(severity(false, true, FIRST_START_GRACE), Severity::Degraded);
     }
 
     #[test]
@@ -456,9 +460,10 @@ mod tests {
     #[test]
     fn auto_failover_that_has_run_gets_the_shorter_grace_period() {
         assert_eq!(
-            severity(true, RESTART_GRACE - CHECK_PERIOD),
+            severity(true, false, RESTART_GRACE - CHECK_PERIOD),
             Severity::Notice
         );
-        assert_eq!(severity(true, RESTART_GRACE), Severity::Degraded);
+        assert_eq!(severity(true, false, RESTART_GRACE), Severity::Degraded);
+        assert_eq!(severity(true, true, CHECK_PERIOD), Severity::Degraded);
     }
 }
