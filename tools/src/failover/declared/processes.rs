@@ -11,7 +11,8 @@ use nix::libc;
 use procfs::net::{self, TcpState};
 use procfs::process::{FDTarget, Process, all_processes};
 
-const GROUPS: &str = "/sys/fs/cgroup";
+use super::network::groups;
+
 /// The programs that run the scripts of packages, with names as the kernel shortens them.
 const PACKAGE_MANAGERS: [&str; 7] = [
     "dpkg",
@@ -77,7 +78,9 @@ impl Port {
 
     /// Looks for the port in a unit's control group. A unit without processes has an empty name.
     pub(super) fn holder_in(&self, group: &str) -> Option<Holder> {
-        let group = Path::new(GROUPS).join(group.strip_prefix('/').filter(|_| self.is_open())?);
+        let group = groups::root()
+            .ok()?
+            .join(group.strip_prefix('/').filter(|_| self.is_open())?);
         let holder = self.holder_among(members(&group))?;
         let events = fs::read_to_string(group.join("cgroup.events")).unwrap_or_default();
         Some(Holder {

@@ -21,7 +21,7 @@ fn of_process(process: &str) -> Option<PathBuf> {
 }
 
 /// Returns the group that contains all units of this host's systemd.
-pub(super) fn root() -> Result<PathBuf, String> {
+pub(in super::super) fn root() -> Result<PathBuf, String> {
     let mut group = of_process("1").ok_or("cgroup v2 is not mounted")?;
     if group.ends_with("init.scope") {
         group.pop();
