@@ -88,10 +88,9 @@ fault_killed_supervisor() {
     local asterisk
     asterisk=$(main_pid asterisk)
     end_by KILL replicator-failover@pbx
-    # The kill also ends nbdfuse. Asterisk still answers for a moment, but can store no voicemail.
-    wait_for 40 "the next auto-failover stops Asterisk" is_gone "$asterisk"
     settle
-    serves_on "$active"
+    serves_on "$victim"
+    ! is_gone "$asterisk" || die "the next auto-failover has restarted Asterisk"
 }
 
 # The host is also cut off, so that the standby takes over while auto-failover cannot act.

@@ -25,6 +25,8 @@ pub enum Action {
     ConfirmEarly,
     /// Starts these units again, after a stop of those that still run.
     Restart(Vec<String>),
+    /// Has these units read their settings again, which ends no call.
+    Reload(Vec<String>),
     /// Stops the service, and flushes its file systems.
     Stop {
         /// The rule that demands the stop.

@@ -49,6 +49,8 @@ pub(crate) enum Verdict {
     Revive(String, String),
     /// Restart these units, without which the service is down.
     Restart(Vec<String>, String),
+    /// Reload these units, which have started without an earlier one.
+    Reload(Vec<String>),
     /// No restart of units helps on this host.
     Failed(String),
     /// A unit runs again after a restart that was not a [`Self::Restart`].
@@ -173,7 +175,16 @@ impl Health {
 
     fn follow_units(&mut self, check: &Check, now: Moment) -> Vec<Verdict> {
         let mut verdicts = Vec::new();
-        for unit in check.units() {
+        for (at, unit) in check.units().enumerate() {
+            // Asterisk stores no call records if it has started without its database.
+            let later = check
+                .units()
+                .skip(at + 1)
+                .filter(|unit| unit.state == UnitState::Active);
+            let later = Vec::from_iter(later.map(|unit| unit.name.clone()));
+            if self.units.comes_late(unit) && !later.is_empty() {
+                verdicts.push(Verdict::Reload(later));
+            }
             let Some(outage) = self
                 .units
                 .follow(unit, check.upgrades, now)

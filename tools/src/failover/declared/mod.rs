@@ -116,6 +116,11 @@ impl DeclaredService {
                     supervisor::Run::Starting,
                 );
             }
+            (Action::Reload(names), _) => {
+                if let Err(why) = step::spawn("reload", move || units::reload_each(&names)) {
+                    say(&why);
+                }
+            }
             (Action::Kill, _) => self.network.kill_units(),
             (Action::Restart(units), Some(current)) => {
                 run::restart(units, &current.exchange, current.thread.thread())

@@ -54,6 +54,13 @@ pub(super) fn reload() -> Result<(), String> {
         .map(drop)
 }
 
+/// Has running units read their settings again. Not every unit can do that.
+pub(super) fn reload_each(units: &[String]) {
+    if let Err(why) = systemctl(&["reload"], units, ANSWER_TIMEOUT, &|| false) {
+        say(&why);
+    }
+}
+
 /// Returns the state of each unit, or `None` if systemd does not answer.
 pub(super) fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
     let words = [

@@ -60,6 +60,7 @@ impl Site {
             {
                 Some(Verdict::Revive(unit, _)) => format!("start {unit}"),
                 Some(Verdict::Restart(units, _)) => format!("restart {}", units.join(" ")),
+                Some(Verdict::Reload(units)) => format!("reload {}", units.join(" ")),
                 Some(Verdict::Failed(_)) => "fail".to_owned(),
                 Some(Verdict::Returned(outage)) => format!("report: {}", outage.cause),
                 None => continue,
@@ -131,6 +132,18 @@ fn a_unit_that_a_package_has_left_stopped_is_started_at_once() {
     assert_eq!(site.next(3), "nothing");
     site.check.upgrades = false;
     assert_eq!(site.next(999), "start db after 0 s");
+}
+
+#[test]
+fn units_that_have_started_without_an_earlier_one_are_reloaded_once() {
+    let mut site = Site::new();
+    (site.health, site.unit("db").state) = (Health::default(), Failed);
+    assert_eq!(site.next(1), "start db after 0 s");
+    site.unit("db").state = Active;
+    assert_eq!(
+        [site.next(1), site.next(999)],
+        ["reload pbx web after 0 s", "nothing"]
+    );
 }
 
 #[test]

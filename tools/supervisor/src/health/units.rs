@@ -66,6 +66,12 @@ impl Units {
         })
     }
 
+    /// Whether the unit runs now, and was down in every earlier check.
+    pub(super) fn comes_late(&self, unit: &Unit) -> bool {
+        let history = self.0.get(&unit.name);
+        unit.state == UnitState::Active && history.is_some_and(|history| history.active.is_none())
+    }
+
     /// Whether somebody else has stopped the unit, and is still expected to start it.
     pub(super) fn is_left_alone(&self, unit: &Unit) -> bool {
         unit.state == UnitState::Stopped && self.0[&unit.name].cause.is_none()

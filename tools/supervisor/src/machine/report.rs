@@ -126,8 +126,7 @@ impl Supervisor {
             State::Serving(_) => {}
             State::Silenced(_) => {
                 report.is_silenced = true;
-                report.trouble =
-                    Some("it is silenced until this node has a lease again".to_owned());
+                report.trouble = Some("the lease has ended".to_owned());
             }
             _ => self.outages.follow_peers(&self.seen),
         }

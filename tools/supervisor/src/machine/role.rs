@@ -143,7 +143,7 @@ impl Supervisor {
         let now = self.seen.now;
         // Until the clean-up is past the flush, the addresses may still be on this host.
         let is_gone = matches!(self.state, State::Idle | State::Resigning)
-            && self.seen.service.cleanup != Cleanup::Flushes;
+            && (!self.is_declared() || self.seen.service.cleanup != Cleanup::Flushes);
         if (is_gone || planted!(ExitReportedEarly))
             && self.lease.reserved_epoch(now).is_none()
             && let Some((epoch, until)) = self

@@ -259,6 +259,13 @@ impl Supervisor {
         for verdict in verdicts {
             match verdict {
                 Verdict::Returned(outage) => self.outages.add(outage),
+                Verdict::Reload(units) => {
+                    self.log(format!(
+                        "an earlier unit has come up late: reloading {}",
+                        units.join(", ")
+                    ));
+                    self.actions.push(Action::Reload(units));
+                }
                 Verdict::Revive(unit, why) => {
                     self.log(format!(
                         "{why}: starting it again; the other units keep running"
@@ -324,10 +331,7 @@ impl Supervisor {
         let now = self.seen.now;
         let doom = self.doom(&mut silenced, pause);
         if let (None | Some(Reason::NotSilenced), Some(epoch)) = (doom, self.claimed_epoch()) {
-            let seconds = now.since(silenced.since).as_secs_f32();
-            self.log(format!(
-                "this node has a lease again: the service continues after {seconds:.1} s"
-            ));
+            self.log("this node has a lease again: the service continues");
             self.health.begin_anew(now);
             self.state = State::Serving(epoch);
             return;

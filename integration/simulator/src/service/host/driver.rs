@@ -184,7 +184,7 @@ impl Host {
         let ask =
             |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
         match *action {
-            Action::Log(_) => {}
+            Action::Log(_) | Action::Reload(_) => {}
             Action::Promote(timeout) => {
                 let deadline = c.deadline(me, nanos(timeout));
                 driver.promotion = ask(c, AdminCommand::Promote { deadline });
