@@ -145,8 +145,8 @@ impl Server {
         // If the main loop has taken the order just now, wait for its result.
         drop(set(&self.pending, None));
         early.or_else(|| why.recv().ok()).unwrap_or_else(|| {
-            "it is starting or stopping the service, or waits for a promotion; try again when \
-             replctl status --all reports ok"
+            "it is starting or stopping the service, or waits for a lease or a promotion; try \
+             again when replctl status --all reports ok"
                 .to_owned()
         })
     }

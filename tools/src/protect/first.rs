@@ -251,7 +251,7 @@ fn recover(job: &mut Job<'_>) -> Result<String, Failure> {
 
 fn outcome(job: &Job<'_>, others: &Others<'_>) -> String {
     let mut text = format!(
-        "The service runs on {} from the replicated disk.",
+        "The service on {} uses the replicated disk.",
         job.node.name
     );
     for host in &others.hosts {

@@ -240,7 +240,11 @@ fn recover(job: &mut Job<'_>) -> Result<String, Failure> {
     if job.record.step != Step::Returning {
         return Ok(again);
     }
-    let released = volume::release_all(job);
+    // The mounts belong to an `auto-failover` whose stop was interrupted.
+    let released = match job.report() {
+        Some(_) => Ok(()),
+        None => volume::release_all(job),
+    };
     job.failover(&["enable", "--now"]).and(released)?;
     Ok(format!(
         "The volumes still have the data, and auto-failover runs again. {again}"
