@@ -15,6 +15,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use nbd_server::early_start::Claim;
 use nbd_server::internal::host::child;
@@ -25,6 +26,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::Pid;
 
 use super::descendants;
+use crate::attach::flush;
 use crate::owner::SUPERVISOR_NAME;
 use crate::signals;
 
@@ -44,6 +46,8 @@ pub(super) const STARTED: &str = "started";
 
 /// The longest wait between two checks for exited children, in case SIGCHLD is blocked.
 const CHECK_MS: u16 = 1000;
+/// The limit of a flush. `auto-failover` ends it earlier, when the time to stop is over.
+const FLUSH_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Runs the supervisor if this process was started as one, and returns its exit code.
 pub(crate) fn run_if_asked() -> Option<u8> {
@@ -101,6 +105,7 @@ impl Supervisor {
 
     /// Handles control bytes until the command exits or the socket is closed.
     fn watch(&mut self, socket: &mut UnixStream) {
+        let mut is_stopping = false;
         while !self.reap_until_command() {
             let mut polled =
                 [socket.as_fd(), self.exits.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
@@ -118,10 +123,16 @@ impl Supervisor {
             match bytes[count - 1] {
                 // If both control bytes arrive in one read, only `STOP` counts: `primary` is out of
                 // date.
-                STOP => child::signal_group(&self.command, Signal::SIGTERM),
+                STOP => {
+                    is_stopping = true;
+                    child::signal_group(&self.command, Signal::SIGTERM);
+                }
                 PRIMARY => self.tell_primary(),
                 _ => return,
             }
+        }
+        if is_stopping {
+            flush_volumes(socket);
         }
     }
 
@@ -161,6 +172,23 @@ impl Supervisor {
         let _ = prctl::set_name(REAPER_NAME);
         status.map_or_else(|| "killed".to_owned(), |status| status.to_string())
     }
+}
+
+/// Flushes the volumes while the command's nbdfuse still runs, or until `orders` is closed.
+fn flush_volumes(orders: &UnixStream) {
+    let (Some(server), Ok((done, running))) = (
+        std::env::var_os("REPLICATOR_NBD_SOCKET"),
+        UnixStream::pair(),
+    ) else {
+        return;
+    };
+    // A thread that cannot start drops its end of the pair too.
+    let _ = std::thread::Builder::new().spawn(move || {
+        flush::all(Path::new(&server), FLUSH_LIMIT);
+        drop(running);
+    });
+    let mut polled = [orders.as_fd(), done.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+    while poll(&mut polled, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
 }
 
 /// Takes the claim if this is an early start.
