@@ -11,6 +11,10 @@ use super::placement::{Fitness, Orders, Storage};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "the variants are released, and each request is short-lived"
+)]
 pub enum ServiceRequest {
     /// Changes nothing.
     Show,
