@@ -250,10 +250,7 @@ fn recover(job: &mut Job<'_>) -> Result<String, Failure> {
 }
 
 fn outcome(job: &Job<'_>, others: &Others<'_>) -> String {
-    let mut text = format!(
-        "The service on {} uses the replicated disk.",
-        job.node.name
-    );
+    let mut text = format!("The service on {} uses the replicated disk.", job.node.name);
     for host in &others.hosts {
         if host.report.is_none() || !host.section.lines().eq(job.record.section.lines()) {
             let (name, protect) = (&host.node.name, job.command("protect"));
