@@ -168,7 +168,9 @@ impl Facts {
         ) {
             (UnitState::Failed, _) | (_, Some((Ailment::Deaf, _))) => true,
             (UnitState::Stopped, _) => {
-                now >= units.upgrade_until && has_lasted(units.all[unit].since, 20)
+                // A package does not start a disabled unit again, so the wait ends with the upgrade.
+                let since = units.all[unit].since;
+                now >= units.upgrade_until && (since < units.upgrade_until || has_lasted(since, 20))
             }
             (_, Some((Ailment::Frozen, _))) => has_ailed(15),
             (_, Some((Ailment::Deadlocked | Ailment::Overloaded, _))) => has_ailed(120),
