@@ -14,18 +14,19 @@
 # The parts of the default run are:
 #
 #   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
-#   flips filesystems compare postgres resync released released-final full devices alone attach
-#   volume-use slow-link web-move undo undo-list
+#   flips filesystems compare postgres resync released-final full devices alone attach
+#   volume-use slow-link web-move undo undo-list provider-command
 #   leftovers metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker
 #   soak kernel mount mount-faults mount-6.12 mount-faults-6.12
-#   oldest package recovery diagnosis backup operate from-drbd vendors
+#   package recovery diagnosis backup operate from-drbd vendors
 #
 # The other parts take minutes each. Most of them boot a guest, and follow a guide under systemd:
 #
 #   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
-#   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk
-#   service service-kernel service-network service-rewind placement protect points luks
-#   twin twin-short twin-kernel update-in-call busy-hour (for five minutes)
+#   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk asterisk-custom audit containers
+#   service service-kernel service-network service-rewind placement protect fire points luks
+#   manual cloud twin twin-short twin-kernel update-in-call when-idle busy-hour (for five minutes)
+#   restore released oldest
 #
 # Environment variables:
 #
@@ -34,7 +35,7 @@
 #   TEST_SEED=N    seeds the tests' random choices. The default follows from SWEEP.
 #   LINUX=VERSION  chooses the guests' kernel: 6.1 (the default), 6.12 or newest
 #   NO_INSTALL=1   installs nothing
-#   REFRESH=1      makes recovery, backup and operate write their real output to the guides
+#   REFRESH=1      makes the parts that follow a guide write their real output to it
 #   AT_ONCE=N      runs N scripts with real clusters at a time, beside the tests
 #
 # As root, the script installs missing Debian packages without starting or enabling any service.
@@ -65,7 +66,7 @@ passed=0 failed=0 skipped=0
 
 # Each entry is a required program or file, and the Debian package that provides it.
 packages=(
-    nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio restic:restic
+    nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio restic:restic rsync:rsync
     qemu-img:qemu-utils qemu-storage-daemon:qemu-system-common nbdsh:python3-libnbd stress-ng:stress-ng
     mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs unshare:util-linux losetup:mount ip:iproute2 pgrep:procps insmod:kmod
     patchelf:patchelf nbdkit:nbdkit nft:nftables linux.uml:user-mode-linux /lib/systemd/systemd-udevd:udev debugfs:e2fsprogs /usr/bin/python3:python3
@@ -138,7 +139,7 @@ ended() {
 
 # suite NAME SECONDS CODE: like ended, for a test runner. Adds the runner's own counts.
 suite() {
-    local name=$1 seconds=$2 code=$3 log=$logs/$1.log good bad ignored
+    local name=$1 seconds=$2 code=$3 log=$logs/$1.log good bad ignored line
     # nextest: "Summary [..] 9 tests run: 7 passed, 2 failed, 1 skipped"; cargo test: "test result: ..."
     count() { sed -nE "/^ *Summary |^test result: /s/.*[ ,]([0-9]+) $1.*/\1/p" "$log" | awk '{ n += $1 } END { print n + 0 }'; }
     good=$(count passed) bad=$(($(count failed) + $(count 'timed out') + $(count 'exec failed')))
@@ -147,6 +148,11 @@ suite() {
     # "SKIP [..] (..) binary [reason] test", or "test [reason] test ... ignored".
     sed -nE 's/^ *SKIP \[[^]]*\] (\([^)]*\) )?[^ ]+ (.*)/\2/p; s/^test (.*[^ ]) +\.\.\. ignored.*/\1/p' "$log" |
         sed -E 's/^\[([^]]*)\] (.*)/skipped: \2 (\1)/; t; s/(.*)/skipped: \1 (ignored)/' | sort -u
+    # The checks that a running test has left out, from integration::report_skip.
+    while read -r line; do
+        skipped=$((skipped + 1))
+        echo "skipped: $line"
+    done < <(sort -u "$logs/$name.skips" 2> /dev/null)
     if [ "$code" != 0 ] && [ "$bad" = 0 ]; then bad=1; fi
     if [ "$bad" = 0 ]; then
         echo "passed: $name, $good tests ($seconds s)"
@@ -171,7 +177,7 @@ check_scripts() {
     for file in integration/*.sh integration/{real,real/*,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real}/*.sh tools/package.sh .ci/run; do
         shellcheck -x -P SCRIPTDIR:integration/real -S warning "$file" || return 1
     done
-    for file in tools/pbx/{serve,standby,setup,postgres,phones}; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
+    for file in tools/pbx/{serve,standby,setup,postgres,phones} tools/providers/*; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
     shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.postinst
 }
 
@@ -215,6 +221,8 @@ build_tests() {
 run_tests() {
     local name=$1
     shift
+    export TEST_SKIPS_FILE=$logs/${name/others/tests}.skips
+    : > "$TEST_SKIPS_FILE"
     if cargo nextest --version > /dev/null 2>&1; then
         "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" --no-fail-fast --status-level skip
     else
@@ -275,13 +283,13 @@ suites=(tests)
 # Parts that run after those, with only the low-priority lints beside them. Under load, a failover
 # takes longer than a phone waits. The two guests of from-drbd would take both cores from other
 # clusters.
-with_calls=(twin twin-short twin-kernel update-in-call busy-hour)
-alone=(pbx pbx-pacemaker from-drbd service service-network service-rewind placement protect asterisk "${with_calls[@]}")
+with_calls=(twin twin-short twin-kernel update-in-call when-idle busy-hour)
+alone=(manual fire pbx pbx-pacemaker from-drbd service service-network service-rewind placement protect asterisk asterisk-custom audit containers cloud "${with_calls[@]}")
 # The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
 # so it would starve the clusters of other parts, or miss its own timeouts beside them.
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
 # The default run leaves these parts out, and "ci" adds some of them.
-slow=(service service-network service-rewind placement protect asterisk pair released-0.2 "${with_calls[@]}" "${guests[@]}")
+slow=(manual fire restore service service-network service-rewind placement protect asterisk asterisk-custom audit containers cloud pair released-0.2 "${with_calls[@]}" "${guests[@]}")
 ci_adds=(two-hosts upgrade service service-network service-rewind twin-short)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }

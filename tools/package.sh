@@ -2,10 +2,15 @@
 # Builds the packages, with the debug symbols in separate ones, and prints their paths.
 #
 #   tools/package.sh                 .deb, .rpm and the .deb of repl-witness, in target/packages
+#   tools/package.sh release         the same with the plain version number, which the changelog
+#                                    must name; refuses uncommitted changes
 #   tools/package.sh deb             only one kind: deb, rpm or witness
 #   tools/package.sh witness-arm64   repl-witness for arm64, built on another architecture
 #   REPLICATOR_PROGRAMS=DIR          packs the programs in DIR instead of building them; the
 #                                    programs in target/ci are for tests only
+#   MAINTAINER='NAME <ADDRESS>'      replaces the placeholder in the .deb packages
+#
+# target/packages/SHA256SUMS gets the checksums of all packages in that directory.
 #
 # This script defines the packages' files and their paths. tools/packages has the metadata that is
 # specific to .deb or .rpm.
@@ -13,6 +18,22 @@ set -eu
 cd "$(dirname "$0")/.."
 fail() { echo "package.sh: $*" >&2; exit 1; }
 
+# A release must be one commit, and the newest section of its changelog must describe it.
+check_release() {
+    local version newest changes
+    version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+    newest=$(sed -n '/^## /{s///p;q}' CHANGELOG.md)
+    [ "$newest" = "$version" ] || fail "Cargo.toml has version $version, but CHANGELOG.md begins with \"$newest\"; add the section \"## $version\""
+    changes=$(git status --porcelain) || fail "a release is built from a git checkout"
+    [ -z "$changes" ] || fail "a release is built from a commit; commit or remove these changes:"$'\n'"$changes"
+}
+
+is_release=
+if [ "${1:-}" = release ]; then
+    shift
+    check_release
+    is_release=yes
+fi
 kinds=("$@")
 if [ $# = 0 ]; then kinds=(deb rpm witness); fi
 for kind in "${kinds[@]}"; do
@@ -35,12 +56,12 @@ if [ -z "${REPLICATOR_PROGRAMS:-}" ]; then
 fi
 programs=$(realpath "${REPLICATOR_PROGRAMS:-$target/release}")
 
-# A release is the commit with the tag vVERSION. Other commits get a suffix that sorts before that
-# release, and after earlier commits.
+# The tag vVERSION also marks a release. Other builds get a suffix that sorts before that release,
+# and after earlier commits.
 version=$("$programs/replctl" --version)
 version=${version##* }
 seconds=$(git log -1 --format=%ct 2> /dev/null || date +%s)
-if [ -z "$(git tag --points-at HEAD --list "v$version" 2> /dev/null)" ]; then version+="~$(date -u -d "@$seconds" +%Y%m%d%H%M%S)"; fi
+if [ -z "$is_release$(git tag --points-at HEAD --list "v$version" 2> /dev/null)" ]; then version+="~$(date -u -d "@$seconds" +%Y%m%d%H%M%S)"; fi
 
 out=$target/packages
 mkdir -p "$out"
@@ -62,6 +83,8 @@ put 644 usr/lib/systemd/system tools/systemd/*
 put 755 usr/lib/ocf/resource.d/replicator tools/ocf/*
 put 755 usr/lib/replicator/pbx tools/pbx/{serve,standby,setup,postgres,phones}
 put 644 usr/lib/replicator/pbx tools/pbx/{settings.sh,programs.sh,kamailio.cfg}
+put 755 usr/lib/replicator/providers tools/providers/*-ip
+put 644 usr/lib/replicator/providers tools/providers/*.sh
 put 644 etc/replicator "$work/example.toml"
 # The pages keep their folders, so that their links work.
 put 644 usr/share/doc/replicator README.md CHANGELOG.md CONTRIBUTING.md
@@ -110,11 +133,15 @@ put 644 usr/share/doc/replicator "$work/libraries.txt"
 
 quietly() { "$@" > "$work/log" 2>&1 || { cat "$work/log" >&2; fail "$1 failed; its messages are above"; }; }
 
+# control FILE: prints a control file, with the maintainer's name
+control() { awk '/^Maintainer: / && ENVIRON["MAINTAINER"] != "" { $0 = "Maintainer: " ENVIRON["MAINTAINER"] } 1' "$1"; }
+
 make_deb() {
     mkdir "$work/deb"
     cp -r tools/packages/debian "$tree" "$work/deb"
+    control tools/packages/debian/control > "$work/deb/debian/control"
     printf 'replicator (%s-1) unstable; urgency=medium\n\n  * CHANGELOG.md beside this file has what changed.\n\n -- %s  %s\n' \
-        "$version" "$(sed -n 's/^Maintainer: //p' tools/packages/debian/control)" "$(date -uR -d "@$seconds")" > "$work/deb/debian/changelog"
+        "$version" "$(sed -n 's/^Maintainer: //p' "$work/deb/debian/control")" "$(date -uR -d "@$seconds")" > "$work/deb/debian/changelog"
     # Build only the binary packages, without the extra files for an upload to Debian.
     (cd "$work/deb" && DEB_RULES_REQUIRES_ROOT=no quietly debian/rules binary)
     # The pattern also matches Ubuntu's debug packages, which end in .ddeb.
@@ -139,7 +166,7 @@ witness_deb() {
     install -D -m 644 "$work/pages/completions/bash/repl-witness.bash" "$tree/usr/share/bash-completion/completions/repl-witness"
     put 644 usr/share/doc/repl-witness docs/guides/witness.md tools/packages/debian/copyright "$work/libraries.txt"
     install -D -m 755 tools/packages/debian/replicator.postinst "$tree/DEBIAN/postinst"
-    sed "s/@VERSION@/$version-1/; s/@ARCHITECTURE@/$1/" tools/packages/witness/control > "$tree/DEBIAN/control"
+    control tools/packages/witness/control | sed "s/@VERSION@/$version-1/; s/@ARCHITECTURE@/$1/" > "$tree/DEBIAN/control"
     quietly dpkg-deb --root-owner-group --build "$tree" "$work/$file"
     rm -f "$out"/repl-witness_*_"$1".deb
     made+=("$work/$file")
@@ -164,3 +191,4 @@ for file in "${made[@]}"; do
     mv "$file" "$out/"
     echo "$out/${file##*/}"
 done
+(cd "$out" && sha256sum repl* > SHA256SUMS)

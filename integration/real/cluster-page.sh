@@ -4,12 +4,9 @@
 
 page=$(realpath "$here/../../docs/guides/pacemaker.md")
 
-# reference: prints the path of the reference page that belongs to the guide $page
-reference() { echo "${page%/*}/../reference/${page##*/}"; }
-
-# block LANGUAGE [NAME]: prints that block of the guide $page, or of its reference page
+# block LANGUAGE [NAME]: prints that block of the guide $page
 block() {
-    awk -v want='```'"$1${2:+ $2}" '$0 == "```" { on = 0 } on { print; found = 1 } $0 == want { on = 1 } END { exit !found }' "$page" "$(reference)" ||
+    awk -v want='```'"$1${2:+ $2}" '$0 == "```" { on = 0 } on { print; found = 1 } $0 == want { on = 1 } END { exit !found }' "$page" ||
         die "${page##*/} has no block ${*}"
 }
 

@@ -5,7 +5,8 @@
 
 console.sh sets up the hosts in DIR. In a block, a line `pbx-a# COMMAND` is run on that host, and
 the lines below it are its screen. A last line `...` cuts a screen short. A command must exit 0,
-unless it ends in a comment such as `# exits 1`.
+unless it ends in a comment such as `# exits 1`. With TAG=WORD, the blocks are those marked
+`console WORD` instead, so that several tests can share a page.
 
 The key words of a screen (nodes, states, verdicts and suggested commands) must appear in the real
 output in the same order. Numbers and wording may differ. With REFRESH=1 the real output replaces
@@ -31,6 +32,8 @@ KEY_WORD = re.compile(
 # Read-only commands, which are repeated until the cluster reaches the printed state.
 REPEATABLE = re.compile(r"replctl (status|check)\b")
 REFRESH = bool(os.environ.get("REFRESH"))
+TAG = os.environ.get("TAG", "")
+FENCE = f"```console {TAG}".rstrip()
 STATE_TIMEOUT_S = 20 if REFRESH else 120
 COMMAND_TIMEOUT_S = 300
 # Deeper than any line of a screen: `status` indents its commands by four.
@@ -57,10 +60,10 @@ def blocks(lines: list[str]) -> dict[tuple[str, int], list[Step]]:
     for index, line in enumerate(lines):
         if line.startswith("```"):
             fence = "" if fence else line
-            if fence == "```console":
+            if fence == FENCE:
                 steps = []
                 found[heading, 1 + sum(title == heading for title, _ in found)] = steps
-        elif fence == "```console":
+        elif fence == FENCE:
             if prompt := PROMPT.fullmatch(line):
                 steps.append(Step(index, prompt[1], prompt[2]))
             else:
@@ -139,7 +142,7 @@ def main() -> None:
     hosts, page = Path(sys.argv[1]), Path(sys.argv[2])
     lines = page.read_text(encoding="utf-8").splitlines()
     found = blocks(lines)
-    log = hosts / f"{page.stem}.followed"
+    log = hosts / f"{page.stem}-{TAG}.followed"
     if len(sys.argv) == 3:
         followed = log.read_text().splitlines()
         left = [key for key in found if repr(key) not in followed]

@@ -80,7 +80,7 @@ share_hosts() {
     cp "$here/guest-systemd.sh" "$share/"
 
     blocks setup "Three hosts, step by step" install
-    blocks move "Move the service by hand" operate
+    blocks move "Move the service by hand" clients
     blocks import "Copy an existing disk in" clients
     # The guests refer to the four setup blocks by number alone.
     for n in 1 2 3 4; do mv "$share/block-setup-$n" "$share/block-$n" || die "install.md has no setup block $n"; done

@@ -35,6 +35,8 @@ rm -rf work/work
 mount -t overlay -o "volatile,lowerdir=$dir/debian/,upperdir=changes,workdir=work" overlay root
 cd root
 mount --bind -o X-mount.mkdir ../disk var/lib/replicator
+# All machines share this directory, as they would a network file system.
+[ ! -d "$dir/storage" ] || mount --bind -o X-mount.mkdir "$dir/storage" mnt/backup
 
 # The kernel is shared, so its settings are read-only. Only those of the network are the machine's.
 mount -t proc proc proc

@@ -13,6 +13,7 @@ pub mod pages;
 mod reader;
 mod rng;
 mod scene;
+mod skip;
 
 pub use build::{BuildError, PROGRAMS_DIR, build_programs, programs};
 pub use device::Device;
@@ -21,3 +22,4 @@ pub use network::Network;
 pub use reader::read_until;
 pub use rng::{Rng, test_seed};
 pub use scene::{BOUND, MEMORY, MIB, Scene, await_disconnect, roomy, small};
+pub use skip::report_skip;

@@ -32,6 +32,7 @@ pub mod admin {
     }
 
     pub mod placement {
+        pub use crate::admin::finding::ServiceStatus;
         pub use crate::admin::placement::*;
     }
 
@@ -50,7 +51,7 @@ pub mod admin {
 
 pub mod backup {
     pub use crate::admin::backup::*;
-    pub use crate::config::backup::Backup;
+    pub use crate::config::backup::{Backup, Method, Retention};
     pub use crate::node::backups::{ResultFile, lock_path};
 }
 
@@ -59,8 +60,10 @@ pub mod channel {
 }
 
 pub mod config {
+    pub use crate::config::limits::UNDO_BYTES_MIN;
+    pub use crate::config::provider::Provider;
     pub use crate::config::service::*;
-    pub use crate::config::undo::{UNDO_BYTES_MIN, UndoFile};
+    pub use crate::config::undo::UndoFile;
 }
 
 pub mod control_thread {
@@ -117,6 +120,7 @@ pub mod mounts {
 
 pub mod points {
     pub use crate::node::points::*;
+    pub use crate::reactor::point_reads::ConcurrentFiles;
 }
 
 pub mod protection {

@@ -1,6 +1,29 @@
 //! Checksums that are stored inside the block that they cover.
 
 use crate::layout::Place;
+use crate::types::BLOCK_BYTES;
+
+/// The bytes that the header of a small batch uses. The rest of its block is zeroes.
+pub(crate) const SHORT_BYTES: usize = 256;
+
+/// The polynomial of CRC-32. As in all values here, the highest bit is the coefficient of x^0.
+const POLYNOMIAL: u32 = 0xedb8_8320;
+
+/// For each bit of a CRC's state, what the zeroes after [`SHORT_BYTES`] turn it into. Zeroes only
+/// multiply the state by a power of x, so a table can replace reading them.
+const AFTER_ZEROES: [u32; 32] = {
+    let (mut table, mut power) = ([0; 32], 1 << 31);
+    let zero_bits = 8 * (BLOCK_BYTES - SHORT_BYTES);
+    let mut exponent = 0;
+    while exponent < zero_bits + 32 {
+        if exponent >= zero_bits {
+            table[31 - (exponent - zero_bits)] = power;
+        }
+        power = (power >> 1) ^ ((power & 1) * POLYNOMIAL);
+        exponent += 1;
+    }
+    table
+};
 
 /// The framing that the on-disk structures share: a magic number (8 bytes), then a format version
 /// (2 bytes), and a checksum at `checksum_at`.
@@ -30,6 +53,16 @@ impl Seal {
         Self::VERSION_AT.put(&self.version, bytes);
         let checksum = with_field_at(bytes, self.checksum_at);
         self.checksum_at.put(&checksum, bytes);
+        checksum
+    }
+
+    /// Like [`Self::write`], for a block that has only zeroes after its first [`SHORT_BYTES`].
+    pub(crate) fn write_short(&self, block: &mut [u8]) -> u32 {
+        assert_eq!(block.len(), BLOCK_BYTES);
+        let state = !self.write(&mut block[..SHORT_BYTES]);
+        let terms = (0..32).map(|bit| AFTER_ZEROES[bit] & ((state >> bit) & 1).wrapping_neg());
+        let checksum = !terms.fold(0, |sum, term| sum ^ term);
+        self.checksum_at.put(&checksum, block);
         checksum
     }
 
@@ -65,4 +98,27 @@ pub(crate) fn mix(mut z: u64) -> u64 {
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_block_gets_the_checksum_of_all_its_bytes() {
+        let seal = Seal {
+            magic: 7,
+            version: 1,
+            checksum_at: 124,
+        };
+        for seed in 0..100 {
+            let mut short = [0; BLOCK_BYTES];
+            for (at, byte) in (0..).zip(&mut short[..SHORT_BYTES]) {
+                *byte = mix((seed << 16) + at).to_le_bytes()[0];
+            }
+            let mut whole = short;
+            assert_eq!(seal.write_short(&mut short), seal.write(&mut whole));
+            assert_eq!(short, whole);
+        }
+    }
 }

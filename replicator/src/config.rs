@@ -61,6 +61,7 @@ pub struct ReplicaConfig {
 impl ReplicaConfig {
     /// Whether a node is a witness.
     #[must_use]
+    #[inline]
     pub fn is_witness(&self, node: NodeId) -> bool {
         self.witnesses.contains(&node)
     }

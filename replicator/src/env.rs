@@ -163,11 +163,13 @@ impl<M: Memory> Env<M> {
     }
 
     /// Queues an output for the driver.
+    #[inline]
     pub(crate) fn put(&mut self, output: Output<M::Buffer>) {
         self.out.push_back(output);
     }
 
     /// Removes the oldest output from the queue.
+    #[inline]
     pub(crate) fn take(&mut self) -> Option<Output<M::Buffer>> {
         self.out.pop_front()
     }
@@ -183,6 +185,7 @@ impl<M: Memory> Env<M> {
     }
 
     /// Starts a disk operation.
+    #[inline]
     pub(crate) fn issue(&mut self, what: For, op: DiskOp<M::Buffer>) {
         assert!(
             !self.leaves_stores_alone || !op.changes_stores(),

@@ -76,6 +76,15 @@ pub enum Event<'a, B> {
     TimeOfDay(UnixMs),
     /// The undo file was opened, changed or closed.
     Undo(UndoChange),
+    /// Another process has found a block of a store bad. Succeeds once that process can try again.
+    BadBlock {
+        /// The id that the reply will carry.
+        id: AdminId,
+        /// The block's volume.
+        volume: VolumeId,
+        /// The block's number.
+        block: u64,
+    },
     /// Appends a bookmark record (U9). Succeeds once the record is committed.
     Bookmark {
         /// The id that the reply will carry.

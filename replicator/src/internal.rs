@@ -17,10 +17,11 @@ pub mod undo {
     pub use crate::disk::RESERVED_BLOCKS;
     pub use crate::journal::batch::labels::{bookmark_of, time_of};
     pub use crate::meta::bookmark::*;
-    pub use crate::undo::catalogue::{Catalogue, NodeFile, NodeFiles, PointError};
+    pub use crate::undo::catalogue::{Catalogue, PointError};
     pub use crate::undo::contents::Contents;
     pub use crate::undo::driver::*;
+    pub use crate::undo::files::{FileRead, NodeFile, NodeFiles};
     pub use crate::undo::geometry::{FILE_BYTES_MIN, RingId, survivable_bytes};
-    pub use crate::undo::image::Image;
-    pub use crate::undo::point::Point;
+    pub use crate::undo::image::{Image, Stretch};
+    pub use crate::undo::point::{CLOSE_MS, Point};
 }

@@ -117,6 +117,16 @@ impl Epoch {
     }
 }
 
+/// Returns the earliest of `deadlines`. The last instant counts as no deadline.
+#[inline(always)]
+pub(crate) fn earliest<const N: usize>(deadlines: [Option<Time>; N]) -> Option<Time> {
+    let mut first = u64::MAX;
+    for deadline in &deadlines {
+        first = first.min(deadline.map_or(u64::MAX, |at| at.0));
+    }
+    (first < u64::MAX).then_some(Time(first))
+}
+
 impl Time {
     /// Returns this time plus `nanos`, saturating.
     #[must_use]

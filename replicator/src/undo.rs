@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `geometry` | where the header, the tables and the rings are |
 //! | `header`, `point`, `chunk` | the structures in the file |
+//! | `files` | the reads that a driver provides |
 //! | `contents` | reads the header and the tables |
 //! | `catalogue` | the points that a node offers, and the choice of one by time |
 //! | `image` | reads a volume as it was at a point |
@@ -15,6 +16,7 @@ pub(crate) mod catalogue;
 pub(crate) mod chunk;
 pub(crate) mod contents;
 pub(crate) mod driver;
+pub(crate) mod files;
 pub(crate) mod geometry;
 pub(crate) mod header;
 pub(crate) mod image;

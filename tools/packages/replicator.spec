@@ -4,6 +4,7 @@ Version: %{version}
 Release: 1
 Summary: Replicated disk in userspace, for clusters of three hosts
 License: MIT OR Apache-2.0
+Recommends: nbd
 Recommends: nbdfuse
 Recommends: fuse3
 Recommends: e2fsprogs

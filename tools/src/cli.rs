@@ -24,15 +24,18 @@ use nbd_server::admin::client::{Client, status_of};
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use nbd_server::internal::admin::Request;
 
-use crate::bar::{Waiting, Watcher};
-use crate::create::Contents;
-use crate::host::host_name;
-use crate::in_use::{self, Renamed};
-use crate::output::{fold, print};
-use crate::send::{send, send_with_bar};
-use crate::{
-    Failure, attach, certs, check, create, demo, dump, explain, failover, init, ocf, verify, web,
-};
+use crate::Failure;
+use crate::nodes::in_use::{self, Renamed};
+use crate::nodes::send::{send, send_with_bar};
+use crate::service::{check, failover};
+use crate::system::host::host_name;
+use crate::ui::bar::{Waiting, Watcher};
+use crate::ui::explain;
+use crate::ui::help::usage_text;
+use crate::ui::output::print;
+use crate::verbs::{certs, demo, dump, init, ocf, verify, web};
+use crate::volume::create::Contents;
+use crate::volume::{attach, create};
 
 use requests::{HistoryForm, invalidate, show_events, show_history, show_status};
 use verb::{PromoteArgs, Verb};
@@ -47,6 +50,9 @@ pub struct Cli {
     /// The node to operate on [default: this host's name]
     #[arg(long, global = true, display_order = 100, value_name = "NAME")]
     node: Option<String>,
+    /// Confirm with this name instead of a line on stdin; repeat it for each name that is asked for
+    #[arg(long, global = true, display_order = 100, value_name = "NAME")]
+    confirm: Vec<String>,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -64,13 +70,16 @@ Exit codes:
 
 /// Runs `replctl` with these arguments, prints any error, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
-    if let Some(code) = crate::failover::run_helper_if_asked() {
+    if let Some(code) = crate::service::failover::run_helper_if_asked() {
         return code;
     }
     let args: Vec<_> = args.into_iter().collect();
-    let cli = match crate::help::parse::<Cli>(command(), &args) {
+    let cli = match crate::ui::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
+            if args.len() == 1 {
+                let _ = print(&help::main_path(&command()));
+            }
             let hint = "no verb is given; run replctl VERB, for example replctl status";
             let text =
                 suggest::suggestion(&args, &error).unwrap_or_else(|| usage_text(&error, hint));
@@ -79,12 +88,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             return failure.exit_code().into();
         }
         Err(help) => {
-            let printed = print(&fold(&help.render().to_string()));
-            nbd_server::internal::version::complete_version(&help);
-            return match printed {
-                Ok(_) => ExitCode::Done.into(),
-                Err(failure) => failure.exit_code().into(),
-            };
+            let code = crate::ui::help::show(&help).map(|()| ExitCode::Done);
+            return code.unwrap_or_else(|failure| failure.exit_code()).into();
         }
     };
     if let Verb::Ocf(args) = &cli.verb {
@@ -104,15 +109,8 @@ pub fn command() -> clap::Command {
     help::complete(Cli::command())
 }
 
-/// Returns clap's error as one line without the usage text, or `hint` if the verb is missing.
-pub(crate) fn usage_text(error: &clap::Error, hint: &str) -> String {
-    if error.kind() == clap::error::ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        return hint.to_owned();
-    }
-    nbd_server::args::usage_text(error)
-}
-
 fn run(cli: Cli) -> Result<(), Failure> {
+    confirm::give(cli.confirm);
     match cli.verb {
         Verb::Demo(args) => return demo::run(args),
         Verb::Attach(ref args) => {
@@ -125,16 +123,26 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 }
             }
             if let Some(at) = &args.at {
-                return crate::undo::attach::attach(&cli.config, cli.node, args, at);
+                return crate::volume::undo::attach::attach(&cli.config, cli.node, args, at);
             }
             return attach::attach(&cli.config, cli.node, args);
+        }
+        Verb::Restore(args) if !args.needs_cluster() => {
+            return crate::verbs::protect::restore::run_locally(&cli.config, &args, confirm::loss);
         }
         Verb::Detach(args) => return attach::detach(&args),
         Verb::Hold(args) => return attach::hold(&args),
         Verb::Explain { code } => {
             return explain::explain(&code, Config::load(&cli.config).ok().as_ref());
         }
-        Verb::Init(args) => return init::init(&cli.config, args, confirm::is_interactive()),
+        Verb::Init(args) => {
+            return init::init(
+                &cli.config,
+                args,
+                confirm::is_interactive(),
+                crate::verbs::drbd::prepare,
+            );
+        }
         Verb::Web {
             hash_password: Some(name),
         } => return web::hash_password(&name),
@@ -152,6 +160,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Create { .. }
         | Verb::Drbd(_)
         | Verb::Protect(_)
+        | Verb::Restore(_)
         | Verb::Dump { .. }
         | Verb::AddVolume { .. }
         | Verb::AutoFailover { .. }
@@ -163,51 +172,44 @@ fn run(cli: Cli) -> Result<(), Failure> {
     };
     let (_, node) = config.local_node(&name)?;
     access::require(&cli.verb, &config, node)?;
+    if cli.verb.bypasses_daemon() {
+        requests::refuse_other_node(node)?;
+    }
+    let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
-        Verb::Check => {
-            requests::refuse_other_node(node)?;
-            return check::check(&config, node);
-        }
+        Verb::Check => check::check(config, node),
         Verb::Certs(args) => {
             let answers =
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();
-            return certs::certs(
-                &config,
+            certs::certs(
+                config,
                 node,
                 args,
                 &|| requests::adjust_if_running(node),
                 &answers,
-            );
+            )
         }
-        Verb::Move(args) => {
-            requests::refuse_other_node(node)?;
-            return crate::relocate::run(&config, node, &args);
-        }
+        Verb::Move(args) => crate::service::relocate::run_command(config, node, &args),
+        Verb::Drill(args) => crate::service::relocate::drill::run(config, node, &args, &confirm),
         Verb::Maintenance(args) => {
-            requests::refuse_other_node(node)?;
-            return crate::relocate::orders::maintenance(&config, node, &args);
+            crate::service::relocate::orders::maintenance(config, node, &args)
         }
-        Verb::Service(args) => {
-            requests::refuse_other_node(node)?;
-            return crate::relocate::orders::service(&config, node, &args);
-        }
-        Verb::Drbd(args) => return crate::drbd::run(&config, node, &args, &confirm::give_up_drbd),
-        Verb::Protect(args) => {
-            requests::refuse_other_node(node)?;
-            let confirm = |effect: &str| confirm::loss(&config.resource, effect);
-            return crate::protect::run(&config, node, &args, &confirm);
-        }
-        Verb::CanStop { withdraw: true, .. } => return Ok(can_stop::withdraw(node)?),
-        Verb::CanStop { wait, announce, .. } => {
-            return can_stop::can_stop(&config, node, Duration::from_secs(wait), announce);
-        }
-        Verb::ServePoint(args) => return crate::undo::attach::serve(&config, node, &args),
-        Verb::Backup(args) => return crate::backup::run(&config, node, &args),
-        Verb::Restart(args) => return crate::restart::run(&config, node, &args),
-        Verb::AutoFailover { can_resume } => {
-            return failover::run(&config, node, can_resume.as_deref());
-        }
-        Verb::Web { .. } => return web::run(&config, node),
+        Verb::Service(args) => crate::service::relocate::orders::service(config, node, &args),
+        Verb::Drbd(args) => crate::verbs::drbd::run(config, node, &args, &confirm::give_up_drbd),
+        Verb::Protect(args) => crate::verbs::protect::run(config, node, &args, &confirm),
+        Verb::Restore(args) => crate::verbs::protect::restore::run(config, node, &args, &confirm),
+        Verb::CanStop { withdraw: true, .. } => Ok(can_stop::withdraw(node)?),
+        Verb::CanStop {
+            wait,
+            announce,
+            when_idle,
+            ..
+        } => can_stop::can_stop(config, node, Duration::from_secs(wait), announce, when_idle),
+        Verb::ServePoint(args) => crate::volume::undo::attach::serve(config, node, &args),
+        Verb::Backup(args) => crate::verbs::backup::run(config, node, &args),
+        Verb::Restart(args) => crate::verbs::restart::run(config, node, &args),
+        Verb::AutoFailover { can_resume } => failover::run(config, node, can_resume.as_deref()),
+        Verb::Web { .. } => web::run(config, node),
         Verb::Create {
             wipe,
             seed,
@@ -216,7 +218,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             allow_unmounted,
         } => {
             if !allow_unmounted {
-                create::refuse_unmounted(&config, node)?;
+                create::refuse_unmounted(config, node)?;
             }
             let contents = match (seed, adopt) {
                 (true, _) => Contents::Seed,
@@ -224,72 +226,63 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 _ => Contents::Zeroed,
             };
             if adopt && !allow_stale && (wipe || !node.meta_path().exists()) {
-                create::refuse_stale(&config, node)?;
+                create::refuse_stale(config, node)?;
             }
             if wipe {
-                lost_points::warn_of_own(&config, node);
+                lost_points::warn_of_own(config, node);
             }
             if wipe && confirm::is_interactive() {
-                confirm::wipe(&config, node, contents)?;
+                confirm::wipe(config, node, contents)?;
             }
-            create::create(&config, node, wipe, contents)?;
+            create::create(config, node, wipe, contents)?;
             storage::warn_of_sparse_stores(node, &config.volumes);
+            Ok(())
         }
         Verb::Invalidate { force, timeout } => {
-            lost_points::warn_of_own(&config, node);
+            lost_points::warn_of_own(config, node);
             confirm::invalidate(&config.resource, &node.name)?;
-            return invalidate(node, force, timeout * 1000);
+            invalidate(node, force, timeout * 1000)
         }
         Verb::Status {
             all: true,
             json,
             watch,
         } => {
-            let shown = all::show_all(&config, node, json, watch);
-            return crate::drbd::or_progress(shown, &config, node, json);
+            let shown = all::show_all(config, node, json, watch);
+            crate::verbs::drbd::or_progress(shown, config, node, json)
         }
         Verb::Status { json, watch, .. } => {
-            let shown = show_status(&config, node, named, json, watch);
-            return crate::drbd::or_progress(shown, &config, node, json);
+            let shown = show_status(config, node, named, json, watch);
+            crate::verbs::drbd::or_progress(shown, config, node, json)
         }
-        Verb::Top(args) => return top::run(&config, node, &args),
-        Verb::Mark(args) => return crate::undo::mark::run(&config, node, &args),
-        Verb::Rewind(args) => {
-            let confirm = |loss: &str| confirm::loss(&config.resource, loss);
-            return crate::undo::rewind::run(&config, node, &args, &confirm);
-        }
-        Verb::Undo(args) => {
-            requests::refuse_other_node(node)?;
-            return crate::undo::list::run(&config, node, &args);
-        }
-        Verb::RestoreVote => return votes::restore_vote(&config, node),
-        Verb::OverruleWitness => return votes::overrule_witness(&config, node),
-        Verb::Promote(PromoteArgs { timeout, force }) => {
-            return match force {
-                true => votes::force(&config, node, timeout * 1000),
-                false => votes::promote(node, timeout * 1000),
-            };
-        }
-        Verb::Demote { force } => return send(node, &Request::Demote { force }),
+        Verb::Top(args) => top::run(config, node, &args),
+        Verb::Mark(args) => crate::volume::undo::mark::run(config, node, &args),
+        Verb::Rewind(args) => crate::verbs::rewind::run(config, node, &args, &confirm),
+        Verb::Undo(args) => crate::volume::undo::list::run(config, node, &args),
+        Verb::RestoreVote => votes::restore_vote(config, node),
+        Verb::OverruleWitness => votes::overrule_witness(config, node),
+        Verb::Promote(PromoteArgs { timeout, force }) => match force {
+            true => votes::force(config, node, timeout * 1000),
+            false => votes::promote(node, timeout * 1000),
+        },
+        Verb::Demote { force } => send(node, &Request::Demote { force }),
         Verb::SuspendIo {
             timeout,
             max_hold: Some(limit),
-        } => {
-            return storage::hold_for(node, timeout * 1000, limit * 1000);
-        }
+        } => storage::hold_for(node, timeout * 1000, limit * 1000),
         Verb::SuspendIo { timeout, .. } => {
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("suspend-io", timeout_ms);
-            return send_with_bar(bar, node, &Request::SuspendIo { timeout_ms });
+            send_with_bar(bar, node, &Request::SuspendIo { timeout_ms })
         }
         Verb::Upgrade { timeout } => {
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("upgrade", timeout_ms);
-            return send_with_bar(bar, node, &Request::Upgrade { timeout_ms });
+            send_with_bar(bar, node, &Request::Upgrade { timeout_ms })
         }
-        Verb::ResumeIo { hold: Some(id), .. } => return storage::end_hold(node, id),
-        Verb::ResumeIo { expect_hold, .. } => return storage::resume_io(node, expect_hold),
-        Verb::Verify { stop: true, .. } => return send(node, &Request::StopVerify),
+        Verb::ResumeIo { hold: Some(id), .. } => storage::end_hold(node, id),
+        Verb::ResumeIo { expect_hold, .. } => storage::resume_io(node, expect_hold),
+        Verb::Verify { stop: true, .. } => send(node, &Request::StopVerify),
         Verb::Verify {
             repair,
             rate,
@@ -303,43 +296,43 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 json,
                 if_primary,
             };
-            return verify::verify(node, &options);
+            verify::verify(node, &options)
         }
         Verb::Connect { peer } => {
-            let peer = known_peer(&config, node, peer)?;
-            return send(node, &Request::Connect { peer });
+            let peer = known_peer(config, node, peer)?;
+            send(node, &Request::Connect { peer })
         }
         Verb::Disconnect { peer } => {
-            let peer = known_peer(&config, node, peer)?;
+            let peer = known_peer(config, node, peer)?;
             if confirm::is_interactive() {
                 confirm::disconnect(&status_of(node)?, &peer)?;
             }
-            return send(node, &Request::Disconnect { peer });
+            send(node, &Request::Disconnect { peer })
         }
         Verb::Drop { peer, timeout } => {
-            let peer = known_peer(&config, node, peer)?;
+            let peer = known_peer(config, node, peer)?;
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("drop", timeout_ms);
-            return send_with_bar(bar, node, &Request::Drop { peer, timeout_ms });
+            send_with_bar(bar, node, &Request::Drop { peer, timeout_ms })
         }
         Verb::Return { peer, timeout } => {
-            let peer = known_peer(&config, node, peer)?;
+            let peer = known_peer(config, node, peer)?;
             let timeout_ms = timeout * 1000;
             let bar = Watcher::start(node, &peer);
-            return send_with_bar(bar, node, &Request::Return { peer, timeout_ms });
+            send_with_bar(bar, node, &Request::Return { peer, timeout_ms })
         }
         Verb::Replace { peer, timeout } => {
-            let peer = known_peer(&config, node, peer)?;
-            crate::drbd::refuse_early_witness(&config, node, &peer)?;
+            let peer = known_peer(config, node, peer)?;
+            crate::verbs::drbd::refuse_early_witness(config, node, &peer)?;
             confirm::replace(&peer)?;
             let timeout_ms = timeout * 1000;
             let bar = Watcher::start(node, &peer);
-            return send_with_bar(bar, node, &Request::Replace { peer, timeout_ms });
+            send_with_bar(bar, node, &Request::Replace { peer, timeout_ms })
         }
         Verb::ConfirmStopped { peer } => {
-            let peer = known_peer(&config, node, peer)?;
+            let peer = known_peer(config, node, peer)?;
             confirm::stopped(&peer)?;
-            return send(node, &Request::ConfirmStopped { peer });
+            send(node, &Request::ConfirmStopped { peer })
         }
         Verb::Resize {
             volume,
@@ -350,7 +343,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => {
             let size = size_of(&size)?;
             if force {
-                lost_points::warn_of_cut(&config, node, &volume, size);
+                lost_points::warn_of_cut(config, node, &volume, size);
                 confirm::volume(&volume, "loses all data beyond its new size, on all nodes")?;
             }
             if grow {
@@ -366,19 +359,19 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let resize = || send_with_bar(Waiting::start("resize", timeout_ms), node, &request);
             storage::growing(node, resize)?;
             if !force {
-                crate::drbd::warn_of_growth(node);
+                crate::verbs::drbd::warn_of_growth(node);
             }
-            return attach::follow_resize(node, &volume, grow);
+            attach::follow_resize(node, &volume, grow)
         }
         Verb::AddVolume { volume, timeout } => {
-            return storage::add_volume(&config, node, volume, timeout * 1000);
+            storage::add_volume(config, node, volume, timeout * 1000)
         }
         Verb::RemoveVolume { volume, timeout } => {
-            lost_points::warn_of_cut(&config, node, &volume, 0);
+            lost_points::warn_of_cut(config, node, &volume, 0);
             confirm::volume(&volume, "is removed from all nodes, with its data")?;
             let timeout_ms = timeout * 1000;
             let bar = Waiting::start("remove-volume", timeout_ms);
-            return send_with_bar(bar, node, &Request::RemoveVolume { volume, timeout_ms });
+            send_with_bar(bar, node, &Request::RemoveVolume { volume, timeout_ms })
         }
         Verb::Dump {
             journal,
@@ -394,17 +387,17 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 verify,
                 json,
             };
-            return dump::dump(&config, node, options);
+            dump::dump(config, node, options)
         }
         Verb::Events {
             since: Some(since),
             readable,
             raw,
             json,
-        } => return show_history(node, since, HistoryForm::of(readable, raw, json)),
+        } => show_history(node, since, HistoryForm::of(readable, raw, json)),
         Verb::Events {
             since: None, json, ..
-        } => return show_events(node, json),
+        } => show_events(node, json),
         Verb::Init(_)
         | Verb::Adjust { .. }
         | Verb::Explain { .. }
@@ -412,9 +405,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Attach(_)
         | Verb::Detach(_)
         | Verb::Hold(_)
-        | Verb::Ocf(_) => {}
+        | Verb::Ocf(_) => Ok(()),
     }
-    Ok(())
 }
 
 /// Parses a size in the config file's notation.
@@ -499,5 +491,38 @@ mod tests {
                 .line()
                 .ends_with("are pbx-b, pbx-c")
         );
+    }
+
+    #[test]
+    fn only_the_right_name_after_confirm_sends_an_irreversible_request() {
+        let site = crate::testing::Site::new("abc");
+        let repld = site.mock_repld();
+        let peer = "pbx-c".to_owned();
+        let request = Request::ConfirmStopped { peer };
+        for (line, is_sent) in [
+            ("confirm-stopped pbx-c --confirm pbx-c", true),
+            ("confirm-stopped pbx-c --confirm pbx", false),
+            ("--confirm pbx-b confirm-stopped pbx-c", false),
+            ("--confirm pbx --confirm pbx-c confirm-stopped pbx-c", true),
+        ] {
+            assert_eq!(main(site.command_line(line)), if is_sent { 0 } else { 2 });
+            let expected = Vec::from_iter(is_sent.then(|| request.clone()));
+            assert_eq!(repld.take_commands(), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn each_meaning_of_undo_has_a_name_of_its_own() {
+        let parsed = |line: &str| {
+            let words = ["replctl"].into_iter().chain(line.split(' '));
+            format!("{:?}", Cli::try_parse_from(words).unwrap())
+        };
+        for (new, old) in [
+            ("points", "undo"),
+            ("protect --revert", "protect --undo"),
+            ("init --undo-size 1GiB", "init --undo 1GiB"),
+        ] {
+            assert_eq!(parsed(new), parsed(old));
+        }
     }
 }

@@ -1,10 +1,13 @@
 //! The error type of all verbs, with its message and exit code.
 
+mod create;
+
 use nbd_server::admin::client::ClientError;
 use nbd_server::admin::{AdminError, ExitCode};
 use nbd_server::config::ConfigError;
+use nbd_server::internal::admin::Response;
 
-use crate::create::CreateError;
+pub use create::CreateError;
 
 /// The reason why a verb failed.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +50,14 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Returns the failure for a response other than the expected one.
+    pub(crate) fn of(response: Response) -> Self {
+        match response {
+            Response::Error(error) => error.into(),
+            _ => Self::UnexpectedAnswer,
+        }
+    }
+
     /// Returns the exit code of `replctl` for this failure.
     pub fn exit_code(&self) -> ExitCode {
         match self {

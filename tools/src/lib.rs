@@ -1,44 +1,20 @@
-//! The implementation of `replctl` and `repl-fence`.
+//! The implementation of `replctl` and `repl-fence`. `floors.rs` has the order of the modules.
 
-mod actions;
-mod attach;
-mod backup;
-mod bar;
-mod certs;
-mod check;
 pub mod cli;
-pub mod create;
-pub mod demo;
-mod drbd;
-mod dump;
-mod explain;
-mod failover;
 mod failure;
 pub mod fence;
-mod help;
-mod host;
-mod in_use;
-mod init;
-mod netlink;
-mod ocf;
-mod on_disk;
-mod output;
-mod owner;
-mod programs;
-mod protect;
-mod relocate;
-mod restart;
-mod rollback;
-mod send;
-mod signals;
-mod status;
-mod survey;
+#[cfg(test)]
+mod floors;
+mod nodes;
+mod procedure;
+mod service;
+mod system;
 #[cfg(test)]
 mod testing;
-mod top;
-mod undo;
-mod verify;
-mod web;
+mod ui;
+mod verbs;
+mod volume;
 
-pub use demo::cluster;
 pub use failure::Failure;
+pub use verbs::demo::{self, cluster};
+pub use volume::create;

@@ -98,8 +98,24 @@ fn auto_failover_outlives_the_terminal_under_nohup() {
 }
 
 #[test]
+fn without_a_verb_the_main_ones_are_listed() {
+    let output = replctl(&[]);
+    assert_eq!(output.status.code(), Some(2));
+    let [text, error] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    assert!(error.contains("no verb is given") && error.lines().count() == 1);
+    let verbs = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("  ")));
+    assert!(
+        verbs.len() == 12 && text.contains("replctl --help"),
+        "{text}"
+    );
+    assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    for verb in verbs.iter().filter_map(|line| line.split(' ').next()) {
+        assert_eq!(replctl(&["help", verb]).status.code(), Some(0), "{verb}");
+    }
+}
+
+#[test]
 fn usage_errors_exit_with_2() {
-    refused(&[], 2, &["no verb is given"]);
     refused(&["frobnicate"], 2, &["frobnicate", "replctl --help"]);
     refused(&["status", "--jsno"], 2, &["--jsno", "--json"]);
     refused(&["connect"], 2, &["<PEER>"]);

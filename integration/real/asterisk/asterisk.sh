@@ -24,9 +24,7 @@ need sipp dh journalctl ss /usr/bin/python3
 scratch
 
 fetch_debian
-# Compression would take half of the build time.
-DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb witness > "$T/package.log" 2>&1 ||
-    die "tools/package.sh"
+build_packages
 make_machines "$debian" pbx-a pbx-b pbx-w
 at_end keep_logs
 before_the_guide
@@ -34,4 +32,6 @@ install_packages
 set_it_up
 try_it
 for fault in "$@"; do survive "$fault"; done
+all_came_from_the_address
+settle
 go_back

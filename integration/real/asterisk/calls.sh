@@ -3,7 +3,7 @@
 
 # phone SCENARIO PORT OPTION...: runs a scenario once
 phone() {
-    (cd "$T" && outside sipp -sf "$here/$1" -i 192.0.2.1 -p "$2" -mp $((4 * $2)) -m 1 -nostdin -timeout 60 -timeout_error \
+    (cd "$T" && outside ${phone_limit_s:+timeout -s KILL $phone_limit_s} sipp -sf "$here/$1" -i 192.0.2.1 -p "$2" -mp $((4 * $2)) -m 1 -nostdin -timeout 60 -timeout_error \
         -trace_err -error_file "sipp-$2.log" -trace_msg -message_file "sipp-$2.messages" "${@:3}" > /dev/null 2>&1)
 }
 

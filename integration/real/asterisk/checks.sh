@@ -4,8 +4,9 @@
 mailbox=/var/spool/asterisk/voicemail/default/102/INBOX
 rounds=0
 
+# keep_logs [NAME]: copies the logs to target/test-logs/NAME
 keep_logs() {
-    local n to=${CARGO_TARGET_DIR:-$here/../../target}/test-logs/asterisk
+    local n to=${CARGO_TARGET_DIR:-$here/../../target}/test-logs/${1:-asterisk}
     rm -rf "$to" && mkdir -p "$to" && cp "$T"/*.log "$T/addresses" "$to/"
     for n in pbx-a pbx-b pbx-w; do journal $n > "$to/journal-$n.log"; done
 }
@@ -52,10 +53,26 @@ make_calls() {
 serves_on() {
     active=$1
     wait_for 60 "the address is on $1" is_held_by "$1"
-    await_answer
-    contents | diff "$T/contents" - || die "$1 lacks call records or voicemail"
-    make_calls
+    has_all_data
     never_on_two_hosts
+}
+has_old_data() {
+    await_answer
+    contents | diff "$T/contents" - || die "$active lacks call records or voicemail"
+}
+has_all_data() {
+    has_old_data
+    make_calls
+}
+
+capture() {
+    (outside "$here/asterisk/wire.py" > "$T/wire.log" 2>&1 < /dev/null &)
+    wait_for 10 "the capture runs" grep -qsx listening "$T/wire.log"
+}
+all_came_from_the_address() {
+    printf '%s\n' listening pbx-{a,b}" "{audio,names,sip}" $address" | diff - <(sort "$T/wire.log") ||
+        die "the capture differs"
+    say "on both hosts, SIP and audio came only from $address"
 }
 
 # Asterisk does not sync its voicemail, and neither may this test. So wait until three new files in

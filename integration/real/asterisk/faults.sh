@@ -26,7 +26,7 @@ end_by() {
     run "$victim" "kill -$1 $pid"
     wait_for 40 "$2 is replaced after SIG$1" is_gone "$pid"
 }
-is_idle() { on "$1" "! pidof asterisk mariadbd && ! mountpoint /var/lib/mysql" > /dev/null; }
+is_idle() { on "$1" "! pidof asterisk mariadbd && ! mountpoint $mariadb_data" > /dev/null; }
 
 fault_power() {
     power_off "$victim"

@@ -2,8 +2,8 @@
 # The sections of docs/guides/asterisk.md, from its code blocks. Sourced by asterisk.sh.
 
 page=$here/../../docs/guides/asterisk.md
-reference() { echo /dev/null; }
 address=192.0.2.10
+own_address=192.0.2.11
 
 # follow HOST BLOCK: runs the block there, and answers a question with the resource's name
 follow() {
@@ -13,6 +13,7 @@ follow() {
 }
 
 before_the_guide() {
+    local address=$own_address
     watch_addresses
     # The phones keep an ARP entry for an hour, so only an announcement leads them to another host.
     outside sysctl -q net.ipv4.neigh.br1.{base_reachable_time_ms=3600000,delay_first_probe_time=3600}
@@ -21,13 +22,17 @@ before_the_guide() {
     set_up_odbc pbx-a
     set_up_odbc pbx-b
     set_up_asterisk pbx-a
-    run pbx-a "sed -i 's/^bind.*/$(block ini bind)/' /etc/asterisk/pjsip.conf"
-    follow pbx-a address
     active=pbx-a
     await_answer
     register_bob
     make_calls
     say "pbx-a runs alone: $(on pbx-a "dpkg-query -W asterisk mariadb-server systemd" | xargs)"
+}
+
+build_packages() {
+    # Compression would take half of the build time.
+    DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb witness > "$T/package.log" 2>&1 ||
+        die "tools/package.sh"
 }
 
 install_packages() {
@@ -42,9 +47,8 @@ install_packages() {
 
 set_it_up() {
     local n line commands began=$SECONDS
-    # Each program of a pipeline counts, and "init" runs twice.
-    commands=$(for n in witness init init enrol protect standby; do block sh $n; done | sed -E 's/&&|[;|]/\n/g' | grep -c .)
-    [ "$commands" -le 8 ] || die "the guide takes $commands commands"
+    commands=$(for n in package package witness-package witness init init enrol protect standby; do block sh $n; done | sed -E 's/&&|;/\n/g' | grep -c .)
+    [ "$commands" = 9 ] && grep -q 'nine commands' "$here/../../README.md" || die "the guide takes $commands commands"
     follow pbx-w witness
     follow pbx-a init
     line=$(grep -m 1 'replctl init.* --secret' "$T/commands.log") || die "init prints no command for pbx-b"
@@ -55,12 +59,17 @@ set_it_up() {
     follow pbx-b standby
     say "protected in $((SECONDS - began)) s"
     settle
+    capture
     serves_on pbx-a
 }
 
 try_it() {
     block ini probe | run pbx-a "cat >> /etc/asterisk/pjsip.conf && systemctl reload asterisk" || exit
     follow pbx-a try
+    [ "$(grep -c '^pbx-.: took over after an outage of' "$T/commands.log")" = 2 ] || die "the drill prints no outages"
+    serves_on pbx-a
+    run pbx-a "replctl status --all | grep 'last served: pbx-a now, pbx-b .* ago'"
+    run pbx-a "replctl move pbx-b"
     serves_on pbx-b
     ! journal pbx-b -u asterisk | grep replicator-probe || die "Asterisk logs the probe, despite its endpoint"
     say "moved to pbx-b"
@@ -68,10 +77,11 @@ try_it() {
 
 go_back() {
     [ "$active" = pbx-a ] || run pbx-a "replctl move pbx-a"
-    settle
     follow pbx-b undo
     follow pbx-a undo
-    run pbx-a "! mountpoint /var/lib/mysql"
-    serves_on pbx-a
+    run pbx-a "! mountpoint $mariadb_data && ! ip rule | grep fwmark"
+    active=pbx-a
+    address=$own_address has_all_data
+    never_on_two_hosts
     say "pbx-a runs alone again, with all data"
 }

@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """Holds a call to the echo of the server ADDRESS, and dials again whenever the server ends it.
 
+With --follow-sdp after ADDRESS, the audio goes to the address in the server's answer.
 The phone never hangs up, however long the silence. It prints these lines:
 
     audio SECONDS   echo has arrived; SECONDS is the longest gap since the previous such line
@@ -49,8 +50,9 @@ class Call:
 class Phone:
     """Alice's phone."""
 
-    def __init__(self, server: str) -> None:
-        self.server = server
+    def __init__(self, server: str, *, follows_sdp: bool = False) -> None:
+        self.server = self.media_host = server
+        self.follows_sdp = follows_sdp
         self.uri = f"sip:700@{server}"
         self.sip = socket.socket(type=socket.SOCK_DGRAM)
         self.sip.connect((server, 5060))
@@ -120,6 +122,8 @@ class Phone:
             self.end("the server no longer has the call")
         elif invite and status == 200:
             call.to, call.media_port = to, int(find(r"^m=audio (\d+)", message))
+            if self.follows_sdp:
+                self.media_host = find("^c=IN IP4 (.*)", message)
             self.request("ACK", invite, to)
         elif invite == call.sequence and status > 200 and not call.media_port:
             self.request("ACK", invite, to)
@@ -151,7 +155,7 @@ class Phone:
             samples = self.packets * PACKET_SAMPLES
             header = struct.pack("!BBHII", 0x80, 0, self.packets % 2**16, samples % 2**32, 1)
             speech = secrets.token_bytes(PACKET_SAMPLES)
-            self.media.sendto(header + speech, (self.server, call.media_port))
+            self.media.sendto(header + speech, (self.media_host, call.media_port))
 
     def run(self) -> None:
         """Runs until the process is killed."""
@@ -172,4 +176,4 @@ class Phone:
 
 
 if __name__ == "__main__":
-    Phone(sys.argv[1]).run()
+    Phone(sys.argv[1], follows_sdp="--follow-sdp" in sys.argv).run()

@@ -55,11 +55,14 @@ make_disks() {
     done
 }
 
+# fit_into_guest HOST: keeps MariaDB from reserving 8 TiB of addresses, which a guest does not have
+fit_into_guest() {
+    printf '[mariadbd]\nloose_innodb_buffer_pool_size_max = 128M\n' | install -D -m644 /dev/stdin "$T/$1/changes/etc/mysql/conf.d/guest.cnf"
+}
+
 # Boots the site, protects it if it has a second host, and begins the call.
 start_site() {
-    # MariaDB would reserve 8 TiB of addresses, which a guest does not have.
-    ! has_own_kernel pbx-a ||
-        printf '[mariadbd]\nloose_innodb_buffer_pool_size_max = 128M\n' | install -D -m644 /dev/stdin "$T/pbx-a/changes/etc/mysql/conf.d/guest.cnf"
+    ! has_own_kernel pbx-a || fit_into_guest pbx-a
     if is_cluster; then
         without_phone_system pbx-w
         power_on pbx-a pbx-b pbx-w
@@ -111,7 +114,7 @@ protect_site() {
     local n
     for n in pbx-a pbx-b pbx-w; do install_product $n; done
     run pbx-w "systemctl enable --now repl-witness"
-    run pbx-a "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5 --volume data=512MiB --start"
+    run pbx-a "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5 --volume data=${volume_size:-512MiB} --start"
     run pbx-b "$(grep -m 1 'replctl init.* --secret' "$T/commands.log")"
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add" || exit
     run pbx-a "replctl protect --yes --address $address/24 --gateway 192.0.2.1"

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Runs the commands of docs/guides/backup.md, and checks the restored data. REFRESH=1 writes the
-# real screens to the page.
+# Runs the commands of backup.md and images.md in docs/guides, and checks the restored data.
+# REFRESH=1 writes the real screens to the pages.
 . "$(dirname "$0")/../console.sh"
 need fsfreeze e2fsck restic curl
 
@@ -18,10 +18,10 @@ install_cluster "${names[@]}"
 # The file is not synced: the backup procedure has to flush it.
 on pbx-a "mount --bind $T/storage /mnt/backup && cp $T/greeting.wav /srv/pbx/"
 at_end "$T/bin/on pbx-a 'replctl resume-io; timeout 10 fsfreeze --unfreeze /srv/pbx'"
-follow backup "Back up without undo"
+follow images "Back up without undo"
 on pbx-a "e2fsck -fn /mnt/backup/data.img"
 
-printed backup "Back up every night without undo" sh > "$T/bin/nightly"
+printed images "Back up every night without undo" sh > "$T/bin/nightly"
 chmod 755 "$T/bin/nightly"
 on pbx-b "nightly && test ! -e /mnt/backup/data.img"
 on pbx-a "mkdir /mnt/backup/data.new /mnt/backup/data.new/data.img && ! nightly && rm -r /mnt/backup/data.new"
@@ -63,19 +63,20 @@ is_tidy() {
 # This version of the file is not synced either, and no earlier image has it.
 head -c 1M /dev/urandom > "$T/greeting.wav"
 on pbx-a "rm /mnt/backup/data.img && cp $T/greeting.wav /srv/pbx/"
-follow backup "Back up an image"
+follow images "Back up an image"
 
-printed backup "Back up files with restic" sh | install /dev/stdin "$T/sbin/pbx-backup"
+printed backup "A script with restic" sh | install /dev/stdin "$T/sbin/pbx-backup"
 for n in "${names[@]}"; do
-    printed backup "Back up files with restic" ini > "$T/$n/etc/replicator/restic.env"
-    printed backup "Back up files with restic" toml >> "$T/$n/etc/replicator/pbx.toml"
+    printed backup "Set it up" ini > "$T/$n/etc/replicator/restic.env"
+    printed backup "A script with restic" toml >> "$T/$n/etc/replicator/pbx.toml"
     # No new period may begin during the test.
     echo "hour = $(date -d '12 hours' +%-H)" >> "$T/$n/etc/replicator/pbx.toml"
     on "$n" "replctl adjust"
 done
 on pbx-b 'replctl backup --if-due && { replctl backup || code=$?; [ "$code" = 11 ]; }'
 says "backups run on pbx-a"
-follow backup "Back up files with restic"
+on pbx-a ". /etc/replicator/restic.env && restic init"
+follow backup "Set it up"
 on pbx-a "replctl backup --if-due"
 says "already has a good backup"
 
@@ -132,13 +133,13 @@ say "a failed backup is due again, and works with the PATH of cron"
 on pbx-a "echo later > /srv/pbx/later"
 for block in 1 2; do
     on pbx-a "rm /srv/pbx/greeting.wav"
-    follow backup "Restore one file" $block
+    follow images "Restore one file" $block
     has_greeting pbx-a
 done
 on pbx-a "grep -x later /srv/pbx/later"
 
 on pbx-a "echo damaged > /srv/pbx/greeting.wav"
-follow backup "Restore a whole volume"
+follow images "Restore a whole volume"
 has_greeting pbx-a
 on pbx-a "test ! -e /srv/pbx/later"
 
@@ -154,7 +155,7 @@ say "the restored volume survives a failover"
 on pbx-b "replctl backup --if-due && replctl status"
 says "already has a good backup"
 says "last good backup .* on pbx-a"
-printed backup "Back up files with restic" sh | install /dev/stdin "$T/sbin/pbx-backup"
+printed backup "A script with restic" sh | install /dev/stdin "$T/sbin/pbx-backup"
 on pbx-b "mount --bind $T/storage /mnt/backup && replctl backup"
 says "Files: *0 new, *0 changed"
 shows pbx-c "b['good']['node'] == 'pbx-b'"
@@ -164,4 +165,4 @@ on pbx-c "systemctl kill -s KILL repld@pbx && systemctl start repld@pbx"
 shows pbx-c "b['good']['node'] == 'pbx-b'"
 say "the schedule, the increments and the age survive a failover and a restart"
 
-all_followed backup
+for page in backup images; do all_followed $page; done

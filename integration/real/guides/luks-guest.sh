@@ -38,12 +38,23 @@ start_peers() {
 }
 volume='nbd+unix:///data?socket=/run/replicator/pbx/nbd.sock'
 text_of_boot() { yes "$(< $share/data) of boot $1" | head -c 1M; }
+# Takes the data through the undo file and the rewind file.
+overwrite_and_rewind() {
+    within 60 replctl upgrade
+    must replctl mark "boot $boot"
+    head -c 1M /dev/urandom | must nbdcopy --flush - "$volume"
+    must replctl rewind --yes --to "boot $boot"
+    must cmp -n 1M <(text_of_boot "$boot") <(nbdcopy "$volume" -)
+    say "a rewind on the encrypted disk has brought the data back"
+}
 # Reads the data of the previous boot, and writes new data.
 use_volume() {
     within 60 replctl promote
     [ "$boot" = 1 ] || must cmp -n 1M <(text_of_boot $((boot - 1))) <(nbdcopy "$volume" -)
     text_of_boot "$boot" | must nbdcopy --flush - "$volume"
     within 60 settled pbx-a
+    # On the plain disk, the deleted rewind file would stay readable in the free space.
+    [ "$boot" = 1 ] || overwrite_and_rewind
     within 60 replctl demote
 }
 swap_out_data() {
@@ -59,6 +70,7 @@ memory.madvise(MADV_PAGEOUT)'
 first_boot() {
     local n
     sed -f $share/resize $share/block-2 | sed 's/"160MiB"/"8MiB"/' > /etc/replicator/pbx.toml
+    grep -q '^\[undo]' /etc/replicator/pbx.toml || printf '\n[undo]\nsize = "16MiB"\n' >> /etc/replicator/pbx.toml
     must replctl certs new
     grep -v '^#' /etc/replicator/pbx.secret | grep . > $share/secret
     cp -p /etc/replicator/pbx.secret /srv/

@@ -34,10 +34,8 @@ on pbx-c "replctl create && systemctl start repld@pbx"
 on pbx-a "echo pbx-c | replctl replace pbx-c"
 until_healthy pbx-a
 
-follow status "Which node serves?"
 follow ../../README "Quick start"
 power_off pbx-c
-follow status "What do I do?"
 follow status "One node in detail"
 power_on pbx-c
 on pbx-c "systemctl start repld@pbx"
@@ -52,13 +50,13 @@ for n in pbx-b pbx-c; do on $n "replctl adjust"; done
 
 volume=$(printed operate "Add a volume" toml) || exit
 for n in "${names[@]}"; do echo "${volume/GiB/MiB}" >> "$T/$n/etc/replicator/pbx.toml"; done
-follow operate "Add a volume"
+follow clients "Add a volume"
 on pbx-a "mountpoint /srv/recordings"
-follow operate "Remove a volume"
+follow clients "Remove a volume"
 wait_for 30 "the store is renamed" test -e "$T/pbx-a/var/lib/replicator/pbx/recordings.img.removed"
 edit_configs '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }'
 
-follow operate "Grow a volume"
+follow clients "Grow a volume"
 edit_configs 's/"256MiB"/"512MiB"/'
 # The test's hosts use nbdfuse, which gets the new size only when it is attached again.
 disk=$T/pbx-a/disk0

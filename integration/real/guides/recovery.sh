@@ -6,17 +6,22 @@
 head -c 1M /dev/urandom > "$T/recording"
 has_recording() { on "$1" "cmp $T/recording /srv/pbx/recording"; }
 boot() { power_on "$1" && on "$1" "systemctl start repld@pbx"; }
+# These hosts have no [service], so they also need the steps of clients.md.
+by_hand() { TAG=recovery follow clients "$@"; }
+force() { follow recovery "Two hosts are lost" && by_hand "Around a forced promotion" 2; }
+replace_pbx_a() { follow recovery "Replace a dead disk or host" && until_healthy pbx-b; }
+serve_after_power_cut() { serve pbx-a && on pbx-a "mount $T/pbx-a/disk0 /srv/pbx" && until_healthy pbx-a; }
 
 install_cluster "${names[@]}"
 on pbx-a "cp $T/recording /srv/pbx/ && sync -f /srv/pbx"
 
 power_off pbx-a
-follow recovery "The Primary is lost"
+by_hand "No node is Primary"
 has_recording pbx-b
 
 power_on pbx-a
 on pbx-a "rm -r /var/lib/replicator/pbx"
-follow recovery "Replace a dead disk or host"
+replace_pbx_a
 
 on pbx-c "systemctl stop repld@pbx && cd /var/lib/replicator/pbx && rm data.img && truncate -s 256M data.img"
 follow recovery "Only a volume's device died" 1
@@ -25,7 +30,7 @@ follow recovery "Only a volume's device died" 2
 
 until_healthy pbx-b
 on pbx-b "systemctl kill -s KILL repld@pbx && systemctl start repld@pbx"
-follow recovery "The mount returns I/O errors"
+by_hand "The mount returns I/O errors"
 has_recording pbx-b
 
 # Damages a block of the recording. The hold first moves all writes from the journal to the stores.
@@ -40,20 +45,19 @@ on pbx-b "replctl verify"
 
 for n in "${names[@]}"; do power_off "$n"; done
 for n in "${names[@]}"; do boot "$n"; done
-follow recovery "All hosts are down"
+serve_after_power_cut
 has_recording pbx-a
 
 power_off pbx-a
 power_off pbx-c
-follow recovery "Two hosts are lost" 1
-follow recovery "Two hosts are lost" 3
+wait_for 30 "pbx-b has no quorum" holds pbx-b "" 'not s["quorum"]'
+force
 has_recording pbx-b
 on pbx-b "echo forced > /srv/pbx/later && sync -f /srv/pbx"
 
 # sees HOST PEER CONNECTION: waits until the host shows the peer in that state
 sees() { wait_for 30 "$1 shows $2 as $3" holds "$1" "" "('$2', '$3') in [(p['name'], p['connection']) for p in s['peers']]"; }
 rejoin="Rejoin after a forced promotion"
-only="The host with the only current copy is lost"
 rejoin_old_host() {
     boot pbx-a
     sees pbx-a pbx-b StandAlone
@@ -84,8 +88,8 @@ power_off pbx-a
 power_off pbx-c
 wait_for 30 "pbx-b loses its quorum" holds pbx-b "" 'not s["quorum"]'
 "$T/bin/on" pbx-b "dd if=/dev/zero of=/srv/pbx/waits bs=4k count=1 conv=fsync" 2> /dev/null &
-follow recovery "Two hosts are lost" 2
-follow recovery "Two hosts are lost" 3
+by_hand "Around a forced promotion" 1
+force
 has_recording pbx-b
 
 for n in "${names[@]}"; do power_off "$n"; done
@@ -103,7 +107,7 @@ power_off pbx-b
 on pbx-a "echo pbx-b | replctl confirm-stopped pbx-b && replctl promote"
 power_off pbx-a
 boot pbx-b
-follow recovery "$only"
+force
 rejoin_old_host
 until_healthy pbx-b
 
@@ -129,15 +133,15 @@ with_witness() {
     on pbx-a "cp $T/recording /srv/pbx/ && sync -f /srv/pbx"
 
     power_off pbx-a
-    follow recovery "The Primary is lost"
+    by_hand "No node is Primary"
     power_on pbx-a
     on pbx-a "rm -r /var/lib/replicator/pbx"
-    follow recovery "Replace a dead disk or host"
+    replace_pbx_a
 
     for n in pbx-a pbx-b pbx-w; do power_off $n; done
     power_on pbx-w && on pbx-w "systemctl start $unit"
     boot pbx-a && boot pbx-b
-    follow recovery "All hosts are down"
+    serve_after_power_cut
 
     force_the_outdated_host
     sees pbx-b pbx-w StandAlone
@@ -186,7 +190,7 @@ force_the_outdated_host() {
     power_off pbx-a
     boot pbx-b
     sees pbx-b pbx-w Connected
-    follow recovery "$only"
+    force
     has_recording pbx-b
 }
 
@@ -195,3 +199,4 @@ with_witness 1 'daemon = "repl-witness"'
 with_witness 2 'data_dir = "/var/lib/replicator/pbx"\nrun_dir = "/run/replicator/pbx"'
 
 all_followed recovery
+TAG=recovery all_followed clients

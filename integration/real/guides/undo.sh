@@ -18,10 +18,11 @@ has_ended() { ! grep -qs '^State:.[^Z]' "/proc/$1/status"; }
 
 configure '$a [undo]\nsize = "512MiB"'
 install_cluster "${names[@]}"
+voicemail=/srv/pbx/var/spool/asterisk/voicemail
 a=$T/pbx-a/disk1 b=$T/pbx-b/disk1
 for n in pbx-a pbx-b; do at_end "'$T/bin/on' $n 'umount -l /mnt/old-data'"; done
 on pbx-a "install -d -o postgres /srv/pbx/postgresql /run/postgresql
-    cp -r '$guides' /srv/pbx/voicemail"
+    mkdir -p ${voicemail%/*} && cp -r '$guides' $voicemail"
 pg "initdb --no-sync -k --wal-segsize 1 /srv/pbx/postgresql"
 at_end "'$T/bin/on' pbx-a 'runuser -u postgres -- $pgbin/pg_ctl stop -m immediate -D /srv/pbx/postgresql'"
 pg "pg_ctl start -t 300 -D /srv/pbx/postgresql -l /run/postgresql/log -o '-c max_wal_size=32MB'"
@@ -38,14 +39,14 @@ wait_for 30 "the table is ten seconds old" is_after $((EPOCHSECONDS + 10))
 # In this zone, it is 10:15:10 now.
 zone=$(date -u -d "@$((EPOCHSECONDS - 36910))" +PBX%T)
 sql "drop table calls"
-on pbx-a "rm -r /srv/pbx/voicemail && sync -f /srv/pbx"
+on pbx-a "rm -r $voicemail && sync -f /srv/pbx"
 on pbx-a "replctl attach data $a --at now --timeout 120 | tail -n 1 | sh"
-on pbx-a "cd /mnt/old-data && test -e postgresql && test ! -e voicemail"
+on pbx-a "cd /mnt/old-data && test -e postgresql && test ! -e ${voicemail#/srv/pbx/}"
 follow undo "Get a deleted directory back" 2
 
 TZ=$zone follow undo "Get a deleted directory back" 1
-on pbx-a "diff -r '$guides' /srv/pbx/voicemail"
-on pbx-a "$(printed undo "Get a dropped table back" sh)"
+on pbx-a "diff -r '$guides' $voicemail"
+on pbx-a "$(printed ../reference/undo "A table of PostgreSQL" sh)"
 [ "$(sql "$digest")" = "$before" ] || die "the table differs"
 wait_for 30 "pgbench goes on" commits_exceed "$(commits)"
 ! has_ended $load || die "pgbench has ended"

@@ -210,7 +210,7 @@ third_boot() {
     mark
     kill -KILL "${daemon[pbx-b]}" "${daemon[pbx-c]}"
     for ((n = 0; n < 150; n++)); do is_down && break; sleep 0.2; done
-    # The kernel may keep requests that were in flight. docs/reference/failover.md gives this
+    # The kernel may keep requests that were in flight. docs/guides/failover.md gives this
     # remedy.
     is_down || run pbx-a "replctl detach --force /dev/nbd0"
     # A process that was stuck in such a request may use systemd's whole stop timeout of 90 s.

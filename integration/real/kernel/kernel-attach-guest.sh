@@ -151,7 +151,7 @@ does 0 detach /dev/nbd0
 detached nbd0 || fail "/dev/nbd0 is still attached"
 say "what is written down of a device ends with it"
 
-# Runs the restore commands of docs/guides/backup.md, with this guest's paths.
+# Runs the restore commands of docs/guides/images.md, with this guest's paths.
 restore() {
     local line
     while read -r line; do
@@ -169,7 +169,7 @@ must mount /dev/nbd0 /mnt/fs
 echo new > /mnt/fs/text
 restore
 [ "$(cat /mnt/fs/text)" = old ] || fail "the file is not that of the backup"
-say "a backup is restored as docs/guides/backup.md says"
+say "a backup is restored as docs/guides/images.md says"
 
 # attach must warn about another client, such as a restore that is still running.
 must umount /mnt/fs

@@ -37,6 +37,13 @@ mkdir -p "$T/usr/sbin" "$T/usr/lib/ocf/resource.d/replicator" "$T/ocft"
 cp "$agents"/* "$T/usr/lib/ocf/resource.d/replicator/"
 cp "$bin"/repl{ctl,-fence} "$T/usr/sbin/"
 ln -s repl-fence "$T/usr/sbin/fence_repl"
+# A newer pcs runs an agent when it creates a resource, and the real awseip would then contact the
+# instance metadata address. The stand-in has its description, which is read as text.
+mkdir "$T/usr/lib/ocf/resource.d/heartbeat"
+awseip=/usr/lib/ocf/resource.d/heartbeat/awseip
+sed -n '/^<?xml/,/^<\/resource-agent>/{s/${[^}]*}//g;p}' $awseip > "$T/awseip.xml"
+xmllint --noout "$T/awseip.xml" || die "$awseip has no description"
+printf '#!/bin/sh\n[ "$1" != meta-data ] || cat %q\n' "$T/awseip.xml" | install /dev/stdin "$T$awseip" || die "no stand-in for awseip"
 for over in usr/sbin usr/lib/ocf; do
     mount -t overlay -o "ro,lowerdir=$T/$over:/$over" overlay /$over || skip "no overlay on /$over"
 done
@@ -224,7 +231,7 @@ echo '{"reserved":true}' > "$T/events.restarting.run/restart"
 for which in cut frozen restarting; do resets $which 20 || die "a host that was $which does not reset itself"; done
 for which in booted peer demoted; do ! resets $which 3 || die "a host resets itself: $which"; done
 
-say "the configurations in the Pacemaker guide and reference are valid, and equal in crmsh and pcs"
+say "the configurations in the Pacemaker guide are valid, and equal in crmsh and pcs"
 config() { /usr/bin/python3 "$here/cluster-config.py" "$@" > "$T/page.log" 2>&1; }
 # adds NAME: whether this configuration extends the main one, and must be loaded on top of it
 adds() { [ "$1" = witness ] || [ "$1" = mariadb ]; }
@@ -265,10 +272,10 @@ for name in "" witness mariadb awseip; do
     crm_verify -x "$T/pcs-$name.xml" -V > "$T/page.log" 2>&1 || die "the page's configuration $name in pcs's words is not valid"
     config same "$T/crm-$name.xml" "$T/pcs-$name.xml" || die "the page's configuration $name is another one in pcs's words"
 done
-# The cluster test must have every fault that the reference lists.
-faults=$(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$(reference)" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
-    die "docs/reference/pacemaker.md lists no faults"
+# The cluster test must have every fault that the guide lists.
+faults=$(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$page" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
+    die "docs/guides/pacemaker.md lists no faults"
 for fault in $faults; do
-    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/reference/pacemaker.md names a test $fault that does not exist"
+    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/guides/pacemaker.md names a test $fault that does not exist"
 done
 say "agents done"

@@ -6,6 +6,7 @@
 # Two outside clients use only the virtual IP: one commits numbered rows, and one appends to
 # recordings. The script causes one fault after another. After each fault, all acknowledged data
 # must exist and the cluster must recover unaided. Each outage is measured and split into steps.
+# In the end the volumes are rewound, as docs/guides/rewind.md says.
 #
 #   integration/real/pacemaker/cluster.sh [OPTION...]     by default, each fault of a short list once
 #
@@ -85,6 +86,7 @@ make_freezers
         [ "${names[i - 1]}" != "$witness" ] || echo 'role = "witness"'
     done
     printf '\n[[volume]]\nname = "data"\nsize = "640MiB"\n\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "64MiB"\n'
+    printf '\n[undo]\nsize = "256MiB"\n'
     # The disk timeout is long because all nodes share one disk with other tests.
     printf '\n[policy]\nmemory = "96MiB"\ndisk_timeout_ms = 30000\n\n[tls]\ninsecure = true\n'
 } > "$T/pbx.toml"
@@ -135,8 +137,10 @@ join_cluster "$T/cib.xml"
 
 touch "$T/rows" "$T/recordings"
 ip netns exec "$switch" /usr/bin/python3 "$here/cluster.py" rows $vip "$T/rows" > "$T/rows.log" 2>&1 &
+writers=($!)
 at_end "kill $!"
 ip netns exec "$switch" /usr/bin/python3 "$here/cluster.py" recordings $vip $port "$T/recordings" > "$T/recordings.log" 2>&1 &
+writers+=($!)
 at_end "kill $!"
 wait_for 180 "all hosts are in the cluster, and serve" settled
 say "rows and recordings are answered by $(active)"
@@ -155,6 +159,25 @@ if [ "$compare" != 0 ]; then
 fi
 
 for fault in "${faults[@]}"; do under "$fault"; done
+
+primary=$(active) fault="the mark"
+on_primary() { on "$primary" replctl --config "$T/pbx.toml" "$@"; }
+mkdir "$T/marked" && cp "$T"/rows "$T"/recordings* "$T/marked" || die "no copy of the answered writes"
+on_primary upgrade && on_primary mark "before the mistake" || die "no mark"
+goes_on
+kill "${writers[@]}"
+on "$primary" runuser -u postgres -- "$pgbin/psql" -qc 'drop table calls' || die "drop table"
+on_primary rewind --yes --to "before the mistake" 2> "$T/said" && die "a rewind under the running group"
+grep -q "crm resource stop GROUP" "$T/said" || die "the refusal does not name the way: $(cat "$T/said")"
+on "$primary" timeout 150 crm --wait resource stop g_pbx || die "the group does not stop"
+on_primary rewind --yes --to "before the mistake" || die "rewind"
+on "$primary" timeout 150 crm resource start g_pbx || die "the group does not start"
+wait_for 150 "after the rewind the hosts are whole again" settled
+# Pacemaker counts the recorder as started before it listens.
+recorder_listens() { outside timeout 5 bash -c ": < /dev/tcp/$vip/$port" 2> /dev/null; }
+wait_for 60 "the recorder listens" recorder_listens
+outside /usr/bin/python3 "$here/cluster.py" check $vip $port "$T"/marked/{rows,recordings} > "$T/check" 2>&1 || die "after the rewind: $(cat "$T/check")"
+say "a rewind has brought the dropped table back; $(cat "$T/check")"
 
 say "everything is stopped"
 for n in "${names[@]}"; do on "$n" crm_standby -N "$n" -v on || die "standby of $n"; done

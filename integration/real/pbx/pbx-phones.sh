@@ -113,7 +113,7 @@ compare_after() {
 }
 
 # softphone NAME PASSWORD: registers a phone that is given only the domain, and finds the server
-# through the DNS records of docs/reference/pbx.md
+# through the DNS records of docs/guides/pbx.md
 softphone() {
     local dir=$T/softphone
     mkdir -p "$dir"

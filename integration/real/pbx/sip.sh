@@ -31,5 +31,5 @@ psql -Xq -U postgres -c 'create user kamailio' -c 'create database kamailio owne
 } | psql -Xq -v ON_ERROR_STOP=1 -U kamailio kamailio || die "no tables"
 
 printf '#!KAMAILIO\nlisten=udp:127.0.0.1:5060\ninclude_file "%s"\n' "${KAMAILIO_CONFIG:-$pbx/kamailio.cfg}" > "$T/kamailio.cfg"
-/usr/bin/python3 "$here/pbx/sip.py" "$T" || die "Kamailio does not behave as docs/reference/pbx.md says"
+/usr/bin/python3 "$here/pbx/sip.py" "$T" || die "Kamailio does not behave as docs/guides/pbx.md says"
 say "call records are right, and only requests of known calls are relayed"

@@ -69,6 +69,8 @@ refusals() {
     refused pbx-b "no host is protected yet" "replctl protect"
     refused pbx-a "nothing was changed" "${protect/--yes/}"
     refused pbx-a "no address of its own" "${protect/192.0.2/198.51.100}"
+    refused pbx-a "another machine (02:00:00:00:01:fe) has 192.0.2.1:" "${protect/.2.10/.2.1}"
+    run pbx-a "$protect --dry-run --gateway 192.0.2.99 2>&1 | grep 'does not answer ping'"
     refused pbx-a "not a directory" "$protect --directory /var/lib/none"
     refused pbx-a "has only 128" "fallocate -l 130M $data/big; $protect"
     run pbx-a "rm $data/big && cp /usr/lib/systemd/system/{notes,extra}.service"
@@ -122,10 +124,69 @@ settings() {
     has_lease pbx-b 4000
     run pbx-b "grep -x 'continue_alone = true' $file && ! replctl check | grep continue_alone"
     run pbx-b "replctl check | grep 'lease_ms = 4000.*risky-setting'"
+    run pbx-b "replctl undo --points && replctl check | grep no-backup && ! replctl check | grep no-undo"
+    run pbx-b "$undo && $protect --undo-size none && replctl check | grep no-undo"
     run pbx-b "$undo && cmp $file first.toml"
     run pbx-a "$undo"
     has_lease pbx-a 4000
     run pbx-a "cp first.toml $file && replctl adjust"
+}
+
+# sends_from DESTINATION SOURCE [COMMAND]: checks the source of a new socket, after that command
+sends_from() {
+    on pbx-a "${3:-:}; exec 7<> /dev/udp/$1/9 && ss -Hun dport = 9 | tr -d '[]' | grep -F ' $2:' > /dev/null"
+}
+source_address() {
+    local to own service in_unit='echo $$ > /sys/fs/cgroup/system.slice/notes.service/cgroup.procs'
+    run pbx-a "ip address add 2001:db8::11/64 dev eth1 nodad && ip route add default via fe80::1 dev eth1 && ip route > routes"
+    run pbx-a "sysctl net.ipv4.conf.all.rp_filter=1 && ip route add 198.51.100.0/24 via 10.0.0.2"
+    run pbx-a "[ \"\$($protect --dry-run | grep -o 'the router [^ ]*')\" = 'the router 10.0.0.2' ]"
+    run pbx-a "$protect --dry-run --address 10.0.0.10/24 > plan && ! grep 'the router' plan && ip route del 198.51.100.0/24"
+    run pbx-a "$protect --address 2001:db8::10/64 && ip route | diff routes -"
+    while read -r to own service; do
+        sends_from "$to" "$own" || die "the host does not reach $to from $own"
+        sends_from "$to" "$service" "$in_unit" || die "the service does not reach $to from $service"
+    done << END
+192.0.2.1 192.0.2.11 192.0.2.10
+203.0.113.5 192.0.2.11 192.0.2.10
+10.0.0.2 10.0.0.1 10.0.0.1
+127.0.0.1 127.0.0.1 127.0.0.1
+2001:db8::1 2001:db8::11 2001:db8::10
+2001:db8:1::1 2001:db8::11 2001:db8::10
+END
+    # The answers pass the strict check of their path, from behind the router and from the other network.
+    run pbx-a "$in_unit; ping -c 1 -w 20 203.0.113.5 && ping -c 1 -w 20 10.0.0.2"
+    run pbx-a "ip route add 198.51.100.0/24 via 10.0.0.2"
+    wait_for 10 "a new route applies" sends_from 198.51.100.1 10.0.0.1 "$in_unit"
+    run pbx-a "ip route del 198.51.100.0/24 && ip rule del priority 32765 && ip address del 192.0.2.10/24 dev eth1"
+    wait_for 10 "the routes are restored" sends_from 198.51.100.1 192.0.2.10 "$in_unit"
+    run pbx-a "sed -i /send_from_address/d $file && replctl adjust && replctl restart --only auto-failover"
+    sends_from 192.0.2.1 192.0.2.10 "$in_unit" || die "a running service has changed its source"
+    run pbx-a "replctl service stop && ! ip route show table all | grep 'table [0-9]' && replctl service start"
+    sends_from 192.0.2.1 192.0.2.11 "$in_unit" || die "a section without the key has changed its source"
+    run pbx-a "$undo && ip -6 route del default && ip address del 2001:db8::11/64 dev eth1"
+}
+
+drill() {
+    refused pbx-a "run replctl protect first" "replctl drill --yes"
+    run pbx-a "$protect"
+    refused pbx-a "nothing was stopped" "replctl drill --yes"
+    run pbx-b "$protect"
+    wait_for 20 "all is well" on pbx-a "replctl status --all > /dev/null"
+    # The link leads somewhere only on pbx-b, so only an audit of the service there finds it.
+    run pbx-a "ln -s /opt/only-b $data/away"
+    refused pbx-b "the drill failed on pbx-b:" "mkdir /opt/only-b && replctl drill --yes"
+    grep -q '^pbx-b: failed: .*/opt/only-b' "$T/refused.log" || die "the drill does not name the finding"
+    run pbx-a "rm $data/away"
+    refused pbx-a "run: replctl move pbx-a" "replctl drill --yes > drill 2>&1 &
+        timeout 100 sh -c 'until grep -qs waiting drill; do sleep 0.05; done'; kill \$!; wait \$! || ! cat drill"
+    wait_for 30 "the move continues" on pbx-b "systemctl -q is-active notes"
+    wait_for 20 "all is well" on pbx-a "replctl status --all > /dev/null"
+    # A host's stamp is only that of its own last stop.
+    run pbx-a "rm -f stale"
+    move_to pbx-a
+    run pbx-b "$undo && rm -f stale"
+    run pbx-a "$undo"
 }
 
 written_section() {
@@ -205,7 +266,7 @@ power_cut() {
     run pbx-a "$undo"
 }
 
-[ $# != 0 ] || set -- refusals round_trip settings written_section used_volume failures kills power_cut
+[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume failures kills power_cut
 need_root
 need setfacl setfattr
 scratch

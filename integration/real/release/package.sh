@@ -47,6 +47,28 @@ if [ -n "${SUITE:-}" ]; then
     said=$(lintian --allow-root "$deb" 2>&1) && [ -z "$said" ] || die "lintian: $said"
     say "packages are built, lintian has nothing to say"
 fi
+(cd "$packages" && sha256sum --check --strict --quiet SHA256SUMS && grep -qF "${deb##*/}" SHA256SUMS) || die "the checksums of the packages"
+
+# A release needs no tag, but a commit whose changelog names its version.
+check_release() {
+    local copy=$T/checkout version witness maintainer='A & B <a/b@example.org>'
+    version=$("$bin/replctl" --version 2> /dev/null) && version=${version##* }
+    mkdir "$copy"
+    (cd "$here/../.." && git ls-files -z | tar -c --null --ignore-failed-read -T -) | tar -x -C "$copy"
+    commit() { git -C "$copy" add -A && git -C "$copy" -c user.name=test -c user.email=test@example.org commit -qm test; }
+    release() { MAINTAINER=$maintainer CARGO_TARGET_DIR=$T/release REPLICATOR_PROGRAMS=$bin "$copy/tools/package.sh" release witness > "$T/release.log" 2>&1; }
+    git init -q "$copy"
+    sed -i '1a ## Unreleased' "$copy/CHANGELOG.md" && commit
+    ! release && grep -q 'CHANGELOG.md begins with' "$T/release.log" || die "a release that the changelog does not name"
+    sed -i 2d "$copy/CHANGELOG.md"
+    ! release && grep -q 'commit or remove' "$T/release.log" || die "a release with uncommitted changes"
+    commit && release || die "no release"
+    witness=$(echo "$T"/release/packages/repl-witness_*.deb)
+    [ "$(dpkg-deb -f "$witness" Version)" = "$version-1" ] || die "the release has the version of a preview"
+    [ "$(dpkg-deb -f "$witness" Maintainer)" = "$maintainer" ] || die "the release has another maintainer"
+}
+check_release
+
 if wait $debian; then
     say "a bare Debian $suite is there"
 elif [ -n "${SUITE:-}" ]; then

@@ -7,12 +7,14 @@
 #    node misses more data than the journal holds, all copies are verified, a node is fenced, and
 #    the Primary is killed.
 # 3. `replctl upgrade` permanently excludes the released version.
+# 4. The upgraded cluster gets undo, and is backed up, resized, rewound and given a new node.
 #
 # With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted.
 # That build has feature level 1, so the resource has no write leases and no restart in place until
 # `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
+need nbdcopy
 scratch
 
 . "$here/release/released-build.sh"
@@ -208,5 +210,28 @@ by new start pbx-c
 has_everything pbx-c
 say "the resource is upgraded, and admits only nodes with its feature level"
 end_load
+
+printf '\n[undo]\nsize = "64MiB"\n' >> "$config"
+ctl pbx-b adjust || die "adjust"
+# shellcheck disable=SC2016
+back_up() { ctl pbx-b backup -- sh -c 'nbdcopy "$REPLICATOR_URI_db" "$0"' "$T/$1" || die "backup"; }
+back_up before
+cmp "$T/before" "$T/pbx-b/data/db.img" || die "the backup differs from the store"
+ctl pbx-b mark old || die "mark"
+head -c 2M /dev/urandom | nbdcopy --flush - "$(uri pbx-b db)" || die "nbdcopy"
+ctl pbx-b resize db 32MiB && ctl pbx-b rewind --yes --to old || die "resize and rewind"
+back_up after
+cmp -n 24M "$T/before" "$T/after" || die "the rewind has not restored the data"
+sed -i 's/"24MiB"/"32MiB"/' "$config"
+kill9 pbx-c
+rm -r "$T/pbx-c/data"
+ctl pbx-c create || die "create"
+start pbx-c
+replace() { ctl pbx-b replace pbx-c <<< pbx-c; }
+wait_for 30 "pbx-c answers" answers pbx-c
+wait_for 60 "pbx-c is replaced" replace
+has_everything pbx-c
+ctl pbx-b verify || die "verify"
+say "the upgraded cluster has undo, backup, resize, replace and verify"
 stop_cleanly pbx-b
 say "nothing is lost of $(written) blocks that were written, and stores are equal"

@@ -100,8 +100,7 @@ impl Host {
         let unshare = ["unshare", "-Urm", "sh", "-c"];
         let possible = Command::new(unshare[0]).args(["-Urm", "true"]).status();
         if !possible.is_ok_and(|status| status.success()) {
-            eprintln!("skipped: no user namespaces here");
-            return;
+            return integration::report_skip("needs user namespaces");
         }
         let script = format!("{setup} && exec \"$@\"");
         let dir = dir.display().to_string();
@@ -131,7 +130,7 @@ fn a_failed_start_names_the_responsible_setting() {
     host.expect_with_mount(read_only, &host.run_dir(), &["run_dir"]);
     host.expect_with_mount(read_only, host.data_dir(), &["data_dir"]);
     let full = "mount -t tmpfs -o size=4k,nr_inodes=1 none \"$0\"";
-    host.expect_with_mount(full, &host.run_dir(), &["run_dir"]);
+    host.expect_with_mount(full, &host.run_dir(), &["run_dir", "inodes"]);
     let no_direct =
         "cp -r \"$0\" \"$0.copy\" && mount -t ramfs none \"$0\" && cp -r \"$0.copy/.\" \"$0\"";
     host.expect_with_mount(no_direct, host.data_dir(), &["O_DIRECT", "ext4"]);

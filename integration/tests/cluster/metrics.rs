@@ -211,6 +211,8 @@ fn the_page_has_exactly_the_documented_metrics() {
     for name in documented
         .keys()
         .filter(|name| !name.starts_with("repld_file_system_"))
+        // A unit test has this one, which needs a service.
+        .filter(|name| *name != "repld_service_calls")
         // `backup.sh` tests these.
         .filter(|name| !name.starts_with("repld_backup_"))
     {

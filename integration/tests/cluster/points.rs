@@ -213,3 +213,28 @@ fn a_node_without_the_point_names_one_that_has_it() {
     let advice = format!("run this command on {}", scene.cluster.name(A));
     assert!(refusal.stderr.contains(&advice), "{}", refusal.stderr);
 }
+
+#[test]
+fn a_reader_gets_rotten_blocks_and_checksums_repaired_on_any_node() {
+    let scene = scene("32MiB");
+    let rot = |path, offset, bytes| {
+        let file = File::options().write(true).open(path).unwrap();
+        file.write_all_at(&vec![0x5a; bytes], offset).unwrap();
+        file.sync_all().unwrap();
+    };
+    for at in [A, B] {
+        // More blocks than a node repairs at once.
+        rot(scene.cluster.store(at, "db"), MIB, 20 * 4096);
+        Served::start(&scene, at).expect(&contents(1));
+        assert!(fs::read(scene.cluster.store(at, "db")).unwrap() == contents(1));
+        // Both slots of the first page, which the node has in memory.
+        for offset in [0, 64 * 4096] {
+            rot(
+                crate::write_leases::node(&scene, at).sums_path(),
+                offset,
+                4096,
+            );
+        }
+        Served::start(&scene, at).expect(&contents(1));
+    }
+}

@@ -1,6 +1,7 @@
 //! `replctl mark` and `replctl rewind`. A volume that accepts clients is never half rewound (U10).
 
 mod interruptions;
+mod origins;
 pub(crate) mod paused;
 
 use std::ops::Range;
@@ -9,7 +10,7 @@ use integration::{BOUND, Scene, small};
 use nbd_server::config::Config;
 use nbd_server::internal::points::Files;
 use nbd_server::nbd::client::{Client, ClientError, ClientRequest, Uri};
-use replicator::internal::undo::{Catalogue, Image, Point};
+use replicator::internal::undo::{CLOSE_MS, Catalogue, Image, Point};
 use replicator::types::VolumeId;
 use tools::cluster::Spec;
 
@@ -112,7 +113,9 @@ fn fill(scene: &Scene, at: usize, volume: &str, range: Range<usize>, version: u8
 fn image(scene: &Scene, at: usize, volume: &str) -> Vec<u8> {
     let mut client = scene.open(at, volume);
     let mut data = vec![0; client.size() as usize];
-    client.read_at(0, &mut data).expect("readable");
+    for (part, offset) in data.chunks_mut(32 * MIB).zip((0..).step_by(32 * MIB)) {
+        client.read_at(offset, part).expect("readable");
+    }
     client.disconnect().expect("closed");
     data
 }
@@ -327,4 +330,34 @@ fn marks_reach_every_node_and_the_wrong_host_names_the_right_one() {
         1,
         "replctl promote on pbx-",
     );
+}
+
+#[test]
+fn a_time_in_an_outage_leads_to_the_node_with_the_closest_point() {
+    let mut scene = serving(spec(1, 16));
+    scene.cluster.terminate(B).expect("it stops");
+    // The outage must span more time than a close point may lack.
+    let (began, mut version) = (std::time::Instant::now(), 0);
+    while began.elapsed().as_millis() < u128::from(CLOSE_MS) * 3 / 2 {
+        version += 1;
+        fill(&scene, A, "db", 0..BLOCK, version);
+        std::thread::sleep(std::time::Duration::from_millis(500));
+    }
+    let wanted = await_points(&mut scene, C, |_| true)
+        .pop()
+        .expect("a point")
+        .time
+        .0;
+    fill(&scene, A, "db", 0..BLOCK, 0);
+    scene.cluster.start(B).expect("it starts");
+    scene.await_caught_up(B, A);
+    expect(&scene, A, "demote --force", 0, "");
+    scene.promote(B);
+    let line = format!("rewind --yes --to {wanted}");
+    let refusal = expect(&scene, B, &line, 1, "has a point from");
+    assert!(refusal.contains("replctl promote on pbx-"), "{refusal}");
+    expect(&scene, B, "undo", 0, "  gap  ");
+    expect(&scene, B, "demote", 0, "");
+    scene.promote(C);
+    expect(&scene, C, &line, 0, "rewound");
 }

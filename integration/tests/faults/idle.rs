@@ -23,17 +23,32 @@ impl Drop for Witness {
     }
 }
 
-/// A data node, a witness with `repld` and `repl-witness` share one ext4 that gets an error.
+/// Mounts a new ext4 on `card`.
+fn insert(card: &Path) {
+    shell(
+        "truncate -s 128M \"$1.image\"; mkfs.ext4 -q \"$1.image\"; mkdir \"$1\"; mount -o loop,errors=remount-ro \"$1.image\" \"$1\"",
+        card,
+    );
+}
+
+/// Gives the ext4 on `card` an error, which makes it read-only.
+fn wear_out(card: &Path) {
+    shell(
+        "echo worn > /sys/fs/ext4/$(basename $(findmnt -no SOURCE \"$1\"))/trigger_fs_error",
+        card,
+    );
+}
+
+/// The ext4 of both kinds of witness gets an error, and then that of a data node. The witnesses come
+/// first, because the loss of a data node makes them write.
 pub(crate) fn a_disk_that_stops_taking_writes_is_reported_without_a_write() {
     let (dir, port) = (
         tempfile::tempdir().expect("made"),
         Port::reserve().expect("a port"),
     );
-    let card = dir.path().join("card");
-    shell(
-        "cd \"$1\"; truncate -s 128M image; mkfs.ext4 -q image; mkdir card; mount -o loop,errors=remount-ro image card",
-        dir.path(),
-    );
+    let (data_card, card) = (dir.path().join("data"), dir.path().join("witnesses"));
+    insert(&data_card);
+    insert(&card);
     let address = format!("127.0.0.1:{}", port.number());
     let mut scene = Scene::configured(Spec {
         more: format!(
@@ -47,7 +62,7 @@ pub(crate) fn a_disk_that_stops_taking_writes_is_reported_without_a_write() {
         "name = \"pbx-c\"\nrole = \"witness\"\n",
     );
     std::fs::write(scene.cluster.config(), config).expect("written");
-    for node in [1, 2] {
+    for (node, card) in [(1, &data_card), (2, &card)] {
         let (link, real) = (scene.cluster.data_dir(node), card.join(node.to_string()));
         std::fs::create_dir_all(link.parent().expect("a node's")).expect("made");
         std::fs::create_dir(&real).expect("made");
@@ -87,24 +102,23 @@ pub(crate) fn a_disk_that_stops_taking_writes_is_reported_without_a_write() {
     scene.promote(0);
     scene.await_status(0, "all is well", |status| status.health == "ok");
 
-    shell(
-        "echo worn > /sys/fs/ext4/$(basename $(findmnt -no SOURCE \"$1\"))/trigger_fs_error",
-        &card,
-    );
-    for (node, words) in [
-        (1, "on pbx-b is read-only, so the next write fails"),
-        (2, "on pbx-c is read-only, so that witness cannot vote"),
-        (0, "on w is read-only, so that witness cannot vote"),
-    ] {
+    let mut reports = |node, words| {
         scene.await_status(node, words, |status| {
             status.health != "ok" && status.health_reason.contains(words)
         });
-    }
+    };
+    wear_out(&card);
+    reports(2, "on pbx-c is read-only, so that witness cannot vote");
+    reports(0, "on w is read-only, so that witness cannot vote");
+    wear_out(&data_card);
+    reports(1, "on pbx-b is read-only, so the next write fails");
     let list = witness().arg("list").output().expect("it runs");
     assert!(
         String::from_utf8_lossy(&list.stdout).contains("is read-only"),
         "{list:?}"
     );
     drop((scene, server));
-    shell("umount -l \"$1\"", &card);
+    for card in [data_card, card] {
+        shell("umount -l \"$1\"", &card);
+    }
 }

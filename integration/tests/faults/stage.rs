@@ -37,14 +37,21 @@ fn await_target(scene: &mut Scene) {
 
 /// Stops the load, waits for the end of the resync, and compares all stores.
 ///
-/// Node 2 is UpToDate before it has merged its stage, which is slow on a faulty disk. So the node
-/// is promoted and read first. That also checks the data that it serves during the merge.
+/// An unreadable stage is merged block by block, which is slow. If the load has filled the journal
+/// of node 2 meanwhile, the Primary shows it as Outdated until the merge ends, with nothing behind.
 fn finish_resync(mut scene: Scene, load: Running) {
     scene.stop_load(load);
+    let has_merged = |status: &tools::cluster::Status| {
+        let volume = status.volume("db");
+        volume.is_some_and(|volume| volume.disk_state == "UpToDate")
+    };
+    let merged = scene
+        .cluster
+        .wait_status(2, "it has merged its stage", 5 * BOUND, has_merged);
+    merged.expect("the merge ends");
     scene.await_caught_up(2, 0);
     scene.cluster.expect_done(0, &["demote"]).expect("demoted");
-    // An unreadable stage is merged block by block.
-    scene.cluster.promote(2, 5 * BOUND).expect("promoted");
+    scene.cluster.promote(2, BOUND).expect("promoted");
     scene.verify(2);
     scene.stop_and_compare(2);
 }

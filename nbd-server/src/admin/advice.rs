@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::finding::bounded_line;
+use super::line::bounded_line;
 use crate::config::{Config, DEFAULT_FILE};
 use crate::host::shell::quoted;
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::finding::bounded_line;
+use super::line::bounded_line;
 
 /// One run of the `[backup]` command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

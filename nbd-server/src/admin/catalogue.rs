@@ -11,6 +11,7 @@ pub(crate) mod backups;
 pub(crate) mod faults;
 pub(crate) mod load;
 pub(crate) mod points;
+pub(crate) mod provider;
 pub(crate) mod rewinds;
 #[cfg(test)]
 mod tests;
@@ -94,7 +95,10 @@ codes! {
     ServiceDown "service-down",
     ServiceSilenced "service-silenced",
     ServiceImpaired "service-impaired",
+    NotReplicated "not-replicated",
     ServiceUnfit "service-unfit",
+    AddressNotRouted "address-not-routed",
+    NoProviderAccess "no-provider-access",
     ServiceFailed "service-failed",
     NoAutoFailover "no-auto-failover",
     Maintenance "maintenance",
@@ -104,11 +108,14 @@ codes! {
     NotifyFailed "notify-failed",
     BackupFailed "backup-failed",
     BackupOverdue "backup-overdue",
+    NoUndo "no-undo",
+    NoBackup "no-backup",
     Stopping "stopping",
     Held "held",
     NoAnswer "no-answer",
     OtherSettings "other-settings",
     RiskySetting "risky-setting",
+    RiskyHost "risky-host",
     NoTls "no-tls",
     NoSecret "no-secret",
     BadCertificate "bad-certificate",

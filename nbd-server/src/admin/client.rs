@@ -394,6 +394,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::Adjust { timeout_ms, .. }
         | Request::TakeLease { timeout_ms, .. }
         | Request::ReleaseLease { timeout_ms, .. }
+        | Request::RepairBlock { timeout_ms, .. }
         | Request::Mark { timeout_ms, .. }
         | Request::BeginRewind { timeout_ms, .. }
         | Request::EndRewind { timeout_ms, .. }
@@ -413,6 +414,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::LastHour
         | Request::Points
         | Request::HasPoint { .. }
+        | Request::ClosestPoint { .. }
         | Request::ConfirmStopped { .. }
         | Request::ResumeIo
         | Request::EndHold { .. }

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::backup::BackupStatus;
 use super::file_system::FileSystem;
-use super::placement::ServiceStatus;
+use super::line::bounded_line;
+use super::placement::{Reach, Route};
+use super::service::{Phase, ServiceView};
 use super::undo::UndoStatus;
 use super::votes::Votes;
 use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus};
@@ -20,8 +22,6 @@ use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseSt
 const FINDINGS_MAX: usize = 12;
 /// The longest code, in bytes.
 const CODE_BYTES_MAX: usize = 32;
-/// The longest text or remedy, in bytes.
-const TEXT_BYTES_MAX: usize = 512;
 /// The most JSON that the advice of all findings of a report takes, in bytes.
 const ADVICE_BYTES_MAX: usize = 8 << 10;
 
@@ -139,15 +139,6 @@ impl fmt::Display for Finding {
             remedy => write!(f, "{}; {remedy}", self.text),
         }
     }
-}
-
-pub(crate) fn bounded_line(text: &str) -> String {
-    let mut line = text.replace(char::is_control, " ");
-    if line.len() > TEXT_BYTES_MAX {
-        line.truncate(line.floor_char_boundary(TEXT_BYTES_MAX - 3));
-        line.push_str("...");
-    }
-    line
 }
 
 /// A node that counts towards the majority, but is missing from the reporting node's config.
@@ -330,9 +321,52 @@ fn join(texts: impl Iterator<Item = String>) -> String {
     texts.join("; ")
 }
 
+/// The key `service` of `status --json`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceStatus {
+    /// Whether the cluster is in maintenance.
+    pub maintenance: bool,
+    /// Whether an operator has stopped the service.
+    pub stopped: bool,
+    /// Whether this host's `auto-failover` is too old to follow these two orders.
+    pub ignores_orders: bool,
+    /// The state of the service on this host; null if `auto-failover` does not run.
+    pub phase: Option<Phase>,
+    /// Whether the service of `[service]` belongs on this host, but does not answer.
+    pub down: bool,
+    /// The calls on this host; null unless the service runs here and has counted them.
+    pub calls: Option<u32>,
+    /// Whether the gateway has stopped answering this host.
+    pub gateway_lost: bool,
+    /// The Unix time at which `[service]` last worked on this host, to a minute; null if unknown.
+    pub last_served_at: Option<u64>,
+}
+
+impl From<&ServiceView> for ServiceStatus {
+    fn from(view: &ServiceView) -> Self {
+        let (orders, report) = (view.orders.unwrap_or_default(), view.report.as_ref());
+        Self {
+            maintenance: orders.maintenance.is_on,
+            stopped: orders.stopped.is_on,
+            ignores_orders: report.is_some_and(|report| report.orders.is_none()),
+            calls: report.and_then(|report| report.calls.clone()?.result.ok()),
+            phase: report.map(|report| report.phase),
+            down: report.is_some_and(|r| {
+                r.trouble.is_some()
+                    || r.retry_pause_s.is_some()
+                    || r.route() == Some(Route::Elsewhere)
+            }),
+            gateway_lost: report.is_some_and(|report| report.fitness.gateway == Reach::Lost),
+            last_served_at: None,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::line::TEXT_BYTES_MAX;
     use crate::admin::tests::example;
     use crate::admin::{Response, protocol, to_line};
 

@@ -1,6 +1,6 @@
 //! The read-only query with which `replctl protect` compares the hosts of the data nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,18 @@ pub struct Query {
     pub units: Vec<String>,
     /// The owners of the files.
     pub accounts: Vec<Account>,
+    /// Whether the answer is to have the [`Traits`] for those units and accounts.
+    pub wants_traits: bool,
+}
+
+/// The parts of a service that are not replicated, but must be equal on all hosts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traits {
+    /// The version of each program.
+    pub versions: BTreeMap<String, String>,
+    /// A checksum for each path.
+    pub files: BTreeMap<String, String>,
 }
 
 /// One account of a query, as a host has it.
@@ -73,6 +85,8 @@ pub enum Step {
     Returning,
     /// The local directories have the newest data again, and the units are being started.
     Returned,
+    /// `replctl restore` has a checked backup, and replaces the data of the volumes.
+    Restoring,
 }
 
 impl Step {
@@ -83,6 +97,7 @@ impl Step {
             Self::Idle | Self::Protected => None,
             Self::Copying | Self::Starting | Self::Joining => Some("protect"),
             Self::Leaving | Self::Returning | Self::Returned => Some("protect --undo"),
+            Self::Restoring => Some("restore"),
         }
     }
 }
@@ -101,6 +116,10 @@ pub struct Inventory {
     pub section: String,
     /// The progress of `replctl protect`.
     pub step: Step,
+    /// Empty unless the query wants them. `None` from a version that has none.
+    pub traits: Option<Traits>,
+    /// A checksum for each top-level key of the config file. Empty from an older version.
+    pub settings: BTreeMap<String, u32>,
 }
 
 /// Whether a node's report asks for `replctl protect` on `host`.

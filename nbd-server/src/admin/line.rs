@@ -50,3 +50,16 @@ impl LineBuffer {
         Ok(Some(line))
     }
 }
+
+/// The longest text or remedy, in bytes.
+pub(super) const TEXT_BYTES_MAX: usize = 512;
+
+/// Returns a text as one line of at most [`TEXT_BYTES_MAX`].
+pub(crate) fn bounded_line(text: &str) -> String {
+    let mut line = text.replace(char::is_control, " ");
+    if line.len() > TEXT_BYTES_MAX {
+        line.truncate(line.floor_char_boundary(TEXT_BYTES_MAX - 3));
+        line.push_str("...");
+    }
+    line
+}

@@ -17,7 +17,7 @@ mod client_error;
 pub(crate) mod diagnosis;
 mod event;
 pub(crate) mod file_system;
-mod finding;
+pub(crate) mod finding;
 pub(crate) mod hello;
 pub(crate) mod hold;
 pub(crate) mod inventory;
@@ -45,11 +45,11 @@ pub(crate) use advice::Advice;
 pub use catalogue::Code;
 pub(crate) use catalogue::points::{explain_undo_fault, undo_findings};
 pub(crate) use catalogue::rewinds;
-pub(crate) use catalogue::{backups, faults, load};
+pub(crate) use catalogue::{backups, faults, load, provider};
 pub(crate) use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
-pub(crate) use finding::bounded_line;
 pub use finding::{Finding, Report, Severity, UnlistedNode};
+pub(crate) use line::bounded_line;
 pub use line::{LineBuffer, LineError};
 pub use replicator::status::{
     ConnectionState as Connection, DiskState, FindingKind, Health, Membership,

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::service::{Phase, ServiceView};
 use crate::config::Node;
 
 /// One setting for the whole cluster. Of two copies the greater one is valid, so the nodes agree
@@ -118,36 +117,42 @@ pub struct Fitness {
     pub has_failed: bool,
 }
 
-/// The key `service` of `status --json`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ServiceStatus {
-    /// Whether the cluster is in maintenance.
-    pub maintenance: bool,
-    /// Whether an operator has stopped the service.
-    pub stopped: bool,
-    /// Whether this host's `auto-failover` is too old to follow these two orders.
-    pub ignores_orders: bool,
-    /// The state of the service on this host; null if `auto-failover` does not run.
-    pub phase: Option<Phase>,
-    /// Whether the service of `[service]` belongs on this host, but does not answer.
-    pub down: bool,
-    /// Whether the gateway has stopped answering this host.
-    pub gateway_lost: bool,
+/// One host's view of an address that a provider routes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routing {
+    /// The address's place.
+    pub route: Route,
+    /// Whether the host can use the provider.
+    pub access: Access,
 }
 
-impl From<&ServiceView> for ServiceStatus {
-    fn from(view: &ServiceView) -> Self {
-        let (orders, report) = (view.orders.unwrap_or_default(), view.report.as_ref());
-        Self {
-            maintenance: orders.maintenance.is_on,
-            stopped: orders.stopped.is_on,
-            ignores_orders: report.is_some_and(|report| report.orders.is_none()),
-            phase: report.map(|report| report.phase),
-            down: report.is_some_and(|r| r.trouble.is_some() || r.retry_pause_s.is_some()),
-            gateway_lost: report.is_some_and(|report| report.fitness.gateway == Reach::Lost),
-        }
-    }
+/// The place of a provider's address, as far as it concerns one host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Route {
+    /// The host has the service and the address.
+    Here,
+    /// The host has the service, but the address was last another host's or nobody's.
+    Elsewhere,
+    /// The host has the service, and the provider has not named the owner yet.
+    Unconfirmed,
+    /// The host has the address without the service.
+    Stray,
+    /// The host has neither.
+    #[serde(other)]
+    Unused,
+}
+
+/// The result of a host's recent calls to the provider.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Access {
+    /// The first calls have no result yet.
+    Untested,
+    /// The calls succeed.
+    Works,
+    /// The calls fail, for this reason.
+    Fails(String),
 }
 
 #[cfg(test)]

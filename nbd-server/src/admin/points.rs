@@ -68,7 +68,7 @@ pub struct Listing {
     pub recent: Ring,
     /// The ring with a point for each hour and each mark.
     pub hourly: Ring,
-    /// The newest gaps, oldest first. Each lasts from the point before a resync to the one after it.
+    /// The newest gaps, oldest first. Each lasts from the point before an outage to the next one.
     pub gaps: Vec<Period>,
     /// The number of older gaps.
     pub omitted_gaps: usize,
@@ -145,7 +145,7 @@ pub struct Entry {
     pub seq: u64,
     /// `recent` or `hourly`. A point of both rings is `hourly`.
     pub ring: &'static str,
-    /// Whether a resync has skipped the records since the previous point.
+    /// Whether the node has missed points since the previous one.
     pub follows_gap: bool,
     /// The name, if the point is a mark.
     pub mark: Option<String>,
@@ -159,7 +159,7 @@ pub fn entries(catalogue: &Catalogue) -> Vec<Entry> {
         record: point.record.to_string(),
         seq: point.record.seq.0,
         ring: ring_name(point.ring),
-        follows_gap: point.follows_gap,
+        follows_gap: point.ends_gap(),
         mark: point.bookmark.map(|name| name.to_string()),
     }))
 }
@@ -220,6 +220,15 @@ impl Listing {
 fn newest<T>(mut items: Vec<T>, max: usize) -> (usize, Vec<T>) {
     let omitted = items.len().saturating_sub(max);
     (omitted, items.split_off(omitted))
+}
+
+/// A node's last point before some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Closest {
+    /// The sequence number of the point's record.
+    pub seq: u64,
+    /// The point's time.
+    pub time_ms: u64,
 }
 
 /// A point that another node is asked for.

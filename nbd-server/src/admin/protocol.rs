@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::activity::{Counters, Minute};
 use super::inventory::{Inventory, Query};
-use super::points::{Offer, Wanted};
+use super::points::{Closest, Offer, Wanted};
 use super::votes::Decision;
 use super::{AdminError, Event, ExitCode, Finding, Report, service};
 
@@ -17,6 +17,7 @@ use super::{AdminError, Event, ExitCode, Finding, Report, service};
 /// that first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "kebab-case", deny_unknown_fields)]
+#[allow(clippy::large_enum_variant, reason = "each request is short-lived")]
 pub enum Request {
     /// Returns the node's status once, as [`Response::Status`].
     Status,
@@ -34,6 +35,20 @@ pub enum Request {
     HasPoint {
         /// The point to look for.
         wanted: Wanted,
+    },
+    /// Returns [`Response::ClosestPoint`].
+    ClosestPoint {
+        /// The time that the point must precede, in milliseconds since 1970.
+        before_ms: u64,
+    },
+    /// Replaces a bad block of a store with a peer's copy; answers when it can be read again.
+    RepairBlock {
+        /// The name of the volume.
+        volume: String,
+        /// The number of the block.
+        block: u64,
+        /// How long to wait, in milliseconds.
+        timeout_ms: u64,
     },
     /// Makes the node Primary; answers when the exports serve.
     Promote {
@@ -297,6 +312,8 @@ impl Request {
             | Self::LastHour
             | Self::Points
             | Self::HasPoint { .. }
+            | Self::ClosestPoint { .. }
+            | Self::RepairBlock { .. }
             | Self::Adjust { dry_run: true, .. }
             | Self::PreviewConfig { .. }
             | Self::Inventory { .. }
@@ -361,6 +378,8 @@ pub enum Response {
     Points(Offer),
     /// Whether the node has the wanted point.
     HasPoint(bool),
+    /// The node's last point before a time, if it has exactly one.
+    ClosestPoint(Option<Closest>),
     /// The answer to `service`.
     Service(service::ServiceView),
     /// A command was carried out.

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::placement::{Fitness, Orders, Storage};
+use super::placement::{Fitness, Orders, Route, Routing, Storage};
 
 /// A request about the service. The answer is always a [`ServiceView`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,9 @@ pub enum ServiceRequest {
     /// Passes on the operator's orders. The node keeps the newer state of each.
     #[doc(hidden)]
     Order(Orders),
+    /// Has the calls counted often, for a few seconds.
+    #[doc(hidden)]
+    AwaitCount,
 }
 
 /// A planned move of the service.
@@ -103,9 +106,71 @@ pub struct ServiceReport {
     /// A fault that ends no call, such as a stopped web server. The text has the remedy.
     #[doc(hidden)]
     pub impairment: Option<String>,
+    /// The calls on this host. `None` if the service does not count them.
+    #[doc(hidden)]
+    pub calls: Option<CallCount>,
+    /// The first findings of this host's last audit.
+    #[doc(hidden)]
+    pub audit: Vec<AuditFinding>,
+    /// Whether the service runs on this host, and was audited since its start.
+    #[doc(hidden)]
+    pub is_audited: bool,
     /// The latest outages that have ended on this host, the oldest first.
     #[doc(hidden)]
     pub outages: Vec<Outage>,
+    /// The state of the provider's address. `None` without a `provider`.
+    #[doc(hidden)]
+    pub routing: Option<Routing>,
+}
+
+/// The latest count of a service's calls.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallCount {
+    /// The number, or why it is unknown.
+    pub result: Result<u32, String>,
+    /// Whether the count has just ended, so that a stop may rely on it.
+    pub is_fresh: bool,
+}
+
+impl CallCount {
+    /// A count that has just ended.
+    #[must_use]
+    pub fn now(result: Result<u32, String>) -> Self {
+        Self {
+            result,
+            is_fresh: true,
+        }
+    }
+}
+
+/// A process or path of the service that is not protected as the config says.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AuditFinding {
+    /// The process, the path and the fault.
+    pub text: String,
+    /// The operator's task.
+    pub remedy: String,
+    /// The command for that task, if there is one.
+    pub command: Option<String>,
+}
+
+impl AuditFinding {
+    /// Returns the remedy with its command.
+    pub(crate) fn advice(&self) -> String {
+        match &self.command {
+            Some(command) => format!("{}: {command}", self.remedy),
+            None => self.remedy.clone(),
+        }
+    }
+}
+
+impl std::fmt::Display for AuditFinding {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}; {}", self.text, self.advice())
+    }
 }
 
 /// A time in which the service, or one of its units, did not work.
@@ -138,6 +203,13 @@ pub enum Remedy {
 }
 
 impl ServiceReport {
+    /// Returns the place of the provider's address, if there is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn route(&self) -> Option<Route> {
+        self.routing.as_ref().map(|routing| routing.route)
+    }
+
     /// Whether the service runs, and passes its checks.
     #[doc(hidden)]
     #[must_use]
@@ -157,6 +229,9 @@ pub struct ServiceView {
     pub planned: Option<Move>,
     /// Whether this node must give up the service for that move.
     pub begun: bool,
+    /// Whether a command waits for the number of calls.
+    #[doc(hidden)]
+    pub awaits_count: bool,
     /// This node's copy of the operator's orders. `None` from a version without orders.
     #[doc(hidden)]
     pub orders: Option<Orders>,

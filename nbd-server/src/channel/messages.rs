@@ -177,6 +177,13 @@ pub enum Command {
     },
     /// Decides about a witness's vote.
     Decide(Decision),
+    /// Repairs a block that another process has found bad.
+    RepairBlock {
+        /// The block's volume.
+        volume: VolumeId,
+        /// The block's number.
+        block: u64,
+    },
     /// Commits a bookmark.
     Bookmark {
         /// The name for the point.

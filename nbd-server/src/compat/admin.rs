@@ -14,6 +14,7 @@ use crate::admin::{AdminError, Event, ExitCode, Finding, Report, Status, protoco
 /// that first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verb", rename_all = "kebab-case", deny_unknown_fields)]
+#[allow(clippy::large_enum_variant, reason = "each request is short-lived")]
 pub enum Request {
     /// Returns the node's status once, as [`Response::Status`].
     Status,

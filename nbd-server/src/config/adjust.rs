@@ -139,6 +139,11 @@ impl Config {
         if is_scripted(self) || is_scripted(file) {
             let what = "[failover] (run replctl restart)";
             changes.defer_to_restart(what, &self.failover, &mut file.failover);
+            changes.apply_now(
+                "[failover] provider (also run replctl restart --only auto-failover)",
+                &self.failover_provider,
+                &file.failover_provider,
+            );
             file.service.clone_from(&self.service);
         } else {
             changes.apply_now(

@@ -1,4 +1,4 @@
-//! The optional `[backup]` table: the program that `replctl backup` runs, and its schedule.
+//! The optional `[backup]` table: how `replctl backup` copies the volumes, and its schedule.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,18 +11,49 @@ const EVERY_DEFAULT: Duration = Duration::from_secs(86_400);
 /// The packaged timer fires once an hour.
 const EVERY_MIN: Duration = Duration::from_secs(3600);
 const HOUR_DEFAULT: u8 = 2;
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(12 * 3600);
+const KEEP_DEFAULT: Duration = Duration::from_secs(14 * 86_400);
+const MONTHS_DEFAULT: u8 = 6;
 
 /// The settings of `[backup]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
-    /// The program's path.
-    pub command: PathBuf,
-    /// The volumes whose file systems are mounted for the program.
-    pub mount: Vec<String>,
+    /// How the volumes are copied.
+    pub method: Method,
+    /// How long one backup may take.
+    pub timeout: Duration,
     /// The length of a period. Each period needs one good backup.
     pub every: Duration,
     /// The hour of the local day from which the periods are counted.
     pub hour: u8,
+}
+
+/// The program that makes a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Method {
+    /// The operator's program.
+    Command {
+        /// The program's path.
+        program: PathBuf,
+        /// The volumes whose file systems are mounted for the program.
+        mount: Vec<String>,
+    },
+    /// restic, as `replctl` runs it.
+    Restic {
+        /// The file with the repository and its password.
+        file: PathBuf,
+        /// The backups that stay in the repository.
+        retention: Retention,
+    },
+}
+
+/// The backups that restic keeps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    /// Every backup stays for this long.
+    pub keep: Duration,
+    /// The last backup of this many months stays too.
+    pub months: u8,
 }
 
 impl Node {
@@ -40,12 +71,11 @@ pub(super) fn backup(root: &Table<'_>, nodes: &mut [Node], volumes: &[Volume]) -
         return Ok(());
     };
     table.reject_unknown_keys(&keys::BACKUP)?;
-    let command = table.text("command", "command = \"/usr/local/sbin/pbx-backup\"")?;
     let backup = Backup {
-        command: table.path("command", &command)?,
-        mount: mount(&table, volumes)?,
+        method: method(&table, volumes)?,
+        timeout: duration(&table, "timeout")?.unwrap_or(TIMEOUT_DEFAULT),
         every: every(&table)?,
-        hour: hour(&table)?,
+        hour: number(&table, "hour", 23, "a number from 0 to 23")?.unwrap_or(HOUR_DEFAULT),
     };
     for node in nodes.iter_mut().filter(|node| node.role == NodeRole::Data) {
         node.backup = Some(backup.clone());
@@ -87,19 +117,66 @@ fn every(table: &Table<'_>) -> Result<Duration> {
     }
 }
 
-fn hour(table: &Table<'_>) -> Result<u8> {
-    let Some(number) = table.opt_integer("hour", "hour = 2")? else {
-        return Ok(HOUR_DEFAULT);
+fn duration(table: &Table<'_>, key: &'static str) -> Result<Option<Duration>> {
+    let known = "a time such as \"12h\" or \"14d\"";
+    let parse = |text: Located<&str>| {
+        parse_duration(text.value).map_or_else(|| unknown(table, key, &text, known), Ok)
     };
-    if let Ok(hour @ 0..=23) = u8::try_from(number.value) {
-        return Ok(hour);
+    table.opt_text(key, known)?.map(parse).transpose()
+}
+
+fn number(
+    table: &Table<'_>,
+    key: &'static str,
+    most: u8,
+    known: &'static str,
+) -> Result<Option<u8>> {
+    let Some(number) = table.opt_integer(key, known)? else {
+        return Ok(None);
+    };
+    match u8::try_from(number.value) {
+        Ok(value) if value <= most => Ok(Some(value)),
+        _ => {
+            let found = number.value.to_string();
+            table.refuse(&number.span, Refusal::UnknownWord { key, found, known })
+        }
     }
-    let refusal = Refusal::UnknownWord {
-        key: "hour",
-        found: number.value.to_string(),
-        known: "a number from 0 to 23",
+}
+
+fn method(table: &Table<'_>, volumes: &[Volume]) -> Result<Method> {
+    let command = table.opt_text("command", "command = \"/usr/local/sbin/pbx-backup\"")?;
+    let (chosen, excluded): (_, &[_]) = match command {
+        Some(_) => ("command", &["restic", "keep", "keep_months"]),
+        None => ("restic", &["mount"]),
     };
-    table.refuse(&number.span, refusal)
+    let method = match command {
+        Some(command) => Method::Command {
+            program: table.path("command", &command)?,
+            mount: mount(table, volumes)?,
+        },
+        None => {
+            let file = table.text(
+                "restic",
+                "restic = \"/etc/replicator/restic.env\", or a command",
+            )?;
+            let retention = Retention {
+                keep: duration(table, "keep")?.unwrap_or(KEEP_DEFAULT),
+                months: number(table, "keep_months", 240, "a number from 0 to 240")?
+                    .unwrap_or(MONTHS_DEFAULT),
+            };
+            Method::Restic {
+                file: table.path("restic", &file)?,
+                retention,
+            }
+        }
+    };
+    match excluded
+        .iter()
+        .find_map(|key| Some((*key, table.get(key)?)))
+    {
+        Some((key, value)) => table.refuse(&value.span(), Refusal::ExcludedKey { key, chosen }),
+        None => Ok(method),
+    }
 }
 
 #[cfg(test)]
@@ -113,6 +190,10 @@ mod tests {
             ("mount = ['db', '../etc']", false),
             ("every = '1h'", true),
             ("every = '59m'", false),
+            ("timeout = '5s'", true),
+            ("timeout = '0s'", false),
+            ("restic = '/etc/x'", false),
+            ("keep = '1d'", false),
             ("hour = 23", true),
             ("hour = 24", false),
             ("hour = -1", false),

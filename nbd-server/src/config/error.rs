@@ -135,6 +135,15 @@ pub enum Refusal {
         /// An example of a valid setting.
         example: &'static str,
     },
+    /// A key has no effect beside another one.
+    #[doc(hidden)]
+    #[error("{key} has no effect beside {chosen}; remove one of them")]
+    ExcludedKey {
+        /// The key without an effect.
+        key: &'static str,
+        /// The key that excludes it.
+        chosen: &'static str,
+    },
     /// A string is not one of the accepted values.
     #[error("{key} = {found:?} is unknown; use {known}")]
     UnknownWord {

@@ -282,7 +282,7 @@ pub(super) const UNDO: Section = Section {
             name: "size",
             about: "The size of each data node's undo file. The space is reserved at once. A \
                     change destroys the node's points.",
-            values: Values::BytesAtLeast(super::undo::UNDO_BYTES_MIN),
+            values: Values::BytesAtLeast(limits::UNDO_BYTES_MIN),
             unset: Unset::Required,
         },
         Key {
@@ -431,13 +431,32 @@ pub(super) const SCRUB: Section = Section {
 
 pub(super) const BACKUP: Section = Section {
     header: "[backup]",
-    about: "The backup that `replctl backup` and `replicator-backup@.timer` run. It needs `[undo]`.",
+    about: "The backup that `replctl backup` and `replicator-backup@.timer` run. It needs `[undo]`. \
+            Set either `restic` or `command`. `replctl backup --enable` writes this table.",
     keys: &[
+        Key {
+            name: "restic",
+            about: "The file with restic's repository and password. All volumes are stored there.",
+            values: PATH,
+            unset: NONE,
+        },
+        Key {
+            name: "keep",
+            about: "Every backup stays in the repository for this long.",
+            values: Values::Described("a whole number with `d` or `h`"),
+            unset: Unset::Described("`\"14d\"`, with `restic`"),
+        },
+        Key {
+            name: "keep_months",
+            about: "The last backup of this many months stays too.",
+            values: Values::Described("0 to 240"),
+            unset: Unset::Described("`6`, with `restic`"),
+        },
         Key {
             name: "command",
             about: "The program that copies the volumes. It must exit 0 only if the copy is good.",
             values: PATH,
-            unset: Unset::Required,
+            unset: NONE,
         },
         Key {
             name: "mount",
@@ -458,7 +477,23 @@ pub(super) const BACKUP: Section = Section {
             values: Values::Described("0 to 23"),
             unset: Unset::Literal("2"),
         },
+        Key {
+            name: "timeout",
+            about: "A backup that takes longer is ended, and counts as failed.",
+            values: Values::Described("a whole number with `d`, `h`, `m` or `s`"),
+            unset: Unset::Literal("\"12h\""),
+        },
     ],
+};
+
+const PROVIDER: Key = Key {
+    name: "provider",
+    about: "The program that makes a cloud route an address to the service's host.",
+    values: Values::Described(
+        "`\"aws-elastic-ip IP\"`, `\"aws-private-ip IP\"`, `\"hetzner-floating-ip IP\"`, or an \
+         absolute path with arguments",
+    ),
+    unset: NONE,
 };
 
 pub(super) const SERVICE: Section = Section {
@@ -494,10 +529,29 @@ pub(super) const SERVICE: Section = Section {
             unset: Unset::Described("the interface that is in the address's network"),
         },
         Key {
+            name: "send_from_address",
+            about: "Makes the virtual address the source of the units' traffic, so that a server \
+                    can listen on `0.0.0.0`. It applies from the service's next start.",
+            values: BOOLEAN,
+            unset: Unset::Literal("false"),
+        },
+        Key {
             name: "units",
             about: "The systemd units, in the order in which they start.",
             values: Values::Described("a list such as `[\"mariadb\", \"asterisk\"]`"),
             unset: NONE,
+        },
+        Key {
+            name: "links",
+            about: "Paths that must lead to one of the directories on every host.",
+            values: Values::Described("a list of absolute paths"),
+            unset: Unset::Described("none"),
+        },
+        Key {
+            name: "local",
+            about: "Paths of which each host may have its own copy. The audit does not report them.",
+            values: Values::Described("a list of absolute paths"),
+            unset: Unset::Described("none"),
         },
         Key {
             name: "essential",
@@ -515,12 +569,21 @@ pub(super) const SERVICE: Section = Section {
             unset: Unset::Described("only the units' states count"),
         },
         Key {
+            name: "calls",
+            about: "How the calls are counted, so that a planned stop can wait for them.",
+            values: Values::Described(
+                "`\"asterisk\"`, `\"freeswitch\"` or `\"command:SHELL LINE\"`",
+            ),
+            unset: NONE,
+        },
+        Key {
             name: "gateway",
             about: "An address in the phones' network that answers ping. A host that loses it \
                     hands the service to a host that reaches it.",
             values: Values::Described("an IP address"),
             unset: NONE,
         },
+        PROVIDER,
         Key {
             name: "prefer",
             about: "The host that gets the service when the choice is free.",
@@ -570,6 +633,7 @@ pub(super) const FAILOVER: Section = Section {
             values: Values::Milliseconds(limits::STOP_TIMEOUT_MS_RANGE),
             unset: Unset::Milliseconds(limits::STOP_TIMEOUT_MS_DEFAULT),
         },
+        PROVIDER,
     ],
 };
 

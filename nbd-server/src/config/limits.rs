@@ -38,3 +38,6 @@ pub const REQUESTS_MAX: u32 = 1024;
 
 /// The name of the witness program, which is also the value of a node's `daemon` key.
 pub const WITNESS_PROGRAM: &str = "repl-witness";
+
+/// The minimum size of an undo file.
+pub const UNDO_BYTES_MIN: u64 = 16 << 20;

@@ -14,6 +14,7 @@ pub(crate) mod limits;
 mod notify;
 mod parse;
 pub(crate) mod programs;
+pub(crate) mod provider;
 mod replica;
 mod scrub;
 pub(crate) mod section;
@@ -120,6 +121,9 @@ pub struct Config {
     /// The `[service]` table, which implies `failover`. This field is no interface.
     #[doc(hidden)]
     pub service: Option<service::Declared>,
+    /// The `provider` of `[failover]`. This field is no interface.
+    #[doc(hidden)]
+    pub failover_provider: Option<provider::Provider>,
     /// The `[web]` table: the web page that shows and controls the cluster.
     pub web: Option<Web>,
     /// The `[tls]` table.

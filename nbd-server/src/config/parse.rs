@@ -78,6 +78,7 @@ fn config(file: &Path, text: &str) -> Result<Config> {
         None => super::failover::failover(&root)?,
     };
     Ok(Config {
+        failover_provider: super::provider::of_failover(&root, &nodes)?,
         file: file.to_owned(),
         resource,
         nodes,

@@ -2,6 +2,7 @@
 //! `replctl auto-failover` sets up on the Primary.
 
 mod address;
+mod counter;
 mod probe;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use super::failover::is_unit;
 use super::table::{Located, Result, Table};
 use super::{Node, NodeRole, Refusal, Volume, keys};
 pub use address::VirtualAddress;
+pub use counter::Counter;
 pub use probe::Probe;
 
 /// The most entries of one list.
@@ -44,18 +46,28 @@ pub struct Declared {
     /// The interface for all addresses. Without it, each address goes to the interface that is in
     /// its network.
     pub interface: Option<String>,
+    /// Whether the units' traffic leaves from those addresses, instead of the host's own.
+    pub sends_from_address: bool,
     /// The file systems, in the order of the file. There is at least one.
     pub mounts: Vec<VolumeMount>,
+    /// The symbolic links through which the service reaches its directories.
+    pub links: Vec<PathBuf>,
+    /// The paths that the audit accepts outside the volumes.
+    pub local: Vec<PathBuf>,
     /// The full names of the units, in the order in which they start.
     pub units: Vec<String>,
     /// The units that calls need even while the probe passes.
     pub essential: Vec<String>,
+    /// The program that counts the calls.
+    pub calls: Option<Counter>,
     /// The test that shows whether the service works.
     pub probe: Option<Probe>,
     /// An address in the phones' network that answers ping.
     pub gateway: Option<IpAddr>,
     /// The data node that gets the service when the choice is free.
     pub prefer: Option<String>,
+    /// The program for an address that a provider routes.
+    pub provider: Option<super::provider::Provider>,
 }
 
 impl Declared {
@@ -65,8 +77,8 @@ impl Declared {
         self.probe.is_none() || self.essential.iter().any(|name| name == unit)
     }
 
-    /// Returns a checksum of the mounts and directories. A host with another one would run the
-    /// service on other files.
+    /// Returns a checksum of the mounts and directories, and of whether there is a provider. A host
+    /// with another one would run the service on other files, or without its address.
     #[must_use]
     pub fn storage_digest(&self) -> u32 {
         let places = self.mounts.iter().flat_map(|mount| {
@@ -75,6 +87,7 @@ impl Declared {
         });
         let mut places = Vec::from_iter(places);
         places.sort();
+        places.extend(self.provider.as_ref().map(|_| "provider".to_owned()));
         crc32fast::hash(places.join("\n").as_bytes())
     }
 }
@@ -168,12 +181,19 @@ pub(super) fn service(
     Ok(Some(Declared {
         addresses,
         interface,
+        sends_from_address: table
+            .opt_bool("send_from_address", "send_from_address = true")?
+            .unwrap_or(false),
         mounts,
+        links: table.absolute_paths("links", "links = [\"/var/spool/asterisk\"]")?,
+        local: table.absolute_paths("local", "local = [\"/var/lib/monitoring\"]")?,
+        calls: table.parsed("calls", "calls = \"asterisk\"", str::parse)?,
         essential: table.essential(&units)?,
         units,
         probe: table.parsed("probe", "probe = \"sip:192.0.2.10\"", str::parse)?,
         gateway,
         prefer,
+        provider: table.provider(nodes)?,
     }))
 }
 
@@ -203,6 +223,14 @@ impl<'t> Table<'t> {
             addresses.push(address);
         }
         Ok(addresses)
+    }
+
+    fn absolute_paths(&self, key: &'static str, example: &'static str) -> Result<Vec<PathBuf>> {
+        let texts = self.list(key, self.get(key), example)?;
+        texts
+            .iter()
+            .map(|text| self.checked(key, text, plain_path))
+            .collect()
     }
 
     fn units(&self) -> Result<Vec<String>> {
@@ -305,7 +333,7 @@ impl<'t> Table<'t> {
         values.into_iter().map(string).collect()
     }
 
-    fn parsed<T>(
+    pub(super) fn parsed<T>(
         &self,
         key: &'static str,
         example: &'static str,
@@ -340,6 +368,15 @@ fn entries<'t>(
     }
     entries.sort_by_key(|(key, _)| key.span.start);
     Some(entries)
+}
+
+fn plain_path(text: &str) -> Checked<PathBuf> {
+    let path: PathBuf = Path::new(text).components().collect();
+    let climbs = path.components().any(|part| part == Component::ParentDir);
+    if !path.is_absolute() || climbs || text.contains(char::is_control) {
+        return Err("is not a plain absolute path such as \"/srv/pbx\"".to_owned());
+    }
+    Ok(path)
 }
 
 fn once(is_repeated: bool) -> Checked<()> {
@@ -382,11 +419,7 @@ impl Places {
     }
 
     fn take(&mut self, text: &str) -> Checked<PathBuf> {
-        let path: PathBuf = Path::new(text).components().collect();
-        let climbs = path.components().any(|part| part == Component::ParentDir);
-        if !path.is_absolute() || climbs || text.contains(char::is_control) {
-            return Err("is not a plain absolute path such as \"/srv/pbx\"".to_owned());
-        }
+        let path = plain_path(text)?;
         if let Some(needed) = self.needed.iter().find(|needed| needed.starts_with(&path)) {
             return Err(format!(
                 "would hide {}, which each host needs for itself; name a directory that only the \

@@ -2,12 +2,11 @@
 
 use std::path::PathBuf;
 
+use super::limits::UNDO_BYTES_MIN;
 use super::scrub::parse_duration;
 use super::table::{Located, Result, Table};
 use super::{Config, Node, NodeRole, Refusal, keys};
 
-/// The minimum size of an undo file.
-pub const UNDO_BYTES_MIN: u64 = 16 << 20;
 /// The default of `keep`.
 const KEEP_MS_DEFAULT: u64 = 14 * 86_400_000;
 const FILE_NAME: &str = "undo.rings";

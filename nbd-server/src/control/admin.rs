@@ -267,13 +267,14 @@ impl Origin {
     fn is_allowed(self, request: &Request) -> bool {
         match request {
             Request::Status | Request::Watch | Request::Counters | Request::LastHour => true,
-            Request::Points | Request::HasPoint { .. } => true,
+            Request::Points | Request::HasPoint { .. } | Request::ClosestPoint { .. } => true,
             Request::Service { request } => match request {
                 ServiceRequest::Show => true,
                 ServiceRequest::Report(_) => self == Self::Host,
                 ServiceRequest::Prepare(_)
                 | ServiceRequest::Begin(_)
                 | ServiceRequest::Cancel(_)
+                | ServiceRequest::AwaitCount
                 | ServiceRequest::Order(_) => self != Self::Network,
             },
             // A device that has followed the Primary is detached on another host.
@@ -331,6 +332,7 @@ mod tests {
         let planned = || Move::new("b", 1);
         for (request, origins) in [
             (ServiceRequest::Show, [true, true, true]),
+            (ServiceRequest::AwaitCount, [true, true, false]),
             (ServiceRequest::Prepare(planned()), [true, true, false]),
             (ServiceRequest::Begin(planned()), [true, true, false]),
             (ServiceRequest::Cancel(planned()), [true, true, false]),

@@ -4,7 +4,7 @@
 //! the age of the last good backup, even if the host that made it is gone.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,8 @@ pub(super) struct Backups {
     cx: Rc<Context>,
     results: RefCell<Results>,
     is_running: Cell<bool>,
+    /// The peers whose last report had no `[backup]`.
+    peers_without: RefCell<BTreeSet<String>>,
 }
 
 impl Backups {
@@ -41,6 +43,7 @@ impl Backups {
             cx: Rc::clone(cx),
             results: RefCell::new(ResultFile::Cluster.load(&cx.node())),
             is_running: Cell::new(false),
+            peers_without: RefCell::default(),
         }
     }
 
@@ -114,12 +117,21 @@ impl Backups {
         };
         match self.cx.worker.run(job).await {
             Ok(Ok(Response::Status(report))) => {
-                let results = report.backup.map(|backup| backup.results);
-                self.results.borrow_mut().merge(results.unwrap_or_default());
+                self.take_report(report.node.clone(), report.backup);
                 PEER_PERIOD
             }
             Ok(Err(ClientError::Older { .. })) => OLDER_PAUSE,
             _ => PEER_PERIOD,
+        }
+    }
+
+    fn take_report(&self, peer: String, backup: Option<BackupStatus>) {
+        let mut without = self.peers_without.borrow_mut();
+        if let Some(backup) = backup {
+            without.remove(&peer);
+            self.results.borrow_mut().merge(backup.results);
+        } else {
+            without.insert(peer);
         }
     }
 
@@ -143,10 +155,15 @@ impl Backups {
         })
     }
 
-    /// Returns the warning. Only the Primary has it, so the cluster sends one alert.
+    /// Returns the warning. Only the Primary judges the results, so the cluster sends one alert. A
+    /// Primary without `[backup]` cannot do that, so the other nodes report it.
     pub(super) fn finding(&self, status: &Status) -> Option<Finding> {
-        let backup = self.status().filter(|_| status.role == Role::Primary)?;
-        let config = self.cx.config();
+        let (backup, config) = (self.status()?, self.cx.config());
+        if status.role != Role::Primary {
+            let primary = status.primary.as_ref()?;
+            let is_without = self.peers_without.borrow().contains(primary);
+            return is_without.then(|| backups::not_set_up(&config, primary));
+        }
         if let Some(run) = &backup.results.last
             && let Some(why) = &run.failure
         {
@@ -170,8 +187,11 @@ mod tests {
     fn daily() -> Bench {
         let bench = Bench::new(2);
         let backup = Backup {
-            command: "/bin/true".into(),
-            mount: Vec::new(),
+            method: crate::config::backup::Method::Command {
+                program: "/bin/true".into(),
+                mount: Vec::new(),
+            },
+            timeout: Duration::MAX,
             every: Duration::from_millis(24 * HOUR_MS),
             hour: 2,
         };
@@ -210,6 +230,25 @@ mod tests {
                 None
             );
         }
+    }
+
+    #[test]
+    fn a_standby_reports_a_primary_that_makes_no_backups() {
+        let bench = daily();
+        let backups = Backups::load(&bench.cx);
+        let standby = Status {
+            role: Role::Secondary,
+            primary: Some("b".into()),
+            ..example()
+        };
+        backups.take_report("c".into(), None);
+        assert_eq!(backups.finding(&standby), None);
+        backups.take_report("b".into(), None);
+        let finding = backups.finding(&standby).unwrap();
+        assert_eq!(finding.code(), Some(Code::NoBackup));
+        assert!(finding.spares_service);
+        backups.take_report("b".into(), backups.status());
+        assert_eq!(backups.finding(&standby), None);
     }
 
     #[test]

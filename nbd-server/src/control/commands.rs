@@ -91,6 +91,29 @@ impl Commands {
         self.cx.run(command, timeout).await
     }
 
+    /// Repairs a block that the reader of a point has found bad.
+    pub(super) async fn repair_block(
+        &self,
+        name: &str,
+        block: u64,
+        timeout_ms: u64,
+    ) -> Result<(), AdminError> {
+        let volume = self.cx.volumes().and_then(|all| Some(all.find(name)?.0));
+        let unknown = || {
+            AdminError::new(
+                ExitCode::Failed,
+                format!("this node serves no volume {name:?}"),
+            )
+        };
+        let command = Command::RepairBlock {
+            volume: volume.ok_or_else(unknown)?,
+            block,
+        };
+        self.cx
+            .run(command, time_until(deadline_in(timeout_ms)))
+            .await
+    }
+
     async fn demote(&self, command: Command) -> Result<(), AdminError> {
         self.cx.refuse_if_stopping()?;
         self.cx.run(command, DEMOTE_TIMEOUT).await

@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replicator::internal::undo::{Catalogue, PointError, RingId, UndoView};
+use replicator::internal::undo::{Catalogue, PointError, RingId, UndoView, UnixMs};
 use replicator::write_lease::LeaseNumber;
 use tokio::sync::Mutex;
 
-use crate::admin::points::{Listing, Offer, READ_TIMEOUT, Ring, Wanted, entries};
+use crate::admin::points::{Closest, Listing, Offer, READ_TIMEOUT, Ring, Wanted, entries};
 use crate::channel::Snapshot;
 use crate::control::common::Context;
 use crate::host::worker::Worker;
@@ -63,8 +63,14 @@ impl Points {
         match self.examine(Listing::of).await {
             Ok(Some(mut listing)) => {
                 // The files follow the snapshot with a delay, so a new mark or gap may be missing.
-                // Each of those has a point in the hourly ring.
-                let is_complete = listing.hourly.range == rings[RingId::Hourly as usize].range;
+                let newest = |rings: [Ring; 2]| {
+                    rings
+                        .iter()
+                        .filter_map(|ring| Some(ring.range?.to_ms))
+                        .max()
+                };
+                let is_complete = listing.hourly.range == rings[RingId::Hourly as usize].range
+                    && newest([listing.recent, listing.hourly]) == newest(rings);
                 [listing.recent, listing.hourly] = rings;
                 self.cached.replace(is_complete.then(|| listing.clone()));
                 Offer::Saving(listing)
@@ -79,6 +85,22 @@ impl Points {
         let search = move |catalogue: &Catalogue| wanted.is_among(&entries(catalogue));
         matches!(self.cx.snapshot().undo, UndoView::Saving(_))
             && self.examine(search).await == Ok(Some(true))
+    }
+
+    /// Returns this node's last point before a time, if it has exactly one.
+    pub(super) async fn closest(&self, before_ms: u64) -> Option<Closest> {
+        let UndoView::Saving(_) = self.cx.snapshot().undo else {
+            return None;
+        };
+        let search = move |catalogue: &Catalogue| match catalogue.last_before(UnixMs(before_ms))[..]
+        {
+            [point] => Some(Closest {
+                seq: point.record.seq.0,
+                time_ms: point.time.0,
+            }),
+            _ => None,
+        };
+        self.examine(search).await.ok()??
     }
 
     /// Returns whether this node could finish the rewind that holds `lease`, if that is known.

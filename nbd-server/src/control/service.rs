@@ -3,19 +3,24 @@
 //! the operator's orders.
 
 mod register;
+mod served;
 
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::admin::placement::{Reach, ServiceStatus};
+use crate::admin::finding::ServiceStatus;
+use crate::admin::placement::Reach;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
-use crate::admin::{AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults};
+use crate::admin::{
+    AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults, provider,
+};
 use crate::config::NodeRole;
 use crate::control::common::{Context, Probes};
 use crate::control::runtime;
 use crate::node::pacemaker;
 use register::Register;
+use served::Served;
 
 /// The source of the finding about a missing `replctl auto-failover`.
 const SOURCE: &str = "auto-failover";
@@ -32,6 +37,8 @@ const FIRST_START_GRACE: Duration = Duration::from_secs(30);
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// How long a move that has not begun excludes other moves. Its command may have been interrupted.
 const RESERVATION: Duration = Duration::from_secs(10);
+/// How long the calls are counted often after a request for that.
+const COUNT_AWAITED: Duration = Duration::from_secs(4);
 /// How long a move lasts beyond the time that the service may take to stop.
 const MOVE_MARGIN: Duration = Duration::from_secs(120);
 
@@ -42,6 +49,7 @@ pub(super) struct Service {
     /// The periodic check reads the state from the worker thread.
     state: Arc<Mutex<State>>,
     register: Rc<Register>,
+    served: Arc<Served>,
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
@@ -53,6 +61,7 @@ struct State {
     /// The latest report, and when it expires.
     report: Option<(Instant, ServiceReport)>,
     planned: Option<Planned>,
+    count_awaited_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -72,6 +81,7 @@ impl State {
             report: fresh.map(|(_, report)| report.clone()),
             planned: self.planned.as_ref().map(|planned| planned.what.clone()),
             begun: self.planned.as_ref().is_some_and(|planned| planned.begun),
+            awaits_count: self.count_awaited_until.is_some_and(|until| now < until),
             ..ServiceView::default()
         }
     }
@@ -115,6 +125,7 @@ impl Service {
             cx: Rc::clone(cx),
             state: Arc::default(),
             register: Rc::new(Register::load(cx)),
+            served: Arc::new(Served::load(&cx.node())),
         }
     }
 
@@ -129,7 +140,13 @@ impl Service {
     /// Returns the service's part of the status, which a witness lacks.
     pub(super) fn status(&self) -> Option<ServiceStatus> {
         let is_data = self.cx.config().nodes[self.cx.me].role == NodeRole::Data;
-        is_data.then(|| ServiceStatus::from(&self.view(Instant::now())))
+        is_data.then(|| ServiceStatus {
+            last_served_at: self
+                .served
+                .at_seconds()
+                .filter(|_| self.cx.config().service.is_some()),
+            ..ServiceStatus::from(&self.view(Instant::now()))
+        })
     }
 
     /// Returns a finding for each order that is in force.
@@ -175,9 +192,17 @@ impl Service {
             .obstacle
             .as_deref()
             .map(|why| faults::service_unfit(name, why));
+        let audit = report.audit.iter();
         [failed, down, impaired, unfit, gateway]
             .into_iter()
             .flatten()
+            .chain(
+                report
+                    .routing
+                    .iter()
+                    .flat_map(|routing| provider::findings(&config, name, routing)),
+            )
+            .chain(audit.map(|found| faults::not_replicated(name, found)))
             .collect()
     }
 
@@ -185,6 +210,14 @@ impl Service {
     /// configured.
     pub(super) fn watch(&self, probes: &Probes) {
         runtime::spawn(Rc::clone(&self.register).run());
+        let (state, served) = (Arc::clone(&self.state), Arc::clone(&self.served));
+        probes.start("last-served", CHECK_PERIOD, move |subject| {
+            let report = lock(&state).view(Instant::now()).report;
+            if subject.config.service.is_some() && report.is_some_and(|report| report.works()) {
+                served.note();
+            }
+            Vec::new()
+        });
         let shared = Arc::clone(&self.state);
         let mut absent_since = None;
         probes.start(SOURCE, CHECK_PERIOD, move |subject| {
@@ -240,6 +273,9 @@ impl Service {
         let refused = |why| AdminError::new(ExitCode::Failed, why);
         match request {
             ServiceRequest::Show => {}
+            ServiceRequest::AwaitCount => {
+                lock(&self.state).count_awaited_until = Some(now + COUNT_AWAITED)
+            }
             ServiceRequest::Report(report) => {
                 let findings = self.report_findings(&report);
                 self.register.merge(report.orders.unwrap_or_default());

@@ -65,7 +65,7 @@ pub enum LockError {
     },
     /// The lock file cannot be opened or locked.
     #[error(
-        "cannot lock {}: {source}; data_dir must be a directory with free space that this user \
+        "cannot lock {}: {source}; data_dir must be a directory with free space and inodes that this user \
          can write to", path.display()
     )]
     Io {

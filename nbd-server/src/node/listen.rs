@@ -43,7 +43,7 @@ pub enum ListenError {
     NoSocket(PathBuf),
     /// Any other failure of a Unix socket.
     #[error(
-        "cannot listen on {}: {source}; set {setting} to a location that this user can write to and that has free space", path.display()
+        "cannot listen on {}: {source}; set {setting} to a location that this user can write to and that has free space and inodes", path.display()
     )]
     Unix {
         /// The path of the socket.

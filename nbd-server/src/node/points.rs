@@ -3,10 +3,13 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use nix::libc;
+use nix::unistd::{Whence, lseek};
 use replicator::internal::undo::{NodeFile, NodeFiles};
 use replicator::io::DiskError;
 use replicator::recover::{BlockRead, read_superblock};
@@ -21,7 +24,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 ///
 /// Each read opens its file anew. So a reader notices a replaced file at once, and never pins the
 /// space of a deleted one.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Files {
     node: Node,
     undo: PathBuf,
@@ -51,6 +54,11 @@ impl Files {
         })
     }
 
+    /// Opens a file for reads that bypass the page cache.
+    pub(crate) fn handle(&mut self, file: NodeFile) -> io::Result<File> {
+        open_direct(&self.path(file).ok_or(Errno::ENOENT)?)
+    }
+
     fn path(&mut self, file: NodeFile) -> Option<PathBuf> {
         if let Some((_, path)) = self.paths.iter().find(|(known, _)| *known == file) {
             return Some(path.clone());
@@ -74,8 +82,7 @@ impl NodeFiles for Files {
     fn read(&mut self, file: NodeFile, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
         let failed =
             |error: io::Error| error.raw_os_error().map_or(DiskError::Short, DiskError::Os);
-        let path = self.path(file).ok_or(DiskError::Os(libc::ENOENT))?;
-        let file = open_direct(&path).map_err(failed)?;
+        let file = self.handle(file).map_err(failed)?;
         let start = self.buffer.as_ptr().align_offset(BLOCK_BYTES);
         let offsets = (offset..).step_by(READ_BYTES_MAX);
         for (part, offset) in buffer.chunks_mut(READ_BYTES_MAX).zip(offsets) {
@@ -84,6 +91,16 @@ impl NodeFiles for Files {
             part.copy_from_slice(aligned);
         }
         Ok(())
+    }
+
+    fn next_hole(&mut self, file: NodeFile, offset: u64) -> Option<Range<u64>> {
+        let file = self.handle(file).ok()?;
+        let start = lseek(&file, i64::try_from(offset).ok()?, Whence::SeekHole).ok()?;
+        let end = match lseek(&file, start, Whence::SeekData) {
+            Err(Errno::ENXIO) => lseek(&file, 0, Whence::SeekEnd),
+            other => other,
+        };
+        Some(start.cast_unsigned()..end.ok()?.cast_unsigned()).filter(|hole| !hole.is_empty())
     }
 }
 

@@ -1,6 +1,9 @@
 //! The part of `replctl protect` that `repld` shares: a host's inventory, the recorded step, and
 //! the findings that name the next command. Nothing here is an interface of this crate.
 
+mod traits;
+
+use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::Range;
@@ -11,7 +14,9 @@ use nix::unistd::{Group, User};
 use serde::Deserialize;
 
 use crate::admin::client::Client;
-use crate::admin::inventory::{Account, Found, Inventory, Kind, NAMES_MAX, Query, Step, WORK};
+use crate::admin::inventory::{
+    Account, Found, Inventory, Kind, NAMES_MAX, Query, Step, Traits, WORK,
+};
 use crate::admin::protocol::{Request, Response};
 use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::section::Parts;
@@ -33,7 +38,11 @@ pub fn lock_path(node: &Node) -> PathBuf {
     node.data_dir.join("protect.lock")
 }
 
-fn step(node: &Node) -> io::Result<Step> {
+/// Returns the step in the record.
+///
+/// # Errors
+/// Fails if the record exists and cannot be read.
+pub fn step(node: &Node) -> io::Result<Step> {
     #[derive(Deserialize)]
     struct Stored {
         step: Step,
@@ -66,7 +75,15 @@ pub fn name_of(kind: Kind, id: u32) -> Option<String> {
     })
 }
 
-fn id_of(kind: Kind, name: &str) -> Option<u32> {
+/// Returns this host's versions and local files for the units and accounts of the query.
+#[must_use]
+pub fn traits_of(query: &Query) -> Traits {
+    traits::read(query)
+}
+
+/// Returns the id of a user or group on this host.
+#[must_use]
+pub fn id_of(kind: Kind, name: &str) -> Option<u32> {
     Some(match kind {
         Kind::User => User::from_name(name).ok()??.uid.as_raw(),
         Kind::Group => Group::from_name(name).ok()??.gid.as_raw(),
@@ -124,14 +141,33 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
             .is_none()
     };
     let candidates = SPARE_IDS.filter(|_| !query.accounts.is_empty());
+    let parts = read_parts(config)?;
     Ok(Inventory {
+        settings: checksums(&parts.text()),
         unusable_units,
         accounts: query.accounts.iter().map(find).collect(),
         spare_ids: candidates.filter(is_spare).collect(),
-        section: read_parts(config)?.section,
+        section: parts.section,
+        traits: Some(if query.wants_traits {
+            traits::read(query)
+        } else {
+            Traits::default()
+        }),
         step: step(node)
             .map_err(|e| format!("cannot read {}: {e}", record_path(node).display()))?,
     })
+}
+
+/// Returns a checksum for each top-level key of a config. Comments and the order of keys do not count.
+#[must_use]
+pub fn checksums(text: &str) -> BTreeMap<String, u32> {
+    let checksum = |(key, value): (String, toml::Value)| {
+        let mut value = serde_json::to_value(value).unwrap_or_default();
+        value.sort_all_objects();
+        (key, crc32fast::hash(value.to_string().as_bytes()))
+    };
+    let table = text.parse::<toml::Table>().unwrap_or_default();
+    table.into_iter().map(checksum).collect()
 }
 
 /// Sends a query to another host.
@@ -154,22 +190,43 @@ pub fn ask(client: &mut Client, query: &Query) -> Result<Inventory, String> {
 
 /// Reports a `replctl protect` that has not finished on this host.
 pub(crate) fn unfinished(config: &Config, node: &Node) -> Option<Finding> {
-    let (verb, name) = (step(node).ok()?.continuation()?, &node.name);
+    let step = step(node).ok()?;
+    Some(Finding {
+        // A restore continues only on the Primary, so a move to this host must stay possible.
+        spares_service: step == Step::Restoring,
+        ..open_command(config, node, step, step.continuation()?)
+    })
+}
+
+fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding {
+    let name = &node.name;
     let lock = File::open(lock_path(node)).map(|lock| lock.try_lock_shared());
     if matches!(lock, Ok(Err(TryLockError::WouldBlock))) {
         let text = format!("replctl {verb} is running on {name}, and may have stopped the service");
         let remedy = "wait until it ends";
         let finding = Finding::new(Code::Unprotected, Severity::Degraded, text, remedy);
-        return Some(finding.with_advice([Advice::manual(name, remedy)]));
+        return finding.with_advice([Advice::manual(name, remedy)]);
     }
     let text = format!("replctl {verb} did not finish on {name}, so the service may be stopped");
-    Some(next_command(config, name, &text, "finish it", verb))
+    if step != Step::Restoring {
+        return next_command(config, name, &text, "finish it", verb);
+    }
+    // The service may have run since. So both commands must show their effect, and ask.
+    let abandon = "keep the data from before the restore";
+    let advice = [
+        Advice::replctl(config, name, abandon, "restore --abandon"),
+        Advice::replctl(config, name, "or finish the restore", verb)
+            .losing("all changes since the backup"),
+    ];
+    let remedy = format!("run replctl restore on {name}, or add --abandon");
+    Finding::new(Code::Unprotected, Severity::Degraded, text, remedy).with_advice(advice)
 }
 
 /// Reports a data node whose config lacks the Primary's mounts and directories.
 pub(crate) fn not_joined(config: &Config, host: &str) -> Finding {
+    let more = config.provider().map_or("", |_| " or no provider");
     let text = format!(
-        "{host} cannot take over the service, because its [service] is missing or has other directories"
+        "{host} cannot take over the service, because its [service] is missing or has other directories{more}"
     );
     Finding {
         spares_service: true,

@@ -1,6 +1,7 @@
 //! The traces that a rewind leaves on a node: its file and its marks. `replctl rewind` continues
 //! from them, and `repld` reports whether that is possible.
 
+pub mod state;
 pub mod trail;
 
 use std::io;

@@ -20,6 +20,7 @@ pub type Instruction = [u8; 8];
 
 const MAP_TYPE_ARRAY: u32 = 2;
 const PROGRAM_TYPE_CGROUP_SKB: u32 = 8;
+const PROGRAM_TYPE_CGROUP_SOCK: u32 = 9;
 /// Other programs, such as those of systemd, stay in force, and sub-groups cannot override this one.
 const ALLOW_MULTI: u32 = 2;
 /// The kernel's limit for one control group and direction.
@@ -48,6 +49,8 @@ pub enum Direction {
     In = 0,
     /// Packets from such a socket.
     Out = 1,
+    /// No packets: the program runs when a process of the group creates a socket.
+    NewSocket = 2,
 }
 
 /// Makes the call with a `union bpf_attr` that begins with `fields`. Returns the call's result, and
@@ -149,7 +152,11 @@ pub struct Program {
 impl Program {
     /// Has the kernel verify and load the code.
     pub fn load(code: &[Instruction], name: &Name, direction: Direction) -> io::Result<Self> {
-        let head = [PROGRAM_TYPE_CGROUP_SKB, code.len() as u32];
+        let kind = match direction {
+            Direction::In | Direction::Out => PROGRAM_TYPE_CGROUP_SKB,
+            Direction::NewSocket => PROGRAM_TYPE_CGROUP_SOCK,
+        };
+        let head = [kind, code.len() as u32];
         let (code, license) = (address(code.as_ptr()), address(c"MIT".as_ptr()));
         let tail = [0, direction as u32];
         let (head, tail) = (head.as_bytes(), tail.as_bytes());

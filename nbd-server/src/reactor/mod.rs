@@ -19,6 +19,7 @@
 //! | [`flusher`] | protection from memory reclaim deadlocks |
 //! | `exec` | descriptors and signals across a restart in place |
 //! | `bpf`, `priority` | the system calls of `auto-failover` that have no safe wrapper |
+//! | `point_reads` | concurrent reads for the process that serves an undo point |
 //! | `tcp_info` | the kernel's state of a TCP connection |
 //! | [`record`] | the I/O trace for power-cut tests |
 
@@ -38,6 +39,7 @@ pub mod holes;
 pub(crate) mod launch;
 pub mod link;
 pub mod peer;
+pub(crate) mod point_reads;
 pub mod pool;
 pub(crate) mod priority;
 pub(crate) mod publisher;

@@ -216,11 +216,13 @@ impl Pool {
         })
     }
 
+    #[inline]
     fn share(&self, purpose: Purpose) -> &Share {
         &self.shared.shares[share_of(purpose)]
     }
 }
 
+#[inline]
 fn share_of(purpose: Purpose) -> usize {
     match purpose {
         Purpose::Client => 0,
@@ -238,10 +240,12 @@ impl Memory for Pool {
         self.alloc_from(share_of(purpose), blocks)
     }
 
+    #[inline]
     fn free_blocks(&self, purpose: Purpose) -> u32 {
         self.share(purpose).runs.borrow().free_blocks()
     }
 
+    #[inline]
     fn total_blocks(&self, purpose: Purpose) -> u32 {
         self.share(purpose).runs.borrow().total_blocks()
     }

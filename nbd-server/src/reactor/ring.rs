@@ -96,7 +96,7 @@ pub struct Completion<T> {
 pub enum RingError {
     /// The kernel has no io_uring, or denies access to it.
     #[error(
-        "io_uring is not available ({0}): repld needs Linux 6.1 or later, `sysctl \
+        "io_uring is not available ({0}): repld needs Linux 6.1 or RHEL 9.3 or later, `sysctl \
          kernel.io_uring_disabled` set to 0, and a seccomp profile that allows io_uring_setup, \
          io_uring_enter and io_uring_register"
     )]

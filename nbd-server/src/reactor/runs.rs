@@ -50,11 +50,13 @@ impl Runs {
     }
 
     /// Returns the size of the share.
+    #[inline]
     pub fn total_blocks(&self) -> u32 {
         u32::try_from(self.used.len()).expect("a share has at most 2^32 blocks") * WORD_BITS
     }
 
     /// Returns the number of free blocks.
+    #[inline]
     pub fn free_blocks(&self) -> u32 {
         self.free_blocks
     }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use replicator::internal::Event;
+use replicator::internal::{Ailment, Event};
 use replicator::io::{AdminCommand, AdminResult, DiskError, DiskOp, Input, LogLevel, Output};
 use replicator::memory::Buffer;
 use replicator::types::{AdminId, ConnId, Epoch, NODES_MAX, NodeId, Ticket};
@@ -146,6 +146,20 @@ impl Cluster {
             .borrow()
             .as_ref()
             .map(|replica| replica.diagnosis())
+    }
+
+    /// Returns why the core has stopped, with the remedy.
+    pub(super) fn failure(&self) -> Option<&'static str> {
+        match self.diagnosis()?.ailment? {
+            Ailment::Conflict => Some(
+                "the witness has stopped, because a node sent a membership that contradicts its \
+                 own; its disk is sound: run replctl status --all for the remedy",
+            ),
+            Ailment::Failed => {
+                Some("the witness cannot write its state: fix its disk, and restart repl-witness")
+            }
+            _ => None,
+        }
     }
 
     pub(super) fn name_of(&self, node: NodeId) -> Option<String> {

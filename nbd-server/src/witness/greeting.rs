@@ -28,7 +28,7 @@ use crate::host::waiting::{Ticket, WaitingRoom};
 use crate::tls::identity::Identity;
 
 /// The most connections that are not authenticated yet.
-const UNIDENTIFIED_MAX: u32 = 512;
+pub(super) const UNIDENTIFIED_MAX: u32 = 512;
 /// The shortest time between two log lines about strangers, who are many on a public address.
 const LOG_PAUSE: Duration = Duration::from_secs(10);
 /// The TLS alert `access_denied`, which `repld` also sends for an authority that it does not trust.
@@ -66,6 +66,9 @@ pub(super) async fn accept(registry: Rc<Registry>, listener: TcpListener) {
                     ticket,
                     log,
                 ));
+                // An evicted connection closes only when its task runs. Without this pause, a
+                // burst is accepted faster than that, and exceeds the limit.
+                tokio::task::yield_now().await;
             }
             Err(error) => {
                 log(format!("cannot accept a connection: {error}"));
@@ -204,11 +207,8 @@ impl Caller {
             format!("the witness has no node {from}: run replctl adjust on another data node")
         })?;
         let view = cluster.view().ok_or("the witness restarts this cluster")?;
-        if view.failed {
-            return Err(
-                "the witness cannot write its state: fix its disk, and restart repl-witness"
-                    .to_owned(),
-            );
+        if let Some(failure) = cluster.failure() {
+            return Err(failure.to_owned());
         }
         if hello.level < view.level {
             return Err(HelloError::TooOld(from.to_owned()).to_string());

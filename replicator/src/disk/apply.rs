@@ -59,8 +59,10 @@ pub(super) struct Applier {
     /// The value of `end` for which `plan` was built.
     plan_end: Option<u64>,
     phase: Phase,
-    /// The next volume and block of the plan to write.
-    cursor: (VolumeId, u64),
+    /// The most old blocks that the window has to save.
+    old_blocks: u64,
+    /// The next extent of the plan to write.
+    cursor: Option<Extent>,
     /// The number of the plan's extents that were submitted to the disk.
     written: usize,
     /// A bit for each volume that the window writes to.
@@ -90,7 +92,8 @@ impl Applier {
             plan: ExtentMap::with_capacity(2 * WINDOW_RECORDS_MAX + 2),
             plan_end: None,
             phase: Phase::Write,
-            cursor: (VolumeId(0), 0),
+            old_blocks: 0,
+            cursor: None,
             written: 0,
             touched: 0,
             writeback,
@@ -108,18 +111,9 @@ impl Applier {
     }
 
     /// Returns the time at which an apply becomes due without any further event.
+    #[inline]
     pub(super) fn due_at(&self) -> Option<Time> {
         self.writeback.deadline().filter(|_| !self.awaits_event)
-    }
-
-    /// Opens a window that ends before entry `end`.
-    fn open_window(&mut self, end: u64, phase: Phase) {
-        (self.active, self.end, self.phase, self.plan_end) = (true, end, phase, None);
-        self.awaits_event = false;
-        self.plan.clear();
-        self.cursor = (VolumeId(0), 0);
-        self.written = 0;
-        self.touched = 0;
     }
 
     /// Builds the plan: the newest version of each block in the window.
@@ -143,6 +137,13 @@ impl Applier {
                 .filter(is_write)
                 .for_each(|extent| self.plan.insert(extent));
         }
+        self.cursor = self.plan.next_from(VolumeId(0), 0);
+    }
+
+    /// Moves the cursor past `extent`.
+    fn pass(&mut self, extent: Extent) {
+        self.cursor = self.plan.next_from(extent.volume, extent.end());
+        self.written += 1;
     }
 
     /// Builds one store write from `first` and the extents that directly follow it.
@@ -154,12 +155,11 @@ impl Applier {
             let count = u32::try_from(next.blocks).expect("a batch has at most 384 blocks");
             parts.push(loaded(log, entry).slice(block, count));
             blocks += next.blocks;
-            self.written += 1;
-            self.cursor = (next.volume, next.end());
+            self.pass(next);
             if parts.len() == PARTS_MAX {
                 break;
             }
-            match self.plan.next_from(next.volume, next.end()) {
+            match self.cursor {
                 Some(following)
                     if following.volume == next.volume
                         && following.start == next.end()
@@ -175,16 +175,6 @@ impl Applier {
             offset: first.start * BLOCK_BYTES_U64,
             parts,
         }
-    }
-
-    /// Returns the extents of the plan, in order.
-    fn extents(&self) -> impl Iterator<Item = Extent> {
-        let mut from = (VolumeId(0), 0);
-        std::iter::from_fn(move || {
-            let extent = self.plan.next_from(from.0, from.1)?;
-            from = (extent.volume, extent.end());
-            Some(extent)
-        })
     }
 }
 
@@ -311,7 +301,7 @@ impl<M: Memory> Disk<M> {
                 return Some(Next::Skip);
             }
             // No record is due, but checksum pages are dirty. An empty window writes them.
-            self.applier.open_window(from, Phase::Write);
+            self.open_window(from, Phase::Write, env.now());
             return None;
         }
         // A volumes record gets its own window: earlier records refer to the old volumes, and the
@@ -341,16 +331,44 @@ impl<M: Memory> Disk<M> {
             }
             end += 1;
         }
-        self.applier
-            .open_window(self.end_for_undo(end), Phase::Save);
+        (end, self.applier.old_blocks) = self.end_for_undo(end);
+        self.open_window(end, Phase::Save, env.now());
         None
+    }
+
+    /// Opens a window that ends before entry `end`.
+    fn open_window(&mut self, end: u64, phase: Phase, now: Time) {
+        let applier = &mut self.applier;
+        (applier.active, applier.end, applier.phase, applier.plan_end) = (true, end, phase, None);
+        applier.awaits_event = false;
+        applier.plan.clear();
+        applier.cursor = None;
+        applier.written = 0;
+        applier.touched = 0;
+        let behind = self.note_backlog(now);
+        self.applier.writeback.begin_window(behind, now);
+    }
+
+    /// Returns the committed records after the open window, and reports them to `Writeback`.
+    fn note_backlog(&mut self, now: Time) -> Backlog {
+        let end = self.applier.end;
+        let to = self.committed_number(self.committed).max(end);
+        let writeback = &mut self.applier.writeback;
+        writeback.note_committed((to > end).then_some(to), now);
+        backlog(&self.log, end, to)
+    }
+
+    /// Whether another job or an operator waits for the open window.
+    fn is_window_awaited(&self) -> bool {
+        !self.queue.is_empty() || self.applier.urgent || self.applier.stop_at.is_some()
     }
 
     /// Shortens a window so that it ends with its first bookmark, and has a limited number of old
     /// blocks to save (U5, U9). A trim is small in the journal, but may have gigabytes to save.
-    fn end_for_undo(&self, end: u64) -> u64 {
+    /// Returns the window's end, and the most old blocks that it has.
+    fn end_for_undo(&self, end: u64) -> (u64, u64) {
         let Some(blocks_max) = self.undo.window_blocks_max() else {
-            return end;
+            return (end, 0);
         };
         let mut blocks = 0;
         for (number, _, record) in self.log.unapplied_records(end) {
@@ -367,10 +385,10 @@ impl<M: Memory> Disk<M> {
                 _ => {}
             }
             if record.is_bookmark() || blocks >= blocks_max.min(WINDOW_BLOCKS_MAX) {
-                return number + 1;
+                return (number + 1, blocks);
             }
         }
-        end
+        (end, blocks)
     }
 
     /// Applies the next record, a volumes record, in its own window. The stores must already have
@@ -381,8 +399,7 @@ impl<M: Memory> Disk<M> {
             self.withdraw_points(env, SHRUNK);
         }
         // The record has no blocks to save or load.
-        self.applier
-            .open_window(self.log.applied_number() + 1, Phase::Commit);
+        self.open_window(self.log.applied_number() + 1, Phase::Commit, env.now());
         self.submit_next(super::Job::Apply);
     }
 
@@ -399,21 +416,13 @@ impl<M: Memory> Disk<M> {
         if was_preparing && !self.prepare_window(env, retry_at) {
             return false;
         }
-        // The backlog is the committed records after this window.
-        let end = self.applier.end;
-        let to = self.committed_number(self.committed).max(end);
-        let behind = backlog(&self.log, end, to);
-        let is_awaited = !self.queue.is_empty();
+        let (behind, is_awaited) = (self.note_backlog(now), self.is_window_awaited());
         let (log, applier) = (&self.log, &mut self.applier);
-        applier
-            .writeback
-            .note_committed((to > end).then_some(to), now);
         if was_preparing {
             applier.plan(log);
             applier.writeback.begin_apply(behind, now);
         }
         applier.writeback.note_in_flight(*in_flight, now);
-        let is_awaited = is_awaited || applier.urgent || applier.stop_at.is_some();
         let extents = applier.plan.len();
         let allowed = applier
             .writeback
@@ -424,7 +433,7 @@ impl<M: Memory> Disk<M> {
             }
             return false;
         };
-        while let Some(first) = applier.plan.next_from(applier.cursor.0, applier.cursor.1) {
+        while let Some(first) = applier.cursor {
             if applier.written >= due {
                 applier.writeback.pause(now);
                 if *in_flight == 0 {
@@ -437,8 +446,7 @@ impl<M: Memory> Disk<M> {
             }
             let op = match first.source {
                 Source::Zero { may_deallocate } => {
-                    applier.cursor = (first.volume, first.end());
-                    applier.written += 1;
+                    applier.pass(first);
                     DiskOp::StoreZero {
                         volume: first.volume,
                         offset: first.start * BLOCK_BYTES_U64,
@@ -457,13 +465,17 @@ impl<M: Memory> Disk<M> {
 
     /// Takes the window through the phases before its writes. Returns `true` once these may start.
     fn prepare_window(&mut self, env: &mut Env<M>, retry_at: &mut Option<Time>) -> bool {
+        let mut pace = None;
         if self.applier.phase == Phase::Save && self.undo.is_active() {
             self.applier.plan(&self.log);
+            let (behind, is_awaited) = (self.note_backlog(env.now()), self.is_window_awaited());
+            let (writeback, blocks) = (&self.applier.writeback, self.applier.old_blocks);
+            pace = writeback.save_pace(behind, blocks, is_awaited, env.now());
         }
         loop {
             let phase = self.applier.phase;
             self.applier.phase = match phase {
-                Phase::Save if self.save_window(env) => Phase::Load,
+                Phase::Save if self.save_window(env, pace) => Phase::Load,
                 Phase::Load if self.load_window(env, retry_at) => Phase::Commit,
                 Phase::Commit if self.commit_window(env) => Phase::Write,
                 _ => return phase == Phase::Write,
@@ -509,7 +521,7 @@ impl<M: Memory> Disk<M> {
     /// the overlay or the log overrides the store for these blocks.
     pub(super) fn record_window_sums(&mut self) {
         let sums = &mut self.sums;
-        for extent in self.applier.extents() {
+        self.applier.plan.for_each(|extent| {
             let (volume, start, blocks, seq) =
                 (extent.volume, extent.start, extent.blocks, extent.seq);
             match extent.source {
@@ -523,7 +535,7 @@ impl<M: Memory> Disk<M> {
                     });
                 }
             }
-        }
+        });
     }
 
     /// Completes the window, whose data and checksums are now durable. Advances the applied floor,
@@ -531,11 +543,7 @@ impl<M: Memory> Disk<M> {
     pub(super) fn end_apply(&mut self) {
         let end = self.applier.end;
         let seq = self.log.tail_before(end).id.seq;
-        if !self.overlay.is_empty() {
-            for extent in self.applier.extents() {
-                self.overlay.remove_not_newer(&Extent { seq, ..extent });
-            }
-        }
+        self.overlay.remove_through(seq);
         self.applier.active = false;
         self.applier.writeback.end_apply();
         let volumes_at = self.log.applied_volumes_at();

@@ -25,6 +25,9 @@ pub(crate) struct Repair<B> {
     /// The last record that had changed the block's group when the copy was obtained. If the group
     /// has changed since, the copy is stale.
     pub(crate) changed: Seq,
+    /// Whether to write the checksum page even if it stays the same. Another process reads that
+    /// page from the disk, where it may be the damaged part.
+    pub(crate) rewrites_page: bool,
     /// Whether the copy was written to the store.
     pub(crate) done: bool,
 }

@@ -137,8 +137,10 @@ impl<M: Memory> Disk<M> {
 
     /// Returns whether a running or queued job matches `predicate`.
     fn has_job(&self, predicate: impl Fn(&Job<M::Buffer>) -> bool) -> bool {
-        let current = self.current.iter().map(|current| &current.job);
-        current.chain(&self.queue).any(predicate)
+        self.current
+            .as_ref()
+            .is_some_and(|current| predicate(&current.job))
+            || !self.queue.is_empty() && self.queue.iter().any(predicate)
     }
 
     fn has_apply_job(&self) -> bool {
@@ -161,7 +163,7 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Returns whether no job is running or queued.
-    pub(super) fn has_no_jobs(&self) -> bool {
+    pub(crate) fn has_no_jobs(&self) -> bool {
         self.current.is_none() && self.queue.is_empty()
     }
 
@@ -206,8 +208,7 @@ impl<M: Memory> Disk<M> {
         let retry = self.current.as_ref().and_then(|current| current.retry_at);
         // A queued apply waits for other jobs, not for a timer.
         let apply = self.applier.due_at().filter(|_| !self.has_apply_job());
-        let all = [retry, apply, self.room.timeout(now), self.undo_timeout(now)];
-        all.into_iter().flatten().min()
+        earliest([retry, apply, self.room.timeout(now), self.undo_timeout(now)])
     }
 
     /// Handles the completion of one of the running job's operations.
@@ -396,6 +397,9 @@ impl<M: Memory> Disk<M> {
                     return Next::Wait;
                 }
                 current.in_flight = self.write_repairs(env, repairs);
+                for repair in repairs.iter().filter(|r| r.done && r.rewrites_page) {
+                    self.sums.touch(repair.volume, repair.block);
+                }
                 if current.in_flight == 0 {
                     return Next::Done(Ok(()));
                 }
@@ -666,6 +670,7 @@ mod tests {
             copy: None,
             sum: BlockSum::of(VolumeId(volume), 5, &[0; BLOCK_BYTES]),
             changed: Seq(0),
+            rewrites_page: false,
             done,
         });
         let flushes = rig.disk.flush(&mut rig.env, &Job::Repair(repairs.into()));

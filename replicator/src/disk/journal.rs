@@ -8,12 +8,10 @@ pub(super) use self::loads::LOADS_MAX;
 pub(crate) use self::loads::{Load, LoadFor};
 pub(super) use self::writer::Writer;
 
-use arrayvec::ArrayVec;
-
 use super::{Disk, Failure, Restart, Version, failure};
 use crate::env::Env;
 use crate::io::DiskError;
-use crate::journal::batch::{self, DESCRIPTORS_MAX, Header};
+use crate::journal::batch::{self, Header, Kind};
 use crate::journal::log::{Log, Tail};
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::meta::config::{ClusterConfig, ConfigAt};
@@ -34,20 +32,24 @@ impl<M: Memory> Disk<M> {
 
     /// Appends a batch. It must be verified, and must follow the log's tail.
     pub(crate) fn append(&mut self, header: &Header, buffer: M::Buffer) {
-        let records: ArrayVec<_, DESCRIPTORS_MAX> = batch::descriptors(buffer.bytes(), header)
-            .flatten()
-            .collect();
-        let config = batch::config_of(buffer.bytes(), header);
-        let volumes = batch::volumes_of(buffer.bytes(), header);
-        let leases = batch::write_leases_of(buffer.bytes(), header);
-        if records[0].is_bookmark() {
+        let handle = buffer.clone();
+        let bytes = handle.bytes();
+        let mut records = batch::descriptors(bytes, header).flatten();
+        let first = records.next().expect("a batch has a record");
+        let records = std::iter::once(first).chain(records);
+        if matches!(first.kind, Kind::Write | Kind::Zero { .. }) {
+            self.log.append(header, records, None, buffer);
+            return;
+        }
+        if first.is_bookmark() {
             self.applier.last_bookmark = Some(self.log.next_number());
         }
-        self.log.append(header, records.into_iter(), config, buffer);
-        if let Some(volumes) = volumes {
+        self.log
+            .append(header, records, batch::config_of(bytes, header), buffer);
+        if let Some(volumes) = batch::volumes_of(bytes, header) {
             self.log.note_volumes(volumes);
         }
-        if let Some(leases) = leases {
+        if let Some(leases) = batch::write_leases_of(bytes, header) {
             self.log.note_write_leases(leases);
         }
     }
@@ -160,8 +162,9 @@ impl<M: Memory> Disk<M> {
     /// Frees memory where it is scarce, by evicting checksum pages and durable batches. Both can be
     /// read back.
     pub(crate) fn evict(&mut self, env: &Env<M>, staged: Option<&mut SumTable>) {
-        for table in std::iter::once(&mut self.sums).chain(staged) {
-            self.pages.evict(table);
+        self.pages.evict(&mut self.sums);
+        if let Some(staged) = staged {
+            self.pages.evict(staged);
         }
         let memory = env.memory();
         let scarce = |purpose, part: u32| {

@@ -167,9 +167,13 @@ impl<M: Memory> Disk<M> {
 
     /// Starts a superblock write if one is scheduled and none is running.
     pub(crate) fn write_superblock(&mut self, env: &mut Env<M>) {
-        if !self.metadata.dirty || self.metadata.writing.is_some() {
-            return;
+        if self.metadata.dirty && self.metadata.writing.is_none() {
+            self.begin_superblock_write(env);
         }
+    }
+
+    #[cold]
+    fn begin_superblock_write(&mut self, env: &mut Env<M>) {
         // The write that lets a resync bypass the undo file also withdraws the points (U6).
         let restart = self.current.as_ref().and_then(|job| job.restart());
         if restart.is_some_and(|r| !r.volumes.volumes.covers(self.volumes())) {

@@ -7,7 +7,7 @@
 //!
 //! An apply also runs slowly, because store writes delay journal writes on the same device. Its
 //! progress follows the growth of the backlog behind it, so that it ends shortly before the next
-//! apply is due.
+//! apply is due. With undo, the apply first saves the old blocks, which is paced in the same way.
 
 use crate::types::*;
 
@@ -50,6 +50,17 @@ const SMALL_BLOCKS: u64 = 2;
 pub(super) const RECORDS_MAX: u64 = 16384;
 const RECORDS_MIN: u64 = 64;
 
+/// The backlog behind an apply may fill this part of its room while the old blocks are saved.
+const SAVE_ROOM_PERCENT: u64 = 65;
+
+/// A disk that lets the backlog fill up has no time to spare. Pacing would only lower its
+/// throughput, so saves run at full speed for this long afterwards.
+const OVERLOADED_NS: u64 = 10_000_000_000;
+
+/// The backlog may fill this part of the remaining room during the store writes. The rest is a
+/// margin, so that the next apply need not wait for this one.
+const WRITE_ROOM_PERCENT: u64 = 80;
+
 /// The fewest operations that an apply needs to yield a measurement of the disk's speed.
 const SAMPLE_MIN: u64 = 64;
 
@@ -64,6 +75,15 @@ pub(super) struct Backlog {
     pub(super) blocks: u64,
 }
 
+/// How far the saves of a throttled apply may go.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct SavePace {
+    /// The number of old blocks that should have been read by now.
+    pub(super) due_blocks: u64,
+    /// The most store reads in flight.
+    pub(super) reads_max: u32,
+}
+
 #[derive(Debug)]
 pub(super) struct Writeback {
     /// The limits of the backlog in memory and in the journal, in blocks.
@@ -76,9 +96,10 @@ pub(super) struct Writeback {
     since: Option<Time>,
     /// A moving average of the time per store operation on an otherwise idle disk.
     operation_ns: u64,
-    /// When the current apply began to write, and how full the backlog behind it was then.
+    /// When the current apply began to save or to write, and how full the backlog behind it was then.
     began: Time,
     initial_fullness: u64,
+    overloaded_until: Time,
     /// Whether the current apply runs unthrottled.
     is_full_speed: bool,
     /// The end of a throttled apply's current pause.
@@ -103,6 +124,7 @@ impl Writeback {
             operation_ns: APPLY_NS_MAX / (RECORDS_MAX / 4),
             began: Time::default(),
             initial_fullness: 0,
+            overloaded_until: Time(0),
             is_full_speed: false,
             next_at: Time::default(),
             started: 0,
@@ -112,6 +134,7 @@ impl Writeback {
     }
 
     /// Records that all entries before `end` are committed. `None` means that the backlog is empty.
+    #[inline]
     pub(super) fn note_committed(&mut self, end: Option<u64>, now: Time) {
         let Some(end) = end else {
             self.since = None;
@@ -124,6 +147,7 @@ impl Writeback {
     }
 
     /// Returns whether the backlog is old enough or large enough to be applied.
+    #[inline]
     pub(super) fn is_due(&self, backlog: Backlog, now: Time) -> bool {
         self.deadline().is_some_and(|until| until <= now) || self.fullness(backlog) >= FULL
     }
@@ -134,6 +158,7 @@ impl Writeback {
     }
 
     /// Returns when the backlog becomes due if nothing more is committed.
+    #[inline]
     pub(super) fn deadline(&self) -> Option<Time> {
         let since = self.since?;
         Some(since.after(AGE_NS_MAX).min(self.moved_at.after(IDLE_NS)))
@@ -141,6 +166,7 @@ impl Writeback {
 
     /// Returns the backlog's size relative to the tightest limit. [`FULL`] means that the limit is
     /// reached.
+    #[inline]
     fn fullness(&self, backlog: Backlog) -> u64 {
         let records_max = (APPLY_NS_MAX / self.operation_ns).clamp(RECORDS_MIN, RECORDS_MAX);
         let part = |n: u64, of: u64| n * FULL / of;
@@ -152,10 +178,15 @@ impl Writeback {
             .max(part(backlog.records, records_max))
     }
 
+    /// Records that an apply has chosen its window. The backlog's age counts from here.
+    pub(super) fn begin_window(&mut self, behind: Backlog, now: Time) {
+        self.since = self.since.map(|_| now);
+        (self.began, self.initial_fullness) = (now, self.fullness(behind));
+    }
+
     /// Records that an apply begins to write, with the backlog `behind` after its window.
     pub(super) fn begin_apply(&mut self, behind: Backlog, now: Time) {
         (self.began, self.initial_fullness) = (now, self.fullness(behind));
-        self.since = self.since.map(|_| now);
         (self.started, self.busy_ns, self.busy_since) = (0, 0, None);
     }
 
@@ -213,24 +244,59 @@ impl Writeback {
     ) -> Option<(usize, u32)> {
         let fullness = self.fullness(behind);
         self.count_busy(now);
-        self.is_full_speed = is_awaited || now.since(self.moved_at) >= IDLE_NS || fullness >= FULL;
+        if fullness >= FULL {
+            self.overloaded_until = now.after(OVERLOADED_NS);
+        }
+        self.is_full_speed = !self.is_throttled(fullness, is_awaited, now);
         if self.is_full_speed {
             return Some((extents, WRITES_MAX));
         }
         if in_flight > 0 || now < self.next_at {
             return None;
         }
-        // Stay a quarter ahead of the backlog's growth, so that the next apply need not wait for
-        // this one.
-        let growth = fullness.saturating_sub(self.initial_fullness);
-        let growth = growth * FULL / FULL.saturating_sub(self.initial_fullness).max(1);
-        let spread = now.since(self.began) * FULL / SPREAD_NS;
-        let due = (growth + growth / 4).max(spread).min(FULL);
-        let due = (extents as u64 * due).div_ceil(FULL);
-        let due = usize::try_from(due).expect("at most `extents`");
-        let writes = JOURNAL_DELAY_NS_MAX / self.operation_ns;
-        let writes = writes.clamp(1, u64::from(WRITES_MAX));
-        Some((due, u32::try_from(writes).expect("at most WRITES_MAX")))
+        let due = self.progress_due(fullness, WRITE_ROOM_PERCENT, now);
+        let due = usize::try_from((extents as u64 * due).div_ceil(FULL));
+        Some((due.expect("at most `extents`"), self.operations_max()))
+    }
+
+    /// Returns how far an apply may go that saves up to `blocks` old blocks. Returns `None` if the
+    /// saves run unthrottled: as for [`Self::budget`], once all of them are due, and on an
+    /// overloaded disk.
+    pub(super) fn save_pace(
+        &self,
+        behind: Backlog,
+        blocks: u64,
+        is_awaited: bool,
+        now: Time,
+    ) -> Option<SavePace> {
+        let fullness = self.fullness(behind);
+        let due = self.progress_due(fullness, SAVE_ROOM_PERCENT, now);
+        let is_paced = self.is_throttled(fullness, is_awaited, now)
+            && due < FULL
+            && now >= self.overloaded_until;
+        is_paced.then(|| SavePace {
+            due_blocks: (blocks * due).div_ceil(FULL),
+            reads_max: self.operations_max(),
+        })
+    }
+
+    fn is_throttled(&self, fullness: u64, is_awaited: bool, now: Time) -> bool {
+        !is_awaited && now.since(self.moved_at) < IDLE_NS && fullness < FULL
+    }
+
+    /// Returns the part of the saves or of the writes that should be done by now. All of them are
+    /// due when the backlog has filled `room_percent` of the room that it had at their start.
+    fn progress_due(&self, fullness: u64, room_percent: u64, now: Time) -> u64 {
+        let room = FULL.saturating_sub(self.initial_fullness) * room_percent / 100;
+        let growth = fullness.saturating_sub(self.initial_fullness) * FULL / room.max(1);
+        let spread = now.since(self.began).min(SPREAD_NS) * FULL / SPREAD_NS;
+        growth.max(spread).min(FULL)
+    }
+
+    /// Returns the most store operations that a throttled apply has in flight.
+    fn operations_max(&self) -> u32 {
+        let operations = (JOURNAL_DELAY_NS_MAX / self.operation_ns).clamp(1, WRITES_MAX.into());
+        u32::try_from(operations).expect("at most WRITES_MAX")
     }
 
     /// Starts a pause. Called when all writes that were due have been issued.

@@ -16,7 +16,7 @@ pub(crate) mod labels;
 
 use arrayvec::ArrayVec;
 
-use crate::checksum::{Seal, SealError};
+use crate::checksum::{SHORT_BYTES, Seal, SealError};
 use crate::layout::{Field, Place as _, write_items};
 use crate::meta::bookmark::UnixMs;
 use crate::meta::config::ClusterConfig;
@@ -358,7 +358,11 @@ impl Draft {
         HEADER_BLOCKS_AT.put(&HEADER_BLOCKS, block);
         write_items(&self.records, &mut block[Header::BYTES..]);
         write_items(&self.crcs, &mut block[header.crcs_at()..]);
-        header.checksum = SEAL.write(block);
+        header.checksum = if header.crcs_at() + size_of_val(&self.crcs[..]) <= SHORT_BYTES {
+            SEAL.write_short(block)
+        } else {
+            SEAL.write(block)
+        };
         header
     }
 }

@@ -281,15 +281,24 @@ impl<B: Clone> Log<B> {
     /// Returns the number of the entry that holds record `seq`.
     #[must_use]
     pub fn number_of(&self, seq: Seq) -> Option<u64> {
-        // Most lookups are for recent records, so try the last few entries before searching a long
-        // log.
-        let mut recent = self.entries.iter().enumerate().rev().take(16);
-        let index = match recent.find(|(_, entry)| entry.first <= seq) {
-            Some((index, entry)) => index + usize::from(entry.last < seq),
-            None => self.entries.partition_point(|e| e.last < seq),
-        };
-        let entry = self.entries.get(index)?;
-        (entry.first <= seq).then_some(self.base + index as u64)
+        let newest = self.entries.back().filter(|newest| seq <= newest.last)?;
+        if newest.first <= seq {
+            return Some(self.base + self.entries.len() as u64 - 1);
+        }
+        // Most lookups are for recent records. Each entry has a record, so the search need not go
+        // back more entries than records.
+        let records = usize::try_from(newest.first.0 - seq.0).unwrap_or(usize::MAX);
+        let mut high = self.entries.len() - 1;
+        let mut low = high.saturating_sub(records);
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.entries[middle].last < seq {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        (self.entries[low].first <= seq).then_some(self.base + low as u64)
     }
 
     /// Returns the boundary before entry `number`.

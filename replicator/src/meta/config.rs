@@ -103,6 +103,7 @@ impl ClusterConfig {
 
     /// The standing of an incarnation, if it has one.
     #[must_use]
+    #[inline]
     pub fn standing(&self, incarnation: Incarnation) -> Option<&Standing> {
         self.nodes.iter().find(|n| n.incarnation == incarnation)
     }

@@ -1,7 +1,7 @@
 //! Client requests, from their arrival to their answer.
 //!
 //! `admission` gives writes their place in the log, and `batch` packs them. Writes wait in `parked`
-//! while the log has no room, or while their volume has used up its part of it (`shares`). `reads`
+//! while the log has no room, or while their stream has used up its part of it (`shares`). `reads`
 //! assembles the newest committed contents of blocks. `early` serves clients before a promotion,
 //! and `hold` pauses writes for a backup. `write_leases` decides which host may reconnect, and
 //! `writers` applies that to the requests. `bookmarks` names points for undo. Answers are released
@@ -136,7 +136,7 @@ impl<B: Buffer> Clients<B> {
         }
         cx.throttle.on_request(req, cx.env.now());
         if matches!(op, ClientOp::Write { .. }) {
-            self.shares.on_arrival(span.volume, cx.env.now());
+            self.shares.on_arrival(span.share(), cx.env.now());
         }
         if matches!(op, ClientOp::Write { .. } | ClientOp::Zero { .. }) {
             self.check_origin(cx, origin, span.volume);

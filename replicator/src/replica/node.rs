@@ -210,6 +210,7 @@ impl<M: Memory> Replica<M> {
             Event::ShutDown(id) => self.shut_down(id),
             Event::TimeOfDay(time) => self.disk.set_time_of_day(time),
             Event::Undo(change) => self.disk.change_undo(&mut self.env, change),
+            Event::BadBlock { id, volume, block } => self.repair_block(id, volume, block),
             Event::Bookmark { id, name, deadline } => self.request_bookmark(id, name, deadline),
         }
     }

@@ -72,7 +72,7 @@ impl Extent {
     }
 
     fn key(&self) -> Key {
-        (self.volume, self.start)
+        key(self.volume, self.start)
     }
 }
 
@@ -96,7 +96,12 @@ pub(crate) fn extent_of(record: &Descriptor, number: u64, seq: Seq) -> Option<Ex
     })
 }
 
-type Key = (VolumeId, u64);
+/// A volume and a block as one number, which compares faster than the pair.
+type Key = u128;
+
+fn key(volume: VolumeId, block: u64) -> Key {
+    Key::from(volume.0) << u64::BITS | Key::from(block)
+}
 
 const NIL: u32 = u32::MAX;
 
@@ -181,6 +186,39 @@ impl ExtentMap {
         self.carve(extent, |seq| seq <= extent.seq);
     }
 
+    /// Removes all data that is not newer than record `seq`, in one pass over the map.
+    pub(crate) fn remove_through(&mut self, seq: Seq) {
+        self.root = self.prune(self.root, seq);
+    }
+
+    /// Returns the tree `at` without the extents that are not newer than `seq`.
+    fn prune(&mut self, at: u32, seq: Seq) -> u32 {
+        let Some(&Node { left, right, .. }) = self.node(at) else {
+            return NIL;
+        };
+        let (left, right) = (self.prune(left, seq), self.prune(right, seq));
+        let node = &mut self.nodes[at as usize];
+        if node.extent.seq > seq {
+            (node.left, node.right) = (left, right);
+            return at;
+        }
+        self.release(at);
+        self.merge(left, right)
+    }
+
+    /// Calls `visit` for each extent, in order.
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&Extent)) {
+        self.walk(self.root, &mut visit);
+    }
+
+    fn walk(&self, mut at: u32, visit: &mut impl FnMut(&Extent)) {
+        while let Some(node) = self.node(at) {
+            self.walk(node.left, visit);
+            visit(&node.extent);
+            at = node.right;
+        }
+    }
+
     fn carve(&mut self, hole: &Extent, should_remove: impl Fn(Seq) -> bool) {
         let (start, end) = (hole.start, hole.end());
         let mut from = start;
@@ -209,7 +247,7 @@ impl ExtentMap {
         // after it.
         let (mut at, mut before, mut after) = (self.root, NIL, NIL);
         while let Some(node) = self.node(at) {
-            if node.extent.key() <= (volume, start) {
+            if node.extent.key() <= key(volume, start) {
                 before = at;
                 at = node.right;
             } else {
@@ -217,11 +255,9 @@ impl ExtentMap {
                 at = node.left;
             }
         }
-        [before, after]
-            .into_iter()
-            .filter(|&i| i != NIL)
-            .map(|i| self.nodes[i as usize].extent)
-            .find(|extent| extent.volume == volume && extent.start < end && extent.end() > start)
+        let overlaps = |e: &&Extent| e.volume == volume && e.start < end && e.end() > start;
+        let candidate = |at| self.node(at).map(|node| &node.extent).filter(overlaps);
+        candidate(before).or_else(|| candidate(after)).copied()
     }
 
     /// Returns the first extent that starts at or after (`volume`, `block`).
@@ -229,7 +265,7 @@ impl ExtentMap {
     pub fn next_from(&self, volume: VolumeId, block: u64) -> Option<Extent> {
         let (mut at, mut found) = (self.root, NIL);
         while let Some(node) = self.node(at) {
-            if node.extent.key() >= (volume, block) {
+            if node.extent.key() >= key(volume, block) {
                 (found, at) = (at, node.left);
             } else {
                 at = node.right;
@@ -295,6 +331,11 @@ impl ExtentMap {
         let Node { left, right, .. } = *self.node(index).expect("the extent is in the map");
         let joined = self.merge(left, right);
         self.set(link, joined);
+        self.release(index);
+    }
+
+    /// Frees a node that is no longer in the tree.
+    fn release(&mut self, index: u32) {
         self.nodes[index as usize].left = self.free;
         self.free = index;
         self.used -= 1;

@@ -74,6 +74,12 @@ impl BlockSum {
         Self::of_crc(crate::journal::batch::block_crc(volume, block, bytes))
     }
 
+    /// Whether a block with this checksum belongs to no image, as in a replaced store. `changed` is
+    /// its group's last-changed record. Adopted data also lacks checksums, but has a record.
+    pub(crate) fn is_disowned(self, changed: Seq) -> bool {
+        self == Self::UNKNOWN && changed == Seq(0)
+    }
+
     /// Returns whether `bytes` match this checksum. [`Self::UNKNOWN`] matches any data.
     #[must_use]
     pub fn admits(self, volume: VolumeId, block: u64, bytes: &[u8]) -> bool {
@@ -488,6 +494,11 @@ impl SumTable {
         }
         self.dirty_from = self.dirty_from.min(page);
         self.note_page(page);
+    }
+
+    /// Makes a block's page dirty without a change, because its copy on disk may be damaged.
+    pub(crate) fn touch(&mut self, volume: VolumeId, block: u64) {
+        self.mark_dirty(self.locate(volume, block).0);
     }
 
     /// Sets one block's checksum, without changing its group's last-changed record.

@@ -3,48 +3,16 @@
 use std::cmp::Reverse;
 
 use super::contents::Contents;
+use super::files::{NodeFile, NodeFiles, One};
 use super::point::Point;
-use crate::io::disk::{BlockRead, DiskError};
+use crate::io::disk::DiskError;
 use crate::meta::bookmark::UnixMs;
 use crate::meta::superblock::{MetaError, Superblock};
 use crate::meta::volumes::Volumes;
 use crate::recover::read_superblock;
-use crate::types::*;
 
 /// How often a read is tried whose result a concurrent write of the node may have spoiled.
 pub(super) const ATTEMPTS: usize = 4;
-
-/// One of a node's files.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum NodeFile {
-    /// The metadata file.
-    Meta,
-    /// The undo file.
-    Undo,
-    /// The checksum file.
-    Sums,
-    /// The store of a volume.
-    Store(VolumeId),
-}
-
-/// Blocking reads from the files of a node, which may be running.
-pub trait NodeFiles {
-    /// Like [`BlockRead::read`]. The read must see every write that the node has completed, so it
-    /// must bypass the page cache.
-    ///
-    /// # Errors
-    /// The operating system's error number, or [`DiskError::Short`] past the end.
-    fn read(&mut self, file: NodeFile, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
-}
-
-/// One file of a node.
-pub(super) struct One<'a, F>(pub(super) &'a mut F, pub(super) NodeFile);
-
-impl<F: NodeFiles> BlockRead for One<'_, F> {
-    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
-        self.0.read(self.1, offset, buffer)
-    }
-}
 
 /// Why a point cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -70,7 +38,7 @@ pub enum PointError {
 }
 
 /// Reads the superblock. A running node may replace one copy after the other during an attempt.
-pub(super) fn superblock(files: &mut impl NodeFiles) -> Result<Superblock, MetaError> {
+pub(super) fn superblock(files: &mut dyn NodeFiles) -> Result<Superblock, MetaError> {
     let mut read = || read_superblock(&mut One(files, NodeFile::Meta));
     let chosen = (1..ATTEMPTS).fold(read(), |result, _| result.or_else(|_| read()));
     Ok(chosen?.superblock)
@@ -90,7 +58,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// If one of these is unreadable, or the node has withdrawn its points.
-    pub fn load(files: &mut impl NodeFiles) -> Result<Self, PointError> {
+    pub fn load(files: &mut dyn NodeFiles) -> Result<Self, PointError> {
         // The header runs ahead of the superblock, so it is read second.
         let superblock = superblock(files)?;
         let contents = Contents::load(&mut One(files, NodeFile::Undo))?;
@@ -109,6 +77,7 @@ impl Catalogue {
         points.dedup_by(|other, kept| {
             let is_same = other.record == kept.record;
             kept.follows_gap |= is_same && other.follows_gap;
+            kept.follows_backlog |= is_same && other.follows_backlog;
             is_same
         });
         let volumes = superblock.volumes;

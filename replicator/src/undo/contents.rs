@@ -26,18 +26,21 @@ impl Contents {
         let Some(header) = Header::load(file)? else {
             return Ok(None);
         };
-        let [recent, hourly] = RingId::ALL.map(|ring| read_table(file, &header, ring));
+        let [recent, hourly] = RingId::ALL.map(|ring| read_table(file, &header, ring, 0));
         let points = [recent?, hourly?];
         Ok(Some(Self { header, points }))
     }
 }
 
-fn read_table(
+/// Reads the points of a ring, from the one with the number `from` on.
+pub(super) fn read_table(
     file: &mut impl BlockRead,
     header: &Header,
     ring: RingId,
+    from: u64,
 ) -> Result<Vec<Point>, DiskError> {
-    let (bounds, area) = (header.rings[ring as usize], header.area(ring));
+    let (mut bounds, area) = (header.rings[ring as usize], header.area(ring));
+    bounds.first = bounds.first.max(from);
     let end = bounds.next.div_ceil(POINTS_PER_BLOCK);
     let (mut points, mut position) = (Vec::new(), bounds.tail);
     for first in (bounds.first / POINTS_PER_BLOCK..end).step_by(READ_BLOCKS_MAX as usize) {
@@ -59,7 +62,7 @@ fn read_table(
 }
 
 /// Reads a range that may wrap around the end of its area.
-pub(super) fn read_parts(
+fn read_parts(
     file: &mut impl BlockRead,
     mut parts: impl Iterator<Item = Part>,
     bytes: &mut [u8],

@@ -102,6 +102,11 @@ impl Area {
         split(self.table_start, self.table_blocks, first, blocks)
     }
 
+    /// Returns the byte offset of a block of the ring. `position` counts across laps.
+    pub(crate) fn offset(&self, position: u64) -> u64 {
+        (self.start + position % self.blocks) * BLOCK_BYTES_U64
+    }
+
     /// Splits `blocks` blocks of the ring at its end. `position` counts across laps.
     pub(crate) fn parts(&self, position: u64, blocks: u32) -> impl Iterator<Item = Part> + use<> {
         split(self.start, self.blocks, position, blocks)

@@ -5,59 +5,51 @@
 //! lists the copy. So the store is read first and the header second: if that header has no copy
 //! either, the store still had the old contents.
 
-use std::collections::BTreeMap;
+mod copies;
+mod indexes;
+mod pages;
+#[cfg(test)]
+mod tests;
+mod zeroes;
+
+pub use self::zeroes::Stretch;
+
 use std::ops::Range;
 
-use super::catalogue::{ATTEMPTS, NodeFile, NodeFiles, One, PointError, superblock};
-use super::chunk::{Entry, Index};
-use super::contents::read_parts;
+use self::copies::{Copies, Saved};
+use self::indexes::Indexes;
+use self::pages::Pages;
+use super::catalogue::{ATTEMPTS, PointError, superblock};
+use super::contents::read_table;
+use super::files::{FileRead, NodeFile, NodeFiles, One};
+use super::geometry::HEADER_BLOCKS;
 use super::header::Header;
 use super::point::Point;
-use crate::store::sums::{BlockSum, PAGE_BLOCKS, StoredPage};
+use crate::io::disk::DiskError;
+use crate::meta::superblock::copy_offset;
 use crate::types::*;
-
-/// Consecutive blocks whose first copies are of one kind.
-#[derive(Clone, Copy, Debug)]
-struct Run {
-    blocks: u64,
-    saved: Saved,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Saved {
-    Zeroes,
-    Lost,
-    /// The blocks are consecutive in the ring from `position`, and in [`Image::sums`] from `sum`.
-    Data {
-        position: u64,
-        sum: usize,
-    },
-}
-
-impl Saved {
-    /// Returns the copy of the block that is `blocks` further on in the same run.
-    fn after(self, blocks: u64) -> Self {
-        match self {
-            Self::Data { position, sum } => Self::Data {
-                position: position + blocks,
-                sum: sum + blocks as usize,
-            },
-            other => other,
-        }
-    }
-}
 
 /// One volume at one point.
 #[derive(Debug)]
 pub struct Image {
     point: Point,
     volume: VolumeId,
-    /// The position of the first chunk that is not in `runs` yet, and its predecessor.
+    /// The last header that offered the point, and a [`sample`] from before it was read.
+    header: Header,
+    sample: Option<Vec<u8>>,
+    /// The position of the first chunk that is not in `copies` yet, and its predecessor.
     position: u64,
     chain: u32,
-    /// The first copies, by their first block.
-    runs: BTreeMap<u64, Run>,
-    sums: Vec<BlockSum>,
+    copies: Copies,
+    pages: Pages,
+}
+
+/// One block of a read.
+struct Wanted {
+    block: u64,
+    /// `None` if the block is in the store.
+    saved: Option<Saved>,
+    result: Result<(), DiskError>,
 }
 
 impl Image {
@@ -66,19 +58,28 @@ impl Image {
     /// # Errors
     /// If the point is no longer offered, or one of these chunks is damaged.
     pub fn open(
-        files: &mut impl NodeFiles,
+        files: &mut dyn NodeFiles,
         point: &Point,
         volume: VolumeId,
     ) -> Result<Self, PointError> {
         let mut image = Self {
             point: *point,
             volume,
+            sample: sample(files),
+            header: header(files, point)?,
             position: point.position,
             chain: point.chain,
-            runs: BTreeMap::new(),
-            sums: Vec::new(),
+            copies: Copies::default(),
+            pages: Pages::default(),
         };
-        image.catch_up(files)?;
+        // The later points only make the reads concurrent, so the table may be unreadable.
+        let later = read_table(
+            &mut One(files, NodeFile::Undo),
+            &image.header,
+            point.ring,
+            point.number + 1,
+        );
+        image.add_chunks(files, &later.unwrap_or_default())?;
         Ok(image)
     }
 
@@ -92,8 +93,24 @@ impl Image {
     /// use of this image. Their contents may have stayed the same. If the volume has grown, they
     /// include blocks past [`Self::bytes`].
     pub fn overwritten(&self) -> impl Iterator<Item = Range<u64>> {
-        let runs = self.runs.iter();
-        runs.map(|(start, run)| *start..start + run.blocks)
+        let mut blocks = self
+            .copies
+            .within(0..u64::MAX)
+            .map(|(block, _)| block)
+            .peekable();
+        std::iter::from_fn(move || {
+            let mut range = blocks.next().map(|first| first..first + 1)?;
+            while blocks.next_if_eq(&range.end).is_some() {
+                range.end += 1;
+            }
+            Some(range)
+        })
+    }
+
+    /// Whether the point shares a block with the live volume, so that a peer's copy can repair it.
+    #[must_use]
+    pub fn is_in_store(&self, block: u64) -> bool {
+        self.copies.get(block).is_none()
     }
 
     /// Fills `buffer` with whole blocks, from block `first` on.
@@ -105,198 +122,220 @@ impl Image {
     /// If the range is not made of whole blocks of the volume.
     pub fn read(
         &mut self,
-        files: &mut impl NodeFiles,
+        files: &mut dyn NodeFiles,
         first: u64,
         buffer: &mut [u8],
     ) -> Result<(), PointError> {
         assert!(buffer.len().is_multiple_of(BLOCK_BYTES));
         let blocks = first..first + (buffer.len() / BLOCK_BYTES) as u64;
-        assert!(blocks.end <= self.bytes() / BLOCK_BYTES_U64);
-        // The node may have been rewriting a checksum page, or may just have dropped the point.
-        for _ in 1..ATTEMPTS {
-            match self.read_once(files, blocks.clone(), buffer) {
-                Err(PointError::BadBlock(_)) => {}
-                result => return result,
-            }
-        }
-        self.read_once(files, blocks, buffer)
+        self.read_ranges(files, &[blocks], buffer)
     }
 
-    fn read_once(
+    /// Fills `buffer` with one range of blocks after the other. Their reads are concurrent, and
+    /// share one look at the header.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    ///
+    /// # Panics
+    /// If a range is outside the volume, or `buffer` does not have the size of all ranges.
+    pub fn read_ranges(
         &mut self,
-        files: &mut impl NodeFiles,
-        blocks: Range<u64>,
+        files: &mut dyn NodeFiles,
+        ranges: &[Range<u64>],
         buffer: &mut [u8],
     ) -> Result<(), PointError> {
-        let index = |block: u64| (block - blocks.start) as usize;
-        let bytes =
-            |part: &Range<u64>| index(part.start) * BLOCK_BYTES..index(part.end) * BLOCK_BYTES;
-        let early = planted!(HeaderBeforeStore).then(|| self.catch_up(files));
-        // For each block that matches its checksum, the last record that may have changed it.
-        let mut changed = vec![None; index(blocks.end)];
-        let mut page = None;
-        for (part, _) in self.parts(blocks.clone()).filter(|(_, s)| s.is_none()) {
-            let (store, data) = (NodeFile::Store(self.volume), &mut buffer[bytes(&part)]);
-            let is_read = files
-                .read(store, part.start * BLOCK_BYTES_U64, data)
-                .is_ok();
-            for (block, data) in part.zip(data.chunks_exact_mut(BLOCK_BYTES)) {
-                // One unreadable block fails the whole read, and the error must name that block.
-                if is_read || files.read(store, block * BLOCK_BYTES_U64, data).is_ok() {
-                    changed[index(block)] = self.check_stored(files, &mut page, block, data);
-                }
+        assert!(
+            ranges
+                .iter()
+                .all(|range| range.end <= self.bytes() / BLOCK_BYTES_U64)
+        );
+        let mut failures = 0;
+        loop {
+            if planted!(HeaderBeforeStore) {
+                self.catch_up(files)?;
+                self.pages.clear();
             }
-        }
-        let header = early.unwrap_or_else(|| self.catch_up(files))?;
-        for (mut part, saved) in self.parts(blocks.clone()) {
-            let data = &mut buffer[bytes(&part)];
-            let bad = match saved {
-                None if planted!(HeaderBeforeStore) => part.find(|b| changed[index(*b)].is_none()),
-                // A change after `saved_until` means that the stores went on without this file.
-                None => part.find(|b| changed[index(*b)].is_none_or(|c| c > header.saved_until)),
-                Some(Saved::Zeroes) => {
-                    data.fill(0);
-                    None
-                }
-                Some(Saved::Lost) => Some(part.start),
-                Some(Saved::Data { position, sum }) => {
-                    let count = u32::try_from(part.end - part.start).expect("within one chunk");
-                    let parts = header.area(self.point.ring).parts(position, count);
-                    read_parts(&mut One(files, NodeFile::Undo), parts, data)?;
-                    let mut all = part
-                        .zip(data.chunks_exact(BLOCK_BYTES))
-                        .zip(&self.sums[sum..]);
-                    all.find(|((block, data), sum)| !sum.admits(self.volume, *block, data))
-                        .filter(|_| !planted!(SavedBlockUnchecked))
-                        .map(|((block, _), _)| block)
-                }
+            let (wanted, position) = (self.fetch(files, ranges, buffer), self.position);
+            if !planted!(HeaderBeforeStore) {
+                self.catch_up(files)?;
+            }
+            // A block gets its first copy only once, so this cannot repeat for ever.
+            if self.position != position
+                && wanted.iter().any(|w| self.copies.get(w.block) != w.saved)
+            {
+                continue;
+            }
+            let mut blocks = wanted.iter().zip(buffer.chunks_exact(BLOCK_BYTES));
+            let result = blocks.try_for_each(|(wanted, data)| self.check(wanted, data));
+            let Err(PointError::BadBlock(_)) = result else {
+                return result;
             };
-            if let Some(block) = bad {
-                return Err(PointError::BadBlock(block));
+            // The node may have been rewriting a checksum page, or may have repaired the block.
+            self.pages.clear();
+            failures += 1;
+            if failures == ATTEMPTS {
+                return result;
             }
         }
+    }
+
+    /// Reads blocks from their last known places, and loads their checksums.
+    fn fetch(
+        &mut self,
+        files: &mut dyn NodeFiles,
+        ranges: &[Range<u64>],
+        mut buffer: &mut [u8],
+    ) -> Vec<Wanted> {
+        let blocks = ranges.iter().cloned().flatten();
+        let mut wanted = Vec::from_iter(blocks.map(|block| Wanted {
+            block,
+            saved: self.copies.get(block),
+            result: Ok(()),
+        }));
+        assert_eq!(buffer.len(), wanted.len() * BLOCK_BYTES);
+        let (area, store) = (
+            self.header.area(self.point.ring),
+            NodeFile::Store(self.volume),
+        );
+        let place = |wanted: &Wanted| match wanted.saved {
+            None => Some((store, wanted.block * BLOCK_BYTES_U64)),
+            Some(Saved::Data { position, .. }) => Some((NodeFile::Undo, area.offset(position))),
+            Some(Saved::Zeroes | Saved::Lost) => None,
+        };
+        let is_adjacent = |a: &Wanted, b: &Wanted| {
+            place(a).map(|(file, at)| (file, at + BLOCK_BYTES_U64)) == place(b)
+        };
+        let (mut reads, mut runs) = (Vec::new(), Vec::new());
+        for run in wanted.chunk_by_mut(is_adjacent) {
+            let (data, rest) = buffer.split_at_mut(run.len() * BLOCK_BYTES);
+            buffer = rest;
+            if let Some((file, offset)) = place(&run[0]) {
+                reads.push(FileRead::new(file, offset, data));
+                runs.push(run);
+            } else {
+                data.fill(0);
+            }
+        }
+        files.read_all(&mut reads);
+        // One unreadable block fails a whole read, and the error must name that block.
+        for (read, run) in reads
+            .iter_mut()
+            .zip(runs)
+            .filter(|(read, _)| read.result.is_err())
+        {
+            let blocks = (read.offset..)
+                .step_by(BLOCK_BYTES)
+                .zip(read.buffer.chunks_exact_mut(BLOCK_BYTES));
+            for (wanted, (offset, data)) in run.iter_mut().zip(blocks) {
+                wanted.result = files.read(read.file, offset, data);
+            }
+        }
+        let stored = wanted.iter().filter(|wanted| wanted.saved.is_none());
+        self.pages
+            .load(files, self.volume, stored.map(|wanted| wanted.block));
+        wanted
+    }
+
+    fn check(&self, wanted: &Wanted, data: &[u8]) -> Result<(), PointError> {
+        let (volume, block) = (self.volume, wanted.block);
+        let is_exact = match wanted.saved {
+            None => self
+                .pages
+                .of(block)
+                .entry(block)
+                .is_some_and(|(sum, changed)| {
+                    // A change after `saved_until` means that the stores went on without this file.
+                    wanted.result.is_ok()
+                        && (changed <= self.header.saved_until || planted!(HeaderBeforeStore))
+                        && (sum.admits(volume, block, data) || planted!(StoredBlockUnchecked))
+                }),
+            Some(Saved::Zeroes) => true,
+            Some(Saved::Lost) => false,
+            Some(Saved::Data { sum, .. }) => {
+                wanted.result?;
+                sum.admits(volume, block, data) || planted!(SavedBlockUnchecked)
+            }
+        };
+        is_exact.then_some(()).ok_or(PointError::BadBlock(block))
+    }
+
+    /// Checks that the point is still offered, and adds the chunks that were saved meanwhile.
+    fn catch_up(&mut self, files: &mut dyn NodeFiles) -> Result<(), PointError> {
+        let sample = sample(files);
+        if self.sample.take() != sample || sample.is_none() {
+            self.header = header(files, &self.point)?;
+            self.add_chunks(files, &[])?;
+        }
+        self.sample = sample;
         Ok(())
     }
 
-    /// Returns the last record that may have changed a block of the store, if `data` has the
-    /// recorded checksum. `cache` keeps the last checksum page.
-    fn check_stored(
-        &self,
-        files: &mut impl NodeFiles,
-        cache: &mut Option<(u64, StoredPage)>,
-        block: u64,
-        data: &[u8],
-    ) -> Option<Seq> {
-        let number = block / PAGE_BLOCKS;
-        cache.take_if(|(cached, _)| *cached != number);
-        let (_, page) = cache.get_or_insert_with(|| {
-            let sums = &mut One(files, NodeFile::Sums);
-            (number, StoredPage::read(sums, self.volume, number))
-        });
-        let (sum, changed) = page.entry(block)?;
-        (sum.admits(self.volume, block, data) || planted!(StoredBlockUnchecked)).then_some(changed)
-    }
-
-    /// Splits `blocks` into the parts that have a first copy, and those between them.
-    fn parts(&self, mut blocks: Range<u64>) -> impl Iterator<Item = (Range<u64>, Option<Saved>)> {
-        std::iter::from_fn(move || {
-            let from = Some(blocks.start).filter(|from| *from < blocks.end)?;
-            let (end, saved) = match self.runs.range(..=from).next_back() {
-                Some((start, run)) if from < start + run.blocks => {
-                    (start + run.blocks, Some(run.saved.after(from - start)))
-                }
-                _ => {
-                    let next = self.runs.range(from..).next();
-                    (next.map_or(u64::MAX, |(start, _)| *start), None)
-                }
-            };
-            blocks.start = end.min(blocks.end);
-            Some((from..blocks.start, saved))
-        })
-    }
-
-    /// Returns the current header, if it still offers the point.
-    fn header(&self, files: &mut impl NodeFiles) -> Result<Header, PointError> {
-        let superblock = superblock(files)?;
-        let header = Header::load(&mut One(files, NodeFile::Undo))?
-            .filter(|h| h.matches(&superblock) && h.generation == self.point.generation)
-            .ok_or(PointError::Withdrawn)?;
-        if self.point.number < header.rings[self.point.ring as usize].first {
-            return Err(PointError::Dropped);
-        }
-        Ok(header)
-    }
-
-    /// Adds the chunks that the node has saved since the last call. Returns the current header.
-    fn catch_up(&mut self, files: &mut impl NodeFiles) -> Result<Header, PointError> {
-        let header = self.header(files)?;
-        let (bounds, area) = (
-            header.rings[self.point.ring as usize],
-            header.area(self.point.ring),
+    /// Adds the chunks that the header lists. `later` has any points among them.
+    fn add_chunks(&mut self, files: &mut dyn NodeFiles, later: &[Point]) -> Result<(), PointError> {
+        let Point {
+            ring,
+            generation,
+            record,
+            ..
+        } = self.point;
+        let bounds = self.header.rings[ring as usize];
+        let mut positions = vec![self.position];
+        positions.extend(
+            later
+                .iter()
+                .map(|point| point.position)
+                .chain([bounds.head]),
         );
-        let mut block = [0; BLOCK_BYTES];
-        while self.position < bounds.head {
-            let parts = area.parts(self.position, 1);
-            read_parts(&mut One(files, NodeFile::Undo), parts, &mut block)?;
-            match Index::decode(&block).filter(|(index, _)| self.is_next(index)) {
-                Some((index, checksum)) => self.add_chunk(&index, checksum),
-                None => break,
+        let mut indexes = Indexes::new(self.header.area(ring), generation, &positions);
+        while let Some(chunk) = indexes.next(files)?
+            && (chunk.position, chunk.previous) == (self.position, self.chain)
+            && chunk.applied >= record.seq
+        {
+            (self.position, self.chain) = (self.position + 1, chunk.checksum);
+            for entry in &chunk.entries {
+                if entry.volume == self.volume {
+                    self.copies.add(entry, self.position);
+                }
+                self.position += u64::from(entry.has_data());
             }
         }
         if (self.position, self.chain) != (bounds.head, bounds.chain) && !planted!(BrokenRingRead) {
             // The node may have dropped the point meanwhile, and reused its room.
-            self.header(files)?;
+            header(files, &self.point)?;
             return Err(PointError::Damaged);
         }
-        Ok(header)
+        Ok(())
     }
+}
 
-    fn is_next(&self, index: &Index) -> bool {
-        index.generation == self.point.generation
-            && (index.position, index.previous) == (self.position, self.chain)
-            && index.applied >= self.point.record.seq
+/// Returns the current header, if it still offers the point.
+fn header(files: &mut dyn NodeFiles, point: &Point) -> Result<Header, PointError> {
+    let superblock = superblock(files)?;
+    let header = Header::load(&mut One(files, NodeFile::Undo))?
+        .filter(|h| h.matches(&superblock) && h.generation == point.generation)
+        .ok_or(PointError::Withdrawn)?;
+    if point.number < header.rings[point.ring as usize].first {
+        return Err(PointError::Dropped);
     }
+    Ok(header)
+}
 
-    fn add_chunk(&mut self, index: &Index, checksum: u32) {
-        (self.position, self.chain) = (self.position + 1, checksum);
-        for entry in &index.entries {
-            if entry.volume == self.volume {
-                self.add_entry(entry);
-            }
-            self.position += u64::from(entry.has_data());
-        }
-    }
-
-    /// Adds those blocks of an entry that have no earlier copy (U3).
-    fn add_entry(&mut self, entry: &Entry) {
-        if planted!(LastCopyWins) && self.runs.get(&entry.block).is_some_and(|r| r.blocks == 1) {
-            self.runs.remove(&entry.block);
-        }
-        let mut from = entry.block;
-        loop {
-            let gap = self.parts(from..entry.end()).find(|(_, s)| s.is_none());
-            let Some((Range { start, end }, _)) = gap else {
-                return;
-            };
-            let saved = match entry.sum {
-                BlockSum::ZERO => Saved::Zeroes,
-                BlockSum::UNKNOWN => Saved::Lost,
-                sum => {
-                    self.sums.push(sum);
-                    let (position, sum) = (self.position, self.sums.len() - 1);
-                    Saved::Data { position, sum }
-                }
-            };
-            let blocks = end - start;
-            match self.runs.range_mut(..start).next_back() {
-                Some((at, run))
-                    if at + run.blocks == start && run.saved.after(run.blocks) == saved =>
-                {
-                    run.blocks += blocks;
-                }
-                _ => drop(self.runs.insert(start, Run { blocks, saved })),
-            }
-            from = end;
-        }
-    }
+/// Returns the bytes of the headers and of two copies of the superblock. The node writes all copies
+/// of one of these before it overwrites a block. So while the bytes stay the same, [`header`] needs
+/// no repetition, even if the disk has lost one write.
+fn sample(files: &mut dyn NodeFiles) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; (2 + HEADER_BLOCKS as usize) * BLOCK_BYTES];
+    let (first, rest) = bytes.split_at_mut(BLOCK_BYTES);
+    let (second, headers) = rest.split_at_mut(BLOCK_BYTES);
+    let mut reads = [
+        FileRead::new(NodeFile::Meta, copy_offset(0), first),
+        FileRead::new(NodeFile::Meta, copy_offset(1), second),
+        FileRead::new(NodeFile::Undo, 0, headers),
+    ];
+    files.read_all(&mut reads);
+    reads
+        .iter()
+        .all(|read| read.result.is_ok())
+        .then_some(bytes)
 }

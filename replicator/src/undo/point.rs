@@ -14,6 +14,10 @@ const SEAL: Seal = Seal {
     checksum_at: 12,
 };
 
+/// A point is close to a time if it lacks the writes of at most this long. That is twice the
+/// longest wait of a record for its write-back.
+pub const CLOSE_MS: u64 = 10_000;
+
 /// The image of all volumes at one committed record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
@@ -28,6 +32,9 @@ pub struct Point {
     pub bookmark: Option<Bookmark>,
     /// Whether a resync has skipped the records between the previous point and this one.
     pub follows_gap: bool,
+    /// Whether the point's write-back had the writes of more than [`CLOSE_MS`], as after an outage.
+    /// Unlike a resync, it has skipped no bookmark.
+    pub follows_backlog: bool,
     /// The ring that holds the point.
     pub ring: RingId,
     /// The size of each volume in bytes, by slot. It is 0 for a volume that did not exist yet.
@@ -43,6 +50,7 @@ pub struct Point {
 layout!(Point: 512 {
     ring: As(10, |ring: &RingId| *ring as u8, |n: u8| RingId::ALL.get(usize::from(n)).copied()),
     follows_gap: Flag(11, 1),
+    follows_backlog: Flag(11, 2),
     generation: 16,
     number: 24,
     position: 32,
@@ -66,6 +74,7 @@ impl Point {
             made_at: time,
             bookmark: None,
             follows_gap: false,
+            follows_backlog: false,
             ring: RingId::Recent,
             sizes: [0; VOLUMES_MAX],
             generation: Generation(0),
@@ -73,6 +82,12 @@ impl Point {
             position: 0,
             chain: 0,
         }
+    }
+
+    /// Whether the node has missed points between the previous one and this one, for either reason.
+    #[must_use]
+    pub fn ends_gap(&self) -> bool {
+        self.follows_gap || self.follows_backlog
     }
 
     /// Writes the entry into its block of the table, which must be zeroed there.

@@ -57,6 +57,7 @@ fn point(time: u64) -> Point {
         made_at: UnixMs(9),
         bookmark: "a".parse().ok(),
         follows_gap: true,
+        follows_backlog: false,
         ring: RingId::Hourly,
         sizes: std::array::from_fn(|slot| if slot == 1 { 4096 } else { 0 }),
         generation: Generation(2),
@@ -76,6 +77,9 @@ fn the_encoding_matches_the_golden_bytes() {
         (137, 16), (256, 1), (257, b'a'),
     ]));
     assert!(Point::decode_all(&block).flatten().eq([point(8)]));
+    block.fill(0);
+    Point { follows_gap: false, follows_backlog: true, ..point(8) }.encode(&mut block);
+    assert_eq!(block[512 + 11], 2);
 
     assert_eq!(header(1).encode(&mut block), 8192);
     assert_eq!(block[..], golden(b"RPLUNDOH", BLOCK_BYTES, &[

@@ -8,7 +8,7 @@ use nbd_server::config::{Config, Node};
 
 use super::verb::Verb;
 use crate::Failure;
-use crate::host::denial;
+use crate::system::host::denial;
 
 /// Fails if the user lacks the permissions that `verb` needs on this host.
 pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), Failure> {
@@ -22,7 +22,7 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
         Verb::Status { all: true, .. } | Verb::Top(_) | Verb::CanStop { .. } => {
             (vec![key], ExitCode::Unreachable)
         }
-        Verb::Create { .. } | Verb::Drbd(_) | Verb::Protect(_) => {
+        Verb::Create { .. } | Verb::Drbd(_) | Verb::Protect(_) | Verb::Restore(_) => {
             (vec![socket, meta, key], ExitCode::Failed)
         }
         Verb::Undo(_) => (vec![socket, meta, key], ExitCode::Unreachable),

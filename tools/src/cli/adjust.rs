@@ -13,8 +13,8 @@ use nbd_server::shell::quoted;
 
 use super::{lost_points, requests, storage};
 use crate::Failure;
-use crate::in_use::{self, Renamed};
-use crate::output::{print, readable};
+use crate::nodes::in_use::{self, Renamed};
+use crate::ui::output::{print, readable};
 
 /// Applies or previews `file` on node `name`.
 pub(super) fn adjust(

@@ -1,25 +1,28 @@
 //! `replctl status --all`: queries all nodes in parallel at their replication addresses, and
 //! combines the answers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Judgement, Request, Silence, SilenceKind};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
+use nbd_server::internal::protection::{Inventory, Query};
 use serde::Serialize;
 
 use super::requests::{Screen, StatusWithCodes, without_clock_values};
-use crate::output::{Reader, print};
-use crate::status::Asked;
-use crate::survey::{Reply, ask_all, connect, judge, status_of};
-use crate::{Failure, explain, status};
+use crate::Failure;
+use crate::nodes::survey::{Reply, ask_all, ask_each, connect, judge, status_of};
+use crate::ui::output::{Reader, print};
+use crate::ui::status::Asked;
+use crate::ui::{explain, status};
 
 /// How long a watched node may be silent. It normally sends a status every second.
 const SILENCE: Duration = Duration::from_secs(3);
-/// The delay before an unreachable node is queried again.
+/// The delay before an unreachable node is queried again, and the wait for an inventory.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The JSON output.
@@ -49,7 +52,10 @@ pub(super) fn show_all(
     if !watch {
         let replies = ask_all(config, node);
         let answered = require_an_answer(config, &replies);
-        let text = text(config, &replies, &screen, false)?;
+        let mut text = text(config, &replies, &screen, false)?;
+        if !json {
+            text += &differences(&inventories(config, node, &replies));
+        }
         // If no node answers, the advice is part of the error.
         if answered.is_ok() || json {
             print(&text)?;
@@ -91,6 +97,43 @@ pub(super) fn show_all(
         }
     }
     Ok(())
+}
+
+/// Returns the inventories of the data hosts that have answered, and answer again without delay.
+fn inventories<'a>(config: &'a Config, me: &Node, replies: &[Reply]) -> Vec<(&'a str, Inventory)> {
+    let hosts = config.nodes.iter().zip(replies);
+    let hosts = hosts.filter(|(host, reply)| host.role == NodeRole::Data && reply.is_ok());
+    let answers = ask_each(hosts, |(host, _)| {
+        let (mut client, query) = (connect(config, me, host).ok()?, Query::default());
+        client.submit(&Request::Inventory { query }).ok()?;
+        match client.receive(Some(PAUSE)) {
+            Ok(Response::Inventory(Ok(inventory))) => Some((host.name.as_str(), inventory)),
+            _ => None,
+        }
+    });
+    answers.into_iter().flatten().collect()
+}
+
+/// Returns a line for each host whose config file differs from that of the first host.
+fn differences(hosts: &[(&str, Inventory)]) -> String {
+    let mut hosts = hosts.iter().filter(|(_, host)| !host.settings.is_empty());
+    let Some((first, model)) = hosts.next() else {
+        return String::new();
+    };
+    let line = |(name, host): &(&str, Inventory)| {
+        let mut keys = BTreeSet::from_iter(model.settings.keys().chain(host.settings.keys()));
+        // `protect` sizes the undo file for each host's disk.
+        keys.retain(|key| *key != "undo" && model.settings.get(*key) != host.settings.get(*key));
+        let keys = Vec::from_iter(keys.into_iter().map(String::as_str)).join(", ");
+        // The verdict names a host on which `protect` has yet to run.
+        (!keys.is_empty() && model.section.is_empty() == host.section.is_empty()).then(|| {
+            format!(
+                "The config files of {first} and {name} differ in: {keys}. Make them equal, and \
+                 run replctl adjust.\n"
+            )
+        })
+    };
+    hosts.filter_map(line).collect()
 }
 
 /// Forwards each status of one node to `sender`, reconnecting as needed, until the receiver is
@@ -192,5 +235,33 @@ mod tests {
         require_an_answer(&site.config, &[silent(), Ok(status::example().into())]).unwrap();
         let failure = require_an_answer(&site.config, &[silent(), silent()]).unwrap_err();
         assert_eq!(failure.exit_code(), ExitCode::Unreachable);
+    }
+
+    #[test]
+    fn hosts_are_named_with_the_settings_in_which_their_files_differ() {
+        let host = |name, text: &str| {
+            let settings = nbd_server::internal::protection::checksums(text);
+            (
+                name,
+                Inventory {
+                    settings,
+                    ..Inventory::default()
+                },
+            )
+        };
+        let mut hosts = [
+            host("older", ""),
+            host("a", "[policy]\nx = 1\ny = 2\n[undo]\nsize = 1"),
+            host("b", "# Same.\npolicy = { y = 2, x = 1 }"),
+            host("c", "[policy]\nx = 1\ny = 3\n[notify]"),
+        ];
+        let text = differences(&hosts);
+        assert!(
+            text.contains("of a and c differ in: notify, policy."),
+            "{text}"
+        );
+        assert_eq!(text.lines().count(), 1, "{text}");
+        hosts[3].1.section = "[service]".into();
+        assert_eq!(differences(&hosts), "");
     }
 }

@@ -7,18 +7,24 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::{ClientError, set_findings};
+use nbd_server::admin::client::{Client, ClientError, set_findings};
+use nbd_server::admin::service::{CallCount, ServiceRequest};
 use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Role, Severity, Stopping};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Advice;
+use nbd_server::internal::admin::{Advice, Request, Response};
 
 use super::requests::optional_report;
-use crate::output::print;
-use crate::survey::{ask_all, judge};
-use crate::{Failure, attach};
+use crate::Failure;
+use crate::nodes::idle::{self, IdleWait};
+use crate::nodes::survey::{ask_all, judge};
+use crate::ui::output::print;
+use crate::volume::attach;
 
 /// The average pause between two queries of the nodes.
 const PAUSE: Duration = Duration::from_millis(500);
+const COUNT_PAUSE: Duration = Duration::from_millis(50);
+/// How long the result of a test holds while this host waits for its calls.
+const TEST_LIFETIME: Duration = Duration::from_secs(3);
 /// How long an announcement lasts if `repld` does not end. systemd forces a shutdown after this
 /// time.
 const ANNOUNCED_FOR: Duration = Duration::from_secs(30 * 60);
@@ -90,21 +96,73 @@ fn random_pause() -> Duration {
     PAUSE * percent / 100
 }
 
+/// Returns the count of this host's calls. `None` without a counted service, or from an older `repld`.
+fn count(node: &Node) -> Option<CallCount> {
+    let request = Request::Service {
+        request: ServiceRequest::AwaitCount,
+    };
+    match Client::connect_to(node).ok()?.request(&request).ok()? {
+        Response::Service(view) => idle::count_in(&view.report?),
+        _ => None,
+    }
+}
+
+/// Waits for a moment without calls. Returns `false` if that took so long that the cluster may have
+/// changed.
+fn await_idle(node: &Node, wait: &mut IdleWait) -> Result<bool, String> {
+    let began = Instant::now();
+    while let Some(count) = count(node)
+        && !wait.is_over(&count)?
+    {
+        std::thread::sleep(COUNT_PAUSE);
+    }
+    Ok(began.elapsed() < TEST_LIFETIME)
+}
+
 pub(super) fn can_stop(
     config: &Config,
     node: &Node,
     wait: Duration,
     announces: bool,
+    when_idle: bool,
 ) -> Result<(), Failure> {
-    let (began, mut told) = (Instant::now(), String::new());
+    let (began, mut idle) = (Instant::now(), IdleWait::new(wait));
     warn_of_remote_devices(node);
+    loop {
+        let result = await_others(
+            config,
+            node,
+            wait.saturating_sub(began.elapsed()),
+            announces,
+        );
+        // A shutdown goes on after a refusal too, so it waits for the calls in any case.
+        match when_idle.then(|| await_idle(node, &mut idle)) {
+            Some(Ok(false)) if began.elapsed() < wait => {}
+            Some(Err(why)) if result.is_ok() => {
+                let _ = announces.then(|| withdraw(node));
+                let text = format!("stopping this host may end calls, because {why}");
+                return Err(AdminError::new(ExitCode::NoQuorum, text).into());
+            }
+            _ => return print(&result?).map(drop),
+        }
+    }
+}
+
+/// Waits until the other nodes can do without this one. Returns the text for standard output.
+fn await_others(
+    config: &Config,
+    node: &Node,
+    wait: Duration,
+    announces: bool,
+) -> Result<String, Failure> {
+    let (began, mut told) = (Instant::now(), String::new());
     let attempt = if announces { test_and_announce } else { test };
     let why = loop {
         match attempt(config, node) {
-            Stopping::Safe(text) => return print(&format!("{text}\n")).map(drop),
+            Stopping::Safe(text) => return Ok(text + "\n"),
             Stopping::Degrades(text) => {
                 eprintln!("replctl: warning: {text}");
-                return Ok(());
+                return Ok(String::new());
             }
             Stopping::NotYet(why) if began.elapsed() < wait => {
                 if why != told {

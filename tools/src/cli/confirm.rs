@@ -1,5 +1,7 @@
-//! Confirmations of irreversible commands. The user gives the affected name as one line on stdin.
+//! Confirmations of irreversible commands. The user gives the affected name with `--confirm`, or
+//! as one line on stdin.
 
+use std::cell::RefCell;
 use std::io::{BufRead, IsTerminal, Read};
 
 use nbd_server::admin::{Connection, Membership, Role, Status};
@@ -7,11 +9,15 @@ use nbd_server::config::{Config, Node, NodeRole};
 use replicator::meta::config::majority;
 
 use crate::Failure;
-use crate::create::Contents;
-use crate::drbd::Loss;
+use crate::verbs::drbd::Loss;
+use crate::volume::create::Contents;
 
 /// The limit on the input line, well above the length of any name.
 const LINE_BYTES_MAX: u64 = 256;
+
+thread_local! {
+    static GIVEN: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
 
 /// Confirms a forced promotion with the resource's name.
 pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
@@ -20,13 +26,11 @@ pub(super) fn force(resource: &str, node: &str) -> Result<(), Failure> {
          the other nodes have. The other nodes must be stopped.\nType the name of the resource \
          to continue: "
     );
-    if confirmed(&what, resource)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "not promoted: --force can lose acknowledged writes. To confirm that, and that the other \
          nodes are stopped, give the resource's name, {resource}, as one line on stdin"
-    )))
+    );
+    require(&what, resource, refusal)
 }
 
 /// Confirms, before a forced promotion, that a host which needs no votes is off.
@@ -36,25 +40,21 @@ pub(super) fn last_host_is_off(host: &str) -> Result<(), Failure> {
          stop it"
     );
     let what = format!("Switch {host} off: {risk}.\nType the name of that host to continue: ");
-    if confirmed(&what, host)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "not promoted: {risk}. To confirm that {host} is off, give its name as a further line on \
          stdin"
-    )))
+    );
+    require(&what, host, refusal)
 }
 
 /// Confirms a decision with the resource's name. `loss` says what the decision gives up.
 pub(super) fn loss(resource: &str, loss: &str) -> Result<(), Failure> {
     let what = format!("If you continue, {loss}.\nType the name of the resource to continue: ");
-    if confirmed(&what, resource)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "nothing was changed: if you continue, {loss}. To confirm that, give the resource's name, \
          {resource}, as one line on stdin"
-    )))
+    );
+    require(&what, resource, refusal)
 }
 
 /// Confirms an invalidation with the resource's name.
@@ -63,13 +63,11 @@ pub(super) fn invalidate(resource: &str, node: &str) -> Result<(), Failure> {
         "This discards all data on {node}, and copies it again from the Primary.\nType the name \
          of the resource to continue: "
     );
-    if confirmed(&what, resource)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "nothing was discarded: to confirm that the data on {node} may be lost, give the \
          resource's name, {resource}, as one line on stdin"
-    )))
+    );
+    require(&what, resource, refusal)
 }
 
 /// Confirms the replacement of a node with that node's name.
@@ -78,13 +76,11 @@ pub(super) fn replace(peer: &str) -> Result<(), Failure> {
         "This gives up the data on the former disks of {peer}, and copies the volumes to it from \
          the Primary.\nType the name of the node to continue: "
     );
-    if confirmed(&what, peer)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "not replaced: to confirm that the former disks of {peer} are no longer needed, give its \
          name, {peer}, as one line on stdin"
-    )))
+    );
+    require(&what, peer, refusal)
 }
 
 /// Confirms a loss during a move from or to DRBD with the DRBD resource's name.
@@ -98,13 +94,11 @@ pub(super) fn give_up_drbd(loss: Loss, resource: &str) -> Result<(), Failure> {
     };
     let question =
         format!("Confirm that {what}.\nType the name of the DRBD resource to continue: ");
-    if confirmed(&question, resource)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "nothing was changed: to confirm that {what}, give the DRBD resource's name, {resource}, \
          as one line on stdin"
-    )))
+    );
+    require(&question, resource, refusal)
 }
 
 /// Confirms that a node is powered off with that node's name.
@@ -113,24 +107,20 @@ pub(super) fn stopped(peer: &str) -> Result<(), Failure> {
         "If {peer} is still running, what clients write to it is lost. Make sure that it is \
          off.\nType the name of the node to continue: "
     );
-    if confirmed(&what, peer)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "nothing was done: to confirm that {peer} is off, give its name, {peer}, as one line on stdin"
-    )))
+    );
+    require(&what, peer, refusal)
 }
 
 /// Confirms a loss of data with the volume's name. `what` describes the loss.
 pub(super) fn volume(volume: &str, what: &str) -> Result<(), Failure> {
     let question = format!("{volume} {what}.\nType the name of the volume to continue: ");
-    if confirmed(&question, volume)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "nothing was changed: to confirm that {volume} {what}, give its name, {volume}, as one \
          line on stdin"
-    )))
+    );
+    require(&question, volume, refusal)
 }
 
 /// Lists the files that `create --wipe` destroys, and prompts for the node's name. Call this only
@@ -148,12 +138,13 @@ pub(super) fn wipe(config: &Config, node: &Node, contents: Contents) -> Result<(
     let question = format!(
         "This destroys all data in:\n{lost}Type the name of the node, {name}, to continue: "
     );
-    if lost.is_empty() || confirmed(&question, name)? {
+    if lost.is_empty() {
         return Ok(());
     }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "nothing was wiped: to confirm that this data is destroyed, type the name of the node, {name}"
-    )))
+    );
+    require(&question, name, refusal)
 }
 
 /// Returns whether stdin and stderr are terminals, so that the user can be prompted.
@@ -171,12 +162,10 @@ pub(super) fn disconnect(status: &Status, peer: &str) -> Result<(), Failure> {
         "Without {peer} this node loses quorum, and cannot serve I/O until you run replctl \
          connect {peer}.\nType the name of the node to continue: "
     );
-    if confirmed(&what, peer)? {
-        return Ok(());
-    }
-    Err(Failure::Usage(format!(
+    let refusal = format!(
         "not disconnected: to confirm the loss of quorum, type the name of the node, {peer}"
-    )))
+    );
+    require(&what, peer, refusal)
 }
 
 /// Returns whether this node has a quorum now, and would lose it without `peer`.
@@ -203,10 +192,23 @@ fn costs_quorum(status: &Status, peer: &str) -> bool {
     status.quorum == Some(true) && (lacks(|_| true) || lacks(|role| role != Role::Witness))
 }
 
-/// Returns whether the next line on stdin is `name`. Prints the prompt `what` only on a terminal.
-fn confirmed(what: &str, name: &str) -> Result<bool, Failure> {
+/// Sets the names of `--confirm` for this thread's command. They replace stdin.
+pub(super) fn give(names: Vec<String>) {
+    GIVEN.set(names);
+}
+
+/// Fails with `refusal` unless `name` was given, or is the next line on stdin. Prints the prompt
+/// only on a terminal.
+fn require(prompt: &str, name: &str, refusal: String) -> Result<(), Failure> {
+    let given = GIVEN.with_borrow(Vec::clone);
+    if given.iter().any(|given| given == name) {
+        return Ok(());
+    } else if !given.is_empty() {
+        let text = format!("{refusal}, or add --confirm {name}");
+        return Err(Failure::Usage(text));
+    }
     if std::io::stdin().is_terminal() {
-        eprint!("{what}");
+        eprint!("{prompt}");
     }
     let mut line = String::new();
     std::io::stdin()
@@ -214,7 +216,8 @@ fn confirmed(what: &str, name: &str) -> Result<bool, Failure> {
         .take(LINE_BYTES_MAX)
         .read_line(&mut line)
         .map_err(|error| Failure::Failed(format!("cannot read from stdin: {error}")))?;
-    Ok(line.lines().next().map(str::trim) == Some(name))
+    let is_confirmed = line.lines().next().map(str::trim) == Some(name);
+    is_confirmed.then_some(()).ok_or(Failure::Usage(refusal))
 }
 
 #[cfg(test)]

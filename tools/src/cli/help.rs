@@ -4,64 +4,42 @@ use std::fmt::Write;
 
 use clap::Command;
 
-use crate::help::{self, VerbHelp};
+use crate::ui::help::{self, VerbHelp};
 
 /// The verbs by task, in the order of the overview.
-const GROUPS: &[(&str, &[&str])] = &[
+const GROUPS: &[(&str, &str)] = &[
     (
         "Setup",
-        &[
-            "init",
-            "create",
-            "certs",
-            "protect",
-            "drbd",
-            "auto-failover",
-            "web",
-            "demo",
-        ],
+        "init create certs protect drbd auto-failover web demo",
     ),
     (
         "Daily use",
-        &[
-            "status",
-            "promote",
-            "demote",
-            "move",
-            "maintenance",
-            "service",
-            "attach",
-            "detach",
-            "adjust",
-            "backup",
-            "suspend-io",
-            "resume-io",
-            "can-stop",
-            "restart",
-            "upgrade",
-        ],
+        "status promote demote move drill maintenance service attach detach adjust backup \
+         restore suspend-io resume-io can-stop restart upgrade",
     ),
     (
         "Membership",
-        &[
-            "replace",
-            "drop",
-            "return",
-            "invalidate",
-            "confirm-stopped",
-            "overrule-witness",
-            "restore-vote",
-            "connect",
-            "disconnect",
-        ],
+        "replace drop return invalidate confirm-stopped overrule-witness restore-vote connect \
+         disconnect",
     ),
-    ("Undo", &["undo", "mark", "rewind"]),
-    ("Volumes", &["add-volume", "resize", "remove-volume"]),
-    (
-        "Diagnosis",
-        &["check", "explain", "top", "events", "verify", "dump"],
-    ),
+    ("Undo", "undo mark rewind"),
+    ("Volumes", "add-volume resize remove-volume"),
+    ("Diagnosis", "check explain top events verify dump"),
 ];
+
+/// The verbs in the life of a protected service, in their order.
+const MAIN_PATH: &str =
+    "init protect status check move maintenance restart adjust points rewind backup restore";
+
+/// Returns the overview that `replctl` prints without arguments.
+pub(super) fn main_path(command: &Command) -> String {
+    let mut text = "The main verbs:\n".to_owned();
+    for verb in MAIN_PATH.split(' ') {
+        let about = command.find_subcommand(verb).and_then(Command::get_about);
+        let _ = writeln!(text, "  {verb:<13}{}", about.expect("a test prints it"));
+    }
+    text + "\nreplctl --help lists all verbs, and replctl help VERB has options and examples.\n\n"
+}
 
 const EXAMPLES: &[(&str, &str)] = &[
     ("See which host serves", "replctl status --all"),
@@ -78,7 +56,7 @@ pub(super) fn complete(command: Command) -> Command {
     let mut order = 0..;
     for (heading, verbs) in GROUPS {
         let _ = writeln!(overview, "{heading}:");
-        for (verb, order) in verbs.iter().zip(&mut order) {
+        for (verb, order) in verbs.split(' ').zip(&mut order) {
             command = command.mut_subcommand(verb, |command| {
                 let about = command.get_about().cloned().unwrap_or_default();
                 let _ = writeln!(overview, "  {verb:<17}{about}");
@@ -345,6 +323,12 @@ const VERBS: &[VerbHelp] = &[
         page: "guides/failover.md",
     },
     VerbHelp {
+        verb: "drill",
+        examples: &[("Test every standby, outside office hours", "replctl drill")],
+        related: &["protect", "move", "status"],
+        page: "reference/protect.md",
+    },
+    VerbHelp {
         verb: "maintenance",
         examples: &[
             (
@@ -411,14 +395,34 @@ const VERBS: &[VerbHelp] = &[
     VerbHelp {
         verb: "backup",
         examples: &[
+            (
+                "Set up nightly backups on this host",
+                "replctl backup --enable",
+            ),
             ("Run the configured backup now", "replctl backup"),
             (
                 "Copy an image of the volume data",
                 "replctl backup -- sh -c 'nbdcopy --flush \"$REPLICATOR_URI_data\" data.img'",
             ),
         ],
-        related: &["mark", "status", "suspend-io"],
+        related: &["restore", "mark", "status", "suspend-io"],
         page: "guides/backup.md",
+    },
+    VerbHelp {
+        verb: "restore",
+        examples: &[
+            ("List the backups", "replctl restore --list"),
+            (
+                "Test the newest one, while calls go on",
+                "replctl restore --to /var/tmp/trial",
+            ),
+            (
+                "Restore the last one before a mistake",
+                "replctl restore --at 10:15",
+            ),
+        ],
+        related: &["backup", "rewind", "protect"],
+        page: "guides/restore.md",
     },
     VerbHelp {
         verb: "suspend-io",

@@ -6,9 +6,10 @@ use nbd_server::shell::quoted;
 use replicator::internal::undo::{Point, UnixMs};
 
 use super::confirm;
-use crate::undo::local;
-use crate::undo::when::Clock;
-use crate::{Failure, survey};
+use crate::Failure;
+use crate::nodes::survey;
+use crate::ui::when::Clock;
+use crate::volume::undo::local;
 
 /// The most marks that a warning names. It takes the newest.
 const MARKS_MAX: usize = 5;

@@ -11,10 +11,11 @@ use nbd_server::internal::admin::undo::UndoStatus;
 use nbd_server::internal::admin::{Cause, FileSystem, Request, Response};
 use serde::Serialize;
 
-use crate::bar::{Waiting, Watcher};
-use crate::output::{Reader, print, readable, to_json};
-use crate::send::{delay, send_with_bar};
-use crate::{Failure, explain, status};
+use crate::Failure;
+use crate::nodes::send::{delay, report_in, send_with_bar};
+use crate::ui::bar::{Waiting, Watcher};
+use crate::ui::output::{Reader, print, readable, to_json};
+use crate::ui::{explain, status};
 
 /// Fails if the `repld` at this node's admin socket belongs to another node.
 ///
@@ -59,8 +60,7 @@ pub(super) fn adjust(
     drop((explained, bar));
     match answer {
         Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
-        Response::Error(error) => Err(error.into()),
-        _ => Err(Failure::UnexpectedAnswer),
+        other => Err(Failure::of(other)),
     }
 }
 
@@ -98,11 +98,7 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
     let _bar = Watcher::start(node, &node.name);
     let mut client = Client::connect_to(node)?;
     loop {
-        let status = match client.request(&Request::Status)? {
-            Response::Status(status) => status,
-            Response::Error(error) => return Err(error.into()),
-            _ => return Err(Failure::UnexpectedAnswer),
-        };
+        let status = report_in(client.request(&Request::Status)?)?;
         if status
             .volumes
             .iter()
@@ -126,7 +122,7 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
 ///
 /// Without `--node` (`named` is false), accepts the local node of this resource even if its name
 /// differs from the host name.
-fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Report>), Failure> {
+fn first_status(node: &Node, named: bool) -> Result<(Client, Report), Failure> {
     let mut client = Client::connect_to(node)?;
     let answer = match client.request(&Request::Status) {
         Err(ClientError::OtherNode {
@@ -145,11 +141,7 @@ fn first_status(node: &Node, named: bool) -> Result<(Client, Box<Report>), Failu
         }
         answer => answer?,
     };
-    match answer {
-        Response::Status(status) => Ok((client, status)),
-        Response::Error(error) => Err(error.into()),
-        _ => Err(Failure::UnexpectedAnswer),
-    }
+    Ok((client, report_in(answer)?))
 }
 
 /// The JSON form of a status, with the `replctl explain` codes and the causes of its problems.
@@ -249,11 +241,7 @@ pub(super) fn show_status(
             }
             answer => answer,
         };
-        let status = match answer? {
-            Response::Status(status) => status,
-            Response::Error(error) => return Err(error.into()),
-            _ => return Err(Failure::UnexpectedAnswer),
-        };
+        let status = report_in(answer?)?;
         let shown = without_clock_values(&status);
         if last.as_ref() == Some(&shown) {
             continue;
@@ -272,8 +260,7 @@ pub(super) fn show_events(node: &Node, json: bool) -> Result<(), Failure> {
     loop {
         let event = match client.receive(None)? {
             Response::Event(event) => event,
-            Response::Error(error) => return Err(error.into()),
-            _ => return Err(Failure::UnexpectedAnswer),
+            other => return Err(Failure::of(other)),
         };
         if show(&event, json)? == Reader::Closed {
             return Ok(());
@@ -334,7 +321,8 @@ pub(super) fn show_history(
             read(SystemTime::UNIX_EPOCH)?,
             nbd_server::admin::timestamp(since),
         );
-        let lines = crate::web::timeline::sentences(&events).filter(|(time, _)| *time >= since);
+        let lines =
+            crate::verbs::web::timeline::sentences(&events).filter(|(time, _)| *time >= since);
         let line = |(time, text): (String, String)| {
             let time = time.split('.').next().unwrap_or_default().replace('T', " ");
             format!("{time} UTC  {}  {text}\n", node.name)

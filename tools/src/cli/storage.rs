@@ -9,9 +9,9 @@ use nbd_server::mounts;
 use nbd_server::stores::space;
 
 use crate::Failure;
-use crate::bar::Waiting;
-use crate::output::print;
-use crate::send::{send, send_with_bar};
+use crate::nodes::send::{send, send_with_bar};
+use crate::ui::bar::Waiting;
+use crate::ui::output::print;
 
 /// Warns if this host's file systems cannot hold the stores of these volumes once they are full.
 pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {

@@ -7,7 +7,7 @@ use clap::{CommandFactory, Parser};
 use nbd_server::config::Config;
 
 use super::Cli;
-use crate::host::host_name;
+use crate::system::host::host_name;
 use nbd_server::shell::quoted;
 
 /// Verbs of other tools, each group with the equivalent `replctl` verb.
@@ -56,6 +56,14 @@ const PROGRAMS: &[(&[&str], &str)] = &[
 
 /// Returns an error message with the suggested command, if the unknown verb has an equivalent.
 pub(super) fn suggestion(args: &[OsString], error: &clap::Error) -> Option<String> {
+    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
+        && let Some(at) = args
+            .windows(2)
+            .position(|pair| pair == ["restore", word.as_str()])
+        && !word.starts_with('-')
+    {
+        return Some(restore(&args[..at], &args[at + 1..]));
+    }
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
         return None;
     };
@@ -66,8 +74,6 @@ pub(super) fn suggestion(args: &[OsString], error: &clap::Error) -> Option<Strin
         with_verb(before, verb, after)
     } else if let Some((_, command)) = PROGRAMS.iter().find(|(words, _)| of(words)) {
         command.replace("RESOURCE", &resource(before, after))
-    } else if word == "restore" {
-        return Some(restore(before, after));
     } else {
         return None;
     };
@@ -149,8 +155,9 @@ fn restore(before: &[OsString], after: &[OsString]) -> String {
         ""
     };
     format!(
-        "there is no verb restore; to overwrite a volume with a backup, detach it and run on the \
-         Primary: nbdcopy --flush {image} {uri}{whose}"
+        "restore takes a restic backup from --from and --at, and there is no verb for an image; to \
+         overwrite a volume with one, detach it and run on the Primary: nbdcopy --flush {image} \
+         {uri}{whose}"
     )
 }
 

@@ -14,10 +14,11 @@ use serde::Serialize;
 
 use super::all::require_an_answer;
 use super::requests::Screen;
-use crate::output::Reader;
-use crate::survey::{Reply, connect, judge, status_of};
-use crate::top::{Measured, Top};
-use crate::{Failure, status};
+use crate::Failure;
+use crate::nodes::survey::{Reply, ask_each, connect, judge, status_of};
+use crate::ui::output::Reader;
+use crate::ui::status;
+use crate::ui::top::{Measured, Top};
 
 /// The pause before a silent node is asked again. Each attempt can delay the screen by seconds.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -91,16 +92,8 @@ impl Source {
 }
 
 fn read_all(config: &Config, here: &Node, sources: &mut [Source]) -> Vec<Reading> {
-    std::thread::scope(|scope| {
-        let pairs = sources.iter_mut().zip(&config.nodes);
-        let asked =
-            Vec::from_iter(pairs.map(|(source, to)| scope.spawn(|| source.read(config, here, to))));
-        let failed = |_| Err("the query failed".to_owned().into());
-        asked
-            .into_iter()
-            .map(|thread| thread.join().unwrap_or_else(failed))
-            .collect()
-    })
+    let pairs = sources.iter_mut().zip(&config.nodes);
+    ask_each(pairs, |(source, to)| source.read(config, here, to))
 }
 
 fn replies(readings: &[Reading]) -> Vec<Reply> {

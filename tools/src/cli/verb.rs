@@ -4,15 +4,17 @@ use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 
-use crate::attach::{AttachArgs, DetachArgs, HoldArgs};
-use crate::certs::CertsArgs;
-use crate::demo::DemoArgs;
-use crate::drbd::DrbdArgs;
-use crate::init::InitArgs;
-use crate::ocf::OcfArgs;
-use crate::relocate::MoveArgs;
-use crate::relocate::orders::{OnOff, OrderArgs, StopStart};
-use crate::restart::RestartArgs;
+use crate::service::relocate::MoveArgs;
+use crate::service::relocate::drill::DrillArgs;
+use crate::service::relocate::orders::{OnOff, OrderArgs, StopStart};
+use crate::ui::help::seconds;
+use crate::verbs::certs::CertsArgs;
+use crate::verbs::demo::DemoArgs;
+use crate::verbs::drbd::DrbdArgs;
+use crate::verbs::init::InitArgs;
+use crate::verbs::ocf::OcfArgs;
+use crate::verbs::restart::RestartArgs;
+use crate::volume::attach::{AttachArgs, DetachArgs, HoldArgs};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
@@ -82,7 +84,7 @@ pub(super) enum Verb {
     /// changes, and the original directories stay.
     ///
     /// Then run it without options on every other data host. After an interruption, run it again.
-    Protect(Box<crate::protect::ProtectArgs>),
+    Protect(Box<crate::verbs::protect::ProtectArgs>),
     /// Test whether the service survives a stop of this host
     ///
     /// Exits 0 if the other nodes can continue, or if nothing is served. Exits 10 if no other node
@@ -90,22 +92,25 @@ pub(super) enum Verb {
     /// replicator-guard@.service runs this first, and waits for up to five minutes.
     CanStop {
         /// Wait for up to this many seconds while another node is away or catches up
-        #[arg(long, value_name = "SECS", default_value_t = 0,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 0, value_parser = seconds(0))]
         wait: u64,
+        /// Also require a moment without calls on this host, if the service counts them
+        #[arg(long)]
+        when_idle: bool,
         /// With exit code 0, tell the other hosts that this one is about to stop, so that they
         /// wait. This lasts until repld ends, or for 30 minutes
         #[arg(long)]
         announce: bool,
         /// Withdraw that announcement, and test nothing
-        #[arg(long, conflicts_with_all = ["wait", "announce"])]
+        #[arg(long, conflicts_with_all = ["wait", "announce", "when_idle"])]
         withdraw: bool,
     },
     /// Show the state of this node, or of all nodes
     ///
     /// The first line has the health: ok, degraded or down. If something needs attention, the codes
     /// under "what to do" name it, and replctl explain describes each code. With --all, the command
-    /// works from any host, even if repld is stopped there.
+    /// works from any host, even if repld is stopped there. Without --json and --watch, it also
+    /// names the data hosts whose config files differ.
     Status {
         /// Query every node, and show which one serves and whether another may fail now
         #[arg(long)]
@@ -140,6 +145,12 @@ pub(super) enum Verb {
     ///
     /// Under Pacemaker, or without [service] or [failover], it prints the commands to use instead.
     Move(MoveArgs),
+    /// Prove that every host can run the service
+    ///
+    /// Moves the service of [service] to each standby and back, checks it on each host, and prints
+    /// each outage. Every move ends all calls, so the command asks first. Run it on the host of any
+    /// data node. If you interrupt it, the service stays where the last move takes it.
+    Drill(DrillArgs),
     /// Pause or resume automatic failover on all hosts
     ///
     /// During maintenance the service keeps running and the disk stays replicated, but the service
@@ -177,8 +188,7 @@ pub(super) enum Verb {
         #[arg(long)]
         dry_run: bool,
         /// Seconds to wait for new or larger volumes, and for the undo file
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Switch to the installed version without stopping the service
@@ -199,17 +209,28 @@ pub(super) enum Verb {
     /// node runs the new version. Until then, old and new versions work together.
     Upgrade {
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 10,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 10, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Back up the volumes without holding writes
     ///
-    /// Run it on the Primary, which needs an undo file. It sets a mark, and runs the config's backup
-    /// command or COMMAND. That finds the volume data, as it was at the mark, at the NBD URI in
-    /// $REPLICATOR_URI_data, and mounted volumes below $REPLICATOR_FILES. The backup is good if the
-    /// command exits 0 and no read has failed.
-    Backup(crate::backup::BackupArgs),
+    /// To set it up, write RESTIC_REPOSITORY and RESTIC_PASSWORD to /etc/replicator/restic.env, and
+    /// use --enable, on each data host. The Primary, which needs an undo file, then sets a mark
+    /// each night, and stores all volumes as they were at that mark.
+    ///
+    /// A command of your own, from the config or as COMMAND, finds the volume data at the NBD URI
+    /// in $REPLICATOR_URI_data, and mounted volumes below $REPLICATOR_FILES. Its backup is good if
+    /// it exits 0 and no read has failed.
+    Backup(crate::verbs::backup::BackupArgs),
+    /// Bring the service back from a backup
+    ///
+    /// All changes since the backup are lost. The command shows its plan, asks, and downloads and
+    /// checks the whole backup before its first change. Repeat it after an interruption.
+    ///
+    /// On new hosts, run it once after replctl init, instead of the first replctl protect. On a
+    /// running cluster, run it on the active host: it stops the service, and sets a mark first.
+    /// --list, --to and --only-settings need no cluster.
+    Restore(Box<crate::verbs::protect::restore::RestoreArgs>),
     /// Hold writes so that the stores can be copied
     ///
     /// Run it on the Primary. It returns when the stores of this node and of every up-to-date peer
@@ -217,12 +238,11 @@ pub(super) enum Verb {
     /// Reads continue. Applications that write are blocked meanwhile, so keep the pause short.
     SuspendIo {
         /// Give up after this many seconds, and let writes continue
-        #[arg(long, value_name = "SECS", default_value_t = 10,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 10, value_parser = seconds(0))]
         timeout: u64,
         /// Let writes continue by themselves this many seconds after the stores are ready, and
         /// print an id for resume-io --hold
-        #[arg(long, value_name = "SECS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        #[arg(long, value_name = "SECS", value_parser = seconds(1))]
         max_hold: Option<u64>,
     },
     /// Let writes continue after suspend-io
@@ -285,8 +305,7 @@ pub(super) enum Verb {
         /// Name of the node
         peer: String,
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Take a dropped node back, with its old disks
@@ -298,8 +317,7 @@ pub(super) enum Verb {
         /// Name of the node
         peer: String,
         /// Stop waiting after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Admit a new node, or a node with new disks
@@ -313,8 +331,7 @@ pub(super) enum Verb {
         /// Name of the node
         peer: String,
         /// Stop waiting after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Discard this node's data and copy it from the Primary
@@ -335,8 +352,7 @@ pub(super) enum Verb {
         #[arg(long)]
         force: bool,
         /// Stop waiting after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Confirm that a node is off, so that the other continues
@@ -388,8 +404,7 @@ pub(super) enum Verb {
         #[arg(long, conflicts_with = "force")]
         grow: bool,
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Add a volume on all nodes
@@ -401,8 +416,7 @@ pub(super) enum Verb {
         /// Name of the volume
         volume: String,
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Remove a volume from all nodes
@@ -416,8 +430,7 @@ pub(super) enum Verb {
         /// Name of the volume
         volume: String,
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(0..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,
     },
     /// Show the load, and the disk or link that writes wait for
@@ -427,14 +440,17 @@ pub(super) enum Verb {
     Top(super::top::TopArgs),
     /// List the times and marks that each node can go back to
     ///
-    /// Shows each node's recent and hourly points, their room, the gaps that resyncs have left, and
+    /// Shows each node's recent and hourly points, their room, the gaps that outages have left, and
     /// the newest 100 marks. It changes nothing, and also works while this node's repld is stopped.
-    Undo(crate::undo::list::ListArgs),
+    ///
+    /// Its other name is replctl points. To go back to a point, use replctl rewind.
+    #[command(visible_alias = "points")]
+    Undo(crate::volume::undo::list::ListArgs),
     /// Give the present state of all volumes a name
     ///
     /// Run it on the Primary. It syncs the mounted volumes, and holds no write. The mark becomes a
     /// point on every node that has an undo file, and expires like other points.
-    Mark(crate::undo::mark::MarkArgs),
+    Mark(crate::volume::undo::mark::MarkArgs),
     /// Take volumes back to an earlier time, on all nodes
     ///
     /// All later changes to these volumes are lost. Run it on the Primary, and confirm with the
@@ -443,7 +459,7 @@ pub(super) enum Verb {
     ///
     /// It sets a mark first, so that the rewind can be undone. Until it ends, every node refuses
     /// other clients, also after a failover.
-    Rewind(crate::undo::rewind::RewindArgs),
+    Rewind(crate::verbs::rewind::RewindArgs),
     /// Follow state changes, or show past ones
     ///
     /// Prints the current state, then one line for each change until interrupted.
@@ -513,8 +529,8 @@ pub(super) enum Verb {
     ///
     /// Runs on every data node as replicator-failover@.service, and keeps the configured service
     /// running on the Primary. When a lost Primary's lease expires, the node with the newest data
-    /// is promoted and starts the service. A node stops the service before its own lease expires,
-    /// so it runs on one host at a time.
+    /// is promoted and starts the service. A node silences or stops the service before its own
+    /// lease expires, so one host serves at a time.
     ///
     /// On SIGTERM it stops the service and demotes the node, and another node takes over. It needs
     /// a majority. Do the first promotion of a new cluster by hand.
@@ -540,7 +556,7 @@ pub(super) enum Verb {
     Hold(HoldArgs),
     /// The server of a point, which attach --at starts
     #[command(hide = true)]
-    ServePoint(crate::undo::attach::ServeArgs),
+    ServePoint(crate::volume::undo::attach::ServeArgs),
     /// Demonstrate a failover with three local nodes
     ///
     /// Starts three nodes on loopback, writes to them, kills the Primary, promotes another node and
@@ -551,8 +567,7 @@ pub(super) enum Verb {
 #[derive(Debug, Args)]
 pub(super) struct PromoteArgs {
     /// Give up after this many seconds
-    #[arg(long, value_name = "SECS", default_value_t = 30,
-          value_parser = clap::value_parser!(u64).range(0..=86_400))]
+    #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
     pub(super) timeout: u64,
     /// Promote without a majority; ACKNOWLEDGED WRITES CAN BE LOST
     ///
@@ -585,6 +600,17 @@ fn ago(text: &str) -> Result<SystemTime, String> {
 /// Parses a rate in bytes per second.
 fn rate(text: &str) -> Result<u64, String> {
     nbd_server::config::size::parse(text).map_err(|error| error.to_string())
+}
+
+impl Verb {
+    /// Whether the verb uses the node's sockets or files before `repld` could refuse another node.
+    pub(super) fn bypasses_daemon(&self) -> bool {
+        use Verb::{Check, Drill, Maintenance, Move, Protect, Restore, Service, Undo};
+        matches!(
+            self,
+            Check | Move(_) | Drill(_) | Maintenance(_) | Service(_)
+        ) || matches!(self, Protect(_) | Restore(_) | Undo(_))
+    }
 }
 
 #[cfg(test)]

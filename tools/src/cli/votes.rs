@@ -10,8 +10,8 @@ use nbd_server::internal::admin::{LastHost, Request};
 use super::confirm;
 use super::requests::optional_report;
 use crate::Failure;
-use crate::bar::Waiting;
-use crate::send::send_with_bar;
+use crate::nodes::send::send_with_bar;
+use crate::ui::bar::Waiting;
 
 /// Promotes this node, and warns if another one was promoted by force.
 pub(super) fn promote(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn a_forced_promotion_names_each_node_that_it_left_out() {
         let site = crate::testing::Site::new("abcw");
-        let before = Report::from(crate::status::example());
+        let before = Report::from(crate::ui::status::example());
         let mut after = before.clone();
         after.status.peers[0].membership = Some(Membership::Out);
         after.status.peers.push(PeerStatus {

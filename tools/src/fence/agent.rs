@@ -16,8 +16,8 @@ use nbd_server::restart;
 
 use super::{fence, fenced, named, print_text, status, unfence};
 use crate::Failure;
-use crate::host::host_name;
-use crate::in_use::{self, Renamed};
+use crate::nodes::in_use::{self, Renamed};
+use crate::system::host::host_name;
 
 /// The program name that selects the agent mode.
 pub(super) const NAME: &str = "fence_repl";

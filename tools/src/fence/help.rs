@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-use crate::help::{self, VerbHelp};
+use crate::ui::help::{self, VerbHelp};
 
 /// Completes the derived command line with the examples.
 pub(super) fn complete(command: Command) -> Command {

@@ -18,11 +18,14 @@ use nbd_server::admin::{Membership, Role, Status};
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use nbd_server::internal::admin::{Request, Response};
 
-use crate::cli::usage_text;
-use crate::host::host_name;
-use crate::in_use::{self, Renamed};
-use crate::output::{fold, print};
-use crate::{Failure, output};
+use crate::Failure;
+use crate::nodes::in_use::{self, Renamed};
+use crate::nodes::send::report_in;
+use crate::system::host::host_name;
+use crate::ui::help::seconds;
+use crate::ui::help::usage_text;
+use crate::ui::output;
+use crate::ui::output::print;
 
 /// The exit code for a verified result.
 const VERIFIED: u8 = 0;
@@ -78,8 +81,7 @@ enum Verb {
         #[arg(long)]
         confirmed_off: bool,
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(1))]
         timeout: u64,
     },
     /// Allow NODE to be promoted again
@@ -88,8 +90,7 @@ enum Verb {
         #[arg(value_name = "NODE")]
         target: String,
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(1))]
         timeout: u64,
     },
     /// Show which nodes are fenced
@@ -110,8 +111,7 @@ enum Verb {
     /// is fenced and connected, 5 the peer is fenced but unreachable, 6 the peer is a live Primary.
     FencePeer {
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(1))]
         timeout: u64,
     },
     /// Fence the Primary and promote the node with the newest data
@@ -119,8 +119,7 @@ enum Verb {
     /// Prints the name of the new Primary.
     Failover {
         /// Give up after this many seconds
-        #[arg(long, value_name = "SECS", default_value_t = 30,
-              value_parser = clap::value_parser!(u64).range(1..=86_400))]
+        #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(1))]
         timeout: u64,
     },
 }
@@ -134,7 +133,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if name == Some(agent::NAME) {
         return agent::main(&args[1..]);
     }
-    let cli = match crate::help::parse::<Cli>(command(), &args) {
+    let cli = match crate::ui::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
             let hint = "no verb is given; run repl-fence VERB, for example repl-fence status";
@@ -142,32 +141,18 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
             eprintln!("repl-fence: {text}; see repl-fence --help");
             return USAGE;
         }
-        Err(help) => {
-            let printed = print(&fold(&help.render().to_string()));
-            nbd_server::internal::version::complete_version(&help);
-            return match printed {
-                Ok(_) => VERIFIED,
-                Err(_) => NOT_VERIFIED,
-            };
-        }
+        Err(help) => return crate::ui::help::show(&help).map_or(NOT_VERIFIED, |()| VERIFIED),
     };
-    if let Verb::FencePeer { timeout } = cli.verb {
+    let code = if let Verb::FencePeer { timeout } = cli.verb {
         let environment = |key: &str| std::env::var(key).ok();
-        return match peer::run(&cli.config, cli.node, timeout, &environment) {
-            Ok(answer) => answer as u8,
-            Err(failure) => {
-                eprintln!("repl-fence: {}", failure.line());
-                exit_code(&failure)
-            }
-        };
-    }
-    match run(cli) {
-        Ok(()) => VERIFIED,
-        Err(failure) => {
-            eprintln!("repl-fence: {}", failure.line());
-            exit_code(&failure)
-        }
-    }
+        peer::run(&cli.config, cli.node, timeout, &environment).map(|answer| answer as u8)
+    } else {
+        run(cli).map(|()| VERIFIED)
+    };
+    code.unwrap_or_else(|failure| {
+        eprintln!("repl-fence: {}", failure.line());
+        exit_code(&failure)
+    })
 }
 
 /// Returns the full command definition, for completions and man pages.
@@ -275,18 +260,14 @@ fn unfence(config: &Config, node: &Node, target: &str, timeout: u64) -> Result<(
 fn send(node: &Node, request: &Request) -> Result<(), Failure> {
     match Client::connect_to(node)?.request(request)? {
         Response::Done { .. } => Ok(()),
-        Response::Error(error) => Err(error.into()),
-        _ => Err(Failure::UnexpectedAnswer),
+        other => Err(Failure::of(other)),
     }
 }
 
 /// Returns the status of the node's `repld`.
 fn status(node: &Node) -> Result<Box<Status>, Failure> {
-    match Client::connect_to(node)?.request(&Request::Status)? {
-        Response::Status(report) => Ok(Box::new(report.status)),
-        Response::Error(error) => Err(error.into()),
-        _ => Err(Failure::UnexpectedAnswer),
-    }
+    let answer = Client::connect_to(node)?.request(&Request::Status)?;
+    Ok(Box::new(report_in(answer)?.status))
 }
 
 /// Returns the name and fence state of every node, this node first. `None` means unknown.

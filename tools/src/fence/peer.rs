@@ -16,7 +16,7 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node};
 
 use super::{fence, status};
 use crate::Failure;
-use crate::in_use::{self, Renamed};
+use crate::nodes::in_use::{self, Renamed};
 
 /// The wait, in leases, for a hung peer to show as disconnected. `repld` closes a silent connection
 /// after three leases; the fourth is a margin.
@@ -112,7 +112,7 @@ pub(super) fn run(
         .and_then(|number| environment(&format!("DRBD_NODE_ID_{number}")));
     let name = match node.or(me) {
         Some(name) => name,
-        None => crate::host::host_name()?,
+        None => crate::system::host::host_name()?,
     };
     let config = in_use::load(&config_file(config, &env), &name, Renamed::Follow)?;
     if let Some(resource) = env.resource().filter(|name| *name != config.resource) {
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn the_last_known_state_of_a_lost_peer_does_not_spare_it_the_fence() {
-        let mut peer = crate::status::example().peers.remove(0);
+        let mut peer = crate::ui::status::example().peers.remove(0);
         for (role, disk_state, answer) in [
             (
                 Role::Primary,

@@ -88,7 +88,7 @@ fn the_agent_metadata_offers_no_reboot() {
 
 #[test]
 fn a_failed_failover_names_the_node_it_has_fenced() {
-    let before = crate::status::example();
+    let before = crate::ui::status::example();
     let failed = || Failure::Failed("no majority".to_owned());
     let unchanged = with_fenced_node(failed(), &before, &before).to_string();
     assert_eq!(unchanged, "no majority");
@@ -104,7 +104,7 @@ fn a_failed_failover_names_the_node_it_has_fenced() {
 
 #[test]
 fn an_earlier_fence_is_not_reported_as_new() {
-    let mut before = crate::status::example();
+    let mut before = crate::ui::status::example();
     (before.fenced, before.peers[0].fenced) = (Some(false), Some(true));
     let mut after = before.clone();
     after.fenced = Some(true);

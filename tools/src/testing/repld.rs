@@ -14,7 +14,7 @@ use nbd_server::config::NodeRole;
 use nbd_server::internal::admin::{Request, Response};
 
 use super::Site;
-use crate::create::{Contents, create};
+use crate::volume::create::{Contents, create};
 
 /// Reports the example status of pbx-a, and records all other requests.
 pub(crate) struct MockRepld(Arc<Mutex<State>>);
@@ -75,7 +75,7 @@ impl Site {
     pub(crate) fn mock_repld(&self) -> MockRepld {
         let listener = UnixListener::bind(self.node().admin_socket()).unwrap();
         let state = Arc::new(Mutex::new(State {
-            report: crate::status::example().into(),
+            report: crate::ui::status::example().into(),
             commands: Vec::new(),
             refuses: false,
         }));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::Moment;
+use crate::{Access, Call, Moment, Route};
 
 /// A step for the driver. None of them may block the driver's loop.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub enum Action {
     Restart(Vec<String>),
     /// Has these units read their settings again, which ends no call.
     Reload(Vec<String>),
+    /// Counts the calls once.
+    CountCalls,
     /// Stops the service, and flushes its file systems.
     Stop {
         /// The rule that demands the stop.
@@ -44,6 +46,10 @@ pub enum Action {
     Kill,
     /// Fails the devices of a `[service]`, then kills its units and removes the rest.
     Discard(Reason),
+    /// Runs the provider's program. No other call is open.
+    Call(Call),
+    /// Kills that program, and drops its reply.
+    CancelCall,
 }
 
 /// Why a service is ended. There are no other reasons (A5).
@@ -108,6 +114,8 @@ pub struct Report {
     pub trouble: Option<String>,
     /// A fault that ends no call.
     pub impairment: Option<String>,
+    /// The calls on this host. `None` if the service cannot count them.
+    pub calls: Option<CallCount>,
     /// How the service last failed here, until it has run stably on any node.
     pub failure: Option<String>,
     /// How often the service has failed here.
@@ -122,6 +130,17 @@ pub struct Report {
     pub accepts_move: bool,
     /// The latest outages that have ended here, the oldest first.
     pub outages: Vec<Outage>,
+    /// The state of the provider's address, if there is one.
+    pub routing: Option<(Route, Access)>,
+}
+
+/// The latest count of the calls.
+#[derive(Debug, Clone)]
+pub struct CallCount {
+    /// The number, or why it is unknown.
+    pub result: Result<u32, String>,
+    /// Whether the count has just ended.
+    pub is_fresh: bool,
 }
 
 /// A time in which the service, or one of its units, did not work.

@@ -272,6 +272,10 @@ impl Health {
             let may_move = context.has_better_host && first.state != UnitState::Stopped;
             return Some(self.restart(&needed, units::describe(first), may_move, now));
         }
+        // This comes before another attempt, or a unit that fails slowly would always get one.
+        if let Some(unit) = self.culprit(check, context) {
+            return Some(Verdict::Failed(format!("{} did not start", unit.name)));
+        }
         if let Some(unit) = due
             .into_iter()
             .find(|unit| self.units.try_start(unit, context.is_urged, now))
@@ -280,6 +284,17 @@ impl Health {
             return Some(Verdict::Revive(unit.name.clone(), units::describe(unit)));
         }
         self.remedy_silence(check, context, now)
+    }
+
+    /// Returns a failed unit that is probably the server, if that has never opened its port. The
+    /// next run waits longer, in case the server is only slow.
+    fn culprit<'a>(&self, check: &'a Check, context: &Context<'_>) -> Option<&'a Unit> {
+        let is_closed = matches!(self.sign, Some((Sign::Refuses, time)) if time >= REFUSED_MAX);
+        let is_due = (is_closed && !context.has_failed) || self.silent_for >= SILENT_MAX;
+        let failed = check.units().filter(|unit| unit.state == UnitState::Failed);
+        failed
+            .last()
+            .filter(|_| is_due && self.stage == Stage::Starting && check.blames_any_unit())
     }
 
     fn remedy_silence(
@@ -291,26 +306,17 @@ impl Health {
         let (Some(Probe::Silent(why, _)), Some(_)) = (&check.probe, &check.units) else {
             return None;
         };
-        // A server that has never opened its port is probably the unit that does not start. The
-        // next attempt waits longer, in case the server is only slow.
-        let culprit = check
-            .down_units()
-            .filter(|unit| unit.state == UnitState::Failed)
-            .last();
-        let culprit = culprit.filter(|_| self.stage == Stage::Starting && check.blames_any_unit());
-        let port_is_due = self.stage == Stage::Up || (culprit.is_some() && !context.has_failed);
         let why = match self.sign {
             Some((Sign::Frozen, time)) if time >= FROZEN_MAX => {
                 format!("{why}, and the server is frozen")
             }
-            Some((Sign::Refuses, time)) if time >= REFUSED_MAX && port_is_due => why.clone(),
+            Some((Sign::Refuses, time)) if time >= REFUSED_MAX && self.stage == Stage::Up => {
+                why.clone()
+            }
             None if planted!(SilenceIsDeath) && self.silent_for >= FROZEN_MAX => why.clone(),
             _ if self.silent_for >= SILENT_MAX => format!("{why} for {} s", SILENT_MAX.as_secs()),
             _ => return None,
         };
-        if let Some(unit) = culprit {
-            return Some(Verdict::Failed(format!("{} did not start", unit.name)));
-        }
         let is_server = |unit: &&Unit| check.server.as_ref().is_none_or(|name| *name == unit.name);
         let units = Vec::from_iter(check.units().filter(is_server));
         Some(self.restart(&units, why, context.has_better_host, now))

@@ -3,7 +3,7 @@
 //!
 //! A driver passes an [`Observation`] to [`Supervisor::step`] many times a second. It then applies
 //! [`Supervisor::exposure`], carries out the returned [`Action`]s in order, and publishes
-//! [`Supervisor::report`]. The rules A1 to A13 are in `docs/internals/protocol.md`.
+//! [`Supervisor::report`]. The rules A1 to A18 are in `docs/internals/protocol.md`.
 //!
 //! | module | job |
 //! |---|---|
@@ -14,6 +14,8 @@
 //! | `choice`, `handover` | which host is better; a planned move |
 //! | `permission` | the operator's orders, and the pauses after failures |
 //! | `health` | the smallest remedy for a failed check |
+//! | `provider` | the calls for an address that a provider routes |
+//! | `calls` | when the calls are counted |
 //! | `track`, `outages` | the failures and outages that are reported |
 
 #![forbid(unsafe_code)]
@@ -22,6 +24,7 @@
 mod planted;
 
 mod action;
+mod calls;
 mod candidacy;
 mod choice;
 mod claims;
@@ -32,12 +35,13 @@ mod machine;
 mod observation;
 mod outages;
 mod permission;
+mod provider;
 #[cfg(test)]
 mod testing;
 mod time;
 mod track;
 
-pub use action::{Action, Exposure, Outage, Phase, Reason, Remedy, Report};
+pub use action::{Action, CallCount, Exposure, Outage, Phase, Reason, Remedy, Report};
 pub use machine::{Kind, Memory, Settings, Supervisor};
 pub use observation::{
     Check, Claim, Cleanup, EarlyPhase, End, Move, NodeView, Observation, Orders, Peer, PeerReport,
@@ -46,4 +50,5 @@ pub use observation::{
 };
 #[cfg(feature = "planted")]
 pub use planted::{Bug, plant};
+pub use provider::{Access, Call, Owner, Reply, Route};
 pub use time::Moment;

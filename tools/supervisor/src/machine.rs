@@ -1,10 +1,11 @@
 //! The states of the supervisor, and one step from an observation to its actions.
 //!
 //! [`service`] has the transitions of a service that is on this host, [`role`] those that lead to
-//! and from the Primary's role, and [`report`] the results.
+//! and from the Primary's role, [`routing`] the calls of a provider, and [`report`] the results.
 
 mod report;
 mod role;
+mod routing;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::calls::Calls;
 use crate::candidacy::Candidacy;
 use crate::choice::Choice;
 use crate::handover::{Duty, Handover};
@@ -20,6 +22,7 @@ use crate::health::Health;
 use crate::lease::{self, Lease};
 use crate::outages::Outages;
 use crate::permission::Permission;
+use crate::provider::Provider;
 use crate::time::Streak;
 use crate::track::Track;
 use crate::{Action, Moment, Observation, Orders, Reason, Report, claims};
@@ -52,6 +55,8 @@ pub struct Settings {
     pub stop_timeout: Duration,
     /// The node that gets the service when the choice is free.
     pub prefer: Option<String>,
+    /// Whether a provider routes an address to the service.
+    pub has_provider: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,6 +117,8 @@ pub struct Memory {
     track: Track,
     #[serde(default)]
     permission: Permission,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    provider: Option<Provider>,
 }
 
 /// The state machine of one host.
@@ -121,10 +128,12 @@ pub struct Supervisor {
     lease: Lease,
     candidacy: Candidacy,
     handover: Handover,
+    calls: Calls,
     permission: Permission,
     health: Health,
     track: Track,
     outages: Outages,
+    provider: Provider,
     /// This node's latest epoch as Primary and the end of its lease, until its exit is reported.
     term: Option<(u64, Moment)>,
     /// The earliest time for the next early start.
@@ -133,6 +142,8 @@ pub struct Supervisor {
     without_gateway: Streak,
     /// The time for which another host has had a link, and this one has not.
     without_link: Streak,
+    /// The time for which another host has had the provider's address, and this one cannot take it.
+    without_route: Streak,
     /// The previous observation. During a step it is the current one, without a stale status.
     seen: Observation,
     actions: Vec<Action>,
@@ -148,13 +159,20 @@ impl Supervisor {
             candidacy: Candidacy::default(),
             track: Track::default(),
             permission: Permission::default(),
+            provider: None,
         });
         Self {
+            provider: if settings.has_provider {
+                memory.provider.unwrap_or_default()
+            } else {
+                Provider::default()
+            },
             settings,
             state: State::Idle,
             lease: memory.lease,
             candidacy: memory.candidacy,
             handover: Handover::default(),
+            calls: Calls::default(),
             permission: memory.permission,
             health: Health::default(),
             track: memory.track,
@@ -163,6 +181,7 @@ impl Supervisor {
             early_at: Moment::default(),
             without_gateway: Streak::default(),
             without_link: Streak::default(),
+            without_route: Streak::default(),
             seen: Observation::default(),
             actions: Vec::new(),
             report: Report::default(),
@@ -190,6 +209,7 @@ impl Supervisor {
         let before = std::mem::replace(&mut self.seen, seen);
         self.follow_cluster(&before);
         self.follow_driver();
+        self.follow_provider();
         let duty = self.duty();
         self.obey(&duty);
         match self.state {
@@ -209,7 +229,9 @@ impl Supervisor {
             State::Resigning => self.while_resigning(),
             _ => {}
         }
+        self.call_provider();
         self.update_report();
+        self.count_calls();
         std::mem::take(&mut self.actions)
     }
 
@@ -309,7 +331,10 @@ impl Supervisor {
 
     fn choice(&self) -> Option<Choice<'_>> {
         let (node, service) = (self.seen.node.as_ref()?, &self.seen.service);
-        let is_able = !self.resigns() && !service.has_obstacle && service.link_fault.is_none();
+        let is_able = !self.resigns()
+            && !service.has_obstacle
+            && service.link_fault.is_none()
+            && !self.provider.lacks_access();
         Some(Choice {
             settings: &self.settings,
             node,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Moment;
+use crate::{Moment, Reply};
 
 /// Everything that a driver has observed. It must reflect the actions of the previous step.
 #[derive(Debug, Clone, Default)]
@@ -28,12 +28,16 @@ pub struct Observation {
     pub orders: Option<Orders>,
     /// Whether a node may have orders that have not arrived yet.
     pub awaits_orders: bool,
+    /// Whether a command waits for the number of calls.
+    pub awaits_count: bool,
     /// The latest planned move.
     pub planned: Option<Move>,
     /// This host's connection to the gateway.
     pub gateway: Reach,
     /// The service on this host.
     pub service: ServiceView,
+    /// Event: the open call of the provider's program has ended.
+    pub reply: Option<Reply>,
     /// Whether the supervisor has been told to end.
     pub shuts_down: bool,
 }
@@ -133,6 +137,8 @@ pub struct PeerReport {
     pub failure: Option<String>,
     /// Whether that failure still speaks against the host.
     pub has_failed: bool,
+    /// Whether the host is a standby to which the provider routes the address.
+    pub has_address: bool,
     /// The host's connection to the gateway.
     pub gateway: Reach,
 }
@@ -241,6 +247,10 @@ pub struct ServiceView {
     pub link_fault: Option<String>,
     /// Whether this host lacks a unit or a network of the service.
     pub has_obstacle: bool,
+    /// Whether the config names a way to count the calls.
+    pub can_count: bool,
+    /// Event: the result of [`crate::Action::CountCalls`].
+    pub count: Option<Result<u32, String>>,
     /// Event: a check of a started run has completed.
     pub check: Option<Check>,
 }

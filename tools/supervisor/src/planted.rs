@@ -66,6 +66,18 @@ bugs! {
     MoveToEqualHost breaks "A12",
     /// An outage that a move has ended is not reported.
     MoveNotReported breaks "A13",
+    /// A silenced service keeps taking the provider's address.
+    TakeWithoutLease breaks "A14",
+    /// An address that a late request has moved is not taken again.
+    TakenOnlyOnce breaks "A15",
+    /// A service is stopped when the provider does not answer.
+    UnknownStopsService breaks "A15",
+    /// The report hides that the address is elsewhere.
+    ElsewhereNotReported breaks "A16",
+    /// A standby tests its access only at its start.
+    AccessTestedOnce breaks "A17",
+    /// The target of a move relies on an old test.
+    MoveWithoutTest breaks "A17",
 }
 
 #[cfg(feature = "planted")]

@@ -30,6 +30,7 @@ pub(crate) fn settings(kind: Kind) -> Settings {
         },
         stop_timeout: ms(60_000),
         prefer: None,
+        has_provider: false,
     }
 }
 
@@ -130,13 +131,16 @@ impl Bench {
             if let Some(node) = self.seen.node.as_mut().filter(|_| self.answers) {
                 node.at = self.seen.now;
             }
-            for action in self.machine.step(self.seen.clone()) {
+            let seen = self.seen.clone();
+            self.seen.service.count = None;
+            for action in self.machine.step(seen) {
                 self.obey(&action);
                 if !matches!(action, Action::Log(_)) && !actions.contains(&action) {
                     actions.push(action);
                 }
             }
             (self.seen.service.end, self.seen.service.check) = (None, None);
+            self.seen.reply = None;
         }
         actions
     }

@@ -4,6 +4,7 @@ use replicator::meta::label::{IMAGE, format_image};
 use replicator::store::sums::{SumTable, Table};
 use replicator::types::*;
 
+use super::verify::{REPAIR, VERIFY, run_verification};
 use super::*;
 use crate::model::disks::Disks;
 use crate::model::disks::STORES;
@@ -33,7 +34,7 @@ impl Cluster {
             disks.sums.preload(offset / BLOCK_BYTES_U64, page.clone());
         }
         self.nodes[node].disks = disks;
-        // Most checksums stay unknown until their blocks are read.
+        // Most checksums stay unknown until a verification.
         self.nodes[node].damage.sums = true;
     }
 }
@@ -64,4 +65,65 @@ fn an_existing_image_is_replicated_to_the_other_nodes() {
         c.crash(B, POWER);
         c.finish_on(C);
     }
+}
+
+/// Returns two data nodes, whose Primary has no checksums.
+fn adopted_pair(seed: u64) -> Cluster {
+    let mut c = Cluster::new(
+        seed,
+        Options {
+            nodes: 2,
+            ..Options::default()
+        },
+    );
+    c.run_for(200 * MS);
+    c.crash(A, KILL);
+    c.create_from_image(A);
+    c.restart(A);
+    c.run_for(SECOND);
+    c.must_promote(A);
+    assert_eq!(c.replace_node(A, B), Ok(()));
+    c.until_caught_up(A);
+    c.run_for(SECOND);
+    c
+}
+
+fn rot(c: &mut Cluster, block: u64) {
+    let store = &mut c.nodes[A].disks.stores[0];
+    store.preload(block, vec![0; BLOCK_BYTES]);
+    store.flip_bit(block, 99);
+}
+
+#[test]
+fn a_verification_finds_no_fault_in_an_image_and_gives_it_checksums() {
+    for (seed, by, command) in [
+        (0, A, VERIFY),
+        (1, B, VERIFY),
+        (2, A, REPAIR),
+        (3, B, REPAIR),
+    ] {
+        let mut c = adopted_pair(seed);
+        c.must_write(A, 0, 3, 2);
+        c.write(A, 0, 40, 2);
+        let first = run_verification(&mut c, by, command);
+        assert!(first.is_clean() && first.differing == 0, "{first:?}");
+        c.run_for(SECOND);
+        c.crash(A, POWER);
+        c.restart(A);
+        c.run_for(SECOND);
+        c.must_promote(A);
+        rot(&mut c, 100);
+        c.read_all(A);
+        assert_eq!(c.nodes[A].view.integrity.repaired_blocks, 1);
+    }
+}
+
+#[test]
+fn a_block_that_rots_before_it_has_a_checksum_never_becomes_the_correct_copy() {
+    let mut c = adopted_pair(0);
+    rot(&mut c, 100);
+    assert_eq!(run_verification(&mut c, A, VERIFY).differing, 1);
+    assert!(run_verification(&mut c, A, REPAIR).is_clean());
+    assert_eq!(c.nodes[B].view.integrity.repaired_blocks, 0);
+    c.read_all(A);
 }

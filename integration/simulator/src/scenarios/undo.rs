@@ -159,6 +159,23 @@ fn a_staged_resync_leaves_a_gap_and_the_older_points() {
 }
 
 #[test]
+fn a_catch_up_from_the_journal_leaves_a_gap_but_idle_time_does_not() {
+    let mut c = at_rest(1, with_undo(4, LONG));
+    c.run_for(30 * SECOND);
+    write_back(&mut c, 0, 1);
+    assert!(!newest(&mut c).ends_gap());
+    c.crash(C, KILL);
+    for _ in 0..30 {
+        c.must_write(A, 0, 0, 1);
+        c.run_for(SECOND);
+    }
+    c.restart(C);
+    until_applied(&mut c);
+    let points = readable_points(&mut c);
+    assert!(points.iter().any(|p| p.follows_backlog && !p.follows_gap));
+}
+
+#[test]
 fn a_volume_that_grows_during_a_merge_does_not_hide_the_gap() {
     let mut c = past_the_journal(1, with_undo(16, LONG));
     c.restart(C);

@@ -11,7 +11,7 @@ pub(super) const VERIFY: AdminCommand = AdminCommand::Verify {
     repair: false,
     bytes_per_second: 0,
 };
-const REPAIR: AdminCommand = AdminCommand::Verify {
+pub(super) const REPAIR: AdminCommand = AdminCommand::Verify {
     repair: true,
     bytes_per_second: 0,
 };

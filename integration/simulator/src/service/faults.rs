@@ -12,15 +12,21 @@ use crate::rng::Rng;
 use crate::world::{SECOND, node_id};
 
 macro_rules! faults {
-    ($($fault:ident,)+) => {
+    ($($fault:ident,)+ ; $($cloudy:ident,)+) => {
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        pub(super) enum Fault { $($fault,)+ }
+        pub(super) enum Fault { $($fault,)+ $($cloudy,)+ }
 
         impl Fault {
+            /// The faults of every site.
             pub(super) const ALL: &[Self] = &[$(Self::$fault,)+];
+            /// The faults of a provider.
+            pub(super) const OF_PROVIDER: &[Self] = &[$(Self::$cloudy,)+];
 
             pub(super) fn name(self) -> &'static str {
-                match self { $(Self::$fault => stringify!($fault),)+ }
+                match self {
+                    $(Self::$fault => stringify!($fault),)+
+                    $(Self::$cloudy => stringify!($cloudy),)+
+                }
             }
         }
     };
@@ -34,6 +40,8 @@ faults! {
     Demotion, Fence, Move, Maintenance, ServiceStop,
     ServerCrash, UnitCrash, UnitStop, BrokenUnit, BrokenWeb, DatabaseUpgrade, SilentSystemd,
     Overload, BusyServer, FrozenServer, Deadlock,
+    ;
+    SlowProvider, ThrottlingProvider, ProviderOutage, ExpiredKeys, LateRequest, ReleasedAddress,
 }
 
 impl Site {
@@ -77,6 +85,12 @@ impl Site {
             Fault::RepldRestart if is_steady => host.repld.stop(c, me, time_ns),
             Fault::RepldFreeze => extend(&mut c.nodes[me].frozen_until),
             _ if me >= self.setup.hosts => return false,
+            Fault::SlowProvider => extend(&mut self.cloud.slow),
+            Fault::ThrottlingProvider => extend(&mut self.cloud.throttles),
+            Fault::ProviderOutage => extend(&mut self.cloud.down),
+            Fault::ExpiredKeys => extend(&mut self.cloud.refuses[me]),
+            Fault::LateRequest => extend(&mut self.cloud.holds[me]),
+            Fault::ReleasedAddress => self.cloud.owner = None,
             Fault::RestartInPlace
                 if is_steady && self.setup.client == Client::Kernel && c.primary() == Some(me) =>
             {

@@ -1,11 +1,13 @@
 //! Runs the production supervisor beside each data node's core.
 //!
 //! - `host`: the model of everything that `replctl auto-failover` observes and controls.
-//! - `checks`: the rules A1 to A13, judged from the model and the cores.
+//! - `cloud`: the model of a provider that routes an address.
+//! - `checks`: the rules A1 to A17, judged from the model and the cores.
 //! - `site`: the `Site`, which drives the hosts and reports each action to the checkers.
 //! - `faults` and `runs`: the scripts that act on a `Site`.
 
 mod checks;
+mod cloud;
 mod faults;
 mod host;
 mod moves;

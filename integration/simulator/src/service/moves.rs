@@ -4,7 +4,7 @@ use supervisor::Move;
 
 use super::host::Host;
 use super::host::status::answers;
-use super::setup::{HOSTS, STOP_TIMEOUT_NS};
+use super::setup::{HOSTS, STOP_TIMEOUT_NS, host_named};
 use crate::world::{Cluster, SECOND};
 
 const ACCEPT_TIMEOUT_NS: u64 = 10 * SECOND;
@@ -67,7 +67,16 @@ impl Mover {
             answers(c, self.from, host)
                 && published.is_some_and(|p| p.accepted_move.as_ref() == Some(&self.planned))
         };
-        if self.told.iter().all(accepts)
+        // The target's test of its access to the provider may have failed since the announcement.
+        let target = &hosts[host_named(&self.planned.to)];
+        let is_ready = !target.cx.setup.has_provider
+            || target
+                .repld
+                .published
+                .as_ref()
+                .is_some_and(|p| p.ready_in_epoch == Some(self.planned.epoch));
+        if is_ready
+            && self.told.iter().all(accepts)
             && let Some((planned, _)) = &mut hosts[self.from].repld.planned
         {
             planned.has_begun = true;

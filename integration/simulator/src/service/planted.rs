@@ -25,6 +25,12 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::RestartWithoutAddress => 426,
         Bug::MoveToEqualHost => 115,
         Bug::MoveNotReported => 0,
+        Bug::TakeWithoutLease => 3,
+        Bug::TakenOnlyOnce => 3,
+        Bug::UnknownStopsService => 3,
+        Bug::ElsewhereNotReported => 3,
+        Bug::AccessTestedOnce => 3,
+        Bug::MoveWithoutTest => 253,
     }
 }
 
@@ -67,7 +73,7 @@ mod tests {
 
     #[test]
     fn every_rule_has_a_planted_bug() {
-        for rule in (1..=13).map(|number| format!("A{number}")) {
+        for rule in (1..=17).map(|number| format!("A{number}")) {
             assert!(Bug::ALL.iter().any(|(_, broken)| *broken == rule), "{rule}");
         }
     }

@@ -69,6 +69,9 @@ const UNSEATING: &[Fault] = &[
 /// The time within which the service returns. It covers a deadlock and the pauses after failures.
 const RETURN_NS: u64 = 300 * SECOND;
 
+/// A seed that ends in this digit has a provider, and a second plan for it.
+const PROVIDER_DIGIT: u64 = 3;
+
 struct Script {
     site: Site,
     rng: Rng,
@@ -83,12 +86,13 @@ struct Script {
 /// If a supervisor breaks a rule, or a core breaks a promise.
 pub(crate) fn run(seed: u64, trace: bool) -> Tally {
     let mut rng = Rng::stream(seed, "service");
-    let (setup, plan): (_, fn(&mut Script)) = match rng.below(100) {
+    let (mut setup, plan): (_, fn(&mut Script)) = match rng.below(100) {
         0..25 => (Setup::protected(&mut rng), Script::harmless),
         25..35 => (Setup::protected(&mut rng), Script::fatal),
         35..55 => (Setup::random(&mut rng), Script::weakened),
         _ => (Setup::random(&mut rng), Script::storm),
     };
+    setup.has_provider = seed % 10 == PROVIDER_DIGIT;
     let mut script = Script {
         site: Site::new(seed, setup, trace),
         rng,
@@ -97,6 +101,14 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
     };
     script.pause(2 * SECOND);
     plan(&mut script);
+    if setup.has_provider {
+        let plans = [
+            Script::provider_alone,
+            Script::late_request,
+            Script::provider_storm,
+        ];
+        script.rng.pick(&plans)(&mut script);
+    }
     script.site.c.check_client_history();
     Tally {
         faults: script.faults,
@@ -185,6 +197,62 @@ impl Script {
             let (fault, time_ns) = (self.rng.pick(faults), self.rng.below(5 * lease_ns));
             self.inject(fault, host, time_ns);
             self.pause(lease_ns / 3);
+        }
+        self.recover();
+    }
+
+    /// Injects faults of the provider only. The same server must still run.
+    fn provider_alone(&mut self) {
+        let before = newest_server(&self.site);
+        for _ in 0..3 {
+            let (fault, node, time_ns) = (
+                self.rng.pick(Fault::OF_PROVIDER),
+                self.target(),
+                self.rng.below(120 * SECOND),
+            );
+            self.inject(fault, node, time_ns);
+            self.pause(10 * SECOND);
+        }
+        self.recover();
+        assert!(
+            newest_server(&self.site) == before,
+            "A15: the provider alone has ended the calls"
+        );
+    }
+
+    /// Ends a host whose request the provider carries out only after the failover.
+    fn late_request(&mut self) {
+        let host = self.site.server().expect("the service works");
+        let [held_ns, away_ns] = [(); 2].map(|()| self.rng.between(40, 80) * SECOND);
+        self.inject(Fault::LateRequest, host, held_ns);
+        self.inject(Fault::ReleasedAddress, host, 0);
+        let has_asked = self
+            .site
+            .run_until(held_ns, |site| !site.cloud.pending.is_empty());
+        assert!(has_asked, "A15: the address is not taken again");
+        let fault = self.rng.pick(&[Fault::PowerCut, Fault::Isolation]);
+        self.inject(fault, host, away_ns);
+        self.recover();
+    }
+
+    /// Moves the service, or takes its lease, while the provider has faults.
+    fn provider_storm(&mut self) {
+        for _ in 0..3 {
+            let (fault, node, time_ns) = (
+                self.rng.pick(Fault::OF_PROVIDER),
+                self.rng.index(self.site.setup.hosts),
+                self.rng.below(150 * SECOND),
+            );
+            self.inject(fault, node, time_ns);
+            for faults in [&[Fault::Move, Fault::PowerCut], UNSEATING] {
+                let (fault, node, time_ns) = (
+                    self.rng.pick(faults),
+                    self.target(),
+                    self.rng.below(12 * SECOND),
+                );
+                self.inject(fault, node, time_ns);
+                self.pause(12 * SECOND);
+            }
         }
         self.recover();
     }

@@ -33,6 +33,7 @@ pub(super) struct Setup {
     pub(super) start_delay_ns: u64,
     pub(super) has_probe: bool,
     pub(super) has_gateway: bool,
+    pub(super) has_provider: bool,
     continues_alone: bool,
     prefer: Option<usize>,
 }
@@ -49,6 +50,7 @@ impl Setup {
             start_delay_ns: 0,
             has_probe: true,
             has_gateway: rng.chance(70),
+            has_provider: false,
             continues_alone: hosts == 2 && rng.chance(60),
             prefer: rng.chance(30).then(|| rng.index(hosts)),
         }
@@ -114,6 +116,7 @@ impl Setup {
             start_delay: Duration::from_nanos(self.start_delay_ns),
             stop_timeout: Duration::from_nanos(STOP_TIMEOUT_NS),
             prefer: self.prefer.map(|host| HOSTS[host].to_owned()),
+            has_provider: self.has_provider,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use supervisor::Action;
 
 use super::checks::Checkers;
+use super::cloud::Cloud;
 use super::host::Host;
 use super::moves::Mover;
 use super::setup::{Client, Setup, host_named};
@@ -19,6 +20,7 @@ pub(super) struct Site {
     pub(super) c: Cluster,
     /// One for each node.
     pub(super) hosts: Vec<Host>,
+    pub(super) cloud: Cloud,
     /// The time until which each link between two nodes is cut.
     cuts: BTreeMap<(usize, usize), u64>,
     mover: Option<Mover>,
@@ -44,6 +46,7 @@ impl Site {
             setup,
             c,
             hosts,
+            cloud: Cloud::new(seed),
             cuts: BTreeMap::new(),
             mover: None,
             checks: Checkers::default(),
@@ -81,7 +84,8 @@ impl Site {
         self.mover
             .take_if(|mover| mover.advance(&self.c, &mut self.hosts));
         self.checks
-            .on_tick(&self.c, &self.hosts[..self.setup.hosts]);
+            .on_tick(&self.c, &self.hosts[..self.setup.hosts], &self.cloud);
+        self.cloud.advance(&self.c, &mut self.hosts);
         for host in &mut self.hosts {
             host.advance(&mut self.c, elapsed_ns, &mut self.rng);
         }
@@ -129,7 +133,14 @@ impl Site {
     pub(super) fn settle(&mut self, limit_ns: u64) {
         let mut since = self.c.now;
         let has_settled = self.run_until(limit_ns, |site| {
-            if !site.server().is_some_and(|host| site.c.fed(host)) {
+            let is_routed = |host| {
+                !site.setup.has_provider
+                    || (site.cloud.owner == Some(host) && site.cloud.pending.is_empty())
+            };
+            if !site
+                .server()
+                .is_some_and(|host| site.c.fed(host) && is_routed(host))
+            {
                 since = site.c.now;
             }
             site.c.now >= since + SETTLED_NS

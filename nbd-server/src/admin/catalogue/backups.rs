@@ -47,3 +47,16 @@ pub(crate) fn overdue(config: &Config, primary: &str) -> Finding {
     )
     .with_advice(steps.chain([repeat(config, primary)]))
 }
+
+/// The Primary lacks the `[backup]` that another host has.
+pub(crate) fn not_set_up(config: &Config, primary: &str) -> Finding {
+    let text = format!("no backups are made, because the Primary {primary} has no [backup]");
+    let what = "copy [backup] and the files that it names from the other host, and enable it";
+    sparing(
+        Code::NoBackup,
+        Severity::Degraded,
+        &text,
+        "set up backups on every data host",
+    )
+    .with_advice([Advice::replctl(config, primary, what, "backup --enable")])
+}

@@ -382,6 +382,19 @@ pub(crate) fn service_impaired(config: &Config, node: &str, what: &str) -> Findi
     }
 }
 
+/// The audit of this host has a finding.
+pub(crate) fn not_replicated(node: &str, found: &crate::admin::service::AuditFinding) -> Finding {
+    let step = match &found.command {
+        Some(command) => Advice::run(node, &found.remedy, command),
+        None => Advice::manual(node, &found.remedy),
+    };
+    let text = format!("on {node}, {}", found.text);
+    Finding {
+        spares_service: true,
+        ..degraded(Code::NotReplicated, text, found.advice()).with_advice([step])
+    }
+}
+
 /// This host lacks a unit or a network of `[service]`. `why` includes the remedy.
 pub(crate) fn service_unfit(node: &str, why: &str) -> Finding {
     let text = format!("{node} could not start the service");

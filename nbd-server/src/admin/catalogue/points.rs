@@ -68,7 +68,7 @@ pub(crate) fn explain_undo_fault(fault: UndoFault) -> (String, &'static str) {
     let (cause, work) = match fault {
         UndoFault::Error(DiskError::Os(ENOSPC | EDQUOT)) => (
             "its disk has no room for it",
-            "free some space, or lower size under [undo]",
+            "free some space or inodes, or lower size under [undo]",
         ),
         UndoFault::Error(DiskError::Os(ENODEV)) => ("its disk is not mounted", "mount that disk"),
         UndoFault::Error(DiskError::Os(ENOENT)) => (

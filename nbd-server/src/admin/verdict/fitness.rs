@@ -36,6 +36,11 @@ impl fmt::Display for Flaw<'_> {
             Self::Finding(finding) if finding.code() == Some(Code::NoAutoFailover) => {
                 f.write_str("not running auto-failover")
             }
+            Self::Finding(finding) if finding.code() == Some(Code::NoProviderAccess) => f
+                .write_str(match finding.severity {
+                    Severity::Notice => "still testing its access to the provider",
+                    _ => "without access to the provider",
+                }),
             Self::Finding(finding) => write!(f, "unfit to serve ({})", finding.code),
             Self::Reserved(node) => write!(f, "waiting for a restart of {node}"),
         }
@@ -50,7 +55,7 @@ pub(super) fn grave_findings(report: &Report) -> impl Iterator<Item = &Finding> 
         .iter()
         .filter(|finding| match finding.code() {
             // The grace period delays only the alert.
-            Some(Code::NoAutoFailover) => true,
+            Some(Code::NoAutoFailover | Code::NoProviderAccess) => true,
             Some(Code::CertificateEnds | Code::NotInConfig | Code::NoRestart) => false,
             _ => finding.severity != Severity::Notice && !finding.spares_service,
         })
@@ -92,6 +97,7 @@ pub fn is_ready(report: &Report) -> bool {
                     | Code::ServiceDown
                     | Code::ServiceFailed
                     | Code::ServiceUnfit
+                    | Code::NoProviderAccess
                     | Code::Unprotected
                     | Code::MountWaits
             )

@@ -6,7 +6,8 @@
 use super::fitness::{Flaw, flaws, has_caught_up};
 use super::survey::{Survey, peer};
 use crate::admin::{
-    AdminError, Code, Connection, DiskState, ExitCode, Membership, Report, Status, Suspended,
+    AdminError, Code, Connection, DiskState, ExitCode, Membership, Report, Severity, Status,
+    Suspended,
 };
 
 pub(super) fn judge(
@@ -31,6 +32,9 @@ pub(super) fn judge(
         Some(Flaw::NoGateway) => format!(
             "the gateway does not answer {to}; repair its link to the phones' network first"
         ),
+        Some(Flaw::Finding(finding)) if finding.code() == Some(Code::NoProviderAccess) => {
+            finding.to_string()
+        }
         Some(flaw @ Flaw::Finding(finding)) => format!("{to} is {flaw}: {finding}"),
         Some(flaw @ Flaw::Reserved(_)) => format!("{to} is {flaw}; try again when that has ended"),
     };
@@ -54,6 +58,12 @@ fn bars_move(flaw: Flaw<'_>, primary: Option<&Report>) -> bool {
     };
     match finding.code() {
         Some(Code::ServiceUnfit | Code::NoAutoFailover | Code::Maintenance) => true,
+        // The address would stay behind, even if the Primary lacks access too. A service that is
+        // down loses nothing, and an untested target accepts the move only after its test.
+        Some(Code::NoProviderAccess) => {
+            finding.severity != Severity::Notice
+                && primary.is_some_and(|p| !p.service.is_some_and(|service| service.down))
+        }
         // A move is the operator's way to try a host again.
         Some(Code::ServiceFailed) => false,
         // The service loses nothing if it has the same fault now, or runs nowhere.

@@ -96,9 +96,9 @@ fn all_keys() -> impl Iterator<Item = (&'static Section, &'static Key)> {
 
 #[test]
 fn writing_the_documented_default_changes_nothing() {
-    let minimal = parse(MINIMAL).unwrap();
     for (section, key) in all_keys() {
         if let Some(default) = key.default_toml() {
+            let minimal = with(section, key, None).unwrap();
             let config = with(section, key, Some(&default));
             assert_eq!(config.as_ref(), Some(&minimal), "{}", key.name);
         }

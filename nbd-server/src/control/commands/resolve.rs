@@ -108,6 +108,7 @@ impl Commands {
             | Request::LastHour
             | Request::Points
             | Request::HasPoint { .. }
+            | Request::ClosestPoint { .. }
             | Request::Adjust { .. }
             | Request::PreviewConfig { .. }
             | Request::Inventory { .. }
@@ -115,6 +116,7 @@ impl Commands {
             | Request::Service { .. }
             | Request::TakeLease { .. }
             | Request::ReleaseLease { .. }
+            | Request::RepairBlock { .. }
             | Request::Mark { .. }
             | Request::BeginRewind { .. }
             | Request::EndRewind { .. }

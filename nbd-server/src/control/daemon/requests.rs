@@ -126,6 +126,18 @@ impl Daemon {
             Request::LastHour => Ok(Response::LastHour(self.activity.last_hour())),
             Request::Points => Ok(Response::Points(self.points.offer().await)),
             Request::HasPoint { wanted } => Ok(Response::HasPoint(self.points.has(wanted).await)),
+            Request::ClosestPoint { before_ms } => {
+                Ok(Response::ClosestPoint(self.points.closest(before_ms).await))
+            }
+            Request::RepairBlock {
+                volume,
+                block,
+                timeout_ms,
+            } => self
+                .commands
+                .repair_block(&volume, block, timeout_ms)
+                .await
+                .map(done),
             Request::PreviewConfig { text } => {
                 let preview = reload.adjust_to(text.as_bytes(), true, 0, false).await;
                 preview.map(Some).map(noted)

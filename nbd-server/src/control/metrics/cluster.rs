@@ -30,6 +30,12 @@ pub(super) fn encode(page: &mut Page<'_>, scrape: &Scrape) -> fmt::Result {
             .map(|(code, n)| ([("code", code)], n.into())),
     )?;
 
+    let calls = scrape.status.service.and_then(|service| service.calls);
+    page.gauges(
+        ("service_calls", None, "Calls of the service on this host"),
+        calls.map(|count| ([], u64::from(count).into())),
+    )?;
+
     let totals = Ending::ALL.map(|ending| {
         (
             [("remedy", ending.as_str())],

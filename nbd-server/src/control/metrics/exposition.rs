@@ -716,9 +716,11 @@ mod tests {
             snapshot.queues.memory[3].used,
             snapshot.queues.memory[3].limit,
         ) = (1, 2);
+        let mut status = Report::from(status);
+        status.service.get_or_insert_default().calls = Some(28);
         let scrape = Scrape {
             peers: vec![1],
-            status: status.into(),
+            status,
             causes: Vec::new(),
             verdict: None,
             outages: [0, 0, 27].map(|count| crate::control::common::news::Total {
@@ -759,6 +761,7 @@ mod tests {
             ("queue_length", "admin_connections", 24),
             ("queue_length", "remote_connections", 25),
             ("queue_length", "metrics_connections", 26),
+            ("service_calls", "", 28),
             ("service_outages_total", "moved", 27),
             ("service_outage_seconds_total", "moved", 54),
             ("memory_used_bytes", "apply", 4096),

@@ -1,93 +1,21 @@
 //! The marks that rewinds set. Every node gets them, so a new Primary can finish or abandon a
 //! rewind without the host that began it.
 //!
-//! Each run sets one mark between its locks and its first write, and one before it unlocks:
-//!
-//! ```text
-//! before rewind 7 to record 120 (volume slots 0 1)
-//! before rewind 10 to record 95 (volume slots 0* 1* 2)    a star: half rewound already
-//! before rewind 13 to its start (volume slots 0* 1* 2*)
-//! after rewind 13 (volume slots 0 1 2)
-//! ```
-
-use std::fmt;
+//! Each run sets one mark between its locks and its first write, and one before it unlocks.
 
 use replicator::internal::undo::{Bookmark, Point};
-use replicator::types::{Seq, VolumeId};
+use replicator::types::VolumeId;
 use replicator::write_lease::LeaseNumber;
 
-/// The state that a run gives its volumes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Goal {
-    /// The image of this record.
-    Record(Seq),
-    /// The state before the unfinished rewind, which the run abandons.
-    Start,
-}
-
-/// The contents of one mark's name.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
-    /// The highest lease of the run. Every lease of a later run is higher.
-    pub run: LeaseNumber,
-    /// `None` once the run has nothing more to write.
-    pub goal: Option<Goal>,
-    /// The volumes, each with whether an earlier run has left it half rewound.
-    pub volumes: Vec<(VolumeId, bool)>,
-}
-
-impl fmt::Display for Entry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let run = self.run;
-        match self.goal {
-            Some(Goal::Record(seq)) => write!(f, "before rewind {run} to record {}", seq.0)?,
-            Some(Goal::Start) => write!(f, "before rewind {run} to its start")?,
-            None => write!(f, "after rewind {run}")?,
-        }
-        f.write_str(" (volume slots")?;
-        for (volume, is_partial) in &self.volumes {
-            write!(f, " {}{}", volume.0, if *is_partial { "*" } else { "" })?;
-        }
-        f.write_str(")")
-    }
-}
-
-impl Entry {
-    /// Returns `None` if a rewind has not set the mark.
-    pub fn parse(name: &str) -> Option<Self> {
-        let (head, volumes) = name.strip_suffix(')')?.split_once(" (volume slots ")?;
-        let (run, goal) = match Vec::from_iter(head.split(' '))[..] {
-            ["before", "rewind", run, "to", "record", seq] => {
-                (run, Some(Goal::Record(Seq(seq.parse().ok()?))))
-            }
-            ["before", "rewind", run, "to", "its", "start"] => (run, Some(Goal::Start)),
-            ["after", "rewind", run] => (run, None),
-            _ => return None,
-        };
-        let volume = |word: &str| {
-            let slot = word.trim_end_matches('*').parse().ok()?;
-            Some((VolumeId(slot), word.ends_with('*')))
-        };
-        Some(Self {
-            run: LeaseNumber(run.parse().ok()?),
-            goal,
-            volumes: volumes.split(' ').map(volume).collect::<Option<_>>()?,
-        })
-    }
-
-    /// Returns the name of the mark.
-    pub fn bookmark(&self) -> Bookmark {
-        self.to_string().parse().expect("all slots fit into a name")
-    }
-}
+use super::state::{Goal, Phase, RewindState};
 
 /// Whether a rewind had begun and not ended at `point`, as far as this node's marks show it.
 pub fn is_mid_rewind(points: &[Point], point: &Point) -> bool {
     let earlier = points.iter().rev().skip_while(|p| p.record != point.record);
     for other in earlier {
-        match other.bookmark.and_then(|name| Entry::parse(name.as_str())) {
-            Some(entry) if other == point => return entry.volumes.iter().any(|(_, half)| *half),
-            Some(entry) => return entry.goal.is_some(),
+        match other.bookmark.as_ref().and_then(RewindState::decode) {
+            Some(state) if other == point => return state.volumes.iter().any(|v| v.is_partial),
+            Some(state) => return state.phase != Phase::Ended,
             None if other.follows_gap => break,
             None => {}
         }
@@ -142,22 +70,25 @@ pub fn progress(points: &[Point], volume: VolumeId, lease: LeaseNumber) -> Progr
 /// `points` has each point's name, and whether a gap precedes it.
 fn follow(points: &[(Option<Bookmark>, bool)], volume: VolumeId, lease: LeaseNumber) -> Progress {
     let entries = points.iter().enumerate().filter_map(|(at, (name, _))| {
-        let entry = Entry::parse(name.as_ref()?.as_str())?;
-        let (_, is_partial) = entry.volumes.iter().find(|(id, _)| *id == volume)?;
-        Some((entry.run, at, entry.goal, *is_partial))
+        let state = RewindState::decode(name.as_ref()?)?;
+        let found = state.volumes.iter().find(|v| v.id == volume)?;
+        Some((state.run, at, state.phase, found.is_partial))
     });
     // A run that was replaced while it stalled may still set its mark.
     let mut entries = Vec::from_iter(entries);
     entries.sort_by_key(|(run, ..)| *run);
-    let Some(&(run, last, goal, _)) = entries.last() else {
+    let Some(&(run, last, phase, _)) = entries.last() else {
         return Progress::Unknown;
     };
     // A gap may hide the end of one rewind, days of work, and the start of another.
     let has_gap = |after: usize, until: usize| (after + 1..=until).any(|at| points[at].1);
-    match goal {
-        None if lease <= run => Progress::Over,
-        Some(goal) if lease <= run || !has_gap(last, points.len() - 1) => {
-            let mut unended = entries.iter().rev().take_while(|entry| entry.2.is_some());
+    match phase {
+        Phase::Ended if lease <= run => Progress::Over,
+        Phase::Writing(goal) if lease <= run || !has_gap(last, points.len() - 1) => {
+            let mut unended = entries
+                .iter()
+                .rev()
+                .take_while(|entry| entry.2 != Phase::Ended);
             let first = unended.find(|(.., is_partial)| !is_partial);
             let start = first.map(|entry| entry.1).filter(|at| !has_gap(*at, last));
             Progress::Begun { goal, start }
@@ -168,23 +99,9 @@ fn follow(points: &[(Option<Bookmark>, bool)], volume: VolumeId, lease: LeaseNum
 
 #[cfg(test)]
 mod tests {
-    use replicator::types::VOLUMES_MAX;
+    use replicator::types::Seq;
 
     use super::*;
-
-    #[test]
-    fn the_longest_entries_fit_into_a_name_and_are_read_back() {
-        for goal in [None, Some(Goal::Start), Some(Goal::Record(Seq(u64::MAX)))] {
-            let volumes = (0..).map(|slot| (VolumeId(slot), slot > 0));
-            let entry = Entry {
-                run: LeaseNumber(u32::MAX),
-                goal,
-                volumes: volumes.take(VOLUMES_MAX).collect(),
-            };
-            assert_eq!(Entry::parse(entry.bookmark().as_str()), Some(entry));
-        }
-        assert_eq!(Entry::parse("before rewind"), None);
-    }
 
     #[test]
     fn a_lock_is_never_attributed_to_a_rewind_that_may_have_ended() {

@@ -259,6 +259,7 @@ impl<C: Core> Server<C> {
                 duration_ms,
                 deadline,
             },
+            Command::RepairBlock { volume, block } => CoreEvent::BadBlock { id, volume, block },
             Command::Bookmark { name, deadline } => CoreEvent::Bookmark { id, name, deadline },
             Command::Decide(Decision::RestoreVote) => CoreEvent::RestoreVote(id),
             Command::Decide(Decision::OverruleWitness) => CoreEvent::OverruleWitness(id),

@@ -1,4 +1,4 @@
-//! The clusters of one witness and their files, without sockets.
+//! The clusters of one witness, their files, and the limit on unidentified connections.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -395,5 +395,88 @@ fn a_handshake_may_take_the_longest_lease_of_all_clusters() {
             witness.add(enrolment).await;
         }
         assert_eq!(witness.registry.longest_lease(), Duration::from_secs(4));
+    });
+}
+
+#[test]
+fn a_contradicting_membership_is_not_blamed_on_the_disk() {
+    use replicator::meta::config::{ClusterConfig, ConfigAt, Standing};
+    use replicator::types::{Epoch, HistoryId, Incarnation, RecordId, ResourceUuid, Seq};
+    use replicator::wire::frame::{Frame, Told};
+    use replicator::wire::hello::FEATURE_LEVEL;
+
+    with_witness(async |witness| {
+        let cluster = witness.add(enrolment()).await;
+        let numbers = cluster.node_list().translate(&cluster.node_list()).unwrap();
+        let (conn, mut frames) =
+            cluster.connect(cluster.peer("a").unwrap(), FEATURE_LEVEL, numbers);
+        let Some(Frame::Report(mut report)) = frames.recv().await else {
+            panic!("a connection begins with a report");
+        };
+        let incarnation = std::mem::replace(&mut report.incarnation, Incarnation(1));
+        cluster.receive(conn, Frame::Report(report));
+        for version in [1, 2] {
+            assert_eq!(cluster.failure(), None);
+            let own = Standing::full("w".try_into().unwrap(), incarnation, false);
+            let config = ConfigAt {
+                at: RecordId {
+                    epoch: Epoch(1),
+                    seq: Seq(1),
+                },
+                config: ClusterConfig {
+                    version,
+                    level: FEATURE_LEVEL,
+                    nodes: [own].into_iter().collect(),
+                },
+            };
+            let told = Told {
+                uuid: ResourceUuid(1),
+                history: HistoryId(1),
+                config,
+            };
+            cluster.receive(conn, Frame::Config(Box::new(told)));
+        }
+        let failure = cluster.failure().unwrap();
+        assert!(failure.contains("its disk is sound"), "{failure}");
+    });
+}
+
+#[test]
+fn a_burst_of_connections_does_not_exceed_the_limit() {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+    use crate::witness::greeting::{UNIDENTIFIED_MAX, accept};
+
+    const BURST: usize = 2 * UNIDENTIFIED_MAX as usize;
+    /// The connections that are evicted in one round of the scheduler, at most.
+    const CLOSING_MAX: usize = 8;
+
+    let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).unwrap();
+    with_witness(async |witness| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let listener = socket.listen(BURST as u32).unwrap();
+        let address = listener.local_addr().unwrap();
+        let connect = |_| std::net::TcpStream::connect(address).unwrap();
+        let burst = Vec::from_iter((0..BURST).map(connect));
+        let last_evicted = &burst[BURST - UNIDENTIFIED_MAX as usize - 1];
+        last_evicted.set_nonblocking(true).unwrap();
+
+        // The task of each open connection has a reference to the registry.
+        let mut accepting = std::pin::pin!(accept(Rc::clone(&witness.registry), listener));
+        let (idle, mut most) = (Rc::strong_count(&witness.registry), 0);
+        let watched = std::future::poll_fn(|cx| {
+            assert!(accepting.as_mut().poll(cx).is_pending());
+            most = most.max(Rc::strong_count(&witness.registry) - idle);
+            cx.waker().wake_by_ref();
+            match last_evicted.peek(&mut [0]) {
+                Ok(0) => std::task::Poll::Ready(()),
+                _ => std::task::Poll::Pending,
+            }
+        });
+        let bound = Duration::from_secs(60);
+        tokio::time::timeout(bound, watched).await.unwrap();
+        assert!(most <= UNIDENTIFIED_MAX as usize + CLOSING_MAX, "{most}");
     });
 }

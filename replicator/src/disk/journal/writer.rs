@@ -60,8 +60,9 @@ impl Writer {
         }
     }
 
+    #[inline(never)]
     fn write_group<M: Memory>(&mut self, env: &mut Env<M>, log: &Log<M::Buffer>) {
-        let (mut parts, mut wrapped) = (Parts::new(), None);
+        let (mut parts, mut pending) = (Parts::new(), 1);
         let (mut offset, mut blocks) = (None, 0);
         while let Some(entry) = log.entry(self.issued) {
             if parts.len() == PARTS_MAX
@@ -83,19 +84,21 @@ impl Writer {
             // The rest of the batch goes to the start of the ring.
             if let Some((offset, first, count)) = pieces.next() {
                 let parts = Parts::from_iter([buffer.slice(first, count)]);
-                wrapped = Some(DiskOp::JournalWrite { offset, parts });
+                let group = self.issued;
+                env.issue(
+                    For::Journal { group },
+                    DiskOp::JournalWrite { offset, parts },
+                );
+                pending += 1;
                 break;
             }
         }
         let offset = offset.expect("there was an entry to write");
-        let (end, mut pending) = (self.issued, 0);
-        for op in wrapped
-            .into_iter()
-            .chain([DiskOp::JournalWrite { offset, parts }])
-        {
-            env.issue(For::Journal { group: end }, op);
-            pending += 1;
-        }
+        let end = self.issued;
+        env.issue(
+            For::Journal { group: end },
+            DiskOp::JournalWrite { offset, parts },
+        );
         self.groups.push(Group { end, pending });
     }
 

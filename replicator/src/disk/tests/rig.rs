@@ -653,6 +653,7 @@ impl Rig {
             copy: Some(Bytes::new(copy.bytes)),
             sum: copy.sum,
             changed: copy.changed,
+            rewrites_page: false,
             done: false,
         });
     }

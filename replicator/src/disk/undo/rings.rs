@@ -12,7 +12,7 @@ use crate::undo::contents::Contents;
 use crate::undo::driver::{UndoOp, UndoTimes};
 use crate::undo::geometry::RingId;
 use crate::undo::header::{COPIES, Header};
-use crate::undo::point::Point;
+use crate::undo::point::{CLOSE_MS, Point};
 
 /// The blocks of [`Purpose::Core`] that an undo file holds while it is in use.
 pub const RESERVED_BLOCKS: u32 = 2 * TABLE_WRITE_BLOCKS;
@@ -139,12 +139,14 @@ impl<B: Buffer> Rings<B> {
     }
 
     /// Records that a write-back is about to bring the stores to `end`, and adds its points (U2).
+    /// `began` is the time of its first write, and `time` that of its last record.
     pub(super) fn announce_write_back<M: Memory>(
         &mut self,
         env: &mut Env<M>,
         end: State<'_>,
-        time: UnixMs,
+        (began, time): (UnixMs, UnixMs),
         bookmark: Option<Bookmark>,
+        times: UndoTimes,
     ) {
         let seq = end.record.seq;
         self.header.saved_until = self.header.saved_until.max(seq);
@@ -152,13 +154,27 @@ impl<B: Buffer> Rings<B> {
             return;
         }
         (self.header.written_until, self.header.written_time) = (seq, time);
-        if !self.ring(RingId::Recent).is_current() {
-            let point = self.point(RingId::Recent, end, env.now());
+        let has_saved = !self.ring(RingId::Recent).is_current();
+        let follows_backlog = has_saved && time.0.saturating_sub(began.0) > CLOSE_MS;
+        let point = Point {
+            follows_backlog,
+            ..self.point(RingId::Recent, end, env.now())
+        };
+        if has_saved {
             self.each[RingId::Recent as usize].add(env, point);
         }
-        if bookmark.is_some() {
-            let point = self.point(RingId::Hourly, end, env.now());
-            self.each[RingId::Hourly as usize].add(env, Point { bookmark, ..point });
+        // A gap that has cost an hourly point must outlast the recent ring.
+        let skips_hour = follows_backlog && began.0 / times.hour_ms < time.0 / times.hour_ms;
+        if bookmark.is_some() || skips_hour {
+            let ring = RingId::Hourly;
+            self.each[ring as usize].add(
+                env,
+                Point {
+                    bookmark,
+                    ring,
+                    ..point
+                },
+            );
         }
     }
 

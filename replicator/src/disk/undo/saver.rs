@@ -2,6 +2,9 @@
 //!
 //! The saver works on one *piece* at a time. It lists the blocks, reads them, checks them, and
 //! appends one chunk to each ring. The chunks are written while the next piece is read.
+//!
+//! While clients write, the saver is *paced*, because the journal may share the disk. It then
+//! begins a piece only when that is due, and never reads and writes at the same time.
 
 use std::ops::Range;
 use std::task::Poll;
@@ -12,6 +15,7 @@ use super::changes::{Change, Changes};
 use super::queue::Queue;
 use super::rings::Rings;
 use crate::disk::pages::Pages;
+use crate::disk::writeback::{PAUSE_NS, SavePace};
 use crate::env::{Env, For};
 use crate::io::{DiskError, DiskOp};
 use crate::journal::batch::BATCH_BLOCKS_MAX;
@@ -31,6 +35,10 @@ const CHUNKS_MAX: u32 = 4;
 /// The fewest blocks that a piece may read, however small the memory is.
 const PIECE_BLOCKS_MIN: u32 = 8;
 
+/// The most blocks that a paced piece reads (256 KiB). A journal write may have to wait for all of
+/// them. Smaller pieces would make more chunks, whose indexes a reader of a point must load.
+const PACED_PIECE_BLOCKS: u64 = 64;
+
 /// The most blocks that one turn lists. A trim can have billions, and would stall the thread.
 const LISTED_MAX: u64 = 1 << 18;
 
@@ -42,6 +50,8 @@ pub(super) struct Context<'a, M: Memory> {
     pub(super) pages: &'a mut Pages<M::Buffer>,
     pub(super) sums: &'a mut SumTable,
     pub(super) applied: Seq,
+    /// `None` if the saves run at full speed.
+    pub(super) pace: Option<SavePace>,
 }
 
 /// Old blocks of the current piece.
@@ -74,6 +84,8 @@ pub(super) struct Saver<B> {
     unread: BlockSet,
     /// The slots whose last read has failed. They are tried once more, one at a time.
     failed: BlockSet,
+    /// The blocks that the earlier pieces have read.
+    read_blocks: u64,
     /// The blocks that were recorded as lost.
     pub(super) lost_blocks: u64,
 }
@@ -88,6 +100,7 @@ impl<B: Buffer> Saver<B> {
             buffer: None,
             unread: BlockSet::default(),
             failed: BlockSet::default(),
+            read_blocks: 0,
             lost_blocks: 0,
         }
     }
@@ -102,12 +115,13 @@ impl<B: Buffer> Saver<B> {
             let step = self.step;
             self.step = match step {
                 Step::List if self.change.is_none() => return cx.queue.in_flight == 0,
-                Step::List if self.list(cx, changes) => Step::Read,
+                Step::List if self.is_piece_due(cx) && self.list(cx, changes) => Step::Read,
                 Step::Read if self.read(cx) => Step::Append(RingId::Recent),
                 Step::Append(id @ RingId::Recent) if self.append(cx, id) => {
                     Step::Append(RingId::Hourly)
                 }
                 Step::Append(id @ RingId::Hourly) if self.append(cx, id) => {
+                    self.read_blocks += self.slots.len() as u64;
                     self.piece.clear();
                     self.slots.clear();
                     (self.buffer, self.failed) = (None, BlockSet::default());
@@ -116,6 +130,18 @@ impl<B: Buffer> Saver<B> {
                 _ => return false,
             };
         }
+    }
+
+    /// Whether the pace allows the next piece. If not, a completion or a timer brings another turn.
+    fn is_piece_due<M: Memory<Buffer = B>>(&self, cx: &mut Context<'_, M>) -> bool {
+        let Some(pace) = cx.pace else {
+            return true;
+        };
+        let is_ahead = self.read_blocks > pace.due_blocks;
+        if is_ahead {
+            cx.queue.resume_after(cx.env.now(), PAUSE_NS);
+        }
+        !is_ahead && cx.queue.in_flight == 0
     }
 
     /// Lists blocks. Returns `true` once the piece is full, or there are no more.
@@ -132,6 +158,9 @@ impl<B: Buffer> Saver<B> {
             .saturating_sub(BATCH_BLOCKS_MAX);
         let slots_max = u64::from((spare / (CHUNKS_MAX + 2)).max(PIECE_BLOCKS_MIN))
             .min(cx.rings.ring(RingId::Recent).blocks() / 4);
+        let slots_max = cx
+            .pace
+            .map_or(slots_max, |_| slots_max.min(PACED_PIECE_BLOCKS));
         let mut listed = 0;
         while let Some(mut change) = self.change.clone() {
             if listed >= LISTED_MAX {
@@ -186,7 +215,8 @@ impl<B: Buffer> Saver<B> {
         if needed == [false; 2] {
             return;
         }
-        let slot = (!is_zero && sum != BlockSum::UNKNOWN).then_some(self.slots.len() as u32);
+        let is_disowned = sum.is_disowned(cx.sums.changed(volume, group));
+        let slot = (!is_zero && !is_disowned).then_some(self.slots.len() as u32);
         if let Some(slot) = slot {
             self.slots.push((volume, block));
             self.unread.add(slot, 1);
@@ -213,7 +243,8 @@ impl<B: Buffer> Saver<B> {
 
     /// Reads the piece's blocks. Returns `true` once all are read and checked.
     fn read<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) -> bool {
-        while cx.queue.store_reads < READS_MAX
+        let reads_max = cx.pace.map_or(READS_MAX, |pace| pace.reads_max);
+        while cx.queue.store_reads < reads_max
             && let Some(first) = self.unread.iter().next()
         {
             if self.buffer.is_none() {
@@ -271,6 +302,9 @@ impl<B: Buffer> Saver<B> {
                     entry.sum = BlockSum::UNKNOWN;
                 } else if is_zero(data) {
                     entry.sum = BlockSum::ZERO;
+                } else if entry.sum == BlockSum::UNKNOWN {
+                    // Clients have read these contents, as on an adopted disk.
+                    entry.sum = BlockSum::of(entry.volume, entry.block, data);
                 }
             }
             if entry.sum == BlockSum::UNKNOWN {
@@ -283,8 +317,9 @@ impl<B: Buffer> Saver<B> {
     fn append<M: Memory<Buffer = B>>(&self, cx: &mut Context<'_, M>, id: RingId) -> bool {
         let needed = || self.piece.iter().filter(|old| old.needed[id as usize]);
         let slots = || needed().filter_map(|old| old.slot.filter(|_| old.entry.has_data()));
+        let chunks_max = if cx.pace.is_some() { 1 } else { CHUNKS_MAX };
         let blocks = loop {
-            if !cx.rings.is_committed(cx.env, cx.queue) || cx.queue.in_flight >= CHUNKS_MAX {
+            if !cx.rings.is_committed(cx.env, cx.queue) || cx.queue.in_flight >= chunks_max {
                 return false;
             }
             let (ring, blocks) = (&mut cx.rings.each[id as usize], 1 + slots().count() as u32);

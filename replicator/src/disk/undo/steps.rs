@@ -6,10 +6,13 @@ use super::clock::MS_NS;
 use super::rings::State;
 use super::saver::{Context, Saver};
 use crate::disk::Disk;
+use crate::disk::writeback::SavePace;
 use crate::env::Env;
+use crate::journal::batch::Kind;
 use crate::journal::batch::labels::{bookmark_of, time_of};
 use crate::journal::log::Log;
 use crate::memory::{Buffer, Memory};
+use crate::meta::bookmark::UnixMs;
 use crate::meta::volumes::Volumes;
 use crate::store::sums::SumTable;
 use crate::types::*;
@@ -34,6 +37,13 @@ fn applied<B: Clone>(log: &Log<B>) -> State<'_> {
     }
 }
 
+/// Returns the time of the first write in the loaded window that ends before entry `end`.
+fn first_write_time<B: Buffer>(log: &Log<B>, end: u64) -> Option<UnixMs> {
+    let mut records = log.unapplied_records(end);
+    let (number, ..) = records.find(|(.., r)| matches!(r.kind, Kind::Write | Kind::Zero { .. }))?;
+    time_of(log.entry(number)?.buffer.as_ref()?.bytes())
+}
+
 impl<M: Memory> Disk<M> {
     /// Whether the stores may change although nothing is saved (U5).
     fn are_points_withdrawn(&self) -> bool {
@@ -42,7 +52,12 @@ impl<M: Memory> Disk<M> {
     }
 
     /// Saves the blocks that `stage` overwrites, or for `None` those of the planned write-back.
-    fn save_old_blocks(&mut self, env: &mut Env<M>, stage: Option<Changes<'_>>) -> bool {
+    fn save_old_blocks(
+        &mut self,
+        env: &mut Env<M>,
+        stage: Option<Changes<'_>>,
+        pace: Option<SavePace>,
+    ) -> bool {
         let Some((active, file)) = self.undo.active.as_deref_mut().zip(self.undo.file) else {
             return self.are_points_withdrawn();
         };
@@ -61,6 +76,7 @@ impl<M: Memory> Disk<M> {
             pages: &mut self.pages,
             sums: &mut self.sums,
             applied: stores.record.seq,
+            pace,
         };
         let is_done = match stage {
             Some(mut stage) => saver.poll(cx, &mut stage),
@@ -90,19 +106,23 @@ impl<M: Memory> Disk<M> {
     }
 
     /// The first step of a write-back: saves the blocks of its plan.
-    pub(in crate::disk) fn save_window(&mut self, env: &mut Env<M>) -> bool {
-        self.save_old_blocks(env, None)
+    pub(in crate::disk) fn save_window(
+        &mut self,
+        env: &mut Env<M>,
+        pace: Option<SavePace>,
+    ) -> bool {
+        self.save_old_blocks(env, None, pace)
     }
 
     /// The second step of a write-back, once its window is loaded: commits the saved blocks, and the
     /// point at the window's end.
     pub(in crate::disk) fn commit_window(&mut self, env: &mut Env<M>) -> bool {
-        if let Some(active) = self.undo.active.as_deref_mut().filter(|a| !a.is_finishing) {
+        if let Some(active) = self.undo.active.as_deref_mut().filter(|a| !a.is_finishing)
+            && let Some(file) = self.undo.file
+        {
             // A change of the volumes has no first step, and may directly follow a resync.
             let stores = applied(&self.log);
-            if let Some(file) = self.undo.file
-                && stores.record.seq > active.rings.header.written_until
-            {
+            if stores.record.seq > active.rings.header.written_until {
                 active
                     .rings
                     .add_due_points(env, stores, self.time_of_day, file.times);
@@ -117,7 +137,10 @@ impl<M: Memory> Disk<M> {
             let bytes = last.buffer.as_ref().map(Buffer::bytes);
             let time = bytes.and_then(time_of).unwrap_or(self.time_of_day);
             let bookmark = bytes.and_then(bookmark_of);
-            active.rings.announce_write_back(env, end, time, bookmark);
+            let began = first_write_time(&self.log, self.applier.end).unwrap_or(time);
+            active
+                .rings
+                .announce_write_back(env, end, (began, time), bookmark, file.times);
             active.rings.commit(env, &mut self.undo.queue);
         }
         self.finish_undo(env)
@@ -140,7 +163,7 @@ impl<M: Memory> Disk<M> {
     ) -> bool {
         if !self.undo.active.as_deref().is_some_and(|a| a.is_finishing) {
             let staged = table.as_deref_mut().filter(|_| !planted!(MergeNotSaved));
-            if !self.save_old_blocks(env, Some(Changes::Stage(staged))) {
+            if !self.save_old_blocks(env, Some(Changes::Stage(staged)), None) {
                 return false;
             }
             if let Some(active) = self.undo.active.as_deref_mut() {

@@ -103,6 +103,39 @@ fn an_apply_keeps_pace_with_the_backlog_behind_it() {
 }
 
 #[test]
+fn saves_keep_pace_with_the_backlog_and_leave_room_for_the_writes() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    let most = RECORDS_MAX / 4;
+    writeback.note_committed(Some(1), at(0));
+    writeback.begin_window(writes(0), at(0));
+    let due = |percent: u64, is_awaited, ms| {
+        let pace = writeback.save_pace(writes(most * percent / 100), 1000, is_awaited, at(ms));
+        pace.map(|pace| pace.due_blocks)
+    };
+    assert_eq!(due(0, false, 0), Some(0));
+    assert!(due(33, false, 5).is_some_and(|blocks| (490..=520).contains(&blocks)));
+    assert_eq!(
+        due(70, false, 5),
+        None,
+        "the rest of the room is for the writes"
+    );
+    assert_eq!(due(0, true, 5), None, "an operator waits");
+    assert_eq!(due(0, false, 200), None, "the clients have stopped");
+}
+
+#[test]
+fn saves_are_not_paced_for_a_while_after_the_backlog_has_filled_up() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    writeback.budget(writes(RECORDS_MAX), 1000, 0, false, at(0));
+    for (ms, is_paced) in [(9_000, false), (11_000, true)] {
+        writeback.note_committed(Some(ms), at(ms));
+        writeback.begin_window(writes(0), at(ms));
+        let pace = writeback.save_pace(writes(0), 1000, false, at(ms));
+        assert_eq!(pace.is_some(), is_paced, "{ms} ms");
+    }
+}
+
+#[test]
 fn a_throttled_apply_writes_in_bursts() {
     let mut writeback = on_disk(MS / 5);
     writeback.note_committed(Some(2), at(100_000));
@@ -145,6 +178,7 @@ fn the_disk_speed_is_measured_even_while_the_journal_is_busy() {
     let mut now = at(1000);
     for window in 0..30 {
         writeback.note_committed(Some(2 * window + 1), now);
+        writeback.begin_window(writes(0), now);
         writeback.begin_apply(writes(0), now);
         for n in 0..SAMPLE_MIN {
             // Clients keep writing, so each operation takes three times as long as on an idle disk.

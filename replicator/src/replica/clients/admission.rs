@@ -1,7 +1,7 @@
 //! Gives writes their place in the log. A write that cannot be admitted at once is *parked*.
 //!
-//! The volumes take turns, one write each, so unanswered writes to different volumes can change
-//! places. Writes to the same block keep their order of arrival.
+//! The volumes take turns, one write each, and a write passes those that wait for their share. So
+//! unanswered writes can change places, but writes to the same block keep their order (N7).
 
 use super::reads::Edges;
 use super::request::{Origin, Payload, Span, Work, Write};
@@ -25,19 +25,19 @@ impl<M: Memory> Context<'_, M> {
 }
 
 impl<B: Buffer> Clients<B> {
-    /// Whether `span` shares a block with a write that waits for old contents. It must not overtake
-    /// that write, which would later overwrite part of the block with stale data. This holds even
-    /// if that write's client is gone.
-    pub(super) fn is_blocked_by_edge(&self, span: Span) -> bool {
-        self.parked.awaiting_edges(span.volume).any(|slot| {
+    /// Whether `span` shares a block with a write that is set aside. It must not overtake that
+    /// write, which would later overwrite the block with stale data. This holds even if that write's
+    /// client is gone.
+    pub(super) fn overlaps_set_aside(&self, span: Span) -> bool {
+        self.parked.set_aside(span.volume).any(|slot| {
             let work = self.requests.work(slot);
             matches!(work, Work::Write(other) if other.span.shares_block_with(span))
         })
     }
 
-    /// Whether a new write to `volume` need not wait for other writes.
-    fn has_its_turn(&self, volume: VolumeId, now: Time) -> bool {
-        !self.parked.is_ahead_of(volume) && self.shares.allows(volume, now)
+    /// Whether a new write need not wait for other writes.
+    fn has_its_turn(&self, share: Share, now: Time) -> bool {
+        !self.parked.is_ahead_of(share.volume) && self.shares.allows(share, now)
     }
 
     /// Handles a write whose bytes are valid only during the call. Whole blocks go straight into
@@ -51,11 +51,11 @@ impl<B: Buffer> Clients<B> {
         bytes: &[u8],
     ) {
         assert_eq!(bytes.len() as u64, span.length);
-        let count = span.block_count();
+        let (count, share) = (span.block_count(), span.share());
         let is_aligned = span.start_in_block() == 0 && bytes.len().is_multiple_of(BLOCK_BYTES);
         if is_aligned
-            && (self.has_its_turn(span.volume, cx.env.now()) || planted!(SmallWriteOvertakes))
-            && !self.is_blocked_by_edge(span)
+            && (self.has_its_turn(share, cx.env.now()) || planted!(SmallWriteOvertakes))
+            && !self.overlaps_set_aside(span)
             && !cx.is_held
             && let Some(term) = cx.writable_term()
             && self.append_leases(cx)
@@ -65,7 +65,7 @@ impl<B: Buffer> Clients<B> {
             let seq = self
                 .batch
                 .push_write(cx.disk, span.volume, span.blocks().start, bytes);
-            return self.await_commit(cx.env.now(), seq, slot, (span.volume, count));
+            return self.await_commit(cx.env.now(), seq, slot, share);
         }
         // A parked write needs its own memory. `Replica::capacity` keeps some free for it.
         let buffer = cx.env.alloc(Purpose::Client, HEADER_BLOCKS + count);
@@ -103,7 +103,7 @@ impl<B: Buffer> Clients<B> {
 
     /// Retries all parked writes, including those whose old contents may have arrived.
     pub(crate) fn admit_parked<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) {
-        self.parked.retry_edges();
+        self.parked.retry_all();
         self.admit_backlog(cx);
     }
 
@@ -120,13 +120,12 @@ impl<B: Buffer> Clients<B> {
             let turns = self.parked.turns();
             self.parked.set_lacks_room(None);
             for volume in turns {
-                let next = self.parked.next(volume);
-                let Some(slot) = next.filter(|_| self.shares.allows(volume, cx.env.now())) else {
+                let Some(slot) = self.next_within_share(volume, cx.env.now()) else {
                     continue;
                 };
                 match self.resolve_edges(cx, slot) {
                     // Later writes to other blocks must not wait for this disk read.
-                    Edges::Waiting => self.parked.await_edges(volume),
+                    Edges::Waiting => self.parked.set_next_aside(volume),
                     Edges::Known if self.admit(cx, term, slot) => self.parked.remove_next(volume),
                     Edges::Known => return self.parked.set_lacks_room(Some(volume)),
                     Edges::Lost => {
@@ -139,9 +138,20 @@ impl<B: Buffer> Clients<B> {
         }
     }
 
+    /// Sets aside the writes whose stream has used up its share, and returns the next write.
+    fn next_within_share(&mut self, volume: VolumeId, now: Time) -> Option<u32> {
+        loop {
+            let slot = self.parked.next(volume)?;
+            let share = self.requests.parked_write(slot).share();
+            if self.shares.allows(share, now) {
+                return Some(slot);
+            }
+            self.parked.set_next_aside(volume);
+        }
+    }
+
     /// Notes an admitted write, whose last record is `last`.
-    fn await_commit(&mut self, now: Time, last: Seq, slot: u32, (volume, blocks): (VolumeId, u32)) {
-        let share = Share { volume, blocks };
+    fn await_commit(&mut self, now: Time, last: Seq, slot: u32, share: Share) {
         self.shares.on_admitted(share, now);
         self.uncommitted.push_back((last, slot, share));
     }
@@ -155,7 +165,7 @@ impl<B: Buffer> Clients<B> {
         slot: u32,
     ) -> bool {
         let write = self.requests.parked_write(slot);
-        let (origin, volume) = (write.origin, write.span.volume);
+        let (origin, volume, share) = (write.origin, write.span.volume, write.share());
         self.check_origin(cx, origin, volume);
         if !self.append_leases(cx) {
             return false;
@@ -189,10 +199,6 @@ impl<B: Buffer> Clients<B> {
                 edge.old.expect("the edges are known"),
             )
         });
-        let journal_blocks = match write.payload {
-            Payload::Data(_) => count,
-            Payload::Zeroes { .. } => 1,
-        };
         let last = match write.payload {
             Payload::Data(mut buffer) => {
                 for (block, covered, old) in edges {
@@ -229,7 +235,7 @@ impl<B: Buffer> Clients<B> {
                 last
             }
         };
-        self.await_commit(cx.env.now(), last, slot, (volume, journal_blocks));
+        self.await_commit(cx.env.now(), last, slot, share);
         true
     }
 }

@@ -8,10 +8,10 @@ use crate::types::*;
 #[derive(Debug)]
 struct Queue {
     slots: VecDeque<u32>,
-    /// The number of writes at the front that wait for the old contents of a block, or for an
-    /// earlier write to the same block. Later writes to other blocks may pass them. The rest of the
-    /// queue is its *backlog*.
-    awaiting_edges: usize,
+    /// The number of writes at the front that are *set aside*: they wait for their stream's share,
+    /// for the old contents of a block, or for an earlier write to the same block. Later writes to
+    /// other blocks may pass them. The rest of the queue is its *backlog*.
+    set_aside: usize,
 }
 
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl Parked {
         Self {
             queues: std::array::from_fn(|_| Queue {
                 slots: VecDeque::with_capacity(requests_max),
-                awaiting_edges: 0,
+                set_aside: 0,
             }),
             count: 0,
             lacks_room: None,
@@ -80,30 +80,30 @@ impl Parked {
     /// The first write of a volume's backlog.
     pub(super) fn next(&self, volume: VolumeId) -> Option<u32> {
         let queue = self.queue(volume);
-        queue.slots.get(queue.awaiting_edges).copied()
+        queue.slots.get(queue.set_aside).copied()
     }
 
     /// Removes the write that [`Self::next`] returns.
     pub(super) fn remove_next(&mut self, volume: VolumeId) {
         let queue = self.queue_mut(volume);
-        queue.slots.remove(queue.awaiting_edges);
+        queue.slots.remove(queue.set_aside);
         self.count -= 1;
     }
 
     /// Lets later writes pass the one that [`Self::next`] returns.
-    pub(super) fn await_edges(&mut self, volume: VolumeId) {
-        self.queue_mut(volume).awaiting_edges += 1;
+    pub(super) fn set_next_aside(&mut self, volume: VolumeId) {
+        self.queue_mut(volume).set_aside += 1;
     }
 
-    pub(super) fn awaiting_edges(&self, volume: VolumeId) -> impl Iterator<Item = u32> {
+    pub(super) fn set_aside(&self, volume: VolumeId) -> impl Iterator<Item = u32> {
         let queue = self.queue(volume);
-        queue.slots.iter().take(queue.awaiting_edges).copied()
+        queue.slots.iter().take(queue.set_aside).copied()
     }
 
-    /// Returns all writes to their backlogs, so that their edges are examined again.
-    pub(super) fn retry_edges(&mut self) {
+    /// Returns all writes to their backlogs, so that they are examined again.
+    pub(super) fn retry_all(&mut self) {
         for queue in &mut self.queues {
-            queue.awaiting_edges = 0;
+            queue.set_aside = 0;
         }
     }
 
@@ -112,7 +112,7 @@ impl Parked {
             queue.slots.retain(|slot| keep(*slot));
         }
         self.count = self.queues.iter().map(|queue| queue.slots.len()).sum();
-        self.retry_edges();
+        self.retry_all();
     }
 
     pub(super) fn clear(&mut self) {

@@ -294,7 +294,7 @@ impl<B: Buffer> Clients<B> {
         slot: u32,
     ) -> Edges {
         let span = self.requests.parked_write(slot).span;
-        if self.is_blocked_by_edge(span) {
+        if self.overlaps_set_aside(span) {
             return Edges::Waiting;
         }
         let mut edges = std::mem::take(&mut self.requests.parked_write(slot).edges);

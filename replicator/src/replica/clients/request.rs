@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::shares::Share;
 use crate::io::ClientOp;
 use crate::replica::common::store_reads::{BlockBuffer, RequestKey};
 use crate::types::*;
@@ -53,6 +54,14 @@ impl Span {
     pub(super) fn block_count(self) -> u32 {
         let blocks = self.blocks();
         u32::try_from(blocks.end - blocks.start).expect("at most 2^14 + 1 blocks")
+    }
+
+    /// The part of the log that a write of data to this span takes.
+    pub(super) fn share(self) -> Share {
+        Share {
+            volume: self.volume,
+            blocks: self.block_count(),
+        }
     }
 
     pub(super) fn shares_block_with(self, other: Self) -> bool {
@@ -135,6 +144,17 @@ impl<B> Write<B> {
             span,
             payload,
             edges,
+        }
+    }
+
+    /// The part of the log that this write takes. Zeroing of any length takes one block.
+    pub(super) fn share(&self) -> Share {
+        match self.payload {
+            Payload::Data(_) => self.span.share(),
+            Payload::Zeroes { .. } => Share {
+                volume: self.span.volume,
+                blocks: 1,
+            },
         }
     }
 }

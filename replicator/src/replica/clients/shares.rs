@@ -1,14 +1,14 @@
-//! Limits each volume's share of the uncommitted log, so that a copy to one volume does not delay
-//! the commits of another.
+//! Limits each stream's share of the uncommitted log, so that a copy does not delay a database's
+//! commits. Each volume has two *streams*: its small writes and its large ones.
 //!
-//! The log has one order, so a write waits for all uncommitted data before it. While another volume
-//! is written, a volume therefore gets no further write admitted once it has a *cap* of uncommitted
+//! The log has one order, so a write waits for all uncommitted data before it. While another stream
+//! is written, a stream therefore gets no further write admitted once it has a *cap* of uncommitted
 //! data. The cap is what the cluster commits in a few milliseconds. It follows the measured commit
 //! rate, so it is small on a slow link and large on a fast one.
 
 use crate::types::*;
 
-/// A volume counts as written for this long after its last write arrived. A database that commits
+/// A stream counts as written for this long after its last write arrived. A database that commits
 /// every few seconds must not find the log full each time.
 const WRITTEN_NS: u64 = 10_000_000_000;
 
@@ -25,6 +25,16 @@ const CAP_BLOCKS_MIN: u64 = 32;
 /// The rate is measured over at least this much time with uncommitted data.
 const SAMPLE_NS_MIN: u64 = 20_000_000;
 
+/// A write of this many blocks or more is large (64 KiB). A database commits less, and the kernel
+/// writes a copied file back in larger requests.
+const LARGE_BLOCKS: u32 = 16;
+
+const STREAMS_MAX: usize = 2 * VOLUMES_MAX;
+
+/// The small or the large writes of one volume, as an index.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Stream(usize);
+
 /// The part of the uncommitted log that one write takes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
@@ -32,13 +42,19 @@ pub(super) struct Share {
     pub(super) blocks: u32,
 }
 
+impl Share {
+    fn stream(self) -> Stream {
+        Stream(2 * usize::from(self.volume.0) + usize::from(self.blocks >= LARGE_BLOCKS))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Shares {
-    uncommitted_blocks: [u64; VOLUMES_MAX],
+    uncommitted_blocks: [u64; STREAMS_MAX],
     total_blocks: u64,
-    /// The volume and the arrival of the newest write.
-    newest: Option<(VolumeId, Time)>,
-    /// The arrival of the newest write to any other volume than that one.
+    /// The stream and the arrival of the newest write.
+    newest: Option<(Stream, Time)>,
+    /// The arrival of the newest write in any other stream than that one.
     newest_elsewhere: Option<Time>,
     /// The write that is being timed: the uncommitted blocks up to its end, and its admission.
     timed: Option<(u64, Time)>,
@@ -55,22 +71,22 @@ pub(super) struct Shares {
 
 impl Shares {
     /// Notes a write of data. Zeroing does not count, because no commit waits for a trim.
-    pub(super) fn on_arrival(&mut self, volume: VolumeId, now: Time) {
-        if let Some((other, at)) = self.newest.replace((volume, now))
-            && other != volume
+    pub(super) fn on_arrival(&mut self, share: Share, now: Time) {
+        if let Some((other, at)) = self.newest.replace((share.stream(), now))
+            && other != share.stream()
         {
             self.newest_elsewhere = Some(at);
         }
     }
 
-    /// Whether `volume` may have one more write admitted, of whatever size.
-    pub(super) fn allows(&self, volume: VolumeId, now: Time) -> bool {
+    /// Whether a write may be admitted. The last one that fits may exceed the cap.
+    pub(super) fn allows(&self, share: Share, now: Time) -> bool {
         let other_write = match self.newest {
-            Some((other, at)) if other != volume => Some(at),
+            Some((other, at)) if other != share.stream() => Some(at),
             _ => self.newest_elsewhere,
         };
         other_write.is_none_or(|at| now.since(at) >= WRITTEN_NS)
-            || self.uncommitted_blocks[usize::from(volume.0)] < self.cap_blocks()
+            || self.uncommitted_blocks[share.stream().0] < self.cap_blocks()
     }
 
     pub(super) fn has_data_lately(&self, now: Time) -> bool {
@@ -94,7 +110,7 @@ impl Shares {
         if self.timed.is_none() && self.total_blocks < CAP_BLOCKS_MIN {
             self.timed = Some((self.total_blocks + u64::from(share.blocks), now));
         }
-        self.uncommitted_blocks[usize::from(share.volume.0)] += u64::from(share.blocks);
+        self.uncommitted_blocks[share.stream().0] += u64::from(share.blocks);
         self.total_blocks += u64::from(share.blocks);
     }
 
@@ -115,7 +131,7 @@ impl Shares {
         }
         self.sample_ns += elapsed_ns;
         self.sample_blocks += u64::from(share.blocks);
-        self.uncommitted_blocks[usize::from(share.volume.0)] -= u64::from(share.blocks);
+        self.uncommitted_blocks[share.stream().0] -= u64::from(share.blocks);
         self.total_blocks -= u64::from(share.blocks);
     }
 
@@ -132,7 +148,7 @@ impl Shares {
 
     /// Forgets the uncommitted writes, and keeps the measurements.
     pub(super) fn clear(&mut self) {
-        (self.uncommitted_blocks, self.total_blocks) = ([0; VOLUMES_MAX], 0);
+        (self.uncommitted_blocks, self.total_blocks) = ([0; STREAMS_MAX], 0);
         self.timed = None;
     }
 }

@@ -11,7 +11,14 @@ use crate::meta::config::{ClusterConfig, ConfigAt, Standing, majority};
 use crate::types::*;
 
 /// Returns the highest value that at least `count` of `values` reach.
+#[inline]
 pub(crate) fn reached_by<T: Ord + Copy>(count: usize, values: &mut [T]) -> Option<T> {
+    // Every turn asks for a majority of two or three nodes.
+    match (count, &*values) {
+        (2, &[a, b]) => return Some(a.min(b)),
+        (2, &[a, b, c]) => return Some(a.min(b).max(a.max(b).min(c))),
+        _ => {}
+    }
     values.sort_unstable_by(|a, b| b.cmp(a));
     values.get(count - 1).copied()
 }

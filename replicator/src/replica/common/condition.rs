@@ -187,6 +187,7 @@ impl Conditions {
         self.0 & condition.bit() != 0
     }
 
+    #[inline]
     pub(crate) fn allow(self, action: Action) -> bool {
         self.0 & FORBIDDEN_BY[action as usize] == 0
     }

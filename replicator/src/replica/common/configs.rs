@@ -51,7 +51,11 @@ impl<'a> Configs<'a> {
     /// The configs whose quorums must all be met: the last durably committed one and every later
     /// one (M2). An older config stays in force until a restart would know that its successor is
     /// committed (M3).
+    #[inline]
     pub(crate) fn in_force(self) -> &'a [ConfigAt] {
+        if self.all.len() == 1 {
+            return self.all;
+        }
         let first = self
             .all
             .iter()
@@ -60,6 +64,7 @@ impl<'a> Configs<'a> {
     }
 
     /// The newest config, if it is durably committed. Only such a config may be changed (M1).
+    #[inline]
     pub(crate) fn settled(self) -> Option<&'a ConfigAt> {
         self.newest().filter(|c| c.at.seq <= self.durably_committed)
     }
@@ -76,11 +81,13 @@ impl<'a> Configs<'a> {
     }
 
     /// The feature level of the resource.
+    #[inline]
     pub(crate) fn level(self) -> u16 {
         self.newest().map_or(0, |c| c.config.level)
     }
 
     /// The entry for an incarnation in the newest config.
+    #[inline]
     pub(crate) fn standing(self, incarnation: Incarnation) -> Option<&'a Standing> {
         self.newest()?.config.standing(incarnation)
     }
@@ -93,12 +100,16 @@ impl<'a> Configs<'a> {
 
     /// Whether the newest config records a confirmed stop of this incarnation. Its acknowledgements
     /// then do not count (F0).
+    #[inline]
     pub(crate) fn lists_as_stopped(self, incarnation: Incarnation) -> bool {
-        self.standing(incarnation).is_some_and(|s| s.stopped)
+        let is_stopped = |n: &Standing| n.stopped && n.incarnation == incarnation;
+        self.newest()
+            .is_some_and(|c| c.config.nodes.iter().any(is_stopped))
     }
 
     /// Whether an incarnation gets the log, or as a witness the config. That holds if it counts or
     /// is joining in the newest config, or if an older config in force still needs it.
+    #[inline]
     pub(crate) fn is_fed(self, incarnation: Incarnation) -> bool {
         let counts = |c: &ConfigAt| c.config.standing(incarnation).is_some_and(Standing::counts);
         self.standing(incarnation).is_some_and(Standing::is_fed)

@@ -62,6 +62,7 @@ pub(crate) fn voter_wait_ns<M: Memory>(disk: &Disk<M>) -> u64 {
 }
 
 /// When this Primary's lease ends. It needs a majority of the voters of every config in force.
+#[inline]
 pub(crate) fn expiry(configs: Configs<'_>, peers: &Peers) -> Time {
     let mut in_force = configs.in_force();
     if planted!(LeaseOfNewAlone) {
@@ -73,6 +74,7 @@ pub(crate) fn expiry(configs: Configs<'_>, peers: &Peers) -> Time {
     times.min().unwrap_or(Time(0))
 }
 
+#[inline]
 fn expiry_under(config: &ClusterConfig, configs: Configs<'_>, peers: &Peers) -> Time {
     let mut supported_until = ArrayVec::<Time, NODES_MAX>::new();
     for voter in config.nodes.iter().filter(|n| n.voter) {

@@ -58,19 +58,23 @@ impl Peers {
         self.iter_mut().find(|p| p.node() == node)
     }
 
+    #[inline]
     pub(crate) fn on(&self, conn: ConnId) -> Option<&Peer> {
         self.iter().find(|p| p.conn() == Some(conn))
     }
 
+    #[inline]
     pub(crate) fn on_mut(&mut self, conn: ConnId) -> Option<&mut Peer> {
         self.iter_mut().find(|p| p.conn() == Some(conn))
     }
 
+    #[inline]
     pub(crate) fn on_any_mut(&mut self, conn: ConnId) -> Option<&mut Peer> {
         self.iter_mut().find(|p| p.any_conn() == Some(conn))
     }
 
     /// The connected peer that has reported this incarnation.
+    #[inline]
     pub(crate) fn with_incarnation(&self, incarnation: Incarnation) -> Option<&Peer> {
         self.iter().find(|p| p.incarnation() == Some(incarnation))
     }
@@ -162,6 +166,7 @@ impl Peers {
     }
 
     /// When the next ping or connection timeout is due.
+    #[inline]
     pub(crate) fn keepalive_deadline(&self, config: &ReplicaConfig) -> Option<Time> {
         let (silence_ns, ping_ns) = (config.silence_ns(), ping_ns(config));
         let connections = self.iter().filter_map(Peer::connection);

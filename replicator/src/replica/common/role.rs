@@ -122,6 +122,7 @@ impl RoleView {
 
     /// Whether this node is a Primary that accepts changes of the membership or the volumes, and
     /// holds.
+    #[inline]
     pub(crate) fn can_administer(self, conditions: Conditions) -> bool {
         self.is_established() && !self.is_demoting() && conditions.allow(Action::Administer)
     }

@@ -420,10 +420,12 @@ impl Membership {
 /// Writes the committed floor to the superblock once it has passed a config. The older configs stay
 /// in force until then (M3).
 pub(crate) fn persist_committed_configs<M: Memory>(disk: &mut Disk<M>) {
-    let committed = disk.committed().min(disk.log().durable_id().seq);
-    let passed = disk.durable_state().committed.next()..=committed;
+    let is_unrecorded = |seq| {
+        seq > disk.durable_state().committed
+            && seq <= disk.committed().min(disk.log().durable_id().seq)
+    };
     let mut configs = disk.log().configs().iter();
-    if configs.any(|c| passed.contains(&c.at.seq)) && disk.is_superblock_idle() {
+    if configs.any(|c| is_unrecorded(c.at.seq)) && disk.is_superblock_idle() {
         disk.schedule_superblock_write();
     }
 }

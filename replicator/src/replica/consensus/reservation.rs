@@ -416,10 +416,11 @@ impl Reservations {
         is_granted.then_some(Ok(()))
     }
 
+    #[inline]
     pub(crate) fn deadline(&self) -> Option<Time> {
         let request = self.request.as_ref().map(|request| request.deadline);
         let kept = self.kept.as_ref().map(|kept| kept.until);
-        request.into_iter().chain(kept).min()
+        earliest([request, kept])
     }
 
     pub(crate) fn view<M: Memory>(&self, env: &Env<M>) -> Option<ReservationView> {

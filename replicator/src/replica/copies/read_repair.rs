@@ -17,12 +17,13 @@ use self::history::{History, REMEMBERED_NS};
 use self::search::{Donors, PATIENCE_NS, Search};
 use crate::disk::{self, Disk};
 use crate::env::Env;
+use crate::io::AdminError;
 use crate::memory::{Buffer, Memory};
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::volume_name;
 use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
-use crate::replica::common::repairs::{Demand, Filled, RepairIo, RepairState, Repairs};
+use crate::replica::common::repairs::{Demand, Filled, RepairIo, RepairState, Repairs, repair_io};
 use crate::replica::common::role::RoleView;
 use crate::replica::common::store_reads::BlockBuffer;
 use crate::replica::common::unapplied::{is_superseded, last_change};
@@ -72,6 +73,14 @@ struct Repair<B> {
     search: Search,
 }
 
+/// A bad block for whose repair another process waits.
+#[derive(Clone, Copy, Debug)]
+struct Report {
+    id: AdminId,
+    volume: VolumeId,
+    block: u64,
+}
+
 /// Totals since the start.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Counts {
@@ -85,6 +94,8 @@ pub(crate) struct Counts {
 #[derive(Debug)]
 pub(crate) struct ReadRepair<B> {
     repairs: Vec<Repair<B>>,
+    /// At most [`REPAIRS_MAX`].
+    reports: Vec<Report>,
     /// The number of unanswered requests to each node.
     outstanding: [usize; NODES_MAX],
     /// When a repair was last refused for lack of a slot.
@@ -99,6 +110,7 @@ impl<B: Buffer> ReadRepair<B> {
     pub(crate) fn new() -> Self {
         Self {
             repairs: Vec::new(),
+            reports: Vec::new(),
             outstanding: [0; NODES_MAX],
             overflowed_at: None,
             repaired: History::new(),
@@ -114,6 +126,11 @@ impl<B: Buffer> ReadRepair<B> {
 
     pub(crate) fn is_idle(&self) -> bool {
         self.repairs.is_empty()
+    }
+
+    /// Whether there is a repair, a report to answer, or a reader that has found no slot.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.is_idle() || !self.reports.is_empty() || self.overflowed_at.is_some()
     }
 
     /// Whether a repaired block has recently gone bad again and again.
@@ -350,6 +367,10 @@ impl<B: Buffer> ReadRepair<B> {
                     copy,
                     sum,
                     changed,
+                    rewrites_page: self
+                        .reports
+                        .iter()
+                        .any(|r| (r.volume, r.block) == (volume, block)),
                     done: false,
                 });
             }
@@ -411,6 +432,44 @@ impl<B: Buffer> ReadRepair<B> {
         self.outstanding[usize::from(node.0)] = 0;
         for repair in &mut self.repairs {
             repair.search.forget(node);
+        }
+    }
+
+    /// Starts the repair of a block that another process has found bad. If no slot is free, that
+    /// process is told to try again.
+    pub(crate) fn on_report<M: Memory<Buffer = B>>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        id: AdminId,
+        volume: VolumeId,
+        block: u64,
+    ) {
+        if self.reports.len() < REPAIRS_MAX && self.begin(repair_io!(cx), volume, block, None) {
+            self.reports.push(Report { id, volume, block });
+        } else {
+            cx.env.answer(id, Ok(()));
+        }
+    }
+
+    /// Answers the reports whose repairs have ended, or have become unnecessary.
+    pub(crate) fn answer_reports<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
+        for at in (0..self.reports.len()).rev() {
+            let Report { id, volume, block } = self.reports[at];
+            let result = match self.find(volume, block).map(|repair| &repair.state) {
+                Some(State::Searching | State::Writing(_)) => continue,
+                Some(State::Found {
+                    is_stored: true, ..
+                })
+                | None => Ok(()),
+                Some(State::Found { .. }) => {
+                    Err("it is bad again after each repair: replace this node's disk")
+                }
+                Some(State::Lost) => {
+                    Err("no reachable node has a good copy: see replctl status --all")
+                }
+            };
+            self.reports.swap_remove(at);
+            env.answer(id, result.map_err(|why| AdminError::Failed(why.into())));
         }
     }
 

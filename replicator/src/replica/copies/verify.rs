@@ -16,6 +16,7 @@
 mod checker;
 mod compare;
 mod run;
+mod unconfirmed;
 
 use arrayvec::ArrayVec;
 
@@ -31,6 +32,7 @@ use crate::replica::common::peers::Peers;
 use crate::replica::common::repairs::{Repairs, repair_io};
 use crate::replica::common::role::RoleView;
 use crate::replica::common::store_reads::{BlockBuffer, StoreReads};
+use crate::store::sums::BlockSum;
 use crate::types::*;
 use crate::view::{Finding, VerifyView};
 use crate::wire::frame::{BAD_NAMED_MAX, Frame, Verified, VerifyFrame};
@@ -55,6 +57,8 @@ pub(crate) struct Context<'a, M: Memory> {
     /// Whether an operator holds writes. The stores must not change then, so nothing may be
     /// repaired.
     pub(crate) is_held: bool,
+    /// Whether the disk has lost checksum pages. Blocks without a checksum are then a finding.
+    pub(crate) has_lost_sums: bool,
 }
 
 impl<M: Memory> Context<'_, M> {
@@ -169,7 +173,12 @@ impl Verifier {
             match run.step(cx, &mut self.findings) {
                 Step::Wait => return,
                 Step::End => self.end_run(cx, true),
-                Step::Again => self.answer_checks(cx),
+                Step::Again => {
+                    if let Some(order) = run.own_confirmation.take() {
+                        self.checker.confirm(None, order);
+                    }
+                    self.answer_checks(cx);
+                }
                 Step::CheckHere(ask) => {
                     self.checker.enqueue(cx, None, ask);
                     self.answer_checks(cx);
@@ -225,6 +234,9 @@ impl Verifier {
                     run.on_answer(node, checked, wire_bytes);
                 }
             }
+            VerifyFrame::Mend(order) if order.sum == BlockSum::UNKNOWN => {
+                self.checker.confirm(Some(conn), order)
+            }
             // The order need not be trusted: only a copy with the named checksum is accepted, and
             // only while no newer record exists.
             VerifyFrame::Mend(order) if cx.obstacle().is_none() => {
@@ -259,9 +271,10 @@ impl Verifier {
         }
     }
 
+    #[inline]
     pub(crate) fn deadline(&self) -> Option<Time> {
         let run = self.run.as_ref().map(|run| run.deadline());
-        run.into_iter().chain(self.checker.deadline()).min()
+        earliest([run, self.checker.deadline()])
     }
 
     pub(crate) fn view<M: Memory>(&self, env: &Env<M>) -> VerifyView {

@@ -130,7 +130,7 @@ impl<M: Memory> Replica<M> {
         let are_late = self.are_disks_late();
         self.disk.watch_undo(&mut self.env, are_late);
         self.disk.submit_apply(&mut self.env, is_stopping);
-        while self.lifecycle.failure.is_none() {
+        while self.lifecycle.failure.is_none() && !self.disk.has_no_jobs() {
             let ended = self.disk.run_jobs(&mut self.env, self.resync.stage_table());
             match self.or_fault(ended).flatten() {
                 Some(Ended::Job(job, result)) => self.on_job_done(job, result, is_stopping),

@@ -16,7 +16,8 @@ use crate::wire::frame::{Disks, Report};
 
 impl<M: Memory> Replica<M> {
     /// The conditions that this node is in. `common/condition.rs` has the actions that each
-    /// forbids.
+    /// forbids. It is inlined, so that a caller computes only the conditions that it tests.
+    #[inline(always)]
     pub(super) fn conditions(&self) -> Conditions {
         Conditions::from_fn(
             #[inline(always)]
@@ -191,6 +192,7 @@ impl<M: Memory> Replica<M> {
 
     /// Whether this node has lost contact with the Primary, and should ask its peers for their
     /// reports.
+    #[inline]
     pub(super) fn should_probe(&self) -> bool {
         let role = self.role();
         !role.is_leader()

@@ -139,7 +139,9 @@ impl<M: Memory> Replica<M> {
     }
 
     pub(super) fn acknowledge_stream(&mut self) {
-        self.start_demanded_resync();
+        if self.role.follower().is_some() {
+            self.start_demanded_resync();
+        }
         if let Some(follower) = self.role.follower_mut() {
             follower.acknowledge(&mut self.env, &mut self.disk, &mut self.peers);
             identity::clear_repaired_damage(&mut self.env, &mut self.disk);

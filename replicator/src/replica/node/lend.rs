@@ -142,6 +142,7 @@ impl<M: Memory> Replica<M> {
 
     pub(super) fn lend_verifier(&mut self) -> (&mut Verifier, verify::Context<'_, M>) {
         let cx = verify::Context {
+            has_lost_sums: self.lifecycle.sums_pages_lost > 0,
             role: self.role(),
             conditions: self.conditions(),
             is_held: self.hold.holds_writes(),

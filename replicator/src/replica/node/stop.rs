@@ -41,7 +41,9 @@ impl<M: Memory> Replica<M> {
 
     /// Starts the drain once the Primary has answered, or is no longer waited for.
     pub(super) fn advance_departure(&mut self) {
-        if let Some(id) = self.departure.poll(&mut self.env, &self.peers) {
+        if self.departure.is_waiting()
+            && let Some(id) = self.departure.poll(&mut self.env, &self.peers)
+        {
             self.drain(id);
         }
     }

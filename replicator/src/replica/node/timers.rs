@@ -13,10 +13,10 @@ impl<M: Memory> Replica<M> {
             return None;
         }
         let now = self.env.now();
-        let mut earliest = None::<Time>;
+        let mut earliest = Time(u64::MAX);
         let mut timer = |deadline: Option<Time>| {
             if let Some(at) = deadline {
-                earliest = Some(earliest.map_or(at, |other| other.min(at)));
+                earliest = earliest.min(at);
             }
         };
         // A ping, or the timeout of a silent connection.
@@ -31,7 +31,7 @@ impl<M: Memory> Replica<M> {
         timer(
             self.role
                 .leader()
-                .map(|leader| leader.deadline(self.lease_expiry())),
+                .map(|leader| leader.deadline(self.exemption.expiry())),
         );
         // A ballot's next attempt, or its timeout.
         timer(self.ballots.deadline(&self.env, self.role().is_demoting()));
@@ -63,6 +63,6 @@ impl<M: Memory> Replica<M> {
         timer(self.invalidation.deadline());
         // The write-back or the upkeep of the undo file is due, or a failed disk job is retried.
         timer(self.disk.timeout(now));
-        earliest
+        (earliest.0 < u64::MAX).then_some(earliest)
     }
 }

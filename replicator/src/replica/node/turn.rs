@@ -84,8 +84,10 @@ impl<M: Memory> Replica<M> {
     /// Admits waiting writes, and sends the turn's batch to the journal and the peers.
     fn replicate_writes(&mut self) {
         // A parked write may be waiting for the repair of a block that it covers in part.
-        let (read_repair, mut cx) = self.lend_read_repair();
-        read_repair.poll(&mut cx);
+        if self.read_repair.has_work() {
+            let (read_repair, mut cx) = self.lend_read_repair();
+            read_repair.poll(&mut cx);
+        }
         if self.clients.has_parked() {
             let (clients, mut cx) = self.lend_clients();
             clients.admit_parked(&mut cx);
@@ -117,7 +119,10 @@ impl<M: Memory> Replica<M> {
         if self.should_fail_requests() {
             self.clients.fail_all(&mut self.env);
         }
-        self.read_repair.retire_finished();
+        if self.read_repair.has_work() {
+            self.read_repair.answer_reports(&mut self.env);
+            self.read_repair.retire_finished();
+        }
     }
 
     /// Brings the stores and the superblock up to date, and frees memory.
@@ -125,7 +130,9 @@ impl<M: Memory> Replica<M> {
         self.run_disk_jobs();
         self.disk
             .evict(&self.env, self.resync.stage_table().map(|(_, table)| table));
-        self.answer_stop_request();
+        if self.lifecycle.stop_request.is_some() {
+            self.answer_stop_request();
+        }
         self.disk.write_superblock(&mut self.env);
     }
 

@@ -5,6 +5,7 @@ use crate::io::{AdminError, AdminResult};
 use crate::memory::Memory;
 use crate::meta::bookmark::{BOOKMARK_LEVEL, Bookmark};
 use crate::replica::clients::write_leases::Taking;
+use crate::replica::common::condition::Action;
 use crate::replica::common::configs::Configs;
 use crate::types::*;
 use crate::undo::driver::{UndoOp, UndoView};
@@ -47,6 +48,21 @@ impl<M: Memory> Replica<M> {
     #[must_use]
     pub fn is_rewinding(&self, volume: VolumeId) -> bool {
         self.clients.leases().is_rewinding(&self.disk, volume)
+    }
+
+    /// Repairs a block that the reader of a point has found bad (U4).
+    pub(super) fn repair_block(&mut self, id: AdminId, volume: VolumeId, block: u64) {
+        // These are the conditions in which a verification may repair a block.
+        let obstacle = if !self.conditions().allow(Action::Verify) || self.hold.holds_writes() {
+            "this node repairs no blocks now: see replctl status"
+        } else if block >= self.disk.sums().blocks(volume) {
+            "the volume has no such block"
+        } else {
+            let (read_repair, mut cx) = self.lend_read_repair();
+            return read_repair.on_report(&mut cx, id, volume, block);
+        };
+        self.env
+            .answer(id, Err(AdminError::Failed(obstacle.into())));
     }
 
     pub(super) fn request_bookmark(&mut self, id: AdminId, name: Bookmark, deadline: Time) {

@@ -243,6 +243,7 @@ impl<M: Memory> Feeder<'_, M> {
         let mut has_sent = false;
         while let Some(peer) = self.peers.on(conn)
             && let Feed::Sending(next) = peer.feed()
+            && next < self.disk.log().next_number()
         {
             let next = next.max(self.first_unacked(peer));
             let end = visible_end(self.disk, peer).min(self.entitled_end(peer));

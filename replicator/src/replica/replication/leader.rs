@@ -59,6 +59,9 @@ pub(crate) struct Leader {
     lease_changed_at: Time,
     /// When the lease was last valid, or the start of the term.
     lease_valid_at: Time,
+    /// Until when the voters supported the lease in the last turn. Only the timer uses this
+    /// field. Every decision computes the lease anew.
+    supported_until: Time,
     announce_commit_at: Option<Time>,
     /// The committed floor that the peers received last.
     announced_commit: Seq,
@@ -97,6 +100,10 @@ impl Leader {
 
     pub(crate) fn lease_valid_at(&self) -> Time {
         self.lease_valid_at
+    }
+
+    pub(crate) fn note_support(&mut self, until: Time) {
+        self.supported_until = until;
     }
 
     /// When the lease last became valid or expired.
@@ -200,6 +207,9 @@ impl Leader {
         disk: &mut Disk<M>,
         peers: &Peers,
     ) -> Option<Seq> {
+        if self.term.is_established && disk.committed() == disk.log().tail().id.seq {
+            return Some(answerable(env.config().ack, disk, peers));
+        }
         let (configs, acks, committed) =
             (Configs::of(disk), Acks::of(disk, peers), disk.committed());
         let newest = configs.newest()?;
@@ -337,6 +347,7 @@ impl Leader {
         configs: Configs<'_>,
         peers: &Peers,
     ) -> Option<TermEnd> {
+        peers.iter().find_map(Peer::refusal)?;
         let refusals = peers
             .iter()
             .filter_map(|p| p.incarnation().zip(p.refusal()));
@@ -368,14 +379,13 @@ impl Leader {
         self.demotion.map(|d| d.operators).unwrap_or_default()
     }
 
-    pub(crate) fn deadline(&self, lease_expiry: Time) -> Time {
+    #[inline]
+    pub(crate) fn deadline(&self, exempt_until: Time) -> Time {
+        let lease_expiry = self.supported_until.max(exempt_until);
         let lease = (self.had_lease && lease_expiry.0 != u64::MAX).then_some(lease_expiry);
         let demotion = self.demotion.as_ref().and_then(|d| d.deadline);
-        let optional = [self.announce_commit_at, lease, demotion];
-        optional
-            .into_iter()
-            .flatten()
-            .fold(self.next_heartbeat_at, Time::min)
+        let optional = earliest([self.announce_commit_at, lease, demotion]);
+        optional.map_or(self.next_heartbeat_at, |at| at.min(self.next_heartbeat_at))
     }
 }
 

@@ -34,7 +34,7 @@ fn at(extent: &Extent, block: u64) -> (Seq, Option<(u64, u32)>, Option<bool>) {
     }
 }
 
-/// Returns all extents, iterating as an apply does.
+/// Returns all extents, iterating as the writes of an apply do.
 fn walk(map: &ExtentMap) -> Vec<Extent> {
     let mut found = Vec::new();
     let mut from = (VolumeId(0), 0);
@@ -64,6 +64,7 @@ fn same(map: &ExtentMap, model: &Model) -> Result<(), TestCaseError> {
 enum Step {
     Insert(Extent),
     RemoveNotNewer(Extent),
+    RemoveThrough(Seq),
     Clear,
 }
 
@@ -97,6 +98,7 @@ proptest! {
             prop_oneof![
                 12 => extent().prop_map(Step::Insert),
                 4 => extent().prop_map(Step::RemoveNotNewer),
+                2 => (1u64..100).prop_map(|seq| Step::RemoveThrough(Seq(seq))),
                 1 => Just(Step::Clear),
             ],
             1..80,
@@ -118,6 +120,10 @@ proptest! {
                     cover(&mut model, &extent, |seq| seq <= extent.seq, false);
                     prop_assert!(map.len() <= before + 1);
                 }
+                Step::RemoveThrough(last) => {
+                    map.remove_through(last);
+                    model.retain(|_, (seq, ..)| *seq > last);
+                }
                 Step::Clear => {
                     map.clear();
                     model.clear();
@@ -125,7 +131,9 @@ proptest! {
             }
             same(&map, &model)?;
         }
-        let extents = walk(&map);
+        let (extents, mut visited) = (walk(&map), Vec::new());
+        map.for_each(|extent| visited.push(*extent));
+        prop_assert_eq!(&visited, &extents);
         for (volume, start, blocks) in probes {
             let end = start + blocks;
             let overlap = extents

@@ -58,7 +58,7 @@ pub struct PageRead {
     pub found: Found,
 }
 
-#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
 struct RawGroup {
     changed: U64,
@@ -71,7 +71,7 @@ impl RawGroup {
     }
 }
 
-#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
 struct RawPage {
     magic: U64,
@@ -190,35 +190,47 @@ fn checked(table: Table, volume: usize, page: u64, bytes: &[u8]) -> Option<&RawP
 }
 
 /// One page of the stores' table, for a process that has no table in memory.
-pub(crate) struct StoredPage(Option<RawPage>);
+#[derive(Debug)]
+pub(crate) struct StoredPage(Option<Box<RawPage>>);
 
 impl StoredPage {
-    /// Reads the newest intact version of a volume's page.
-    pub(crate) fn read(disk: &mut impl BlockRead, volume: VolumeId, page: u64) -> Self {
-        let versions = [0, 1].map(|slot| {
-            let (volume, mut bytes) = (usize::from(volume.0), [0; BLOCK_BYTES]);
-            let offset = slot_offset(Table::Stores, volume, page, slot);
-            disk.read(offset, &mut bytes).ok()?;
+    /// Returns the file offset of one slot of a volume's page.
+    pub(crate) fn offset(volume: VolumeId, page: u64, slot: usize) -> u64 {
+        slot_offset(Table::Stores, usize::from(volume.0), page, slot)
+    }
+
+    /// Takes the newest intact version from the readable slots of a volume's page.
+    pub(crate) fn decode(volume: VolumeId, page: u64, slots: [Option<&[u8]>; 2]) -> Self {
+        let versions = (0..2).filter_map(|slot| match slots[slot]? {
             // A page's first version goes to slot 1, so a blank slot 0 is its version 0.
-            match slot == 0 && is_zero(&bytes) {
-                true => RawPage::read_from_bytes(&bytes).ok(),
-                false => checked(Table::Stores, volume, page, &bytes).copied(),
-            }
+            bytes if slot == 0 && is_zero(bytes) => RawPage::ref_from_bytes(bytes).ok(),
+            bytes => checked(Table::Stores, usize::from(volume.0), page, bytes),
         });
         Self(
             versions
-                .into_iter()
-                .flatten()
-                .max_by_key(|raw| raw.version.get()),
+                .max_by_key(|raw| raw.version.get())
+                .copied()
+                .map(Box::new),
         )
     }
 
-    /// Returns a block's checksum, if it is known, and its group's last-changed record.
+    /// Returns a block's checksum and its group's last-changed record, unless the page is damaged
+    /// or the block is [disowned](BlockSum::is_disowned).
     pub(crate) fn entry(&self, block: u64) -> Option<(BlockSum, Seq)> {
         let at = index(block % PAGE_BLOCKS);
         let group = &self.0.as_ref()?.groups[at / GROUP_SUMS];
-        let sum = BlockSum(group.sums[at % GROUP_SUMS].get());
-        (sum != BlockSum::UNKNOWN).then_some((sum, group.changed().seq()))
+        let (sum, changed) = (
+            BlockSum(group.sums[at % GROUP_SUMS].get()),
+            group.changed().seq(),
+        );
+        (!sum.is_disowned(changed)).then_some((sum, changed))
+    }
+
+    /// Whether some blocks of this page have been zeroes since record `since`, or longer.
+    pub(crate) fn has_zeroes(&self, mut blocks: Range<u64>, since: Seq) -> bool {
+        let Some(raw) = &self.0 else { return false };
+        let is_zero = |(sum, changed)| sum == BlockSum::ZERO && changed <= since;
+        raw.version.get() == 0 || blocks.all(|block| self.entry(block).is_some_and(is_zero))
     }
 }
 
@@ -471,8 +483,8 @@ impl SumTable {
         let (groups, blocks) = self.extent_of(page);
         let (index, contents) = (self.part_of(page), &self.pages[page]);
         let part = &self.parts[index];
-        let mut raw =
-            RawPage::read_from_bytes(&[0; BLOCK_BYTES]).expect("the length is the type's own");
+        block.fill(0);
+        let raw = RawPage::mut_from_bytes(block).expect("a page is one block");
         raw.magic = U64::new(MAGIC);
         raw.format = U16::new(SUMS_VERSION);
         raw.table = self.table.number();
@@ -483,11 +495,14 @@ impl SumTable {
             raw.changed = U64::new(contents.group(group).0);
             let first = group * GROUP_SUMS;
             let last = (first + GROUP_SUMS).min(blocks);
-            for (block, raw) in (first..last).zip(&mut raw.sums) {
-                *raw = U32::new(contents.sum(block).0);
+            let raw = &mut raw.sums[..last - first];
+            if let Contents::PerBlock(per_block) = contents {
+                let pairs = raw.iter_mut().zip(&per_block.sums[first..last]);
+                pairs.for_each(|(raw, sum)| *raw = U32::new(sum.0));
+            } else {
+                raw.fill(U32::new(contents.sum(first).0));
             }
         }
         raw.checksum = U32::new(checksum(raw.as_bytes()));
-        block.copy_from_slice(raw.as_bytes());
     }
 }

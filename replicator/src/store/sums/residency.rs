@@ -179,10 +179,11 @@ impl SumTable {
     /// Evicts pages that were not used recently, while the cache exceeds its limit. A page whose
     /// write is not durable yet stays, because it may not be possible to read it back.
     pub fn evict_unused(&mut self, is_being_written: impl Fn(PageAt) -> bool) {
-        for _ in 0..SCANNED_MAX.min(self.pages.len()) {
-            if self.residency.count <= self.residency.limit {
-                return;
-            }
+        let mut scanned = 0;
+        while self.residency.count > self.residency.limit
+            && scanned < SCANNED_MAX.min(self.pages.len())
+        {
+            scanned += 1;
             let page = self.residency.hand % self.pages.len();
             self.residency.hand = page + 1;
             let used = std::mem::take(&mut self.residency.used[page]);

@@ -78,7 +78,8 @@ pub struct Mend {
     pub block: u64,
     /// The record at which the copies were compared.
     pub as_of: Seq,
-    /// The checksum of the authoritative copy.
+    /// The checksum of the authoritative copy. [`BlockSum::UNKNOWN`] instead confirms that all
+    /// copies of the page that starts at `block` have matched.
     pub sum: BlockSum,
 }
 

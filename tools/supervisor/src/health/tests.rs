@@ -208,6 +208,17 @@ fn a_slow_start_is_awaited_but_not_a_server_that_fails_to_start() {
 }
 
 #[test]
+fn a_server_that_fails_only_after_a_while_is_not_started_again_and_again() {
+    let mut site = Site::new();
+    (site.health, site.check.server) = (Health::default(), None);
+    site.fall_silent(Some(Sign::Refuses));
+    assert_eq!(site.next(30), "nothing");
+    site.unit("pbx").state = Failed;
+    let verdicts = site.health.judge(&site.check, &site.context, site.check.at);
+    assert_eq!(verdicts, [Verdict::Failed("pbx did not start".to_owned())]);
+}
+
+#[test]
 fn a_failed_device_needs_three_checks() {
     let mut site = Site::new();
     site.check.storage_fault = Some(String::new());

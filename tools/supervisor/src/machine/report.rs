@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Manner, Memory, State, Supervisor};
-use crate::{Exposure, Orders, Phase, Report, Run};
+use crate::{Exposure, Orders, Phase, Report, Route, Run};
 
 impl Supervisor {
     /// Returns the access to the network that a `[service]` has until the next step.
@@ -78,6 +78,7 @@ impl Supervisor {
             candidacy: self.candidacy.clone(),
             track: self.track.clone(),
             permission: self.permission.clone(),
+            provider: self.settings.has_provider.then(|| self.provider.memory()),
         })
     }
 
@@ -100,6 +101,14 @@ impl Supervisor {
         }
     }
 
+    pub(super) fn count_calls(&mut self) {
+        self.actions.extend(
+            self.calls
+                .step(&self.seen, self.report.phase == Phase::Running),
+        );
+        self.report.calls = self.calls.report(&self.seen);
+    }
+
     pub(super) fn update_report(&mut self) {
         let (node, now) = (self.seen.node.as_ref(), self.seen.now);
         // With `[service]` a Primary also stays while it retries, so its term alone proves nothing.
@@ -114,15 +123,23 @@ impl Supervisor {
         if report.phase == Phase::Running && self.permission.is_unit_inactive(now) {
             report.phase = Phase::Stopped;
         }
+        let route = self.provider.route();
+        let is_reached = route != Route::Elsewhere;
+        report.routing = self
+            .settings
+            .has_provider
+            .then(|| (route, self.provider.access().clone()));
         match self.state {
             State::Serving(_) if self.is_declared() => {
                 report.trouble = self.health.trouble().map(str::to_owned);
                 report.impairment = self.health.impairment().map(str::to_owned);
-                if self.health.passes() {
+                if self.health.passes() && is_reached {
                     self.outages.on_working(now);
                 }
             }
-            State::Serving(_) if report.phase == Phase::Running => self.outages.on_working(now),
+            State::Serving(_) if report.phase == Phase::Running && is_reached => {
+                self.outages.on_working(now)
+            }
             State::Serving(_) => {}
             State::Silenced(_) => {
                 report.is_silenced = true;
@@ -133,7 +150,8 @@ impl Supervisor {
         report.has_failed = self.permission.has_failed();
         report.retry_pause = self.permission.retry_pause().filter(|_| !self.resigns());
         report.ready_in_epoch = self.choice().filter(|c| c.is_ready).map(|c| c.node.epoch);
-        report.accepts_move = node.is_some() && !self.candidacy.has_open_request();
+        report.accepts_move =
+            node.is_some() && !self.candidacy.has_open_request() && !self.provider.delays_move();
         report.outages = self.outages.ended().to_vec();
         self.report = report;
     }

@@ -139,6 +139,7 @@ impl Supervisor {
                 self.log("this node is Primary: starting the service");
                 self.permission.on_start();
                 (self.state, self.health) = (State::Serving(epoch), Health::default());
+                self.provider.on_start();
                 self.actions.push(Action::Start(epoch));
             }
         }
@@ -165,6 +166,7 @@ impl Supervisor {
         match phase.filter(|(phase, _)| phase.since_ms == since_ms) {
             Some((phase, epoch)) if phase.is_committed && self.may_answer() => {
                 self.state = State::Serving(epoch);
+                self.provider.on_start();
                 self.actions.push(Action::ConfirmEarly);
                 self.log("this node is Primary: the service may now answer clients");
             }

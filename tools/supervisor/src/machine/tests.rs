@@ -2,6 +2,7 @@
 
 mod lease;
 mod placement;
+mod routing;
 mod silence;
 
 use crate::testing::*;

@@ -20,7 +20,7 @@ pub(super) struct Fact {
 }
 
 impl Fact {
-    fn record(&mut self, holds: bool, now: u64) {
+    pub(super) fn record(&mut self, holds: bool, now: u64) {
         if holds {
             self.true_at = Some(now)
         } else {

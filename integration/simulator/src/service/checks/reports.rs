@@ -1,6 +1,6 @@
 //! Each restart and move is reported by the host on which the service returns (A13).
 
-use supervisor::Remedy;
+use supervisor::{Remedy, Route};
 
 use crate::service::host::status::answers;
 use crate::service::host::units::UNITS;
@@ -31,6 +31,10 @@ impl Reports {
         let now = c.now;
         let working = hosts.iter().find_map(|host| {
             let (instance, me) = (host.working(c)?, host.cx.me);
+            // An outage lasts until the address has come too.
+            if let Some((Route::Elsewhere, _)) = host.driver.as_ref()?.machine.report().routing {
+                return None;
+            }
             let watches = |other: &Host| other.is_supervised(now) && answers(c, me, other.cx.me);
             let invocations = instance.units.all.map(|unit| unit.invocation);
             (hosts.iter().all(watches) && now >= host.cx.troubles.no_systemd).then_some(Processes {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use replicator::io::AdminCommand;
 use replicator::types::Epoch;
 use supervisor::{
-    Action, Cleanup, Kind, Memory, Moment, Move, Observation, PeerReport, Reservation, Run,
-    Supervisor,
+    Action, Cleanup, Kind, Memory, Moment, Move, Observation, Owner, PeerReport, Reply,
+    Reservation, Route, Run, Supervisor,
 };
 
 use super::instance::{Instance, Stage};
@@ -15,6 +15,7 @@ use super::repld::Published;
 use super::status::answers;
 use super::{Host, nanos};
 use crate::rng::Rng;
+use crate::service::cloud::Program;
 use crate::world::{Cluster, node_id};
 
 /// A request to `repld`: the id of its command, and the boot of the process that has received it.
@@ -30,6 +31,9 @@ pub(crate) struct Driver {
     planned: Option<Move>,
     promotion: Asked,
     demotion: Asked,
+    pub(crate) program: Option<Program>,
+    /// Whether the provider's last answer has named another owner, or none.
+    pub(crate) told_elsewhere: bool,
     /// Set by SIGTERM: the time for which the host then stays down.
     pub(crate) shutdown_ns: Option<u64>,
 }
@@ -55,6 +59,8 @@ impl Host {
             planned: None,
             promotion: None,
             demotion: None,
+            program: None,
+            told_elsewhere: false,
             shutdown_ns: None,
         }));
     }
@@ -155,6 +161,14 @@ impl Host {
         seen.is_promoting = driver.promotion.is_some_and(is_open);
         seen.is_demoting = driver.demotion.is_some_and(is_open);
         seen.shuts_down = driver.shutdown_ns.is_some();
+        seen.reply = driver
+            .program
+            .as_ref()
+            .and_then(|program| program.reply(c.now));
+        driver.program.take_if(|_| seen.reply.is_some());
+        if let Some(Reply::Owner(owner)) = seen.reply {
+            driver.told_elsewhere = owner != Owner::Here;
+        }
         let limit = seen.now.after(Duration::from_nanos(cx.setup.lease_ns()));
         seen.reservation = self.repld.reservation.map(|file| Reservation {
             until: file.until.min(limit),
@@ -184,7 +198,13 @@ impl Host {
         let ask =
             |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
         match *action {
-            Action::Log(_) | Action::Reload(_) => {}
+            // Every count of the calls hangs, which must delay nothing (A18).
+            Action::Log(_) | Action::Reload(_) | Action::CountCalls => {}
+            Action::Call(call) => {
+                let open = driver.program.replace(Program::start(call, c.now));
+                assert!(open.is_none(), "A14: host {me} runs two calls");
+            }
+            Action::CancelCall => driver.program = None,
             Action::Promote(timeout) => {
                 let deadline = c.deadline(me, nanos(timeout));
                 driver.promotion = ask(c, AdminCommand::Promote { deadline });
@@ -226,6 +246,7 @@ impl Driver {
                 trouble: report.trouble.clone(),
                 failure: report.failure.clone(),
                 has_failed: report.has_failed,
+                has_address: matches!(report.routing, Some((Route::Stray, _))),
                 gateway: self.news.gateway(),
                 ..PeerReport::default()
             },

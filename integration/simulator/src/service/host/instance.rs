@@ -233,7 +233,7 @@ impl Instance {
             ..ServiceView::default()
         };
         if cx.setup.is_declared() {
-            view.start_epoch = Some(self.epoch);
+            (view.start_epoch, view.can_count) = (Some(self.epoch), true);
             view.claims
                 .extend(self.device.written_at.map(|_| self.device.claim()));
             if run == Run::Started && c.now >= self.check_at {

@@ -1,7 +1,7 @@
 //! Maintenance, a stopped service, a lost gateway, and a service that fails everywhere.
 
 use super::*;
-use crate::admin::placement::ServiceStatus;
+use crate::admin::finding::ServiceStatus;
 use crate::admin::service::Phase;
 
 /// Returns two hosts that both have this finding, and a witness.
@@ -170,5 +170,82 @@ fn a_declared_service_is_down_while_its_host_lacks_auto_failover() {
             faults::no_auto_failover(Severity::Degraded, "pbx", name, name == "a"),
         );
         assert_eq!(scene.verdict().health, health);
+    }
+}
+
+#[test]
+fn a_working_service_stays_unless_the_standby_has_access_to_the_provider() {
+    use crate::admin::placement::{Access, Route, Routing};
+    let fails = || Access::Fails("refused".to_owned());
+    for (route, accesses, health, may_stop, may_move) in [
+        (
+            Route::Here,
+            [Access::Works, Access::Works],
+            Health::Ok,
+            true,
+            true,
+        ),
+        (
+            Route::Here,
+            [Access::Works, Access::Untested],
+            Health::Ok,
+            false,
+            true,
+        ),
+        (
+            Route::Here,
+            [Access::Works, fails()],
+            Health::Degraded,
+            false,
+            false,
+        ),
+        (
+            Route::Here,
+            [fails(), Access::Works],
+            Health::Degraded,
+            true,
+            true,
+        ),
+        (
+            Route::Here,
+            [fails(), fails()],
+            Health::Degraded,
+            false,
+            false,
+        ),
+        (
+            Route::Unconfirmed,
+            [Access::Works, Access::Works],
+            Health::Degraded,
+            true,
+            true,
+        ),
+        (
+            Route::Elsewhere,
+            [fails(), fails()],
+            Health::Down,
+            false,
+            true,
+        ),
+    ] {
+        let mut scene = Scene::with_failover("abw");
+        for ((name, route), access) in [("a", route), ("b", Route::Unused)]
+            .into_iter()
+            .zip(accesses)
+        {
+            for finding in
+                crate::admin::provider::findings(&scene.config, name, &Routing { route, access })
+            {
+                scene.finds(name, finding);
+            }
+            scene.report(name).service.get_or_insert_default().down = route == Route::Elsewhere;
+        }
+        let verdict = scene.verdict();
+        let found = (
+            verdict.health,
+            verdict.stop_of("a").is_allowed(),
+            verdict.move_to("b").is_ok(),
+        );
+        assert_eq!(found, (health, may_stop, may_move), "{}", verdict.text);
     }
 }

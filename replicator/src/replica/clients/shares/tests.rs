@@ -10,8 +10,9 @@ const DATABASE: Share = Share {
     volume: VolumeId(0),
     blocks: 2,
 };
+/// The copy goes to the database's volume, as on the one file system of a protected service.
 const COPY: Share = Share {
-    volume: VolumeId(1),
+    volume: VolumeId(0),
     blocks: 32,
 };
 
@@ -39,8 +40,8 @@ impl Link {
     }
 
     fn write(&mut self, share: Share) -> bool {
-        self.shares.on_arrival(share.volume, self.now);
-        let is_allowed = self.shares.allows(share.volume, self.now);
+        self.shares.on_arrival(share, self.now);
+        let is_allowed = self.shares.allows(share, self.now);
         if is_allowed {
             let bytes = u64::from(share.blocks) * BLOCK_BYTES_U64;
             let sending_ns = bytes * 1_000_000_000 / self.bytes_per_second;
@@ -61,7 +62,7 @@ impl Link {
             self.now = now;
             while let Some((share, since, _)) = self.in_flight.pop_front_if(|w| w.2 <= now) {
                 self.shares.on_committed(share, now);
-                if share.volume == DATABASE.volume {
+                if share.stream() == DATABASE.stream() {
                     longest_ns = longest_ns.max(now.since(since));
                 } else {
                     copied_bytes += u64::from(share.blocks) * BLOCK_BYTES_U64;
@@ -119,4 +120,18 @@ fn a_copy_is_not_capped_once_the_database_has_been_idle_for_long() {
     link.run(false);
     link.run(false);
     assert_eq!(link.in_flight.len(), 64);
+}
+
+#[test]
+fn small_writes_are_capped_only_beside_another_stream() {
+    let elsewhere = Share {
+        volume: VolumeId(1),
+        ..DATABASE
+    };
+    for (neighbour, is_capped) in [(DATABASE, false), (elsewhere, true), (COPY, true)] {
+        let mut link = Link::new(58, 500 * US);
+        assert!(link.write(neighbour));
+        let admitted = (0..100).filter(|_| link.write(DATABASE)).count();
+        assert_eq!(admitted < 100, is_capped, "{neighbour:?}");
+    }
 }

@@ -1,6 +1,5 @@
 //! Checks one page for the node that runs a verification: reads its blocks, repairs bad ones if
-//! asked to, and answers from the checksum table. No state outlives the request, so the asker may
-//! disappear at any time.
+//! asked to, and answers from the checksum table. The asker may disappear at any time.
 //!
 //! A bad block that an unapplied record will overwrite does no harm, unless the disk also fails to
 //! keep the new contents. So it is read again after that record is applied.
@@ -12,6 +11,7 @@ use std::ops::Range;
 
 use arrayvec::ArrayVec;
 
+use super::unconfirmed::Unconfirmed;
 use super::{Context, Findings};
 use crate::disk::Disk;
 use crate::memory::{Memory, Purpose};
@@ -21,7 +21,7 @@ use crate::replica::common::store_reads::{BlockBuffer, Reader};
 use crate::replica::common::unapplied::{is_superseded, last_change};
 use crate::store::sums::{BlockSum, GROUP_BLOCKS};
 use crate::types::*;
-use crate::wire::frame::{BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked};
+use crate::wire::frame::{BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked, Mend};
 
 /// The most requests of one peer. A run has one, and sends another if that takes too long.
 const REQUESTS_MAX: usize = 4;
@@ -82,6 +82,7 @@ struct Check {
 #[derive(Debug, Default)]
 pub(super) struct Checker {
     checks: VecDeque<Check>,
+    unconfirmed: Unconfirmed,
     /// No read starts before this time.
     paused_until: Time,
     retry_at: Option<Time>,
@@ -89,7 +90,7 @@ pub(super) struct Checker {
 
 impl Checker {
     pub(super) fn is_idle(&self) -> bool {
-        self.checks.is_empty() && self.retry_at.is_none()
+        self.checks.is_empty() && self.retry_at.is_none() && self.unconfirmed.is_idle()
     }
 
     pub(super) fn enqueue<M: Memory>(
@@ -98,6 +99,9 @@ impl Checker {
         asker: Option<ConnId>,
         ask: CheckAsk,
     ) {
+        if ask.read {
+            self.unconfirmed.forget(asker);
+        }
         // A peer that keeps asking has given up its oldest request.
         let is_from_peer = |c: &Check| asker.is_some() && c.asker == asker;
         if self.checks.iter().filter(|c| is_from_peer(c)).count() >= REQUESTS_MAX
@@ -125,6 +129,11 @@ impl Checker {
 
     pub(super) fn cancel(&mut self, asker: Option<ConnId>) {
         self.checks.retain(|c| c.asker != asker);
+        self.unconfirmed.forget(asker);
+    }
+
+    pub(super) fn confirm(&mut self, asker: Option<ConnId>, order: Mend) {
+        self.unconfirmed.confirm(asker, order);
     }
 
     /// Returns the next finished check and its asker. While a check waits for an exact record, this
@@ -135,6 +144,10 @@ impl Checker {
         findings: &mut Findings,
     ) -> Option<(Option<ConnId>, Box<Checked>)> {
         self.retry_at = None;
+        if !self.unconfirmed.record(cx) {
+            self.retry_at = Some(cx.env.now().after(RETRY_NS));
+            return None;
+        }
         while let Some(check) = self.checks.front_mut() {
             let blocks = cx
                 .disk
@@ -155,7 +168,17 @@ impl Checker {
                 Step::Answer => Some(blocks),
                 Step::Decline => None,
             };
-            let checked = check.answer(cx.disk, compared);
+            let mut checked = check.answer(cx.disk, compared);
+            if !checked.sums.is_empty() && self.unconfirmed.completes(check.asker, &check.ask) {
+                // The stores can be ahead of the table until the running apply ends.
+                if !cx.disk.is_apply_idle() {
+                    cx.disk.stop_at(Some(checked.as_of));
+                    self.retry_at = Some(cx.env.now().after(RETRY_NS));
+                    return None;
+                }
+                self.unconfirmed
+                    .complete(check.asker, &check.ask, &mut checked.sums);
+            }
             if check.ask.read && checked.left > 0 {
                 findings.damaged.insert(cx.env.me());
             }
@@ -188,12 +211,17 @@ impl Checker {
                 self.paused_until = now.after(now.since(since));
             }
             check.state = State::Idle;
+            if !cx.has_lost_sums {
+                self.unconfirmed
+                    .compute(cx.disk, check.asker, &check.ask, contents);
+            }
             check.evaluate(cx, findings, contents);
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.retry_at.filter(|_| !self.checks.is_empty())
+        self.retry_at
+            .filter(|_| !self.checks.is_empty() || !self.unconfirmed.is_idle())
     }
 }
 

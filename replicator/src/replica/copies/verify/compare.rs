@@ -104,6 +104,7 @@ impl Run {
             return self.finish_page(cx, &page, count);
         }
         (page.aligned_at, page.attempts) = (Some(Seq(0)), 0);
+        page.is_trial = page.answers.iter().any(|(_, a)| a.unknown > 0);
         page.answers.clear();
         self.page = Some(page);
     }
@@ -125,6 +126,26 @@ impl Run {
         (self.not_before, self.page) = (now.after(PAUSE_NS), Some(page));
     }
 
+    /// Lets the nodes record the checksums that they have computed for the page at `block`.
+    fn confirm<M: Memory>(&mut self, cx: &mut Context<'_, M>, page: &Page, as_of: Seq, block: u64) {
+        if page.answers.len() < data_nodes(cx).min(2) {
+            return;
+        }
+        let order = Mend {
+            volume: page.volume,
+            block,
+            as_of,
+            sum: BlockSum::UNKNOWN,
+        };
+        for (node, _) in page.answers.iter().filter(|(_, a)| a.unknown > 0) {
+            if *node == cx.env.me() {
+                self.own_confirmation = Some(order);
+            } else {
+                self.send(cx, *node, VerifyFrame::Mend(order));
+            }
+        }
+    }
+
     /// Compares the individual checksums, which were requested as of record `at`.
     fn compare_sums<M: Memory>(
         &mut self,
@@ -141,6 +162,12 @@ impl Run {
             return self.retry_unaligned(cx.env.now(), page, at);
         }
         let wrong = wrong_copies(cx, &page, blocks.start);
+        if page.is_trial && wrong.is_empty() {
+            self.confirm(cx, &page, at, blocks.start);
+        } else if page.is_trial && self.tally.repair {
+            page.is_trial = false;
+            return self.repeat(cx.env.now(), page);
+        }
         // A node may have no checksum for a bad block. That block is counted as bad already.
         let is_reported_bad = |w: &&WrongCopy| {
             let answer = page.answers.iter().find(|(node, _)| *node == w.node);
@@ -209,16 +236,21 @@ impl Run {
 /// Finds the copies on a page that differ from the right one (C5). The right copy is that of a
 /// majority of all data nodes, or else the Primary's, or else the only known one.
 fn wrong_copies<M: Memory>(cx: &Context<'_, M>, page: &Page, first_block: u64) -> Vec<WrongCopy> {
-    let data_nodes = cx
-        .env
-        .nodes()
-        .filter(|n| !cx.env.config().is_witness(*n))
-        .count();
+    let data_nodes = data_nodes(cx);
     let primary = if cx.role.is_leader() {
         Some(cx.env.me())
     } else {
         cx.role.upstream().map(|u| u.node)
     };
+    // Recorded checksums outrank the Primary's computed ones.
+    let recorded = page
+        .answers
+        .iter()
+        .filter(|(_, a)| page.is_trial && a.unknown == 0);
+    let primary = recorded
+        .map(|(node, _)| *node)
+        .max_by_key(|node| Some(*node) == primary)
+        .or(primary);
     let mut all = Vec::new();
     for index in 0..page.answers[0].1.sums.len() {
         let sums = page.answers.iter().map(|(node, a)| (*node, a.sums[index]));
@@ -254,6 +286,13 @@ fn wrong_copies<M: Memory>(cx: &Context<'_, M>, page: &Page, first_block: u64) -
         }));
     }
     all
+}
+
+fn data_nodes<M: Memory>(cx: &Context<'_, M>) -> usize {
+    cx.env
+        .nodes()
+        .filter(|n| !cx.env.config().is_witness(*n))
+        .count()
 }
 
 fn report<M: Memory>(

@@ -9,7 +9,7 @@ use crate::replica::common::node_set::NodeSet;
 use crate::replica::common::peer::Peer;
 use crate::types::*;
 use crate::view::Membership;
-use crate::wire::frame::{CheckAsk, Checked, Frame, Verified, VerifyFrame};
+use crate::wire::frame::{CheckAsk, Checked, Frame, Mend, Verified, VerifyFrame};
 
 /// A node that has not answered within this time is left for later.
 const ANSWER_NS: u64 = 20_000_000_000;
@@ -39,6 +39,8 @@ pub(super) struct Page {
     pub(super) answers: ArrayVec<(NodeId, Box<Checked>), NODES_MAX>,
     /// Set once the digests have differed: the checksums are requested as of this record.
     pub(super) aligned_at: Option<Seq>,
+    /// Whether nodes without checksums answer with computed ones, which must decide no repair.
+    pub(super) is_trial: bool,
     pub(super) attempts: u32,
     /// The number of wrong copies in the last comparison.
     pub(super) wrong: Option<usize>,
@@ -76,6 +78,8 @@ pub(super) struct Run {
     failing_since: [Option<Time>; NODES_MAX],
     /// Nodes that have kept failing for [`PATIENCE_NS`]. The run does not go on for them alone.
     given_up: NodeSet,
+    /// A confirmation for this node's own checker.
+    pub(super) own_confirmation: Option<Mend>,
     pub(super) tally: Verified,
     pub(super) left_bytes: u64,
 }
@@ -226,7 +230,7 @@ impl Run {
             page: page.number,
             as_of: page.aligned_at.unwrap_or(self.since),
             read: page.aligned_at.is_none(),
-            repair: self.tally.repair,
+            repair: self.tally.repair && !page.is_trial,
             sums: page.aligned_at.is_some(),
         };
         for node in page.nodes.iter() {

@@ -14,6 +14,7 @@ fn context(bench: &mut Bench) -> Context<'_, Heap> {
         repairs: &mut bench.repairs,
         role: bench.role,
         conditions: bench.conditions,
+        has_lost_sums: false,
         is_held: false,
     }
 }

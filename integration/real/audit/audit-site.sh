@@ -1,0 +1,96 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# Two hosts and a witness for audit.sh and containers.sh. Source this file after lib.sh.
+. "$here/machines.sh"
+. "$here/asterisk/installed.sh"
+debian_name=containers
+debian_packages+=(docker.io docker-compose podman busybox-static postgresql-15)
+address=192.0.2.10
+file=/etc/replicator/pbx.toml
+
+both() { run pbx-a "$1" && run pbx-b "$1"; }
+
+# set_up_site UNIT...: boots the machines with these units masked, and creates the replicated disk
+set_up_site() {
+    local n unit init="replctl init pbx --volume data=384MiB --start"
+    init+=" --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
+    need_root
+    scratch
+    fetch_debian
+    rm -f "$debian"/etc/systemd/system/*.wants/{asterisk,mariadb,postgresql,docker,containerd,podman}*
+    make_machines "$debian" pbx-a pbx-b pbx-w
+    power_on pbx-a pbx-b pbx-w
+    put pbx-w /usr/bin "$bin/repl-witness"
+    put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
+    run pbx-w "systemctl enable --now repl-witness"
+    for n in pbx-a pbx-b; do
+        put $n /usr/sbin "$bin"/{repld,replctl}
+        put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/*
+        for unit in "$@"; do run $n "systemctl mask $unit"; done
+        # `die` prints the end of this log.
+        ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"
+        printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
+        put $n /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
+        run $n "$init"
+        init=$(grep -m 1 'replctl init.* --secret' "$T/commands.log")
+    done
+    on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
+    both "(echo '[modules]'; printf 'load = res_%s.so\n' pjproject sorcery_{config,memory,astdb} pjsip) > /etc/asterisk/modules.conf"
+    both "printf '[udp]\ntype=transport\nbind=0.0.0.0\n' > /etc/asterisk/pjsip.conf"
+    both "rm /var/lib/mysql/ib_logfile0 && printf '[mysqld]\ninnodb_log_file_size=8M\n' > /etc/mysql/conf.d/small.cnf"
+    both "rm -r /var/lib/mysql/* && mariadb-install-db --user=mysql > /dev/null"
+}
+
+says() { [[ $(on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | tr -s ' \n' ' ') == *$2* ]]; }
+serves() { wait_for 120 "$1 serves, and all is well" says "$1" "pbx is ok: $1 serves"; }
+move_to() { run "$1" "replctl move $1" && serves "$1"; }
+is_clean() { run "$1" "(replctl check || :) | grep ' audit ' > audit; cat audit; grep -q ^ok audit"; }
+
+# finds HOST TEXT: waits until the verdict and `check` on that host have the finding
+finds() {
+    wait_for 60 "the status has '$2'" says "$1" "pbx is degraded*on $1,* $2"
+    run "$1" "(replctl check || :) | grep -- '$2.*not-replicated'"
+}
+
+# refused HOST TEXT COMMAND: the command must fail, and print the text
+refused() {
+    ! on "$1" "$3" > "$T/refused.log" 2>&1 < /dev/null || die "accepted on $1: $3"
+    grep -qF -- "$2" "$T/refused.log" || die "no '$2' from: $3"
+}
+
+# answers_sip IP: whether a request from the phones' network gets a response, from any address
+answers_sip() {
+    outside python3 - "$1" 2> /dev/null << 'END'
+import socket, sys, uuid
+s, tag = socket.socket(type=socket.SOCK_DGRAM), uuid.uuid4().hex
+s.settimeout(2)
+s.sendto(f"OPTIONS sip:pbx SIP/2.0\r\nVia: SIP/2.0/UDP 192.0.2.1;rport;branch=z9hG4bK{tag}\r\n"
+         f"From: <sip:t@t>;tag=1\r\nTo: <sip:pbx>\r\nCall-ID: {tag}\r\nCSeq: 1 OPTIONS\r\n\r\n".encode(), (sys.argv[1], 5060))
+s.recv(1)
+END
+}
+
+# is_silenced_and_continues HOST: takes the lease away for a while, but leaves the phones' network
+is_silenced_and_continues() {
+    local pid own=192.0.2.1${number_of[$1]}
+    pid=$(on "$1" "pidof asterisk")
+    wait_for 20 "Asterisk answers at the host's own address" answers_sip "$own"
+    cut_cable pbx-w internet
+    cut_cable "$1" replication
+    wait_for 30 "the address goes" on "$1" "! ip address | grep -F $address/ > /dev/null"
+    ! answers_sip "$own" || die "Asterisk answers without a lease"
+    mend_cable "$1" replication
+    mend_cable pbx-w internet
+    serves "$1"
+    run "$1" "[ \$(pidof asterisk) = $pid ]"
+}
+
+# is_killed_after_cut HOST OTHER: cuts the active host off until the other one serves
+is_killed_after_cut() {
+    local cable
+    for cable in phones replication; do cut_cable "$1" $cable; done
+    wait_for 120 "$2 takes over" answers_sip $address
+    for cable in phones replication; do mend_cable "$1" $cable; done
+    wait_for 60 "the servers of $1 end" on "$1" "! pidof -q asterisk mariadbd"
+    wait_for 60 "$1 unmounts the volume" on "$1" "! grep -q ' /srv/pbx ' /proc/mounts"
+    serves "$2"
+}

@@ -1,0 +1,262 @@
+#!/bin/bash
+# Follows docs/guides/restore.md with real Asterisk, MariaDB, restic and an S3 server. The timer backs
+# up a protected phone system, and then its hosts and its witness are destroyed. The new first host
+# has another name and address, and both new hosts have other user ids.
+#
+#   fire.sh            all cases
+#   fire.sh CASE...    only these; each begins and ends with a protected service on $active
+# shellcheck disable=SC2154,SC2034,SC2016
+. "$(dirname "$0")/../lib.sh"
+. "$here/cluster-page.sh"
+. "$here/asterisk/site.sh"
+. "$here/asterisk/checks.sh"
+
+guides=$here/../../docs/guides
+page=$guides/restore.md
+machines=(pbx-a pbx-b pbx-c pbx-w)
+# An address on the loopback interface of the switch. No route leaves the machines' network.
+s3=198.51.100.9
+
+# The rclone of Debian 12 has no S3 server.
+need_s3_server() {
+    local prefix
+    prefix=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/rclone")
+    PATH=$prefix/bin:$PATH
+    rclone serve s3 --help 2>&1 | grep -q auth-key || micromamba create -qy -p "$prefix" -c conda-forge rclone ||
+        skip "needs rclone 1.65 or later, or micromamba"
+}
+s3_listens() { [ -n "$(outside ss -Hltn sport = 9000)" ]; }
+start_s3() {
+    mkdir "$T/buckets"
+    outside ip address add $s3/32 dev lo
+    (outside rclone serve s3 --config "" --addr $s3:9000 --auth-key your-key,your-secret "$T/buckets" > "$T/s3.log" 2>&1 &)
+    wait_for 20 "the S3 server listens" s3_listens
+    page=$guides/backup.md block ini s3 | sed "s|https://s3.example.com|http://$s3:9000|" > "$T/restic.env"
+}
+
+install_restic() {
+    put "$1" /usr/local/bin "$(command -v restic)" "$here"/restore/{kill-once,killed-restore}
+    put "$1" /etc/replicator "$T/restic.env"
+}
+shows() { on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | grep -- "$2" > /dev/null; }
+await_ok() { wait_for 60 "the cluster is ok" shows "$active" '^pbx is ok'; }
+back_up() { run "$active" "replctl backup"; }
+
+set_up() {
+    local n
+    make_site fire "${machines[@]}"
+    without_phone_system pbx-w
+    for n in "${machines[@]}"; do cp -a "$T/$n" "$T/$n.new"; done
+    start_s3
+    power_on pbx-a pbx-b pbx-w
+    for n in pbx-a pbx-b; do set_up_odbc $n; done
+    set_up_asterisk pbx-a
+    protect_site
+    active=pbx-a
+    await_answer
+    register_bob
+    make_calls
+    for n in pbx-a pbx-b; do
+        install_restic $n
+        run $n "$(page=$guides/backup.md block sh enable) && ! replctl check | grep -e no-backup -e no-undo"
+        # The timer would wait for the next full hour.
+        printf '[Timer]\nOnActiveSec=1\nAccuracySec=1\n' > "$T/soon.conf"
+        put $n /etc/systemd/system/replicator-backup@.timer.d -m644 "$T/soon.conf"
+        run $n "systemctl daemon-reload && systemctl try-restart replicator-backup@pbx.timer"
+    done
+    wait_for 60 "the timer has made a backup" shows pbx-b "last good backup"
+}
+
+burn() {
+    local n
+    for n in "${machines[@]}"; do
+        power_off "$n"
+        rm -rf --one-file-system "${T:?}/$n" && cp -a "$T/$n.new" "$T/$n"
+    done
+    active=pbx-c
+}
+
+# buy MACHINE...: boots new machines, on which asterisk and mysql have each other's ids
+buy() {
+    local n
+    power_on "$@"
+    for n in "$@"; do
+        install_product "$n"
+        [ "$n" != pbx-w ] || continue
+        install_restic "$n"
+        run "$n" "bash -e" << 'END'
+systemctl stop asterisk mariadb
+a=$(id -u asterisk) m=$(id -u mysql)
+for id in $a $m; do find /etc /var /run /usr/share/asterisk /usr/local /usr/lib/mysql -xdev -uid $id -print0 > $id; done
+sed -i "s/^asterisk:x:$a:/asterisk:x:$m:/; s/^mysql:x:$m:/mysql:x:$a:/" /etc/passwd
+xargs -0 chown -h $m < $a
+xargs -0 chown -h $a < $m
+systemctl start mariadb asterisk
+END
+    done
+}
+
+# follow BLOCK [LINES]: types the block's commands, or those that the sed script prints
+follow() {
+    local lines line host began
+    mapfile -t lines < <(block text "$1" | sed -n "s/pbx-a/pbx-c/g; s/10.0.0.1/10.0.0.3/; s/32GiB/512MiB/; ${2:-p}")
+    [ ${#lines[@]} != 0 ] || die "no commands in the block $1"
+    for line in "${lines[@]}"; do
+        host=${line%%#*} line=${line#*# } began=$SECONDS
+        case $line in
+            *--secret*) run "$host" "$(grep '^ *replctl init.* --secret' "$T/commands.log" | tail -n 1)" ;;
+            *'| ssh'*) on "$host" "${line%% | ssh *}" | run pbx-w "${line##* 203.0.113.5 }" || exit ;;
+            *) run "$host" "$line" <<< pbx ;;
+        esac
+        say "$((SECONDS - began)) s: $host# ${line:0:40}"
+    done
+}
+
+works_on_both_hosts() {
+    local first=$active
+    for active in pbx-b "$first"; do
+        await_ok
+        run "$active" "replctl move $active"
+        has_all_data
+    done
+}
+
+# with_kills ARGUMENT...: repeats a restore, which is killed at one more place each time
+with_kills() {
+    local code
+    run "$active" ": > kills"
+    while :; do
+        on "$active" "killed-restore $*" >> "$T/commands.log" 2>&1
+        code=$?
+        [ $code = 137 ] || break
+        if on "$active" "grep -qs '\"writing\"' /var/lib/replicator/pbx/protect.json"; then
+            run "$active" "! mountpoint /var/lib/mysql"
+            wait_for 20 "status names the restore" shows "$active" "restore did not finish on $active"
+        fi
+    done
+    [ $code = 0 ] || die "the restore fails after a kill"
+    run "$active" "grep -q rsync kills && [ ! -e /var/lib/replicator/pbx/pbx.download ]"
+    say "restored after $(on "$active" "wc -l < kills") kills"
+}
+
+# Kills a restore when it has moved the files to the draft.
+half_restore() {
+    run "$active" 'mkdir -p half && printf "#!/bin/sh\nkill -KILL \$PPID\n" > half/rsync && chmod +x half/rsync'
+    run "$active" 'PATH=/root/half:$PATH replctl restore --yes; [ $? = 137 ]'
+}
+
+new_hosts() {
+    local began
+    burn
+    buy pbx-c pbx-b pbx-w
+    began=$SECONDS
+    follow fire
+    say "the screen took $((SECONDS - began)) s at load $(cut -d ' ' -f 1 /proc/loadavg):$(grep -m 1 ' volume data=' "$T/commands.log")"
+    register_bob
+    has_all_data
+    works_on_both_hosts
+}
+
+features() {
+    run "$active" "replctl mark whole && mariadb -e 'drop table asteriskcdrdb.cdr' && rm -r $mailbox"
+    run "$active" "replctl attach data /dev/old --at whole | tail -n 1 | sh && cp -a /mnt/old-data$mailbox $mailbox"
+    run "$active" "$(page=$guides/undo.md block sh mariadb)"
+    run "$active" "umount /mnt/old-data && replctl detach /dev/old"
+    has_all_data
+    run "$active" "replctl mark again && rm -r $mailbox && replctl rewind --yes --to again"
+    run "$active" "replctl verify && replctl resize data 640MiB"
+    for n in pbx-b "$active"; do run "$n" "sed -i '/^name = \"data\"/,/^size/s/512MiB/640MiB/' /etc/replicator/pbx.toml && replctl adjust"; done
+    has_all_data
+    back_up
+    await_ok
+}
+
+living() {
+    local pid
+    back_up
+    pid=$(on "$active" "pidof asterisk")
+    follow trial
+    run pbx-b "ls /var/tmp/trial/data$mailbox/*.wav && ! replctl restore --yes"
+    run "$active" "sed s/long/wrong/ /etc/replicator/restic.env > wrong && ! replctl restore --yes --from wrong && ! replctl restore"
+    [ "$(on "$active" "pidof asterisk")" = "$pid" ] || die "a trial or a refusal has restarted Asterisk"
+    run "$active" "mariadb -e 'drop table asteriskcdrdb.cdr' && rm -r $mailbox && touch /etc/asterisk/later"
+    half_restore
+    run "$active" "! replctl backup && replctl restore --abandon --yes && ls /etc/asterisk/later"
+    with_kills
+    run "$active" "[ ! -e /etc/asterisk/later ]"
+    has_all_data
+}
+
+moved_half_way() {
+    back_up
+    half_restore
+    run "$active" "replctl move pbx-b && replctl restore --yes"
+    has_all_data
+}
+
+lost_half_way() {
+    local first=$active way_back
+    back_up
+    await_ok
+    half_restore
+    power_off "$first"
+    active=pbx-b
+    run pbx-b "! replctl service start && ! pidof asterisk mariadbd"
+    wait_for 20 "status names the cause" shows pbx-b "half restored"
+    # The way back must lead to the state before the first attempt, and not to the half-restored one.
+    way_back=$(on pbx-b "replctl restore --abandon" | grep -o 'replctl rewind --to .*') || die "--abandon names no way back"
+    run pbx-b "replctl restore --yes | tee said && grep -F 'to undo it: $way_back ' said"
+    has_old_data
+    run pbx-b "$way_back --yes"
+    has_all_data
+    power_on "$first"
+    wait_for 20 "status names the old restore" shows pbx-b "restore did not finish on $first"
+    grep -q 'restore --abandon' "$T/status.log" && ! grep -q 'restore --yes' "$T/status.log" || die "the advice would replace the data without a question"
+    run "$first" "replctl restore --yes"
+    active=$first
+    await_ok
+    run "$first" "replctl move $first"
+    has_all_data
+}
+
+alone_with_kills() {
+    run "$active" "sed -i 's/^bind.*/bind = $address/' /etc/asterisk/pjsip.conf"
+    back_up
+    burn
+    buy pbx-c
+    follow fire 3p
+    run pbx-c "! replctl restore --yes"
+    address=192.0.2.20
+    with_kills "$(block text alone | grep -o -- '--.*')" --address $address/24 --gateway 192.0.2.1
+    power_off pbx-c
+    power_on pbx-c
+    has_all_data
+    follow fire 7p
+    back_up
+    buy pbx-b pbx-w
+    follow fire '1p; 4,5p'
+    follow admit
+    follow fire '8,$p'
+    works_on_both_hosts
+}
+
+script_backup() {
+    page=$guides/backup.md block sh | sed '/^restic backup/q' | run "$active" "cat > script" || exit
+    run "$active" "replctl backup --mount data -- sh script"
+    burn
+    buy pbx-c pbx-b pbx-w
+    for n in pbx-c pbx-b; do set_up_odbc $n; done
+    follow fire "s|restore  .*|restore --address $address/24|; p"
+    has_all_data
+}
+
+[ $# != 0 ] || set -- new_hosts moved_half_way features living lost_half_way alone_with_kills script_backup
+need restic ss
+need_site
+need_s3_server
+set_up
+for case in "$@"; do
+    say "$case"
+    "$case" || die "$case"
+done
+say "all cases have passed"

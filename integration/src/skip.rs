@@ -1,0 +1,22 @@
+//! Makes a skip visible, for a test that learns only while it runs that the machine lacks something.
+
+use std::io::Write;
+
+/// The variable with which `integration/test.sh` names the file that collects the skips.
+const SKIPS_FILE: &str = "TEST_SKIPS_FILE";
+
+/// Reports that the running test leaves out a check. A runner hides the output of a test that
+/// passes, so the reason also goes to a file.
+///
+/// # Panics
+/// If that file cannot be written.
+pub fn report_skip(reason: &str) {
+    let thread = std::thread::current();
+    let line = format!("{} ({reason})\n", thread.name().unwrap_or("a test"));
+    eprint!("skipped: {line}");
+    if let Some(path) = std::env::var_os(SKIPS_FILE) {
+        let file = std::fs::File::options().append(true).open(path);
+        let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
+        written.expect("the file of the skips is writable");
+    }
+}

@@ -1,0 +1,115 @@
+//! Queries all nodes at their replication addresses, for the judgement of the cluster.
+
+use std::panic::resume_unwind;
+
+use nbd_server::admin::Report;
+use nbd_server::admin::client::Client;
+use nbd_server::admin::service::{ServiceRequest, ServiceView};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
+use nbd_server::startup;
+
+use crate::Failure;
+
+/// A node's report, or the reason why there is none.
+pub(crate) type Reply = Result<Report, Silence>;
+
+/// Runs `query` for all `nodes` at once, so that their time-outs do not add up. Keeps their order.
+pub(crate) fn ask_each<N: Send, T: Send>(
+    nodes: impl IntoIterator<Item = N>,
+    query: impl Fn(N) -> T + Sync,
+) -> Vec<T> {
+    std::thread::scope(|scope| {
+        let query = &query;
+        let start = |node| scope.spawn(move || query(node));
+        let threads = Vec::from_iter(nodes.into_iter().map(start));
+        let results = threads.into_iter().map(|thread| thread.join());
+        Vec::from_iter(results.map(|result| result.unwrap_or_else(|panic| resume_unwind(panic))))
+    })
+}
+
+/// Returns the data nodes other than `me`.
+pub(crate) fn other_hosts<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = &'a Node> {
+    let is_other = |node: &&Node| node.name != me.name && node.role == NodeRole::Data;
+    config.nodes.iter().filter(is_other)
+}
+
+/// Queries every node for its status.
+pub(crate) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
+    ask_each(&config.nodes, |to| {
+        status_of(connect(config, node, to)?.request(&Request::Status)?)
+    })
+}
+
+pub(crate) fn status_of(answer: Response) -> Reply {
+    match answer {
+        Response::Status(status) => Ok(*status),
+        Response::Error(error) => Err(error.message.into()),
+        _ => Err(Failure::UnexpectedAnswer.to_string().into()),
+    }
+}
+
+pub(crate) fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {
+    Client::query_remote(config, node, to).or_else(|error| {
+        if to.name != node.name {
+            return Err(error);
+        }
+        // Fall back to the admin socket: the local address may be down, or `repld` may be too old
+        // for remote queries.
+        Client::connect_to(node).map_err(|local| {
+            let is_stopped = Silence::from(local).kind == SilenceKind::NotListening;
+            let obstacle = is_stopped.then(|| obstacle_to_start(config, node));
+            let kind = obstacle.flatten().unwrap_or(error.kind);
+            Silence { kind, ..error }
+        })
+    })
+}
+
+/// Returns why the disks of this host's node would make a start fail.
+fn obstacle_to_start(config: &Config, node: &Node) -> Option<SilenceKind> {
+    if matches!(node.meta_path().try_exists(), Ok(false)) {
+        return Some(SilenceKind::NotCreated);
+    }
+    let superblock = startup::superblock(node).filter(|_| node.role == NodeRole::Data)?;
+    let differs = startup::check_unused_volumes(config, &superblock).is_err();
+    differs.then_some(SilenceKind::OtherVolumes)
+}
+
+/// Judges the cluster from the replies of all nodes.
+pub(crate) fn judge(config: &Config, replies: &[Reply]) -> Judgement {
+    Judgement::new(
+        config,
+        &Vec::from_iter(replies.iter().map(|reply| Some(reply.as_ref()))),
+    )
+}
+
+pub(crate) fn service_view(node: &Node) -> Option<ServiceView> {
+    let request = ServiceRequest::Show;
+    let mut client = Client::connect_to(node).ok()?;
+    match client.request(&Request::Service { request }) {
+        Ok(Response::Service(view)) => Some(view),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_is_hindered_by_missing_metadata_or_other_volumes() {
+        let site = crate::testing::Site::new("a");
+        let (mut config, node) = (site.config.clone(), site.node());
+        assert_eq!(
+            obstacle_to_start(&config, node),
+            Some(SilenceKind::NotCreated)
+        );
+        site.format();
+        assert_eq!(obstacle_to_start(&config, node), None);
+        config.volumes[0].name = "rec".into();
+        assert_eq!(
+            obstacle_to_start(&config, node),
+            Some(SilenceKind::OtherVolumes)
+        );
+    }
+}

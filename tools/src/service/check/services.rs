@@ -1,0 +1,204 @@
+//! Checks the programs and the watchdog that the config names.
+//!
+//! No program is run. The watchdog is not opened, because that would arm it.
+
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
+
+use nbd_server::admin::client::report_of;
+use nbd_server::admin::service::Phase;
+use nbd_server::config::{Config, Node, Service};
+use nbd_server::internal::config::Declared;
+use nbd_server::startup;
+
+use super::{Finding, fail, pass, warning};
+use crate::service::failover::audit::Subject;
+use crate::ui::explain::Code;
+
+pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(fence_peer) = &config.fence_peer {
+        findings.push(program("fencing", &fence_peer.handler, "[fencing] handler"));
+    }
+    if let Some(notify) = &config.notify {
+        findings.push(program("notify", &notify.command, "[notify] command"));
+    }
+    if let Some(watchdog) = &config.watchdog {
+        let device = watchdog.device.display();
+        let is_device =
+            std::fs::metadata(&watchdog.device).is_ok_and(|file| file.file_type().is_char_device());
+        findings.push(match startup::check_watchdog(&watchdog.device, !running) {
+            Err(text) => fail("watchdog", Code::NoWatchdog, text),
+            Ok(()) if is_device => pass(
+                "watchdog",
+                format!("{device} resets this host when repld stops feeding it"),
+            ),
+            Ok(()) => warning(
+                "watchdog",
+                Code::NoWatchdog,
+                format!("{device} is not a device: nothing will reset this host"),
+            ),
+        });
+    }
+    if let (Some(failover), None) = (&config.failover, &config.service) {
+        findings.push(match &failover.service {
+            Service::Command(command) => program("failover", command, "[failover] command"),
+            Service::Unit(_) if !Path::new("/run/systemd/system").exists() => fail(
+                "failover",
+                Code::NoSystemd,
+                "systemd is not running here: set command instead of unit under [failover]",
+            ),
+            Service::Unit(unit) => pass("failover", format!("replctl auto-failover starts {unit}")),
+        });
+    }
+    findings
+}
+
+/// Checks that a data node has the units and networks of `[service]`. `repld` runs without them.
+pub(super) fn check_declared(declared: &Declared) -> Vec<Finding> {
+    let obstacles = crate::service::failover::obstacles(declared);
+    if obstacles.is_empty() {
+        return vec![pass(
+            "service",
+            "this host has the units and networks of [service]",
+        )];
+    }
+    let warn = |text| warning("service", Code::ServiceUnfit, text);
+    obstacles.into_iter().map(warn).collect()
+}
+
+/// Counts the calls once, if the service runs on this host.
+pub(super) fn count(declared: &Declared, node: &Node) -> Option<Finding> {
+    let counter = declared
+        .calls
+        .as_ref()
+        .filter(|_| nix::unistd::geteuid().is_root())?;
+    let phase = report_of(node).ok()?.service?.phase?;
+    (phase == Phase::Running).then(|| match crate::service::failover::count_calls(counter) {
+        Ok(count) => pass(
+            "calls",
+            format!("the service has {}", crate::ui::output::calls(count)),
+        ),
+        Err(why) => warning(
+            "calls",
+            Code::RiskySetting,
+            format!(
+                "{why}: repair the service. If calls under [service] is wrong, correct it, and run \
+                 replctl restart --only auto-failover"
+            ),
+        ),
+    })
+}
+
+/// Audits the service, unless it is starting or stopping.
+pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Finding> {
+    let warn = |text: String| warning("audit", Code::NotReplicated, text);
+    if !nix::unistd::geteuid().is_root() {
+        return vec![warn(
+            "the service is not audited, because only root sees all processes: run this with sudo"
+                .to_owned(),
+        )];
+    }
+    match Subject::current(declared, &node.run_dir).map(|subject| subject.audit()) {
+        None => Vec::new(),
+        Some(Err(why)) => vec![warn(why)],
+        Some(Ok(found)) if found.is_empty() => {
+            vec![pass("audit", "the service uses no local data on this host")]
+        }
+        Some(Ok(found)) => found.iter().map(ToString::to_string).map(warn).collect(),
+    }
+}
+
+/// Compares the service's versions and local files with those of the active host.
+pub(super) fn compare_hosts(config: &Config, node: &Node) -> Vec<Finding> {
+    let status = nbd_server::admin::client::status_of(node).ok();
+    let active = status.and_then(|status| status.primary);
+    let differences = active
+        .iter()
+        .flat_map(|active| crate::service::local::warnings(config, node, active));
+    let warn = |text: String| warning("hosts", Code::OtherSettings, text.replace("\n  ", " "));
+    differences.map(warn).collect()
+}
+
+/// Warns if a protected service has no undo or no backup on this host.
+pub(super) fn check_ways_back(config: &Config, node: &Node) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if config.undo_file(node).is_none() {
+        let text = "the service has no undo, so a deleted file is gone at once: set size under \
+                    [undo], and run replctl adjust";
+        findings.push(warning("undo", Code::NoUndo, text));
+    }
+    if node.backup().is_none() {
+        let text = "the service has no backup, so its data is lost with the hosts: see replctl \
+                    help backup";
+        findings.push(warning("backup", Code::NoBackup, text));
+    } else if let Some(timer) = crate::system::systemd::backup_timer(config)
+        && !crate::system::systemd::unit_is("is-enabled", &timer)
+    {
+        let text =
+            format!("no timer starts backups on this host: run systemctl enable --now {timer}");
+        findings.push(warning("backup", Code::NoBackup, text));
+    }
+    findings
+}
+
+/// Checks that `[backup]` would work if this node were Primary. `repld` runs without that.
+pub(super) fn check_backup(config: &Config, node: &Node) -> Option<Finding> {
+    let backup = node.backup()?;
+    let runs = crate::service::backups::check_method(&backup.method);
+    Some(match (runs, config.undo_file(node)) {
+        (Err(cause), _) => warning("backup", Code::NoProgram, format!("[backup]: {cause}")),
+        (_, None) => {
+            let text = "backups fail while this node is Primary, because it has no undo file; set \
+                        [undo] size, or its undo_size";
+            warning("backup", Code::BackupFailed, text)
+        }
+        (Ok(found), _) => match crate::service::backups::unmounted(config, &backup.method) {
+            Some(text) => warning("backup", Code::NoBackup, text),
+            None => pass("backup", found),
+        },
+    })
+}
+
+/// Checks that a program exists and is executable.
+fn program(what: &'static str, path: &Path, key: &str) -> Finding {
+    match nbd_server::program::check(path) {
+        Ok(()) => pass(what, format!("{} can be run", path.display())),
+        Err(cause) => fail(what, Code::NoProgram, format!("{key} = {cause}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::super::Verdict;
+    use super::*;
+
+    #[test]
+    fn a_missing_program_or_watchdog_is_reported() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("program");
+        let verdict = |path: &Path| program("fencing", path, "[fencing] handler").verdict;
+        assert_eq!(verdict(&file), Verdict::Fail);
+        std::fs::write(&file, "#!/bin/sh\n").expect("written");
+        assert_eq!(verdict(&file), Verdict::Fail);
+        let mode = std::fs::Permissions::from_mode(0o755);
+        std::fs::set_permissions(&file, mode).expect("a program");
+        assert_eq!(verdict(&file), Verdict::Pass);
+        assert_eq!(verdict(dir.path()), Verdict::Fail);
+
+        let text = "resource = \"r\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"64MiB\" }]\n\
+            watchdog = { device = \"DEVICE\" }\n[[node]]\nname = \"a\"\naddress = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
+        for (device, verdict) in [
+            ("/dev/null".to_owned(), Verdict::Pass),
+            (file.display().to_string(), Verdict::Warning),
+            ("/dev".to_owned(), Verdict::Fail),
+            ("/dev/no-such-watchdog".to_owned(), Verdict::Fail),
+        ] {
+            let text = text.replace("DEVICE", &device);
+            let config = Config::parse(Path::new("r.toml"), &text).expect("a config");
+            assert_eq!(check(&config, false)[0].verdict, verdict, "{device}");
+        }
+    }
+}

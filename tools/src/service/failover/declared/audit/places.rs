@@ -1,0 +1,219 @@
+//! Identifies a file by its device, and its path from the root of that file system.
+//!
+//! That is the same in every mount namespace, and also below a mount that covers the file. It needs
+//! only the mount tables, while `stat` would wait for a hung file system.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::mount_table::{self, Mount};
+
+/// The file systems that keep their data on one host. The others are in memory or on the network.
+const LOCAL_KINDS: [&str; 10] = [
+    "ext2",
+    "ext3",
+    "ext4",
+    "xfs",
+    "btrfs",
+    "zfs",
+    "f2fs",
+    "bcachefs",
+    "overlay",
+    "fuse.fuse-overlayfs",
+];
+/// The service can lose the files in these directories.
+const SCRATCH_DIRS: [&str; 16] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/run",
+    "/tmp",
+    "/var/run",
+    "/var/lock",
+    "/var/tmp",
+    "/var/backups",
+    "/var/cache",
+    "/var/log",
+    "/var/lib/apache2",
+    "/var/lib/nginx",
+    "/var/lib/php",
+    "/var/lib/sss",
+    "/var/spool/postfix",
+];
+const SCRATCH_EXTENSIONS: [&str; 4] = ["log", "pid", "lock", "tmp"];
+/// The starts of the names of file systems that wait for a server.
+const REMOTE_KINDS: [&str; 8] = [
+    "nfs", "cifs", "smb", "ceph", "fuse", "autofs", "9p", "virtiofs",
+];
+/// The most links in one path, as in Linux.
+const LINKS_MAX: u8 = 40;
+
+/// Whether the path is of a log, a cache or a temporary file.
+pub(super) fn is_scratch(path: &Path) -> bool {
+    SCRATCH_DIRS.iter().any(|dir| path.starts_with(dir))
+        || SCRATCH_EXTENSIONS
+            .iter()
+            .any(|known| path.extension().is_some_and(|own| own == *known))
+}
+
+fn rebase(path: &Path, from: &Path, to: &Path) -> Option<PathBuf> {
+    Some(to.iter().chain(path.strip_prefix(from).ok()?).collect())
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Place {
+    device: String,
+    path: PathBuf,
+    pub(super) is_on_disk: bool,
+    may_hang: bool,
+}
+
+impl Place {
+    /// Returns the place of a path at or below the mount's point.
+    pub(super) fn new(mount: &Mount, path: &Path) -> Option<Self> {
+        Some(Self {
+            device: mount.device.clone(),
+            path: rebase(path, &mount.point, &mount.root)?,
+            is_on_disk: LOCAL_KINDS.contains(&mount.kind.as_str()),
+            may_hang: mount.point.parent().is_some()
+                && REMOTE_KINDS.iter().any(|kind| mount.kind.starts_with(kind)),
+        })
+    }
+
+    fn below(&self, outer: &Self, outer_path: &Path) -> Option<PathBuf> {
+        rebase(&self.path, &outer.path, outer_path).filter(|_| self.device == outer.device)
+    }
+}
+
+/// The mounts of one namespace.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Table(pub(super) Vec<Mount>);
+
+impl Table {
+    pub(super) fn own() -> Self {
+        Self::of("self")
+    }
+
+    pub(super) fn of(process: impl std::fmt::Display) -> Self {
+        let bytes = std::fs::read(format!("/proc/{process}/mountinfo")).unwrap_or_default();
+        Self(mount_table::parse(&String::from_utf8_lossy(&bytes)))
+    }
+
+    /// Whether a look at this path, which has no links, could wait for a server.
+    pub(super) fn may_hang(&self, path: &Path) -> bool {
+        self.resolve(path).is_some_and(|place| place.may_hang)
+    }
+
+    /// Resolves the symbolic links of this host's path, except those on a file system that may hang.
+    /// The target may be missing, because a start creates its mount points.
+    pub(super) fn real(&self, path: &Path) -> PathBuf {
+        let (mut done, mut links_left) = (PathBuf::new(), LINKS_MAX);
+        let mut parts = Vec::from_iter(path.iter().rev().map(OsString::from));
+        while let Some(part) = parts.pop() {
+            let next = done.join(&part);
+            if part == ".." {
+                done.pop();
+            } else if links_left > 0
+                && !self.may_hang(&next)
+                && let Ok(target) = next.read_link()
+            {
+                links_left -= 1;
+                parts.extend(target.iter().rev().map(OsString::from));
+            } else if part != "." {
+                done = next;
+            }
+        }
+        done
+    }
+
+    /// Returns the place to which a path without symbolic links leads.
+    pub(super) fn resolve(&self, path: &Path) -> Option<Place> {
+        let around = || self.0.iter().filter(|mount| path.starts_with(&mount.point));
+        let depth = |mount: &&Mount| mount.point.as_os_str().len();
+        // Of two mounts on the same parent, the outer one hides the inner one.
+        let child = |parent: &&Mount| {
+            around()
+                .filter(|mount| mount.parent == parent.id && mount.id != parent.id)
+                .min_by_key(depth)
+        };
+        let way = std::iter::successors(around().min_by_key(depth), child);
+        Place::new(way.take(self.0.len()).last()?, path)
+    }
+}
+
+/// Where a place is, from the service's point of view.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Volume,
+    /// In this host's own copy of a directory, at this path.
+    LocalCopy(PathBuf),
+    Elsewhere,
+}
+
+/// The volumes of this host, and its own copies of the service's directories.
+pub(super) struct Layout {
+    pub(super) table: Table,
+    volumes: Vec<String>,
+    /// Each directory or mount point, and the place that its mount covers or would cover.
+    pub(super) copies: Vec<(PathBuf, Place)>,
+}
+
+impl Layout {
+    pub(super) fn new(table: Table, declared: &Declared, devices: &[PathBuf]) -> Self {
+        // An operator or `protect` may also have mounted a volume.
+        let is_volume = |mount: &&Mount| {
+            devices.contains(&mount.source)
+                || (mount.root == Path::new("/")
+                    && declared.mounts.iter().any(|own| own.point == mount.point))
+        };
+        let volumes = Vec::from_iter(
+            table
+                .0
+                .iter()
+                .filter(is_volume)
+                .map(|mount| mount.device.clone()),
+        );
+        let mut own = table.clone();
+        own.0.retain(|mount| !volumes.contains(&mount.device));
+        let paths = declared
+            .mounts
+            .iter()
+            .flat_map(|mount| mount.directories.iter().chain([&mount.point]));
+        let copies = paths
+            .map(|path| table.real(path))
+            .filter_map(|path| Some((path.clone(), own.resolve(&path)?)));
+        Self {
+            copies: copies.collect(),
+            table,
+            volumes,
+        }
+    }
+
+    pub(super) fn side(&self, place: &Place) -> Side {
+        if self.volumes.contains(&place.device) {
+            return Side::Volume;
+        }
+        let path = self
+            .copies
+            .iter()
+            .find_map(|(path, copy)| place.below(copy, path));
+        path.map_or(Side::Elsewhere, Side::LocalCopy)
+    }
+
+    /// Returns a path of this host that leads to the place.
+    pub(super) fn path_of(&self, place: &Place) -> Option<PathBuf> {
+        self.table
+            .0
+            .iter()
+            .find_map(|mount| place.below(&Place::new(mount, &mount.point)?, &mount.point))
+    }
+}
+
+/// Whether a volume is mounted without a record, as for a repair or after `run_dir` was emptied.
+pub(super) fn is_mounted_by_hand(declared: &Declared) -> bool {
+    Table::own()
+        .0
+        .iter()
+        .any(|mount| declared.mounts.iter().any(|own| own.point == mount.point))
+}

@@ -1,0 +1,225 @@
+//! The main process of a container's unit: starts the container, and ends when it has ended.
+//!
+//! The engine puts a container into a control group of its own. A file names that group, so that the
+//! filter and the guard need no answer from the engine.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::super::network::{filter, groups};
+use super::super::processes;
+use super::super::record::Record;
+use super::{Container, DOCKER_UNIT, Engine, Name, id_in};
+use crate::service::failover::say;
+
+/// The environment variable with the unit's name.
+const UNIT: &str = "REPLICATOR_CONTAINER_UNIT";
+/// Has a file for each unit, with one control group on each line.
+const GROUPS_DIR: &str = "/run/replicator-containers";
+/// How long a start is repeated. Many containers exit until their database is ready, and another
+/// unit may still be creating this one.
+const START_TIME: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two looks for the group of a starting container.
+const GROUP_PERIOD: Duration = Duration::from_millis(2);
+const WATCH_PERIOD: Duration = Duration::from_millis(200);
+/// How long `docker restart` or `compose up` may take to replace the container's process.
+const RETURN_TIME: Duration = Duration::from_secs(3);
+/// The exit codes after a stop: a success, or SIGTERM.
+const STOPPED: [i32; 2] = [0, 143];
+
+/// Returns the control groups of the containers that belong to these units.
+pub(in super::super) fn groups(units: &[String]) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for unit in units.iter().filter(|unit| Name::of_unit(unit).is_some()) {
+        let lines = fs::read_to_string(Path::new(GROUPS_DIR).join(unit)).unwrap_or_default();
+        found.extend(lines.lines().map(PathBuf::from));
+    }
+    if units.iter().any(|unit| unit == DOCKER_UNIT) {
+        found.extend(running_groups(Engine::Docker));
+    }
+    found.sort();
+    found.dedup();
+    found.retain(|group| group.exists());
+    found
+}
+
+/// Returns the groups of the engine's running containers, unless they have a parent of their own.
+pub(in super::super) fn running_groups(engine: Engine) -> Vec<PathBuf> {
+    let (root, mut found) = (groups::root().unwrap_or_default(), Vec::new());
+    for (parent, prefix, suffix) in default_groups(engine) {
+        let is_container =
+            |name: &str| id_in(name).is_some_and(|id| name == format!("{prefix}{id}{suffix}"));
+        let entries = fs::read_dir(root.join(parent))
+            .into_iter()
+            .flatten()
+            .flatten();
+        found.extend(
+            entries
+                .filter(|entry| entry.file_name().to_str().is_some_and(is_container))
+                .map(|entry| entry.path()),
+        );
+    }
+    found
+}
+
+/// Returns the parent, prefix and suffix of a container's group, for the drivers `systemd` and
+/// `cgroupfs`.
+fn default_groups(engine: Engine) -> [(&'static str, &'static str, &'static str); 2] {
+    match engine {
+        Engine::Docker => [("system.slice", "docker-", ".scope"), ("docker", "", "")],
+        Engine::Podman => [
+            ("machine.slice", "libpod-", ".scope"),
+            ("libpod_parent", "libpod-", ""),
+        ],
+    }
+}
+
+/// Runs a container if its unit has started this process, and returns the exit code.
+pub(in super::super) fn run_if_asked() -> Option<u8> {
+    let name = Name::of_unit(&std::env::var(UNIT).ok()?)?;
+    let flag = crate::system::signals::termination_flag().map_err(|error| error.to_string());
+    let result = flag.and_then(|must_stop| run(&name, &must_stop));
+    Some(result.inspect_err(|why| say(why)).is_err().into())
+}
+
+fn run(name: &Name, must_stop: &AtomicBool) -> Result<(), String> {
+    let must_stop = || must_stop.load(Ordering::Relaxed);
+    let (began, mut ended_at) = (Instant::now(), None::<Instant>);
+    while !must_stop() {
+        let outcome = match name.find() {
+            Ok(Some(container)) if predates_mounts(&container) => {
+                say("stopping the container, which has started on this host's own files");
+                name.kill()
+                    .and(Err("the container does not stop".to_owned()))
+            }
+            Ok(Some(container)) if container.state.pid > 0 => {
+                follow(&container, &must_stop)?;
+                ended_at = Some(Instant::now());
+                continue;
+            }
+            Ok(Some(container))
+                if ended_at.is_some() && STOPPED.contains(&container.state.exit_code) =>
+            {
+                Ok(())
+            }
+            Ok(Some(container)) if began.elapsed() < START_TIME => {
+                publish(&container)?;
+                start(name)?;
+                if name.find()?.is_some_and(|started| started.is_running()) {
+                    continue;
+                }
+                // Its database may be the next unit.
+                report_ready();
+                Err("the container has ended at once".to_owned())
+            }
+            Ok(Some(container)) => Err(format!(
+                "the container has ended with exit code {}",
+                container.state.exit_code
+            )),
+            Ok(None) => Err(format!(
+                "{} does not run, or has no container {}",
+                name.engine, name.name
+            )),
+            Err(why) => Err(why),
+        };
+        let may_return = ended_at.is_some_and(|at| at.elapsed() < RETURN_TIME);
+        if !may_return && (outcome.is_ok() || began.elapsed() >= START_TIME) {
+            return outcome;
+        }
+        sleep(RETRY_PAUSE);
+    }
+    let stopped = name
+        .find()
+        .and_then(|found| found.map_or(Ok(()), |_| name.stop()));
+    // With live-restore, a container outlives its engine.
+    groups::kill_each(groups(&[name.unit()])).and(stopped)
+}
+
+/// A container keeps the directories that it has started with. The audit before the start stops such
+/// a container, unless it runs out of time.
+fn predates_mounts(container: &Container) -> bool {
+    let run_dir = fs::read_to_string(node_file(&container.name().unit()));
+    let record = run_dir.ok().and_then(|dir| Record::load(dir.as_ref()));
+    let stat =
+        procfs::process::Process::new(container.state.pid).and_then(|process| process.stat());
+    record
+        .zip(stat.ok())
+        .is_some_and(|(record, stat)| processes::started_at(&stat) < record.mounted_at)
+}
+
+fn node_file(unit: &str) -> PathBuf {
+    Path::new(GROUPS_DIR).join(unit).with_extension("node")
+}
+
+/// Tells a container's unit whose filter it gets. Without that, the filter only comes later.
+pub(in super::super) fn note_node(unit: &str, run_dir: &Path) {
+    if Name::of_unit(unit).is_some() && fs::create_dir_all(GROUPS_DIR).is_ok() {
+        let _ = fs::write(node_file(unit), run_dir.as_os_str().as_encoded_bytes());
+    }
+}
+
+/// Starts the container, and attaches the filter while the engine is still setting it up. Only later
+/// sockets send from the virtual address.
+fn start(name: &Name) -> Result<(), String> {
+    let run_dir = fs::read_to_string(node_file(&name.unit()));
+    std::thread::scope(|scope| {
+        let starting = scope.spawn(|| name.start());
+        while let Ok(run_dir) = &run_dir
+            && !starting.is_finished()
+        {
+            for group in groups(&[name.unit()]) {
+                filter::prepare_group(&group, run_dir.as_ref());
+            }
+            sleep(GROUP_PERIOD);
+        }
+        starting.join().expect("a start does not panic")
+    })
+}
+
+fn report_ready() {
+    let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+}
+
+/// Waits for the end of a running container. A restart of the engine does not affect that.
+fn follow(container: &Container, must_stop: &dyn Fn() -> bool) -> Result<(), String> {
+    let process = procfs::process::Process::new(container.state.pid);
+    publish(container)?;
+    report_ready();
+    container.disable().unwrap_or_else(|why| say(&why));
+    loop {
+        sleep(WATCH_PERIOD);
+        if must_stop()
+            || !process
+                .as_ref()
+                .is_ok_and(procfs::process::Process::is_alive)
+        {
+            return Ok(());
+        }
+    }
+}
+
+/// Writes the group that the container has, and those that it may get at its next start.
+fn publish(container: &Container) -> Result<(), String> {
+    let (root, id) = (groups::root()?, container.id.as_str());
+    let usual = default_groups(container.engine)
+        .map(|(parent, prefix, suffix)| root.join(format!("{parent}/{prefix}{id}{suffix}")));
+    let current = groups::of_process(&container.state.pid.to_string()).unwrap_or_default();
+    // A group without the id may have other processes too.
+    let current = current
+        .ancestors()
+        .filter(|group| group.to_string_lossy().contains(id))
+        .last();
+    let all = usual.iter().map(PathBuf::as_path).chain(current);
+    let text = Vec::from_iter(all.map(Path::to_string_lossy)).join("\n");
+    let file = Path::new(GROUPS_DIR).join(container.name().unit());
+    let write = || {
+        fs::create_dir_all(GROUPS_DIR)?;
+        fs::write(file.with_extension("new"), &text)?;
+        fs::rename(file.with_extension("new"), &file)
+    };
+    write().map_err(|error| format!("cannot write {}: {error}", file.display()))
+}

@@ -1,0 +1,97 @@
+//! Asks the service once for its number of calls.
+
+use std::process::Command;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
+
+use nbd_server::internal::config::Counter;
+
+use crate::system::step;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) type Count = Result<u32, String>;
+
+/// Returns the number of calls, including those that still ring.
+pub(crate) fn count_calls(counter: &Counter) -> Count {
+    let [program, flag, line] = match counter {
+        Counter::Asterisk => ["asterisk", "-rx", "core show channels"],
+        Counter::Freeswitch => ["fs_cli", "-x", "show calls count"],
+        Counter::Command(line) => ["/bin/sh", "-c", line],
+    };
+    let ended = step::run(Command::new(program).args([flag, line]), TIMEOUT, &|| false);
+    // The line may hold a password, so it stays out of the messages.
+    let output = ended
+        .result()
+        .map_err(|why| format!("the count fails: {why}"))?;
+    parse(counter, &output).ok_or_else(|| "the count does not print a number".to_owned())
+}
+
+/// Counts on a thread. Sends exactly one result.
+pub(super) fn begin(counter: Counter, results: &Sender<Count>) {
+    let own = results.clone();
+    if let Err(why) = step::spawn("count", move || drop(own.send(count_calls(&counter)))) {
+        let _ = results.send(Err(why));
+    }
+}
+
+fn parse(counter: &Counter, output: &str) -> Option<u32> {
+    let lines = || {
+        output
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.is_empty())
+    };
+    let first_word = |line: &str| line.split(' ').next()?.parse::<u32>().ok();
+    let total = |noun| {
+        lines()
+            .rev()
+            .filter(|line| line.contains(noun))
+            .find_map(first_word)
+    };
+    match counter {
+        Counter::Asterisk => {
+            // A transferred call runs no dial plan, so it shows only as channels. The channel for text
+            // messages stays for ever.
+            let has_queue = lines().any(|line| line.starts_with("Message/"));
+            let has_channel = total(" active channel")? > has_queue.into();
+            Some(total(" active call")?.max(has_channel.into()))
+        }
+        Counter::Freeswitch => total(" total"),
+        Counter::Command(_) => lines().next_back()?.parse().ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clear_answer_is_a_count() {
+        let command = || Counter::Command(String::new());
+        for (counter, output, count) in [
+            (
+                Counter::Asterisk,
+                "4 active channels\n2 of 9 max active calls\n7 calls processed",
+                Some(2),
+            ),
+            (
+                Counter::Asterisk,
+                "PJSIP/a\nPJSIP/b\n2 active channels\n0 active calls",
+                Some(1),
+            ),
+            (
+                Counter::Asterisk,
+                "Message/ast_msg_queu\n1 active channel\n0 active calls",
+                Some(0),
+            ),
+            (Counter::Asterisk, "No such command", None),
+            (Counter::Freeswitch, "\n3 total.\n\n", Some(3)),
+            (command(), "warning: old client\n 12\r\n\n", Some(12)),
+            (command(), "0 rows", None),
+            (command(), "", None),
+        ] {
+            assert_eq!(parse(&counter, output), count, "{output}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The state that the main loop shares with the threads of a run.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::Thread;
+use std::time::Duration;
+
+use supervisor::{Check, Claim, Moment, Run};
+
+/// The main loop's order to a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    Continue,
+    /// See [`supervisor::Action::Stop`].
+    Stop {
+        kill_at: Moment,
+        is_sick: bool,
+    },
+    /// See [`supervisor::Action::Discard`].
+    Discard,
+}
+
+pub(super) struct Shared {
+    // The main loop sets these.
+    pub(super) order: Order,
+    /// Whether the service has its addresses and the network, or why not.
+    pub(super) addresses: Result<(), String>,
+
+    // The run sets these.
+    /// The progress before an order to stop.
+    pub(super) reached: Run,
+    pub(super) needs_addresses: bool,
+    pub(super) claims: Vec<Claim>,
+    /// The newest check that the main loop has not taken.
+    pub(super) check: Option<Check>,
+    /// Why the start has failed.
+    pub(super) failure: Option<String>,
+    /// Why fail2ban may not see the service's logs.
+    pub(super) watcher_fault: Option<String>,
+    /// The units that are being restarted.
+    pub(super) restarting: BTreeSet<String>,
+    /// Counts the changes of `restarting`. A check that overlaps one is dropped.
+    pub(super) restarts: u64,
+    /// The units whose last start has failed. systemd shows some of those as merely inactive.
+    pub(super) unstarted: BTreeSet<String>,
+}
+
+impl Shared {
+    pub(super) fn progress(&self) -> Run {
+        if self.order == Order::Continue {
+            self.reached
+        } else {
+            Run::Stopping
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Exchange {
+    shared: Arc<Mutex<Shared>>,
+    main_loop: Thread,
+}
+
+impl Exchange {
+    /// Call this from the main loop.
+    pub(super) fn new(reached: Run, claims: Vec<Claim>) -> Self {
+        let shared = Shared {
+            order: match reached {
+                // Units that run on this host's own files need no lease, and get their full time.
+                Run::Stopping => Order::Stop {
+                    kill_at: Moment(Duration::MAX),
+                    is_sick: false,
+                },
+                _ => Order::Continue,
+            },
+            addresses: Err("the addresses are not added yet".to_owned()),
+            reached,
+            needs_addresses: reached == Run::Started,
+            claims,
+            check: None,
+            failure: None,
+            watcher_fault: None,
+            restarting: BTreeSet::new(),
+            restarts: 0,
+            unstarted: BTreeSet::new(),
+        };
+        Self {
+            shared: Arc::new(Mutex::new(shared)),
+            main_loop: std::thread::current(),
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a change, and wakes the main loop.
+    pub(super) fn tell(&self, change: impl FnOnce(&mut Shared)) {
+        change(&mut self.lock());
+        self.main_loop.unpark();
+    }
+
+    pub(super) fn order(&self) -> Order {
+        self.lock().order
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.order() != Order::Continue
+    }
+}

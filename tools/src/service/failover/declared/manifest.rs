@@ -1,0 +1,171 @@
+//! The list of directories that each volume keeps in its root.
+//!
+//! A host whose config lacks one of them would run the service on its own old files. So a start
+//! binds the directories of both lists, and records the result.
+
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Component, Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+use nbd_server::internal::config::VolumeMount;
+use nbd_server::internal::host::durable;
+
+use crate::service::failover::say;
+use crate::system::step::{self, Cancel};
+
+/// One path on each line. Later versions must be able to read it.
+const FILE: &str = ".directories";
+const HEADER: &str =
+    "# Every host binds these directories. To remove one, delete it here and in each [service].\n";
+/// The directory, in the root of a volume, that has all files until a restore is complete.
+pub(crate) const RESTORE_DRAFT: &str = ".restoring";
+const CANCEL_PERIOD: Duration = Duration::from_millis(100);
+
+/// Returns the reason why no program may use the file system that is mounted on `point`.
+pub(crate) fn refuse_half_restored(name: &str, point: &Path) -> Result<(), String> {
+    match point.join(RESTORE_DRAFT).exists() {
+        true => Err(format!(
+            "volume {name} is half restored: run replctl restore, or add --abandon"
+        )),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn path(mount: &VolumeMount) -> PathBuf {
+    mount.point.join(FILE)
+}
+
+fn read(file: &Path) -> io::Result<String> {
+    let found = match file.symlink_metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(String::new()),
+        other => other?,
+    };
+    // The service's user may own the volume's root, and must not choose the places of mounts.
+    if !found.is_file()
+        || found.uid() != nix::unistd::geteuid().as_raw()
+        || found.mode() & 0o022 != 0
+    {
+        say(&format!(
+            "warning: {} is ignored, because not only root can change it",
+            file.display()
+        ));
+        return Ok(String::new());
+    }
+    Ok(String::from_utf8_lossy(&fs::read(file)?).into_owned())
+}
+
+/// Returns the mounted volume with the recorded directories that it still has. `all` has the
+/// service's mounts.
+pub(crate) fn complete(mount: &VolumeMount, all: &[VolumeMount]) -> Result<VolumeMount, String> {
+    let (file, mut mount) = (path(mount), mount.clone());
+    let text = read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    let others = all.iter().filter(|other| other.volume != mount.volume);
+    let taken = Vec::from_iter(
+        others
+            .flat_map(|m| &m.directories)
+            .chain(all.iter().map(|m| &m.point)),
+    );
+    for dir in text.lines().map(Path::new).filter(|dir| dir.is_absolute()) {
+        if dir.components().all(|part| part != Component::ParentDir)
+            && !taken
+                .iter()
+                .any(|other| other.starts_with(dir) || dir.starts_with(other))
+            && !mount.directories.iter().any(|own| dir.starts_with(own))
+            && mount.source_of(dir).is_dir()
+        {
+            say(&format!(
+                "warning: {} lists {dir:?}, so it is replicated: add it to [service]",
+                file.display()
+            ));
+            mount.directories.retain(|own| !own.starts_with(dir));
+            mount.directories.push(dir.to_owned());
+        }
+    }
+    Ok(mount)
+}
+
+fn write(mount: &VolumeMount) -> io::Result<()> {
+    let mut lines = Vec::from_iter(
+        mount
+            .directories
+            .iter()
+            .map(|dir| format!("{}\n", dir.display())),
+    );
+    lines.sort();
+    let (file, text) = (path(mount), HEADER.to_owned() + &lines.concat());
+    if lines.is_empty() || read(&file)? == text {
+        return Ok(());
+    }
+    // A link at either name must not redirect the write.
+    let draft = file.with_extension("new");
+    let _ = fs::remove_file(&draft);
+    let mut new = fs::File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&draft)?;
+    new.write_all(text.as_bytes())?;
+    new.sync_all()?;
+    fs::rename(draft, &file)?;
+    durable::sync_name(&file)
+}
+
+/// Like [`complete`], and records the result. A volume without a quorum blocks only a thread.
+pub(super) fn update(
+    mount: &VolumeMount,
+    all: &[VolumeMount],
+    cancel: Cancel<'_>,
+) -> Result<VolumeMount, String> {
+    let (mount, all, (sender, result)) = (mount.clone(), all.to_vec(), channel());
+    step::spawn("manifest", move || {
+        let completed =
+            refuse_half_restored(&mount.volume, &mount.point).and_then(|()| complete(&mount, &all));
+        // A full volume must not keep the service from starting.
+        if let Ok(Err(error)) = completed.as_ref().map(write) {
+            say(&format!(
+                "warning: cannot write {}: {error}",
+                path(&mount).display()
+            ));
+        }
+        let _ = sender.send(completed);
+    })?;
+    loop {
+        match result.recv_timeout(CANCEL_PERIOD) {
+            Err(RecvTimeoutError::Timeout) if !cancel() => {}
+            other => return other.unwrap_or_else(|_| Err("cancelled".to_owned())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn an_older_section_gets_the_directories_that_the_volume_still_has() {
+        let root = tempfile::tempdir().unwrap();
+        let start = |listed: &[&str]| {
+            let directories = listed.iter().map(PathBuf::from).collect();
+            let all = [VolumeMount {
+                volume: "data".into(),
+                point: root.path().into(),
+                directories,
+            }];
+            update(&all[0], &all, &|| false).unwrap().directories
+        };
+        for dir in ["a/in", "b"] {
+            fs::create_dir_all(root.path().join(dir)).unwrap();
+        }
+        start(&["/a", "/b", "/gone"]);
+        for older in [&["/a"][..], &["/a/in"], &[]] {
+            assert_eq!(start(older), ["/a", "/b"].map(Path::new));
+        }
+        fs::set_permissions(root.path().join(FILE), fs::Permissions::from_mode(0o666)).unwrap();
+        assert_eq!(start(&["/a"]), [Path::new("/a")]);
+    }
+}

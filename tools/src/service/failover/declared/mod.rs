@@ -1,0 +1,269 @@
+//! The driver for `[service]`.
+//!
+//! The steps that can block belong to a [`run`], which has a thread of its own: [`storage`], then
+//! the [`units`], and then the [`checks`]. The main loop sets the service's access to the
+//! [`network`], because silencing must wait for none of those steps.
+//!
+//! A [`record`] in `run_dir` lists what a run has set up. The next `auto-failover` continues or
+//! undoes that run, and the [`gate`] lets units start only while its directories are mounted.
+
+pub(crate) mod audit;
+mod checks;
+pub(crate) mod containers;
+mod counter;
+mod exchange;
+mod gate;
+pub(crate) mod manifest;
+mod network;
+mod probe;
+mod processes;
+mod readiness;
+mod record;
+mod run;
+mod storage;
+mod units;
+pub(crate) mod watchers;
+
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use nbd_server::admin::service::ServiceReport;
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::config::Declared;
+use supervisor::{Action, Cleanup, End, Exposure, ServiceView, Silence};
+
+use super::say;
+use super::service::Passed;
+use crate::system::step;
+use audit::watch::Watch;
+pub(crate) use counter::count_calls;
+use exchange::{Exchange, Order};
+pub(crate) use gate::install as update_drop_ins;
+pub(super) use network::resist_starvation;
+use network::{Network, Seen};
+pub(crate) use network::{announce, interfaces, source};
+use readiness::Readiness;
+pub(crate) use readiness::obstacles;
+use record::Record;
+use run::Run;
+
+/// The declared service on this host.
+pub(super) struct DeclaredService {
+    config: Config,
+    node: Node,
+    declared: Declared,
+    readiness: Readiness,
+    audits: Watch,
+    counts: (Sender<counter::Count>, Receiver<counter::Count>),
+    network: Network,
+    /// The last exposure, and its result.
+    exposed: Option<(Exposure, Seen)>,
+    current: Option<Current>,
+}
+
+/// A run that has not ended.
+struct Current {
+    /// The service as it was started. The config file may have changed since.
+    declared: Declared,
+    start_epoch: Option<u64>,
+    thread: JoinHandle<()>,
+    exchange: Exchange,
+}
+
+impl DeclaredService {
+    /// Continues with a service that an earlier `auto-failover` has left. Without one, stops the
+    /// units that run on this host's own files.
+    pub(super) fn new(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
+        if !nix::unistd::geteuid().is_root() {
+            return Err("[service] needs root for its mounts: run this with sudo".to_owned());
+        }
+        let mut service = Self {
+            config: config.clone(),
+            node: node.clone(),
+            declared: declared.clone(),
+            readiness: Readiness::watch(declared)?,
+            audits: Watch::start(config, node, declared)?,
+            network: Network::new(config, node, declared)?,
+            counts: channel(),
+            exposed: None,
+            current: None,
+        };
+        let mut record = Record::load(&node.run_dir).unwrap_or_else(|| Record::new(declared, None));
+        let progress = if record.is_running && storage::fault(&record).is_none() {
+            say("continuing with the service that runs here");
+            record.adopt(declared);
+            supervisor::Run::Started
+        } else if record.devices.is_empty() {
+            supervisor::Run::Stopping
+        } else {
+            say("removing what the last auto-failover has left of the service");
+            supervisor::Run::Abandoned
+        };
+        service.spawn(record, progress)?;
+        Ok(service)
+    }
+
+    fn spawn(&mut self, record: Record, progress: supervisor::Run) -> Result<(), String> {
+        assert!(self.current.is_none(), "one run at a time");
+        let exchange = Exchange::new(progress, storage::claims(&record));
+        let (declared, start_epoch) = (record.declared.clone(), record.epoch);
+        let run = Run::new(
+            &self.config,
+            &self.node,
+            record,
+            exchange.clone(),
+            self.audits.clone(),
+        );
+        let thread = step::spawn("service", move || run.carry_out(progress))?;
+        self.current = Some(Current {
+            declared,
+            start_epoch,
+            thread,
+            exchange,
+        });
+        Ok(())
+    }
+
+    /// Carries out an action. Fails if a start cannot begin.
+    pub(super) fn act(&mut self, action: Action) -> Result<(), String> {
+        match (action, &self.current) {
+            (Action::Start(epoch), _) => {
+                return self.spawn(
+                    Record::new(&self.declared, Some(epoch)),
+                    supervisor::Run::Starting,
+                );
+            }
+            (Action::Reload(names), _) => {
+                if let Err(why) = step::spawn("reload", move || units::reload_each(&names)) {
+                    say(&why);
+                }
+            }
+            (Action::CountCalls, _) => counter::begin(
+                self.declared.calls.clone().expect("the service can count"),
+                &self.counts.0,
+            ),
+            (Action::Kill, _) => self.network.kill_units(),
+            (Action::Restart(units), Some(current)) => {
+                run::restart(units, &current.exchange, current.thread.thread())
+            }
+            (
+                Action::Stop {
+                    kill_at, is_sick, ..
+                },
+                Some(current),
+            ) => current.order(Order::Stop { kill_at, is_sick }),
+            (Action::Discard(_), Some(current)) => current.order(Order::Discard),
+            (Action::Stop { .. }, None) => {}
+            (action, _) => unreachable!("{action:?} does not apply to this [service]"),
+        }
+        Ok(())
+    }
+
+    pub(super) fn observe(&mut self) -> ServiceView {
+        self.current.take_if(|current| current.thread.is_finished());
+        let mut view = ServiceView {
+            has_obstacle: self.readiness.first_obstacle().is_some(),
+            can_count: self.declared.calls.is_some(),
+            count: self.counts.1.try_recv().ok(),
+            ..ServiceView::default()
+        };
+        if let Some((exposure, seen)) = &self.exposed {
+            view.silence = match &seen.silence {
+                Ok(true) => Silence::Confirmed,
+                Ok(false) => Silence::Unconfirmed,
+                Err(why) => Silence::Failed(why.clone()),
+            };
+            (view.address_fault, view.link_fault) =
+                (seen.addresses.clone().err(), seen.link.clone().err());
+            // A run has ended only when nothing of it is on the network (A6).
+            if self.current.is_none()
+                && (*exposure != Exposure::Absent || seen.silence == Ok(false))
+            {
+                view.cleanup = Cleanup::Flushes;
+            }
+        }
+        if let Some(current) = &self.current {
+            let mut shared = current.exchange.lock();
+            (view.run, view.start_epoch) = (shared.progress(), current.start_epoch);
+            (view.claims, view.check) = (shared.claims.clone(), shared.check.take());
+            view.end = shared.failure.take().map(|how| End {
+                how,
+                had_started: false,
+            });
+        }
+        view
+    }
+
+    /// Adds, renews or ends the service's access to the network.
+    pub(super) fn expose(&mut self, exposure: Exposure, lease: Duration) {
+        let current = self.current.as_ref();
+        let wanted = match exposure {
+            Exposure::Absent => network::Exposure::Absent,
+            Exposure::Silent(by) => network::Exposure::Silent { by },
+            Exposure::Open(until) => network::Exposure::Open {
+                until,
+                with_addresses: current.is_some_and(|run| run.exchange.lock().needs_addresses),
+            },
+        };
+        let seen = self.network.follow(
+            current.map_or(&self.declared, |run| &run.declared),
+            wanted,
+            lease,
+        );
+        if let Some(current) = current {
+            let before = std::mem::replace(
+                &mut current.exchange.lock().addresses,
+                seen.addresses.clone(),
+            );
+            if before != seen.addresses {
+                current.thread.thread().unpark();
+            }
+        }
+        self.exposed = Some((exposure, seen));
+    }
+
+    /// The next program finds its state in the record, which lacks the restart of a unit.
+    pub(super) fn pass(&self) -> Option<Passed> {
+        let is_steady = |current: &Current| current.exchange.lock().restarting.is_empty();
+        self.current
+            .as_ref()
+            .is_none_or(is_steady)
+            .then_some(Passed::Stopped)
+    }
+
+    pub(super) fn add_to(&self, report: &mut ServiceReport) {
+        self.audits.add_to(report);
+        let seen = self.exposed.as_ref().map(|(_, seen)| seen);
+        report.storage_digest = Some(self.declared.storage_digest());
+        report.obstacle = seen
+            .and_then(|seen| seen.link.clone().err())
+            .or(self.readiness.first_obstacle());
+        let impairments = report
+            .impairment
+            .take()
+            .into_iter()
+            .chain(seen.and_then(|seen| seen.impairment.clone()));
+        let watcher_fault = self
+            .current
+            .as_ref()
+            .and_then(|run| run.exchange.lock().watcher_fault.clone());
+        report.impairment = impairments
+            .chain(watcher_fault)
+            .reduce(|first, second| format!("{first}; {second}"));
+    }
+}
+
+impl Current {
+    fn order(&self, order: Order) {
+        self.exchange.lock().order = order;
+        self.thread.thread().unpark();
+    }
+}
+
+/// Runs the guard, the gate or a container if this process was started for that. Returns its exit code.
+pub(super) fn run_helper_if_asked() -> Option<u8> {
+    network::run_guard_if_asked()
+        .or_else(gate::run_if_asked)
+        .or_else(containers::unit::run_if_asked)
+}

@@ -1,0 +1,143 @@
+//! Keeps the virtual addresses on this host, behind the host's own.
+//!
+//! Three things remove an address: this code, the [`guard`](super::guard) if `auto-failover` fails,
+//! and the address's lifetime in the kernel if both fail.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use nbd_server::internal::config::{Declared, VirtualAddress};
+
+use super::announce::Announcer;
+use super::{Goal, Permit, interfaces, log, not_added};
+use crate::service::failover::{Clock, Moment};
+
+/// The least time between two renewals of an address's lifetime.
+const RENEWAL: Duration = Duration::from_millis(900);
+/// An address lives for this much longer than a lease, so that a late renewal does not end it.
+const LIFETIME_MARGIN: Duration = Duration::from_secs(3);
+
+/// The addresses that this process has added or renewed.
+#[derive(Default)]
+pub(super) struct Addresses(BTreeMap<IpAddr, Held>);
+
+struct Held {
+    renew_at: Moment,
+    /// `None` without a carrier, so that the announcements begin anew when it returns.
+    announcer: Option<Announcer>,
+}
+
+impl Addresses {
+    /// Adds or renews each address. Succeeds if all are on this host.
+    pub(super) fn hold(&mut self, goal: &Goal, permit: &Permit) -> Result<(), String> {
+        let mut result = Ok(());
+        for address in &goal.declared.addresses {
+            result = result.and(self.hold_one(*address, goal, permit));
+        }
+        result
+    }
+
+    fn hold_one(
+        &mut self,
+        address: VirtualAddress,
+        goal: &Goal,
+        permit: &Permit,
+    ) -> Result<(), String> {
+        let (present, now) = (interfaces::listed()?, Moment::now());
+        let held = self.0.entry(address.ip).or_insert(Held {
+            renew_at: now,
+            announcer: None,
+        });
+        let mut announcer = held.announcer.take();
+        let own = interfaces::own(&present, &goal.declared);
+        let interface = interfaces::place(address, &goal.declared, &present)?;
+        if !is_in_place(address, &interface.name, &present, &own) {
+            if !goal.is_guarded || !permit.exposure().has_addresses() {
+                return not_added();
+            }
+            remove(&[address.ip])?;
+            held.renew_at = now;
+        }
+        if now >= held.renew_at {
+            // The route to a part of the host's network would have this address as its source.
+            let has_route = own.iter().any(|(name, own)| {
+                let is_wider = own.prefix_bits < address.prefix_bits;
+                *name == interface.name && is_wider && interfaces::contains(*own, address.ip)
+            });
+            let is_new = interfaces::add(
+                address,
+                &interface,
+                goal.lease + LIFETIME_MARGIN,
+                !has_route,
+            )
+            .map_err(|error| format!("cannot add {address} to {}: {error}", interface.name))?;
+            held.renew_at = now.after(RENEWAL);
+            if is_new {
+                log(format!("added {address} to {}", interface.name));
+                announcer = None;
+            }
+        }
+        if interfaces::has_carrier(&interface) {
+            held.announcer = announcer.or_else(|| {
+                Announcer::start(address.ip, interface, permit.clone())
+                    .map_err(log)
+                    .ok()
+            });
+        }
+        Ok(())
+    }
+
+    /// Ends the announcements, and removes the addresses.
+    pub(super) fn remove(&mut self) -> Result<(), String> {
+        self.0.values_mut().for_each(|held| held.announcer = None);
+        remove(&Vec::from_iter(self.0.keys().copied())).map(|()| self.0.clear())
+    }
+
+    /// Describes another machine that answers for one of the addresses.
+    pub(super) fn conflict(&self) -> Option<String> {
+        self.0.iter().find_map(|(ip, held)| {
+            let mac = held.announcer.as_ref()?.rival()?;
+            let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
+            Some(format!(
+                "another machine ({mac}) answers for {ip}: remove the address from that machine, \
+                 and from the range of the DHCP server"
+            ))
+        })
+    }
+}
+
+/// Whether the interface has the address, and not as the first of a network in which the host has
+/// its own. IPv4 uses the first address as the source of outgoing packets.
+fn is_in_place(
+    address: VirtualAddress,
+    interface: &str,
+    present: &[(String, VirtualAddress)],
+    own: &[(String, VirtualAddress)],
+) -> bool {
+    let network = Vec::from_iter(present.iter().filter(|(name, other)| {
+        interfaces::without_label(name) == interface
+            && other.prefix_bits == address.prefix_bits
+            && interfaces::contains(address, other.ip)
+    }));
+    let first_own = network.iter().position(|entry| own.contains(entry));
+    let at = network.iter().position(|(_, other)| *other == address);
+    at.is_some_and(|at| address.ip.is_ipv6() || first_own.is_none_or(|own| own < at))
+}
+
+pub(super) fn of(declared: &Declared) -> Vec<IpAddr> {
+    Vec::from_iter(declared.addresses.iter().map(|address| address.ip))
+}
+
+/// Removes the addresses from every interface. A failure does not spare the remaining ones.
+pub(super) fn remove(ips: &[IpAddr]) -> Result<(), String> {
+    let mut result = Ok(());
+    for ip in ips {
+        match interfaces::remove(*ip) {
+            Ok(true) => log(format!("removed {ip}")),
+            Ok(false) => {}
+            Err(error) => result = Err(format!("cannot remove {ip}: {error}")),
+        }
+    }
+    result
+}

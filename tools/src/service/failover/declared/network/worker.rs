@@ -1,0 +1,173 @@
+//! The thread that brings the addresses and the filter's attachments in line with the goal.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::thread::{Thread, park_timeout};
+use std::time::Duration;
+
+use nbd_server::config::Node;
+
+use super::addresses::{self, Addresses};
+use super::filter::{self, Filter};
+use super::members::Members;
+use super::source::{self, Source};
+use super::strays::Strays;
+use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log, not_added};
+
+/// The pause between two passes, unless the goal or an interface changes.
+const PERIOD: Duration = Duration::from_millis(500);
+
+pub(super) struct Worker {
+    shared: Arc<Mutex<Shared>>,
+    main_loop: Thread,
+    run_dir: PathBuf,
+    ended_runs: u64,
+    run: Option<Run>,
+    strays: Strays,
+    source: Source,
+    /// The result of the last attempt to create a filter.
+    support: Result<(), String>,
+}
+
+/// The worker's state for one run of the service.
+struct Run {
+    members: Members,
+    addresses: Addresses,
+}
+
+impl Worker {
+    /// Call this from the main loop.
+    pub(super) fn new(node: &Node, shared: Arc<Mutex<Shared>>) -> Self {
+        Self {
+            shared,
+            main_loop: std::thread::current(),
+            run_dir: node.run_dir.clone(),
+            ended_runs: 0,
+            run: None,
+            strays: Strays::new(node.address.ip()),
+            source: Source::new(&node.run_dir),
+            support: Filter::create(&node.run_dir, None).map(drop),
+        }
+    }
+
+    pub(super) fn run(mut self) {
+        loop {
+            let (goal, is_ending) = {
+                let shared = lock(&self.shared);
+                (shared.goal.clone(), shared.is_ending)
+            };
+            if goal.version > 0 {
+                let seen = self.pursue(&goal);
+                self.publish(&goal, seen);
+            }
+            if is_ending {
+                return;
+            }
+            park_timeout(PERIOD);
+        }
+    }
+
+    fn publish(&self, goal: &Goal, seen: Seen) {
+        let mut shared = lock(&self.shared);
+        if shared.goal.version != goal.version || shared.seen == seen {
+            return;
+        }
+        if let Some(why) = &seen.impairment
+            && seen.impairment != shared.seen.impairment
+        {
+            log(format!("warning: {why}"));
+        }
+        shared.seen = seen;
+        self.main_loop.unpark();
+    }
+
+    fn pursue(&mut self, goal: &Goal) -> Seen {
+        let mut seen = Seen {
+            silence: Ok(false),
+            addresses: not_added(),
+            link: interfaces::check_links(&goal.declared),
+            impairment: None,
+        };
+        if let Err(why) = self.end_run(goal) {
+            (seen.silence, seen.addresses) = (Err(why.clone()), Err(why));
+            return seen;
+        }
+        let filtered = if goal.exposure == Exposure::Absent {
+            seen.silence = Ok(true);
+            seen.impairment = self.strays.remove(&goal.declared);
+            self.support.clone()
+        } else {
+            self.follow_run(goal, &mut seen)
+        };
+        seen.impairment = seen.impairment.or(filtered.err().map(|why| {
+            format!(
+                "a lost lease would kill the service on this host ({why}): use Linux 6.1 or later \
+                 with cgroup v2 and CONFIG_CGROUP_BPF, outside a container"
+            )
+        }));
+        seen
+    }
+
+    /// Cleans up after a run that has ended. The config may list other addresses than that run had.
+    fn end_run(&mut self, goal: &Goal) -> Result<(), String> {
+        if self.ended_runs != goal.ended_runs {
+            Filter::withdraw(&self.run_dir);
+            if let Some(run) = &mut self.run {
+                run.addresses.remove()?;
+            }
+            self.source.remove();
+            self.strays.forget();
+            (self.run, self.ended_runs) = (None, goal.ended_runs);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the filter works.
+    fn follow_run(&mut self, goal: &Goal, seen: &mut Seen) -> Result<(), String> {
+        let filter = self.filter(goal);
+        let run = self.run.get_or_insert_with(|| Run {
+            members: Members::watch(&goal.declared.units),
+            addresses: Addresses::default(),
+        });
+        let members = run.members.current();
+        let units = [&goal.declared.units[..], &members].concat();
+        lock(&self.shared).members = members;
+        let covered = filter::cover(filter.as_deref().map_err(String::as_str), &units);
+        // The calls above may have taken long, so the deadline is read again.
+        let permit = Permit(Arc::clone(&self.shared));
+        let exposure = permit.exposure();
+        if exposure.has_addresses() {
+            seen.addresses = run.addresses.hold(goal, &permit);
+            let misrouted = seen
+                .addresses
+                .is_ok()
+                .then(|| self.source.hold(&goal.declared));
+            seen.impairment = run.addresses.conflict().or(misrouted.flatten());
+        } else {
+            let held = run.addresses.remove();
+            let removed = held.and(addresses::remove(&addresses::of(&goal.declared)));
+            if let Exposure::Silent { .. } = exposure {
+                seen.silence = covered.clone().and(removed).map(|()| true);
+            }
+        }
+        filter.and(covered)
+    }
+
+    /// Returns the filter of the run, which the first call creates.
+    fn filter(&mut self, goal: &Goal) -> Result<Arc<Filter>, String> {
+        if let Some(filter) = &lock(&self.shared).filter {
+            return Ok(Arc::clone(filter));
+        }
+        let created = Filter::create(&self.run_dir, source::mark(&goal.declared)).map(Arc::new);
+        self.support = created.clone().map(drop);
+        let filter = created?;
+        filter.publish(&self.run_dir)?;
+        let mut shared = lock(&self.shared);
+        if shared.goal.ended_runs == goal.ended_runs {
+            // A running service must lose no packet, so the filter opens before it is attached.
+            shared.filter = Some(Arc::clone(&filter));
+            shared.set_filter()?;
+        }
+        Ok(filter)
+    }
+}

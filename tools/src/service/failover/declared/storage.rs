@@ -1,0 +1,313 @@
+//! Attaches, checks and mounts the service's volumes, binds its directories, and undoes all that.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use nbd_server::config::Node;
+use nbd_server::internal::config::VolumeMount;
+use nbd_server::internal::host::mount_table;
+use supervisor::Claim;
+
+use super::manifest;
+use super::record::{Point, Record};
+use crate::service::failover::say;
+use crate::system::mutex::lock;
+use crate::system::programs::UNLIMITED;
+use crate::system::step::{self, Cancel};
+use crate::system::{blkid, processes, systemd};
+use crate::volume::{attach, mount};
+
+/// The interval at which the file systems write their cache. Phone servers do not sync voicemails
+/// and recordings, and the kernel would keep them in memory for 30 s.
+const SYNC_PERIOD: Duration = Duration::from_secs(1);
+/// A sync that takes this long shows that the service waits for its disk too.
+const SYNC_SLOW: Duration = Duration::from_secs(2);
+/// Sets up all volumes and directories. A volume that an operator has already attached or mounted
+/// becomes the service's.
+pub(super) fn set_up(
+    config_file: &Path,
+    node: &Node,
+    record: &mut Record,
+    cancel: Cancel<'_>,
+) -> Result<(), String> {
+    let configured = record.declared.mounts.clone();
+    for (index, mount) in configured.iter().enumerate() {
+        let device = attach::device_for(node, &mount.volume);
+        record.devices.push(device.clone());
+        record.save(&node.run_dir)?;
+        attach(config_file, node, &mount.volume, &device, cancel)
+            .map_err(|why| format!("volume {} cannot be attached: {why}", mount.volume))?;
+        let block = resolved(&device)?;
+        let mut place = |option: &str, source: &Path, path: &Path| {
+            let point = Point {
+                path: directory(path)?,
+                device: block.clone(),
+            };
+            let mut command = mount::command(&[option], &[source, &point.path]);
+            let is_there = mount_at(&mount::table(), &point).is_some();
+            record.points.push(point);
+            record.save(&node.run_dir)?;
+            if is_there {
+                return Ok(());
+            }
+            let mounted = step::run(&mut command, UNLIMITED, cancel).result();
+            mounted
+                .map(drop)
+                .map_err(|why| format!("{} cannot be mounted: {why}", path.display()))
+        };
+        if mount::table().iter().all(|mount| mount.source != block) {
+            check_file_system(&mount.volume, &block, cancel)?;
+        }
+        // With `_netdev`, a shutdown would unmount the volume while the units are still stopping.
+        place("-onoatime", &block, &mount.point)?;
+        let mount = manifest::update(mount, &configured, cancel)?;
+        for directory in &mount.directories {
+            place("--bind", &source(&mount, directory)?, directory)?;
+        }
+        record.declared.mounts[index] = mount;
+    }
+    fault(record).map_or(Ok(()), Err)
+}
+
+fn attach(
+    config_file: &Path,
+    node: &Node,
+    volume: &str,
+    device: &Path,
+    cancel: Cancel<'_>,
+) -> Result<String, String> {
+    let program = processes::own_program();
+    let run = |command: &mut Command| {
+        command
+            .arg("--config")
+            .arg(config_file)
+            .args(["--node", &node.name]);
+        command
+            .args(["attach", "--take-over", "--local", volume])
+            .arg(device);
+        step::run(command, UNLIMITED, cancel)
+    };
+    // Like the holder of a kernel device, nbdfuse must outlive the unit of `auto-failover`.
+    if device.starts_with(&node.run_dir) && std::env::var_os("INVOCATION_ID").is_some() {
+        let mut scope = systemd::scope();
+        let ended = run(scope
+            .arg(format!("--description=nbdfuse for volume {volume}"))
+            .arg(&program));
+        if ended.code == Some(0) || ended.output.contains("replctl: ") {
+            return ended.result();
+        }
+    }
+    run(Command::new(&program).arg0("replctl")).result()
+}
+
+/// Returns the write lease of each attached device.
+pub(super) fn claims(record: &Record) -> Vec<Claim> {
+    let claim = |(mount, device): (&VolumeMount, &PathBuf)| Claim {
+        volume: mount.volume.clone(),
+        number: attach::lease_number(device),
+        reconnects: attach::reconnects(device),
+    };
+    record
+        .declared
+        .mounts
+        .iter()
+        .zip(&record.devices)
+        .map(claim)
+        .collect()
+}
+
+fn resolved(path: &Path) -> Result<PathBuf, String> {
+    fs::canonicalize(path).map_err(|error| format!("cannot open {}: {error}", path.display()))
+}
+
+/// Creates a mount point if it is missing, and returns its path as the mount table has it.
+fn directory(path: &Path) -> Result<PathBuf, String> {
+    fs::create_dir_all(path)
+        .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+    resolved(path)
+}
+
+/// Returns the directory's place on the volume. An empty stand-in would let a database start
+/// without its data, so a missing directory is an error.
+fn source(mount: &VolumeMount, directory: &Path) -> Result<PathBuf, String> {
+    let source = mount.source_of(directory);
+    if source.is_dir() {
+        return Ok(source);
+    }
+    Err(format!(
+        "volume {} has no copy of {}: run replctl protect on the host that has those files",
+        mount.volume,
+        directory.display()
+    ))
+}
+
+fn check_file_system(volume: &str, device: &Path, cancel: Cancel<'_>) -> Result<(), String> {
+    let mut blkid = blkid::command(&["-p", "-o", "value", "-s", "TYPE"], device);
+    let found = step::run(&mut blkid, UNLIMITED, cancel);
+    if found.code == Some(blkid::NOTHING) {
+        return Err(format!(
+            "volume {volume} has no file system: run replctl protect on the host that has the \
+             service's files"
+        ));
+    }
+    // XFS and btrfs check themselves when they are mounted.
+    if !found.result()?.starts_with("ext") {
+        return Ok(());
+    }
+    let checked = step::run(
+        Command::new("e2fsck").arg("-p").arg(device),
+        UNLIMITED,
+        cancel,
+    );
+    checked.output.lines().for_each(say);
+    match checked.code {
+        // The codes 1 to 3 mean that all errors were corrected.
+        Some(0..=3) => Ok(()),
+        Some(4..=7) => Err(format!(
+            "the file system of volume {volume} needs a repair: run replctl service stop, then \
+             attach the volume on the Primary and run e2fsck on its device"
+        )),
+        _ => checked
+            .result()
+            .map(drop)
+            .map_err(|why| format!("volume {volume} cannot be checked: {why}")),
+    }
+}
+
+/// Returns the topmost mount at the point, if it is of the point's device.
+fn mount_at<'a>(table: &'a [mount_table::Mount], point: &Point) -> Option<&'a mount_table::Mount> {
+    let top = table.iter().rfind(|mount| mount.point == point.path);
+    top.filter(|mount| mount.source == point.device)
+}
+
+/// Describes a device or mount of the record that no longer works. Does no I/O on the volumes.
+pub(super) fn fault(record: &Record) -> Option<String> {
+    if let Some(device) = record.devices.iter().find(|device| !attach::works(device)) {
+        return Some(format!("the device {} has failed", device.display()));
+    }
+    mount_fault(&mount::table(), &record.points)
+}
+
+fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String> {
+    points.iter().find_map(|point| {
+        let path = point.path.display();
+        let Some(mount) = mount_at(table, point) else {
+            return Some(format!("{path} is not mounted from its volume"));
+        };
+        let is_stopped = |option| ["ro", "emergency_ro", "shutdown"].contains(&option);
+        let is_read_only = mount.options.split(',').any(is_stopped);
+        is_read_only.then(|| format!("{path} has become read-only; see dmesg"))
+    })
+}
+
+/// Unmounts the file systems and writes their cache, until `cancel` holds.
+pub(super) fn unmount(record: &Record, cancel: Cancel<'_>) {
+    for point in record.points.iter().rev() {
+        if mount_at(&mount::table(), point).is_none() {
+            continue;
+        }
+        let run = |program, option| {
+            step::run(
+                Command::new(program).arg(option).arg(&point.path),
+                UNLIMITED,
+                cancel,
+            )
+            .result()
+        };
+        // A file system that was frozen for a backup would keep its device.
+        let _ = run("fsfreeze", "--unfreeze");
+        let _ = run("umount", "--no-canonicalize");
+    }
+    // A container or a shell may still use a file system. It loses the device, but not its writes.
+    for device in &record.devices {
+        attach::flush::device(device, cancel);
+    }
+}
+
+/// Removes the devices, and all mounts that are left.
+pub(super) fn detach(node: &Node, record: &Record) {
+    let volumes = record
+        .declared
+        .mounts
+        .iter()
+        .map(|mount| mount.volume.as_str());
+    attach::leftovers::remove_devices(&node.nbd_socket(), volumes.zip(&record.devices), &say);
+}
+
+/// Has the file systems write their cache periodically, until this value is dropped.
+pub(super) struct Syncer {
+    failure: Arc<OnceLock<String>>,
+    /// The end of the last sync of each volume.
+    synced_at: Arc<Mutex<Vec<Instant>>>,
+}
+
+impl Syncer {
+    pub(super) fn start(mounts: &[VolumeMount]) -> Result<Self, String> {
+        let failure = Arc::new(OnceLock::new());
+        let synced_at = Arc::new(Mutex::new(vec![Instant::now(); mounts.len()]));
+        // A sync waits for the quorum, and for a large copy. So each volume has a thread.
+        for (index, point) in mounts.iter().map(|mount| mount.point.clone()).enumerate() {
+            let synced_at = Arc::clone(&synced_at);
+            let wanted = Arc::downgrade(&failure);
+            let sync = move || {
+                while wanted.strong_count() > 0 {
+                    let synced = File::open(&point).and_then(|root| Ok(nix::unistd::syncfs(root)?));
+                    if synced.is_err_and(|error| error.raw_os_error() == Some(nix::libc::EIO))
+                        && let Some(failure) = wanted.upgrade()
+                    {
+                        failure.get_or_init(|| {
+                            format!("{} has I/O errors; see dmesg", point.display())
+                        });
+                    }
+                    lock(&synced_at)[index] = Instant::now();
+                    std::thread::sleep(SYNC_PERIOD);
+                }
+            };
+            step::spawn("sync", sync)?;
+        }
+        Ok(Self { failure, synced_at })
+    }
+
+    /// Whether a sync has been waiting for seconds.
+    pub(super) fn waits(&self) -> bool {
+        let times = lock(&self.synced_at);
+        times
+            .iter()
+            .any(|at| at.elapsed() > SYNC_PERIOD + SYNC_SLOW)
+    }
+
+    /// Describes the first I/O error.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.get().cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_works_only_with_its_own_writable_file_system_on_top() {
+        let own = "2 1 43:0 /x /x rw - ext4 /dev/nbd0 rw,errors=remount-ro\n";
+        let other = "3 2 43:1 / /x rw - ext4 /dev/nbd1 rw\n";
+        let points = [Point {
+            path: "/x".into(),
+            device: "/dev/nbd0".into(),
+        }];
+        for (table, works) in [
+            (own.to_owned(), true),
+            ([other, own].concat(), true),
+            ([own, other].concat(), false),
+            (own.replace("rw,", "ro,"), false),
+            (own.replace("rw,", "rw,emergency_ro,"), false),
+            (String::new(), false),
+        ] {
+            let fault = mount_fault(&mount_table::parse(&table), &points);
+            assert_eq!(fault.is_none(), works, "{table}");
+        }
+    }
+}

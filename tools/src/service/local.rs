@@ -1,0 +1,217 @@
+//! Lists the parts of the service that stay on each host, and compares them between the hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::config::{Declared, Provider};
+use nbd_server::internal::protection::{Account, Kind, Query, Traits, name_of};
+use nbd_server::shell::quoted;
+
+use super::hosts::Others;
+use super::transports;
+use crate::service::systems;
+use crate::service::systems::places::{self, Program};
+use crate::system::programs::copy_target;
+use crate::system::tree::Survey;
+
+pub(crate) fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
+    let mut roots = service
+        .mounts
+        .iter()
+        .flat_map(|m| m.directories.iter().chain([&m.point]));
+    roots.any(|root| path.as_ref().starts_with(root))
+}
+
+/// The local parts of a service.
+#[derive(Default)]
+pub(crate) struct Local {
+    /// Each path, with the reason why it matters.
+    paths: BTreeMap<String, String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl Local {
+    /// Examines this host, and compares it with the others. `model` is the host with the right
+    /// settings, unless that is this one.
+    pub(crate) fn of(
+        others: &Others<'_>,
+        service: &Declared,
+        survey: &Survey,
+        model: Option<&str>,
+    ) -> Self {
+        let mut local = Self::default();
+        local.compare(others, service, survey, model);
+        local.ask_programs(service, model.is_some());
+        local
+    }
+
+    fn ask_programs(&mut self, service: &Declared, is_standby: bool) {
+        for system in systems::of_units(&service.units) {
+            // Only MariaDB's settings are local. A standby's other settings are never used.
+            let Some(program) = system.ask.filter(|p| !is_standby || *p == Program::Mariadb) else {
+                continue;
+            };
+            for (path, file) in system
+                .asterisk
+                .iter()
+                .flat_map(|dir| places::mentioned(dir))
+            {
+                self.paths.insert(
+                    path.display().to_string(),
+                    format!("named in {}", file.display()),
+                );
+            }
+            let (name, mut outside) = (&system.name, program.directories(&service.units));
+            outside.retain(|dir| !is_replicated(service, dir));
+            for dir in outside {
+                self.paths
+                    .insert(dir.display().to_string(), format!("used by {name}"));
+                if !places::is_packaged(&dir) {
+                    self.warnings.push(format!(
+                        "{name} on this host keeps data in {dir:?}, which is not replicated. Change \
+                         that setting, or add a directory of its own to [service]."
+                    ));
+                }
+            }
+        }
+        self.paths.retain(|path, _| !is_replicated(service, path));
+    }
+
+    fn compare(
+        &mut self,
+        others: &Others<'_>,
+        service: &Declared,
+        survey: &Survey,
+        model: Option<&str>,
+    ) {
+        let account = |&(kind, id)| {
+            Some(Account {
+                kind,
+                name: name_of(kind, id)?,
+                id,
+            })
+        };
+        let owners = &survey.owners | &BTreeSet::from([(Kind::User, 0)]);
+        let query = Query {
+            units: service.units.clone(),
+            accounts: owners.iter().filter_map(account).collect(),
+            wants_traits: true,
+        };
+        let mut hosts = Vec::new();
+        let peers = others.hosts.iter().map(|host| host.node);
+        let peers = peers.filter(|node| model.is_none_or(|name| name == node.name));
+        for node in [others.me].into_iter().chain(peers) {
+            let name = node.name.as_str();
+            match others.inventory(node, &query).map(|found| found.traits) {
+                Ok(Some(mut traits)) => {
+                    traits.files.retain(|path, _| !is_replicated(service, path));
+                    hosts.push((node, traits));
+                }
+                Ok(None) => self.warnings.push(format!(
+                    "{name} runs an older repld, so its versions and files are not compared, and it \
+                     binds only the directories of its own config. Install this version there, and \
+                     run replctl restart."
+                )),
+                Err(why) => self.warnings.push(format!("{why}.")),
+            }
+        }
+        if model.is_some() {
+            hosts.reverse();
+        }
+        let Some((first, rest)) = hosts.split_first() else {
+            return;
+        };
+        for path in first.1.files.keys() {
+            // A directory of settings gets one line.
+            let path = path
+                .find(".d/")
+                .map_or(path.as_str(), |at| &path[..at + ".d/".len()]);
+            self.paths
+                .insert(path.to_owned(), "compared between the hosts".to_owned());
+        }
+        self.warnings
+            .extend(rest.iter().flat_map(|other| differences(first, other)));
+    }
+
+    /// Returns the paragraph for the plan.
+    pub(crate) fn text(&self) -> String {
+        let width = self.paths.keys().map(String::len).max().unwrap_or(0);
+        let lines = self
+            .paths
+            .iter()
+            .map(|(path, why)| format!("  {path:width$}  {why}\n"));
+        format!(
+            "\nThese stay local, so make each later change on all hosts:\n{}  the packages, the accounts and the firewall\n",
+            String::from_iter(lines)
+        )
+    }
+}
+
+/// Returns a warning for each way in which `host` differs from `model`.
+fn differences((model, right): &(&Node, Traits), (host, found): &(&Node, Traits)) -> Vec<String> {
+    let (model, target, host) = (&model.name, copy_target(host), &host.name);
+    let mut warnings = Vec::new();
+    for (program, version) in &right.versions {
+        let other = found.versions.get(program).map_or("none", String::as_str);
+        if other != version {
+            warnings.push(format!(
+                "{program} has version {version} on {model}, but {other} on {host}. An older version \
+                 may not read the files of a newer one: install the same on both."
+            ));
+        }
+    }
+    let differing = right
+        .files
+        .iter()
+        .filter(|(path, sum)| found.files.get(*path) != Some(*sum));
+    let differing = Vec::from_iter(differing.map(|(path, _)| quoted(path))).join(" ");
+    if !differing.is_empty() {
+        // Without -c, rsync skips a file with the same size and time, such as a generated password.
+        warnings.push(format!(
+            "some local files of {model} differ on {host}, or are missing there. Unless that is \
+             intended, run this on {model}:\n  rsync -acR {differing} {target}:/"
+        ));
+    }
+    let extra = found
+        .files
+        .keys()
+        .filter(|path| !right.files.contains_key(*path));
+    let extra = Vec::from_iter(extra.map(|path| quoted(path))).join(", ");
+    if !extra.is_empty() {
+        warnings.push(format!("{host} has {extra}, but {model} does not. Unless that is intended, make the hosts equal."));
+    }
+    warnings
+}
+
+/// Returns a warning for each local part of the service that differs from the `active` host's,
+/// and for each setting that does not suit the provider's address.
+pub(crate) fn warnings(config: &Config, node: &Node, active: &str) -> Vec<String> {
+    let Some(service) = &config.service else {
+        return Vec::new();
+    };
+    let survey = Survey::of_roots(service.mounts.iter().flat_map(|mount| &mount.directories));
+    let model = Some(active).filter(|name| *name != node.name);
+    let mut warnings = Local::of(&Others::ask(config, node), service, &survey, model).warnings;
+    if model.is_none() {
+        // Only the active host has the service's settings.
+        warnings.extend(nat_warnings(service));
+    }
+    warnings
+}
+
+/// Returns the SIP settings that do not work behind the provider's NAT.
+pub(crate) fn nat_warnings(service: &Declared) -> Vec<String> {
+    let Some(public) = service
+        .provider
+        .as_ref()
+        .and_then(Provider::translated_address)
+    else {
+        return Vec::new();
+    };
+    let dirs = systems::of_units(&service.units)
+        .into_iter()
+        .filter_map(|system| system.asterisk);
+    dirs.flat_map(|dir| transports::nat_warnings(&dir, public))
+        .collect()
+}

@@ -1,0 +1,41 @@
+//! The patient settings of a protected service, which `protect` adds and `check` recommends.
+
+use nbd_server::admin::{Connection, Report};
+use nbd_server::config::{Config, NodeRole};
+use replicator::internal::EXEMPTION_LEVEL;
+
+/// A service survives a pause of 3 s with this lease, and is back within 8 s of a power cut.
+pub(crate) const LEASE_MS: u32 = 4500;
+
+pub(crate) const CONTINUE_ALONE: &str = "continue_alone";
+
+/// Whether the layout can leave the lease of a single host resting on a witness.
+pub(crate) fn has_last_host(config: &Config) -> bool {
+    let hosts = config
+        .nodes
+        .iter()
+        .filter(|n| n.role == NodeRole::Data)
+        .count();
+    hosts <= 2 && hosts < config.nodes.len()
+}
+
+/// Returns the remedy if the resource's feature level is too low for `continue_alone`.
+pub(crate) fn level_obstacle(report: &Report) -> Option<String> {
+    // The first promotion chooses the level that all nodes support.
+    let level = match report.epoch {
+        0 => {
+            let peers = report
+                .peers
+                .iter()
+                .filter(|p| p.connection == Connection::Connected);
+            peers.filter_map(|peer| peer.feature_level).min()
+        }
+        _ => report.feature_level,
+    };
+    (level? < EXEMPTION_LEVEL).then(|| {
+        format!(
+            "{CONTINUE_ALONE} has no effect below feature level {EXEMPTION_LEVEL}: update all \
+             nodes, also the witness, and run replctl upgrade on the Primary"
+        )
+    })
+}

@@ -1,0 +1,266 @@
+//! Asks the programs where their data is.
+//!
+//! A running program and its settings can disagree, and the next start follows the settings. So
+//! both count. A program that does not answer adds nothing.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use nbd_server::lossy;
+use serde::Deserialize;
+
+use crate::system::programs::ask;
+use crate::system::systemd::SYSTEMCTL;
+
+const ANSWER_TIMEOUT: &str = "15s";
+/// The host needs these directories for itself, even if a program keeps data directly in one.
+const SHARED: [&str; 14] = [
+    "/",
+    "/etc",
+    "/home",
+    "/mnt",
+    "/opt",
+    "/root",
+    "/srv",
+    "/usr",
+    "/usr/local",
+    "/var",
+    "/var/lib",
+    "/var/log",
+    "/var/spool",
+    "/var/tmp",
+];
+/// No lasting data of a service is below these directories.
+const VOLATILE: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/tmp"];
+/// Packages install the same files below these directories on every host.
+const PACKAGED: [&str; 5] = [
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/sbin",
+    "/usr/share",
+];
+
+/// The names of directories in `core show settings`, in asterisk.conf and in amportal.conf.
+const ASTERISK_DIRECTORIES: [&str; 17] = [
+    "Configuration directory",
+    "Spool directory",
+    "Log directory",
+    "VarLib directory",
+    "Data directory",
+    "IAX2 Keys directory",
+    "AGI Scripts directory",
+    "astetcdir",
+    "astspooldir",
+    "astlogdir",
+    "astvarlibdir",
+    "astdatadir",
+    "astdbdir",
+    "astkeydir",
+    "astagidir",
+    "AMPWEBROOT",
+    "MIXMON_DIR",
+];
+const MARIADB_DIRECTORIES: [&str; 5] = [
+    "datadir",
+    "innodb_data_home_dir",
+    "innodb_log_group_home_dir",
+    "innodb_undo_directory",
+    "aria_log_dir_path",
+];
+const MARIADB_FILES: [&str; 4] = ["log_bin", "log_bin_basename", "log_bin_index", "relay_log"];
+
+/// A program that can be asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Program {
+    Asterisk,
+    Mariadb,
+    Postgresql,
+}
+
+impl Program {
+    /// Returns the directories in the settings. This is cheap, and sends the program no request.
+    pub(crate) fn configured(self) -> Vec<PathBuf> {
+        match self {
+            Self::Asterisk => asterisk(String::new()),
+            Self::Mariadb => mariadb(""),
+            // PostgreSQL always has a file of its data directory open, which the audit sees.
+            Self::Postgresql => Vec::new(),
+        }
+    }
+
+    /// Returns the existing directories that the program uses in these units, without links.
+    pub(crate) fn directories(self, units: &[String]) -> BTreeSet<PathBuf> {
+        let named = match self {
+            Self::Asterisk => asterisk(answer(&["asterisk", "-rx", "core show settings"])),
+            Self::Mariadb => mariadb(&answer(&[
+                "mariadb",
+                "--protocol=socket",
+                "--host=localhost",
+                "-NBe",
+                "SHOW GLOBAL VARIABLES",
+            ])),
+            Self::Postgresql => units.iter().flat_map(|unit| postgresql(unit)).collect(),
+        };
+        let real = named.iter().filter_map(|path| path.canonicalize().ok());
+        real.filter(|path| path.is_dir()).collect()
+    }
+}
+
+fn is_below(path: &Path, roots: &[&str]) -> bool {
+    roots.iter().any(|root| path.starts_with(root))
+}
+
+/// Whether a directory that a program has named may move to the volume without the operator's word.
+pub(crate) fn may_move(dir: &Path) -> bool {
+    !is_packaged(dir) && !is_below(dir, &VOLATILE) && !SHARED.map(Path::new).contains(&dir)
+}
+
+pub(crate) fn is_packaged(path: &Path) -> bool {
+    is_below(path, &PACKAGED)
+}
+
+fn answer(command: &[&str]) -> String {
+    ask(
+        "timeout",
+        &[&["--signal=KILL", "--foreground", ANSWER_TIMEOUT], command].concat(),
+    )
+    .unwrap_or_default()
+}
+
+fn text_of(file: impl AsRef<Path>) -> String {
+    lossy::read(file.as_ref()).unwrap_or_default()
+}
+
+fn without_comments(text: &str) -> impl Iterator<Item = &str> {
+    text.lines()
+        .filter_map(|line| line.split(';').next())
+        .map(str::trim)
+}
+
+/// Reads lines with a key and an absolute path. A key in `files` stands for the path's directory.
+fn paths<'a>(
+    lines: impl Iterator<Item = &'a str>,
+    directories: &[&str],
+    files: &[&str],
+) -> Vec<PathBuf> {
+    let path = |line: &str| {
+        let (key, value) = line.trim().split_once([':', '=', '\t'])?;
+        let key = key.trim().replace('-', "_");
+        let path = Path::new(value.trim_start_matches('>').trim());
+        let dir = match files.contains(&key.as_str()) {
+            true => path.parent(),
+            false => directories.contains(&key.as_str()).then_some(path),
+        };
+        dir.filter(|dir| dir.is_absolute()).map(Path::to_owned)
+    };
+    lines.filter_map(path).collect()
+}
+
+fn asterisk(running: String) -> Vec<PathBuf> {
+    let texts = [
+        running,
+        text_of("/etc/asterisk/asterisk.conf"),
+        text_of("/etc/amportal.conf"),
+    ];
+    paths(
+        without_comments(&texts.join("\n")),
+        &ASTERISK_DIRECTORIES,
+        &["ASTDB"],
+    )
+}
+
+fn mariadb(running: &str) -> Vec<PathBuf> {
+    let settings = answer(&["my_print_defaults", "--mysqld"]);
+    let settings = settings.lines().map(|line| line.trim_start_matches('-'));
+    paths(
+        running.lines().chain(settings),
+        &MARIADB_DIRECTORIES,
+        &MARIADB_FILES,
+    )
+}
+
+/// Returns the data directory, and the links to the log and to the tablespaces.
+fn postgresql(unit: &str) -> Vec<PathBuf> {
+    let instance = unit
+        .trim_end_matches(".service")
+        .strip_prefix("postgresql@");
+    let mut found = if let Some((version, name)) = instance.and_then(|i| i.split_once('-')) {
+        let shown = answer(&[
+            "pg_conftool",
+            "--short",
+            version,
+            name,
+            "show",
+            "data_directory",
+        ]);
+        shown.lines().map(PathBuf::from).collect()
+    } else if unit == "postgresql.service" {
+        let shown = answer(&[SYSTEMCTL, "show", "--value", "-p", "Environment", unit]);
+        paths(shown.split_whitespace(), &["PGDATA"], &[])
+    } else {
+        Vec::new()
+    };
+    for data in found.clone() {
+        found.push(data.join("pg_wal"));
+        found.extend(entries(&data.join("pg_tblspc")));
+    }
+    found
+}
+
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    dir.read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path())
+}
+
+/// Returns the existing paths that the Asterisk settings in `dir` mention, such as certificates,
+/// music and scripts. Each comes with the file that names it.
+pub(crate) fn mentioned(dir: &Path) -> Vec<(PathBuf, PathBuf)> {
+    let mut found = Vec::new();
+    for file in entries(dir).filter(|f| f.extension().is_some_and(|e| e == "conf") && f.is_file()) {
+        let text = text_of(&file);
+        let ends_word = |c: char| c.is_whitespace() || "=>(),\"'&|".contains(c);
+        let words = without_comments(&text).flat_map(|line| line.split(ends_word));
+        for word in words.map(Path::new).filter(|word| word.is_absolute()) {
+            // The end of a path may be a variable, or a sound's name without its extension.
+            let real = word.ancestors().find_map(|path| path.canonicalize().ok());
+            found.extend(
+                real.filter(|path| may_move(path))
+                    .map(|path| (path, file.clone())),
+            );
+        }
+    }
+    found.sort();
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_and_settings_name_directories_and_files() {
+        let text = "  Spool directory:   /a b\n  ASTDB:  /db/astdb\nastlogdir => /log ; x\n;astagidir => /no\nastmoddir => /no";
+        assert_eq!(
+            paths(without_comments(text), &ASTERISK_DIRECTORIES, &["ASTDB"]),
+            ["/a b", "/db", "/log"].map(Path::new)
+        );
+        let text = "datadir\t/data/\nlog_bin\tON\ninnodb_undo_directory\t./\nlog-bin=/logs/bin";
+        assert_eq!(
+            paths(text.lines(), &MARIADB_DIRECTORIES, &MARIADB_FILES),
+            ["/data", "/logs"].map(Path::new)
+        );
+    }
+
+    #[test]
+    fn the_directories_of_the_host_and_of_packages_stay() {
+        assert!(may_move("/var/log/calls".as_ref()));
+        for dir in ["/var/log", "/tmp/x", "/usr/share/asterisk"] {
+            assert!(!may_move(dir.as_ref()), "{dir}");
+        }
+    }
+}

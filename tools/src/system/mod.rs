@@ -1,0 +1,16 @@
+//! This host's programs, systemd, processes and files. Knows nothing of the cluster's state.
+
+pub(crate) mod blkid;
+pub(crate) mod descendants;
+pub(crate) mod drbd;
+pub(crate) mod host;
+pub(crate) mod mutex;
+pub(crate) mod netlink;
+pub(crate) mod owner;
+pub(crate) mod processes;
+pub(crate) mod programs;
+pub(crate) mod signals;
+pub(crate) mod step;
+pub(crate) mod systemd;
+pub(crate) mod tree;
+pub(crate) mod watched;

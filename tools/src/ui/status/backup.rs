@@ -1,0 +1,34 @@
+//! Formats the age of the last good backup.
+
+use nbd_server::admin::Report;
+
+/// Returns the line about the newest good backup in these reports. It is empty without `[backup]`.
+pub(super) fn line<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+    let all = Vec::from_iter(
+        reports
+            .into_iter()
+            .filter_map(|r| Some((&r.node, r.backup.as_ref()?))),
+    );
+    if all.is_empty() {
+        return String::new();
+    }
+    let good = all
+        .iter()
+        .filter_map(|(_, b)| b.results.good.as_ref().zip(b.age_seconds));
+    let mut facts = vec![match good.max_by_key(|(run, _)| run.order) {
+        Some((run, seconds)) => format!("last good backup {} ago, on {}", age(seconds), run.node),
+        None => "no good backup yet".to_owned(),
+    }];
+    let running = all.iter().filter(|(_, backup)| backup.running);
+    facts.extend(running.map(|(node, _)| format!("a backup is running on {node}")));
+    format!("  {}\n", facts.join("; "))
+}
+
+pub(super) fn age(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..7200 => format!("{} min", seconds / 60),
+        7200..172_800 => format!("{} h", seconds / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}

@@ -1,0 +1,40 @@
+//! Formats the declared service's calls, and when each host last ran it.
+
+use std::time::UNIX_EPOCH;
+
+use nbd_server::admin::Report;
+use nbd_server::admin::service::Phase;
+
+use super::backup::age;
+
+/// Returns a line for each host that has counted its calls.
+pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+    let line = |r: &Report| {
+        Some(format!(
+            "  {} on {}\n",
+            crate::ui::output::calls(r.service?.calls?),
+            r.node
+        ))
+    };
+    reports.into_iter().filter_map(line).collect()
+}
+
+/// Returns one line for all hosts. It is empty unless one of them has a record.
+pub(super) fn line<'a>(reports: impl Iterator<Item = &'a Report>) -> String {
+    let hosts = Vec::from_iter(reports.filter_map(|r| Some((&r.node, r.service?))));
+    if hosts
+        .iter()
+        .all(|(_, service)| service.last_served_at.is_none())
+    {
+        return String::new();
+    }
+    let now = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
+    let texts = hosts
+        .iter()
+        .map(|(node, service)| match service.last_served_at {
+            _ if service.phase == Some(Phase::Running) && !service.down => format!("{node} now"),
+            Some(at) => format!("{node} {} ago", age(now.saturating_sub(at))),
+            None => format!("{node} has no record"),
+        });
+    format!("  last served: {}\n", Vec::from_iter(texts).join(", "))
+}

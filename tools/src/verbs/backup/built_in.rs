@@ -1,0 +1,184 @@
+//! The backup that needs no script: stores all volumes and their description with restic.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use nbd_server::config::Config;
+use nbd_server::internal::backup::Retention;
+use nbd_server::internal::protection::{Account, Kind, Query, name_of, read_parts, traits_of};
+use toml::{Table, Value};
+
+use super::processes::say;
+use super::workspace::Served;
+use crate::Failure;
+use crate::service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
+use crate::service::backups::restic::Repository;
+use crate::service::failover::containers;
+use crate::service::local::is_replicated;
+use crate::system::tree::cannot;
+use crate::system::watched::Stop;
+
+/// Stores the `volumes`, which `served` has below its directory of files.
+pub(super) fn store(
+    config: &Config,
+    repository: &Repository,
+    (served, volumes): (&Served<'_>, Vec<Volume>),
+    mark: &str,
+    stop: Stop<'_>,
+) -> Result<(), Failure> {
+    let root = served.files();
+    describe(config, &root, volumes)?
+        .write(&root)
+        .map_err(cannot("write to", &root))?;
+    served.check()?;
+    let stored = repository.store(&config.resource, mark, &root, stop);
+    let summary = served.check().and(stored).inspect_err(|_| {
+        // If the snapshot stays, a restore finds that its files do not match the description.
+        let _ = repository.discard(&config.resource, mark, stop);
+    })?;
+    let is_shown = |line: &&str| {
+        ["Added", "processed", "snapshot"]
+            .iter()
+            .any(|w| line.starts_with(w))
+    };
+    summary.lines().filter(is_shown).for_each(say);
+    Ok(())
+}
+
+/// Removes the expired backups.
+pub(super) fn expire(
+    config: &Config,
+    repository: &Repository,
+    retention: Retention,
+    stop: Stop<'_>,
+) -> Result<(), Failure> {
+    match repository.expire(&config.resource, retention, stop) {
+        // The lock of a dead host stays for half an hour.
+        Err(why) if why.line().contains("already locked") => {
+            say("warning: the repository is in use, so old backups stay until the next run");
+            Ok(())
+        }
+        result => result.map_err(|why| {
+            Failure::Failed(format!(
+                "the backup is stored, but old ones cannot be removed: {why}"
+            ))
+        }),
+    }
+}
+
+fn describe(
+    config: &Config,
+    root: &Path,
+    mut volumes: Vec<Volume>,
+) -> Result<Description, Failure> {
+    let service = config.service.clone().unwrap_or_default();
+    let mut owners = BTreeSet::new();
+    for volume in &mut volumes {
+        if volume.file_system.is_none() && service.mounts.iter().any(|m| m.volume == volume.name) {
+            let image = root
+                .join(&volume.name)
+                .join(crate::service::backups::description::IMAGE);
+            // A wiped volume must not count as a good backup, and push out the real ones.
+            crate::system::blkid::kind(&image)?.ok_or_else(|| {
+                Failure::Failed(format!(
+                    "the service's volume {} has no file system: run replctl restore",
+                    volume.name
+                ))
+            })?;
+        }
+        let (contents, found) = Contents::of(&root.join(&volume.name))?;
+        volume.contents = contents;
+        owners.extend(found);
+    }
+    // The ids of a container come from its image, whatever names this host has for them.
+    if service
+        .units
+        .iter()
+        .any(|unit| containers::Name::of_unit(unit).is_some())
+    {
+        owners.clear();
+        for dir in crate::service::systems::native_directories(&service.units) {
+            for mount in &service.mounts {
+                let place = root
+                    .join(&mount.volume)
+                    .join(dir.strip_prefix("/").unwrap_or(&dir));
+                owners.extend(Contents::of(&place)?.1);
+            }
+        }
+    }
+    owners.insert((Kind::User, 0));
+    let mut traits = match config.service {
+        Some(_) => traits_of(&Query {
+            units: service.units.clone(),
+            accounts: named(&owners),
+            ..Query::default()
+        }),
+        None => Default::default(),
+    };
+    traits
+        .files
+        .retain(|path, _| !is_replicated(&service, path));
+    let mut settings = Vec::new();
+    for path in traits
+        .files
+        .keys()
+        .map(Path::new)
+        .filter(|path| path.is_file())
+    {
+        let setting = Setting::read(path).map_err(cannot("read", path))?;
+        owners.extend([(Kind::User, setting.uid), (Kind::Group, setting.gid)]);
+        settings.push(setting);
+    }
+    Ok(Description {
+        format: FORMAT,
+        volumes,
+        accounts: named(&owners),
+        traits,
+        settings,
+        config: portable(config)?,
+    })
+}
+
+fn named(owners: &BTreeSet<(Kind, u32)>) -> Vec<Account> {
+    let account = |&(kind, id)| {
+        Some(Account {
+            kind,
+            name: name_of(kind, id)?,
+            id,
+        })
+    };
+    owners.iter().filter_map(account).collect()
+}
+
+/// Returns the config without comments and password hashes. All other secrets are in other files.
+fn portable(config: &Config) -> Result<Table, Failure> {
+    let text = read_parts(config).map_err(Failure::Failed)?.text();
+    let mut table: Table = text.parse().expect("read_parts has parsed the text");
+    if let Some(Value::Table(web)) = table.get_mut("web") {
+        web.remove("passwords");
+    }
+    // A plain list belongs to the first volume, and a table does not keep the order of its keys.
+    if let Some([first, _, ..]) = config.service.as_ref().map(|service| &service.mounts[..])
+        && let Some(list @ Value::Array(_)) = table
+            .get_mut("service")
+            .and_then(|s| s.get_mut("directories"))
+    {
+        *list = Table::from_iter([(first.volume.clone(), list.clone())]).into();
+    }
+    Ok(table)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_stored_config_has_no_passwords_and_no_comments() {
+        let site = crate::testing::Site::new("a");
+        let text = "resource = 'pbx' # hidden\n[web.passwords]\nanna = 'hidden'\n";
+        std::fs::write(&site.config.file, text).unwrap();
+        let stored = super::portable(&site.config).unwrap().to_string();
+        assert!(
+            stored.contains("pbx") && !stored.contains("hidden"),
+            "{stored}"
+        );
+    }
+}

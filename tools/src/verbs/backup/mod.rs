@@ -1,0 +1,255 @@
+//! `replctl backup`: sets a mark, and has restic or a command copy the volumes as they were at that
+//! mark. No write waits for the copy.
+
+mod built_in;
+mod enable;
+mod job;
+mod processes;
+mod schedule;
+mod workspace;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use nbd_server::admin::client::{Client, ClientError, report_of};
+use nbd_server::admin::{AdminError, Connection, ExitCode, Report, Role};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::backup::{Backup, BackupStatus, Method, ResultFile, Results, Run};
+use nbd_server::internal::protection::{self, Step};
+use replicator::internal::undo::UnixMs;
+
+use crate::Failure;
+use crate::service::backups::unmounted;
+use crate::system::programs;
+use crate::ui::when::Clock;
+use job::Job;
+use processes::{INTERRUPTED, say};
+use workspace::Workspace;
+
+/// How long `repld` may take to show a result.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The arguments of `replctl backup`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct BackupArgs {
+    /// Do nothing unless this node is Primary and a backup is due
+    #[arg(long, conflicts_with = "command")]
+    if_due: bool,
+    /// Mount this volume for COMMAND; may be repeated
+    #[arg(long, value_name = "VOLUME", requires = "command")]
+    mount: Vec<String>,
+    /// Only remove the mounts that a killed backup has left
+    #[arg(long, conflicts_with_all = ["if_due", "command"])]
+    clean_up: bool,
+    /// Set up backups with restic on this host: the repository, the config and the timer
+    #[arg(long, conflicts_with_all = ["if_due", "command", "clean_up"])]
+    enable: bool,
+    /// The process that watches this one
+    #[arg(long, hide = true, value_name = "PID")]
+    worker_of: Option<i32>,
+    /// Run this instead of the configured command; status does not count it
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
+impl BackupArgs {
+    /// Returns the command line that gives a worker the same task.
+    fn for_worker(&self, config: &Config, node: &Node) -> Vec<OsString> {
+        let mut file = OsString::from("--config=");
+        file.push(&config.file);
+        let mut words = vec![
+            "backup".into(),
+            file,
+            format!("--node={}", node.name).into(),
+        ];
+        words.push(format!("--worker-of={}", std::process::id()).into());
+        words.extend(self.if_due.then(|| "--if-due".into()));
+        words.extend(
+            self.mount
+                .iter()
+                .map(|name| format!("--mount={name}").into()),
+        );
+        words.push("--".into());
+        words.extend_from_slice(&self.command);
+        words
+    }
+
+    /// Declines to run. For the timer that is no failure.
+    fn decline(&self, code: ExitCode, why: String) -> Result<(), Failure> {
+        if !self.if_due {
+            return Err(AdminError::new(code, why).into());
+        }
+        say(&format!("skipped: {why}"));
+        Ok(())
+    }
+}
+
+/// Runs `replctl backup`.
+pub(crate) fn run(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> {
+    if args.clean_up {
+        return Workspace::clean_up(node);
+    } else if args.enable {
+        return enable::run(config, node);
+    }
+    if let Some(parent) = args.worker_of {
+        processes::end_with(parent)?;
+        return work(config, node, args);
+    }
+    match processes::run_worker(&args.for_worker(config, node), job::time_limit(node))?.code() {
+        Some(0) => Ok(()),
+        // The worker has printed the error.
+        Some(code) => std::process::exit(code),
+        None => Workspace::clean_up(node).and(Err(Failure::Failed(INTERRUPTED.to_owned()))),
+    }
+}
+
+fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> {
+    let name = &node.name;
+    let report = match report_of(node) {
+        Err(error @ ClientError::Absent { .. }) if args.if_due => {
+            return args.decline(ExitCode::Failed, error.to_string());
+        }
+        report => report?,
+    };
+    if report.role != Role::Primary {
+        let primary = report.primary.as_deref().filter(|primary| primary != name);
+        let code = primary.map_or(ExitCode::Failed, |_| ExitCode::OtherPrimary);
+        let primary = primary.unwrap_or("the Primary");
+        return args.decline(
+            code,
+            format!("{name} is not Primary; backups run on {primary}"),
+        );
+    }
+    if protection::step(node).is_ok_and(|step| step == Step::Restoring) {
+        return args.decline(
+            ExitCode::Failed,
+            "replctl restore has not finished: repeat it, or add --abandon".to_owned(),
+        );
+    }
+    let Some(workspace) = Workspace::lock(node)? else {
+        return args.decline(ExitCode::Failed, still_running(name));
+    };
+    if let [program, arguments @ ..] = &args.command[..] {
+        let job = Job {
+            method: &Method::Command {
+                program: program.into(),
+                mount: args.mount.clone(),
+            },
+            arguments,
+        };
+        return job.run(config, node, &workspace);
+    }
+    let backup = node.backup().ok_or_else(|| {
+        let file = config.file.display();
+        Failure::Usage(format!(
+            "{file} has no [backup]: run replctl backup --enable, or replctl backup -- COMMAND"
+        ))
+    })?;
+
+    let mut results = ResultFile::Run.load(node);
+    match &report.backup {
+        Some(own) => results.merge(own.results.clone()),
+        None => say("warning: status shows no backups until you run replctl adjust"),
+    }
+    for (peer, status) in peer_statuses(config, node, &report) {
+        // A former Primary finishes its backup, because its point stays valid.
+        if status.running {
+            return args.decline(ExitCode::Failed, still_running(peer));
+        }
+        results.merge(status.results);
+    }
+    let clock = Clock::system();
+    let local_seconds = |ms| clock.local_seconds(UnixMs(ms));
+    // A failure is repeated even after a good backup, because only a success ends its warning.
+    let good = results.last.as_ref().filter(|run| run.failure.is_none());
+    let good = good.map(|run| local_seconds(run.time_ms));
+    if args.if_due && !schedule::is_due(backup, good, local_seconds(clock.now().0)) {
+        return args.decline(
+            ExitCode::Failed,
+            "this period already has a good backup".to_owned(),
+        );
+    }
+
+    let run = results.next_run(name, report.epoch, clock.now().0);
+    let outcome = run_recorded(config, node, backup, &workspace, (&results, &run));
+    drop(workspace);
+    await_status(node, &run);
+    outcome
+}
+
+fn still_running(host: &str) -> String {
+    format!("another backup is still running on {host}; wait for it, or end it there")
+}
+
+/// Returns the statuses of the connected data nodes that answer.
+fn peer_statuses<'a>(
+    config: &Config,
+    node: &Node,
+    report: &'a Report,
+) -> Vec<(&'a str, BackupStatus)> {
+    let query = |name: &'a str| {
+        let mut client = Client::connect_remote(config, node, config.node(name).ok()?.1).ok()?;
+        match client.request(&Request::Status).ok()? {
+            Response::Status(report) => Some((name, report.backup?)),
+            _ => None,
+        }
+    };
+    let peers = report.peers.iter();
+    let peers = peers.filter(|p| p.connection == Connection::Connected && p.role != Role::Witness);
+    peers.filter_map(|peer| query(&peer.name)).collect()
+}
+
+/// Runs the configured command. The run is on record as interrupted until it has ended.
+fn run_recorded(
+    config: &Config,
+    node: &Node,
+    backup: &Backup,
+    workspace: &Workspace,
+    (earlier, run): (&Results, &Run),
+) -> Result<(), Failure> {
+    let record = |failure| {
+        let mut results = earlier.clone();
+        results.add(Run {
+            failure,
+            ..run.clone()
+        });
+        ResultFile::Run.save(node, &results).map_err(|error| {
+            let file = ResultFile::Run.path(node);
+            Failure::Failed(format!(
+                "cannot record the backup in {}: {error}",
+                file.display()
+            ))
+        })
+    };
+    // A full `data_dir` is no reason to skip the copy. The second call reports the error.
+    let _ = record(Some(INTERRUPTED.to_owned()));
+    let job = Job {
+        method: &backup.method,
+        arguments: &[],
+    };
+    if let Some(text) = unmounted(config, &backup.method) {
+        say(&format!("warning: {text}"));
+    }
+    let outcome = job.run(config, node, workspace);
+    let recorded = record(outcome.as_ref().err().map(Failure::line));
+    outcome.and(recorded)
+}
+
+/// Waits briefly until `repld` has read the result, so that the next `status` shows it.
+fn await_status(node: &Node, run: &Run) {
+    let _ = programs::within(STATUS_TIMEOUT, || {
+        let status = report_of(node).ok().and_then(|report| report.backup);
+        let is_stale = |status: BackupStatus| {
+            status.running
+                || status
+                    .results
+                    .last
+                    .is_none_or(|last| last.order < run.order)
+        };
+        match status.is_some_and(is_stale) {
+            true => Err(Failure::UnexpectedAnswer),
+            false => Ok(()),
+        }
+    });
+}

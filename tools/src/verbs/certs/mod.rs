@@ -1,0 +1,120 @@
+//! `replctl certs`: manages the secret that encrypts connections, and issues certificate files.
+
+mod files;
+mod show;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use nbd_server::config::{Config, Node};
+
+use crate::Failure;
+use crate::nodes::{enrolment, secret};
+
+/// The arguments of `replctl certs`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct CertsArgs {
+    #[command(subcommand)]
+    verb: Option<Verb>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Create the cluster's secret on the first host
+    ///
+    /// Prints the command to run on the other hosts. If the secret exists, it only prints that
+    /// command again.
+    New,
+    /// Install the cluster's secret on this host
+    ///
+    /// A running repld loads it at once.
+    Join {
+        /// The secret that replctl certs new printed; - reads it from stdin [default: prompt for
+        /// it]
+        secret: Option<String>,
+        /// Overwrite a different secret; this host can then no longer reach hosts that have only
+        /// the old one
+        #[arg(long)]
+        force: bool,
+    },
+    /// Replace the secret while the service keeps running
+    ///
+    /// Run it once on every host, then with --finish on every host. In between, each host trusts
+    /// both secrets, so the order does not matter. Give NBD clients new certificates before
+    /// --finish: it closes all connections that used the old secret, and writes pause while the
+    /// nodes reconnect.
+    Roll {
+        /// The new secret that the first host printed; - reads it from stdin [default: create one]
+        secret: Option<String>,
+        /// Remove the old secret
+        #[arg(long, conflicts_with = "secret")]
+        finish: bool,
+        /// Lock out hosts that are off or lack the new secret; I/O stops if the rest is no majority
+        #[arg(long, requires = "finish")]
+        force: bool,
+    },
+    /// Create a certificate and key for an NBD client
+    ///
+    /// Prints the options that each client program needs.
+    Client {
+        /// Name of the client
+        name: String,
+        /// Directory for the files [default: ./NAME]
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
+        /// Days until the certificates expire
+        #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+        days: u32,
+    },
+    /// Print the enrolment for repl-witness
+    ///
+    /// Pass it to repl-witness add on the witness's host. It has a key and a server certificate for
+    /// the witness, but not the secret. replctl certs roll renews the certificate over the network.
+    Witness,
+    /// Create certificate files for all nodes
+    ///
+    /// An alternative to the secret. Prints the lines to add to the config file. Run it again to
+    /// renew the certificates with the same authority.
+    Nodes {
+        /// Directory for the files, the same on every host [default: tls, beside the config file]
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
+        /// Days until the certificates expire
+        #[arg(long, value_name = "N", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+        days: u32,
+        /// Another DNS name or address under which clients reach the nodes; may be repeated
+        #[arg(long = "name", value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+/// Runs `replctl certs`.
+///
+/// `adjust` makes this node's `repld` reload its files. `answers` returns whether another node's
+/// `repld` accepts a connection that is made with the given config.
+pub(crate) fn certs(
+    config: &Config,
+    node: &Node,
+    args: CertsArgs,
+    adjust: &dyn Fn() -> Result<(), Failure>,
+    answers: &dyn Fn(&Config, &Node) -> bool,
+) -> Result<(), Failure> {
+    match args.verb {
+        None => show::show(config, node),
+        Some(Verb::New) => secret::new(config, node, adjust),
+        Some(Verb::Join { secret, force }) => {
+            secret::join(config, node, secret.as_deref(), force, adjust)
+        }
+        Some(Verb::Roll {
+            finish: true,
+            force,
+            ..
+        }) => secret::finish(config, node, force, adjust, answers),
+        Some(Verb::Roll { secret, .. }) => secret::roll(config, node, secret.as_deref(), adjust),
+        Some(Verb::Client { name, dir, days }) => files::client(config, node, &name, dir, days),
+        Some(Verb::Witness) => enrolment::enrol(config, node),
+        Some(Verb::Nodes { dir, days, names }) => files::nodes(config, dir, days, &names),
+    }
+}

@@ -1,0 +1,45 @@
+//! The name and IP addresses of this host.
+
+use std::net::IpAddr;
+
+use crate::Failure;
+use crate::system::host::{addresses, host_name};
+
+/// This host, as other hosts address it.
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) name: String,
+    /// The addresses that other hosts can reach: neither loopback nor link-local.
+    pub(super) addresses: Vec<IpAddr>,
+}
+
+impl Host {
+    pub(super) fn this() -> Result<Self, Failure> {
+        let addresses = addresses().map_err(|errno| {
+            Failure::Failed(format!("cannot list this host's addresses: {errno}"))
+        })?;
+        Ok(Self {
+            name: host_name()?,
+            addresses: addresses
+                .filter(|ip| !ip.is_loopback() && !is_link_local(*ip))
+                .collect(),
+        })
+    }
+
+    /// Formats the addresses for a message.
+    pub(super) fn list(&self) -> String {
+        match self.addresses.as_slice() {
+            [] => "none".to_owned(),
+            some => some
+                .iter()
+                .map(IpAddr::to_string)
+                .collect::<Vec<_>>()
+                .join(", "),
+        }
+    }
+}
+
+/// Returns whether `ip` is an IPv6 link-local address, which is valid only with an interface.
+pub(super) fn is_link_local(ip: IpAddr) -> bool {
+    matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
+}

@@ -1,0 +1,50 @@
+//! Detects whether another host of the resource is already set up.
+
+use std::time::Duration;
+
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::lookup;
+
+use crate::Failure;
+use crate::nodes::survey::ask_each;
+
+/// How long another host may take to accept a connection.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Refuses to create a secret if another node already listens. Hosts with different secrets cannot
+/// connect.
+pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Failure> {
+    // `repl-witness` listens before it has any cluster.
+    let others = config
+        .nodes
+        .iter()
+        .filter(|node| node.name != me.name && !node.runs_repl_witness());
+    let listening = ask_each(others, |node| {
+        lookup::connect(node, TIMEOUT).is_ok().then_some(node)
+    });
+    match listening.into_iter().flatten().next() {
+        None => Ok(()),
+        Some(node) => Err(Failure::Failed(format!(
+            "{} is already set up, and this host needs the same secret: run the command that \
+             `replctl init` printed there, or add --secret SECRET (`replctl certs new` on {} \
+             prints it)",
+            node.name, node.name
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_node_that_listens_bars_a_new_secret() {
+        let site = crate::testing::Site::new("abw");
+        let listen =
+            |node: usize| std::net::TcpListener::bind(site.config.nodes[node].address).unwrap();
+        let _own = listen(0);
+        assert!(refuse_second_secret(&site.config, site.node()).is_ok());
+        let _witness = listen(2);
+        assert!(refuse_second_secret(&site.config, site.node()).is_err());
+    }
+}

@@ -1,0 +1,172 @@
+//! The commands that remain after `init`, with all names filled in.
+
+use std::path::Path;
+
+use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
+use nbd_server::shell::quoted;
+use nbd_server::tls::identity::replctl;
+
+use crate::nodes::enrolment::enrol_command;
+use crate::system::systemd;
+
+/// Commands to type, in groups under headings.
+pub(super) struct Steps(String);
+
+impl Steps {
+    pub(super) fn new(title: String) -> Self {
+        Self(title + "\n")
+    }
+
+    pub(super) fn add(&mut self, heading: &str, commands: impl IntoIterator<Item = String>) {
+        self.0 += &format!("\n{heading}\n");
+        self.0
+            .extend(commands.into_iter().map(|command| format!("  {command}\n")));
+    }
+
+    /// Adds the steps for the node that `repl-witness` runs, if there is one.
+    pub(super) fn add_enrolment(&mut self, config: &Config) {
+        let Some(witness) = config.repl_witness() else {
+            return;
+        };
+        let (name, address) = (&witness.name, witness.address);
+        if address.ip().is_loopback() {
+            let dir = quoted(&config.file.with_extension("witness").display().to_string());
+            let serve = format!("repl-witness --dir {dir} serve --listen {address} &");
+            let (replctl, node) = (replctl(config), &first_data_node(config).name);
+            let enrol =
+                format!("{replctl} --node {node} certs witness | repl-witness --dir {dir} add");
+            return self.add(&format!("For {name}:"), [serve, enrol]);
+        }
+        self.add(
+            &format!("On the host of {name}, unless it serves other clusters already:"),
+            ["systemctl enable --now repl-witness".to_owned()],
+        );
+        self.add("Once, on this host:", [enrol_command(config, witness)]);
+    }
+
+    pub(super) fn into_text(self) -> String {
+        self.0
+    }
+}
+
+/// A witness cannot be promoted.
+fn first_data_node(config: &Config) -> &Node {
+    let first = config.nodes.iter().find(|node| node.role == NodeRole::Data);
+    first.expect("a config has a data node")
+}
+
+/// Returns the commands that lead from the config file to mounted volumes.
+///
+/// `local` is whether all nodes are on this host. After `--start`, `again` is the command to repeat
+/// on the other hosts, and `started` is whether the start succeeded here.
+pub(super) fn text(
+    config: &Config,
+    me: &Node,
+    local: bool,
+    again: Option<String>,
+    started: bool,
+) -> String {
+    let file = quoted(&config.file.display().to_string());
+    let named = match config.file == Path::new(DEFAULT_FILE) {
+        true => String::new(),
+        false => format!(" --config {file}"),
+    };
+    let node_of = |node: &Node| match local {
+        true => format!(" --node {}", node.name),
+        false => String::new(),
+    };
+    let start = |node: &Node| match systemd::repld_unit(config) {
+        Some(unit) if !local => format!("systemctl enable --now {unit}"),
+        _ => format!("repld --config {file}{} &", node_of(node)),
+    };
+    let begin = |node: &Node| {
+        let create = format!("replctl{named}{} create", node_of(node));
+        [create, start(node)]
+    };
+
+    let mut steps = Steps::new(format!(
+        "Wrote {}. Next steps, as root:",
+        config.file.display()
+    ));
+    let hosts = || config.nodes.iter().filter(|node| !node.runs_repl_witness());
+    if let Some(again) = again {
+        if !started {
+            let [create, start] = begin(me);
+            let created = me.meta_path().exists();
+            let left = if created {
+                vec![start]
+            } else {
+                vec![create, start]
+            };
+            steps.add("On this host, after fixing the error:", left);
+        }
+        steps.add("On every other host:", [again]);
+    } else if local {
+        steps.add("Here:", hosts().flat_map(begin));
+    } else {
+        let others = hosts().filter(|node| node.name != me.name);
+        let dir = config.file.parent().unwrap_or(Path::new("/"));
+        let dir = quoted(&dir.display().to_string());
+        let secret = quoted(&config.secret_file(&me.name).display().to_string());
+        let copy = |node: &Node| {
+            let ip = node.host();
+            let host = crate::system::programs::copy_target(node);
+            [
+                format!("ssh {ip} mkdir -p {dir}"),
+                format!("scp -p {file} {secret} {host}:{dir}/"),
+            ]
+        };
+        steps.add(
+            "On this host, to copy the config and the secret to the others:",
+            others.flat_map(copy),
+        );
+        steps.add("On every host:", begin(me));
+    }
+
+    steps.add_enrolment(config);
+
+    let first = if me.role == NodeRole::Data {
+        me
+    } else {
+        first_data_node(config)
+    };
+    let options = format!("{named}{}", node_of(first));
+    let mut commands = vec![
+        format!("replctl{options} promote"),
+        "modprobe nbd".to_owned(),
+    ];
+    for (index, volume) in config.volumes.iter().enumerate() {
+        let (name, device) = (&volume.name, format!("/dev/nbd{index}"));
+        let mount_point = match config.volumes.len() {
+            1 => format!("/srv/{}", config.resource),
+            _ => format!("/srv/{}/{name}", config.resource),
+        };
+        commands.extend([
+            format!("replctl{options} attach {name} {device}"),
+            format!("mkfs.ext4 {device}"),
+            format!("mkdir -p {mount_point} && mount -o _netdev {device} {mount_point}"),
+        ]);
+    }
+    let heading = match (local, first.name == me.name) {
+        (true, _) => "Then:".to_owned(),
+        (false, true) => "On this host, once repld runs on all hosts:".to_owned(),
+        (false, false) => format!("On {}, once repld runs on all hosts:", first.name),
+    };
+    if local || systemd::repld_unit(config).is_none() {
+        steps.add(&heading, commands);
+    } else {
+        steps.add(
+            "For Asterisk, FreePBX or FreeSWITCH, on the host that has its data:",
+            [format!(
+                "replctl{named} protect --address VIRTUAL_IP/PREFIX"
+            )],
+        );
+        steps.add(
+            &format!("Or mount the volumes yourself. {heading}"),
+            commands,
+        );
+    }
+    let check = format!("replctl{named}{} check", node_of(me));
+    steps.add("If something does not start:", [check]);
+    steps.into_text()
+}

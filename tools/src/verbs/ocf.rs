@@ -1,0 +1,629 @@
+//! The back end of the resource agent `ocf:replicator:volume`, called once per action.
+//!
+//! Each call performs the action and exits with the OCF exit code. It prints the promotion score,
+//! the reason for a failure and whether the node is fenced. The agent's shell script passes these
+//! on to Pacemaker.
+//!
+//! The Pacemaker resource is the node's role in the replication, not the daemon. `repld` runs
+//! independently, so that it keeps voting and replicating while the resource is stopped. The agent
+//! therefore tracks whether the resource was started.
+//!
+//! During `replctl restart` a monitor reports the role from before the restart, and the actions
+//! that change the role wait for its end.
+
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use nbd_server::admin::client::{Client, ClientError, as_it_runs};
+use nbd_server::admin::{Connection, DiskState, ExitCode, Health, Role, Status};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Request, Response};
+use nbd_server::restart::{self, Restart};
+
+use crate::Failure;
+use crate::nodes::in_use::{self, Renamed};
+use crate::system::host::host_name;
+use crate::ui::output::print;
+use crate::volume::attach;
+
+/// The OCF exit codes that this agent uses.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+enum Code {
+    Success = 0,
+    Generic = 1,
+    /// The resource's parameters or config are not valid on this node.
+    Arguments = 2,
+    /// A file that the agent needs is missing on this node.
+    NotInstalled = 5,
+    NotRunning = 7,
+    RunningPromoted = 8,
+    FailedPromoted = 9,
+}
+
+/// The promotion score that the agent publishes to Pacemaker.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Score {
+    /// Leave the current score unchanged.
+    Keep,
+    /// The node must not be promoted.
+    None,
+    Is(u32),
+}
+
+impl Score {
+    /// A Primary with quorum. This is the highest score, so the role stays on this node.
+    const SERVES: Self = Self::Is(10_100);
+    /// A Primary without quorum, which cannot serve clients. Any node that can be promoted scores
+    /// higher.
+    const SERVES_NOBODY: Self = Self::Is(5);
+    /// An up-to-date Secondary that is connected to all its peers.
+    const BEST: Self = Self::Is(10_000);
+    /// An up-to-date Secondary that has quorum but is not connected to all its peers.
+    const GOOD: Self = Self::Is(1_000);
+}
+
+/// The result of an action.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Outcome {
+    code: Code,
+    score: Score,
+    reason: Option<String>,
+    /// Whether the node is running as a fenced follower, so that the cluster should unfence it.
+    fenced: bool,
+    /// Whether the resource counts as started although `repld` does not answer yet.
+    starting: bool,
+    /// The admin socket from the config. The agent passes it back in later calls.
+    socket: Option<PathBuf>,
+    /// A problem to log that does not fail the action, such as an unusable config or bad health.
+    warning: Option<String>,
+}
+
+impl Outcome {
+    fn new(code: Code, score: Score) -> Self {
+        Self {
+            code,
+            score,
+            reason: None,
+            fenced: false,
+            starting: false,
+            socket: None,
+            warning: None,
+        }
+    }
+
+    fn because(code: Code, score: Score, reason: impl Into<String>) -> Self {
+        let mut outcome = Self::new(code, score);
+        outcome.reason = Some(reason.into());
+        outcome
+    }
+
+    /// Returns the outcome for a `repld` that runs but does not answer yet, because it is reading
+    /// its journal or hangs. It starts replicating as soon as it can.
+    fn starting() -> Self {
+        let mut outcome = Self::new(Code::Success, Score::None);
+        outcome.starting = true;
+        outcome
+    }
+
+    fn text(&self) -> String {
+        let score = match self.score {
+            Score::Keep => "keep".to_owned(),
+            Score::None => "none".to_owned(),
+            Score::Is(score) => score.to_string(),
+        };
+        let mut text = format!("score {score}\n");
+        for (key, value) in [("reason", &self.reason), ("warning", &self.warning)] {
+            if let Some(value) = value {
+                let words: Vec<_> = value.split_whitespace().collect();
+                text += &format!("{key} {}\n", words.join(" "));
+            }
+        }
+        if let Some(socket) = &self.socket {
+            text += &format!("socket {}\n", socket.display());
+        }
+        for (key, holds) in [("fenced", self.fenced), ("starting", self.starting)] {
+            if holds {
+                text += &format!("{key} yes\n");
+            }
+        }
+        text
+    }
+}
+
+/// The OCF actions that the agent's shell script delegates to `replctl`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Action {
+    Start,
+    Stop,
+    Monitor,
+    Promote,
+    Demote,
+    Notify,
+    ValidateAll,
+    ReloadAgent,
+}
+
+/// One action of the resource agent ocf:replicator:volume.
+#[derive(Debug, Args)]
+pub(crate) struct OcfArgs {
+    /// The OCF action to run
+    action: Action,
+    /// How long it may take
+    #[arg(long, value_name = "MS", default_value_t = 20_000)]
+    timeout_ms: u64,
+    /// The resource was started
+    #[arg(long)]
+    started: bool,
+    /// The resource was promoted on this node
+    #[arg(long)]
+    promoted: bool,
+    /// The resource was started before repld answered, and repld has not answered since
+    #[arg(long)]
+    starting: bool,
+    /// The admin socket that was printed when the config could be read, for when it can not
+    #[arg(long, value_name = "PATH")]
+    socket: Option<PathBuf>,
+}
+
+/// The part of an action's timeout that is reserved for the shell script and the operating system.
+const MARGIN: Duration = Duration::from_millis(500);
+
+/// The pause between attempts.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The minimum time before a refused promotion is reported as failed, so that the cluster does not
+/// retry in a tight loop.
+const FAIL_PROMOTION_AFTER: Duration = Duration::from_secs(15);
+
+/// How long `start` waits for a `repld` that is not running or has a failed disk. The wait is short
+/// because Pacemaker promotes no node until all starts have finished.
+const COMES_UP_WITHIN: Duration = Duration::from_secs(10);
+
+/// The timeout of a status request.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// The timeout of a status request in actions that other nodes wait for. `repld` answers within a
+/// second, even if its disks hang.
+const SHORT_LOOK: Duration = Duration::from_secs(2);
+
+/// Runs an action and returns the exit code.
+pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
+    // `validate-all` must read the config, so it never falls back to the remembered socket.
+    let looks = args.started && args.action != Action::ValidateAll;
+    let known = args.socket.clone().filter(|_| looks);
+    let name = node.clone().map_or_else(host_name, Ok).ok();
+    let name = name.filter(|_| args.action != Action::ValidateAll);
+    let earlier = name.and_then(|name| earlier_config(config, &name));
+    let (configured, mut fault) = match earlier {
+        Some((node, fault)) => (Ok(node), Some(fault)),
+        None => (configured(config, node), None),
+    };
+    let mut outcome = match (configured, known, args.action) {
+        // An error in the config must not stop a running resource, or make it appear stopped.
+        (Err((_, why)), Some(socket), action) => {
+            fault = Some(why);
+            Call::new(socket, args).act(action)
+        }
+        // Without a config the resource cannot be running on this node, so `stop` succeeds.
+        (Err(_), None, Action::Stop) => Outcome::new(Code::Success, Score::None),
+        (Err(_), None, Action::Notify) => Outcome::new(Code::Success, Score::Keep),
+        (Err(_), None, Action::Monitor) if !args.started => {
+            Outcome::new(Code::NotRunning, Score::None)
+        }
+        (Err((code, reason)), None, _) => Outcome::because(code, Score::Keep, reason),
+        (Ok(node), _, action) => {
+            // The socket path is printed so that later calls can use it if the config becomes
+            // unreadable.
+            let node = as_it_runs(&node);
+            let socket = node.admin_socket();
+            let mut call = Call::new(socket.clone(), args);
+            call.node = Some(node);
+            let mut outcome = call.act(action);
+            outcome.socket = Some(socket);
+            outcome
+        }
+    };
+    if let Some(fault) = fault {
+        let warning =
+            format!("the config file cannot be used, so repld will not start again: {fault}");
+        outcome.warning = Some(match outcome.warning.take() {
+            Some(other) => format!("{other}; {warning}"),
+            None => warning,
+        });
+    }
+    // If stdout cannot be written, the exit code still reports the result.
+    print(&outcome.text()).ok();
+    outcome.code as u8
+}
+
+/// If the config file no longer leads to the running `repld`, returns the node from the config that
+/// `repld` is using, and the problem with the file.
+fn earlier_config(path: &Path, name: &str) -> Option<(Node, String)> {
+    let (config, fault) = in_use::choose(path, name, Renamed::Follow).ok()?;
+    Some((config.node(name).ok()?.1.clone(), fault?))
+}
+
+/// Loads the config and returns the selected node, or the exit code and reason for the failure.
+fn configured(path: &Path, node: Option<String>) -> Result<Node, (Code, String)> {
+    if !path.exists() {
+        let text = format!("there is no config file {} on this node", path.display());
+        return Err((Code::NotInstalled, text));
+    }
+    let wrong = |error: Failure| (Code::Arguments, error.line());
+    let config = Config::load(path).map_err(|error| wrong(error.into()))?;
+    let name = node.map_or_else(host_name, Ok).map_err(wrong)?;
+    let node = config.node(&name).map_err(|error| wrong(error.into()))?.1;
+    Ok(node.clone())
+}
+
+/// The reason why `repld` returned no status.
+enum Silent {
+    /// `repld` is not running.
+    Dead,
+    /// `repld` gave no valid answer in time.
+    Hangs(String),
+    /// `replctl restart` is in progress.
+    Restarts(Restart),
+}
+
+/// The reason for an action that ran out of time during a restart.
+const STILL_RESTARTS: &str = "repld is still restarting; see its log";
+
+struct Call {
+    socket: PathBuf,
+    /// The node that must answer on `socket`, if the config could be read.
+    node: Option<Node>,
+    deadline: Instant,
+    began: Instant,
+    look: Duration,
+    started: bool,
+    promoted: bool,
+    starting: bool,
+}
+
+impl Call {
+    fn new(socket: PathBuf, args: &OcfArgs) -> Self {
+        let began = Instant::now();
+        let timeout = Duration::from_millis(args.timeout_ms).saturating_sub(MARGIN);
+        let look = match args.action {
+            Action::Start | Action::Notify => SHORT_LOOK,
+            _ => LOOK,
+        };
+        Self {
+            socket,
+            node: None,
+            deadline: began + timeout.max(MARGIN),
+            began,
+            look,
+            started: args.started,
+            promoted: args.promoted,
+            starting: args.starting,
+        }
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    fn ask(&self, request: &Request, within: Duration) -> Result<Response, ClientError> {
+        let mut client = match &self.node {
+            Some(node) => Client::connect_to(node)?,
+            None => Client::connect(&self.socket)?,
+        };
+        client.submit(request)?;
+        client.receive(Some(within.min(self.left()).max(PAUSE)))
+    }
+
+    fn run_dir(&self) -> &Path {
+        self.socket.parent().unwrap_or(&self.socket)
+    }
+
+    /// Returns the status, but none that shows a step of a restart.
+    fn status(&self) -> Result<Box<Status>, Silent> {
+        let no_restart = || restart::current(self.run_dir()).map_or(Ok(()), Err);
+        let look = || {
+            no_restart().map_err(Silent::Restarts)?;
+            let status = self.any_status();
+            no_restart().map_err(Silent::Restarts)?;
+            status
+        };
+        let asked = Instant::now();
+        match look() {
+            Ok(status) if status.role == Role::Primary || !self.promoted => Ok(status),
+            Err(Silent::Hangs(why)) if asked.elapsed() >= self.look => Err(Silent::Hangs(why)),
+            Err(Silent::Restarts(restart)) => Err(Silent::Restarts(restart)),
+            // A whole restart may have fallen between the two readings.
+            _ => look(),
+        }
+    }
+
+    /// Like [`Self::status`], but first waits for a restart to end, as long as the action may.
+    fn status_after_restart(&self) -> Result<Box<Status>, Silent> {
+        loop {
+            match self.status() {
+                Err(Silent::Restarts(_)) if self.left() > PAUSE => sleep(PAUSE),
+                status => return status,
+            }
+        }
+    }
+
+    fn any_status(&self) -> Result<Box<Status>, Silent> {
+        match self.ask(&Request::Status, self.look) {
+            Ok(Response::Status(report)) => Ok(Box::new(report.status)),
+            Err(ClientError::Absent { .. } | ClientError::Closed) => Err(Silent::Dead),
+            Ok(_) => Err(Silent::Hangs("unexpected answer from repld".into())),
+            Err(error) => Err(Silent::Hangs(error.to_string())),
+        }
+    }
+
+    fn act(&self, action: Action) -> Outcome {
+        match action {
+            Action::Start => self.start(),
+            Action::Stop => self.stop(),
+            Action::Monitor => self.monitor(),
+            Action::Promote => self.promote(),
+            Action::Demote => self.demote(),
+            // Other nodes wait for this action, so skip the status request. The next `monitor`
+            // updates the score.
+            Action::Notify if self.starting => Outcome::new(Code::Success, Score::Keep),
+            // `notify` always succeeds. The status is used only for the score.
+            Action::Notify => Outcome::new(Code::Success, self.monitor().score),
+            Action::ValidateAll => Outcome::new(Code::Success, Score::Keep),
+            Action::ReloadAgent => match self.monitor() {
+                outcome if outcome.code == Code::RunningPromoted => {
+                    Outcome::new(Code::Success, outcome.score)
+                }
+                outcome => outcome,
+            },
+        }
+    }
+
+    fn monitor(&self) -> Outcome {
+        let status = self.status();
+        let has_lost_role = match &status {
+            Ok(status) => status.role != Role::Primary,
+            // A new program that hangs after a restart has no connection to the devices either.
+            Err(silent) => !matches!(silent, Silent::Restarts(_)),
+        };
+        // Pacemaker will stop the file system before it promotes a node, and that would wait for
+        // the device for ever.
+        if self.promoted && has_lost_role {
+            attach::fail_waiting(&self.run_dir().join("nbd.sock"));
+        }
+        match status {
+            Err(Silent::Restarts(restart)) => self.restarting(&restart),
+            Ok(status) => with_health(judge(&status, self.started), &status),
+            Err(Silent::Dead) => Outcome::new(Code::NotRunning, Score::Keep),
+            // The node may still be Primary without serving any client.
+            Err(Silent::Hangs(why)) if self.promoted => {
+                Outcome::because(Code::FailedPromoted, Score::Keep, why)
+            }
+            Err(Silent::Hangs(_)) if self.starting => Outcome::starting(),
+            Err(Silent::Hangs(why)) => Outcome::because(Code::Generic, Score::Keep, why),
+        }
+    }
+
+    /// Returns the state from before a restart, and leaves the score as it is.
+    fn restarting(&self, restart: &Restart) -> Outcome {
+        if restart.reserved {
+            Outcome::new(Code::RunningPromoted, Score::Keep)
+        } else if self.starting {
+            Outcome::starting()
+        } else if self.started {
+            Outcome::new(Code::Success, Score::Keep)
+        } else {
+            Outcome::new(Code::NotRunning, Score::None)
+        }
+    }
+
+    /// Starts the resource, and demotes a node that was promoted manually.
+    ///
+    /// Waits for a `repld` that is not running yet, but not for one that runs and does not answer.
+    /// Reading the journal may take minutes, and waiting for that would delay the promotion of a
+    /// healthy node.
+    fn start(&self) -> Outcome {
+        let until = self.deadline.min(self.began + COMES_UP_WITHIN);
+        loop {
+            let why = match self.status() {
+                Ok(status) if status.role == Role::Primary => match self.demoted() {
+                    Ok(()) => continue,
+                    Err(why) => why,
+                },
+                Ok(status) => {
+                    let outcome = judge(&status, true);
+                    if outcome.code == Code::Success {
+                        return outcome;
+                    }
+                    outcome.reason.unwrap_or_default()
+                }
+                Err(Silent::Dead) => {
+                    "repld is not running on this node: run systemctl start repld@RESOURCE".into()
+                }
+                // The node is about to promote itself, and must be demoted then.
+                Err(Silent::Restarts(restart)) if restart.reserved => {
+                    if self.left() > PAUSE {
+                        sleep(PAUSE);
+                        continue;
+                    }
+                    STILL_RESTARTS.to_owned()
+                }
+                Err(Silent::Hangs(_) | Silent::Restarts(_)) => return Outcome::starting(),
+            };
+            if Instant::now() >= until {
+                return Outcome::because(Code::Generic, Score::Keep, why);
+            }
+            sleep(PAUSE.min(self.left()));
+        }
+    }
+
+    /// Demotes the node by force, which disconnects any clients. Pacemaker has already stopped the
+    /// dependent resources.
+    fn demoted(&self) -> Result<(), String> {
+        // Leave time to check the status afterwards.
+        let within = self.left().saturating_sub(self.look.min(self.left() / 2));
+        match self.ask(&Request::Demote { force: true }, within) {
+            Ok(Response::Error(error)) => Err(error.message),
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Stops the resource by demoting the node. `repld` keeps voting and replicating.
+    ///
+    /// A `repld` that is not running or hangs counts as stopped: it can commit nothing once another
+    /// node is promoted, and it restarts as a Secondary. If the node is still Primary, the action
+    /// fails and the cluster has to fence the node.
+    fn stop(&self) -> Outcome {
+        let warning = match self.status_after_restart() {
+            Ok(status) if status.role == Role::Primary => match self.demoted() {
+                Ok(()) => None,
+                Err(why) if self.is_primary() => {
+                    let why = format!("this node is still Primary, and cannot be demoted: {why}");
+                    return Outcome::because(Code::Generic, Score::Keep, why);
+                }
+                Err(why) => Some(why),
+            },
+            // A restarting Primary promotes itself again.
+            Err(Silent::Restarts(restart)) if restart.reserved => {
+                return Outcome::because(Code::Generic, Score::Keep, STILL_RESTARTS);
+            }
+            Ok(_) | Err(Silent::Dead | Silent::Restarts(_)) => None,
+            Err(Silent::Hangs(why)) => Some(why),
+        };
+        let mut outcome = Outcome::new(Code::Success, Score::None);
+        outcome.warning = warning.map(|why| format!("stopped without an answer from repld: {why}"));
+        outcome
+    }
+
+    fn is_primary(&self) -> bool {
+        match self.status() {
+            Ok(status) => status.role == Role::Primary,
+            Err(silent) => matches!(silent, Silent::Restarts(restart) if restart.reserved),
+        }
+    }
+
+    fn demote(&self) -> Outcome {
+        match self.status_after_restart() {
+            Err(Silent::Restarts(_)) => {
+                Outcome::because(Code::Generic, Score::Keep, STILL_RESTARTS)
+            }
+            Ok(status) if status.role == Role::Primary => match self.demoted() {
+                Ok(()) => match self.status() {
+                    Ok(status) => Outcome::new(Code::Success, judge(&status, true).score),
+                    Err(_) => Outcome::new(Code::Success, Score::Keep),
+                },
+                Err(why) => Outcome::because(Code::Generic, Score::Keep, why),
+            },
+            Ok(status) => judge(&status, self.started),
+            Err(Silent::Dead) => Outcome::new(Code::NotRunning, Score::Keep),
+            Err(Silent::Hangs(why)) => Outcome::because(Code::Generic, Score::Keep, why),
+        }
+    }
+
+    /// Promotes the node, and retries until the timeout. A dead Primary's lease has to expire
+    /// first, and a live Primary may be about to be demoted.
+    fn promote(&self) -> Outcome {
+        let fail_at = self.deadline.min(self.began + FAIL_PROMOTION_AFTER);
+        let why = loop {
+            match self.status_after_restart() {
+                Err(Silent::Restarts(_)) => break STILL_RESTARTS.to_owned(),
+                Ok(status) if judge(&status, true).code == Code::RunningPromoted => {
+                    return judge(&status, true);
+                }
+                Ok(_) => {}
+                Err(Silent::Dead) => return Outcome::new(Code::NotRunning, Score::Keep),
+                Err(Silent::Hangs(why)) => {
+                    return Outcome::because(Code::Generic, Score::Keep, why);
+                }
+            }
+            // End the attempt early enough to leave time for another status request.
+            let left = self.left().saturating_sub(2 * MARGIN);
+            let timeout_ms = u64::try_from(left.as_millis()).unwrap_or(0);
+            let request = Request::Promote {
+                timeout_ms,
+                force: false,
+            };
+            let (code, why) = match self.ask(&request, self.left()) {
+                Ok(Response::Error(error)) => (Some(error.code), error.message),
+                Ok(_) => continue,
+                Err(error) => (None, error.to_string()),
+            };
+            // Another attempt would have too little time to produce a meaningful error.
+            if self.left() <= 3 * MARGIN || code == Some(ExitCode::Failed) {
+                break why;
+            }
+            sleep(PAUSE);
+        };
+        sleep(fail_at.saturating_duration_since(Instant::now()));
+        Outcome::because(Code::Generic, Score::Keep, why)
+    }
+}
+
+/// Derives the resource's exit code and score from a status.
+fn judge(status: &Status, started: bool) -> Outcome {
+    let failed = status
+        .volumes
+        .iter()
+        .any(|volume| volume.disk_state == DiskState::Failed);
+    if failed {
+        let code = match status.role {
+            Role::Primary => Code::FailedPromoted,
+            _ if started => Code::Generic,
+            _ => Code::NotRunning,
+        };
+        return Outcome::because(code, Score::None, status.health_reason.clone());
+    }
+    match status.role {
+        Role::Primary => Outcome::new(Code::RunningPromoted, score(status)),
+        _ if started => {
+            let mut outcome = Outcome::new(Code::Success, score(status));
+            outcome.fenced = status.fenced == Some(true);
+            outcome
+        }
+        _ => Outcome::new(Code::NotRunning, Score::None),
+    }
+}
+
+/// Adds the node's health to Pacemaker's log. The exit code and the score stay: a fault that lets
+/// the node serve must not stop or move the service.
+fn with_health(mut outcome: Outcome, status: &Status) -> Outcome {
+    let runs = matches!(outcome.code, Code::Success | Code::RunningPromoted);
+    if runs && status.health != Health::Ok {
+        let (node, health, reason) = (&status.node, status.health, &status.health_reason);
+        outcome.warning = Some(format!("{node} is {health}: {reason}"));
+    }
+    outcome
+}
+
+/// Returns the node's promotion score, based on its role, its data and its connections.
+fn score(status: &Status) -> Score {
+    if status.fenced == Some(true) {
+        return Score::None;
+    }
+    let quorum = status.quorum == Some(true);
+    if status.role == Role::Primary {
+        return if quorum {
+            Score::SERVES
+        } else {
+            Score::SERVES_NOBODY
+        };
+    }
+    let up_to_date = |state: DiskState| state == DiskState::UpToDate;
+    let whole =
+        !status.volumes.is_empty() && status.volumes.iter().all(|v| up_to_date(v.disk_state));
+    if !whole || !quorum {
+        return Score::None;
+    }
+    let known = |connection: Connection| connection == Connection::Connected;
+    if status.peers.iter().all(|peer| known(peer.connection)) {
+        Score::BEST
+    } else {
+        Score::GOOD
+    }
+}
+
+#[cfg(test)]
+mod tests;

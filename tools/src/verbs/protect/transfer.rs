@@ -1,0 +1,265 @@
+//! Moves the directories to the mounted volumes, and back.
+//!
+//! A copy grows in a draft directory on its volume, and is renamed when it is complete and durable.
+//! So `auto-failover` never finds half a copy, and rsync never writes to protected data.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use nbd_server::internal::config::VolumeMount;
+use nbd_server::internal::host::durable;
+
+use super::args::Keep;
+use super::job::{Job, say};
+use crate::Failure;
+use crate::service::failover::manifest;
+use crate::system::tree::{self, Survey, cannot};
+
+/// The draft directory, in the root of a volume.
+const DRAFTS: &str = ".protect";
+/// File times come from a coarse clock, and some file systems round them.
+const CLOCK_SLACK_SECONDS: i64 = 2;
+
+fn draft_of(mount: &VolumeMount, dir: &Path) -> PathBuf {
+    mount
+        .point
+        .join(DRAFTS)
+        .join(dir.strip_prefix("/").unwrap_or(dir))
+}
+
+/// Returns the directories that the volumes have, each with its mount.
+fn present(mounts: &[VolumeMount]) -> Result<Vec<(&VolumeMount, &PathBuf)>, Failure> {
+    let mut found = Vec::new();
+    for mount in mounts {
+        for dir in &mount.directories {
+            found.extend(tree::exists(&mount.source_of(dir))?.then_some((mount, dir)));
+        }
+    }
+    Ok(found)
+}
+
+/// Whether the volumes have any of their directories.
+pub(super) fn has_any(mounts: &[VolumeMount]) -> Result<bool, Failure> {
+    Ok(!present(mounts)?.is_empty())
+}
+
+/// Whether this host made the copy of `dir`, and nothing has written to it since.
+fn is_untouched(job: &Job<'_>, mount: &VolumeMount, dir: &Path) -> Result<bool, Failure> {
+    match job.record.copies.get(dir) {
+        Some(recorded) => Ok(*recorded == tree::fingerprint(&mount.source_of(dir))?),
+        None => Ok(false),
+    }
+}
+
+/// Turns a directory on the volume into a draft, on which no service can start.
+fn withdraw(mount: &VolumeMount, dir: &Path) -> Result<(), Failure> {
+    tree::remove(&draft_of(mount, dir))?;
+    tree::relocate(&mount.source_of(dir), &draft_of(mount, dir))?;
+    tree::sync(&mount.point)
+}
+
+/// Withdraws all directories, after the local ones have got their data.
+pub(super) fn withdraw_all(mounts: &[VolumeMount]) -> Result<(), Failure> {
+    present(mounts)?
+        .into_iter()
+        .try_for_each(|(mount, dir)| withdraw(mount, dir))
+}
+
+/// Withdraws the copies of an interrupted run, unless the service has written to one. The service
+/// may have gone on with the local directories.
+pub(super) fn withdraw_unused(job: &Job<'_>) -> Result<(), Failure> {
+    let mut own = present(&job.service.mounts)?;
+    own.retain(|(_, dir)| job.record.copies.contains_key(*dir));
+    for (mount, dir) in &own {
+        if !is_untouched(job, mount, dir)? {
+            return Ok(());
+        }
+    }
+    own.into_iter()
+        .try_for_each(|(mount, dir)| withdraw(mount, dir))
+}
+
+/// Chooses the directories to copy, and checks that they fit.
+pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failure> {
+    withdraw_unused(job)?;
+    if keep == Some(Keep::Volume) && !job.record.was_supervised {
+        super::kept::check_owners(job)?;
+    }
+    let mut kept = Vec::new();
+    for (mount, dir) in present(&job.service.mounts)? {
+        let (source, shown, volume) = (mount.source_of(dir), dir.display(), &mount.volume);
+        match keep {
+            Some(Keep::Volume) => {
+                say(&format!(
+                    "      {shown} is not copied: {volume} has it already"
+                ));
+                kept.push(dir);
+            }
+            Some(Keep::Local) => {
+                let aside = tree::aside(&source);
+                tree::relocate(&source, &aside)?;
+                say(&format!(
+                    "      the volume's {shown} is kept as {}",
+                    aside.display()
+                ));
+            }
+            None => {
+                return Err(Failure::Failed(format!(
+                    "the volume {volume} already has a copy of {shown}: add --keep volume to run \
+                     on that copy, or --keep local to set it aside"
+                )));
+            }
+        }
+    }
+    job.pending = job.service.mounts.clone();
+    for mount in &mut job.pending {
+        if keep != Some(Keep::Volume) {
+            // The list of an earlier service would bring its directories back.
+            let list = manifest::path(mount);
+            if tree::exists(&list)? {
+                durable::remove(&list).map_err(cannot("remove", &list))?;
+            }
+        }
+        mount.directories.retain(|dir| !kept.contains(&dir));
+        if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
+            let text =
+                format!("neither this host nor the volume has the directory {dir:?}: create it");
+            return Err(Failure::Failed(text));
+        }
+        let drafts = Survey::of(mount.directories.iter().map(|dir| draft_of(mount, dir)))?;
+        let remedy = "attach and mount the volume, and enlarge it with replctl resize --grow";
+        Survey::of(&mount.directories)?.check_room(&mount.point, &drafts, remedy)?;
+    }
+    job.pending.retain(|mount| !mount.directories.is_empty());
+    Ok(())
+}
+
+/// Brings the drafts up to date, durably. `is_live` is whether the service still runs.
+pub(super) fn pass(job: &mut Job<'_>, is_live: bool) -> Result<(), Failure> {
+    let began = UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |time| time.as_secs().cast_signed());
+    for mount in &job.pending {
+        job.check_interrupt()?;
+        let (mut rsync, drafts) = (tree::rsync(), mount.point.join(DRAFTS));
+        if job.copied_seconds.is_none() && tree::exists(&drafts)? {
+            // The drafts of an earlier run may be from another host, or torn by a power cut.
+            rsync.arg("--checksum");
+        }
+        for dir in &mount.directories {
+            if is_live {
+                // A write through a memory map sets the file's times only if its page was clean.
+                tree::sync(dir)?;
+            }
+            if let Some(since) = job.copied_seconds {
+                tree::drop_changed(dir, &draft_of(mount, dir), since)?;
+            }
+        }
+        // One rsync for all directories keeps the hard links between them.
+        rsync
+            .arg("--relative")
+            .args(&mount.directories)
+            .arg(drafts.join(""));
+        tree::copy(&mut rsync, &job.lock, is_live)?;
+        tree::sync(&mount.point)?;
+    }
+    job.copied_seconds = Some(began - CLOCK_SLACK_SECONDS);
+    job.check_interrupt()
+}
+
+/// Gives the complete drafts their final names, durably.
+pub(super) fn publish(job: &mut Job<'_>) -> Result<(), Failure> {
+    for mount in &job.pending {
+        for dir in &mount.directories {
+            job.record
+                .copies
+                .insert(dir.clone(), tree::fingerprint(&draft_of(mount, dir))?);
+        }
+    }
+    job.save()?;
+    for mount in &job.pending {
+        for dir in &mount.directories {
+            create_parents(mount, dir)
+                .map_err(cannot("create the parents of", &mount.source_of(dir)))?;
+            tree::relocate(&draft_of(mount, dir), &mount.source_of(dir))?;
+        }
+        tree::remove(&mount.point.join(DRAFTS))?;
+        tree::sync(&mount.point)?;
+    }
+    Ok(())
+}
+
+/// Creates the parents of `dir` on the volume with their local modes, which may keep users out.
+fn create_parents(mount: &VolumeMount, dir: &Path) -> std::io::Result<()> {
+    for parent in Vec::from_iter(dir.ancestors().skip(1)).into_iter().rev() {
+        let mode = std::os::unix::fs::MetadataExt::mode(&parent.metadata()?);
+        durable::create_dirs(&mount.source_of(parent), mode & 0o755)?;
+    }
+    Ok(())
+}
+
+/// Copies the volumes' directories to their local places, and keeps the originals beside them.
+pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
+    for mount in job.pending.clone() {
+        let mut directories = Vec::new();
+        for (_, dir) in present(std::slice::from_ref(&mount))? {
+            directories.extend((!is_untouched(job, &mount, dir)?).then_some(dir));
+        }
+        let mut rsync = tree::rsync();
+        rsync.args(["--checksum", "--relative", "--no-implied-dirs"]);
+        for dir in &directories {
+            job.check_interrupt()?;
+            keep_original(job, dir)?;
+            // rsync recreates the part of the path after the dot.
+            rsync.arg(
+                mount
+                    .point
+                    .join(".")
+                    .join(dir.strip_prefix("/").unwrap_or(dir)),
+            );
+        }
+        if !directories.is_empty() {
+            tree::copy(rsync.arg("/"), &job.lock, false)?;
+        }
+        directories
+            .into_iter()
+            .try_for_each(|dir| tree::sync(dir))?;
+    }
+    Ok(())
+}
+
+/// Makes sure that the original contents of `dir` exist durably under another name.
+fn keep_original(job: &mut Job<'_>, dir: &Path) -> Result<(), Failure> {
+    let aside = job.record.asides.entry(dir.to_owned());
+    let aside = aside.or_insert_with(|| tree::aside(dir)).clone();
+    job.save()?;
+    if !tree::exists(&aside)? {
+        match std::fs::rename(dir, &aside) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            // A mount point cannot be renamed.
+            Err(e)
+                if matches!(
+                    e.kind(),
+                    ErrorKind::ResourceBusy | ErrorKind::CrossesDevices
+                ) =>
+            {
+                let part = aside.with_extension("before-protect-part");
+                let mut rsync = tree::rsync();
+                tree::copy(
+                    rsync.arg("--checksum").arg(dir.join("")).arg(&part),
+                    &job.lock,
+                    false,
+                )?;
+                tree::sync(&part)?;
+                tree::relocate(&part, &aside)?;
+            }
+            renamed => renamed.map_err(cannot("rename", dir))?,
+        }
+    }
+    say(&format!(
+        "      the original is kept as {}",
+        aside.display()
+    ));
+    durable::sync_name(&aside).map_err(cannot("sync", &aside))
+}

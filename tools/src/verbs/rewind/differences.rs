@@ -1,0 +1,224 @@
+//! Finds the blocks in which the volumes differ from their points, and the space that they need.
+
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use nbd_server::config::size;
+use nix::sys::statvfs::statvfs;
+use replicator::internal::undo::Point;
+use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
+
+use super::file::{CHANGE_BYTES_MAX, Change, FRAME_BYTES};
+use super::plan::Part;
+use super::site::Site;
+use crate::Failure;
+use crate::ui::bar;
+use crate::volume::undo::local;
+use crate::volume::undo::reader::{PointReader, ReadError};
+
+/// The space that the rewind file leaves free for the node and the rest of the host.
+const RESERVE_BYTES: u64 = 16 << 20;
+const WINDOW_BLOCKS: u64 = (CHANGE_BYTES_MAX / BLOCK_BYTES) as u64;
+/// Unchanged blocks between two ranges are read too, up to this many. Each read has a fixed cost.
+const BRIDGE_BLOCKS: u64 = 16;
+
+struct Pair<'a> {
+    part: &'a Part,
+    then: PointReader,
+    now: PointReader,
+    windows: Vec<Range<u64>>,
+}
+
+pub(super) struct Differences<'a> {
+    site: &'a Site<'a>,
+    pairs: Vec<Pair<'a>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Block {
+    Same,
+    Zeroes,
+    /// With whether the store has zeroes there now, and so may lack the space.
+    Data(bool),
+}
+
+impl<'a> Differences<'a> {
+    /// Compares the targets with `present`, or with the newest point.
+    pub(super) fn open(
+        site: &'a Site<'a>,
+        parts: &'a [Part],
+        present: Option<&Point>,
+    ) -> Result<Self, Failure> {
+        let (files, catalogue) = local::open(site.config, site.node)?;
+        let mut pairs = Vec::new();
+        for part in parts {
+            let Some(target) = &part.target else { continue };
+            let open = |at| {
+                PointReader::open(site.node, files.clone(), at, (part.id, &part.name))
+                    .map_err(|e| unreadable(part, &e))
+            };
+            let present = present.or(catalogue.points.last()).unwrap_or(target);
+            let (then, now) = (open(target)?, open(present)?);
+            let windows = windows(then.image().overwritten());
+            pairs.push(Pair {
+                part,
+                then,
+                now,
+                windows,
+            });
+        }
+        Ok(Self { site, pairs })
+    }
+
+    fn bytes_max(&self) -> u64 {
+        let windows = self.pairs.iter().flat_map(|pair| &pair.windows);
+        windows
+            .map(|blocks| (blocks.end - blocks.start) * BLOCK_BYTES_U64)
+            .sum()
+    }
+
+    /// Fails unless the rewind file fits. Reads all differences if that is in doubt, or if
+    /// `is_thorough`.
+    pub(super) fn check_space(&mut self, is_thorough: bool) -> Result<(), Failure> {
+        let site = self.site;
+        let dir = site.names.ready.parent().unwrap_or(Path::new("."));
+        let found = statvfs(dir).map_err(|errno| site.file_failure(errno.into()))?;
+        let replaced = site.names.ready.metadata().map_or(0, |file| file.len());
+        let free = found
+            .blocks_available()
+            .saturating_mul(found.fragment_size())
+            + replaced;
+        if !is_thorough && free >= RESERVE_BYTES + 3 * self.bytes_max() {
+            return Ok(());
+        }
+        let device = |path: &Path| path.metadata().ok().map(|file| file.dev());
+        let mut stores = site.config.volumes.iter().map(|v| site.node.store_path(v));
+        let holds_store = stores.any(|store| device(&store) == device(dir));
+        let mut needed = RESERVE_BYTES;
+        self.for_each("checking", |change, fills_hole| {
+            let copies = u64::from(change.data.is_some()) + u64::from(fills_hole && holds_store);
+            needed += FRAME_BYTES + copies * u64::from(change.bytes);
+            Ok(())
+        })?;
+        if needed <= free {
+            return Ok(());
+        }
+        let (needed, free) = size::texts(needed, free);
+        Err(Failure::Failed(format!(
+            "the rewind needs {needed} in {}, but only {free} is free: make room there, or rewind \
+             fewer volumes",
+            dir.display()
+        )))
+    }
+
+    /// Calls `each` with every change, and with whether it may fill a hole of the store.
+    pub(super) fn for_each(
+        &mut self,
+        activity: &str,
+        mut each: impl FnMut(Change<'_>, bool) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let bar = bar::bytes(self.bytes_max(), activity);
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        for Pair {
+            part,
+            then,
+            now,
+            windows,
+        } in &mut self.pairs
+        {
+            for window in &*windows {
+                read(then, window, &mut old).map_err(|e| unreadable(part, &e))?;
+                // Present blocks that cannot be read are overwritten.
+                let is_known = read(now, window, &mut new).is_ok();
+                let pairs = old
+                    .chunks_exact(BLOCK_BYTES)
+                    .zip(new.chunks_exact(BLOCK_BYTES));
+                let blocks =
+                    Vec::from_iter(pairs.map(|(old, new)| compare(old, is_known.then_some(new))));
+                let mut at = 0;
+                for run in blocks.chunk_by(Block::eq) {
+                    let data = &old[at..][..run.len() * BLOCK_BYTES];
+                    let change = Change {
+                        slot: part.id.0,
+                        offset: window.start * BLOCK_BYTES_U64 + at as u64,
+                        bytes: u32::try_from(data.len()).expect("at most one window"),
+                        data: (run[0] != Block::Zeroes).then_some(data),
+                    };
+                    if run[0] != Block::Same {
+                        each(change, run[0] == Block::Data(true))?;
+                    }
+                    at += data.len();
+                }
+                bar.inc(at as u64);
+            }
+        }
+        bar.finish_and_clear();
+        Ok(())
+    }
+}
+
+fn compare(old: &[u8], new: Option<&[u8]>) -> Block {
+    let is_zero = |block: &[u8]| block == [0; BLOCK_BYTES];
+    if new == Some(old) {
+        Block::Same
+    } else if is_zero(old) {
+        Block::Zeroes
+    } else {
+        Block::Data(new.is_none_or(is_zero))
+    }
+}
+
+/// Reads `blocks`. Those past the image's end are zeroes, as they were when the volume grew.
+fn read(
+    reader: &mut PointReader,
+    blocks: &Range<u64>,
+    buffer: &mut Vec<u8>,
+) -> Result<(), ReadError> {
+    let bytes_until = |end: u64| end.saturating_sub(blocks.start) as usize * BLOCK_BYTES;
+    buffer.resize(bytes_until(blocks.end), 0);
+    let end = blocks.end.min(reader.image().bytes() / BLOCK_BYTES_U64);
+    let (inside, outside) = buffer.split_at_mut(bytes_until(end));
+    outside.fill(0);
+    if inside.is_empty() {
+        return Ok(());
+    }
+    reader.read(blocks.start, inside)
+}
+
+/// Covers ascending ranges with windows of at most [`WINDOW_BLOCKS`].
+fn windows(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+    let mut all: Vec<Range<u64>> = Vec::new();
+    for mut range in ranges {
+        while !range.is_empty() {
+            let near = all.pop_if(|last| {
+                range.start - last.end <= BRIDGE_BLOCKS && range.start - last.start < WINDOW_BLOCKS
+            });
+            let start = near.map_or(range.start, |last| last.start);
+            range.start = range.end.min(start + WINDOW_BLOCKS);
+            all.push(start..range.start);
+        }
+    }
+    all
+}
+
+fn unreadable(part: &Part, error: &ReadError) -> Failure {
+    Failure::Failed(format!(
+        "{} cannot be rewound: {error}; replctl undo lists the other points and nodes",
+        part.name
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn windows_join_near_ranges_and_split_long_ones() {
+        let ranges = [0..1, 1..2, 18..19, 36..600, 601..602];
+        assert_eq!(
+            windows(ranges.into_iter()),
+            [0..19, 36..292, 292..548, 548..602]
+        );
+    }
+}

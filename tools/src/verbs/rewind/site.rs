@@ -1,0 +1,111 @@
+//! The node on which a rewind runs, and the requests that all steps share.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::time::{Duration, Instant};
+
+use nbd_server::admin::client::{Client, report_of};
+use nbd_server::admin::lease::Lease;
+use nbd_server::admin::{AdminError, ExitCode, Report};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::rewind::Names;
+use nbd_server::nbd::client::claim::{self, OpenError};
+
+use crate::Failure;
+use crate::nodes::send::send;
+
+pub(super) const POLL: Duration = Duration::from_millis(50);
+
+pub(super) struct Site<'a> {
+    pub(super) config: &'a Config,
+    pub(super) node: &'a Node,
+    /// The limit for each request.
+    pub(super) timeout: Duration,
+    pub(super) names: Names,
+    /// Keeps other rewinds of this host out. The leases keep those of other hosts out.
+    _lock: File,
+}
+
+impl<'a> Site<'a> {
+    pub(super) fn enter(
+        config: &'a Config,
+        node: &'a Node,
+        timeout: Duration,
+    ) -> Result<Self, Failure> {
+        let path = node.data_dir.join("rewind.lock");
+        let failed = |error| Failure::Failed(format!("cannot lock {}: {error}", path.display()));
+        let mut options = File::options();
+        let lock = options
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(failed)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::Error(error) => failed(error),
+            TryLockError::WouldBlock => {
+                let text = "another replctl rewind runs on this host: wait until it ends";
+                AdminError::new(ExitCode::InUse, text).into()
+            }
+        })?;
+        Ok(Self {
+            config,
+            node,
+            timeout,
+            names: Names::beside(&config.undo_path(node)),
+            _lock: lock,
+        })
+    }
+
+    pub(super) fn file_failure(&self, error: io::Error) -> Failure {
+        Failure::Failed(format!("{}: {error}", self.names.ready.display()))
+    }
+
+    /// Takes a rewind's lease, unless the volume's lock is no longer `replaces`.
+    pub(super) fn lock(&self, volume: &str, replaces: Option<u32>) -> Result<Lease, Failure> {
+        let request = Request::BeginRewind {
+            volume: volume.to_owned(),
+            replaces,
+            timeout_ms: self.timeout.as_secs() * 1000,
+        };
+        match Client::connect_to(self.node)?.request(&request)? {
+            Response::Lease(lease) => Ok(lease),
+            other => Err(Failure::of(other)),
+        }
+    }
+
+    /// Releases a lease, and waits until new clients are accepted.
+    pub(super) fn unlock(&self, lease: &Lease) -> Result<(), Failure> {
+        let (export, timeout_ms) = (lease.export.clone(), self.timeout.as_secs() * 1000);
+        send(self.node, &Request::EndRewind { export, timeout_ms })?;
+        let is_gone = |r: &Report| r.write_leases.iter().all(|l| l.number != lease.number);
+        self.await_report(self.timeout, is_gone).map(drop)
+    }
+
+    /// Whether the node refuses a claim for good.
+    pub(super) fn has_ended(&self, lease: &Lease) -> bool {
+        let opened = claim::open_local(&self.node.nbd_socket(), &lease.export, self.timeout);
+        matches!(
+            opened,
+            Err(OpenError::Ended(_) | OpenError::OtherHistory(_))
+        )
+    }
+
+    /// Returns the first report that meets `condition`, or the last one within `limit`.
+    pub(super) fn await_report(
+        &self,
+        limit: Duration,
+        condition: impl Fn(&Report) -> bool,
+    ) -> Result<Report, Failure> {
+        let deadline = Instant::now() + limit;
+        loop {
+            let report = report_of(self.node)?;
+            if condition(&report) || Instant::now() >= deadline {
+                return Ok(report);
+            }
+            std::thread::sleep(POLL);
+        }
+    }
+}
