@@ -16,6 +16,7 @@ SITUATIONS = {
     "alone": "nothing",
     "calls": "100 calls",
     "copy": "a copy",
+    "shared": "a copy on the same volume",
     "day": "100 calls and a copy",
     "zeroing": "zeroing",
     "verify": "a verification",

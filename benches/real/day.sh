@@ -9,7 +9,7 @@
 . "$(dirname "$0")/../../integration/real/lib.sh"
 benches=$(realpath "$(dirname "$0")")
 . "$benches/day-jobs.sh"
-arguments=("$@") rounds=3 ms=2000 links="1gbit unshaped" situations="alone copy-alone calls copy day zeroing verify catch-up resync"
+arguments=("$@") rounds=3 ms=2000 links="1gbit unshaped" situations="alone copy-alone calls copy shared day zeroing verify catch-up resync"
 while [ $# -gt 0 ]; do
     case $1 in
         --rounds) rounds=$2 ;;
@@ -122,9 +122,11 @@ for ((round = 1; round <= rounds; round++)); do
                 alone) measure "${commits[@]}" ;;
                 calls) measure "${commits[@]}" "${calls[@]}" ;;
                 copy) measure "${commits[@]}" "${copy[@]}" ;;
+                # The queue of "replctl attach" lets 32 requests through.
+                shared) measure "${commits[@]}" "--uri=$(uri pbx-a copy)" --offset=624M "${copy[@]}" --size=624M --iodepth=32 ;;
                 day) measure "${commits[@]}" "${calls[@]}" "${copy[@]}" ;;
                 copy-alone)
-                    # repld limits a copy for 10 s after the last write to another volume.
+                    # repld limits a copy for 10 s after the last commit.
                     sleep 10
                     measure "${copy[@]}"
                     ;;

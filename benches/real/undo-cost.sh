@@ -45,10 +45,10 @@ rate() {
     run --name=job "$(on copy)" --bs=4k --time_based "--runtime=$1" "--ramp_time=$(($1 * 300))ms" "${@:2}"
     awk -F ';' '$3 == "job" { print $8 + $49 }' "$T/fio.log"
 }
-# commit_time FIO-ARGUMENT...: prints the mean microseconds of a commit, over several write-backs
+# commit_time FIO-ARGUMENT...: prints a commit's mean and p99 in microseconds, over several write-backs
 commit_time() {
     run --time_based --runtime=6 --ramp_time=1 "${commits[@]}" "$(on db)" "${calls[@]}" "$(on calls)" "$@"
-    awk -F ';' '$3 == "commits" { printf "%.0f\n", $81 }' "$T/fio.log"
+    awk -F ';' '$3 == "commits" { sub(/.*=/, "", $71); printf "%.0f %d\n", $81, $71 }' "$T/fio.log"
 }
 measure() {
     case $1 in
@@ -89,10 +89,16 @@ for ((round = 1; round <= rounds; round++)); do
     say "round $round of $rounds" >&2
 done
 echo "| job |$(printf ' %s |' "${systems[@]}")"
-for job in $jobs; do
-    printf '| %s |' "$job"
+# row TITLE JOB COLUMN
+row() {
+    printf '| %s |' "$1"
     for system in "${systems[@]}"; do
-        sort -n "$top/$job.$system" | awk '{ v[NR] = $1 } END { printf " %s (%s to %s) |", v[int((NR + 1) / 2)], v[1], v[NR] }'
+        cut -d ' ' -f "$3" "$top/$2.$system" | sort -n |
+            awk '{ v[NR] = $1 } END { printf " %s (%s to %s) |", v[int((NR + 1) / 2)], v[1], v[NR] }'
     done
     echo
+}
+for job in $jobs; do
+    row "$job" "$job" 1
+    [[ $job != @(calls|copy-*) ]] || row "$job, p99" "$job" 2
 done
