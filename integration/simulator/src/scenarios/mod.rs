@@ -36,6 +36,7 @@ mod lifecycle;
 mod membership;
 mod metadata_corruption;
 mod outdated;
+mod pending_changes;
 mod promotion;
 mod protocol_levels;
 mod quorum;

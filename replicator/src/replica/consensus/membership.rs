@@ -1,4 +1,4 @@
-//! Membership changes on the Primary (M1 to M7).
+//! Membership changes on the Primary (M1 to M8).
 //!
 //! A request names a goal, not a list of steps. Each turn compares the goals with the newest config
 //! and makes the one change that comes next. So no state has to survive a change of Primary.
@@ -336,8 +336,8 @@ impl Membership {
             && planner::is_complete(env, Configs::of(disk), peers)
     }
 
-    /// Returns the one change that comes next. Except for a revert, a change starts from a settled
-    /// config (M1).
+    /// Returns the one change that comes next. Except for a revert (M5) and the drop of a lost
+    /// member (M8), a change starts from a settled config (M1).
     pub(crate) fn next_change<M: Memory>(&mut self, cx: &Context<'_, M>) -> Option<Change> {
         let (planner, confirmation) = (Planner::new(cx), cx.confirmation);
         self.forget_readmitted(&planner);

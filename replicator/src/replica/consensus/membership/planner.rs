@@ -6,7 +6,7 @@ use crate::disk::Disk;
 use crate::env::Env;
 use crate::memory::Memory;
 use crate::meta::config::{ClusterConfig, ConfigAt, Standing, majority};
-use crate::quorum::without_stopped;
+use crate::quorum::{other_of_two, without_stopped};
 use crate::replica::common::acks::Acks;
 use crate::replica::common::condition::Conditions;
 use crate::replica::common::configs::{Configs, added_members, most_members, most_voters};
@@ -146,14 +146,32 @@ impl<'a, M: Memory> Planner<'a, M> {
             && !self.can_commit_change(base, newest);
         let mut config = without_partner.or_else(|| is_stuck.then(|| base.clone()))?;
         config.version = newest.config.version + 1;
+        // Later records may already use a raised level.
+        config.level = newest.config.level;
         let reason = "the previous change cannot be committed and is reverted".into();
         Some(Change { config, reason })
     }
 
+    /// The config from which a lost member may be dropped: the settled one, or a pending one whose
+    /// revert could not commit either (M8).
+    fn droppable(&self) -> Option<&'a ClusterConfig> {
+        let config = match self.configs.in_force() {
+            [base, next, ..] => self.configs.newest().filter(|_| {
+                next.at.seq > self.disk.committed() && !self.can_commit_under(&base.config)
+            }),
+            _ => self.configs.settled(),
+        };
+        config.map(|c| &c.config)
+    }
+
     /// Drops the other node of a two-node cluster after an operator confirmed that it is off (F2).
     pub(super) fn drop_confirmed(&self, confirmation: &Confirmation) -> Option<Change> {
-        let config = &self.configs.settled()?.config;
-        let partner = confirmation.stopped_partner(config, self.configs.own())?;
+        let (config, own) = (self.droppable()?, self.configs.own());
+        let partner = confirmation.stopped_partner(config, own)?;
+        // A confirmation replaces a vote only in a config without a third voter.
+        for earlier in self.configs.in_force() {
+            confirmation.stopped_partner(&earlier.config, own)?;
+        }
         Some(Change {
             config: without_stopped(config, partner)?,
             reason: format!(
@@ -209,7 +227,7 @@ impl<'a, M: Memory> Planner<'a, M> {
     /// It keeps its vote.
     pub(super) fn drop_missing(&self) -> Option<Change> {
         let after_ns = self.env.config().drop_after_ns()?;
-        let config = &self.configs.settled()?.config;
+        let config = self.droppable()?;
         let missing = config.nodes.iter().filter(|n| n.member).filter_map(|n| {
             let since = self.last_progress(n)?;
             let is_missing = self.env.now().since(since) >= after_ns
@@ -220,9 +238,10 @@ impl<'a, M: Memory> Planner<'a, M> {
         let alive = members - missing.clone().count();
         let (_, missing) = missing.min_by_key(|(since, n)| (*since, n.name))?;
         // With two data nodes, the drop would need the missing node's own vote (F0).
+        let is_pair = |c: &ConfigAt| other_of_two(&c.config, self.configs.own()).is_some();
         if alive >= majority(members)
             || alive < majority(members - 1)
-            || self.configs.is_one_of_two()
+            || self.configs.in_force().iter().any(is_pair)
         {
             return None;
         }
