@@ -130,7 +130,6 @@ impl Drop for Witness {
 fn spec(port: u16) -> Spec {
     Spec {
         nodes: vec!["pbx-a".into(), "pbx-b".into()],
-        policy: format!("{MEMORY}drop_after_ms = 500\n"),
         more: format!(
             "\n[[node]]\nname = \"{WITNESS}\"\naddress = \"127.0.0.1:{port}\"\n\
              role = \"witness\"\ndaemon = \"repl-witness\"\n"
