@@ -5,6 +5,7 @@
 //! and `replctl protect` run the audit once, and `auto-failover` keeps a [`watch`].
 
 pub(super) mod asterisk;
+mod pace;
 mod paths;
 mod places;
 mod processes;
@@ -27,6 +28,7 @@ use super::network::members;
 use super::processes::Port;
 use super::record::Record;
 use crate::system::step::{self, Cancel};
+use pace::Pace;
 pub(crate) use paths::is_data_directory;
 use places::{Layout, Table};
 use processes::{Handle, Process};
@@ -71,6 +73,7 @@ enum Scope {
 /// The state of the host at one moment.
 struct Scene {
     subject: Subject,
+    pace: Pace,
     layout: Layout,
     processes: Vec<Process>,
     containers: Vec<Container>,
@@ -157,17 +160,17 @@ impl Subject {
         };
         let ((sender, result), subject) = (channel(), self.clone());
         step::spawn("audit", move || {
-            drop(sender.send(judge(Scene::observe(subject, scope))))
+            drop(sender.send(judge(Scene::observe(subject, scope, Pace::default()))))
         })?;
         result.recv_timeout(limit).map_err(late)
     }
 }
 
 impl Scene {
-    fn observe(subject: Subject, scope: Scope) -> Self {
+    fn observe(subject: Subject, scope: Scope, pace: Pace) -> Self {
         let declared = &subject.declared;
         let layout = Layout::new(Table::own(), declared, &subject.devices);
-        let processes = processes::all(declared.probe.as_ref().and_then(Port::of).as_ref());
+        let processes = processes::all(declared.probe.as_ref().and_then(Port::of).as_ref(), &pace);
         let mut scene = Self {
             layout,
             processes,
@@ -177,6 +180,7 @@ impl Scene {
             listed_ids: Vec::new(),
             silent_engines: Vec::new(),
             subject,
+            pace,
         };
         // Most failovers find nothing, and should not wait for systemd or an engine.
         let is_used = scene
@@ -238,7 +242,8 @@ impl Scene {
         let mut findings = self.process_findings();
         if !findings.is_empty() {
             std::thread::sleep(CONFIRM_PAUSE);
-            let later = Self::observe(self.subject.clone(), Scope::All).process_findings();
+            let later = Self::observe(self.subject.clone(), Scope::All, self.pace.clone())
+                .process_findings();
             findings.retain(|finding| later.contains(finding));
         }
         [
@@ -279,7 +284,7 @@ pub(crate) fn evict(strays: &[Stray], grace: Duration, is_late: Cancel<'_>) {
 
 /// Returns the ids of the containers that have the probe's port open.
 pub(crate) fn containers_at(probe: &Probe) -> Vec<String> {
-    let all = processes::all(Port::of(probe).as_ref()).into_iter();
+    let all = processes::all(Port::of(probe).as_ref(), &Pace::default()).into_iter();
     all.filter(|process| process.has_port)
         .filter_map(|process| process.container)
         .collect()
@@ -287,7 +292,7 @@ pub(crate) fn containers_at(probe: &Probe) -> Vec<String> {
 
 /// Returns the ids of the containers that run inside the control group of one of the units.
 pub(crate) fn containers_in(units: &[String]) -> Vec<String> {
-    let all = processes::all(None).into_iter();
+    let all = processes::all(None, &Pace::default()).into_iter();
     all.filter(|process| units.contains(&process.unit))
         .filter_map(|process| process.container)
         .collect()

@@ -178,6 +178,10 @@ fn awaits_start(events: Option<&OwnedFd>, limit_ms: u16) -> bool {
 }
 
 fn catch(declared: &Declared, run_dir: &Path) {
+    // On the active host only FreePBX adopts processes, and each count of calls causes searches.
+    if Record::load(run_dir).is_some_and(|run| !has_unit(&run.declared, FREEPBX_UNIT)) {
+        return;
+    }
     let Ok(root) = groups::root() else { return };
     // A child of pm2 is known by its parent, so the search must end before the first kill.
     let found = Vec::from_iter(launches(declared));

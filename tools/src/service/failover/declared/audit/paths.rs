@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 
+use super::pace::Pace;
 use super::places::{Side, Table, is_scratch};
 use super::{Finding, Scene, Stance};
 use crate::service::systems::{configured_directories, own_file_directories};
@@ -189,10 +190,11 @@ pub(super) fn escaping(scene: &Scene) -> Vec<Finding> {
             .iter()
             .flat_map(|container| &container.directories);
         if !of_containers.any(|other| other.starts_with(dir)) {
-            ways.extend(links(dir, &inner));
+            ways.extend(links(dir, &inner, &scene.pace));
         }
     }
     for path in ways {
+        scene.pace.rest_if_due();
         let is_data = |dir: &PathBuf| {
             is_data_directory(dir) && !PACKAGE_DIRS.iter().any(|own| dir.starts_with(own))
         };
@@ -233,10 +235,11 @@ fn may_have_data(dir: &Path) -> bool {
         && !OF_HOST.iter().any(|own| Path::new(own).starts_with(&real))
 }
 
-fn links(top: &Path, mounts: &[&PathBuf]) -> Vec<PathBuf> {
+fn links(top: &Path, mounts: &[&PathBuf], pace: &Pace) -> Vec<PathBuf> {
     let (mut queue, mut links, mut left) =
         (VecDeque::from([top.to_owned()]), Vec::new(), ENTRIES_MAX);
     while let Some(dir) = queue.pop_front().filter(|_| left > 0) {
+        pace.rest_if_due();
         for entry in dir
             .read_dir()
             .into_iter()

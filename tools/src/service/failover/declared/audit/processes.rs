@@ -12,6 +12,7 @@ use super::super::containers::id_in;
 use super::super::network::groups;
 use super::super::processes::Port;
 use super::asterisk::Launch;
+use super::pace::Pace;
 use super::places::{Place, Table};
 
 /// Identifies a process, also after its number has been reused.
@@ -102,7 +103,7 @@ pub(super) fn owners(pid: i32, root: &Path) -> (String, Option<String>) {
     )
 }
 
-pub(super) fn all(port: Option<&Port>) -> Vec<Process> {
+pub(super) fn all(port: Option<&Port>, pace: &Pace) -> Vec<Process> {
     let root = groups::root().unwrap_or_default();
     let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
     let mut tables = HashMap::from([(namespace("self"), Rc::new(Table::own()))]);
@@ -115,6 +116,7 @@ pub(super) fn all(port: Option<&Port>) -> Vec<Process> {
         let mounts = Rc::clone(table);
         let (mut files, mut has_port) = (Vec::new(), false);
         for file in process.fd().into_iter().flatten().flatten() {
+            pace.rest_if_due();
             let is_written = file.mode().contains(FDPermissions::WRITE);
             match file.target {
                 FDTarget::Socket(inode) => has_port |= port.is_some_and(|port| port.has(inode)),

@@ -58,6 +58,7 @@ fn expect(stance: Stance, process: Process, part: Option<&str>, is_stopped: bool
         STANDBY.to_owned()
     };
     let scene = Scene {
+        pace: Default::default(),
         layout: Layout::new(table(&mounts), &declared, &[]),
         subject: Subject::new(&declared, stance),
         processes: vec![process],

@@ -13,6 +13,7 @@ use nbd_server::internal::config::Declared;
 use super::super::containers::{self, Container, Engine};
 use super::super::record::Record;
 use super::super::step::{self, Cancel};
+use super::pace::Pace;
 use super::places::is_mounted_by_hand;
 use super::{Finding, Scene, Scope, Stance, Subject, asterisk, evict, paths};
 use crate::service::failover::say;
@@ -148,7 +149,12 @@ impl Watcher {
                 std::mem::replace(&mut seen, running) != seen || lock(&latest).result.is_none();
             if stance.is_some() && (has_changed || Instant::now() >= due) {
                 lock(&latest).began = Some(Instant::now());
-                let is_new = publish(&latest, self.audit());
+                // A start waits for its first audit, and a standby has no calls.
+                let pace = match stance {
+                    Some(Stance::Active) if !has_changed => Pace::beside_calls(),
+                    _ => Pace::default(),
+                };
+                let is_new = publish(&latest, self.audit(pace));
                 pause = if has_changed || is_new {
                     PAUSE_MIN
                 } else {
@@ -165,8 +171,8 @@ impl Watcher {
     }
 
     /// Returns `None` if the service starts or stops meanwhile.
-    fn audit(&mut self) -> Option<(Stance, Vec<Finding>)> {
-        // The high priority of `auto-failover` would take the processor from the calls.
+    fn audit(&mut self, pace: Pace) -> Option<(Stance, Vec<Finding>)> {
+        // The threads that watch the lease come first.
         let _ = rustix::process::setpriority_process(None, 0);
         if let Some(edited) = Config::load(&self.file)
             .ok()
@@ -174,7 +180,8 @@ impl Watcher {
         {
             (self.declared.local, self.declared.links) = (edited.local, edited.links);
         }
-        let scene = Scene::observe(Subject::current(&self.declared, &self.run_dir)?, Scope::All);
+        let subject = Subject::current(&self.declared, &self.run_dir)?;
+        let scene = Scene::observe(subject, Scope::All, pace);
         scene
             .listed_containers()
             .for_each(|container| self.restrain(container));
