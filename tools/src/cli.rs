@@ -175,6 +175,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
     if cli.verb.bypasses_daemon() {
         requests::refuse_other_node(node)?;
     }
+    if matches!(cli.verb, Verb::AutoFailover { .. } | Verb::Web { .. }) {
+        crate::service::outdated::publish_config(&config, node);
+    }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
         Verb::Check => check::check(config, node),

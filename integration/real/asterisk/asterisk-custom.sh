@@ -145,7 +145,7 @@ an_older_section_loses_nothing() {
     serves_on pbx-b
     power_on pbx-a
     run pbx-a "systemctl start note.path"
-    run pbx-b "cp newer.toml $file && replctl adjust && replctl restart --only auto-failover"
+    run pbx-b "cp newer.toml $file && replctl adjust | grep 'run replctl protect' && replctl protect --yes && replctl adjust | grep -x 'nothing has changed'"
     settle
 }
 

@@ -160,7 +160,7 @@ END
     wait_for 10 "a new route applies" sends_from 198.51.100.1 10.0.0.1 "$in_unit"
     run pbx-a "ip route del 198.51.100.0/24 && ip rule del priority 32765 && ip address del 192.0.2.10/24 dev eth1"
     wait_for 10 "the routes are restored" sends_from 198.51.100.1 192.0.2.10 "$in_unit"
-    run pbx-a "sed -i /send_from_address/d $file && replctl adjust && replctl restart --only auto-failover"
+    run pbx-a "sed -i /send_from_address/d $file && replctl adjust"
     sends_from 192.0.2.1 192.0.2.10 "$in_unit" || die "a running service has changed its source"
     run pbx-a "replctl service stop && ! ip route show table all | grep 'table [0-9]' && replctl service start"
     sends_from 192.0.2.1 192.0.2.11 "$in_unit" || die "a section without the key has changed its source"

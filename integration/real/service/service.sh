@@ -50,7 +50,7 @@ printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
 outside ip address add 2001:db8::fe/64 dev br1 nodad
 for n in "${names[@]}"; do
     put "$n" /usr/sbin "$bin"/{repld,replctl}
-    put "$n" /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T"/{base,top}.service
+    put "$n" /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover,replicator-web}@.service "$T"/{base,top}.service
     put "$n" /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
     put "$n" /etc/replicator -m600 "$T/pbx.toml"
     run "$n" "ip address add 2001:db8::${number_of[$n]}/64 dev eth1 nodad && mkdir /var/lib/state"
@@ -103,6 +103,19 @@ run pbx-b "systemctl reload replicator-failover@pbx"
 wait_for 30 "the service runs" is_ok pbx-b
 [ "$(top_pid pbx-b)" = "$pid" ] && [ "$(address_history "${addresses[0]}")" = "$changes" ] || die "the reload has interrupted the service"
 say "a new auto-failover continues with the units and the addresses"
+
+password=$(on pbx-b "replctl web --hash-password anna" <<< "a long password" | grep '^"anna"') || die "no hash"
+for n in "${names[@]}"; do
+    run "$n" "cat >> /etc/replicator/pbx.toml" <<< $'calls = "command:echo 7"\n[web]\nlisten = "0.0.0.0:9784"\n[web.passwords]\n'"$password"
+    run "$n" "replctl adjust"
+done
+wait_for 10 "the new setting counts the calls" on pbx-b "replctl status --all | grep '7 calls' > /dev/null"
+wait_for 10 "the page listens" on pbx-b "ss -Hltn 'sport = 9784' | grep -q ."
+for n in "${names[@]}"; do run "$n" "sed -i '/^calls = /,\$d' /etc/replicator/pbx.toml && replctl adjust"; done
+run pbx-b "! ss -Hltn 'sport = 9784' | grep . && replctl adjust | grep -x 'nothing has changed'"
+wait_for 30 "the service runs" is_ok pbx-b
+[ "$(top_pid pbx-b)" = "$pid" ] && [ "$(address_history "${addresses[0]}")" = "$changes" ] || die "adjust has interrupted the service"
+say "one adjust applies a change to auto-failover and the web page"
 
 for n in "${names[@]}"; do cut_cable "$n" replication; done
 wait_for 20 "the addresses go" addresses_are_on ""

@@ -124,7 +124,7 @@ impl Config {
         changes.apply_now("[notify]", &self.notify, &file.notify);
         changes.defer_to_restart("[watchdog]", &self.watchdog, &mut file.watchdog);
         self.compare_services(&mut file, &mut changes);
-        changes.defer_to_restart("[web] (restart replctl web)", &self.web, &mut file.web);
+        changes.apply_now("[web]", &self.web, &file.web);
         Ok(Adjustment {
             config: file,
             changed: changes.changed,
@@ -140,14 +140,14 @@ impl Config {
             let what = "[failover] (run replctl restart)";
             changes.defer_to_restart(what, &self.failover, &mut file.failover);
             changes.apply_now(
-                "[failover] provider (also run replctl restart --only auto-failover)",
+                "[failover] provider",
                 &self.failover_provider,
                 &file.failover_provider,
             );
             file.service.clone_from(&self.service);
         } else {
             changes.apply_now(
-                "[service] (also run replctl restart --only auto-failover)",
+                "[service]",
                 &(&self.service, &self.failover),
                 &(&file.service, &file.failover),
             );

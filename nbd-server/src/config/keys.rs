@@ -501,7 +501,7 @@ pub(super) const SERVICE: Section = Section {
     about: "The parts of a service that `replctl auto-failover` sets up on the Primary. \
             `replctl protect` writes this table. It implies `[failover]`, and excludes `unit`, \
             `command` and `early` there. A list has up to 64 entries. After a change, run \
-            `replctl adjust` and `replctl restart --only auto-failover` on each host.",
+            `replctl adjust` on each host.",
     keys: &[
         Key {
             name: "mount",

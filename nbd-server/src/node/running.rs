@@ -69,10 +69,17 @@ pub fn find(file: &Path, node: &str) -> Option<Running> {
     };
     pids.filter(is_repld).find_map(|pid| {
         config_file(pid).filter(|own| real(own) == wanted && sees_same_directory(pid, &wanted))?;
-        let copy = config_copy(pid).filter(|copy| copy.node == node)?;
-        let config = Config::parse(file, &copy.text).ok()?;
+        let config = published(pid, file, node)?;
         Some(Running { pid, config })
     })
+}
+
+/// Returns the config that process `pid` has published for `node`. This is no interface.
+#[doc(hidden)]
+#[must_use]
+pub fn published(pid: i32, file: &Path, node: &str) -> Option<Config> {
+    let copy = config_copy(pid).filter(|copy| copy.node == node)?;
+    Config::parse(file, &copy.text).ok()
 }
 
 /// Whether process `pid` sees the same directory of `file` as this process. A `repld` in a

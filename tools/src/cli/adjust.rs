@@ -5,7 +5,7 @@ use std::path::Path;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::Config;
+use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::mounts::real;
 use nbd_server::running;
@@ -14,7 +14,12 @@ use nbd_server::shell::quoted;
 use super::{lost_points, requests, storage};
 use crate::Failure;
 use crate::nodes::in_use::{self, Renamed};
+use crate::service::outdated::{self, Remedy};
+use crate::system::systemd;
 use crate::ui::output::{print, readable};
+
+/// The answer of a `repld` that already runs with the file.
+const UNCHANGED: &str = "nothing has changed\n";
 
 /// Applies or previews `file` on node `name`.
 pub(super) fn adjust(
@@ -33,12 +38,20 @@ pub(super) fn adjust(
         let is_same = std::path::absolute(file).is_ok_and(|file| real(&file) == real(own));
         !is_same && Config::read(own).ok().as_ref() != Some(&bytes)
     };
-    let own = client.process().ok().and_then(running::config_file);
+    let pid = client.process().ok();
+    let own = pid.and_then(running::config_file);
     let Some(own) = own.filter(|own| is_other(own.as_path())) else {
         drop(client);
         let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
+        let before = pid.and_then(|pid| running::published(pid, file, name));
         return storage::growing(node, || {
-            requests::adjust(node, dry_run, timeout_ms, discard_points)
+            let mut text = requests::adjust(node, dry_run, timeout_ms, discard_points)?;
+            let supervisor = adjust_supervisor(&wanted, node, dry_run);
+            let page = adjust_page(before.as_ref(), &wanted, node, dry_run);
+            for line in supervisor.into_iter().chain(page) {
+                text = format!("{}{line}\n", text.trim_start_matches(UNCHANGED));
+            }
+            print(&readable(text)).map(drop)
         });
     };
     let [new, own] = [file, &own].map(|path| quoted(&path.display().to_string()));
@@ -62,5 +75,43 @@ pub(super) fn adjust(
             "repld cannot preview {new} ({error}). Copy it to {own}, then run: {adjust} --dry-run"
         )),
         _ => Err(Failure::UnexpectedAnswer),
+    }
+}
+
+fn adjust_supervisor(file: &Config, node: &Node, dry_run: bool) -> Option<String> {
+    Some(match outdated::supervisor(file, node)? {
+        (supervisor, Remedy::Reload) => {
+            reload("auto-failover", dry_run, || supervisor.replace().map(drop))
+        }
+        (_, Remedy::Protect) => "left to do: [service] has a new mount or directory: run replctl \
+                                 protect on the active host, and then on the others"
+            .to_owned(),
+    })
+}
+
+/// `before` is the previous config of `repld`. A stopped page starts only if `[web]` has changed.
+fn adjust_page(
+    before: Option<&Config>,
+    file: &Config,
+    node: &Node,
+    dry_run: bool,
+) -> Option<String> {
+    let is_edited = before.is_some_and(|old| !outdated::has_same_page(old, file, &node.name));
+    (is_edited || outdated::is_page_outdated(file, node)).then(|| match systemd::web_unit(file) {
+        Some(unit) => reload("the web page", dry_run, || {
+            systemd::order(&["restart"], &[unit]).map_err(|failure| failure.line())
+        }),
+        None => "left to do: restart replctl web".to_owned(),
+    })
+}
+
+/// Returns the line for one program. Its failure is not the command's, because `repld` has changed.
+fn reload(program: &str, dry_run: bool, act: impl FnOnce() -> Result<(), String>) -> String {
+    match (!dry_run).then(act) {
+        None => format!("would change: the settings of {program}"),
+        Some(Ok(())) => format!("changed: the settings of {program}"),
+        Some(Err(why)) => {
+            format!("left to do: run replctl adjust again, since {program} was not reloaded: {why}")
+        }
     }
 }

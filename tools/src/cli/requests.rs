@@ -42,13 +42,13 @@ pub(super) fn optional_report(node: &Node) -> Option<Report> {
     }
 }
 
-/// Makes a node reload its config file, and prints the result.
+/// Makes a node reload its config file, and returns the result as text.
 pub(super) fn adjust(
     node: &Node,
     dry_run: bool,
     timeout_ms: u64,
     discard_points: bool,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     let request = Request::Adjust {
         dry_run,
         timeout_ms,
@@ -59,7 +59,7 @@ pub(super) fn adjust(
     let answer = Client::connect_to(node)?.request(&request)?;
     drop((explained, bar));
     match answer {
-        Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
+        Response::Done { notice } => Ok(notice.unwrap_or_default()),
         other => Err(Failure::of(other)),
     }
 }
@@ -67,7 +67,7 @@ pub(super) fn adjust(
 /// Makes a running node reload its files. A stopped node reads them at its next start.
 pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
     match Client::connect_to(node) {
-        Ok(_) => adjust(node, false, 30_000, false),
+        Ok(_) => print(&readable(adjust(node, false, 30_000, false)?)).map(drop),
         Err(ClientError::Absent { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }

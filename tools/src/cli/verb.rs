@@ -178,6 +178,9 @@ pub(super) enum Verb {
     /// applied, those that need a restart of repld, and any remaining steps. If the file has an
     /// error, nothing changes.
     ///
+    /// If a change concerns auto-failover or the web page, it replaces them by the installed
+    /// program. The service keeps running.
+    ///
     /// On the Primary it also adds new volumes and grows existing ones, on all nodes. It never
     /// shrinks or removes a volume.
     ///

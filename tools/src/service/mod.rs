@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod failover;
 pub(crate) mod hosts;
 pub(crate) mod local;
+pub(crate) mod outdated;
 pub(crate) mod patience;
 pub(crate) mod relocate;
 pub(crate) mod systems;

@@ -102,3 +102,9 @@ pub(crate) fn enable_repld(node: &Node, unit: &str) -> Result<(), Failure> {
 pub(crate) fn backup_timer(config: &Config) -> Option<String> {
     Some(repld_unit(config)?.replace("repld@", "replicator-backup@") + ".timer")
 }
+
+/// Returns the web page's unit, if systemd runs and the units read this config.
+pub(crate) fn web_unit(config: &Config) -> Option<String> {
+    let unit = repld_unit(config).filter(|_| is_present())?;
+    Some(unit.replace("repld@", "replicator-web@"))
+}

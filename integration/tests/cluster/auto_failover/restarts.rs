@@ -213,3 +213,32 @@ fn a_fence_stops_the_service_of_a_node_whose_repld_is_stuck() {
     installed.release();
     assert!(!restart.wait().expect("it ends").success());
 }
+
+#[test]
+fn adjust_reloads_auto_failover_once_also_after_a_reload_of_repld_alone() {
+    let mut installed = Installed::start();
+    let cluster = &installed.scene().cluster;
+    let text = std::fs::read_to_string(cluster.config()).expect("the config");
+    std::fs::write(cluster.config(), text + "[tls]\ninsecure = true\n").expect("written");
+    let repld = Pid::from_raw(cluster.pid(A).expect("it runs") as i32);
+    kill(repld, Signal::SIGHUP).expect("sent");
+    installed.failover().scene.await_logged(A, "changed: [tls]");
+
+    let cluster = &installed.scene().cluster;
+    let output = |node, verb: &[&str]| cluster.ctl(node, verb, BOUND).expect("it runs").stdout;
+    let warns = || output(A, &["check"]).contains("auto-failover has not loaded");
+    let what = "the settings of auto-failover\n";
+    assert_eq!(
+        output(A, &["adjust", "--dry-run"]),
+        format!("would change: {what}")
+    );
+    assert!(warns());
+    assert_eq!(output(A, &["adjust"]), format!("changed: {what}"));
+    assert_eq!(output(A, &["adjust"]), "nothing has changed\n");
+    assert!(!warns());
+    assert_eq!(
+        output(1, &["adjust"]),
+        format!("changed: [tls]\nchanged: {what}")
+    );
+    installed.assert_service_is_untouched();
+}

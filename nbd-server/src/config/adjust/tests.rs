@@ -187,7 +187,7 @@ fn each_setting_is_reported_by_itself_and_applies_at_its_time() {
         ("[notify]\ncommand = \"/n\"", "[notify]", false),
         (
             "[service]\nmount = { db = \"/srv/pbx\" }",
-            "[service] (also run replctl restart --only auto-failover)",
+            "[service]",
             false,
         ),
         ("[watchdog]\ndevice = \"/w\"", "[watchdog]", true),
@@ -255,7 +255,7 @@ fn each_path_of_this_node_waits_for_a_restart_and_the_other_settings_do_not() {
             "device under [journal]",
             true,
         ),
-        ("1000\n", web, "[web] (restart replctl web)", true),
+        ("1000\n", web, "[web]", false),
         ("1000\n", "[metrics]\nlisten = '/m'", "[metrics]", false),
         (
             "1000\n",

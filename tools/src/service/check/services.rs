@@ -84,7 +84,7 @@ pub(super) fn count(declared: &Declared, node: &Node) -> Option<Finding> {
             Code::RiskySetting,
             format!(
                 "{why}: repair the service. If calls under [service] is wrong, correct it, and run \
-                 replctl restart --only auto-failover"
+                 replctl adjust"
             ),
         ),
     })

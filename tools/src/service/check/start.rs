@@ -9,6 +9,7 @@ use nbd_server::startup::{self, Daemon};
 
 use super::{Finding, fail, is_data_node, pass, warning};
 use crate::nodes::on_disk;
+use crate::service::outdated;
 use crate::ui::explain::Code;
 
 /// Returns the node's running daemon, even if it was started with another config file.
@@ -35,7 +36,22 @@ pub(super) fn check(config: &Config, node: &Node, running: Option<&Running>) -> 
         superblock.and_then(|s| startup::journal_size_advice(config, node, s.journal_bytes));
     let advice = advice.map(|text| warning("journal", Code::JournalSize, text));
     let pending = running.and_then(|running| not_adjusted(config, node, &running.config));
+    let is_own_file = running.is_some_and(|running| running.config.file == config.file);
+    let pending = pending.or_else(|| is_own_file.then(|| not_reloaded(config, node))?);
     advice.into_iter().chain(pending).collect()
+}
+
+/// Warns of another program that lacks a change, as after a reload of `repld` alone.
+fn not_reloaded(file: &Config, node: &Node) -> Option<Finding> {
+    let program = outdated::supervisor(file, node)
+        .map(|_| "auto-failover")
+        .or_else(|| outdated::is_page_outdated(file, node).then_some("the web page"))?;
+    let text = format!(
+        "{program} has not loaded the changes in {}: run replctl adjust on {}",
+        file.file.display(),
+        node.name
+    );
+    Some(warning("config", Code::OtherSettings, text))
 }
 
 /// Warns of changed settings that `repld` has not loaded. Volumes are left out, because `resize`

@@ -186,6 +186,11 @@ impl Running {
         unix::listens(&path).then_some(Self { path })
     }
 
+    pub(crate) fn pid(&self) -> Option<i32> {
+        let stream = unix::connect(&self.path, Some(ORDER_TIMEOUT)).ok()?;
+        Some(getsockopt(&stream, PeerCredentials).ok()?.pid())
+    }
+
     /// Fails with the reason if the installed program could not take over.
     pub(crate) fn check(&self) -> Result<(), String> {
         let reply = self.ask(Order::Check).map_err(no_answer)?;

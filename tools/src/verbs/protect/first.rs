@@ -48,6 +48,7 @@ pub(super) fn plan(
         if !args.dry_run {
             units::disable(&job.note_units()?)?;
             job.failover(&["enable"])?;
+            job.reload_failover()?;
             job.finish()?;
         }
         super::warn(&local::warnings(job.config, job.node, me));

@@ -298,6 +298,16 @@ impl<'a> Job<'a> {
         survey::service_view(self.node)?.report
     }
 
+    /// Gives a running `auto-failover` the file's section, whose data must be on the volumes.
+    pub(super) fn reload_failover(&self) -> Result<(), Failure> {
+        let Some((supervisor, _)) = crate::service::outdated::supervisor(self.config, self.node)
+        else {
+            return Ok(());
+        };
+        let replaced = supervisor.replace().map(drop);
+        replaced.map_err(|why| Failure::Failed(format!("auto-failover was not reloaded: {why}")))
+    }
+
     /// Runs `systemctl WORDS...` for the unit of `auto-failover`.
     pub(super) fn failover(&self, words: &[&str]) -> Result<(), Failure> {
         systemd::order(words, &[&self.failover_unit])

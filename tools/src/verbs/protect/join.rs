@@ -82,6 +82,9 @@ pub(super) fn plan(
         && job.report().is_some()
         && unit_is("is-enabled", &job.failover_unit)
     {
+        if !args.dry_run {
+            job.reload_failover()?;
+        }
         super::warn(&local.warnings);
         say(&outcome);
         return Ok(None);

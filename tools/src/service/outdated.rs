@@ -1,0 +1,112 @@
+//! Finds the programs beside `repld` that run with an older config than the file has.
+//!
+//! Each of them publishes the config that it was started with. So the result does not depend on who
+//! has reloaded `repld`, or on whether that command was interrupted.
+
+use nbd_server::config::{Config, Node};
+use nbd_server::running;
+
+use super::failover;
+use crate::system::systemd;
+
+/// Lets other processes see the config of this one.
+pub(crate) fn publish_config(config: &Config, node: &Node) {
+    if let Ok(bytes) = Config::read(&config.file) {
+        running::publish(&node.name, &bytes);
+    }
+}
+
+/// The step that makes `auto-failover` use the file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    /// A replacement in place, which `adjust` does.
+    Reload,
+    /// `replctl protect`. A start would fail without the new file system or directory.
+    Protect,
+}
+
+/// Returns the running `auto-failover` if it lacks changes of `file` that need no restart of `repld`.
+pub(crate) fn supervisor(file: &Config, node: &Node) -> Option<(failover::Running, Remedy)> {
+    let supervisor = failover::Running::find(node)?;
+    let runs = running::published(supervisor.pid()?, &file.file, &node.name)?;
+    Some((supervisor, remedy(&runs, file, &node.name)?))
+}
+
+fn remedy(runs: &Config, file: &Config, name: &str) -> Option<Remedy> {
+    let run_dir = |config: &Config| config.node(name).ok().map(|(_, node)| node.run_dir.clone());
+    let services = runs.service.as_ref().zip(file.service.as_ref());
+    // `repld` keeps these until its restart, and both programs must agree on them.
+    if run_dir(runs) != run_dir(file) || services.is_none() && runs.failover != file.failover {
+        return None;
+    }
+    let has_new_data = services.is_some_and(|(old, new)| {
+        new.mounts.iter().any(|new| {
+            let old = old.mounts.iter().find(|old| old.volume == new.volume);
+            old.is_none_or(|old| new.directories.iter().any(|d| !old.directories.contains(d)))
+        })
+    });
+    if has_new_data {
+        return Some(Remedy::Protect);
+    }
+    (!has_same_cluster(runs, file) || runs.provider() != file.provider()).then_some(Remedy::Reload)
+}
+
+/// Whether both configs have the same service, and reach the same nodes in the same way.
+fn has_same_cluster(a: &Config, b: &Config) -> bool {
+    (a.digest(), &a.tls, &a.service, &a.failover) == (b.digest(), &b.tls, &b.service, &b.failover)
+}
+
+/// Whether both configs give node `name` the same `[web]`.
+pub(crate) fn has_same_page(a: &Config, b: &Config, name: &str) -> bool {
+    let address = |config: &Config| config.node(name).ok().and_then(|(_, node)| node.web_listen);
+    (&a.web, address(a)) == (&b.web, address(b))
+}
+
+/// Whether the web page's unit runs, and lacks changes of `file`.
+pub(crate) fn is_page_outdated(file: &Config, node: &Node) -> bool {
+    let runs = || {
+        let unit = systemd::web_unit(file)?;
+        let pid = systemd::ask(&["show", "--value", "--property=MainPID"], &unit).ok()?;
+        running::published(pid.trim().parse().ok()?, &file.file, &node.name)
+    };
+    runs().is_some_and(|runs| {
+        !has_same_page(&runs, file, &node.name) || !has_same_cluster(&runs, file)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: &str = "resource = 'pbx'\n\
+        [[volume]]\nname = 'db'\nsize = '64MiB'\n\
+        [[node]]\nname = 'a'\naddress = '127.0.0.1:1'\ndata_dir = '/d'\nrun_dir = '/r'\n";
+
+    #[test]
+    fn only_a_change_that_can_apply_now_reloads_the_supervisor() {
+        let declared = "[service]\nmount = { db = '/srv/pbx' }\ndirectories = ['/opt/x', '/opt/y']";
+        let scripted = "[failover]\ncommand = '/serve'";
+        let (reload, protect) = (Some(Remedy::Reload), Some(Remedy::Protect));
+        for (service, from, to, expected) in [
+            (declared, "64MiB", "96MiB", None),
+            (declared, ":1'", ":2'", reload),
+            (declared, "mount", "prefer = 'a'\nmount", reload),
+            (declared, ", '/opt/y'", "", reload),
+            (declared, "/opt/y", "/opt/z", protect),
+            (
+                declared,
+                "/r'\n[service]",
+                "/s'\n[service]\nprefer = 'a'",
+                None,
+            ),
+            (declared, declared, "", None),
+            (scripted, ":1'", ":2'", reload),
+            (scripted, "command", "early = true\ncommand", None),
+        ] {
+            let old = format!("{NODE}{service}");
+            let parse = |text: &str| Config::parse("/pbx.toml".as_ref(), text).unwrap();
+            let found = remedy(&parse(&old), &parse(&old.replace(from, to)), "a");
+            assert_eq!(found, expected, "{from} becomes {to}");
+        }
+    }
+}
