@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::Failure;
 use crate::nodes::send::{delay, report_in, send_with_bar};
+use crate::nodes::survey::report_within;
 use crate::ui::bar::{Waiting, Watcher};
 use crate::ui::output::{Reader, print, readable, to_json};
 use crate::ui::{explain, status};
@@ -35,11 +36,7 @@ pub(super) fn refuse_other_node(node: &Node) -> Result<(), Failure> {
 /// Returns the node's report, unless `repld` is absent or slow to answer.
 pub(super) fn optional_report(node: &Node) -> Option<Report> {
     let mut client = Client::connect_to(node).ok()?;
-    client.submit(&Request::Status).ok()?;
-    match client.receive(Some(OPTIONAL_STATUS_TIMEOUT)).ok()? {
-        Response::Status(status) => Some(*status),
-        _ => None,
-    }
+    report_within(&mut client, OPTIONAL_STATUS_TIMEOUT)
 }
 
 /// Makes a node reload its config file, and returns the result as text.

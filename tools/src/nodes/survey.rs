@@ -1,6 +1,7 @@
 //! Queries all nodes at their replication addresses, for the judgement of the cluster.
 
 use std::panic::resume_unwind;
+use std::time::Duration;
 
 use nbd_server::admin::Report;
 use nbd_server::admin::client::Client;
@@ -39,6 +40,18 @@ pub(crate) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
     ask_each(&config.nodes, |to| {
         status_of(connect(config, node, to)?.request(&Request::Status)?)
     })
+}
+
+/// Returns the report of the node `to`, if it answers at its replication address.
+pub(crate) fn remote_report(config: &Config, me: &Node, to: &Node) -> Option<Report> {
+    let mut client = Client::connect_remote(config, me, to).ok()?;
+    status_of(client.request(&Request::Status).ok()?).ok()
+}
+
+/// Returns the report of the client's node, if it answers within `limit`.
+pub(crate) fn report_within(client: &mut Client, limit: Duration) -> Option<Report> {
+    client.submit(&Request::Status).ok()?;
+    status_of(client.receive(Some(limit)).ok()?).ok()
 }
 
 pub(crate) fn status_of(answer: Response) -> Reply {

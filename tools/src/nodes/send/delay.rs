@@ -7,7 +7,8 @@ use std::time::Duration;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{Connection, Status};
 use nbd_server::config::Node;
-use nbd_server::internal::admin::{Request, Response};
+
+use crate::nodes::survey::report_within;
 
 /// How long a command runs before its delay is explained, and how often that is updated.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -23,13 +24,10 @@ pub(crate) fn explain(node: &Node) -> Option<Sender<()>> {
     std::thread::spawn(move || {
         let mut shown = None;
         while ended.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
-            let answer = Client::connect_to(&node).and_then(|mut client| {
-                client.submit(&Request::Status)?;
-                client.receive(Some(PERIOD))
-            });
-            let cause = match answer {
-                Ok(Response::Status(status)) => cause(&status),
-                _ => Some("repld does not answer".to_owned()),
+            let client = Client::connect_to(&node).ok();
+            let cause = match client.and_then(|mut client| report_within(&mut client, PERIOD)) {
+                Some(report) => cause(&report),
+                None => Some("repld does not answer".to_owned()),
             };
             if let Some(text) = cause.as_ref().filter(|_| cause != shown) {
                 // The escape sequence clears the spinner's line.

@@ -18,19 +18,19 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeVal;
 
-use nbd_server::admin::client::{Client, status_of};
+use nbd_server::admin::client::status_of;
 use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
 use nbd_server::admin::{Connection, Membership, PeerStatus};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
+use nbd_server::internal::admin::LastHost;
 use nbd_server::internal::admin::hello::{self, Query};
-use nbd_server::internal::admin::{LastHost, Request, Response};
 use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 
 use super::{Finding, Problem, fail, is_data_node, pass, warning};
 use crate::nodes::on_disk;
-use crate::nodes::survey::ask_each;
+use crate::nodes::survey::{ask_each, remote_report};
 use crate::ui::explain::Code;
 use crate::ui::status::bytes;
 
@@ -176,10 +176,7 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
     if !(is_data_node(node) && is_data_node(other)) {
         return None;
     }
-    let mut client = Client::connect_remote(config, node, other).ok()?;
-    let Ok(Response::Status(status)) = client.request(&Request::Status) else {
-        return None;
-    };
+    let status = remote_report(config, node, other)?;
     if status.epoch > 0 {
         return None;
     }
@@ -213,10 +210,7 @@ fn difference(own: &BTreeMap<&str, u64>, theirs: &BTreeMap<&str, u64>) -> Option
 
 /// Compares the peer's status with this host's data directory and config.
 fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
-    let mut client = Client::connect_remote(config, node, other).ok()?;
-    let Ok(Response::Status(status)) = client.request(&Request::Status) else {
-        return None;
-    };
+    let status = remote_report(config, node, other)?;
     let is_member =
         |peer: &PeerStatus| peer.name == node.name && peer.membership == Some(Membership::Member);
     if status.epoch > 0 && status.peers.iter().any(is_member) && !node.meta_path().exists() {

@@ -11,15 +11,15 @@ mod workspace;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use nbd_server::admin::client::{Client, ClientError, report_of};
+use nbd_server::admin::client::{ClientError, report_of};
 use nbd_server::admin::{AdminError, Connection, ExitCode, Report, Role};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::backup::{Backup, BackupStatus, Method, ResultFile, Results, Run};
 use nbd_server::internal::protection::{self, Step};
 use replicator::internal::undo::UnixMs;
 
 use crate::Failure;
+use crate::nodes::survey::remote_report;
 use crate::service::backups::unmounted;
 use crate::system::programs;
 use crate::ui::when::Clock;
@@ -189,11 +189,8 @@ fn peer_statuses<'a>(
     report: &'a Report,
 ) -> Vec<(&'a str, BackupStatus)> {
     let query = |name: &'a str| {
-        let mut client = Client::connect_remote(config, node, config.node(name).ok()?.1).ok()?;
-        match client.request(&Request::Status).ok()? {
-            Response::Status(report) => Some((name, report.backup?)),
-            _ => None,
-        }
+        let report = remote_report(config, node, config.node(name).ok()?.1)?;
+        Some((name, report.backup?))
     };
     let peers = report.peers.iter();
     let peers = peers.filter(|p| p.connection == Connection::Connected && p.role != Role::Witness);

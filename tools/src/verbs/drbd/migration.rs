@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{Report, Role};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::{Request, Response, SilenceKind};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::SilenceKind;
 use nbd_server::internal::host::durable;
 use nbd_server::internal::migration::Step;
 use nbd_server::shell::quoted;
@@ -16,6 +16,7 @@ use nbd_server::tls::identity::replctl;
 use super::record::Record;
 use super::{Disk, Resource, State};
 use crate::Failure;
+use crate::nodes::survey::{other_hosts, remote_report};
 use crate::procedure::actions::{Subject, unchanged};
 use crate::system::drbd::drbdadm;
 use crate::system::programs::change;
@@ -120,7 +121,7 @@ impl<'a> Migration<'a> {
 
     /// Returns why another data node runs but does not answer, such as another secret.
     pub(super) fn refusal_of_other_node(&self) -> Option<String> {
-        other_nodes(self.config, self.node).find_map(|node| {
+        other_hosts(self.config, self.node).find_map(|node| {
             let silence = Client::query_remote(self.config, self.node, node).err()?;
             (silence.kind == SilenceKind::Refused).then_some(silence.why)
         })
@@ -132,20 +133,9 @@ impl<'a> Migration<'a> {
     }
 }
 
-fn other_nodes<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = &'a Node> {
-    let is_other = move |node: &&Node| node.name != me.name && node.role == NodeRole::Data;
-    config.nodes.iter().filter(is_other)
-}
-
 /// Returns the reports of the other data nodes that answer.
 pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = Report> {
-    other_nodes(config, me).filter_map(|node| {
-        let mut client = Client::connect_remote(config, me, node).ok()?;
-        match client.request(&Request::Status) {
-            Ok(Response::Status(status)) => Some(*status),
-            _ => None,
-        }
-    })
+    other_hosts(config, me).filter_map(|node| remote_report(config, me, node))
 }
 
 #[cfg(test)]
@@ -285,7 +275,7 @@ pub(super) mod tests {
                 waits.then_some(name)
             );
         }
-        let others = other_nodes(&site.config, site.node()).map(|node| &node.name);
+        let others = other_hosts(&site.config, site.node()).map(|node| &node.name);
         assert_eq!(Vec::from_iter(others), ["pbx-b"]);
     }
 }

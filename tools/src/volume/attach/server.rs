@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbd_server::admin;
-use nbd_server::internal::admin::{Request, Response};
 use nbd_server::nbd::client::{Client, ClientError, Options, Uri};
 use nbd_server::unix::{is_bound, listens};
 
@@ -13,6 +12,7 @@ use super::probe::{self, Answer};
 use super::state::State;
 use super::{AttachRequest, bytes};
 use crate::Failure;
+use crate::nodes::survey::report_within;
 
 /// How long the server may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,13 +59,9 @@ pub(super) fn admin_socket(socket: &Path) -> PathBuf {
 }
 
 /// Returns the status of the `repld` that has this NBD socket, or `None` if it does not answer.
-fn status(socket: &Path) -> Option<Box<admin::Status>> {
+fn status(socket: &Path) -> Option<admin::Status> {
     let mut client = admin::client::Client::connect(&admin_socket(socket)).ok()?;
-    client.submit(&Request::Status).ok()?;
-    match client.receive(Some(TIMEOUT)) {
-        Ok(Response::Status(report)) => Some(Box::new(report.status)),
-        _ => None,
-    }
+    Some(report_within(&mut client, TIMEOUT)?.status)
 }
 
 /// Returns whether the `repld` that has this NBD socket answers as Primary.

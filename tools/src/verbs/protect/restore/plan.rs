@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use nbd_server::admin::client::{report_of, status_of};
 use nbd_server::admin::service::{Phase, ServiceReport};
-use nbd_server::config::{NodeRole, size};
+use nbd_server::config::size;
 use nbd_server::internal::protection::Step;
 use nbd_server::pacemaker;
 use replicator::internal::undo::{BOOKMARK_LEVEL, survivable_bytes};
@@ -573,12 +573,7 @@ fn outcome(job: &Job<'_>, others: &Others<'_>, work: &Work) -> String {
     }
     let line = |words: &str| format!("\n  {}", job.command(words));
     text += &format!("\n\nTo resume the backups:{}", line("backup --enable"));
-    for node in job
-        .config
-        .nodes
-        .iter()
-        .filter(|n| n.role == NodeRole::Data && n.name != *me)
-    {
+    for node in survey::other_hosts(job.config, job.node) {
         let name = &node.name;
         text += &match others.hosts.iter().any(|host| host.node.name == *name) {
             true => format!("\n\nNow on {name}, so that it can take over:"),

@@ -14,7 +14,6 @@ use nbd_server::admin::client::Client;
 use nbd_server::admin::lease::KnownRecord;
 use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::{Request, Response};
 use nbd_server::nbd::client::ExportDetails;
 use nbd_server::nbd::client::claim::{self, OpenError};
 use nbd_server::tls::Channel;
@@ -22,6 +21,7 @@ use nbd_server::tls::identity::Identity;
 
 use super::keeper::{Job, Server, Sight};
 use super::{Event, spawn};
+use crate::nodes::survey::report_within;
 use crate::system::mutex::lock;
 use crate::volume::attach::attachment::{Attachment, Origin};
 use crate::volume::attach::lease::is_managed;
@@ -300,11 +300,7 @@ pub(in crate::volume::attach) fn try_remote(
 }
 
 fn ask_status(mut client: Client) -> Option<(Client, Report)> {
-    client.submit(&Request::Status).ok()?;
-    match client.receive(Some(TIMEOUT)) {
-        Ok(Response::Status(report)) => Some((client, *report)),
-        _ => None,
-    }
+    report_within(&mut client, TIMEOUT).map(|report| (client, report))
 }
 
 #[cfg(test)]
