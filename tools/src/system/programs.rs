@@ -126,6 +126,14 @@ pub(crate) fn within<T>(
     }
 }
 
+/// Waits until `is_done`, or until `limit` has passed.
+pub(crate) fn wait_until(limit: Duration, mut is_done: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_done() && began.elapsed() < limit {
+        std::thread::sleep(PAUSE);
+    }
+}
+
 /// Each program with its package on Debian and on RHEL.
 const PACKAGES: [(&str, &str, &str); 14] = [
     ("nbd-client", "nbd-client", "nbd"),

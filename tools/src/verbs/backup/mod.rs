@@ -235,7 +235,7 @@ fn run_recorded(
 
 /// Waits briefly until `repld` has read the result, so that the next `status` shows it.
 fn await_status(node: &Node, run: &Run) {
-    let _ = programs::within(STATUS_TIMEOUT, || {
+    programs::wait_until(STATUS_TIMEOUT, || {
         let status = report_of(node).ok().and_then(|report| report.backup);
         let is_stale = |status: BackupStatus| {
             status.running
@@ -244,9 +244,6 @@ fn await_status(node: &Node, run: &Run) {
                     .last
                     .is_none_or(|last| last.order < run.order)
         };
-        match status.is_some_and(is_stale) {
-            true => Err(Failure::UnexpectedAnswer),
-            false => Ok(()),
-        }
+        !status.is_some_and(is_stale)
     });
 }

@@ -17,7 +17,7 @@ use crate::Failure;
 use crate::nodes::send::send;
 use crate::procedure::actions::{refused, unchanged};
 use crate::service::check;
-use crate::system::programs::within;
+use crate::system::programs::wait_until;
 use crate::ui::bar::Watcher;
 use crate::ui::output::print;
 
@@ -241,11 +241,8 @@ fn await_connections(node: &Node) {
         !is_admitted(peer.membership) && peer.connection != Connection::Connected
     };
     // The caller reads the status again, and reports each problem with its advice.
-    let _ = within(CONNECTION_WAIT, || match status_of(node) {
-        Ok(status) if status.role == Role::Primary && status.peers.iter().any(is_awaited) => {
-            Err(Failure::Failed("a node is not connected".into()))
-        }
-        _ => Ok(()),
+    wait_until(CONNECTION_WAIT, || {
+        !status_of(node).is_ok_and(|s| s.role == Role::Primary && s.peers.iter().any(is_awaited))
     });
 }
 

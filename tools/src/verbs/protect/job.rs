@@ -26,7 +26,7 @@ use crate::nodes::survey;
 use crate::procedure::actions::Subject;
 use crate::service::failover;
 use crate::service::systems;
-use crate::system::programs::within;
+use crate::system::programs::{wait_until, within};
 use crate::system::systemd;
 use crate::system::tree::{cannot, rewrite};
 use crate::ui::output::{print, readable};
@@ -155,9 +155,8 @@ impl<'a> Job<'a> {
         self.record.formatting = None;
         self.reach(Step::Protected)?;
         // Otherwise the next `status` could still say that this command is running.
-        let _ = within(NOTICE_WAIT, || {
-            let is_named = awaits_protect(&report_of(self.node)?, &self.node.name);
-            (!is_named).then_some(()).ok_or(Failure::UnexpectedAnswer)
+        wait_until(NOTICE_WAIT, || {
+            report_of(self.node).is_ok_and(|report| !awaits_protect(&report, &self.node.name))
         });
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::Failure;
 use crate::service::failover::watchers;
 use crate::service::hosts::{Host, Others};
 use crate::service::local::Local;
-use crate::system::programs::within;
+use crate::system::programs::{wait_until, within};
 use crate::system::systemd::unit_is;
 use crate::system::tree::Survey;
 
@@ -124,13 +124,12 @@ pub(super) fn plan(
         })?;
         job.finish()?;
         // Otherwise the next `status` could still ask for this command.
-        let _ = within(NOTICE_WAIT, || {
-            let mut client = Client::connect_remote(job.config, job.node, &other)?;
-            let Response::Status(report) = client.request(&Request::Status)? else {
-                return Ok(());
-            };
-            let is_named = awaits_protect(&report, &job.node.name);
-            (!is_named).then_some(()).ok_or(Failure::UnexpectedAnswer)
+        wait_until(NOTICE_WAIT, || {
+            let client = Client::connect_remote(job.config, job.node, &other);
+            match client.and_then(|mut client| client.request(&Request::Status)) {
+                Ok(Response::Status(report)) => !awaits_protect(&report, &job.node.name),
+                answer => answer.is_ok(),
+            }
         });
         Ok(())
     });
