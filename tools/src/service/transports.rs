@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use crate::system::paths::entries_in;
+
 /// The most files that are read. This also ends a circle of `#include` lines.
 const FILES_MAX: usize = 1000;
 const SIP_PORT: u16 = 5060;
@@ -94,8 +96,7 @@ fn matching(pattern: &Path) -> Vec<PathBuf> {
     let (Some((start, end)), Some(dir)) = (text.split_once('*'), pattern.parent()) else {
         return vec![pattern.to_owned()];
     };
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut files = Vec::from_iter(entries.map(|entry| entry.path()));
+    let mut files = Vec::from_iter(entries_in(dir).map(|entry| entry.path()));
     files.retain(|file| {
         file.to_str()
             .is_some_and(|f| f.starts_with(start) && f.ends_with(end))

@@ -7,6 +7,7 @@ pub(crate) mod host;
 pub(crate) mod mutex;
 pub(crate) mod netlink;
 pub(crate) mod owner;
+pub(crate) mod paths;
 pub(crate) mod processes;
 pub(crate) mod programs;
 pub(crate) mod signals;

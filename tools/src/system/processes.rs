@@ -3,9 +3,10 @@
 
 use std::path::PathBuf;
 
+use crate::system::paths::entries_in;
+
 pub(crate) fn all() -> impl Iterator<Item = i32> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    entries_in("/proc").filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 pub(crate) fn dir(pid: i32) -> PathBuf {

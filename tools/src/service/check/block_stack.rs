@@ -9,6 +9,8 @@ use nbd_server::internal::host::mount_table::{self, Mount};
 use nbd_server::mounts;
 use nix::sys::stat::{major, minor};
 
+use crate::system::paths::entries_in;
+
 /// The types of cryptsetup's mappings that encrypt. `VERITY`, `INTEGRITY` and `SUBDEV` do not.
 const CIPHER_TYPES: [&str; 6] = ["LUKS1", "LUKS2", "PLAIN", "LOOPAES", "TCRYPT", "BITLK"];
 /// The deepest stack that is followed. A loop device that is mounted over its own file looks like
@@ -126,8 +128,7 @@ fn is_cipher(uuid: &str) -> bool {
 
 /// Returns the sorted entries of a directory, or none if it cannot be read.
 fn entries(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut paths: Vec<_> = entries.map(|entry| entry.path()).collect();
+    let mut paths: Vec<_> = entries_in(dir).map(|entry| entry.path()).collect();
     paths.sort();
     paths
 }

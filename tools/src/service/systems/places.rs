@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use nbd_server::lossy;
 use serde::Deserialize;
 
+use crate::system::paths::entries_in;
 use crate::system::programs::ask;
 use crate::system::systemd::SYSTEMCTL;
 
@@ -209,12 +210,8 @@ fn postgresql(unit: &str) -> Vec<PathBuf> {
     found
 }
 
-fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    dir.read_dir()
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
+fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    entries_in(dir).map(|entry| entry.path())
 }
 
 /// Returns the existing paths that the Asterisk settings in `dir` mention, such as certificates,

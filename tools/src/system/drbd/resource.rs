@@ -9,6 +9,7 @@ use roxmltree::{Document, Node as Element};
 
 use crate::Failure;
 use crate::system::drbd::drbdadm;
+use crate::system::paths::real;
 
 const COPY_INSTEAD: &str = "copy the data in instead, as in clients.md";
 
@@ -48,7 +49,6 @@ impl Disk {
     /// Whether `text` is a path of this volume of `resource`: of its device, or of its disk.
     pub(crate) fn is_named_by(&self, text: &str, resource: &str) -> bool {
         let by_name = format!("/dev/drbd/by-res/{resource}");
-        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let is = |path: &Path| text.starts_with('/') && real(text.as_ref()) == real(path);
         is(self.device().as_ref())
             || is(&self.path)

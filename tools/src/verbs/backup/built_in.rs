@@ -15,6 +15,7 @@ use crate::service::backups::description::{Contents, Description, FORMAT, Settin
 use crate::service::backups::restic::Repository;
 use crate::service::failover::containers;
 use crate::service::local::is_replicated;
+use crate::system::paths::below;
 use crate::system::tree::cannot;
 use crate::system::watched::Stop;
 
@@ -99,9 +100,7 @@ fn describe(
         owners.clear();
         for dir in crate::service::systems::native_directories(&service.units) {
             for mount in &service.mounts {
-                let place = root
-                    .join(&mount.volume)
-                    .join(dir.strip_prefix("/").unwrap_or(&dir));
+                let place = below(&root.join(&mount.volume), &dir);
                 owners.extend(Contents::of(&place)?.1);
             }
         }

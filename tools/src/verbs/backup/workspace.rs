@@ -3,9 +3,9 @@
 //! The paths are the same in each run, because backup programs find unchanged files by their paths.
 //! The mounts get no namespace of their own: its copy of the live mount could block a failover.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -24,6 +24,7 @@ use crate::Failure;
 use crate::service::backups::description::{Contents, FileSystem, IMAGE, Volume};
 use crate::service::failover::manifest::refuse_half_restored;
 use crate::system::blkid;
+use crate::system::paths::create_private_dirs;
 use crate::volume::attach::point::{FILE_NAME, hide_from_udev};
 use crate::volume::mount;
 use crate::volume::undo::mounting;
@@ -42,11 +43,7 @@ fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
 }
 
 fn create_dir(dir: &Path) -> Result<(), Failure> {
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .map_err(at(dir))
+    create_private_dirs(dir).map_err(at(dir))
 }
 
 /// The right to use the directory. One process on a host has it at a time.

@@ -19,6 +19,7 @@ use super::{State, daemon};
 use crate::Failure;
 use crate::system::drbd::sector_bytes;
 use crate::system::host::host_name;
+use crate::system::paths::real;
 use crate::system::programs::{ask, change, within};
 use crate::system::systemd;
 use crate::ui::output::print;
@@ -68,7 +69,6 @@ pub(crate) fn save_configuration(node: &Node, resource: &str) -> Result<bool, Fa
 }
 
 fn managed_in(migration: &Migration<'_>, cib: &Element) -> Result<Option<Managed>, Failure> {
-    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let is_config = |config: Option<&str>| {
         real(config.unwrap_or(DEFAULT_FILE).as_ref()) == real(&migration.config.file)
     };

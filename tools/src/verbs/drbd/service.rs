@@ -11,6 +11,7 @@ use super::migration::{Actions, Migration};
 use super::record::{Mount, Service};
 use crate::Failure;
 use crate::system::drbd::{drbdadm, sector_bytes};
+use crate::system::paths::{entries_in, real};
 use crate::system::programs::{ANSWER, ask, ended};
 use crate::system::systemd::{self, unit_is};
 use crate::system::{blkid, processes};
@@ -59,8 +60,7 @@ fn all_mounts() -> Result<Vec<Mount>, Failure> {
 }
 
 fn is_same(path: &str, other: &str) -> bool {
-    let real = |path: &str| std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
-    path.starts_with('/') && real(path) == real(other)
+    path.starts_with('/') && real(path.as_ref()) == real(other.as_ref())
 }
 
 /// Returns the present mounts of the devices of `side`.
@@ -280,10 +280,7 @@ fn users(is_below: &dyn Fn(&Path) -> bool, units: &[String]) -> Vec<String> {
     let groups = Vec::from_iter(groups);
     let user = |pid| {
         let dir = processes::dir(pid);
-        let open = std::fs::read_dir(dir.join("fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
+        let open = entries_in(dir.join("fd"));
         let links = ["cwd", "root", "exe"].map(|name| dir.join(name));
         let mut links = links.into_iter().chain(open.map(|file| file.path()));
         let path = links.find_map(|l| std::fs::read_link(l).ok().filter(|path| is_below(path)))?;

@@ -1,9 +1,8 @@
 //! `init --from-drbd`: takes the hosts and volumes from a running DRBD resource, and prints the
 //! steps of the migration. It changes no disk.
 
-use std::fs::DirBuilder;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
@@ -17,6 +16,7 @@ use super::{InitArgs, Prepare};
 use crate::Failure;
 use crate::procedure::rollback::Rollback;
 use crate::system::drbd::{self, Disk, Resource, State};
+use crate::system::paths::{create_private_dirs, real};
 use crate::system::{programs, systemd};
 
 /// A DRBD resource that is up on this host.
@@ -190,10 +190,7 @@ impl Source {
     ) -> Result<(), Failure> {
         let failed = |path: &Path, error| super::not_written(path, &error);
         rollback.track_missing_parents(&node.lock_path());
-        let created = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&node.data_dir);
+        let created = create_private_dirs(&node.data_dir);
         created.map_err(|error| failed(&node.data_dir, error))?;
         let disks = self.resource.host(node).map_or(&[][..], |host| &host.disks);
         for disk in disks.iter().filter(|disk| self.needs_link(disk)) {
@@ -281,7 +278,6 @@ impl Source {
 
 /// Returns the ports of the configs beside `file`, and of those in the units' directory.
 fn ports_of_other_configs(file: &Path) -> Vec<u16> {
-    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let dirs = [file, Path::new(DEFAULT_FILE)].map(Path::parent);
     let entries = dirs.into_iter().flatten().flat_map(std::fs::read_dir);
     let paths = entries.flatten().flatten().map(|entry| entry.path());

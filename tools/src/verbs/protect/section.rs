@@ -12,14 +12,10 @@ use super::{containers, provider};
 use crate::Failure;
 use crate::service::systems::System;
 use crate::service::transports;
+use crate::system::paths::real;
 
 /// The value of `--address` and `--probe` that leaves the key out.
 const NONE: &str = "none";
-
-/// Resolves symbolic links, because a bind mount follows them.
-fn real(path: &Path) -> PathBuf {
-    path.canonicalize().unwrap_or_else(|_| path.to_owned())
-}
 
 fn text_of(path: &Path) -> Result<Value, Failure> {
     let not_text = || Failure::Usage(format!("{path:?} is not UTF-8: rename it"));
@@ -65,6 +61,7 @@ fn omit(systems: &mut Vec<System>, names: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Links are resolved, because a bind mount follows them.
 fn directories(options: &Options, systems: &[System]) -> Result<Vec<PathBuf>, Failure> {
     let mut all = Vec::new();
     for system in systems {

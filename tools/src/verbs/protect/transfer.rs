@@ -14,6 +14,7 @@ use super::args::Keep;
 use super::job::{Job, say};
 use crate::Failure;
 use crate::service::failover::manifest;
+use crate::system::paths::below;
 use crate::system::tree::{self, Survey, cannot};
 
 /// The draft directory, in the root of a volume.
@@ -22,10 +23,7 @@ const DRAFTS: &str = ".protect";
 const CLOCK_SLACK_SECONDS: i64 = 2;
 
 fn draft_of(mount: &VolumeMount, dir: &Path) -> PathBuf {
-    mount
-        .point
-        .join(DRAFTS)
-        .join(dir.strip_prefix("/").unwrap_or(dir))
+    below(&mount.point.join(DRAFTS), dir)
 }
 
 /// Returns the directories that the volumes have, each with its mount.
@@ -212,12 +210,7 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
             job.check_interrupt()?;
             keep_original(job, dir)?;
             // rsync recreates the part of the path after the dot.
-            rsync.arg(
-                mount
-                    .point
-                    .join(".")
-                    .join(dir.strip_prefix("/").unwrap_or(dir)),
-            );
+            rsync.arg(below(&mount.point.join("."), dir));
         }
         if !directories.is_empty() {
             tree::copy(rsync.arg("/"), &job.lock, false)?;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use nbd_server::internal::host::mount_table;
 use nix::fcntl::OFlag;
 
+use crate::system::paths::entries_in;
 use crate::system::processes;
 
 /// One mount of a file system.
@@ -85,8 +86,7 @@ pub(super) fn has_open(process: &Path, device: &Path) -> bool {
     let Some(block) = block(device) else {
         return false;
     };
-    let files = std::fs::read_dir(process.join("fd")).into_iter().flatten();
-    files.flatten().any(|file| {
+    entries_in(process.join("fd")).any(|file| {
         let target = std::fs::read_link(file.path()).unwrap_or_default();
         let is_named =
             |name| block.file_name() == Some(name) || block.join(name).join("partition").exists();

@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::attachment::Attachment;
 use super::block::{is_read_only, mounted_at, user};
 use super::holder::{self, control};
-use super::state::{State, real};
+use super::state::State;
 use super::{Method, server};
 use crate::Failure;
+use crate::system::paths::real;
 
 /// Returns the attached devices of the `repld` at `socket`, each with its volume.
 pub(super) fn records(socket: &Path) -> impl Iterator<Item = (State, String)> {

@@ -15,6 +15,7 @@ use super::devices::records;
 use super::leftovers::stack_of;
 use super::state::{Mark, State};
 use super::{server, works};
+use crate::system::paths::entries_in;
 
 /// The interval at which a flush checks whether it is still wanted.
 const PERIOD: Duration = Duration::from_millis(200);
@@ -84,13 +85,7 @@ fn is_used(device: &Path, cancel: &dyn Fn() -> bool) -> bool {
 
 fn is_btrfs(node: &Path) -> bool {
     let name = node.file_name().unwrap_or_default();
-    let systems = std::fs::read_dir("/sys/fs/btrfs")
-        .into_iter()
-        .flatten()
-        .flatten();
-    systems
-        .map(|system| system.path())
-        .any(|system| system.join("devices").join(name).exists())
+    entries_in("/sys/fs/btrfs").any(|system| system.path().join("devices").join(name).exists())
 }
 
 /// Returns whether the command succeeds before `cancel` holds.

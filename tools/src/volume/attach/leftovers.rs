@@ -7,7 +7,7 @@
 mod tree;
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,11 @@ use nbd_server::internal::host::mount_table::{self, Mount};
 use nbd_server::lossy;
 
 use super::detach::{DetachArgs, detach};
-use super::state::{Mark, State, real};
+use super::state::{Mark, State};
 use super::{Method, PAUSE, fuse, run, user};
 use crate::Failure;
 use crate::system::owner::Owner;
+use crate::system::paths::{entries_in, real};
 
 /// How long the file systems may take to write their cache. Their devices are failed afterwards.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -140,12 +141,11 @@ pub(super) fn stack_of(state: &State) -> Vec<PathBuf> {
         _ => fuse::live_loop_device(state),
     };
     let block = |name: &OsStr| Path::new("/sys/class/block").join(name);
-    let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
     let mut stack = Vec::from_iter(device.as_deref().and_then(Path::file_name).map(block));
     let mut next = 0;
     while let Some(below) = stack.get(next).cloned() {
-        let partitions = entries(below.clone()).filter(|e| e.path().join("partition").exists());
-        let above = partitions.chain(entries(below.join("holders")));
+        let partitions = entries_in(below.clone()).filter(|e| e.path().join("partition").exists());
+        let above = partitions.chain(entries_in(below.join("holders")));
         stack.extend(above.map(|entry| block(&entry.file_name())));
         next += 1;
     }

@@ -53,6 +53,7 @@ use crate::nodes::on_disk;
 use crate::procedure::rollback::Rollback;
 use crate::system::host::host_name;
 use crate::system::owner::Owner;
+use crate::system::paths::real;
 use crate::system::programs::{CHANGE, finish, missing};
 use crate::ui::help::seconds;
 use block::{bytes, is_usable, user};
@@ -188,7 +189,7 @@ struct AttachRequest<'a> {
 impl AttachRequest<'_> {
     /// Returns a name that identifies the volume on this host, whichever device is requested.
     fn lock_name(&self) -> PathBuf {
-        let socket = state::real(self.socket);
+        let socket = real(self.socket);
         PathBuf::from(format!("{}:{}", socket.display(), self.volume))
     }
 }
@@ -345,7 +346,7 @@ fn create_device(
 
 /// Warns if a device was attached before with another block size than the requested one.
 fn warn_of_other_block_size(device: &Path, requested_bytes: u32) {
-    let file = nbd_device::attribute(&state::real(device), "queue/logical_block_size");
+    let file = nbd_device::attribute(&real(device), "queue/logical_block_size");
     let text = std::fs::read_to_string(file).unwrap_or_default();
     if let Ok(bytes) = text.trim().parse::<u32>()
         && bytes != requested_bytes

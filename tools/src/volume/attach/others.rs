@@ -17,6 +17,7 @@ use super::probe::{self, Answer};
 use super::server::{self, Link};
 use super::state::{POINT_FILE_NAME, State};
 use super::{AttachRequest, fuse, kernel, user};
+use crate::system::paths::entries_in;
 
 /// The number of chunks compared. They cover the identifiers that file systems, partition tables
 /// and LVM keep at the start of a device.
@@ -99,7 +100,7 @@ struct ForeignDevice {
 
 /// Returns all writable devices that may be NBD exports.
 fn foreign_devices() -> impl Iterator<Item = ForeignDevice> {
-    let blocks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+    let blocks = entries_in("/sys/block");
     let mounts = mount_table::read().unwrap_or_default();
     blocks.filter_map(move |block| {
         let device = Path::new("/dev").join(block.file_name());

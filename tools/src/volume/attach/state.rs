@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::lease::KnownRecord;
@@ -14,6 +13,7 @@ use nbd_server::internal::holder::{LOCK_FILE, REPORT_FILE, Report};
 
 use super::{AttachRequest, Method, nbd_device};
 use crate::Failure;
+use crate::system::paths::{create_private_dirs, entries_in, real};
 
 /// The contents of the file `what` after a forced detach. For an attached device it has two lines.
 const FORCE_DETACHED: &str = "taken away\n";
@@ -51,11 +51,6 @@ impl Mark {
     }
 }
 
-/// Resolves the links in a socket's path, if it exists.
-pub(super) fn real(socket: &Path) -> PathBuf {
-    fs::canonicalize(socket).unwrap_or_else(|_| socket.to_owned())
-}
-
 /// A device and the directory of its record. Neither has to exist.
 #[derive(Debug)]
 pub(super) struct State {
@@ -82,8 +77,7 @@ impl State {
 
     /// Returns every device that has a record on this host.
     pub(super) fn all() -> impl Iterator<Item = Self> {
-        let dirs = fs::read_dir(ROOT).into_iter().flatten().flatten();
-        dirs.filter_map(|dir| Some(Self::of(&device_of(dir.file_name().to_str()?))))
+        entries_in(ROOT).filter_map(|dir| Some(Self::of(&device_of(dir.file_name().to_str()?))))
     }
 
     /// Returns the device `NAME` in `dir`, with an empty record beside it.
@@ -250,10 +244,7 @@ impl State {
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
-        let made = fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.dir);
+        let made = create_private_dirs(&self.dir);
         made.and_then(|()| fs::write(self.dir.join(name), text))
             .map_err(|error| {
                 Failure::Failed(format!(
@@ -272,7 +263,7 @@ impl State {
     pub(super) fn remove(&self) {
         // Without this mark no holder starts, whichever other files are left.
         self.clear(Mark::Held);
-        for file in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
+        for file in entries_in(&self.dir) {
             if file.path() != self.mount() {
                 let _ = fs::remove_file(file.path());
             }

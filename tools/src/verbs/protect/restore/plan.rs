@@ -21,6 +21,7 @@ use crate::nodes::survey;
 use crate::service::backups::description::Volume;
 use crate::service::hosts::Others;
 use crate::service::systems;
+use crate::system::paths::below;
 use crate::system::programs;
 use crate::system::systemd;
 use crate::verbs::protect::args::Options;
@@ -55,8 +56,7 @@ impl Work {
             .iter()
             .filter(|mount| mount.volume == volume);
         let all = mounts.flat_map(|mount| mount.directories.clone());
-        all.filter(|dir| !root.join(dir.strip_prefix("/").unwrap_or(dir)).is_dir())
-            .collect()
+        all.filter(|dir| !below(&root, dir).is_dir()).collect()
     }
 }
 

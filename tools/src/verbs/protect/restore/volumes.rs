@@ -22,6 +22,7 @@ use crate::service::backups::description::{FileSystem, IMAGE, Volume};
 use crate::service::failover::manifest::RESTORE_DRAFT as DRAFT;
 use crate::service::systems;
 use crate::system::blkid;
+use crate::system::paths::below;
 use crate::system::tree::{self, cannot};
 use crate::system::watched::Watched;
 use crate::ui::bar;
@@ -203,7 +204,6 @@ impl<'a> Target<'a> {
             return self.copy_blocks(job, &self.download.join(IMAGE), HEADER_BYTES, u64::MAX);
         }
         let draft = self.point.join(DRAFT);
-        let below = |root: &Path, dir: &Path| root.join(dir.strip_prefix("/").unwrap_or(dir));
         let missing = work.missing_directories(job, &self.volume.name);
         let rsync = || {
             let mut rsync = Watched::new("rsync", PATIENCE);

@@ -13,6 +13,7 @@ use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::signal::Signal;
 
 use super::{Event, say, spawn};
+use crate::system::paths::entries_in;
 use crate::system::programs;
 
 /// Makes the holder exit. The device stays.
@@ -27,8 +28,7 @@ pub(super) const CHECK: Signal = Signal::SIGUSR1;
 pub(in crate::volume::attach) fn detach_from_caller() {
     let _ = nix::unistd::setsid();
     let _ = std::env::set_current_dir("/");
-    let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten();
-    let names = entries.flatten().map(|entry| entry.file_name());
+    let names = entries_in("/proc/self/fd").map(|entry| entry.file_name());
     let open: Vec<RawFd> = names.filter_map(|n| n.to_str()?.parse().ok()).collect();
     for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
         let _ = nix::unistd::close(descriptor);

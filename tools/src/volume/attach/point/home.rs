@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -25,6 +25,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::Failure;
+use crate::system::paths::create_private_dirs;
 use crate::system::signals;
 use crate::volume::attach::holder::process;
 use crate::volume::attach::state::State;
@@ -79,10 +80,7 @@ impl Home {
     pub(super) fn start(&self, args: &[OsString]) -> Result<(), Failure> {
         let failed = |why: String| Failure::Failed(format!("cannot serve the point: {why}"));
         let spawn = || {
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&self.0)?;
+            create_private_dirs(&self.0)?;
             let log = File::options().create(true).append(true).open(self.log())?;
             let mut command = Command::new(process::program()?);
             command.args(args).arg(&self.0).env_remove("NOTIFY_SOCKET");

@@ -1,0 +1,26 @@
+//! Small operations on paths and directories.
+
+use std::fs::{self, DirBuilder, DirEntry};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// Resolves the symbolic links in `path`. Returns a path that cannot be resolved unchanged.
+pub(crate) fn real(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
+/// Appends `path` to `root`, even if `path` is absolute.
+pub(crate) fn below(root: &Path, path: &Path) -> PathBuf {
+    root.join(path.strip_prefix("/").unwrap_or(path))
+}
+
+/// Returns the readable entries of a directory. A missing directory has none.
+pub(crate) fn entries_in(dir: impl AsRef<Path>) -> impl Iterator<Item = DirEntry> {
+    fs::read_dir(dir).into_iter().flatten().flatten()
+}
+
+/// Creates `dir` and its missing parents with mode 700. Does not sync them.
+pub(crate) fn create_private_dirs(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
