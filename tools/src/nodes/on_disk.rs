@@ -14,6 +14,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::recover::BlockRead;
 
 use crate::Failure;
+use crate::system::tree::cannot;
 
 /// Returns the volumes in the superblock, or `None` if it is missing or unreadable.
 pub(crate) fn superblock_volumes(node: &Node) -> Option<Volumes> {
@@ -65,12 +66,9 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
-        let failed = |what: &str, error: io::Error| {
-            Failure::Failed(format!("cannot {what} {}: {error}", path.display()))
-        };
-        let file = File::open(path).map_err(|error| failed("open", error))?;
+        let file = File::open(path).map_err(cannot("open", path))?;
         let bytes = io::Seek::seek(&mut &file, io::SeekFrom::End(0))
-            .map_err(|error| failed("read the size of", error))?;
+            .map_err(cannot("read the size of", path))?;
         Ok(Self {
             path: path.to_owned(),
             file,

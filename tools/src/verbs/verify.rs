@@ -14,7 +14,7 @@ use nbd_server::internal::admin::{Request, Response};
 use crate::Failure;
 use crate::nodes::send::report_in;
 use crate::ui::bar;
-use crate::ui::output::print;
+use crate::ui::output::{print, to_json};
 
 /// The interval between status requests.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -66,9 +66,7 @@ pub(crate) fn verify(node: &Node, options: &Options) -> Result<(), Failure> {
     bar.finish_and_clear();
     let result = result.ok_or(Failure::UnexpectedAnswer)?;
     if options.json {
-        let text = serde_json::to_string_pretty(&result)
-            .map_err(|error| Failure::Failed(format!("cannot write JSON: {error}")))?;
-        print(&(text + "\n"))?;
+        print(&(to_json(&result, true)? + "\n"))?;
     } else {
         print(&format_result(&result, options.repair))?;
     }

@@ -13,6 +13,7 @@ use nbd_server::startup;
 
 use super::{Finding, fail, pass, warning};
 use crate::service::failover::audit::Subject;
+use crate::system::systemd;
 use crate::ui::explain::Code;
 
 pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
@@ -43,7 +44,7 @@ pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
     if let (Some(failover), None) = (&config.failover, &config.service) {
         findings.push(match &failover.service {
             Service::Command(command) => program("failover", command, "[failover] command"),
-            Service::Unit(_) if !Path::new("/run/systemd/system").exists() => fail(
+            Service::Unit(_) if !systemd::is_present() => fail(
                 "failover",
                 Code::NoSystemd,
                 "systemd is not running here: set command instead of unit under [failover]",
@@ -132,8 +133,8 @@ pub(super) fn check_ways_back(config: &Config, node: &Node) -> Vec<Finding> {
         let text = "the service has no backup, so its data is lost with the hosts: see replctl \
                     help backup";
         findings.push(warning("backup", Code::NoBackup, text));
-    } else if let Some(timer) = crate::system::systemd::backup_timer(config)
-        && !crate::system::systemd::unit_is("is-enabled", &timer)
+    } else if let Some(timer) = systemd::backup_timer(config)
+        && !systemd::unit_is("is-enabled", &timer)
     {
         let text =
             format!("no timer starts backups on this host: run systemctl enable --now {timer}");

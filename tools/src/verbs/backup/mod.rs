@@ -22,6 +22,7 @@ use crate::Failure;
 use crate::nodes::survey::remote_report;
 use crate::service::backups::unmounted;
 use crate::system::programs;
+use crate::system::tree::cannot;
 use crate::ui::when::Clock;
 use job::Job;
 use processes::{INTERRUPTED, say};
@@ -211,13 +212,8 @@ fn run_recorded(
             failure,
             ..run.clone()
         });
-        ResultFile::Run.save(node, &results).map_err(|error| {
-            let file = ResultFile::Run.path(node);
-            Failure::Failed(format!(
-                "cannot record the backup in {}: {error}",
-                file.display()
-            ))
-        })
+        let saved = ResultFile::Run.save(node, &results);
+        saved.map_err(cannot("record the backup in", &ResultFile::Run.path(node)))
     };
     // A full `data_dir` is no reason to skip the copy. The second call reports the error.
     let _ = record(Some(INTERRUPTED.to_owned()));

@@ -22,6 +22,7 @@ use crate::system::host::host_name;
 use crate::system::paths::real;
 use crate::system::programs::{ask, change, within};
 use crate::system::systemd;
+use crate::system::tree::cannot;
 use crate::ui::output::print;
 
 /// The file in which Pacemaker keeps its configuration.
@@ -63,8 +64,7 @@ pub(crate) fn save_configuration(node: &Node, resource: &str) -> Result<bool, Fa
         managed.remove_bans(&mut cib);
     }
     let path = saved_path(node);
-    atomic_file::write(&path, &cib.to_string(), 0o600, true)
-        .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", path.display())))?;
+    atomic_file::write(&path, &cib.to_string(), 0o600, true).map_err(cannot("write", &path))?;
     Ok(true)
 }
 

@@ -16,7 +16,7 @@ use replicator::io::DiskError;
 use self::line::{Damage, Line};
 use crate::Failure;
 use crate::nodes::on_disk::{self, Disk, is_running};
-use crate::ui::output::{Reader, print};
+use crate::ui::output::{Reader, print, to_json};
 
 /// The options of `replctl dump`: the parts to print, and the format.
 #[derive(Clone, Copy, Debug)]
@@ -115,8 +115,7 @@ impl Out {
             return Ok(());
         }
         let text = if self.json {
-            serde_json::to_string(&line)
-                .map_err(|error| Failure::Failed(format!("cannot write JSON: {error}")))?
+            to_json(&line, false)?
         } else {
             line.to_string()
         };

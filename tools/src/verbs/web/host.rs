@@ -3,7 +3,7 @@
 //! Results are cached briefly, so many local and remote requests cost no more than a single
 //! request.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use nbd_server::admin::{Event, EventKind, EventObject, timestamp};
@@ -15,6 +15,7 @@ use super::facts::{Action, Facts, Line, Service, Table};
 use super::services::Services;
 use super::timeline;
 use crate::service::relocate::{self, MoveArgs};
+use crate::system::mutex::lock;
 use crate::volume::attach::{self, Attached};
 
 /// How long service states and attached volumes are cached.
@@ -61,7 +62,7 @@ impl<T: Clone + Send + 'static> Newest<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(Instant, T)>> {
-        self.answer.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.answer)
     }
 
     /// Returns the cached value. If it is older than `age`, first starts a refresh with `ask` and

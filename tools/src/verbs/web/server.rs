@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
@@ -16,6 +16,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::tls::{Acceptor, ChannelBinding, Stream};
+use crate::system::mutex::lock;
 
 /// The maximum number of connections per listener.
 const CONNECTIONS_MAX: usize = 256;
@@ -55,7 +56,7 @@ impl Connections {
         ip: IpAddr,
         change: impl FnOnce(&mut BTreeMap<IpAddr, usize>) -> bool,
     ) -> Option<IpAddr> {
-        let mut connections = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = lock(&self.0);
         change(&mut connections).then_some(ip)
     }
 

@@ -5,7 +5,7 @@
 //! each side, so it is valid for one request only.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -13,6 +13,7 @@ use nbd_server::config::Web;
 use sha2::Sha256;
 
 use super::tls::ChannelBinding;
+use crate::system::mutex::lock;
 
 /// How long a nonce stays valid.
 const FRESH: Duration = Duration::from_secs(10);
@@ -104,7 +105,7 @@ impl Trust {
         if !self.is_fresh(what.theirs) || !is_equal(&self.seal(what), seal) {
             return false;
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = lock(&self.seen);
         if seen.iter().any(|nonce| nonce == what.theirs) {
             return false;
         }

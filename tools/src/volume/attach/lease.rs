@@ -16,6 +16,7 @@ use super::state::State;
 use super::{AttachArgs, AttachRequest, nbd_device, server};
 use crate::Failure;
 use crate::nodes::survey::{ask_each, other_hosts};
+use crate::system::tree::cannot;
 
 /// The least time that `repld` gets to commit a new lease, and the most that it gets for a release.
 /// A lease that is not released ceases to bar other hosts a few seconds later.
@@ -155,11 +156,7 @@ pub(super) fn take(
     let text = serde_json::to_string(&attachment).map_err(std::io::Error::from);
     if let Err(error) = text.and_then(|text| state.replace(&state.lease(), &text)) {
         attachment.release();
-        let file = state.lease();
-        return Err(Failure::Failed(format!(
-            "cannot write {}: {error}",
-            file.display()
-        )));
+        return Err(cannot("write", &state.lease())(error));
     }
     Ok(Some(attachment.lease))
 }

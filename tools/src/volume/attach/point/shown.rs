@@ -6,6 +6,7 @@ use nbd_server::shell::quoted;
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
+use crate::system::tree::cannot;
 use crate::volume::attach::state::State;
 
 const FILE: &str = "shown";
@@ -32,8 +33,7 @@ impl Shown {
     pub(super) fn record(&self, state: &State) -> Result<(), Failure> {
         let file = state.dir().join(FILE);
         let written = state.replace(&file, &crate::ui::output::to_json(self, false)?);
-        written
-            .map_err(|error| Failure::Failed(format!("cannot write {}: {error}", file.display())))
+        written.map_err(cannot("write", &file))
     }
 
     /// Returns the refusal for a command that wants the device for something else.
