@@ -29,12 +29,11 @@ pub(crate) fn created_as(node: &Node) -> Option<(String, String)> {
 
 /// Returns the backing files on which an exited `repld` still has writes in flight, with its pid.
 pub(crate) fn writes_in_flight(config: &Config, node: &Node) -> Vec<(PathBuf, i32)> {
-    let stores = volumes(config, node);
-    let stores = stores.iter().map(|(_, v)| Volume::named(&v.name, v.bytes));
+    let stores = stores(config, node);
     let mut files = vec![node.meta_path()];
     if node.role == NodeRole::Data {
         files.extend([node.journal_path(), node.sums_path(), node.stage_path()]);
-        files.extend(stores.map(|volume| node.store_path(&volume)));
+        files.extend(stores.into_iter().map(|(path, _)| path));
     }
     let ended = |path: PathBuf| match lock::user(&path) {
         Some(User::Ended(pid)) => Some((path, pid)),
@@ -46,6 +45,13 @@ pub(crate) fn writes_in_flight(config: &Config, node: &Node) -> Vec<(PathBuf, i3
 /// Returns the volumes in the superblock, or those of the config if there is no superblock.
 pub(crate) fn volumes(config: &Config, node: &Node) -> Volumes {
     superblock_volumes(node).unwrap_or_else(|| configured_volumes(config))
+}
+
+/// Returns the path and the size in bytes of the store of each of the node's [`volumes`].
+pub(crate) fn stores(config: &Config, node: &Node) -> Vec<(PathBuf, u64)> {
+    let volumes = volumes(config, node);
+    let named = volumes.iter().map(|(_, v)| Volume::named(&v.name, v.bytes));
+    named.map(|v| (node.store_path(&v), v.size_bytes)).collect()
 }
 
 /// Returns whether a process holds the data directory's lock. Does not create the lock file.

@@ -142,14 +142,7 @@ impl<'a> Others<'a> {
         survey: &Survey,
         model: Option<&Node>,
     ) -> Result<(), Failure> {
-        let account = |&(kind, id)| {
-            Some(Account {
-                kind,
-                name: protection::name_of(kind, id)?,
-                id,
-            })
-        };
-        let accounts = survey.owners.iter().filter_map(account).collect();
+        let accounts = accounts_of(&survey.owners);
         let mut query = Query {
             units: service.units.clone(),
             accounts,
@@ -287,6 +280,13 @@ impl<'a> Remedy<'a> {
         }
         text
     }
+}
+
+/// Returns the accounts of the `owners` that have a name on this host.
+pub(crate) fn accounts_of(owners: &BTreeSet<(Kind, u32)>) -> Vec<Account> {
+    let account =
+        |&(kind, id)| protection::name_of(kind, id).map(|name| Account { kind, name, id });
+    owners.iter().filter_map(account).collect()
 }
 
 pub(crate) fn noun(kind: Kind) -> &'static str {

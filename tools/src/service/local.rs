@@ -5,10 +5,10 @@ use std::path::Path;
 
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::config::{Declared, Provider};
-use nbd_server::internal::protection::{Account, Kind, Query, Traits, name_of};
+use nbd_server::internal::protection::{Kind, Query, Traits};
 use nbd_server::shell::quoted;
 
-use super::hosts::Others;
+use super::hosts::{Others, accounts_of};
 use super::transports;
 use crate::service::systems;
 use crate::service::systems::places::{self, Program};
@@ -85,17 +85,10 @@ impl Local {
         survey: &Survey,
         model: Option<&str>,
     ) {
-        let account = |&(kind, id)| {
-            Some(Account {
-                kind,
-                name: name_of(kind, id)?,
-                id,
-            })
-        };
         let owners = &survey.owners | &BTreeSet::from([(Kind::User, 0)]);
         let query = Query {
             units: service.units.clone(),
-            accounts: owners.iter().filter_map(account).collect(),
+            accounts: accounts_of(&owners),
             wants_traits: true,
         };
         let mut hosts = Vec::new();

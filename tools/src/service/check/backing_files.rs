@@ -126,9 +126,7 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding>
 /// Warns of file systems that cannot hold their stores once these are full. Before the node is
 /// created, [`data_dir`] covers the file system of that directory.
 fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
-    let volumes = on_disk::volumes(config, node);
-    let store = |v: &VolumeRecord| (node.store_path(&Volume::named(&v.name, v.bytes)), v.bytes);
-    let stores = volumes.iter().map(|(_, v)| store(v));
+    let stores = on_disk::stores(config, node).into_iter();
     let stores = stores.filter(|(path, _)| created || !is_beside_meta(node, path));
     let shortages = space::shortages(stores).into_iter();
     shortages
@@ -139,16 +137,13 @@ fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
 /// Warns if a resync of all volumes may not fit beside full stores. [`sparse_stores`] warns if not
 /// even those fit.
 fn room_for_resync(config: &Config, node: &Node) -> Option<Finding> {
-    let volumes = on_disk::volumes(config, node);
-    let store = |v: &VolumeRecord| (node.store_path(&Volume::named(&v.name, v.bytes)), v.bytes);
-    let stores = volumes.iter().map(|(_, v)| store(v));
-    let mut files: Vec<_> = stores
-        .filter(|(path, _)| is_beside_meta(node, path))
-        .collect();
+    let mut files = on_disk::stores(config, node);
+    let stage_bytes = files.iter().map(|(_, bytes)| bytes).sum();
+    files.retain(|(path, _)| is_beside_meta(node, path));
     if !space::shortages(files.clone()).is_empty() {
         return None;
     }
-    files.push((node.stage_path(), volumes.sizes().sum()));
+    files.push((node.stage_path(), stage_bytes));
     let shortage = space::shortages(files).pop()?;
     Some(no_room_for_resync(
         config,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, Volume};
+use nbd_server::config::{Config, Node};
 use nbd_server::internal::host::mount_table;
 use nbd_server::{lossy, mounts};
 
@@ -78,9 +78,8 @@ fn own_files(config: &Config, node: &Node, stacks: &Stacks) -> Vec<Place> {
         files.push(("stage", node.stage_path()));
         files.push(("sums", node.sums_path()));
         files.extend(config.undo_file(node).map(|undo| ("undo", undo.path)));
-        for (_, volume) in on_disk::volumes(config, node).iter() {
-            let volume = Volume::named(&volume.name, volume.bytes);
-            files.push(("store", node.store_path(&volume)));
+        for (path, _) in on_disk::stores(config, node) {
+            files.push(("store", path));
         }
     }
     let secret = Some(config.secret_file(&node.name)).filter(|file| file.exists());

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use nbd_server::config::Config;
 use nbd_server::internal::backup::Retention;
-use nbd_server::internal::protection::{Account, Kind, Query, name_of, read_parts, traits_of};
+use nbd_server::internal::protection::{Kind, Query, read_parts, traits_of};
 use toml::{Table, Value};
 
 use super::processes::say;
@@ -14,6 +14,7 @@ use crate::Failure;
 use crate::service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
 use crate::service::backups::restic::Repository;
 use crate::service::failover::containers;
+use crate::service::hosts::accounts_of;
 use crate::service::local::is_replicated;
 use crate::system::paths::below;
 use crate::system::tree::cannot;
@@ -109,7 +110,7 @@ fn describe(
     let mut traits = match config.service {
         Some(_) => traits_of(&Query {
             units: service.units.clone(),
-            accounts: named(&owners),
+            accounts: accounts_of(&owners),
             ..Query::default()
         }),
         None => Default::default(),
@@ -131,22 +132,11 @@ fn describe(
     Ok(Description {
         format: FORMAT,
         volumes,
-        accounts: named(&owners),
+        accounts: accounts_of(&owners),
         traits,
         settings,
         config: portable(config)?,
     })
-}
-
-fn named(owners: &BTreeSet<(Kind, u32)>) -> Vec<Account> {
-    let account = |&(kind, id)| {
-        Some(Account {
-            kind,
-            name: name_of(kind, id)?,
-            id,
-        })
-    };
-    owners.iter().filter_map(account).collect()
 }
 
 /// Returns the config without comments and password hashes. All other secrets are in other files.
