@@ -22,9 +22,9 @@ pub(super) struct Mount {
 
 /// Returns the mounts of the file system on a block device.
 pub(super) fn mounts(device: &Path) -> Vec<Mount> {
-    let number = block(device).and_then(|block| std::fs::read_to_string(block.join("dev")).ok());
+    let number = attribute(device, "dev");
     let table = mount_table::read().unwrap_or_default();
-    number.map_or_else(Vec::new, |number| mounts_in(&table, number.trim()))
+    number.map_or_else(Vec::new, |number| mounts_in(&table, &number))
 }
 
 /// Returns the mounts of the device `MAJOR:MINOR` in the text of `mountinfo`.
@@ -53,9 +53,14 @@ fn block(device: &Path) -> Option<PathBuf> {
     Some(Path::new("/sys/class/block").join(target.file_name()?))
 }
 
+/// Returns the trimmed text of a file in the sysfs directory of a block device.
+fn attribute(device: &Path, name: &str) -> Option<String> {
+    let text = std::fs::read_to_string(block(device)?.join(name)).ok()?;
+    Some(text.trim().to_owned())
+}
+
 pub(super) fn is_read_only(device: &Path) -> bool {
-    let ro = block(device).and_then(|block| std::fs::read_to_string(block.join("ro")).ok());
-    ro.is_some_and(|ro| ro.trim() != "0")
+    attribute(device, "ro").is_some_and(|ro| ro != "0")
 }
 
 /// Describes a user of a block device, such as a mount. Does no I/O on the device, which may hang.
@@ -105,18 +110,8 @@ pub(super) fn opener(device: &Path) -> Option<String> {
 /// Returns the size of a block device without opening it, or 0 if the size is unknown.
 pub(super) fn bytes(device: &Path) -> u64 {
     const SECTOR_BYTES: u64 = 512;
-    let sectors = || {
-        let target = std::fs::canonicalize(device).ok()?;
-        let size = Path::new("/sys/class/block")
-            .join(target.file_name()?)
-            .join("size");
-        std::fs::read_to_string(size)
-            .ok()?
-            .trim()
-            .parse::<u64>()
-            .ok()
-    };
-    sectors().unwrap_or(0) * SECTOR_BYTES
+    let sectors = attribute(device, "size").and_then(|text| text.parse().ok());
+    sectors.unwrap_or(0) * SECTOR_BYTES
 }
 
 /// Returns whether the device can be opened and has a size.

@@ -190,16 +190,12 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
     let mount = state.mount();
     let mounts = mount_table::read().unwrap_or_default();
     if mount_table::parse(&mounts).iter().any(|m| m.point == mount) {
-        let unmount = |lazy: &[&str]| {
-            let mut args: Vec<&std::ffi::OsStr> = vec!["-u".as_ref()];
-            args.extend(
-                lazy.iter()
-                    .map(|word| <str as AsRef<std::ffi::OsStr>>::as_ref(word)),
-            );
+        let unmount = |options: &[&str]| {
+            let mut args = Vec::from_iter(options.iter().map(std::ffi::OsStr::new));
             args.push(mount.as_os_str());
             run("fusermount3", &args).map(drop)
         };
-        unmount(&[]).or_else(|_| unmount(&["-z"]))?;
+        unmount(&["-u"]).or_else(|_| unmount(&["-u", "-z"]))?;
     }
     stop_nbdfuse(state);
     if let Some(left) = left
