@@ -39,6 +39,21 @@ impl Host {
             .unwrap_or_default()
     }
 
+    fn create(&self) -> Result<(), Failure> {
+        let config = self.config("");
+        secret::new(&config, &config.nodes[0], &no_reload)
+    }
+
+    fn join(&self, typed: &str) -> Result<(), Failure> {
+        let config = self.config("");
+        secret::join(&config, &config.nodes[0], Some(typed), false, &no_reload)
+    }
+
+    fn roll(&self, typed: Option<&str>) -> Result<(), Failure> {
+        let config = self.config("");
+        secret::roll(&config, &config.nodes[0], typed, &no_reload)
+    }
+
     fn show(&self, tls: &str) -> String {
         let config = self.config(tls);
         show::text(&config, &config.nodes[0], SystemTime::now()).expect("a text")
@@ -60,80 +75,39 @@ fn refused(result: Result<(), Failure>, words: &[&str]) {
 fn a_secret_is_created_installed_and_replaced() {
     let (a, b) = (Host::new(), Host::new());
     assert!(a.show("").contains("certs new"));
-    secret::new(&a.config(""), &a.config("").nodes[0], &no_reload).expect("a secret is created");
+    a.create().expect("a secret is created");
     let mode = fs::metadata(a.path("pbx.secret"))
         .expect("the file")
         .permissions()
         .mode();
     assert_eq!(mode & 0o777, 0o600);
     let first = a.secrets();
-    secret::new(&a.config(""), &a.config("").nodes[0], &no_reload)
-        .expect("the existing secret is kept");
+    a.create().expect("the existing secret is kept");
     assert_eq!(a.secrets(), first);
 
     let text = first[0].text();
     refused(
-        secret::join(
-            &b.config(""),
-            &b.config("").nodes[0],
-            Some(&text[1..]),
-            false,
-            &no_reload,
-        ),
+        b.join(&text[1..]),
         &["the secret is not valid", "copy all of it"],
     );
-    secret::join(
-        &b.config(""),
-        &b.config("").nodes[0],
-        Some(&text.to_lowercase()),
-        false,
-        &no_reload,
-    )
-    .expect("the secret is installed");
-    secret::join(
-        &b.config(""),
-        &b.config("").nodes[0],
-        Some(&text),
-        false,
-        &no_reload,
-    )
-    .expect("the secret exists");
+    b.join(&text.to_lowercase())
+        .expect("the secret is installed");
+    b.join(&text).expect("the secret exists");
     assert_eq!(b.secrets(), first);
     let other_secret = Secret::generate().expect("random").text();
     refused(
-        secret::join(
-            &b.config(""),
-            &b.config("").nodes[0],
-            Some(&other_secret),
-            false,
-            &no_reload,
-        ),
+        b.join(&other_secret),
         &["a different secret", "certs roll", "--force"],
     );
 
-    secret::roll(&a.config(""), &a.config("").nodes[0], None, &no_reload).expect("the roll begins");
+    a.roll(None).expect("the roll begins");
     let both = a.secrets();
     assert!(both.len() == 2 && both[0] == first[0]);
     assert!(a.show("").contains("is being replaced"));
-    secret::roll(&a.config(""), &a.config("").nodes[0], None, &no_reload)
-        .expect("a repeated roll succeeds");
+    a.roll(None).expect("a repeated roll succeeds");
     assert_eq!(a.secrets(), both);
-    refused(
-        secret::roll(
-            &a.config(""),
-            &a.config("").nodes[0],
-            Some(&other_secret),
-            &no_reload,
-        ),
-        &["in progress", "--finish"],
-    );
-    secret::roll(
-        &b.config(""),
-        &b.config("").nodes[0],
-        Some(&both[1].text()),
-        &no_reload,
-    )
-    .expect("the other host");
+    refused(a.roll(Some(&other_secret)), &["in progress", "--finish"]);
+    b.roll(Some(&both[1].text())).expect("the other host");
     assert_eq!(b.secrets(), both);
     // The other host lacks the new secret, so it accepts only a config that still has both.
     let lacks = |config: &Config, _: &Node| {
@@ -216,8 +190,7 @@ fn the_overview_shows_the_state_and_the_next_step() {
         clear.contains("not encrypted") && clear.contains("certs new"),
         "{clear}"
     );
-    secret::new(&host.config(""), &host.config("").nodes[0], &no_reload)
-        .expect("a secret is created");
+    host.create().expect("a secret is created");
     let text = host.show("");
     assert!(
         text.contains("never expires") && text.contains("next: nothing"),

@@ -7,6 +7,18 @@ use serde_json::json;
 
 use super::*;
 
+/// Returns the arguments for a resource that has started and is not promoted.
+fn started_args(action: Action, timeout_ms: u64) -> OcfArgs {
+    OcfArgs {
+        action,
+        timeout_ms,
+        started: true,
+        promoted: false,
+        starting: false,
+        socket: None,
+    }
+}
+
 /// Returns a status with the given values in the fields that the agent reads.
 fn status(role: &str, quorum: bool, disk: &str, peer: &str, fenced: bool) -> Status {
     let value = json!({
@@ -98,12 +110,8 @@ fn a_node_without_a_config_does_not_run_and_is_stopped() {
     assert_eq!(code, Code::Arguments);
     let call = |action, started| {
         let args = OcfArgs {
-            action,
-            timeout_ms: 1000,
             started,
-            promoted: false,
-            starting: false,
-            socket: None,
+            ..started_args(action, 1000)
         };
         run(&dir.path().join("none.toml"), None, &args)
     };
@@ -120,12 +128,9 @@ fn a_mistake_in_the_config_does_not_keep_the_agent_from_looking() {
     std::fs::write(&file, "resorce = 1\n").expect("written");
     let call = |action, started, socket: Option<&str>| {
         let args = OcfArgs {
-            action,
-            timeout_ms: 1000,
             started,
-            promoted: false,
-            starting: false,
             socket: socket.map(|name| dir.path().join(name)),
+            ..started_args(action, 1000)
         };
         run(&file, None, &args)
     };
@@ -157,12 +162,8 @@ fn a_run_dir_that_counts_from_the_next_start_on_ends_nothing() {
     let (file, _) = config_in(dir.path());
     let monitor = || {
         let args = OcfArgs {
-            action: Action::Monitor,
-            timeout_ms: 1000,
-            started: true,
-            promoted: false,
             starting: true,
-            socket: None,
+            ..started_args(Action::Monitor, 1000)
         };
         run(&file, Some("a".to_owned()), &args)
     };
@@ -186,12 +187,8 @@ fn the_shell_gets_one_line_each() {
 /// Returns a call that uses an admin socket in `dir`. Nothing listens on that socket yet.
 fn call(dir: &Path, action: Action, starting: bool) -> Call {
     let args = OcfArgs {
-        action,
-        timeout_ms: 60_000,
-        started: true,
-        promoted: false,
         starting,
-        socket: None,
+        ..started_args(action, 60_000)
     };
     Call::new(dir.join("admin.sock"), &args)
 }
@@ -231,12 +228,9 @@ fn a_repld_whose_queue_is_full_keeps_no_action_waiting() {
     let actions = [Action::Start, Action::Monitor, Action::Notify, Action::Stop];
     for action in actions {
         let args = OcfArgs {
-            action,
-            timeout_ms: 20_000,
-            started: true,
-            promoted: false,
             starting: true,
             socket: Some(socket.clone()),
+            ..started_args(action, 20_000)
         };
         let (tell, told) = std::sync::mpsc::channel();
         let config = config.clone();
@@ -388,14 +382,7 @@ fn an_action_leaves_a_margin_of_its_timeout_and_keeps_a_minimum() {
         (Action::Monitor, 20_000, 19_500, LOOK),
         (Action::Notify, 100, 500, SHORT_LOOK),
     ] {
-        let args = OcfArgs {
-            action,
-            timeout_ms,
-            started: true,
-            promoted: false,
-            starting: false,
-            socket: None,
-        };
+        let args = started_args(action, timeout_ms);
         let call = Call::new(PathBuf::new(), &args);
         assert_eq!(
             ((call.deadline - call.began).as_millis(), call.look),
