@@ -124,9 +124,11 @@ for n in pbx-a pbx-c pbx-b; do mend_cable $n replication; done
 wait_for 30 "the service continues" is_ok pbx-b
 run pbx-b "systemctl kill --signal=KILL base"
 wait_for 20 "the unit is started again" log_ends pbx-b "+top@pbx-b -base@pbx-b +base@pbx-b"
+continuations() { grep -c 'continuing with the service' "$T/pbx-b-failover.log"; }
+has_continued() { [ "$(continuations)" = $((earlier + 1)) ]; }
+earlier=$(continuations)
 run pbx-b "systemctl kill --signal=KILL replicator-failover@pbx || :"
-has_continued_twice() { [ "$(grep -c 'continuing with the service' "$T/pbx-b-failover.log")" = 2 ]; }
-wait_for 20 "the next auto-failover continues" has_continued_twice
+wait_for 20 "the next auto-failover continues" has_continued
 wait_for 30 "the service runs" is_ok pbx-b
 [ "$(top_pid pbx-b)" = "$pid" ] || die "a healthy unit was restarted"
 say "a unit outlives an outage of the switch, a crash of another unit, and a killed auto-failover"
