@@ -11,7 +11,7 @@ use super::nodes::{NodeAnswer, Nodes, Survey};
 use super::{MoveArgs, calls, checks, first_survey, unchanged};
 use crate::Failure;
 use crate::service::{hosts, local};
-use crate::system::programs::within;
+use crate::system::programs::{wait_until, within};
 use crate::system::signals;
 use crate::ui::help::seconds;
 use crate::ui::output::{print, readable};
@@ -87,6 +87,7 @@ pub(crate) fn run(
         if let Err(why) = visit(&nodes, host, args.timeout, when_idle, !older.contains(host)) {
             say(&format!("{host}: failed: {why}"));
             failed.push(host.as_str());
+            await_failover(&nodes, host);
         }
     }
     if !failed.is_empty() {
@@ -109,6 +110,13 @@ pub(crate) fn run(
         warn();
     }
     Ok(())
+}
+
+/// Waits while a failed service leaves `host`. That would end the next move, and blame its target.
+fn await_failover(nodes: &Nodes<'_>, host: &str) {
+    let stays =
+        |node: &NodeAnswer| node.name() != host || node.report().is_some_and(ServiceReport::works);
+    wait_until(SETTLE, || nodes.survey().primary().is_some_and(stays));
 }
 
 /// Prints a line. A closed pipe must not leave the service on a standby.
