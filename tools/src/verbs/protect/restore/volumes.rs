@@ -56,7 +56,11 @@ fn run(
     words: &[&str],
     paths: &[&Path],
 ) -> Result<(), Failure> {
-    let mut watched = Watched::new(program, PATIENCE);
+    let patience = match program {
+        "mount" | "umount" => crate::system::programs::CHANGE,
+        _ => PATIENCE,
+    };
+    let mut watched = Watched::new(program, patience);
     watched.command.args(words).args(paths);
     watched.run(&|| job.check_interrupt()).map(drop)
 }
