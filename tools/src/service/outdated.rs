@@ -78,7 +78,7 @@ pub(crate) fn is_page_outdated(file: &Config, node: &Node) -> bool {
 mod tests {
     use super::*;
 
-    const NODE: &str = "resource = 'pbx'\n\
+    const NODE: &str = "resource = 'pbx'\n[journal]\nsize = '64MiB'\n\
         [[volume]]\nname = 'db'\nsize = '64MiB'\n\
         [[node]]\nname = 'a'\naddress = '127.0.0.1:1'\ndata_dir = '/d'\nrun_dir = '/r'\n";
 

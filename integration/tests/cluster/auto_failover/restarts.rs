@@ -219,7 +219,8 @@ fn adjust_reloads_auto_failover_once_also_after_a_reload_of_repld_alone() {
     let mut installed = Installed::start();
     let cluster = &installed.scene().cluster;
     let text = std::fs::read_to_string(cluster.config()).expect("the config");
-    std::fs::write(cluster.config(), text + "[tls]\ninsecure = true\n").expect("written");
+    let text = text.replace("insecure = true", "insecure = false");
+    std::fs::write(cluster.config(), text).expect("written");
     let repld = Pid::from_raw(cluster.pid(A).expect("it runs") as i32);
     kill(repld, Signal::SIGHUP).expect("sent");
     installed.failover().scene.await_logged(A, "changed: [tls]");

@@ -114,8 +114,8 @@ pub(super) fn cluster<'a>(
         if storage(source).is_some_and(|digest| storage(target) != Some(digest)) {
             let text = format!(
                 "{to} has other mounts or directories under [service], and would use old files; \
-                 run replctl protect on {to}. If the configs are equal, run replctl restart --only \
-                 auto-failover on both hosts"
+                 run replctl protect on {to}. If the configs are equal, run replctl adjust on \
+                 both hosts"
             );
             return refuse(ExitCode::Failed, text);
         }

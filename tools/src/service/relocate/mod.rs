@@ -164,8 +164,8 @@ fn begin_when_idle(
     let (name, refuse) = (source.name(), |text| Err(unchanged(Failure::Failed(text))));
     if !calls::is_counted(source) {
         return refuse(format!(
-            "{name} does not count its calls: set calls under [service] and run replctl restart --only \
-             auto-failover there, or leave out --when-idle"
+            "{name} does not count its calls: set calls under [service] and run replctl adjust \
+             there, or leave out --when-idle"
         ));
     }
     loop {
