@@ -1,31 +1,31 @@
 #!/bin/bash
-# Runs every check that a change must pass: format, lints, all tests, the demo, and third-party
+# Runs the tests. "ci" has every check that a change must pass: also the lints, and third-party
 # programs on a real cluster (PostgreSQL, fio, libnbd, QEMU, file systems, the kernel's NBD client).
 #
 # All parts share one build, with the profile "ci". Parts that compute run beside parts that mostly
 # wait for leases, disks and guests.
 #
-#   integration/test.sh            the default run, which is the same for every commit
-#   integration/test.sh ci         the default run, then service, service-network, service-rewind, twin-short,
-#                                  two-hosts and upgrade
+#   integration/test.sh            the default run: format links build compile core tests demo
+#   integration/test.sh ci         what CI runs
 #   integration/test.sh all        every part, with SWEEP=all unless SWEEP is set
 #   integration/test.sh PART...    only these parts
 #
-# The parts of the default run are:
+# "ci" adds these parts to the default run:
 #
-#   format lint scripts python links build compile core tests demo copy tools qemu reconnect fio
+#   lint scripts python copy tools qemu reconnect fio
 #   flips filesystems compare postgres resync released-final full devices alone attach
 #   volume-use slow-link web-move undo undo-list provider-command
 #   leftovers metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker
 #   soak kernel mount mount-faults mount-6.12 mount-faults-6.12
 #   package recovery diagnosis backup operate from-drbd vendors
+#   service service-network service-rewind twin-short two-hosts upgrade
 #
 # The other parts take minutes each. Most of them boot a guest, and follow a guide under systemd:
 #
-#   eleven two-hosts guard pair hosts units upgrade mount-rules mount-unit restart restart-pacemaker
+#   eleven guard pair hosts units mount-rules mount-unit restart restart-pacemaker
 #   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk asterisk-custom audit containers
-#   service service-kernel service-network service-rewind placement protect fire points luks
-#   manual cloud twin twin-short twin-kernel update-in-call when-idle busy-hour (for five minutes)
+#   service-kernel placement protect fire points luks
+#   manual cloud twin twin-kernel update-in-call when-idle busy-hour (for five minutes)
 #   restore released oldest
 #
 # Environment variables:
@@ -37,6 +37,8 @@
 #   NO_INSTALL=1   installs nothing
 #   REFRESH=1      makes the parts that follow a guide write their real output to it
 #   AT_ONCE=N      runs N scripts with real clusters at a time, beside the tests
+#   TMPDIR=DIR     keeps the clusters' files there. Without it, root with 16 GiB of free memory gets
+#                  an ext4 in memory, except in "all" and with KEEP
 #
 # As root, the script installs missing Debian packages without starting or enabling any service.
 # Otherwise it lists them, and skips the parts that need them.
@@ -201,6 +203,30 @@ check_python() {
 own_mounts=()
 [ "$(id -u)" != 0 ] || ! unshare --mount true 2> /dev/null || own_mounts=(unshare --mount)
 
+# Seven clusters and a build stall one shared disk for seconds, and the nodes then rightly drop each
+# other in tests that inject no fault. So the run gets its own /var/tmp, an ext4 in memory. A plain
+# tmpfs would not do, because repld writes to it in another way.
+wants_disk_in_memory() {
+    [ -z "${TMPDIR:-}${KEEP:-}" ] && [ "$*" != all ] && [ ${#own_mounts[@]} != 0 ] &&
+        [[ "$(pwd -P) $target $PATH ${CARGO_HOME:-}" != */var/tmp/* ]] &&
+        awk '$1 == "MemAvailable:" { exit $2 < 16 * 2^20 }' /proc/meminfo
+}
+mount_disk_in_memory() {
+    local disk=/var/tmp/disk
+    mount -t tmpfs -o size=64G tmpfs /var/tmp || return
+    if truncate -s 64G $disk && mkfs.ext4 -q -N 1000000 -J size=128 $disk && mount -o loop,discard $disk /var/tmp; then
+        chmod 1777 /var/tmp
+        say "the clusters' disk is in memory"
+    else
+        umount /var/tmp
+    fi
+}
+if [ "${PID_WITH_OWN_MOUNTS:-}" = $$ ]; then
+    mount_disk_in_memory 2> /dev/null
+elif wants_disk_in_memory "$@"; then
+    PID_WITH_OWN_MOUNTS=$$ exec "${own_mounts[@]}" integration/test.sh "$@"
+fi
+
 # The package selections for the two test suites.
 core=(-p replicator -p simulator --features planted)
 others=(--workspace --exclude replicator --exclude simulator)
@@ -288,19 +314,20 @@ alone=(manual fire pbx pbx-pacemaker from-drbd service service-network service-r
 # The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
 # so it would starve the clusters of other parts, or miss its own timeouts beside them.
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
-# The default run leaves these parts out, and "ci" adds some of them.
+by_default=(format links build compile core tests demo)
+# Of these slow parts, "ci" has only those of the second list.
 slow=(manual fire restore service service-network service-rewind placement protect asterisk asterisk-custom audit containers cloud pair released-0.2 "${with_calls[@]}" "${guests[@]}")
 ci_adds=(two-hosts upgrade service service-network service-rewind twin-short)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
-# A script that no list names joins the default run, so that no test can be forgotten.
+# A script that no list names joins "ci", so that no test can be forgotten.
 for name in "${!script[@]}"; do
     is_in "$name" "${real[@]}" "${alone[@]}" "${guests[@]}" || real+=("$name")
 done
 need_programs=("${suites[@]}" "${real[@]}" "${alone[@]}" "${guests[@]}")
 parts=("${computing[@]}" "${quick[@]}" "${need_programs[@]}")
 
-# Every run has one released version (released-final) and one guest kernel (kernel). The second of
+# "ci" has one released version (released-final) and one guest kernel (kernel). The second of
 # each kind takes minutes, and is left to other sweeps.
 case $SWEEP in
     1) not_now=(released oldest) ;;
@@ -309,10 +336,10 @@ case $SWEEP in
     *) not_now=() ;;
 esac
 case $* in
-    '' | ci)
-        wanted=()
+    '') wanted=("${by_default[@]}") not_now=() ;;
+    ci)
+        wanted=("${ci_adds[@]}")
         for name in "${parts[@]}"; do is_in "$name" "${slow[@]}" "${not_now[@]}" || wanted+=("$name"); done
-        [ "$*" != ci ] || wanted+=("${ci_adds[@]}")
         ;;
     all) wanted=("${parts[@]}") not_now=() ;;
     *) wanted=("$@") not_now=() ;;
