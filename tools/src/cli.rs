@@ -175,7 +175,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     if cli.verb.bypasses_daemon() {
         requests::refuse_other_node(node)?;
     }
-    if matches!(cli.verb, Verb::AutoFailover { .. } | Verb::Web { .. }) {
+    if matches!(cli.verb, Verb::AutoFailover { .. }) {
         crate::service::outdated::publish_config(&config, node);
     }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));

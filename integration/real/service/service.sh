@@ -111,6 +111,16 @@ for n in "${names[@]}"; do
 done
 wait_for 10 "the new setting counts the calls" on pbx-b "replctl status --all | grep '7 calls' > /dev/null"
 wait_for 10 "the page listens" on pbx-b "ss -Hltn 'sport = 9784' | grep -q ."
+# is_left SED-SCRIPT TEXT: adjust must name what that edit leaves to do, and accept the old file again
+is_left() {
+    local file=/etc/replicator/pbx.toml
+    run pbx-b "cp $file before && sed -i '$1' $file && replctl adjust | grep '^left to do: .*$2'"
+    run pbx-b "cp before $file && replctl adjust"
+}
+is_left 's/^probe = .*/probe = "command:false"/' "the new probe would end the calls"
+is_left 's/^units = .*/units = ["base"]/' "until its next start"
+run pbx-b "systemd-run --socket-property=ListenStream=0.0.0.0:9785 true"
+is_left 's/:9784/:9785/' "it does not listen"
 for n in "${names[@]}"; do run "$n" "sed -i '/^calls = /,\$d' /etc/replicator/pbx.toml && replctl adjust"; done
 run pbx-b "! ss -Hltn 'sport = 9784' | grep . && replctl adjust | grep -x 'nothing has changed'"
 wait_for 30 "the service runs" is_ok pbx-b

@@ -2,6 +2,7 @@
 //! be previewed but not applied: the next start would silently undo it.
 
 use std::path::Path;
+use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{AdminError, ExitCode};
@@ -14,12 +15,16 @@ use nbd_server::shell::quoted;
 use super::{lost_points, requests, storage};
 use crate::Failure;
 use crate::nodes::in_use::{self, Renamed};
+use crate::service::failover;
 use crate::service::outdated::{self, Remedy};
+use crate::system::programs::within;
 use crate::system::systemd;
 use crate::ui::output::{print, readable};
 
 /// The answer of a `repld` that already runs with the file.
 const UNCHANGED: &str = "nothing has changed\n";
+/// How long the web page may take until it listens.
+const PAGE_START: Duration = Duration::from_secs(10);
 
 /// Applies or previews `file` on node `name`.
 pub(super) fn adjust(
@@ -48,7 +53,10 @@ pub(super) fn adjust(
             let mut text = requests::adjust(node, dry_run, timeout_ms, discard_points)?;
             let supervisor = adjust_supervisor(&wanted, node, dry_run);
             let page = adjust_page(before.as_ref(), &wanted, node, dry_run);
-            for line in supervisor.into_iter().chain(page) {
+            for line in [supervisor, page, pending_start(&wanted, node)]
+                .into_iter()
+                .flatten()
+            {
                 text = format!("{}{line}\n", text.trim_start_matches(UNCHANGED));
             }
             print(&readable(text)).map(drop)
@@ -83,9 +91,10 @@ fn adjust_supervisor(file: &Config, node: &Node, dry_run: bool) -> Option<String
         (supervisor, Remedy::Reload) => {
             reload("auto-failover", dry_run, || supervisor.replace().map(drop))
         }
-        (_, Remedy::Protect) => "left to do: [service] has a new mount or directory: run replctl \
-                                 protect on the active host, and then on the others"
-            .to_owned(),
+        (_, remedy) => {
+            let advice = remedy.advice(node);
+            format!("left to do: auto-failover keeps its old settings: {advice}")
+        }
     })
 }
 
@@ -99,10 +108,26 @@ fn adjust_page(
     let is_edited = before.is_some_and(|old| !outdated::has_same_page(old, file, &node.name));
     (is_edited || outdated::is_page_outdated(file, node)).then(|| match systemd::web_unit(file) {
         Some(unit) => reload("the web page", dry_run, || {
-            systemd::order(&["restart"], &[unit]).map_err(|failure| failure.line())
+            restart_page(file, node, &unit).map_err(|failure| failure.line())
         }),
         None => "left to do: restart replctl web".to_owned(),
     })
+}
+
+fn restart_page(file: &Config, node: &Node, unit: &str) -> Result<(), Failure> {
+    systemd::order(&["restart"], &[unit])?;
+    within(PAGE_START, || {
+        let is_ready = file.web.is_none() || outdated::page_config(file, node).is_some();
+        let why = || Failure::Failed(format!("it does not listen; see journalctl -u {unit}"));
+        is_ready.then_some(()).ok_or_else(why)
+    })
+}
+
+/// Names a change that the running service gets only at its next start.
+fn pending_start(file: &Config, node: &Node) -> Option<String> {
+    let text = "left to do: the service runs with its earlier units, addresses, mounts and probe \
+                until its next start: run replctl check, and then move it";
+    failover::awaits_next_start(node, file.service.as_ref()?).then(|| text.to_owned())
 }
 
 /// Returns the line for one program. Its failure is not the command's, because `repld` has changed.

@@ -17,19 +17,40 @@ pub(crate) fn publish_config(config: &Config, node: &Node) {
 }
 
 /// The step that makes `auto-failover` use the file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Remedy {
     /// A replacement in place, which `adjust` does.
     Reload,
     /// `replctl protect`. A start would fail without the new file system or directory.
     Protect,
+    /// An edit of the file. Its new probe fails for this reason, and would restart the service.
+    CorrectProbe(String),
+}
+
+impl Remedy {
+    pub(crate) fn advice(&self, node: &Node) -> String {
+        let adjust = format!("run replctl adjust on {}", node.name);
+        match self {
+            Self::Reload => adjust,
+            Self::Protect => "[service] has a new mount or directory, so run replctl protect on \
+                              the active host, and then on the others"
+                .to_owned(),
+            Self::CorrectProbe(why) => {
+                format!("the new probe would end the calls ({why}), so correct it and {adjust}")
+            }
+        }
+    }
 }
 
 /// Returns the running `auto-failover` if it lacks changes of `file` that need no restart of `repld`.
 pub(crate) fn supervisor(file: &Config, node: &Node) -> Option<(failover::Running, Remedy)> {
     let supervisor = failover::Running::find(node)?;
     let runs = running::published(supervisor.pid()?, &file.file, &node.name)?;
-    Some((supervisor, remedy(&runs, file, &node.name)?))
+    let remedy = remedy(&runs, file, &node.name)?;
+    let services = runs.service.as_ref().zip(file.service.as_ref());
+    let changed = services.filter(|(old, new)| old.probe != new.probe);
+    let fault = changed.and_then(|(_, new)| failover::probe_fault(node, new));
+    Some((supervisor, fault.map_or(remedy, Remedy::CorrectProbe)))
 }
 
 fn remedy(runs: &Config, file: &Config, name: &str) -> Option<Remedy> {
@@ -62,16 +83,30 @@ pub(crate) fn has_same_page(a: &Config, b: &Config, name: &str) -> bool {
     (&a.web, address(a)) == (&b.web, address(b))
 }
 
-/// Whether the web page's unit runs, and lacks changes of `file`.
+fn page_property(file: &Config, name: &str) -> Option<String> {
+    let words = ["show", "--value", "--property", name];
+    Some(
+        systemd::ask(&words, &systemd::web_unit(file)?)
+            .ok()?
+            .trim()
+            .to_owned(),
+    )
+}
+
+/// Returns the config of the web page's unit, once that listens.
+pub(crate) fn page_config(file: &Config, node: &Node) -> Option<Config> {
+    let pid = page_property(file, "MainPID")?.parse().ok()?;
+    running::published(pid, &file.file, &node.name)
+}
+
+/// Whether the web page's unit lacks changes of `file`, or keeps failing.
 pub(crate) fn is_page_outdated(file: &Config, node: &Node) -> bool {
-    let runs = || {
-        let unit = systemd::web_unit(file)?;
-        let pid = systemd::ask(&["show", "--value", "--property=MainPID"], &unit).ok()?;
-        running::published(pid.trim().parse().ok()?, &file.file, &node.name)
-    };
-    runs().is_some_and(|runs| {
-        !has_same_page(&runs, file, &node.name) || !has_same_cluster(&runs, file)
-    })
+    match page_config(file, node) {
+        Some(runs) => !has_same_page(&runs, file, &node.name) || !has_same_cluster(&runs, file),
+        None => {
+            file.web.is_some() && page_property(file, "SubState").as_deref() == Some("auto-restart")
+        }
+    }
 }
 
 #[cfg(test)]
@@ -86,7 +121,7 @@ mod tests {
     fn only_a_change_that_can_apply_now_reloads_the_supervisor() {
         let declared = "[service]\nmount = { db = '/srv/pbx' }\ndirectories = ['/opt/x', '/opt/y']";
         let scripted = "[failover]\ncommand = '/serve'";
-        let (reload, protect) = (Some(Remedy::Reload), Some(Remedy::Protect));
+        let (reload, protect) = (Some(&Remedy::Reload), Some(&Remedy::Protect));
         for (service, from, to, expected) in [
             (declared, "64MiB", "96MiB", None),
             (declared, ":1'", ":2'", reload),
@@ -106,7 +141,7 @@ mod tests {
             let old = format!("{NODE}{service}");
             let parse = |text: &str| Config::parse("/pbx.toml".as_ref(), text).unwrap();
             let found = remedy(&parse(&old), &parse(&old.replace(from, to)), "a");
-            assert_eq!(found, expected, "{from} becomes {to}");
+            assert_eq!(found.as_ref(), expected, "{from} becomes {to}");
         }
     }
 }

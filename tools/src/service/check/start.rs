@@ -9,7 +9,7 @@ use nbd_server::startup::{self, Daemon};
 
 use super::{Finding, fail, is_data_node, pass, warning};
 use crate::nodes::on_disk;
-use crate::service::outdated;
+use crate::service::outdated::{self, Remedy};
 use crate::ui::explain::Code;
 
 /// Returns the node's running daemon, even if it was started with another config file.
@@ -43,14 +43,13 @@ pub(super) fn check(config: &Config, node: &Node, running: Option<&Running>) -> 
 
 /// Warns of another program that lacks a change, as after a reload of `repld` alone.
 fn not_reloaded(file: &Config, node: &Node) -> Option<Finding> {
-    let program = outdated::supervisor(file, node)
-        .map(|_| "auto-failover")
-        .or_else(|| outdated::is_page_outdated(file, node).then_some("the web page"))?;
-    let text = format!(
-        "{program} has not loaded the changes in {}: run replctl adjust on {}",
-        file.file.display(),
-        node.name
-    );
+    let (program, remedy) = match outdated::supervisor(file, node) {
+        Some((_, remedy)) => ("auto-failover", remedy),
+        None if outdated::is_page_outdated(file, node) => ("the web page", Remedy::Reload),
+        None => return None,
+    };
+    let (path, advice) = (file.file.display(), remedy.advice(node));
+    let text = format!("{program} has not loaded the changes in {path}: {advice}");
     Some(warning("config", Code::OtherSettings, text))
 }
 

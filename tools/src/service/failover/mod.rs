@@ -48,8 +48,8 @@ use crate::Failure;
 use crate::system::signals;
 pub(crate) use control::Running;
 pub(crate) use declared::{
-    announce, audit, containers, count_calls, interfaces, manifest, obstacles, source,
-    update_drop_ins, watchers,
+    announce, audit, awaits_next_start, containers, count_calls, interfaces, manifest, obstacles,
+    probe_fault, source, update_drop_ins, watchers,
 };
 use driver::Driver;
 pub(crate) use managed::run_helper_if_asked;

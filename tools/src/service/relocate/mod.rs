@@ -170,7 +170,8 @@ fn begin_when_idle(
     }
     loop {
         let is_idle = calls::is_idle_soon(nodes, name, idle).map_err(unchanged)?;
-        let survey = await_findings(nodes, nodes.survey(), to);
+        let survey = await_reports(nodes, |node| node == name || node == to);
+        let survey = await_findings(nodes, survey, to);
         let Some(primary) = survey.primary().filter(|node| node.name() == name) else {
             return refuse(format!(
                 "the service has left {name} meanwhile; see replctl status --all"
@@ -211,10 +212,17 @@ fn begin(
 }
 
 fn first_survey(nodes: &Nodes<'_>) -> Survey {
+    await_reports(nodes, |_| true)
+}
+
+/// Repeats the survey for a moment while a needed node has no report, as during an `adjust`.
+fn await_reports(nodes: &Nodes<'_>, is_needed: impl Fn(&str) -> bool) -> Survey {
     let deadline = Instant::now() + FIRST_REPORT;
     loop {
         let survey = nodes.survey();
-        let complete = survey.answering().all(|node| node.report().is_some());
+        let complete = survey
+            .answering()
+            .all(|node| node.report().is_some() || !is_needed(node.name()));
         if complete || nodes.config.failover.is_none() || Instant::now() >= deadline {
             return survey;
         }
@@ -265,7 +273,7 @@ fn hand_over(
     let mut accepted_at = None;
     loop {
         std::thread::sleep(POLL);
-        let survey = nodes.survey();
+        let survey = await_reports(nodes, |name| name == source || name == planned.to);
         checks::cluster(nodes.config, &survey, &planned.to).map_err(unchanged)?;
         if let Some(primary) = survey.primary().filter(|node| node.name() == source)
             && primary.status.epoch > planned.epoch

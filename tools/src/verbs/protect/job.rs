@@ -25,6 +25,7 @@ use crate::nodes::send::send;
 use crate::nodes::survey;
 use crate::procedure::actions::Subject;
 use crate::service::failover;
+use crate::service::outdated::{self, Remedy};
 use crate::service::systems;
 use crate::system::programs::{wait_until, within};
 use crate::system::systemd;
@@ -299,11 +300,11 @@ impl<'a> Job<'a> {
 
     /// Gives a running `auto-failover` the file's section, whose data must be on the volumes.
     pub(super) fn reload_failover(&self) -> Result<(), Failure> {
-        let Some((supervisor, _)) = crate::service::outdated::supervisor(self.config, self.node)
-        else {
-            return Ok(());
+        let replaced = match outdated::supervisor(self.config, self.node) {
+            Some((_, remedy @ Remedy::CorrectProbe(_))) => Err(remedy.advice(self.node)),
+            Some((supervisor, _)) => supervisor.replace().map(drop),
+            None => Ok(()),
         };
-        let replaced = supervisor.replace().map(drop);
         replaced.map_err(|why| Failure::Failed(format!("auto-failover was not reloaded: {why}")))
     }
 

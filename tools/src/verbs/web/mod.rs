@@ -89,6 +89,7 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             node.name,
             if acceptor.is_some() { "https" } else { "http" }
         );
+        crate::service::outdated::publish_config(config, node);
         let router = routes::router(app);
         let serve = |listener| server::serve(listener, router.clone(), acceptor.clone());
         tokio::select! {

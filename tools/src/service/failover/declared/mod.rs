@@ -261,6 +261,20 @@ impl Current {
     }
 }
 
+/// Whether the service runs on this host, and gets the section `new` only at its next start.
+pub(crate) fn awaits_next_start(node: &Node, new: &Declared) -> bool {
+    Record::load(&node.run_dir).is_some_and(|run| run.needs_start_for(new))
+}
+
+/// Returns why the probe of `new` fails, if that section would apply to a service that runs here.
+pub(crate) fn probe_fault(node: &Node, new: &Declared) -> Option<String> {
+    Record::load(&node.run_dir).filter(|run| run.is_running && !run.needs_start_for(new))?;
+    match probe::run(new.probe.as_ref()?, &|| false) {
+        supervisor::Probe::Passes => None,
+        supervisor::Probe::Busy(why) | supervisor::Probe::Silent(why, _) => Some(why),
+    }
+}
+
 /// Runs the guard, the gate or a container if this process was started for that. Returns its exit code.
 pub(super) fn run_helper_if_asked() -> Option<u8> {
     network::run_guard_if_asked()

@@ -67,14 +67,20 @@ impl Record {
         let _ = fs::remove_file(service_run::path(run_dir));
     }
 
+    /// Whether `new` has other units, addresses or mount points than this run.
+    pub(super) fn needs_start_for(&self, new: &Declared) -> bool {
+        let old = &self.declared;
+        let [before, after] = [old, new].map(|d| d.mounts.iter().map(|m| (&m.volume, &m.point)));
+        before.ne(after)
+            || (&old.units, &old.addresses, &old.interface)
+                != (&new.units, &new.addresses, &new.interface)
+            || old.sends_from_address != new.sends_from_address
+    }
+
     /// Applies a changed config to a running service, if that needs no restart. A new probe may
     /// depend on a new address or unit, so it waits for those.
     pub(super) fn adopt(&mut self, new: &Declared) {
-        let old = &self.declared;
-        if (&old.mounts, &old.units, &old.addresses, &old.interface)
-            == (&new.mounts, &new.units, &new.addresses, &new.interface)
-            && old.sends_from_address == new.sends_from_address
-        {
+        if self.declared.mounts == new.mounts && !self.needs_start_for(new) {
             self.declared = new.clone();
         } else {
             say("[service] has changed; that applies when the service next starts or moves");
