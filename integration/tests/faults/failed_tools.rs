@@ -169,7 +169,8 @@ pub(crate) fn create_leaves_nothing_whichever_file_cannot_grow() {
 }
 
 pub(crate) fn create_leaves_a_journal_device_blank_and_an_adopted_device_unchanged() {
-    let dir = TempDir::new().expect("a directory");
+    // The images are renamed into another such directory.
+    let dir = tools::demo::scratch_dir(None).expect("a directory");
     let root = dir.path();
     write_config(root);
     fs::create_dir(root.join("data")).expect("the directory is made");
