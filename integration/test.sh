@@ -36,7 +36,7 @@
 #   LINUX=VERSION  chooses the guests' kernel: 6.1 (the default), 6.12 or newest
 #   NO_INSTALL=1   installs nothing
 #   REFRESH=1      makes the parts that follow a guide write their real output to it
-#   AT_ONCE=N      runs N scripts with real clusters at a time, beside the tests
+#   AT_ONCE=N      runs N scripts with real clusters at a time
 #   TMPDIR=DIR     keeps the clusters' files there. Without it, root with 16 GiB of free memory gets
 #                  an ext4 in memory, except in "all" and with KEEP
 #
@@ -203,7 +203,7 @@ check_python() {
 own_mounts=()
 [ "$(id -u)" != 0 ] || ! unshare --mount true 2> /dev/null || own_mounts=(unshare --mount)
 
-# Seven clusters and a build stall one shared disk for seconds, and the nodes then rightly drop each
+# Several clusters and a build stall one shared disk for seconds, and the nodes then rightly drop each
 # other in tests that inject no fault. So the run gets its own /var/tmp, an ext4 in memory. A plain
 # tmpfs would not do, because repld writes to it in another way.
 wants_disk_in_memory() {
@@ -247,7 +247,7 @@ build_tests() {
 run_tests() {
     local name=$1
     shift
-    export TEST_SKIPS_FILE=$logs/${name/others/tests}.skips
+    export TMPDIR=${TMPDIR:-/var/tmp} TEST_SKIPS_FILE=$logs/${name/others/tests}.skips
     : > "$TEST_SKIPS_FILE"
     if cargo nextest --version > /dev/null 2>&1; then
         "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" --no-fail-fast --status-level skip
@@ -304,7 +304,8 @@ quick=(format scripts links python)
 # run at a time, the longest first.
 real=(cluster recovery agents released released-final released-0.2 pair flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
-# The test suite runs beside those scripts, with its own clusters.
+# The test suite follows those scripts. It keeps two cores busy by itself, so an overlap would gain no
+# time, and would delay the heartbeats of all clusters.
 suites=(tests)
 # Parts that run after those, with only the low-priority lints beside them. Under load, a failover
 # takes longer than a phone waits. The two guests of from-drbd would take both cores from other
@@ -428,8 +429,8 @@ fi
 
 while :; do
     if [ $installed = yes ]; then begin_some 2 "${quick[@]}"; fi
-    if [ $compiled = yes ] && [ $installed = yes ]; then begin_some ${#suites[@]} "${suites[@]}"; fi
     if [ $built = yes ] && [ $installed = yes ]; then begin_some "$at_once" "${real[@]}"; fi
+    if [ $compiled = yes ] && none_runs_but "${computing[@]}" "${quick[@]}"; then begin_some 1 "${suites[@]}"; fi
     begin_some 1 "${computing[@]}"
     if [ $built = yes ] && none_runs_but lint; then begin_some 1 "${alone[@]}"; fi
     if [ $built = yes ] && none_runs_but lint "${guests[@]}"; then begin_guests; fi
