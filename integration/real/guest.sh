@@ -48,12 +48,13 @@ boot() {
     # Send them only once it has a handler, or they would kill it. A kernel that crashes during a
     # reboot may loop in its SIGSEGV handler, so kill it.
     (
-        crashes=0 raised=
+        crashes=0 raised='' kernel=
         # Leave the early boot undisturbed, unless the timer was lost there.
         end=$((SECONDS + 30))
         until [ -e "$share/up" ] || [ "$SECONDS" -ge "$end" ]; do sleep 0.2; done
         while guest_runs; do
-            kernel=$(pgrep -P "$(pgrep -P "$guest" -o)" -o 2> /dev/null)
+            # A search of all processes twice a second would take a quarter of the guest's time.
+            grep -qsa "uml_dir=$T/uml" "/proc/${kernel:-0}/cmdline" || kernel=$(pgrep -P "$(pgrep -P "$guest" -o)" -o 2> /dev/null)
             # The kernel starts its own session, whose autogroup ignores our priority unless it is
             # set there too.
             [ "$raised" = "$kernel" ] || { nice > "/proc/$kernel/autogroup" && raised=$kernel; } 2> /dev/null
@@ -192,7 +193,7 @@ until_halted() {
         done
         [ "$SECONDS" -lt "$end" ] || guest_overdue "not within $1 s"
         [ ! -e "$share/failed" ] || { let_guest_halt; break; }
-        sleep 0.1
+        sleep 0.5
     done
     [ ! -e "$share/failed" ] || guest_failed "$(cat "$share/failed")"
     [ -e "$share/passed" ] || guest_failed "it ended"
