@@ -12,20 +12,20 @@
 #
 # "ci" adds these parts to the default run:
 #
-#   lint scripts python copy tools qemu reconnect fio
+#   lint scripts python verdicts copy tools qemu reconnect fio
 #   flips filesystems compare postgres resync released-final full devices alone attach
 #   volume-use slow-link web-move undo undo-list provider-command
 #   leftovers metrics web phones init tls sip agents cluster pbx pbx-serve pbx-setup pbx-pacemaker
 #   soak kernel mount mount-faults mount-6.12 mount-faults-6.12
 #   package recovery diagnosis backup operate from-drbd vendors
-#   service service-network service-rewind twin-short two-hosts upgrade
+#   service service-network service-rewind twin-short two-hosts upgrade manual update-in-call
 #
 # The other parts take minutes each. Most of them boot a guest, and follow a guide under systemd:
 #
 #   eleven guard pair hosts units mount-rules mount-unit restart restart-pacemaker
 #   from-drbd-kills from-drbd-pacemaker released-0.2 upgrade-0.2 asterisk asterisk-custom audit containers
 #   service-kernel placement protect fire points luks
-#   manual cloud twin twin-kernel update-in-call when-idle busy-hour (for five minutes)
+#   cloud twin twin-kernel when-idle busy-hour (for five minutes)
 #   restore released oldest
 #
 # Environment variables:
@@ -38,7 +38,7 @@
 #   REFRESH=1      makes the parts that follow a guide write their real output to it
 #   AT_ONCE=N      runs N scripts with real clusters at a time
 #   TMPDIR=DIR     keeps the clusters' files there. Without it, root with 16 GiB of free memory gets
-#                  an ext4 in memory, except in "all" and with KEEP
+#                  an ext4 in memory, except with KEEP
 #
 # As root, the script installs missing Debian packages without starting or enabling any service.
 # Otherwise it lists them, and skips the parts that need them.
@@ -132,7 +132,7 @@ install_packages() {
 ended() {
     local name=$1 seconds=$2 code=$3 log=$logs/$1.log
     case $name:$code in
-        core:* | tests:*) suite "$@" ;;
+        core:* | tests:* | verdicts:*) suite "$@" ;;
         *:0) pass "$name" "$seconds" ;;
         *:77) skip "$name" "$(sed -n 's/^SKIP: //p' "$log" | tail -n 1)" ;;
         *) fail "$name" "$log" ;;
@@ -207,7 +207,7 @@ own_mounts=()
 # other in tests that inject no fault. So the run gets its own /var/tmp, an ext4 in memory. A plain
 # tmpfs would not do, because repld writes to it in another way.
 wants_disk_in_memory() {
-    [ -z "${TMPDIR:-}${KEEP:-}" ] && [ "$*" != all ] && [ ${#own_mounts[@]} != 0 ] &&
+    [ -z "${TMPDIR:-}${KEEP:-}" ] && [ ${#own_mounts[@]} != 0 ] &&
         [[ "$(pwd -P) $target $PATH ${CARGO_HOME:-}" != */var/tmp/* ]] &&
         awk '$1 == "MemAvailable:" { exit $2 < 16 * 2^20 }' /proc/meminfo
 }
@@ -223,7 +223,7 @@ mount_disk_in_memory() {
 }
 if [ "${PID_WITH_OWN_MOUNTS:-}" = $$ ]; then
     mount_disk_in_memory 2> /dev/null
-elif wants_disk_in_memory "$@"; then
+elif wants_disk_in_memory; then
     PID_WITH_OWN_MOUNTS=$$ exec "${own_mounts[@]}" integration/test.sh "$@"
 fi
 
@@ -242,17 +242,19 @@ build_tests() {
         cargo test --no-run --locked --profile ci --tests "$@"
     fi
 }
-# run_tests NAME CARGO-ARGUMENT...: runs the binaries from build_tests. nextest does not call cargo
-# for this, because other parts are building meanwhile.
+# run_tests PART NAME FILTER CARGO-ARGUMENT...: runs the binaries from "build_tests NAME" that match
+# nextest's filter. nextest does not call cargo for this, because other parts are building meanwhile.
+# Without nextest, the arguments select the same tests.
 run_tests() {
-    local name=$1
-    shift
-    export TMPDIR=${TMPDIR:-/var/tmp} TEST_SKIPS_FILE=$logs/${name/others/tests}.skips
+    local part=$1 name=$2 filter=$3
+    shift 3
+    export TMPDIR=${TMPDIR:-/var/tmp} TEST_SKIPS_FILE=$logs/$part.skips
     : > "$TEST_SKIPS_FILE"
     if cargo nextest --version > /dev/null 2>&1; then
-        "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" --no-fail-fast --status-level skip
+        "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" \
+            --filterset "$filter" --no-tests pass --no-fail-fast --status-level skip
     else
-        "${own_mounts[@]}" cargo test --locked --profile ci --no-fail-fast --tests "$@"
+        "${own_mounts[@]}" cargo test --locked --profile ci --no-fail-fast "$@"
     fi
 }
 
@@ -278,9 +280,10 @@ run() {
         build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches -p demo --features nbd-server/record ;;
         lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;
         compile) build_tests others "${others[@]}" ;;
-        core) build_tests core "${core[@]}" && run_tests core "${core[@]}" ;;
+        core) build_tests core "${core[@]}" && run_tests core core 'all()' --tests "${core[@]}" ;;
         # Most tests wait for clusters. .config/nextest.toml limits how many run at a time.
-        tests) NEXTEST_TEST_THREADS=8 run_tests others "${others[@]}" ;;
+        tests) NEXTEST_TEST_THREADS=8 run_tests tests others 'not binary(verdicts)' --tests "${others[@]}" -- --skip verdicts_come_true ;;
+        verdicts) run_tests verdicts others 'binary(verdicts)' --test verdicts "${others[@]}" ;;
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
         soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
         released-final) RELEASED=cc2b0b3 run released ;;
@@ -288,7 +291,8 @@ run() {
         *-6.12) LINUX=6.12 run "${1%-*}" ;;
         twin-short) "${own_mounts[@]}" "${script[twin]}" switch-1 stun-3 disk-20 database-stop no-majority supervisor-pause power ;;
         twin-kernel) "${own_mounts[@]}" "${script[twin]}" --kernel ;;
-        busy-hour) "${own_mounts[@]}" "${script[$1]}" --seconds 300 ;;
+        # This part records its calls on the real disk. Its workers must not starve the parts beside it.
+        busy-hour) TMPDIR=${TMPDIR:-$target} "${own_mounts[@]}" "${script[$1]}" --seconds 300 --nice 19 ;;
         pbx-pacemaker) "${own_mounts[@]}" "${script[pbx]}" --pacemaker ;;
         *) "${own_mounts[@]}" "${script[$1]}" ;;
     esac
@@ -304,28 +308,30 @@ quick=(format scripts links python)
 # run at a time, the longest first.
 real=(cluster recovery agents released released-final released-0.2 pair flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
 at_once=${AT_ONCE:-3}
-# The test suite follows those scripts. It keeps two cores busy by itself, so an overlap would gain no
-# time, and would delay the heartbeats of all clusters.
-suites=(tests)
-# Parts that run after those, with only the low-priority lints beside them. Under load, a failover
+# The test suites follow those scripts. Each keeps two cores busy by itself, so an overlap would gain
+# no time, and would delay the heartbeats of all clusters.
+suites=(tests verdicts)
+# Parts that run after those, with only the low-priority parts beside them. Under load, a failover
 # takes longer than a phone waits. The two guests of from-drbd would take both cores from other
 # clusters.
-with_calls=(twin twin-short twin-kernel update-in-call when-idle busy-hour)
-alone=(manual fire pbx pbx-pacemaker from-drbd service service-network service-rewind placement protect asterisk asterisk-custom audit containers cloud "${with_calls[@]}")
-# The long guests run last, two at a time, the longest first. Each keeps one core busy for minutes,
-# so it would starve the clusters of other parts, or miss its own timeouts beside them.
+alone=(pbx pbx-pacemaker service service-network service-rewind twin-short from-drbd update-in-call twin-kernel)
+low_priority=(core lint scripts)
+# The last two lists run side by side, the longest parts first. The sites have the time-outs that
+# "replctl protect" sets, which must hold on a busy machine.
+sites=(fire twin cloud containers manual protect asterisk when-idle busy-hour asterisk-custom audit placement)
+# Each long guest keeps one core busy for minutes, so it would starve clusters with a short lease.
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
 by_default=(format links build compile core tests demo)
 # Of these slow parts, "ci" has only those of the second list.
-slow=(manual fire restore service service-network service-rewind placement protect asterisk asterisk-custom audit containers cloud pair released-0.2 "${with_calls[@]}" "${guests[@]}")
-ci_adds=(two-hosts upgrade service service-network service-rewind twin-short)
+slow=(restore pair released-0.2 twin-kernel "${sites[@]}" "${guests[@]}")
+ci_adds=(manual two-hosts upgrade)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # A script that no list names joins "ci", so that no test can be forgotten.
 for name in "${!script[@]}"; do
-    is_in "$name" "${real[@]}" "${alone[@]}" "${guests[@]}" || real+=("$name")
+    is_in "$name" "${real[@]}" "${alone[@]}" "${sites[@]}" "${guests[@]}" || real+=("$name")
 done
-need_programs=("${suites[@]}" "${real[@]}" "${alone[@]}" "${guests[@]}")
+need_programs=("${suites[@]}" "${real[@]}" "${alone[@]}" "${sites[@]}" "${guests[@]}")
 parts=("${computing[@]}" "${quick[@]}" "${need_programs[@]}")
 
 # "ci" has one released version (released-final) and one guest kernel (kernel). The second of
@@ -362,7 +368,7 @@ begin() { # PART
     set -m
     {
         # Real clusters have timeouts, so they get the processor first.
-        ! is_in "$1" lint core scripts || renice -n 19 "$BASHPID" > /dev/null
+        ! is_in "$1" "${low_priority[@]}" || renice -n 19 "$BASHPID" > /dev/null
         # A guest runs a whole machine on one core, with its own timeouts. It needs priority to meet
         # them.
         ! is_in "$1" kernel mount{,-faults}{,-6.12} from-drbd oldest "${guests[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
@@ -396,9 +402,9 @@ none_runs_but() {
 # second run, so each free core gets the next guest.
 read -ra cores < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0))[:2])' 2> /dev/null || echo 0)
 declare -A guest_on=()
-begin_guests() {
+begin_guests() { # CORE...
     local core name
-    for core in "${cores[@]}"; do
+    for core in "$@"; do
         [ -z "${running[${guest_on[$core]:-none}]:-}" ] || continue
         for name in "${guests[@]}"; do
             is_in "$name" "${wanted[@]}" && [ -z "${begun[$name]:-}" ] || continue
@@ -432,8 +438,12 @@ while :; do
     if [ $built = yes ] && [ $installed = yes ]; then begin_some "$at_once" "${real[@]}"; fi
     if [ $compiled = yes ] && none_runs_but "${computing[@]}" "${quick[@]}"; then begin_some 1 "${suites[@]}"; fi
     begin_some 1 "${computing[@]}"
-    if [ $built = yes ] && none_runs_but lint; then begin_some 1 "${alone[@]}"; fi
-    if [ $built = yes ] && none_runs_but lint "${guests[@]}"; then begin_guests; fi
+    if [ $built = yes ] && none_runs_but "${low_priority[@]}"; then begin_some 1 "${alone[@]}"; fi
+    if [ $built = yes ] && none_runs_but "${low_priority[@]}" "${sites[@]}" "${guests[@]}"; then
+        begin_some 2 "${sites[@]}"
+        # The guests have priority, so they leave one core to the sites.
+        if none_runs_but "${low_priority[@]}" "${guests[@]}"; then begin_guests "${cores[@]}"; else begin_guests "${cores[-1]}"; fi
+    fi
     [ ${#running[@]} != 0 ] || break
     wait -n -p pid "${running[@]}"
     code=$?
