@@ -136,10 +136,11 @@ fn rejoins_before<'a>(survey: &Survey<'a>, primary: Option<&str>, node: &Node) -
     (is_old(&node) && first.name != node.name).then_some(&first.name)
 }
 
-/// A node whose connections work, but that accepts no new one.
+/// A node that counts as connected, but accepts no new connection. So does a host without power,
+/// until its connections time out.
 fn mute(name: &str, silence: &Silence) -> Cause {
-    let text = format!("{name} is connected, but does not answer new connections: {silence}");
-    let step = "check its firewall, address and certificates, or it cannot reconnect";
+    let text = format!("{name} has just gone down, or does not answer new connections: {silence}");
+    let step = "if it runs, check its firewall, address and certificates, or it cannot reconnect";
     Cause::new(Code::Unreachable, Some(name), Urgency::Fault, text)
         .with([Advice::manual(name, step)])
 }
