@@ -111,17 +111,25 @@ for n in "${names[@]}"; do
 done
 wait_for 10 "the new setting counts the calls" on pbx-b "replctl status --all | grep '7 calls' > /dev/null"
 wait_for 10 "the page listens" on pbx-b "ss -Hltn 'sport = 9784' | grep -q ."
-# is_left SED-SCRIPT TEXT: adjust must name what that edit leaves to do, and accept the old file again
+# is_left SED-SCRIPT TEXT [STATUS]: adjust must name what that edit leaves to do, and accept the old
+# file again. Meanwhile the status on another host must contain STATUS.
 is_left() {
     local file=/etc/replicator/pbx.toml
     run pbx-b "cp $file before && sed -i '$1' $file && replctl adjust | grep '^left to do: .*$2'"
+    [ $# = 2 ] || wait_for 5 "the status says $3" says pbx-a "$3"
     run pbx-b "cp before $file && replctl adjust"
 }
-is_left 's/^probe = .*/probe = "command:false"/' "the new probe would end the calls"
+is_left 's/^probe = .*/probe = "command:false"/' "the new probe would end the calls" "pbx-b has not loaded its changes to ?service"
 is_left 's/^units = .*/units = ["base"]/' "until its next start"
 run pbx-b "systemd-run --socket-property=ListenStream=0.0.0.0:9785 true"
 is_left 's/:9784/:9785/' "it does not listen"
 for n in "${names[@]}"; do run "$n" "sed -i '/^calls = /,\$d' /etc/replicator/pbx.toml && replctl adjust"; done
+run pbx-c "sed -i 's/\"top\"/\"tpo\"/' /etc/replicator/pbx.toml"
+wait_for 5 "the status names a forgotten adjust" says pbx-a "pbx-c has not loaded its changes to ?service"
+run pbx-c "replctl adjust | grep '^left to do: .*tpo.service is not installed'"
+run pbx-c "sed -i s/tpo/top/ /etc/replicator/pbx.toml && replctl adjust"
+! says pbx-a "has not loaded" || die "the status still asks for adjust"
+run pbx-c "systemctl enable repld@pbx && grep 'does not start at boot' <(replctl check) && systemctl disable repld@pbx"
 run pbx-b "! ss -Hltn 'sport = 9784' | grep . && replctl adjust | grep -x 'nothing has changed'"
 wait_for 30 "the service runs" is_ok pbx-b
 [ "$(top_pid pbx-b)" = "$pid" ] && [ "$(address_history "${addresses[0]}")" = "$changes" ] || die "adjust has interrupted the service"

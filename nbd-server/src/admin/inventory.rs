@@ -120,6 +120,8 @@ pub struct Inventory {
     pub traits: Option<Traits>,
     /// A checksum for each top-level key of the config file. Empty from an older version.
     pub settings: BTreeMap<String, u32>,
+    /// The sections of that file whose changes wait for `adjust`. Only a current `repld` knows them.
+    pub not_loaded: Option<BTreeSet<String>>,
 }
 
 /// Whether a node's report asks for `replctl protect` on `host`.

@@ -100,6 +100,9 @@ pub struct ServiceReport {
     /// The checksum of the mounts and directories with which this host would start it.
     #[doc(hidden)]
     pub storage_digest: Option<u32>,
+    /// The checksum of the probe with which this host would start it.
+    #[doc(hidden)]
+    pub probe_digest: Option<u32>,
     /// Whether that service is cut off from the network, and waits for this node's next lease.
     #[doc(hidden)]
     pub is_silenced: bool,

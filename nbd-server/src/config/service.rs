@@ -90,6 +90,12 @@ impl Declared {
         places.extend(self.provider.as_ref().map(|_| "provider".to_owned()));
         crc32fast::hash(places.join("\n").as_bytes())
     }
+
+    /// Returns a checksum of the probe, whose command may contain a password.
+    #[must_use]
+    pub fn probe_digest(&self) -> u32 {
+        crc32fast::hash(&serde_json::to_vec(&self.probe).unwrap_or_default())
+    }
 }
 
 /// A volume's file system, and the directories that live on it.

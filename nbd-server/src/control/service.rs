@@ -247,6 +247,11 @@ impl Service {
         });
     }
 
+    /// Returns the checksum of the probe that `auto-failover` has loaded.
+    pub(super) fn probe_digest(&self) -> Option<u32> {
+        self.view(Instant::now()).report?.probe_digest
+    }
+
     /// Withdraws the report when its connection has ended, so that `can-stop` on another host does
     /// not count on this node for a few seconds more.
     pub(super) fn withdraw_report(&self) {

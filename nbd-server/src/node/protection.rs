@@ -3,14 +3,14 @@
 
 mod traits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use nix::unistd::{Group, User};
+use nix::unistd::{Group, User, getpid};
 use serde::Deserialize;
 
 use crate::admin::client::Client;
@@ -22,6 +22,7 @@ use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::section::Parts;
 use crate::config::{Config, Node};
 use crate::host::child;
+use crate::node::running;
 
 /// Packages take system ids upwards from 100 or downwards from 999, so these are rarely used.
 const SPARE_IDS: Range<u32> = 600..664;
@@ -144,6 +145,7 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
     let parts = read_parts(config)?;
     Ok(Inventory {
         settings: checksums(&parts.text()),
+        not_loaded: None,
         unusable_units,
         accounts: query.accounts.iter().map(find).collect(),
         spare_ids: candidates.filter(is_spare).collect(),
@@ -156,6 +158,46 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
         step: step(node)
             .map_err(|e| format!("cannot read {}: {e}", record_path(node).display()))?,
     })
+}
+
+/// Names the sections in which `file` differs from the config that runs. Volumes are left out,
+/// because `resize` and `add-volume` change them before the file is edited.
+#[must_use]
+pub fn changed_sections(file: &Config, node: &Node, runs: &Config) -> Vec<&'static str> {
+    let parts = [
+        ("[[node]]", file.digest() != runs.digest()),
+        ("[policy]", file.policy != runs.policy),
+        ("[scrub]", file.scrub != runs.scrub),
+        (
+            "[backup]",
+            runs.node(&node.name)
+                .is_ok_and(|(_, n)| n.backup() != node.backup()),
+        ),
+        ("[fencing]", file.fence_peer != runs.fence_peer),
+        ("[notify]", file.notify != runs.notify),
+        ("[failover]", file.failover != runs.failover),
+        ("[service]", file.service != runs.service),
+        ("[tls]", file.tls != runs.tls),
+    ];
+    let changed = parts.iter().filter(|(_, is_changed)| *is_changed);
+    changed.map(|(part, _)| *part).collect()
+}
+
+/// Names the sections of the config file that this `repld` has not loaded. `probe_digest` is that of
+/// `auto-failover`, which keeps its old `[service]` if the new probe fails.
+pub(crate) fn not_loaded(
+    config: &Config,
+    name: &str,
+    probe_digest: Option<u32>,
+) -> Option<BTreeSet<String>> {
+    let file = Config::load(&config.file).ok()?;
+    let runs = running::published(getpid().as_raw(), &config.file, name)?;
+    let mut sections = changed_sections(&file, file.node(name).ok()?.1, &runs);
+    let probes = file.service.as_ref().zip(probe_digest);
+    if probes.is_some_and(|(service, digest)| service.probe_digest() != digest) {
+        sections.push("[service]");
+    }
+    Some(sections.into_iter().map(str::to_owned).collect())
 }
 
 /// Returns a checksum for each top-level key of a config. Comments and the order of keys do not count.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node};
+use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::mounts::real;
 use nbd_server::running;
@@ -56,6 +56,7 @@ pub(super) fn adjust(
             for line in [supervisor, page, pending_start(&wanted, node)]
                 .into_iter()
                 .flatten()
+                .chain(obstacles(&wanted, node))
             {
                 text = format!("{}{line}\n", text.trim_start_matches(UNCHANGED));
             }
@@ -128,6 +129,13 @@ fn pending_start(file: &Config, node: &Node) -> Option<String> {
     let text = "left to do: the service runs with its earlier units, addresses, mounts and probe \
                 until its next start: run replctl check, and then move it";
     failover::awaits_next_start(node, file.service.as_ref()?).then(|| text.to_owned())
+}
+
+/// Names the faults with which the next start would fail, such as a mistyped unit.
+fn obstacles(file: &Config, node: &Node) -> impl Iterator<Item = String> {
+    let service = file.service.iter().filter(|_| node.role == NodeRole::Data);
+    let line = |why| format!("left to do: the service cannot start here, because {why}");
+    service.flat_map(failover::obstacles).map(line)
 }
 
 /// Returns the line for one program. Its failure is not the command's, because `repld` has changed.

@@ -54,7 +54,9 @@ pub(super) fn show_all(
         let answered = require_an_answer(config, &replies);
         let mut text = text(config, &replies, &screen, false)?;
         if !json {
-            text += &differences(&inventories(config, node, &replies));
+            let hosts = inventories(config, node, &replies);
+            text += &differences(&hosts);
+            text.extend(hosts.iter().filter_map(not_loaded));
         }
         // If no node answers, the advice is part of the error.
         if answered.is_ok() || json {
@@ -112,6 +114,14 @@ fn inventories<'a>(config: &'a Config, me: &Node, replies: &[Reply]) -> Vec<(&'a
         }
     });
     answers.into_iter().flatten().collect()
+}
+
+/// Returns a line for a host that runs with older settings than its file has.
+fn not_loaded((name, host): &(&str, Inventory)) -> Option<String> {
+    let sections = Vec::from_iter(host.not_loaded.clone()?).join(", ");
+    let line =
+        format!("{name} has not loaded its changes to {sections}. Run replctl adjust there.\n");
+    (!sections.is_empty()).then_some(line)
 }
 
 /// Returns a line for each host whose config file differs from that of the first host.

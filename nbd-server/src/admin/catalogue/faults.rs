@@ -425,8 +425,10 @@ pub(crate) fn no_auto_failover(
         "that node cannot take over"
     };
     let text = format!("auto-failover is not running on {node}, so {effect}");
-    // A restart also replaces a process of version 0.1, which sends no reports.
-    let command = format!("systemctl restart replicator-failover@{resource}");
+    // A replaced host has not enabled the unit. A restart also replaces a process of version 0.1,
+    // which sends no reports.
+    let unit = format!("replicator-failover@{resource}");
+    let command = format!("systemctl enable {unit} && systemctl restart {unit}");
     Finding::new(
         Code::NoAutoFailover,
         severity,

@@ -144,7 +144,13 @@ impl Daemon {
             }
             Request::Inventory { query } => {
                 let (config, node) = (self.cx.config(), self.cx.node());
-                let job = move || protection::inventory(&config, &node, &query);
+                let probe_digest = self.service.probe_digest();
+                let job = move || {
+                    let mut inventory = protection::inventory(&config, &node, &query)?;
+                    inventory.not_loaded =
+                        protection::not_loaded(&config, &node.name, probe_digest);
+                    Ok(inventory)
+                };
                 let answer = self.cx.worker.run(job).await;
                 Ok(Response::Inventory(
                     answer.unwrap_or_else(|error| Err(error.to_string())),

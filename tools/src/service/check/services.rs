@@ -68,6 +68,15 @@ pub(super) fn check_declared(declared: &Declared) -> Vec<Finding> {
     obstacles.into_iter().map(warn).collect()
 }
 
+/// Warns if this host would stop being a standby at its next boot.
+pub(super) fn check_boot(config: &Config) -> Option<Finding> {
+    let repld = systemd::repld_unit(config)?;
+    let unit = repld.replace("repld@", "replicator-failover@");
+    let text = format!("{unit} does not start at boot: run systemctl enable {unit}");
+    (systemd::unit_is("is-enabled", &repld) && !systemd::unit_is("is-enabled", &unit))
+        .then(|| warning("failover", Code::NoAutoFailover, text))
+}
+
 /// Counts the calls once, if the service runs on this host.
 pub(super) fn count(declared: &Declared, node: &Node) -> Option<Finding> {
     let counter = declared

@@ -3,6 +3,7 @@
 
 use nbd_server::admin::client::{Client, as_it_runs, status_of};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::protection;
 use nbd_server::running::{self, Running};
 use nbd_server::sandbox::Sandbox;
 use nbd_server::startup::{self, Daemon};
@@ -53,26 +54,9 @@ fn not_reloaded(file: &Config, node: &Node) -> Option<Finding> {
     Some(warning("config", Code::OtherSettings, text))
 }
 
-/// Warns of changed settings that `repld` has not loaded. Volumes are left out, because `resize`
-/// and `add-volume` change them before the file is edited.
+/// Warns of changed settings that `repld` has not loaded.
 fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
-    let parts = [
-        ("[[node]]", file.digest() != runs.digest()),
-        ("[policy]", file.policy != runs.policy),
-        ("[scrub]", file.scrub != runs.scrub),
-        (
-            "[backup]",
-            runs.node(&node.name)
-                .is_ok_and(|(_, n)| n.backup() != node.backup()),
-        ),
-        ("[fencing]", file.fence_peer != runs.fence_peer),
-        ("[notify]", file.notify != runs.notify),
-        ("[failover]", file.failover != runs.failover),
-        ("[service]", file.service != runs.service),
-        ("[tls]", file.tls != runs.tls),
-    ];
-    let changed = parts.iter().filter(|(_, is_changed)| *is_changed);
-    let changed: Vec<_> = changed.map(|(part, _)| *part).collect();
+    let changed = protection::changed_sections(file, node, runs);
     (file.file == runs.file && !changed.is_empty()).then(|| {
         let text = format!(
             "repld has not loaded the changes to {} in {}: run replctl adjust on {}",

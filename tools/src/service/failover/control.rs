@@ -146,8 +146,8 @@ impl Server {
         drop(set(&self.pending, None));
         early.or_else(|| why.recv().ok()).unwrap_or_else(|| {
             "it is starting or stopping the service, or waits for a lease or a promotion; try \
-             again when replctl status --all reports ok. If the service cannot start, first \
-             run replctl service stop"
+             again when replctl status --all reports ok. If the service cannot start, run \
+             replctl service stop before that, and replctl service start after it"
                 .to_owned()
         })
     }

@@ -236,6 +236,7 @@ impl DeclaredService {
         self.audits.add_to(report);
         let seen = self.exposed.as_ref().map(|(_, seen)| seen);
         report.storage_digest = Some(self.declared.storage_digest());
+        report.probe_digest = Some(self.declared.probe_digest());
         report.obstacle = seen
             .and_then(|seen| seen.link.clone().err())
             .or(self.readiness.first_obstacle());

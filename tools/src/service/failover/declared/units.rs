@@ -112,7 +112,9 @@ pub(super) fn unusable(units: &[String]) -> Vec<String> {
     };
     let problem = |(name, unit): (&String, Unit)| match unit.load_state.as_str() {
         "loaded" => None,
-        "not-found" => Some(format!("{name} is not installed: install its package")),
+        "not-found" => Some(format!(
+            "{name} is not installed: install its package, or correct units under [service]"
+        )),
         "masked" => Some(format!("{name} is masked: run systemctl unmask {name}")),
         _ => Some(format!("{name} has an error: run systemctl status {name}")),
     };
