@@ -12,6 +12,8 @@ use nix::sys::signal::{self, Signal};
 use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::{Pid, getpid};
 
+use super::processes;
+
 /// How long killed processes get to disappear. A process that waits for a device stays longer, but
 /// SIGKILL is pending and it runs no more code of its own.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,11 +29,12 @@ pub(crate) fn list(spared: &[Pid]) -> Vec<Pid> {
     }
     let me = getpid();
     // The numbers in the /proc of another PID namespace would name unrelated processes.
-    if !fs::read_link("/proc/self").is_ok_and(|link| link.as_os_str() == &*me.to_string()) {
+    if !fs::read_link(processes::dir("self")).is_ok_and(|link| link.as_os_str() == &*me.to_string())
+    {
         return Vec::new();
     }
     let mut children = BTreeMap::<Pid, Vec<Pid>>::new();
-    for pid in super::processes::all() {
+    for pid in processes::all() {
         if let Some(parent) = parent_of(pid)
             && !spared.contains(&Pid::from_raw(pid))
         {

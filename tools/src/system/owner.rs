@@ -1,7 +1,6 @@
 //! Finds the supervisor of the failover command that a process belongs to.
 
 use nbd_server::early_start::parent_of;
-use nbd_server::lossy;
 
 /// The supervisor's process name. It differs from `replctl`, so `pkill replctl` leaves the
 /// supervisor alive to end the service.
@@ -30,7 +29,7 @@ impl Owner {
 
     /// Whether the process is a supervisor that has not killed its command yet.
     pub(crate) fn runs_its_command(self) -> bool {
-        let status = lossy::read(format!("/proc/{}/status", self.0)).unwrap_or_default();
+        let status = super::processes::read(self.0, "status").unwrap_or_default();
         let field = |key| status.lines().find_map(|line| line.strip_prefix(key));
         field("Name:\t") == SUPERVISOR_NAME.to_str().ok()
             && field("State:\t").is_some_and(|state| !state.starts_with('Z'))

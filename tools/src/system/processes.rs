@@ -1,7 +1,12 @@
-//! Lists processes by reading only the directory `/proc` and their names. Unlike a process's `stat`
-//! or `cmdline`, those never wait for a hung mount. Other readers use the crate `procfs`.
+//! Reads `/proc`. [`all`] and [`name`] never wait for a hung mount, unlike a process's `stat` or
+//! `cmdline`. [`read`] accepts names that are not UTF-8, which the crate `procfs` may reject.
 
+use std::fmt::Display;
+use std::io;
 use std::path::PathBuf;
+
+use nbd_server::lossy;
+use procfs::process::{Process, Stat};
 
 use crate::system::paths::entries_in;
 
@@ -9,13 +14,34 @@ pub(crate) fn all() -> impl Iterator<Item = i32> {
     entries_in("/proc").filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-pub(crate) fn dir(pid: i32) -> PathBuf {
+/// Returns the directory of a process. `pid` is a number or `self`.
+pub(crate) fn dir(pid: impl Display) -> PathBuf {
     format!("/proc/{pid}").into()
 }
 
+pub(crate) fn read(pid: impl Display, file: &str) -> io::Result<String> {
+    lossy::read(dir(pid).join(file))
+}
+
+pub(crate) fn stat(pid: i32) -> Option<Stat> {
+    Process::new(pid).ok()?.stat().ok()
+}
+
+pub(crate) fn with_stats() -> impl Iterator<Item = (Process, Stat)> {
+    let all = procfs::process::all_processes().into_iter().flatten();
+    all.flatten()
+        .filter_map(|process| process.stat().ok().map(|stat| (process, stat)))
+}
+
+/// Returns the id of the mount through which a process has opened a file.
+pub(crate) fn mount_id(pid: impl Display, fd: i32) -> Option<u64> {
+    let info = read(pid, &format!("fdinfo/{fd}")).ok()?;
+    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?;
+    id.trim().parse().ok()
+}
+
 pub(crate) fn name(pid: i32) -> Option<String> {
-    let name = nbd_server::lossy::read(dir(pid).join("comm")).ok()?;
-    Some(name.trim().to_owned())
+    Some(read(pid, "comm").ok()?.trim().to_owned())
 }
 
 /// Returns a path of this program that still works after an upgrade has replaced its file.

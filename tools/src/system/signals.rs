@@ -17,7 +17,7 @@ pub(crate) fn termination_flag() -> io::Result<Arc<AtomicBool>> {
     for signal in [SIGTERM, SIGINT] {
         register(signal, Arc::clone(&flag))?;
     }
-    let status = std::fs::read_to_string("/proc/self/status")?;
+    let status = super::processes::read("self", "status")?;
     if !ignores(&status, SIGHUP) {
         register(SIGHUP, Arc::clone(&flag))?;
     }
@@ -56,7 +56,7 @@ pub(crate) fn halt_if_interrupted() {
 }
 
 fn install_handlers() -> Option<()> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let status = super::processes::read("self", "status").ok()?;
     for signal in [SIGINT, SIGTERM]
         .into_iter()
         .filter(|s| !ignores(&status, *s))

@@ -6,6 +6,7 @@ use nbd_server::attached::{UsedDevice, used_devices};
 use nbd_server::config::{Config, Node};
 
 use super::{Finding, Verdict, fail, pass};
+use crate::system::processes;
 use crate::ui::explain::Code;
 
 const WHAT: &str = "status";
@@ -32,8 +33,7 @@ pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Fin
 }
 
 fn is_stopped(pid: i32) -> bool {
-    let stat = procfs::process::Process::new(pid).and_then(|process| process.stat());
-    stat.is_ok_and(|stat| stat.state == 'T')
+    processes::stat(pid).is_some_and(|stat| stat.state == 'T')
 }
 
 /// Returns the findings of the running `repld`. `earlier` are the findings of the other checks.

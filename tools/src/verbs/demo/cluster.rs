@@ -28,6 +28,7 @@ use super::process::finish;
 use super::spec::Place;
 pub use super::spec::{Host, Programs, Spec};
 pub use super::status::{Peer, Status};
+use crate::system::processes;
 
 /// How long a daemon may take to answer on its admin socket, or to stop, on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -310,8 +311,7 @@ impl Cluster {
     }
 
     fn process_state(&self, node: usize) -> Option<char> {
-        let process = procfs::process::Process::new(self.pid(node)?.cast_signed());
-        Some(process.ok()?.stat().ok()?.state)
+        Some(processes::stat(self.pid(node)?.cast_signed())?.state)
     }
 
     /// Runs `replctl VERB...` for a node and waits for it to exit. Kills the command after `bound`.

@@ -284,7 +284,7 @@ fn users(is_below: &dyn Fn(&Path) -> bool, units: &[String]) -> Vec<String> {
         let links = ["cwd", "root", "exe"].map(|name| dir.join(name));
         let mut links = links.into_iter().chain(open.map(|file| file.path()));
         let path = links.find_map(|l| std::fs::read_link(l).ok().filter(|path| is_below(path)))?;
-        let group = lossy::read(dir.join("cgroup")).unwrap_or_default();
+        let group = processes::read(pid, "cgroup").unwrap_or_default();
         let is_stopped = group.split(['/', '\n']).any(is_unit)
             || groups.iter().any(|own| group.contains(own.as_str()));
         let name = processes::name(pid).filter(|_| !is_stopped)?;

@@ -5,7 +5,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use nbd_server::lossy;
 
 use super::attachment::Attachment;
 use super::block::{bytes, mounted_at, opener, user};
@@ -17,6 +16,7 @@ use super::probe::{self, Answer};
 use super::state::{Mark, State};
 use super::{Detached, Method, PAUSE, absolute, flush, fuse, kernel, queue, server};
 use crate::Failure;
+use crate::system::processes;
 use crate::ui::help::seconds;
 
 /// Takes a device that was attached away
@@ -97,7 +97,7 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
 /// during `replctl restart`. The next `repld` continues that restart. Returns whether it did.
 fn defer_to_restart(state: &State) -> bool {
     let is_from_unit = std::env::var_os("SERVICE_RESULT").is_some()
-        && lossy::read("/proc/self/cgroup").is_ok_and(|groups| is_repld_unit(&groups));
+        && processes::read("self", "cgroup").is_ok_and(|groups| is_repld_unit(&groups));
     is_from_unit
         && state.is_held()
         && control::report(state).is_some()

@@ -17,6 +17,7 @@ use super::probe::{self, Answer};
 use super::state::State;
 use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, run, user};
 use crate::Failure;
+use crate::system::processes;
 
 /// How long nbdfuse may take to exit after it is unmounted.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
@@ -134,7 +135,7 @@ fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<()
 fn process(state: &State) -> Option<i32> {
     let pid = fs::read_to_string(state.pid()).ok()?;
     let pid = pid.trim().parse::<i32>().ok().filter(|pid| *pid > 1)?;
-    let words = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let words = fs::read(processes::dir(pid).join("cmdline")).ok()?;
     let volume = state.volume();
     let is_match = |word: &[u8]| word == volume.as_os_str().as_bytes();
     words.split(|byte| *byte == 0).any(is_match).then_some(pid)

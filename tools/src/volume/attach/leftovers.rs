@@ -23,6 +23,7 @@ use super::{Method, PAUSE, fuse, run, user};
 use crate::Failure;
 use crate::system::owner::Owner;
 use crate::system::paths::{entries_in, real};
+use crate::system::processes;
 
 /// How long the file systems may take to write their cache. Their devices are failed afterwards.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -202,9 +203,7 @@ fn mount_id_at(path: &Path) -> Option<u64> {
     let flags = nix::libc::O_PATH | nix::libc::O_NOFOLLOW;
     let file = File::options().read(true).custom_flags(flags).open(path);
     let file = file.ok()?;
-    let info = lossy::read(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).ok()?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?;
-    id.trim().parse().ok()
+    processes::mount_id("self", file.as_raw_fd())
 }
 
 /// Removes the LUKS and LVM mappings among these devices, from the top down.

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::system::programs::UNLIMITED;
-use crate::system::step;
+use crate::system::{processes, step};
 pub(crate) use fitness::obstacles;
 pub(crate) use wrapper::wrappers;
 
@@ -62,14 +62,7 @@ impl Engine {
 
     /// Whether the engine can be queried. A query would start a stopped Docker through its socket.
     pub(crate) fn is_up(self) -> bool {
-        let has_daemon = || {
-            let all = procfs::process::all_processes()
-                .into_iter()
-                .flatten()
-                .flatten();
-            all.flat_map(|process| process.stat())
-                .any(|stat| stat.comm == "dockerd")
-        };
+        let has_daemon = || processes::with_stats().any(|(_, stat)| stat.comm == "dockerd");
         self.is_installed() && (self == Self::Podman || has_daemon())
     }
 

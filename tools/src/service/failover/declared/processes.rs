@@ -10,10 +10,11 @@ use nbd_server::internal::config::Probe;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use procfs::net::{self, TcpState};
-use procfs::process::{FDTarget, Process, Stat, all_processes};
+use procfs::process::{FDTarget, Process, Stat};
 use procfs::{Current, Uptime};
 
 use super::network::groups;
+use crate::system::processes::with_stats;
 
 /// The programs that run the scripts of packages, with names as the kernel shortens them.
 const PACKAGE_MANAGERS: [&str; 7] = [
@@ -136,12 +137,8 @@ pub(super) fn started_at(stat: &Stat) -> Duration {
 }
 
 pub(super) fn has_package_manager() -> bool {
-    let mut stats = all_processes()
-        .into_iter()
-        .flatten()
-        .flatten()
-        .flat_map(|process| process.stat());
-    is_locked(APT_LOCK) || stats.any(|stat| PACKAGE_MANAGERS.contains(&stat.comm.as_str()))
+    is_locked(APT_LOCK)
+        || with_stats().any(|(_, stat)| PACKAGE_MANAGERS.contains(&stat.comm.as_str()))
 }
 
 fn is_locked(path: &str) -> bool {

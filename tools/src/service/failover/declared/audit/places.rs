@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::mount_table::{self, Mount};
 
+use crate::system::processes;
+
 /// The file systems that keep their data on one host. The others are in memory or on the network.
 const LOCAL_KINDS: [&str; 10] = [
     "ext2",
@@ -96,8 +98,8 @@ impl Table {
     }
 
     pub(super) fn of(process: impl std::fmt::Display) -> Self {
-        let bytes = std::fs::read(format!("/proc/{process}/mountinfo")).unwrap_or_default();
-        Self(mount_table::parse(&String::from_utf8_lossy(&bytes)))
+        let text = processes::read(process, "mountinfo").unwrap_or_default();
+        Self(mount_table::parse(&text))
     }
 
     /// Whether a look at this path, which has no links, could wait for a server.

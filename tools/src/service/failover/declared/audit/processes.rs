@@ -14,6 +14,7 @@ use super::super::processes::Port;
 use super::asterisk::Launch;
 use super::pace::Pace;
 use super::places::{Place, Table};
+use crate::system::processes;
 
 /// Identifies a process, also after its number has been reused.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,9 +32,9 @@ impl Handle {
     }
 
     pub(super) fn is_alive(self) -> bool {
-        let stat = proc::Process::new(self.pid).and_then(|process| process.stat());
+        let stat = processes::stat(self.pid);
         // The other threads of a zombie still have its files and sockets open.
-        stat.is_ok_and(|stat| {
+        stat.is_some_and(|stat| {
             Self::of(&stat) == self && (stat.state != 'Z' || stat.num_threads > 1)
         })
     }
@@ -78,9 +79,7 @@ pub(super) struct OpenFile {
 
 /// Returns the programs that run, without systemd itself. It holds the sockets of other units.
 pub(super) fn running() -> impl Iterator<Item = (proc::Process, Stat)> {
-    let all = proc::all_processes().into_iter().flatten().flatten();
-    let all = all.filter_map(|process| process.stat().ok().map(|stat| (process, stat)));
-    all.filter(|(_, stat)| {
+    processes::with_stats().filter(|(_, stat)| {
         stat.pid != 1 && stat.state != 'Z' && stat.flags & StatFlags::PF_KTHREAD.bits() == 0
     })
 }
@@ -105,7 +104,7 @@ pub(super) fn owners(pid: i32, root: &Path) -> (String, Option<String>) {
 
 pub(super) fn all(port: Option<&Port>, pace: &Pace) -> Vec<Process> {
     let root = groups::root().unwrap_or_default();
-    let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
+    let namespace = |process: &str| fs::read_link(processes::dir(process).join("ns/mnt")).ok();
     let mut tables = HashMap::from([(namespace("self"), Rc::new(Table::own()))]);
     let read = |(process, stat): (proc::Process, Stat)| {
         let table = tables.entry(namespace(&stat.pid.to_string())).or_default();
@@ -159,12 +158,6 @@ pub(super) fn all(port: Option<&Port>, pace: &Pace) -> Vec<Process> {
 
 /// Uses the mount through which the file was opened. Its path may lead to another one by now.
 fn place_of(pid: i32, fd: i32, path: &Path, mounts: &Table) -> Option<Place> {
-    let info = fs::read_to_string(format!("/proc/{pid}/fdinfo/{fd}")).ok()?;
-    let id: u64 = info
-        .lines()
-        .find_map(|line| line.strip_prefix("mnt_id:"))?
-        .trim()
-        .parse()
-        .ok()?;
+    let id = processes::mount_id(pid, fd)?;
     Place::new(mounts.0.iter().find(|mount| mount.id == id)?, path)
 }

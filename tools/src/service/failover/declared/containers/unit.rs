@@ -144,10 +144,8 @@ fn run(name: &Name, must_stop: &AtomicBool) -> Result<(), String> {
 fn predates_mounts(container: &Container) -> bool {
     let run_dir = fs::read_to_string(node_file(&container.name().unit()));
     let record = run_dir.ok().and_then(|dir| Record::load(dir.as_ref()));
-    let stat =
-        procfs::process::Process::new(container.state.pid).and_then(|process| process.stat());
     record
-        .zip(stat.ok())
+        .zip(crate::system::processes::stat(container.state.pid))
         .is_some_and(|(record, stat)| processes::started_at(&stat) < record.mounted_at)
 }
 

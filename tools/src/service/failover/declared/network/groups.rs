@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::super::containers;
-use crate::system::{step, systemd};
+use crate::system::{processes, step, systemd};
 
 /// The places of cgroup v2 in systemd's unified and hybrid layouts.
 const MOUNTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
@@ -16,7 +16,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(in super::super) fn of_process(process: &str) -> Option<PathBuf> {
     let mut mounts = MOUNTS.iter().map(Path::new);
     let mount = mounts.find(|mount| mount.join("cgroup.controllers").exists())?;
-    let groups = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
+    let groups = fs::read_to_string(processes::dir(process).join("cgroup")).ok()?;
     Some(mount.join(groups.lines().find_map(|line| line.strip_prefix("0::/"))?))
 }
 

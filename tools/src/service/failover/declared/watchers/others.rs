@@ -13,6 +13,7 @@ use nix::sys::stat::makedev;
 
 use super::super::network::groups;
 use super::{DAEMONS, FAIL2BAN, roots};
+use crate::system::processes;
 
 /// The most files that are compared with the watches, from the top of the directories down.
 const FILES_MAX: usize = 20_000;
@@ -110,7 +111,7 @@ pub(super) fn units(service: &Declared) -> Vec<String> {
             .map(str::to_owned),
     );
     let (files, mut found) = (LazyCell::new(|| files(service)), BTreeMap::new());
-    for process in entries("/proc") {
+    for process in processes::all().map(processes::dir) {
         let Some(unit) = unit_of(&process)
             .filter(|unit| !known.contains(unit) && !unit.starts_with("replicator-"))
         else {

@@ -263,7 +263,7 @@ fn watch_role(admin_socket: &Path, demotions: &UnixDatagram) {
 pub(super) fn others(admin_socket: &Path) -> Vec<(Pid, OwnedFd)> {
     let path = admin_socket.as_os_str().as_encoded_bytes();
     let variable = [ADMIN_SOCKET.as_bytes(), b"=", path].concat();
-    let network = fs::read_link("/proc/self/ns/net").ok();
+    let network = fs::read_link(processes::dir("self").join("ns/net")).ok();
     let guard = |pid| {
         let (dir, pid) = (processes::dir(pid), Pid::from_raw(pid)?);
         let read = |file| fs::read(dir.join(file)).ok();
