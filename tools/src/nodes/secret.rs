@@ -12,6 +12,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::Failure;
 use crate::nodes::enrolment;
+use crate::nodes::survey::ask_each;
 use crate::ui::output::print;
 
 /// The limit on input from stdin, well above the length of a secret.
@@ -203,7 +204,7 @@ pub(crate) fn finish(
     node: &Node,
     force: bool,
     adjust: &dyn Fn() -> Result<(), Failure>,
-    answers: &dyn Fn(&Config, &Node) -> bool,
+    answers: &(dyn Fn(&Config, &Node) -> bool + Sync),
 ) -> Result<(), Failure> {
     let existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
     let newest = match existing.as_slice() {
@@ -227,7 +228,8 @@ pub(crate) fn finish(
         enrolment::renew(config, node);
     }
     // Only a connection made with the new secret alone proves that the other host has it.
-    let unproven: Vec<&Node> = others.filter(|other| !answers(&later, other)).collect();
+    let unproven = ask_each(others, |other| (!answers(&later, other)).then_some(other));
+    let unproven = Vec::from_iter(unproven.into_iter().flatten());
     let names: Vec<_> = unproven.iter().map(|other| other.name.as_str()).collect();
     let (names, replctl, secret) = (names.join(" and "), replctl(config), newest.text());
     let hosts = unproven.iter().filter(|other| !other.runs_repl_witness());
@@ -242,7 +244,7 @@ pub(crate) fn finish(
             };
             format!("{} {why}", other.name)
         };
-        let problems: Vec<_> = unproven.iter().map(problem).collect();
+        let problems = ask_each(&unproven, problem);
         let remedy = match hosts.as_str() {
             "" => "Make sure that repl-witness runs".to_owned(),
             hosts => {

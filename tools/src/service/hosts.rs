@@ -113,22 +113,28 @@ impl<'a> Others<'a> {
         answer.map_err(|why| Failure::Failed(format!("{} cannot be checked: {why}", node.name)))
     }
 
+    /// Returns the name and inventory of each node, or the first failure in their order.
+    fn inventories(
+        &self,
+        nodes: impl IntoIterator<Item = &'a Node>,
+        query: &Query,
+    ) -> Result<Vec<(&'a str, Inventory)>, Failure> {
+        let ask = |node: &'a Node| Ok((node.name.as_str(), self.inventory(node, query)?));
+        ask_each(nodes, ask).into_iter().collect()
+    }
+
     /// Prints the commands that give all hosts the ids of `accounts`, and returns the differences.
     pub(crate) fn advise_ids(
         &self,
         service: &Declared,
         accounts: Vec<Account>,
     ) -> Result<String, Failure> {
-        let (query, mut hosts) = (
-            Query {
-                accounts,
-                ..Query::default()
-            },
-            Vec::new(),
-        );
-        for node in self.hosts.iter().map(|host| host.node).chain([self.me]) {
-            hosts.push((node.name.as_str(), self.inventory(node, &query)?));
-        }
+        let query = Query {
+            accounts,
+            ..Query::default()
+        };
+        let nodes = self.hosts.iter().map(|host| host.node).chain([self.me]);
+        let hosts = self.inventories(nodes, &query)?;
         let directories = Vec::from_iter(service.mounts.iter().flat_map(|m| m.directories.clone()));
         let remedy = Remedy::of(&query.accounts, &hosts, &directories, true);
         print(&remedy.text(&service.units)).map(|_| remedy.problems.join("; "))
@@ -163,10 +169,7 @@ impl<'a> Others<'a> {
         } else {
             nodes.extend(self.hosts.iter().map(|host| host.node));
         }
-        let mut hosts = Vec::new();
-        for node in nodes {
-            hosts.push((node.name.as_str(), self.inventory(node, &query)?));
-        }
+        let hosts = self.inventories(nodes, &query)?;
         check_units(&hosts)?;
         let directories = Vec::from_iter(service.mounts.iter().flat_map(|m| m.directories.clone()));
         let remedy = Remedy::of(&query.accounts, &hosts, &directories, model.is_some());

@@ -10,6 +10,7 @@ use nbd_server::shell::quoted;
 
 use super::hosts::{Others, accounts_of};
 use super::transports;
+use crate::nodes::survey::ask_each;
 use crate::service::systems;
 use crate::service::systems::places::{self, Program};
 use crate::system::programs::copy_target;
@@ -94,9 +95,10 @@ impl Local {
         let mut hosts = Vec::new();
         let peers = others.hosts.iter().map(|host| host.node);
         let peers = peers.filter(|node| model.is_none_or(|name| name == node.name));
-        for node in [others.me].into_iter().chain(peers) {
+        let nodes = [others.me].into_iter().chain(peers);
+        for (node, inventory) in ask_each(nodes, |node| (node, others.inventory(node, &query))) {
             let name = node.name.as_str();
-            match others.inventory(node, &query).map(|found| found.traits) {
+            match inventory.map(|found| found.traits) {
                 Ok(Some(mut traits)) => {
                     traits.files.retain(|path, _| !is_replicated(service, path));
                     hosts.push((node, traits));

@@ -19,7 +19,7 @@ use nbd_server::internal::protection::{self, Step};
 use replicator::internal::undo::UnixMs;
 
 use crate::Failure;
-use crate::nodes::survey::remote_report;
+use crate::nodes::survey::{ask_each, remote_report};
 use crate::service::backups::unmounted;
 use crate::system::programs;
 use crate::system::tree::cannot;
@@ -195,7 +195,8 @@ fn peer_statuses<'a>(
     };
     let peers = report.peers.iter();
     let peers = peers.filter(|p| p.connection == Connection::Connected && p.role != Role::Witness);
-    peers.filter_map(|peer| query(&peer.name)).collect()
+    let statuses = ask_each(peers, |peer| query(&peer.name));
+    statuses.into_iter().flatten().collect()
 }
 
 /// Runs the configured command. The run is on record as interrupted until it has ended.

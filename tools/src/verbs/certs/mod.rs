@@ -99,7 +99,7 @@ pub(crate) fn certs(
     node: &Node,
     args: CertsArgs,
     adjust: &dyn Fn() -> Result<(), Failure>,
-    answers: &dyn Fn(&Config, &Node) -> bool,
+    answers: &(dyn Fn(&Config, &Node) -> bool + Sync),
 ) -> Result<(), Failure> {
     match args.verb {
         None => show::show(config, node),

@@ -16,7 +16,7 @@ use nbd_server::tls::identity::replctl;
 use super::record::Record;
 use super::{Disk, Resource, State};
 use crate::Failure;
-use crate::nodes::survey::{other_hosts, remote_report};
+use crate::nodes::survey::{ask_each, other_hosts, remote_report};
 use crate::procedure::actions::{Subject, unchanged};
 use crate::system::drbd::drbdadm;
 use crate::system::programs::change;
@@ -121,10 +121,12 @@ impl<'a> Migration<'a> {
 
     /// Returns why another data node runs but does not answer, such as another secret.
     pub(super) fn refusal_of_other_node(&self) -> Option<String> {
-        other_hosts(self.config, self.node).find_map(|node| {
-            let silence = Client::query_remote(self.config, self.node, node).err()?;
+        let (config, me) = (self.config, self.node);
+        let refusals = ask_each(other_hosts(config, me), |node| {
+            let silence = Client::query_remote(config, me, node).err()?;
             (silence.kind == SilenceKind::Refused).then_some(silence.why)
-        })
+        });
+        refusals.into_iter().flatten().next()
     }
 
     /// Returns the report of another node that is Primary.
@@ -135,7 +137,9 @@ impl<'a> Migration<'a> {
 
 /// Returns the reports of the other data nodes that answer.
 pub(super) fn other_reports<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = Report> {
-    other_hosts(config, me).filter_map(|node| remote_report(config, me, node))
+    let report = |node| remote_report(config, me, node);
+    let reports = ask_each(other_hosts(config, me), report);
+    reports.into_iter().flatten()
 }
 
 #[cfg(test)]
