@@ -8,7 +8,7 @@ use std::time::Duration;
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use nbd_server::shell;
 
-use super::programs::{self, ANSWER, UNLIMITED};
+use super::programs::{self, ANSWER, CHANGE, UNLIMITED};
 use super::step::{self, Cancel};
 use crate::Failure;
 
@@ -31,9 +31,12 @@ pub(crate) fn unit_is(question: &str, unit: &str) -> bool {
     ask(&[question, "--quiet"], unit).is_ok()
 }
 
-/// Runs a verb such as `start`. Only the units' own time-outs limit it: a database may need long.
+/// Runs a verb such as `start`. If it waits for a job, only the units' own time-outs limit it: a
+/// database may need long.
 pub(crate) fn order(words: &[&str], units: &[impl AsRef<OsStr>]) -> Result<(), Failure> {
-    programs::output(&mut command(words, units), UNLIMITED).map(drop)
+    let has_job = !matches!(words, ["enable" | "disable" | "reset-failed"]);
+    let limit = if has_job { UNLIMITED } else { CHANGE };
+    programs::output(&mut command(words, units), limit).map(drop)
 }
 
 /// Runs a verb as a [`step`] of the supervisor. Without a unit some verbs would act on all units,

@@ -7,10 +7,12 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use nbd_server::config;
+use nbd_server::internal::host::child;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Processes, Supervised};
 use super::{Clock, Moment};
+use crate::system::programs::ANSWER;
 use crate::system::systemd::SYSTEMCTL;
 
 /// The interval at which a unit's state is polled, or a failed stop is retried.
@@ -464,8 +466,8 @@ fn is_active(status: ExitStatus) -> Option<bool> {
 
 /// Asks whether a unit is active, and waits for the answer.
 fn ask_now(systemctl: &str, unit: &str) -> Option<bool> {
-    let (_, mut child) = say(systemctl, Word::Ask, &[unit]).ok()?;
-    is_active(child.wait().ok()?)
+    let (_, mut call) = say(systemctl, Word::Ask, &[unit]).ok()?;
+    is_active(child::finish(&mut call, ANSWER, || false).ok()?)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use nbd_server::admin::Role;
 use nbd_server::admin::client::{Client, status_of};
 use nbd_server::internal::admin::Request;
+use nbd_server::internal::host::child;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -62,7 +63,11 @@ pub(super) fn start(migration: &Migration<'_>) -> Result<(), Failure> {
             repld.arg("--fork").arg(program());
             repld.arg("--config").arg(&config.file);
             repld.args(["--node", &node.name]).stdin(Stdio::null());
-            repld.stdout(log.try_clone()?).stderr(log).status()
+            let mut setsid = repld.stdout(log.try_clone()?).stderr(log).spawn()?;
+            match child::finish(&mut setsid, LIMIT, || false)? {
+                status if status.success() => Ok(()),
+                status => Err(std::io::Error::other(format!("setsid ended with {status}"))),
+            }
         };
         spawn().map_err(|error| Failure::Failed(format!("cannot start repld: {error}")))?;
         eprintln!(
