@@ -43,10 +43,10 @@ impl Ended {
 }
 
 /// Starts a thread for work that the caller must not wait for.
-pub(crate) fn spawn(
+pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
-    work: impl FnOnce() + Send + 'static,
-) -> Result<JoinHandle<()>, String> {
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<JoinHandle<T>, String> {
     let thread = std::thread::Builder::new().name(name.to_owned());
     thread
         .spawn(work)

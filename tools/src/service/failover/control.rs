@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nbd_server::config::Node;
@@ -23,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use super::replace::Successor;
 use super::{Clock, Moment};
 use crate::Failure;
+use crate::system::mutex::lock;
+use crate::system::step;
 
 /// The socket's name in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.
 const SOCKET: &str = "auto.sock";
@@ -74,10 +76,7 @@ impl Control {
             started: Moment::now(),
             pending: Arc::clone(&pending),
         };
-        std::thread::Builder::new()
-            .name("control".into())
-            .spawn(move || server.run())
-            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
+        step::spawn("control", move || server.run()).map_err(Failure::Failed)?;
         Ok(Self { pending })
     }
 
@@ -88,8 +87,7 @@ impl Control {
 }
 
 fn set(pending: &Pending, order: Option<Sender<String>>) -> Option<Sender<String>> {
-    let mut pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
-    std::mem::replace(&mut pending, order)
+    std::mem::replace(&mut lock(pending), order)
 }
 
 struct Server {

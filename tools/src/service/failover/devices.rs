@@ -9,6 +9,7 @@ use std::time::Duration;
 use nbd_server::config::Node;
 
 use super::Moment;
+use crate::system::step;
 use crate::volume::attach;
 
 /// The pause between two attempts. A device may notice the loss of its connection late.
@@ -39,8 +40,7 @@ impl Devices {
         }
         self.next_at = Some(now.after(PERIOD));
         let socket = node.nbd_socket();
-        let thread = std::thread::Builder::new().name("devices".into());
-        self.attempt = thread.spawn(move || attach::fail_waiting(&socket)).ok();
+        self.attempt = step::spawn("devices", move || attach::fail_waiting(&socket)).ok();
     }
 
     /// Makes no further attempt, because the service starts again.

@@ -3,6 +3,7 @@
 use std::thread::{JoinHandle, park_timeout};
 use std::time::Duration;
 
+use crate::system::step;
 use nbd_server::admin::Role;
 use nbd_server::admin::service::ServiceView;
 use nbd_server::config::{Config, Failover, Node, Service};
@@ -101,7 +102,7 @@ impl<'a> Driver<'a> {
             && let Some(address) = service.gateway
         {
             let started = gateway.watch(address, service.interface.clone());
-            started.map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
+            started.map_err(Failure::Failed)?;
         }
         let successor = Successor::new(failover);
         Ok(Self {
@@ -258,10 +259,7 @@ impl<'a> Driver<'a> {
                     say(&failure.line());
                 }
             };
-            self.mover = std::thread::Builder::new()
-                .name("move".into())
-                .spawn(work)
-                .ok();
+            self.mover = step::spawn("move", work).ok();
         }
     }
 

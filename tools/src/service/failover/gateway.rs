@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::admin::placement::Reach;
@@ -10,6 +10,9 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt,
 };
 use zerocopy::network_endian::{U16, U32};
+
+use crate::system::mutex::lock;
+use crate::system::step;
 
 /// The time from one ping to the next, and the time for its answer.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -54,7 +57,7 @@ pub(super) struct Gateway(Arc<Mutex<Reach>>);
 
 impl Gateway {
     /// Starts to ping `address`, through `interface` if one is given.
-    pub(super) fn watch(&self, address: IpAddr, interface: Option<String>) -> io::Result<()> {
+    pub(super) fn watch(&self, address: IpAddr, interface: Option<String>) -> Result<(), String> {
         let shared = Arc::downgrade(&self.0);
         let work = move || {
             let (mut history, mut number) = (History::default(), 0_u16);
@@ -71,16 +74,15 @@ impl Gateway {
                     Err(error) if error.kind() == ErrorKind::PermissionDenied => Reach::Forbidden,
                     Err(_) => history.record(false),
                 };
-                *shared.lock().unwrap_or_else(PoisonError::into_inner) = reach;
+                *lock(&shared) = reach;
                 std::thread::sleep(deadline.saturating_duration_since(Instant::now()));
             }
         };
-        let thread = std::thread::Builder::new().name("gateway".into());
-        thread.spawn(work).map(drop)
+        step::spawn("gateway", work).map(drop)
     }
 
     pub(super) fn reach(&self) -> Reach {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 }
 

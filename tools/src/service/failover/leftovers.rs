@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::system::step;
 use nbd_server::config::Node;
 use supervisor::Cleanup;
 
@@ -72,7 +73,6 @@ impl Leftovers {
 
     fn spawn(&self, work: impl FnOnce(&Path) + Send + 'static) -> Option<JoinHandle<()>> {
         let socket = self.socket.clone();
-        let thread = std::thread::Builder::new().name("leftovers".into());
-        thread.spawn(move || work(&socket)).ok()
+        step::spawn("leftovers", move || work(&socket)).ok()
     }
 }

@@ -14,6 +14,7 @@ use super::process::Process;
 use super::{Clock, Moment, say};
 use crate::Failure;
 use crate::system::mutex::lock;
+use crate::system::step;
 
 /// The normal interval between two status requests.
 const EVERY: Duration = Duration::from_millis(50);
@@ -98,14 +99,9 @@ impl News {
                 sleep(ABSENT);
             }
         };
-        let thread = std::thread::Builder::new().name("news".into());
-        let thread = thread
-            .spawn(ask)
-            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
+        let thread = step::spawn("news", ask).map_err(Failure::Failed)?;
         let asker = thread.thread().clone();
-        let wake = std::thread::Builder::new().name("watch".into());
-        wake.spawn(move || wake_at_changes(&watched, &asker))
-            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
+        step::spawn("watch", move || wake_at_changes(&watched, &asker)).map_err(Failure::Failed)?;
         Ok(Self {
             newest,
             thread: thread.thread().clone(),
@@ -163,9 +159,9 @@ impl Asked {
                 _ => Ok(()),
             }
         };
-        match std::thread::Builder::new().name("asked".into()).spawn(work) {
+        match step::spawn("asked", work) {
             Ok(thread) => self.open = Some(thread),
-            Err(error) => say(&format!("cannot start a thread: {error}")),
+            Err(why) => say(&why),
         }
     }
 

@@ -14,6 +14,7 @@ use nbd_server::internal::admin::{Request, Response};
 
 use super::{Clock, Moment};
 use crate::system::mutex::lock;
+use crate::system::step;
 
 /// The pause between two requests to a peer.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -89,8 +90,7 @@ impl Peers {
             );
             let (config, me, peer) = (config.clone(), me.clone(), peer.clone());
             // Without the thread, the peer counts as one that does not answer.
-            let thread = std::thread::Builder::new().name("peer".into());
-            let _ = thread.spawn(move || relay(&config, &me, &peer, &shared));
+            let _ = step::spawn("peer", move || relay(&config, &me, &peer, &shared));
         }
     }
 

@@ -2,9 +2,10 @@
 
 use std::process::Command;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::system::mutex::lock;
 use nbd_server::internal::config::Provider;
 use supervisor::{Call, Exposure, Owner, Reply};
 
@@ -77,9 +78,9 @@ impl OpenCall {
         let (provider, wanted, refusal) =
             (provider.clone(), Arc::downgrade(&kill_at), sender.clone());
         let is_late = move || {
-            wanted.upgrade().is_none_or(|at| {
-                Moment::now() >= *at.lock().unwrap_or_else(PoisonError::into_inner)
-            })
+            wanted
+                .upgrade()
+                .is_none_or(|at| Moment::now() >= *lock(&at))
         };
         let work = move || drop(sender.send(run(&provider, call, &is_late)));
         if let Err(why) = step::spawn("provider", work) {
@@ -98,7 +99,7 @@ impl OpenCall {
     }
 
     fn set_deadline(&self, at: Moment) {
-        *self.kill_at.lock().unwrap_or_else(PoisonError::into_inner) = at;
+        *lock(&self.kill_at) = at;
     }
 
     /// Returns the reply once, when the call has ended.

@@ -1,7 +1,7 @@
 //! Sends the state of the service to `repld` and fetches the planned move, on a separate thread.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nbd_server::admin::client::Client;
@@ -15,6 +15,8 @@ use nbd_server::internal::admin::placement::{
 use nbd_server::internal::admin::{Request, Response};
 
 use crate::Failure;
+use crate::system::mutex::lock;
+use crate::system::step;
 
 /// The pause between two reports.
 const PERIOD: Duration = Duration::from_millis(100);
@@ -32,10 +34,8 @@ impl Reporter {
         let (reports, received) = sync_channel(0);
         let view = Arc::default();
         let (node, shared) = (node.clone(), Arc::clone(&view));
-        std::thread::Builder::new()
-            .name("reporter".into())
-            .spawn(move || relay(&node, &received, &shared))
-            .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
+        step::spawn("reporter", move || relay(&node, &received, &shared))
+            .map_err(Failure::Failed)?;
         Ok(Self { reports, view })
     }
 
@@ -46,8 +46,7 @@ impl Reporter {
 
     /// The latest answer of `repld`. It is empty while `repld` does not answer.
     pub(super) fn view(&self) -> ServiceView {
-        let view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
-        view.clone()
+        lock(&self.view).clone()
     }
 }
 
@@ -67,7 +66,7 @@ fn relay(node: &Node, reports: &Receiver<ServiceReport>, view: &Mutex<ServiceVie
         if new.is_none() {
             client = None;
         }
-        *view.lock().unwrap_or_else(PoisonError::into_inner) = new.unwrap_or_default();
+        *lock(view) = new.unwrap_or_default();
         std::thread::sleep(pause);
     }
 }

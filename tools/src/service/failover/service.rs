@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nbd_server::config;
 use nbd_server::internal::host::child;
+use nbd_server::program::start_error;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Processes, Supervised};
@@ -208,7 +209,7 @@ impl Service {
         let running = match &self.what {
             config::Service::Command(program) => {
                 let command = Supervised::start(program, &self.environment, early_since_ms);
-                Running::Program(command.map_err(|error| cannot_run(program, &error))?)
+                Running::Program(command.map_err(|error| start_error(program, &error))?)
             }
             config::Service::Unit(unit) => {
                 let told = say(self.systemctl, Word::Start, &[unit])?;
@@ -389,10 +390,6 @@ impl Service {
     }
 }
 
-fn cannot_run(program: &Path, error: &io::Error) -> String {
-    nbd_server::program::start_error(program, error)
-}
-
 /// Spawns `systemctl` with the given operation on `units`, without waiting for it.
 fn say(systemctl: &str, word: Word, units: &[impl AsRef<OsStr>]) -> Result<(Word, Child), String> {
     let child = Command::new(systemctl)
@@ -410,7 +407,7 @@ fn say(systemctl: &str, word: Word, units: &[impl AsRef<OsStr>]) -> Result<(Word
             Stdio::inherit()
         })
         .spawn();
-    let child = child.map_err(|error| cannot_run(Path::new(systemctl), &error))?;
+    let child = child.map_err(|error| start_error(Path::new(systemctl), &error))?;
     Ok((word, child))
 }
 

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use crate::system::step;
 use nbd_server::admin::client::Client;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
@@ -31,8 +32,7 @@ impl Sightings {
                 let shared = Arc::downgrade(&latest);
                 self.0.push(latest);
                 // Without the thread, the peer counts as one that does not answer.
-                let thread = std::thread::Builder::new().name("sighting".into());
-                let _ = thread.spawn(move || poll(&config, &node, &peer, &shared));
+                let _ = step::spawn("sighting", move || poll(&config, &node, &peer, &shared));
             }
         }
     }

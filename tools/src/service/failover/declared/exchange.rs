@@ -1,10 +1,11 @@
 //! The state that the main loop shares with the threads of a run.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::Thread;
 use std::time::Duration;
 
+use crate::system::mutex::lock;
 use supervisor::{Check, Claim, Moment, Run};
 
 /// The main loop's order to a run.
@@ -91,7 +92,7 @@ impl Exchange {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared)
     }
 
     /// Makes a change, and wakes the main loop.

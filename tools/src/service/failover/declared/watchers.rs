@@ -8,14 +8,15 @@ mod others;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::sync::mpsc::{SyncSender, TryRecvError, sync_channel};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nbd_server::internal::config::Declared;
 
 use super::exchange::Exchange;
 use crate::service::failover::say;
+use crate::system::mutex::lock;
 use crate::system::step;
 use crate::system::systemd::SYSTEMCTL;
 
@@ -200,7 +201,7 @@ fn refresh_fail2ban(service: &Declared) -> Result<(), String> {
     if !has_fail2ban() {
         return Ok(());
     }
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = lock(&TURN);
     let is = |question| run(SYSTEMCTL, &[question, FAIL2BAN]).is_ok();
     let result = if is("is-active") {
         jails(service).and_then(|jails| {
