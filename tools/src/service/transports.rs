@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use crate::system::paths::entries_in;
+use crate::system::paths::paths_in;
 
 /// The most files that are read. This also ends a circle of `#include` lines.
 const FILES_MAX: usize = 1000;
@@ -96,7 +96,7 @@ fn matching(pattern: &Path) -> Vec<PathBuf> {
     let (Some((start, end)), Some(dir)) = (text.split_once('*'), pattern.parent()) else {
         return vec![pattern.to_owned()];
     };
-    let mut files = Vec::from_iter(entries_in(dir).map(|entry| entry.path()));
+    let mut files = Vec::from_iter(paths_in(dir));
     files.retain(|file| {
         file.to_str()
             .is_some_and(|f| f.starts_with(start) && f.ends_with(end))

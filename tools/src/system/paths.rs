@@ -20,6 +20,17 @@ pub(crate) fn entries_in(dir: impl AsRef<Path>) -> impl Iterator<Item = DirEntry
     fs::read_dir(dir).into_iter().flatten().flatten()
 }
 
+pub(crate) fn paths_in(dir: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
+    entries_in(dir).map(|entry| entry.path())
+}
+
+/// Replaces a file in one step, without a sync. For state that a reboot makes obsolete.
+pub(crate) fn replace(file: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
+    let draft = file.with_extension("new");
+    fs::write(&draft, contents)?;
+    fs::rename(draft, file)
+}
+
 /// Creates `dir` and its missing parents with mode 700. Does not sync them.
 pub(crate) fn create_private_dirs(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)

@@ -9,7 +9,7 @@ use nbd_server::internal::host::mount_table::{self, Mount};
 use nbd_server::mounts;
 use nix::sys::stat::{major, minor};
 
-use crate::system::paths::entries_in;
+use crate::system::paths::paths_in;
 
 /// The types of cryptsetup's mappings that encrypt. `VERITY`, `INTEGRITY` and `SUBDEV` do not.
 const CIPHER_TYPES: [&str; 6] = ["LUKS1", "LUKS2", "PLAIN", "LOOPAES", "TCRYPT", "BITLK"];
@@ -128,7 +128,7 @@ fn is_cipher(uuid: &str) -> bool {
 
 /// Returns the sorted entries of a directory, or none if it cannot be read.
 fn entries(dir: &Path) -> Vec<PathBuf> {
-    let mut paths: Vec<_> = entries_in(dir).map(|entry| entry.path()).collect();
+    let mut paths: Vec<_> = paths_in(dir).collect();
     paths.sort();
     paths
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use nbd_server::lossy;
 use serde::Deserialize;
 
-use crate::system::paths::entries_in;
+use crate::system::paths::paths_in;
 use crate::system::programs::ask;
 use crate::system::systemd::SYSTEMCTL;
 
@@ -205,20 +205,17 @@ fn postgresql(unit: &str) -> Vec<PathBuf> {
     };
     for data in found.clone() {
         found.push(data.join("pg_wal"));
-        found.extend(entries(&data.join("pg_tblspc")));
+        found.extend(paths_in(data.join("pg_tblspc")));
     }
     found
-}
-
-fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> {
-    entries_in(dir).map(|entry| entry.path())
 }
 
 /// Returns the existing paths that the Asterisk settings in `dir` mention, such as certificates,
 /// music and scripts. Each comes with the file that names it.
 pub(crate) fn mentioned(dir: &Path) -> Vec<(PathBuf, PathBuf)> {
     let mut found = Vec::new();
-    for file in entries(dir).filter(|f| f.extension().is_some_and(|e| e == "conf") && f.is_file()) {
+    for file in paths_in(dir).filter(|f| f.extension().is_some_and(|e| e == "conf") && f.is_file())
+    {
         let text = text_of(&file);
         let ends_word = |c: char| c.is_whitespace() || "=>(),\"'&|".contains(c);
         let words = without_comments(&text).flat_map(|line| line.split(ends_word));

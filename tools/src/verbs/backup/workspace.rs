@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -25,6 +25,7 @@ use crate::service::backups::description::{Contents, FileSystem, IMAGE, Volume};
 use crate::service::failover::manifest::refuse_half_restored;
 use crate::system::blkid;
 use crate::system::paths::create_private_dirs;
+use crate::system::tree::open_lock;
 use crate::volume::attach::point::{FILE_NAME, hide_from_udev};
 use crate::volume::mount;
 use crate::volume::undo::mounting;
@@ -58,12 +59,7 @@ impl Workspace {
         // The mount table has no symbolic links.
         let run_dir = node.run_dir.canonicalize().map_err(at(&node.run_dir))?;
         let path = lock_path(node);
-        let lock = File::options()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(&path);
-        let lock = lock.map_err(at(&path))?;
+        let lock = open_lock(&path).map_err(at(&path))?;
         // `repld` tests the lock, and may run as another user.
         let _ = fchown(&lock, run_dir.metadata().ok().map(|dir| dir.uid()), None);
         let began = Instant::now();

@@ -230,10 +230,8 @@ pub(super) fn obstacle(migration: &Migration<'_>, side: Side) -> Result<Option<S
     for (_, device) in devices(migration, side) {
         let real = std::fs::canonicalize(&device).unwrap_or_default();
         let block = Path::new("/sys/class/block").join(real.file_name().unwrap_or_default());
-        let mut holders = std::fs::read_dir(block.join("holders"))
-            .into_iter()
-            .flatten();
-        if let Some(Ok(holder)) = holders.next() {
+        let mut holders = entries_in(block.join("holders"));
+        if let Some(holder) = holders.next() {
             return Ok(Some(format!(
                 "{device} is in use by {}: unmount and close that LVM, LUKS or RAID device first",
                 holder.file_name().display()

@@ -2,7 +2,6 @@
 
 use std::fs::{File, TryLockError};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{Client, report_of};
@@ -15,6 +14,7 @@ use nbd_server::nbd::client::claim::{self, OpenError};
 
 use crate::Failure;
 use crate::nodes::send::send;
+use crate::system::tree::open_lock;
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
 
@@ -36,13 +36,7 @@ impl<'a> Site<'a> {
     ) -> Result<Self, Failure> {
         let path = node.data_dir.join("rewind.lock");
         let failed = |error| Failure::Failed(format!("cannot lock {}: {error}", path.display()));
-        let mut options = File::options();
-        let lock = options
-            .append(true)
-            .create(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(failed)?;
+        let lock = open_lock(&path).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::Error(error) => failed(error),
             TryLockError::WouldBlock => {

@@ -19,6 +19,7 @@ use super::network::{filter, groups, members};
 use super::record::Record;
 use super::{containers, storage, units};
 use crate::service::failover::say;
+use crate::system::paths::paths_in;
 
 const UNITS_DIR: &str = "/etc/systemd/system";
 /// The environment variable with the unit that is starting. The arguments are the config file and
@@ -86,11 +87,8 @@ pub(crate) fn install(config: &Config, node: &Node) -> Result<(), String> {
 
 /// Writes the text of each unit. Returns whether a file has changed.
 fn update(root: &Path, name: &str, texts: &[(String, String)]) -> io::Result<bool> {
-    let dirs = fs::read_dir(root).into_iter().flatten().flatten();
-    let mut stale = Vec::from_iter(
-        dirs.map(|dir| dir.path().join(name))
-            .filter(|file| file.exists()),
-    );
+    let files = paths_in(root).map(|dir| dir.join(name));
+    let mut stale = Vec::from_iter(files.filter(|file| file.exists()));
     let mut has_changed = false;
     for (unit, text) in texts {
         let dir = root.join(format!("{unit}.d"));

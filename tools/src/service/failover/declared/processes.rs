@@ -14,6 +14,7 @@ use procfs::process::{FDTarget, Process, Stat};
 use procfs::{Current, Uptime};
 
 use super::network::groups;
+use crate::system::paths::entries_in;
 use crate::system::processes::with_stats;
 
 /// The programs that run the scripts of packages, with names as the kernel shortens them.
@@ -116,8 +117,7 @@ impl Port {
 /// Returns the processes of a control group, and of the groups below it.
 fn members(group: &Path) -> Vec<i32> {
     let own = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
-    let entries = fs::read_dir(group).into_iter().flatten().flatten();
-    let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let below = entries_in(group).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     own.lines()
         .flat_map(str::parse)
         .chain(below.flat_map(|entry| members(&entry.path())))

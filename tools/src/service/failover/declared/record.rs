@@ -12,6 +12,7 @@ use nbd_server::internal::service_run;
 use serde::{Deserialize, Serialize};
 
 use crate::service::failover::say;
+use crate::system::paths;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -54,11 +55,7 @@ impl Record {
 
     pub(super) fn save(&self, run_dir: &Path) -> Result<(), String> {
         let file = service_run::path(run_dir);
-        let draft = file.with_extension("new");
-        let write = || {
-            fs::write(&draft, serde_json::to_vec(self)?)?;
-            fs::rename(&draft, &file)
-        };
+        let write = || paths::replace(&file, serde_json::to_vec(self)?);
         write().map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
 

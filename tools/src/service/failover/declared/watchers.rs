@@ -17,6 +17,7 @@ use nbd_server::internal::config::Declared;
 use super::exchange::Exchange;
 use crate::service::failover::say;
 use crate::system::mutex::lock;
+use crate::system::paths::real;
 use crate::system::step;
 use crate::system::systemd::SYSTEMCTL;
 
@@ -52,9 +53,7 @@ fn roots(service: &Declared) -> impl Iterator<Item = &PathBuf> {
 }
 
 fn is_affected(service: &Declared, path: &str) -> bool {
-    let real = Path::new(path)
-        .canonicalize()
-        .unwrap_or_else(|_| path.into());
+    let real = real(path.as_ref());
     roots(service).any(|root| real.starts_with(root))
 }
 

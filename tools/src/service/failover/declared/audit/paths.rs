@@ -7,6 +7,7 @@ use super::pace::Pace;
 use super::places::{Side, Table, is_scratch};
 use super::{Finding, Scene, Stance};
 use crate::service::systems::{configured_directories, own_file_directories};
+use crate::system::paths::entries_in;
 
 /// The most entries of each directory that are searched for links, from the top down.
 const ENTRIES_MAX: usize = 3000;
@@ -240,13 +241,7 @@ fn links(top: &Path, mounts: &[&PathBuf], pace: &Pace) -> Vec<PathBuf> {
         (VecDeque::from([top.to_owned()]), Vec::new(), ENTRIES_MAX);
     while let Some(dir) = queue.pop_front().filter(|_| left > 0) {
         pace.rest_if_due();
-        for entry in dir
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .flatten()
-            .take(left.min(FOLDER_ENTRIES_MAX))
-        {
+        for entry in entries_in(dir).take(left.min(FOLDER_ENTRIES_MAX)) {
             left -= 1;
             match entry.file_type() {
                 Ok(kind) if kind.is_symlink() => links.push(entry.path()),

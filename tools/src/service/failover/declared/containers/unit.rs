@@ -14,6 +14,7 @@ use super::super::processes;
 use super::super::record::Record;
 use super::{Container, DOCKER_UNIT, Engine, Name, id_in};
 use crate::service::failover::say;
+use crate::system::paths::{self, entries_in};
 
 /// The environment variable with the unit's name.
 const UNIT: &str = "REPLICATOR_CONTAINER_UNIT";
@@ -53,12 +54,8 @@ pub(in super::super) fn running_groups(engine: Engine) -> Vec<PathBuf> {
     for (parent, prefix, suffix) in default_groups(engine) {
         let is_container =
             |name: &str| id_in(name).is_some_and(|id| name == format!("{prefix}{id}{suffix}"));
-        let entries = fs::read_dir(root.join(parent))
-            .into_iter()
-            .flatten()
-            .flatten();
         found.extend(
-            entries
+            entries_in(root.join(parent))
                 .filter(|entry| entry.file_name().to_str().is_some_and(is_container))
                 .map(|entry| entry.path()),
         );
@@ -214,10 +211,6 @@ fn publish(container: &Container) -> Result<(), String> {
     let all = usual.iter().map(PathBuf::as_path).chain(current);
     let text = Vec::from_iter(all.map(Path::to_string_lossy)).join("\n");
     let file = Path::new(GROUPS_DIR).join(container.name().unit());
-    let write = || {
-        fs::create_dir_all(GROUPS_DIR)?;
-        fs::write(file.with_extension("new"), &text)?;
-        fs::rename(file.with_extension("new"), &file)
-    };
-    write().map_err(|error| format!("cannot write {}: {error}", file.display()))
+    let written = fs::create_dir_all(GROUPS_DIR).and_then(|()| paths::replace(&file, text));
+    written.map_err(|error| format!("cannot write {}: {error}", file.display()))
 }

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::groups;
 use crate::service::failover::{Clock, Moment};
+use crate::system::paths;
 
 /// The file in `run_dir` with the [`Ids`] of the current run. Later versions must be able to read it.
 const FILE: &str = "service-filter.json";
@@ -101,11 +102,7 @@ impl Filter {
     /// Makes this the filter of starting units, and of the next `auto-failover`.
     pub(super) fn publish(&self, run_dir: &Path) -> Result<(), String> {
         let file = run_dir.join(FILE);
-        let draft = file.with_extension("new");
-        let write = || {
-            fs::write(&draft, serde_json::to_vec(&self.ids())?)?;
-            fs::rename(&draft, &file)
-        };
+        let write = || paths::replace(&file, serde_json::to_vec(&self.ids())?);
         write().map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
 

@@ -13,6 +13,7 @@ use nix::sys::stat::makedev;
 
 use super::super::network::groups;
 use super::{DAEMONS, FAIL2BAN, roots};
+use crate::system::paths::paths_in;
 use crate::system::processes;
 
 /// The most files that are compared with the watches, from the top of the directories down.
@@ -37,14 +38,6 @@ struct FileId {
     inode: u64,
 }
 
-fn entries(dir: impl AsRef<Path>) -> impl Iterator<Item = PathBuf> {
-    fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
-}
-
 fn files(service: &Declared) -> BTreeMap<FileId, PathBuf> {
     let (mut open, mut found) = (
         VecDeque::from_iter(roots(service).cloned()),
@@ -55,7 +48,7 @@ fn files(service: &Declared) -> BTreeMap<FileId, PathBuf> {
             continue;
         };
         if file.is_dir() {
-            open.extend(entries(&path).take(FILES_MAX.saturating_sub(found.len() + open.len())));
+            open.extend(paths_in(&path).take(FILES_MAX.saturating_sub(found.len() + open.len())));
         }
         found.insert(
             FileId {
@@ -117,7 +110,7 @@ pub(super) fn units(service: &Declared) -> Vec<String> {
         else {
             continue;
         };
-        let used = entries(process.join("fd")).find_map(|descriptor| {
+        let used = paths_in(process.join("fd")).find_map(|descriptor| {
             let path = descriptor.read_link().ok()?;
             if path != Path::new("anon_inode:inotify") {
                 return roots(service)
@@ -163,7 +156,7 @@ pub(super) fn cron_jobs(service: &Declared) -> Option<String> {
     let mut tables = Vec::from_iter(
         CRON_DIRECTORIES
             .iter()
-            .flat_map(entries)
+            .flat_map(paths_in)
             .chain(["/etc/crontab".into()]),
     );
     tables.retain(|file| {
