@@ -10,7 +10,7 @@ mod peer;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use nbd_server::admin::client::{Client, ClientError};
@@ -22,6 +22,7 @@ use crate::Failure;
 use crate::nodes::in_use::{self, Renamed};
 use crate::nodes::send::report_in;
 use crate::system::host::host_name;
+use crate::system::programs::poll;
 use crate::ui::help::seconds;
 use crate::ui::help::usage_text;
 use crate::ui::output;
@@ -337,15 +338,10 @@ fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
         });
     }
     // The new Primary already serves, but this node's status shows it only after its next message.
-    let deadline = Instant::now() + NEW_PRIMARY_TIMEOUT;
-    let after = loop {
-        let after = status(node)?;
-        let has_new_primary = after.primary.is_some() && after.epoch > before.epoch;
-        if has_new_primary || Instant::now() >= deadline {
-            break after;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    };
+    let is_new = |after: &Status| after.primary.is_some() && after.epoch > before.epoch;
+    let is_final = |after: &Result<Box<Status>, _>| after.as_deref().map_or(true, is_new);
+    let pause = Duration::from_millis(20);
+    let after = poll(NEW_PRIMARY_TIMEOUT, pause, || status(node), is_final)?;
     let newly_fenced = fenced_since(&before, &after);
     let mut phrases: Vec<String> = newly_fenced
         .map(|name| format!("{name} is fenced"))

@@ -112,26 +112,34 @@ pub(crate) fn copy_target(node: &Node) -> String {
     }
 }
 
-/// Repeats `attempt` until it succeeds. After `limit`, returns its last failure.
-pub(crate) fn within<T>(
+/// Repeats `look` until its result `is_final`, or `limit` has passed. Returns the last result.
+pub(crate) fn poll<T>(
     limit: Duration,
-    mut attempt: impl FnMut() -> Result<T, Failure>,
-) -> Result<T, Failure> {
+    pause: Duration,
+    mut look: impl FnMut() -> T,
+    is_final: impl Fn(&T) -> bool,
+) -> T {
     let began = Instant::now();
     loop {
-        match attempt() {
-            Err(_) if began.elapsed() < limit => std::thread::sleep(PAUSE),
-            result => return result,
+        let found = look();
+        if is_final(&found) || began.elapsed() >= limit {
+            return found;
         }
+        std::thread::sleep(pause);
     }
 }
 
+/// Repeats `attempt` until it succeeds. After `limit`, returns its last failure.
+pub(crate) fn within<T>(
+    limit: Duration,
+    attempt: impl FnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    poll(limit, PAUSE, attempt, Result::is_ok)
+}
+
 /// Waits until `is_done`, or until `limit` has passed.
-pub(crate) fn wait_until(limit: Duration, mut is_done: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_done() && began.elapsed() < limit {
-        std::thread::sleep(PAUSE);
-    }
+pub(crate) fn wait_until(limit: Duration, is_done: impl FnMut() -> bool) {
+    poll(limit, PAUSE, is_done, |is_done| *is_done);
 }
 
 /// Each program with its package on Debian and on RHEL.

@@ -11,7 +11,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nbd_server::config::Node;
 use nbd_server::unix;
@@ -24,7 +24,7 @@ use super::replace::Successor;
 use super::{Clock, Moment};
 use crate::Failure;
 use crate::system::mutex::lock;
-use crate::system::step;
+use crate::system::{programs, step};
 
 /// The socket's name in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.
 const SOCKET: &str = "auto.sock";
@@ -205,14 +205,10 @@ impl Running {
         {
             return Err(why);
         }
-        let deadline = Instant::now() + REPLY_TIMEOUT;
-        loop {
-            match self.ask(Order::Identify) {
-                Ok(reply) if reply.started != before => return Ok(reply.version),
-                Ok(_) => return Err("the old program still runs; see its log".to_owned()),
-                Err(error) if Instant::now() >= deadline => return Err(no_answer(error)),
-                Err(_) => std::thread::sleep(PAUSE),
-            }
+        let identify = || self.ask(Order::Identify);
+        match programs::poll(REPLY_TIMEOUT, PAUSE, identify, Result::is_ok).map_err(no_answer)? {
+            reply if reply.started != before => Ok(reply.version),
+            _ => Err("the old program still runs; see its log".to_owned()),
         }
     }
 

@@ -25,6 +25,7 @@ use nbd_server::internal::admin::placement::{Access, Route, Routing};
 
 use crate::Failure;
 use crate::nodes::idle::{self, IdleWait};
+use crate::system::programs::poll;
 use crate::system::signals;
 use crate::ui::help::seconds;
 use nodes::{NodeAnswer, Nodes, Survey};
@@ -217,17 +218,10 @@ fn first_survey(nodes: &Nodes<'_>) -> Survey {
 
 /// Repeats the survey for a moment while a needed node has no report, as during an `adjust`.
 fn await_reports(nodes: &Nodes<'_>, is_needed: impl Fn(&str) -> bool) -> Survey {
-    let deadline = Instant::now() + FIRST_REPORT;
-    loop {
-        let survey = nodes.survey();
-        let complete = survey
-            .answering()
-            .all(|node| node.report().is_some() || !is_needed(node.name()));
-        if complete || nodes.config.failover.is_none() || Instant::now() >= deadline {
-            return survey;
-        }
-        std::thread::sleep(POLL);
-    }
+    let has_reported = |node: &NodeAnswer| node.report().is_some() || !is_needed(node.name());
+    let is_complete =
+        |survey: &Survey| nodes.config.failover.is_none() || survey.answering().all(has_reported);
+    poll(FIRST_REPORT, POLL, || nodes.survey(), is_complete)
 }
 
 /// Repeats the survey for a moment while a finding may be the only reason to refuse the move.
@@ -333,14 +327,8 @@ fn service_failure(survey: &Survey, to: &str, failures: u64) -> Option<Failure> 
 
 /// Another node can take over before the target has reported why, so this waits briefly.
 fn await_service_failure(nodes: &Nodes<'_>, to: &str, failures: u64) -> Option<Failure> {
-    let deadline = Instant::now() + FIRST_REPORT;
-    loop {
-        let failure = service_failure(&nodes.survey(), to, failures);
-        if failure.is_some() || Instant::now() >= deadline {
-            return failure;
-        }
-        std::thread::sleep(POLL);
-    }
+    let failure = || service_failure(&nodes.survey(), to, failures);
+    poll(FIRST_REPORT, POLL, failure, Option::is_some)
 }
 
 /// Returns the step that the move waits for, or `None` once the service runs on the target.

@@ -13,6 +13,7 @@ use super::{POLL, no_keeper, peers, refusal};
 use crate::Failure;
 use crate::nodes::survey::{ask_all, judge, service_view};
 use crate::service::failover;
+use crate::system::programs::poll;
 use crate::volume::attach;
 
 /// The first feature level with reservations.
@@ -146,22 +147,17 @@ pub(super) fn check_holders(node: &Node) -> Result<(), Failure> {
 
 /// Refuses unless the service of `[failover]` runs, under an `auto-failover` that will keep it.
 fn check_service(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
-    let deadline = Instant::now() + SETTLE_TIMEOUT;
-    loop {
+    let obstacle = || {
         let view = service_view(node).unwrap_or_default();
         let is_expected = config.failover.is_some() && !pacemaker::manages(node);
         if view.report.is_none() && !is_expected {
-            return Ok(());
+            return None;
         }
         let knows_reservations = failover::Running::find(node).is_some();
-        let Some(why) = service_obstacle(config, &view, status.epoch, knows_reservations) else {
-            return Ok(());
-        };
-        if Instant::now() >= deadline {
-            return Err(refusal(ExitCode::Failed, &why));
-        }
-        std::thread::sleep(POLL);
-    }
+        service_obstacle(config, &view, status.epoch, knows_reservations)
+    };
+    let obstacle = poll(SETTLE_TIMEOUT, POLL, obstacle, Option::is_none);
+    obstacle.map_or(Ok(()), |why| Err(refusal(ExitCode::Failed, &why)))
 }
 
 fn service_obstacle(

@@ -2,7 +2,7 @@
 
 use std::fs::{File, TryLockError};
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nbd_server::admin::client::{Client, report_of};
 use nbd_server::admin::lease::Lease;
@@ -14,6 +14,7 @@ use nbd_server::nbd::client::claim::{self, OpenError};
 
 use crate::Failure;
 use crate::nodes::send::send;
+use crate::system::programs::poll;
 use crate::system::tree::open_lock;
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
@@ -93,13 +94,7 @@ impl<'a> Site<'a> {
         limit: Duration,
         condition: impl Fn(&Report) -> bool,
     ) -> Result<Report, Failure> {
-        let deadline = Instant::now() + limit;
-        loop {
-            let report = report_of(self.node)?;
-            if condition(&report) || Instant::now() >= deadline {
-                return Ok(report);
-            }
-            std::thread::sleep(POLL);
-        }
+        let is_final = |report: &Result<Report, _>| report.as_ref().map_or(true, &condition);
+        Ok(poll(limit, POLL, || report_of(self.node), is_final)?)
     }
 }

@@ -5,7 +5,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::host::child::{self, Waited};
@@ -18,6 +17,7 @@ use super::state::State;
 use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, run, user};
 use crate::Failure;
 use crate::system::processes;
+use crate::system::programs::poll;
 use crate::volume::mount;
 
 /// How long nbdfuse may take to exit after it is unmounted.
@@ -203,11 +203,8 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
         && user(&left).is_some()
     {
         // The kernel caches nbdfuse's file for about a second. Wait until reads fail.
-        let deadline = Instant::now() + END_TIMEOUT;
-        while probe::test_reads(&left, bytes(&left)) != Answer::Errors && Instant::now() < deadline
-        {
-            sleep(PAUSE);
-        }
+        let read = || probe::test_reads(&left, bytes(&left));
+        poll(END_TIMEOUT, PAUSE, read, |answer| *answer == Answer::Errors);
         // Keep the link: the operator or cluster manager finds the mount by this name.
         return Ok(Detached::StillInUse);
     }
@@ -228,15 +225,11 @@ pub(super) fn kill_nbdfuse(state: &State) {
 
 /// Stops nbdfuse with SIGTERM, or with SIGKILL after [`END_TIMEOUT`].
 pub(super) fn stop_nbdfuse(state: &State) {
-    let deadline = Instant::now() + END_TIMEOUT;
     if let Some(pid) = process(state) {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
-    while process(state).is_some() {
-        if Instant::now() >= deadline {
-            return kill_nbdfuse(state);
-        }
-        sleep(PAUSE / 4);
+    if poll(END_TIMEOUT, PAUSE / 4, || process(state), Option::is_none).is_some() {
+        kill_nbdfuse(state);
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) mod watch;
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(crate) use nbd_server::admin::service::AuditFinding as Finding;
 use nbd_server::internal::config::{Declared, Probe};
@@ -27,6 +27,7 @@ use super::containers::{self, Container, DOCKER_UNIT, Engine, Name};
 use super::network::members;
 use super::processes::Port;
 use super::record::Record;
+use crate::system::programs::poll;
 use crate::system::step::{self, Cancel};
 use pace::Pace;
 pub(crate) use paths::is_data_directory;
@@ -259,14 +260,9 @@ impl Scene {
 /// Ends the processes: with SIGTERM, and with SIGKILL after `grace` or once `is_late` holds.
 pub(crate) fn evict(strays: &[Stray], grace: Duration, is_late: Cancel<'_>) {
     let end = |signal, limit, is_late: Cancel<'_>| {
-        let began = Instant::now();
         strays.iter().for_each(|stray| stray.handle.signal(signal));
-        while strays.iter().any(|stray| stray.handle.is_alive())
-            && began.elapsed() < limit
-            && !is_late()
-        {
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let is_over = || !strays.iter().any(|stray| stray.handle.is_alive()) || is_late();
+        poll(limit, Duration::from_millis(20), is_over, |over| *over);
     };
     if !grace.is_zero() && !is_late() {
         end(Signal::TERM, grace, is_late);
