@@ -7,16 +7,16 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::client::{Client, ClientError, set_findings};
+use nbd_server::admin::client::{ClientError, set_findings};
 use nbd_server::admin::service::{CallCount, ServiceRequest};
 use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Role, Severity, Stopping};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Advice, Request, Response};
+use nbd_server::internal::admin::Advice;
 
 use super::requests::optional_report;
 use crate::Failure;
 use crate::nodes::idle::{self, IdleWait};
-use crate::nodes::survey::{ask_all, judge};
+use crate::nodes::survey::{ask_all, ask_service, judge};
 use crate::ui::output::print;
 use crate::volume::attach;
 
@@ -98,13 +98,7 @@ fn random_pause() -> Duration {
 
 /// Returns the count of this host's calls. `None` without a counted service, or from an older `repld`.
 fn count(node: &Node) -> Option<CallCount> {
-    let request = Request::Service {
-        request: ServiceRequest::AwaitCount,
-    };
-    match Client::connect_to(node).ok()?.request(&request).ok()? {
-        Response::Service(view) => idle::count_in(&view.report?),
-        _ => None,
-    }
+    idle::count_in(&ask_service(node, ServiceRequest::AwaitCount)?.report?)
 }
 
 /// Waits for a moment without calls. Returns `false` if that took so long that the cluster may have

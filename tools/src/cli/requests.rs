@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant, SystemTime};
 
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{DiskState, Event, Report, Status};
+use nbd_server::admin::{Event, Report, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
 use nbd_server::internal::admin::undo::UndoStatus;
@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::Failure;
 use crate::nodes::send::{delay, report_in, send_with_bar};
-use crate::nodes::survey::report_within;
+use crate::nodes::survey::{has_current_disks, report_within};
 use crate::ui::bar::{Waiting, Watcher};
 use crate::ui::output::{Reader, print, readable, to_json};
 use crate::ui::{explain, status};
@@ -96,11 +96,7 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
     let mut client = Client::connect_to(node)?;
     loop {
         let status = report_in(client.request(&Request::Status)?)?;
-        if status
-            .volumes
-            .iter()
-            .all(|v| v.disk_state == DiskState::UpToDate)
-        {
+        if has_current_disks(&status) {
             return Ok(());
         }
         if began.elapsed() >= Duration::from_millis(timeout_ms) {
@@ -343,6 +339,8 @@ pub(super) fn show_history(
 
 #[cfg(test)]
 mod tests {
+    use nbd_server::admin::DiskState;
+
     use super::*;
     use crate::testing::Site;
 

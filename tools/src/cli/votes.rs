@@ -16,11 +16,7 @@ use crate::ui::bar::Waiting;
 /// Promotes this node, and warns if another one was promoted by force.
 pub(super) fn promote(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
     let forced = optional_report(node).and_then(|report| report.votes.superseded_by);
-    let request = Request::Promote {
-        timeout_ms,
-        force: false,
-    };
-    send_with_bar(Waiting::start("promote", timeout_ms), node, &request)?;
+    send_promote(node, timeout_ms, false)?;
     if let Some(forced) = forced {
         eprintln!(
             "replctl: this node serves the data from before the forced promotion of {forced}; \
@@ -28,6 +24,11 @@ pub(super) fn promote(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
         );
     }
     Ok(())
+}
+
+fn send_promote(node: &Node, timeout_ms: u64, force: bool) -> Result<(), Failure> {
+    let request = Request::Promote { timeout_ms, force };
+    send_with_bar(Waiting::start("promote", timeout_ms), node, &request)
 }
 
 /// Forces a promotion, and names the nodes that could still serve the old history.
@@ -40,11 +41,7 @@ pub(super) fn force(config: &Config, node: &Node, timeout_ms: u64) -> Result<(),
     for host in before.iter().flat_map(|r| LastHost::unseen(config, r)) {
         confirm::last_host_is_off(host)?;
     }
-    let request = Request::Promote {
-        timeout_ms,
-        force: true,
-    };
-    send_with_bar(Waiting::start("promote", timeout_ms), node, &request)?;
+    send_promote(node, timeout_ms, true)?;
     // The promotion has succeeded, whether or not its status can be read.
     if let (Ok(before), Ok(report)) = (before, report_of(node)) {
         for line in old_nodes(config, &before, &report) {

@@ -240,11 +240,7 @@ fn is_off(status: &Status, target: &str) -> Result<bool, Failure> {
 }
 
 fn list(config: &Config, node: &Node, with_status: bool) -> Result<(), Failure> {
-    let known = if with_status {
-        Some(status(node)?)
-    } else {
-        None
-    };
+    let known = with_status.then(|| status(node)).transpose()?;
     let mut text = String::new();
     for other in &config.nodes {
         let name = &other.name;

@@ -17,6 +17,7 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use super::{fence, status};
 use crate::Failure;
 use crate::nodes::in_use::{self, Renamed};
+use crate::system::host::host_name;
 
 /// The wait, in leases, for a hung peer to show as disconnected. `repld` closes a silent connection
 /// after three leases; the fourth is a margin.
@@ -110,10 +111,7 @@ pub(super) fn run(
     let env = HandlerEnv(environment);
     let me = (environment("DRBD_MY_NODE_ID"))
         .and_then(|number| environment(&format!("DRBD_NODE_ID_{number}")));
-    let name = match node.or(me) {
-        Some(name) => name,
-        None => crate::system::host::host_name()?,
-    };
+    let name = node.or(me).map_or_else(host_name, Ok)?;
     let config = in_use::load(&config_file(config, &env), &name, Renamed::Follow)?;
     if let Some(resource) = env.resource().filter(|name| *name != config.resource) {
         return Err(Failure::Usage(format!(

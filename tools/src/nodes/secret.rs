@@ -163,10 +163,7 @@ pub(crate) fn roll(
             "there is no secret to replace; run `{replctl} certs` for the next step"
         )));
     }
-    let wanted = match typed {
-        Some(typed) => Some(read(Some(typed))?),
-        None => None,
-    };
+    let wanted = typed.map(|typed| read(Some(typed))).transpose()?;
     let is_begun = existing.len() > 1;
     let newest = match (wanted, existing.last()) {
         (Some(wanted), _) if existing.contains(&wanted) => wanted,

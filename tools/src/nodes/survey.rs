@@ -3,9 +3,9 @@
 use std::panic::resume_unwind;
 use std::time::Duration;
 
-use nbd_server::admin::Report;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::service::{ServiceRequest, ServiceView};
+use nbd_server::admin::{DiskState, Report, Status};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
 use nbd_server::startup;
@@ -97,12 +97,21 @@ pub(crate) fn judge(config: &Config, replies: &[Reply]) -> Judgement {
 }
 
 pub(crate) fn service_view(node: &Node) -> Option<ServiceView> {
-    let request = ServiceRequest::Show;
+    ask_service(node, ServiceRequest::Show)
+}
+
+pub(crate) fn ask_service(node: &Node, request: ServiceRequest) -> Option<ServiceView> {
     let mut client = Client::connect_to(node).ok()?;
     match client.request(&Request::Service { request }) {
         Ok(Response::Service(view)) => Some(view),
         _ => None,
     }
+}
+
+/// Whether all volumes of the node are `UpToDate`. True for a node without volumes.
+pub(crate) fn has_current_disks(status: &Status) -> bool {
+    let mut volumes = status.volumes.iter();
+    volumes.all(|volume| volume.disk_state == DiskState::UpToDate)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use nbd_server::admin::Role;
 use nbd_server::admin::client::Client;
-use nbd_server::admin::service::{ServiceReport, ServiceRequest};
+use nbd_server::admin::service::{Phase, ServiceReport, ServiceRequest};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{LastHost, Request, Response};
 use nbd_server::internal::config::Declared;
@@ -40,6 +40,12 @@ pub(crate) struct Others<'a> {
     pub(crate) hosts: Vec<Host<'a>>,
     /// One message for each host that has not answered.
     pub(crate) silent: Vec<String>,
+}
+
+impl Host<'_> {
+    pub(crate) fn runs_service(&self) -> bool {
+        self.report.as_ref().map(|report| report.phase) == Some(Phase::Running)
+    }
 }
 
 impl<'a> Others<'a> {

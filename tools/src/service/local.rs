@@ -17,11 +17,7 @@ use crate::system::programs::copy_target;
 use crate::system::tree::Survey;
 
 pub(crate) fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
-    let mut roots = service
-        .mounts
-        .iter()
-        .flat_map(|m| m.directories.iter().chain([&m.point]));
-    roots.any(|root| path.as_ref().starts_with(root))
+    systems::roots(service).any(|root| path.as_ref().starts_with(root))
 }
 
 /// The local parts of a service.
@@ -185,7 +181,7 @@ pub(crate) fn warnings(config: &Config, node: &Node, active: &str) -> Vec<String
     let Some(service) = &config.service else {
         return Vec::new();
     };
-    let survey = Survey::of_roots(service.mounts.iter().flat_map(|mount| &mount.directories));
+    let survey = Survey::of_roots(systems::bound_directories(service));
     let model = Some(active).filter(|name| *name != node.name);
     let mut warnings = Local::of(&Others::ask(config, node), service, &survey, model).warnings;
     if model.is_none() {

@@ -4,7 +4,7 @@ pub(crate) mod places;
 
 use std::path::PathBuf;
 
-use nbd_server::internal::config::full_unit_name;
+use nbd_server::internal::config::{Declared, full_unit_name};
 use serde::Deserialize;
 
 use crate::Failure;
@@ -39,6 +39,17 @@ fn table() -> Vec<System> {
     let table: Table =
         toml::from_str(include_str!("systems/systems.toml")).expect("a test parses it");
     table.system
+}
+
+/// Returns the directories that the service binds from its volumes.
+pub(crate) fn bound_directories(service: &Declared) -> impl Iterator<Item = &PathBuf> {
+    service.mounts.iter().flat_map(|mount| &mount.directories)
+}
+
+/// Returns the bound directories and the mount points.
+pub(crate) fn roots(service: &Declared) -> impl Iterator<Item = &PathBuf> {
+    let mounts = service.mounts.iter();
+    mounts.flat_map(|mount| mount.directories.iter().chain([&mount.point]))
 }
 
 /// Returns the usual directories of the recognised systems among `units`.

@@ -33,6 +33,11 @@ pub(crate) fn readable(text: String) -> String {
     }
 }
 
+/// Prints a line of a long command. A lost terminal must not stop that command.
+pub(crate) fn say(text: &str) {
+    let _ = print(&readable(format!("{text}\n")));
+}
+
 /// Wraps long lines between words. Continuation lines are indented to the last table column.
 pub(crate) fn fold(text: &str) -> String {
     let mut out = String::new();

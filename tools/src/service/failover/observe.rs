@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::nodes::survey::has_current_disks;
 use nbd_server::admin::service::{self, ServiceReport, ServiceView};
 use nbd_server::admin::{Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended};
 use nbd_server::config::{Config, Node, NodeRole};
@@ -87,11 +88,7 @@ fn is_electable(status: &Status) -> bool {
 }
 
 fn is_up_to_date(status: &Status) -> bool {
-    !status.volumes.is_empty()
-        && status
-            .volumes
-            .iter()
-            .all(|volume| volume.disk_state == DiskState::UpToDate)
+    !status.volumes.is_empty() && has_current_disks(status)
 }
 
 fn peer(status: &Status, peer: &PeerStatus, report: Option<&(Moment, ServiceReport)>) -> Peer {

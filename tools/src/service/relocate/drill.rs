@@ -14,7 +14,7 @@ use crate::service::{hosts, local};
 use crate::system::programs::{wait_until, within};
 use crate::system::signals;
 use crate::ui::help::seconds;
-use crate::ui::output::{print, readable};
+use crate::ui::output::say;
 
 /// The default time limit of each move. FreePBX can take minutes to start.
 const TIMEOUT_SECS: u64 = 300;
@@ -117,11 +117,6 @@ fn await_failover(nodes: &Nodes<'_>, host: &str) {
     let stays =
         |node: &NodeAnswer| node.name() != host || node.report().is_some_and(ServiceReport::works);
     wait_until(SETTLE, || nodes.survey().primary().is_some_and(stays));
-}
-
-/// Prints a line. A closed pipe must not leave the service on a standby.
-fn say(text: &str) {
-    let _ = print(&readable(format!("{text}\n")));
 }
 
 /// Returns each standby, and then the active host. Refuses unless all standbys can take over.

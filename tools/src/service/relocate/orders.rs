@@ -1,7 +1,7 @@
 //! `replctl maintenance` and `replctl service`: give an order to all data nodes, and wait for its
 //! effect. One node with the order is enough for it to spread, so an interruption does no harm.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::ClientError;
@@ -124,9 +124,7 @@ fn run(nodes: &Nodes<'_>, order: Order, timeout_s: u64) -> Result<String, Failur
     check_manager(nodes, &before, order)?;
     check_nodes(&before, order)?;
     let mut orders = before.orders();
-    let unix = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
     let switch = order.switch(&mut orders);
     *switch = switch.set(
         order.restricts(),

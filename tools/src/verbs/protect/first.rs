@@ -197,11 +197,7 @@ fn actions(job: &mut Job<'_>, keep: Option<Keep>) -> Result<Actions, Failure> {
         transfer::publish(job)?;
         volume::release_all(job)
     });
-    let text = format!(
-        "write [service] to {}, and reload repld",
-        job.config.file.display()
-    );
-    actions.add(text, |job| {
+    actions.add(job.configure_text(), |job| {
         job.write_section(&job.record.section)?;
         job.reload_repld()?;
         job.check_interrupt()

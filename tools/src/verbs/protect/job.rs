@@ -30,7 +30,7 @@ use crate::service::systems;
 use crate::system::programs::{wait_until, within};
 use crate::system::systemd;
 use crate::system::tree::{cannot, rewrite};
-use crate::ui::output::{print, readable};
+pub(super) use crate::ui::output::say;
 
 /// How long to wait for the lock. `repld` tests it for an instant.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
@@ -84,11 +84,6 @@ pub(super) struct Plan {
     pub(super) outcome: String,
 }
 
-/// Prints a line. A lost terminal must not leave the service stopped.
-pub(super) fn say(text: &str) {
-    let _ = print(&readable(format!("{text}\n")));
-}
-
 /// The recovery of a plan that only has to be repeated.
 pub(super) fn advise_repeat(job: &mut Job<'_>) -> Result<String, Failure> {
     let verb = job.record.step.continuation().unwrap_or("protect");
@@ -133,6 +128,12 @@ impl<'a> Job<'a> {
 
     pub(super) fn command(&self, arguments: &str) -> String {
         format!("{} {arguments}", replctl(self.config))
+    }
+
+    /// Returns the name of the action that makes the section take effect.
+    pub(super) fn configure_text(&self) -> String {
+        let file = self.config.file.display();
+        format!("write [service] to {file}, and reload repld")
     }
 
     /// Returns the last paragraph of a successful run.
@@ -262,11 +263,7 @@ impl<'a> Job<'a> {
     }
 
     pub(super) fn directories(&self) -> Vec<PathBuf> {
-        self.service
-            .mounts
-            .iter()
-            .flat_map(|mount| mount.directories.clone())
-            .collect()
+        systems::bound_directories(&self.service).cloned().collect()
     }
 
     /// Returns the service's units, and those that would start them. Notes the state of each one

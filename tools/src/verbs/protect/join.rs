@@ -1,7 +1,6 @@
 //! The plan for each further host: takes the section from a protected host, and copies no data.
 
 use nbd_server::admin::client::Client;
-use nbd_server::admin::service::Phase;
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::protection::{Step, awaits_protect};
 
@@ -12,6 +11,7 @@ use crate::Failure;
 use crate::service::failover::watchers;
 use crate::service::hosts::{Host, Others};
 use crate::service::local::Local;
+use crate::service::systems::bound_directories;
 use crate::system::programs::{wait_until, within};
 use crate::system::systemd::unit_is;
 use crate::system::tree::Survey;
@@ -19,11 +19,7 @@ use crate::system::tree::Survey;
 /// Returns the host whose section this one has to take, if there is one.
 pub(super) fn model<'a>(job: &Job<'_>, others: &'a Others<'a>) -> Option<&'a Host<'a>> {
     let hosts = || others.hosts.iter().filter(|host| !host.section.is_empty());
-    let serves = |host: &&Host<'_>| {
-        host.report
-            .as_ref()
-            .is_some_and(|r| r.phase == Phase::Running)
-    };
+    let serves = |host: &&Host<'_>| host.runs_service();
     let is_new = job.config.service.is_none() || job.record.step == Step::Joining;
     let own = job.own_section().ok().flatten().unwrap_or_default();
     // A protected standby has nothing to copy, also while the service is stopped.
@@ -38,14 +34,8 @@ pub(super) fn model<'a>(job: &Job<'_>, others: &'a Others<'a>) -> Option<&'a Hos
 
 /// Warns of each directory of this host's config that the new section lacks.
 fn dropped_directories(job: &Job<'_>) -> Vec<String> {
-    let mounts = job.config.service.iter().flat_map(|old| &old.mounts);
-    let mut dropped = Vec::from_iter(mounts.flat_map(|mount| &mount.directories));
-    dropped.retain(|dir| {
-        !job.service
-            .mounts
-            .iter()
-            .any(|new| new.directories.contains(dir))
-    });
+    let mut dropped = Vec::from_iter(job.config.service.iter().flat_map(bound_directories));
+    dropped.retain(|dir| bound_directories(&job.service).all(|new| new != *dir));
     let warn = |dir| {
         format!(
             "{dir:?} leaves this config, and stays replicated only if the volume lists it. To keep \
@@ -104,11 +94,7 @@ pub(super) fn plan(
             move |job| running::retire(job, &names),
         );
     }
-    let text = format!(
-        "write [service] to {}, and reload repld",
-        job.config.file.display()
-    );
-    actions.add(text, |job| {
+    actions.add(job.configure_text(), |job| {
         job.failover(&["stop"])?;
         job.write_section(&job.record.section)?;
         job.reload_repld()

@@ -9,8 +9,7 @@ use crate::system::programs::change;
 /// Returns the virtual addresses that this host has now, each with its interface. Refuses an
 /// address for which `auto-failover` would find no interface.
 pub(super) fn check(service: &Declared) -> Result<Vec<(VirtualAddress, String)>, Failure> {
-    let present = interfaces::present()
-        .map_err(|error| Failure::Failed(format!("cannot list the addresses: {error}")))?;
+    let present = interfaces::listed().map_err(Failure::Failed)?;
     let is_virtual = |own: &VirtualAddress| service.addresses.iter().any(|a| a.ip == own.ip);
     // `auto-failover` first removes the virtual addresses, so only the others lead to an interface.
     let (held, own): (Vec<_>, Vec<_>) = present.into_iter().partition(|(_, a)| is_virtual(a));

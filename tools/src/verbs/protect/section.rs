@@ -10,7 +10,7 @@ use toml::Value;
 use super::args::Options;
 use super::{containers, provider};
 use crate::Failure;
-use crate::service::systems::System;
+use crate::service::systems::{System, bound_directories};
 use crate::service::transports;
 use crate::system::paths::real;
 
@@ -261,11 +261,7 @@ pub(super) fn check_agrees(
 ) -> Result<(), Failure> {
     let mounts = || service.mounts.iter();
     let has_unit = |name: &String| service.units.contains(&full_unit_name(name));
-    let has_dir = |dir: &Path| {
-        mounts()
-            .flat_map(|m| &m.directories)
-            .any(|d| real(dir).starts_with(d))
-    };
+    let has_dir = |dir: &Path| bound_directories(service).any(|d| real(dir).starts_with(d));
     let is_used = |name: &String| has_unit(name) || name.contains('/') && has_dir(name.as_ref());
     let same = |given: &Option<String>, own| given.is_none() || given == own;
     let agreements = [

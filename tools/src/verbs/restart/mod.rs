@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::{as_it_runs, status_of};
-use nbd_server::admin::{AdminError, DiskState, ExitCode, Membership, Role, Status};
+use nbd_server::admin::{AdminError, ExitCode, Membership, Role, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::restart::{self, Options, RestartError};
 
 use crate::Failure;
-use crate::nodes::survey::service_view;
+use crate::nodes::survey::{has_current_disks, service_view};
 use crate::service::failover;
 use crate::ui::bar::Waiting;
 use crate::volume::attach;
@@ -100,11 +100,9 @@ pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<()
 /// be restarted as soon as this command has returned.
 pub(crate) fn await_rejoined(node: &Node, before: &Status) -> Result<(), Failure> {
     let counts = |status: &Status| {
-        let mut volumes = status.volumes.iter();
         status.primary.is_some()
             && status.membership == Some(Membership::Member)
-            && (status.role == Role::Witness
-                || volumes.all(|volume| volume.disk_state == DiskState::UpToDate))
+            && (status.role == Role::Witness || has_current_disks(status))
     };
     let deadline = Instant::now() + REJOIN_TIMEOUT;
     while counts(before) && !counts(&status_of(node)?) {
@@ -181,6 +179,8 @@ fn refusal(code: ExitCode, why: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use nbd_server::admin::DiskState;
+
     use super::*;
 
     #[test]

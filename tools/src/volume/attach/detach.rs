@@ -73,11 +73,7 @@ pub(crate) fn detach(args: &DetachArgs) -> Result<(), Failure> {
         flush::while_served(&state, deadline);
     }
     loop {
-        let used = if args.force {
-            None
-        } else {
-            obstacle(&state, method)
-        };
+        let used = (!args.force).then(|| obstacle(&state, method)).flatten();
         let tried = match used {
             Some(user) => Err(Failure::Failed(format!(
                 "{} is in use by {user}: stop or unmount that first",

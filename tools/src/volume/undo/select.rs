@@ -8,10 +8,10 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::points::Wanted;
 use nbd_server::startup::superblock;
 use replicator::internal::undo::{CLOSE_MS, Catalogue, Point, UnixMs};
-use replicator::status::DiskState;
 
 use super::{local, others};
 use crate::Failure;
+use crate::nodes::survey::has_current_disks;
 use crate::ui::when::{Chosen, Clock, NoPoint, When};
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -131,11 +131,7 @@ pub(crate) fn await_write_back(node: &Node, timeout: Duration) -> Result<(), &'s
     if status.primary.is_none() {
         return Err("it follows no Primary");
     }
-    if status
-        .volumes
-        .iter()
-        .any(|v| v.disk_state != DiskState::UpToDate)
-    {
+    if !has_current_disks(&status) {
         return Err("its disk is not UpToDate");
     }
     Ok(())

@@ -108,13 +108,13 @@ impl DeclaredService {
         assert!(self.current.is_none(), "one run at a time");
         let exchange = Exchange::new(progress, storage::claims(&record));
         let (declared, start_epoch) = (record.declared.clone(), record.epoch);
-        let run = Run::new(
-            &self.config,
-            &self.node,
+        let run = Run {
+            config: self.config.clone(),
+            node: self.node.clone(),
             record,
-            exchange.clone(),
-            self.audits.clone(),
-        );
+            exchange: exchange.clone(),
+            audits: self.audits.clone(),
+        };
         let thread = step::spawn("service", move || run.carry_out(progress))?;
         self.current = Some(Current {
             declared,

@@ -95,17 +95,12 @@ fn options(server: SocketAddr, cancel: Cancel<'_>) -> io::Result<u16> {
 /// Returns the address to send from. fail2ban counts each request without a password as an attack,
 /// but ignores loopback.
 fn source_for(server: SocketAddr) -> io::Result<IpAddr> {
-    let route = UdpSocket::bind(if server.is_ipv4() {
-        "0.0.0.0:0"
-    } else {
-        "[::]:0"
-    })?;
-    route.connect(server)?;
-    let loopback = if server.is_ipv4() {
-        Ipv4Addr::LOCALHOST.into()
-    } else {
-        Ipv6Addr::LOCALHOST.into()
+    let (any, loopback) = match server {
+        SocketAddr::V4(_) => ("0.0.0.0:0", Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => ("[::]:0", Ipv6Addr::LOCALHOST.into()),
     };
+    let route = UdpSocket::bind(any)?;
+    route.connect(server)?;
     if [server.ip(), loopback]
         .iter()
         .all(|ip| UdpSocket::bind((*ip, 0)).is_ok())

@@ -44,28 +44,15 @@ impl Port {
     pub(super) fn of(probe: &Probe) -> Option<Self> {
         let (server, sockets): (_, Vec<(SocketAddr, u64)>) = match probe {
             Probe::Sip(server) => {
-                let all = net::udp()
-                    .ok()?
-                    .into_iter()
-                    .chain(net::udp6().unwrap_or_default());
-                (
-                    server,
-                    all.map(|socket| (socket.local_address, socket.inode))
-                        .collect(),
-                )
+                let all = [net::udp().ok()?, net::udp6().unwrap_or_default()].concat();
+                let sockets = all.iter().map(|s| (s.local_address, s.inode));
+                (server, sockets.collect())
             }
             Probe::Tcp(server) => {
-                let all = net::tcp()
-                    .ok()?
-                    .into_iter()
-                    .chain(net::tcp6().unwrap_or_default());
-                let listening = all.filter(|socket| socket.state == TcpState::Listen);
-                (
-                    server,
-                    listening
-                        .map(|socket| (socket.local_address, socket.inode))
-                        .collect(),
-                )
+                let all = [net::tcp().ok()?, net::tcp6().unwrap_or_default()].concat();
+                let listening = all.iter().filter(|socket| socket.state == TcpState::Listen);
+                let sockets = listening.map(|s| (s.local_address, s.inode));
+                (server, sockets.collect())
             }
             Probe::Command(_) => return None,
         };
@@ -99,9 +86,7 @@ impl Port {
     fn holder_among(&self, pids: Vec<i32>) -> Option<Holder> {
         let has_port = |process: &Process| {
             let mut files = process.fd().into_iter().flatten().flatten();
-            files.any(
-                |file| matches!(file.target, FDTarget::Socket(inode) if self.0.contains(&inode)),
-            )
+            files.any(|file| matches!(file.target, FDTarget::Socket(inode) if self.has(inode)))
         };
         let holders = pids.into_iter().flat_map(Process::new).filter(has_port);
         let states = Vec::from_iter(

@@ -26,30 +26,14 @@ const KILLED_TIMEOUT: Duration = Duration::from_secs(20);
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Run {
-    config: Config,
-    node: Node,
-    record: Record,
-    exchange: Exchange,
-    audits: Watch,
+    pub(super) config: Config,
+    pub(super) node: Node,
+    pub(super) record: Record,
+    pub(super) exchange: Exchange,
+    pub(super) audits: Watch,
 }
 
 impl Run {
-    pub(super) fn new(
-        config: &Config,
-        node: &Node,
-        record: Record,
-        exchange: Exchange,
-        audits: Watch,
-    ) -> Self {
-        Self {
-            config: config.clone(),
-            node: node.clone(),
-            record,
-            exchange,
-            audits,
-        }
-    }
-
     /// Takes all steps from `progress` on.
     pub(super) fn carry_out(mut self, progress: supervisor::Run) {
         if let Err(why) = gate::install(&self.config, &self.node) {

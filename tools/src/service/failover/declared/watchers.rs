@@ -6,7 +6,7 @@
 mod others;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::mpsc::{SyncSender, TryRecvError, sync_channel};
@@ -16,6 +16,7 @@ use nbd_server::internal::config::Declared;
 
 use super::exchange::Exchange;
 use crate::service::failover::say;
+use crate::service::systems::roots;
 use crate::system::mutex::lock;
 use crate::system::paths::real;
 use crate::system::step;
@@ -43,13 +44,6 @@ static TURN: Mutex<()> = Mutex::new(());
 
 fn run(program: &str, args: &[&str]) -> Result<String, String> {
     step::run(Command::new(program).args(args), TIMEOUT, &|| false).result()
-}
-
-fn roots(service: &Declared) -> impl Iterator<Item = &PathBuf> {
-    service
-        .mounts
-        .iter()
-        .flat_map(|mount| mount.directories.iter().chain([&mount.point]))
 }
 
 fn is_affected(service: &Declared, path: &str) -> bool {

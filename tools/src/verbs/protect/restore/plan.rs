@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use nbd_server::admin::client::{report_of, status_of};
-use nbd_server::admin::service::{Phase, ServiceReport};
+use nbd_server::admin::service::Phase;
 use nbd_server::config::size;
 use nbd_server::internal::protection::Step;
 use nbd_server::pacemaker;
@@ -67,17 +67,11 @@ pub(super) fn download_dir(job: &Job<'_>, request: &Request) -> PathBuf {
 
 /// Returns the host on which the service runs.
 pub(super) fn active<'a>(job: &Job<'a>, others: &Others<'a>) -> Option<&'a str> {
-    let runs =
-        |report: &Option<ServiceReport>| report.as_ref().is_some_and(|r| r.phase == Phase::Running);
-    let other = others
-        .hosts
-        .iter()
-        .find(|host| runs(&host.report))
-        .map(|host| host.node);
-    runs(&job.report())
-        .then_some(job.node)
-        .or(other)
-        .map(|node| node.name.as_str())
+    if job.report().is_some_and(|r| r.phase == Phase::Running) {
+        return Some(&job.node.name);
+    }
+    let other = others.hosts.iter().find(|host| host.runs_service())?;
+    Some(&other.node.name)
 }
 
 fn refuse<T>(text: String) -> Result<T, Failure> {
@@ -260,9 +254,7 @@ fn choose_service(
     };
     // The parser would name a missing volume without its size.
     source
-        .description
-        .volumes
-        .iter()
+        .volumes()
         .try_for_each(|volume| size_of(job, volume).map(drop))?;
     job.use_section(text).map(|()| Some(moves))
 }
@@ -515,13 +507,7 @@ fn risks(job: &Job<'_>, work: &Work, is_new: bool) -> Vec<String> {
     let mut warnings = Vec::from_iter(
         kept.map(|v| format!("the volume {} is not restored, and stays as it is.", v.name)),
     );
-    let bytes: u64 = work
-        .source
-        .description
-        .volumes
-        .iter()
-        .map(|v| v.contents.used_bytes)
-        .sum();
+    let bytes: u64 = work.source.volumes().map(|v| v.contents.used_bytes).sum();
     match job.config.undo_file(job.node).filter(|_| work.sets_mark) {
         _ if is_new || work.start.state != State::Untouched => {}
         None => warnings

@@ -7,7 +7,7 @@ use nbd_server::config::size;
 use nbd_server::internal::host::durable;
 
 use crate::Failure;
-use crate::service::backups::description::{self, Contents, Description};
+use crate::service::backups::description::{self, Contents, Description, Volume};
 use crate::service::backups::restic::{Repository, Snapshot};
 use crate::system::tree::{self, Survey, cannot};
 use crate::system::watched::Stop;
@@ -143,12 +143,12 @@ impl Source {
         Clock::system().time(self.snapshot.time())
     }
 
+    pub(super) fn volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.description.volumes.iter()
+    }
+
     pub(super) fn names(&self) -> Vec<&str> {
-        self.description
-            .volumes
-            .iter()
-            .map(|volume| volume.name.as_str())
-            .collect()
+        self.volumes().map(|volume| volume.name.as_str()).collect()
     }
 
     /// Describes the backup for the operator.
@@ -199,12 +199,7 @@ impl Source {
             bytes: more_bytes,
             ..Survey::default()
         };
-        for contents in self
-            .description
-            .volumes
-            .iter()
-            .map(|volume| volume.contents)
-        {
+        for contents in self.volumes().map(|volume| volume.contents) {
             // restic writes holes as zeroes, and a last block takes its whole size.
             needed.bytes += contents.file_bytes + 4096 * contents.inodes;
             needed.files += contents.inodes;
@@ -255,13 +250,7 @@ impl Source {
             .try_for_each(|old| tree::remove(old))?;
         let names = [self.names(), vec![description::DIR]].concat();
         let mut restic = self.repository.download(&self.snapshot, &names, dir);
-        restic.total_bytes = Some(
-            self.description
-                .volumes
-                .iter()
-                .map(|v| v.contents.file_bytes)
-                .sum(),
-        );
+        restic.total_bytes = Some(self.volumes().map(|v| v.contents.file_bytes).sum());
         let downloaded = restic.run(stop);
         stop()?;
         downloaded

@@ -107,13 +107,7 @@ pub(super) fn restore(job: &mut Job<'_>, work: &Rc<Work>) -> Result<Actions, Fai
                 |job, work| work.fit.install_settings(&host::aside(&job.config.file)),
             );
         }
-        add(
-            format!(
-                "write [service] to {}, and reload repld",
-                job.config.file.display()
-            ),
-            configure,
-        );
+        add(job.configure_text(), configure);
         add(
             format!("enable {}, and wait for the service", job.failover_unit),
             |job, _| {
@@ -171,12 +165,7 @@ fn begin(job: &mut Job<'_>, work: &Work) -> Result<(), Failure> {
 
 /// Names the directories that have joined the service since the backup. Refuses if that is all.
 fn check_directories(job: &Job<'_>, work: &Work) -> Result<(), Failure> {
-    let volumes = work
-        .source
-        .description
-        .volumes
-        .iter()
-        .filter(|v| v.file_system.is_some());
+    let volumes = work.source.volumes().filter(|v| v.file_system.is_some());
     let missing = Vec::from_iter(volumes.flat_map(|v| work.missing_directories(job, &v.name)));
     if !missing.is_empty() && missing.len() == job.directories().len() {
         return Err(Failure::Failed(
@@ -278,7 +267,7 @@ fn write(job: &mut Job<'_>, work: &Work) -> Result<(), Failure> {
         // A mark syncs the mounts, and those of an interrupted run may have failed.
         release(job)?;
     }
-    let volumes = work.source.description.volumes.iter();
+    let volumes = work.source.volumes();
     let targets = volumes
         .map(|v| Target::open(job, work, v))
         .collect::<Result<Vec<_>, _>>()?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::pace::Pace;
 use super::places::{Side, Table, is_scratch};
 use super::{Finding, Scene, Stance};
-use crate::service::systems::{configured_directories, own_file_directories};
+use crate::service::systems::{bound_directories, configured_directories, own_file_directories};
 use crate::system::paths::entries_in;
 
 /// The most entries of each directory that are searched for links, from the top down.
@@ -98,10 +98,7 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
 /// Reports a service of containers of which none mounts any directory.
 fn without_mounts(scene: &Scene) -> Option<Finding> {
     let declared = &scene.subject.declared;
-    let dir = declared
-        .mounts
-        .iter()
-        .find_map(|mount| mount.directories.first())?;
+    let dir = bound_directories(declared).next()?;
     let bare = Vec::from_iter(
         scene
             .listed_containers()
@@ -165,13 +162,7 @@ pub(super) fn escaping(scene: &Scene) -> Vec<Finding> {
     }
     let mut ways = Vec::new();
     let mut findings = Vec::new();
-    for dir in scene
-        .subject
-        .declared
-        .mounts
-        .iter()
-        .flat_map(|mount| &mount.directories)
-    {
+    for dir in bound_directories(&scene.subject.declared) {
         let points = scene.layout.table.0.iter().map(|mount| &mount.point);
         let inner = Vec::from_iter(points.filter(|point| point.starts_with(dir) && *point != dir));
         let is_on_disk = |point: &&&PathBuf| {

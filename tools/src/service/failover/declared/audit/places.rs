@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::mount_table::{self, Mount};
 
+use crate::service::systems::roots;
 use crate::system::processes;
 
 /// The file systems that keep their data on one host. The others are in memory or on the network.
@@ -178,11 +179,7 @@ impl Layout {
         );
         let mut own = table.clone();
         own.0.retain(|mount| !volumes.contains(&mount.device));
-        let paths = declared
-            .mounts
-            .iter()
-            .flat_map(|mount| mount.directories.iter().chain([&mount.point]));
-        let copies = paths
+        let copies = roots(declared)
             .map(|path| table.real(path))
             .filter_map(|path| Some((path.clone(), own.resolve(&path)?)));
         Self {

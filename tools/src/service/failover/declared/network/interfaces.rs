@@ -91,7 +91,7 @@ pub(crate) fn present() -> io::Result<Vec<(String, VirtualAddress)>> {
 }
 
 /// Like [`present`], with a message for a failure.
-pub(super) fn listed() -> Result<Vec<(String, VirtualAddress)>, String> {
+pub(crate) fn listed() -> Result<Vec<(String, VirtualAddress)>, String> {
     present().map_err(|error| format!("cannot list the addresses: {error}"))
 }
 
