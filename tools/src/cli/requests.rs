@@ -310,10 +310,8 @@ pub(super) fn show_history(
     };
     if form == HistoryForm::Readable {
         // A sentence depends on the state before it, so the timeline needs the older events too.
-        let (events, since) = (
-            read(SystemTime::UNIX_EPOCH)?,
-            nbd_server::admin::timestamp(since),
-        );
+        let events = read(SystemTime::UNIX_EPOCH)?;
+        let since = nbd_server::admin::timestamp(since);
         let lines =
             crate::verbs::web::timeline::sentences(&events).filter(|(time, _)| *time >= since);
         let line = |(time, text): (String, String)| {

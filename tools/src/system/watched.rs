@@ -62,10 +62,8 @@ impl Watched {
             .stderr(errors.try_clone().map_err(failed)?)
             .spawn()
             .map_err(failed)?;
-        let (pid, bar) = (
-            program.id().cast_signed(),
-            self.total_bytes.map(|b| bar::bytes(b, name)),
-        );
+        let pid = program.id().cast_signed();
+        let bar = self.total_bytes.map(|b| bar::bytes(b, name));
         let (mut moved_at, mut moved_bytes, mut is_stalled) = (Instant::now(), 0, false);
         while child::wait(&program, TICK, || false) != Waited::Exited {
             match procfs::process::Process::new(pid).and_then(|process| process.io()) {

@@ -19,10 +19,8 @@ fn status(membership: Option<&str>, peers: &[(&str, &str, &str)]) -> Status {
 
 #[test]
 fn the_loss_of_quorum_by_a_disconnect_is_predicted() {
-    let (b, c) = (
-        ("b", "Secondary", "Connected"),
-        ("c", "Secondary", "Connected"),
-    );
+    let b = ("b", "Secondary", "Connected");
+    let c = ("c", "Secondary", "Connected");
     let gone = ("c", "Unknown", "Connecting");
     let witness = ("w", "Witness", "Connected");
     for membership in [None, Some("member")] {

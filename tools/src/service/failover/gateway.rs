@@ -117,10 +117,8 @@ struct Echo {
 
 impl Echo {
     fn new(to: IpAddr, number: u16) -> Self {
-        let (kind, pid) = (
-            if to.is_ipv4() { 8 } else { 128 },
-            U32::new(std::process::id()).to_bytes(),
-        );
+        let kind = if to.is_ipv4() { 8 } else { 128 };
+        let pid = U32::new(std::process::id()).to_bytes();
         // A ping socket replaces the identifier, so the data identifies this process.
         let mut packet = [
             &[kind, 0, 0, 0],

@@ -164,10 +164,8 @@ pub(super) fn refuse_unconverted_user(migration: &Migration<'_>) -> Result<(), F
     let Ok(cib) = Cib::LIVE.query() else {
         return Ok(());
     };
-    let (sources, mounts) = (
-        Sources::of(migration),
-        service::mounts(migration, Side::Drbd)?,
-    );
+    let sources = Sources::of(migration);
+    let mounts = service::mounts(migration, Side::Drbd)?;
     let is_ours = |value: &str| {
         sources.contains(value)
             || mounts
@@ -509,10 +507,8 @@ pub(super) fn end_way_back(actions: &mut Actions) {
 /// Lets Pacemaker promote the other hosts, once DRBD has marked their copies as old.
 pub(super) fn await_other_hosts(migration: &mut Migration<'_>) -> Result<(), Failure> {
     let _ = print("The service runs on DRBD. Waiting for DRBD on the other hosts.\n");
-    let (name, primitive) = (
-        migration.name(),
-        managed(migration, &Cib::LIVE.query()?)?.primitive,
-    );
+    let name = migration.name();
+    let primitive = managed(migration, &Cib::LIVE.query()?)?.primitive;
     // DRBD's start has failed on a host that had no metadata, and the connection has ended if
     // that host had other writes.
     change("crm_resource", &["--cleanup", "--resource", &primitive])?;

@@ -151,10 +151,8 @@ fn plan(
 
 /// Returns the service to DRBD if this run stopped it, and DRBD can simply go on.
 fn after_failure(migration: &mut Migration<'_>, failure: &Failure, is_fresh: bool) -> Failure {
-    let (again, back) = (
-        migration.command("switch"),
-        migration.command("switch-back"),
-    );
+    let again = migration.command("switch");
+    let back = migration.command("switch-back");
     let mut text = failure.to_string();
     if is_fresh && !migration.has_node() && adopt::is_drbd_intact(migration) {
         let _ = print("That step failed. Returning to DRBD:\n");

@@ -76,10 +76,8 @@ pub(super) fn directories(job: &Job<'_>) -> Result<(), Failure> {
 pub(super) fn volumes(job: &Job<'_>) -> Result<(), Failure> {
     for mount in &job.service.mounts {
         let (name, point) = (&mount.volume, &mount.point);
-        let (needed, bytes) = (
-            Survey::of(&mount.directories)?.bytes,
-            volume::size_bytes(job, name)?,
-        );
+        let needed = Survey::of(&mount.directories)?.bytes;
+        let bytes = volume::size_bytes(job, name)?;
         let mounted = volume::attached(job, mount).map_or(Vec::new(), |found| found.mounted);
         let problem = if let Some(other) = mounted.iter().find(|other| Path::new(other) != point) {
             format!("the volume {name} is mounted on {other:?}: unmount it, or use --volume")

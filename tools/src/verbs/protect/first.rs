@@ -61,10 +61,8 @@ pub(super) fn plan(
     checks::directories(job)?;
     super::provider::check_access(&job.service)?;
     running::check(job)?;
-    let (survey, held) = (
-        Survey::of(job.directories())?,
-        network::check(&job.service)?,
-    );
+    let survey = Survey::of(job.directories())?;
+    let held = network::check(&job.service)?;
     network::check_free(&job.service)?;
     others.compare(&job.service, &survey, None)?;
     let warning = policy::choose(job, others, None)?;

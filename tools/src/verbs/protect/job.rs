@@ -227,10 +227,8 @@ impl<'a> Job<'a> {
 
     /// Replaces the section in the config file, and adds the settings. An empty text removes both.
     pub(super) fn write_section(&self, section: &str) -> Result<(), Failure> {
-        let (file, mut parts) = (
-            &self.config.file,
-            read_parts(self.config).map_err(Failure::Failed)?,
-        );
+        let file = &self.config.file;
+        let mut parts = read_parts(self.config).map_err(Failure::Failed)?;
         let old = std::mem::replace(&mut parts.section, section.to_owned());
         let (settings, undo_bytes) = (&self.record.settings, self.record.undo_bytes);
         let rest = match section {

@@ -63,10 +63,8 @@ pub(super) fn plan(
     let survey = Survey::of(job.directories())?;
     others.compare(&job.service, &survey, Some(&other))?;
     let local = Local::of(others, &job.service, &survey, Some(&other.name));
-    let (names, outcome) = (
-        job.note_units()?,
-        format!("{me} is a standby for the service.{}", job.drill_offer()),
-    );
+    let names = job.note_units()?;
+    let outcome = format!("{me} is a standby for the service.{}", job.drill_offer());
     if job.record.step == Step::Protected
         && job.config.service.as_ref() == Some(&job.service)
         && job.report().is_some()

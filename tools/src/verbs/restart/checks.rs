@@ -109,10 +109,8 @@ fn check_owners(file: &Config, running: Option<&Config>, node: &Node) -> Result<
         .iter()
         .filter(|l| l.connected == Some(true))
     {
-        let (volume, owner) = (
-            &lease.volume,
-            lease.owner.as_deref().unwrap_or("another host"),
-        );
+        let volume = &lease.volume;
+        let owner = lease.owner.as_deref().unwrap_or("another host");
         let why = if file.is_read_only(volume) {
             format!("{path} makes the volume read-only")
         } else if owner != node.name && (listens.is_none() || listens != node.nbd_listen) {

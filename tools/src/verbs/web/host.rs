@@ -157,11 +157,9 @@ impl Host {
         when_idle: bool,
         by: &str,
     ) -> Result<(), String> {
-        let (config, here, args) = (
-            config.clone(),
-            self.node.clone(),
-            MoveArgs::to(to, when_idle),
-        );
+        let config = config.clone();
+        let here = self.node.clone();
+        let args = MoveArgs::to(to, when_idle);
         let work = move || relocate::run(&config, &here, &args).map_err(|failure| failure.line());
         self.run(by, format!("move {to}"), work).await
     }

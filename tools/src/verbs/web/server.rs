@@ -162,10 +162,8 @@ mod tests {
 
     #[test]
     fn an_address_gets_a_place_back_for_each_closed_connection() {
-        let (connections, ip) = (
-            Arc::new(Connections::default()),
-            IpAddr::from([192, 0, 2, 1]),
-        );
+        let connections = Arc::new(Connections::default());
+        let ip = IpAddr::from([192, 0, 2, 1]);
         let mut open = Vec::from_iter((0..100).filter_map(|_| connections.enter(ip)));
         assert_eq!(open.len(), CONNECTIONS_OF_ONE_MAX);
         open.pop();

@@ -366,10 +366,8 @@ mod tests {
             ],
         };
         let here = services("echo \"phone on $REPLICATOR_NODE\"");
-        let (state, act) = (
-            || here.states().remove(0),
-            |action| here.act(&here.services[0], action),
-        );
+        let state = || here.states().remove(0);
+        let act = |action| here.act(&here.services[0], action);
         assert_eq!(
             (state().state, state().detail.as_str()),
             (State::Stopped, "down")

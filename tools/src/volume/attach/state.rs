@@ -83,10 +83,8 @@ impl State {
     /// Returns the device `NAME` in `dir`, with an empty record beside it.
     #[cfg(test)]
     pub(super) fn in_dir(dir: &tempfile::TempDir, name: &str) -> Self {
-        let (device, dir) = (
-            dir.path().join(name),
-            dir.path().join(format!("{name}.record")),
-        );
+        let device = dir.path().join(name);
+        let dir = dir.path().join(format!("{name}.record"));
         fs::create_dir(&dir).unwrap();
         Self { device, dir }
     }

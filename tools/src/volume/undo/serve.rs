@@ -200,10 +200,8 @@ impl Volume {
 
 /// Reads a range of any alignment from the point.
 fn read_bytes(reader: &mut PointReader, offset: u64, buffer: &mut [u8]) -> Result<(), ReadError> {
-    let (first, skip) = (
-        offset / BLOCK_BYTES_U64,
-        (offset % BLOCK_BYTES_U64) as usize,
-    );
+    let first = offset / BLOCK_BYTES_U64;
+    let skip = (offset % BLOCK_BYTES_U64) as usize;
     if skip == 0 && buffer.len().is_multiple_of(BLOCK_BYTES) {
         return reader.read(first, buffer);
     }

@@ -132,10 +132,8 @@ fn on_the_way_back_drbd_runs_everywhere_but_is_promoted_only_here() {
 #[test]
 fn a_device_follows_the_promotion_and_its_user_follows_the_device() {
     let cib = converted(cib_with("resources", ""));
-    let (with, after) = (
-        "rsc with-rsc score with-rsc-role",
-        "kind first first-action then then-action",
-    );
+    let with = "rsc with-rsc score with-rsc-role";
+    let after = "kind first first-action then then-action";
     for (id, names, expected) in [
         ("p_nbd0_with_ms", with, "p_nbd0 ms INFINITY Promoted"),
         ("g_with_p_nbd0", with, "g p_nbd0 INFINITY "),

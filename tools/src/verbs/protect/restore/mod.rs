@@ -83,13 +83,11 @@ pub(crate) fn run_locally(
     args: &RestoreArgs,
     confirm: fn(&str, &str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (config, request) = (
-        config_file
-            .exists()
-            .then(|| Config::load(config_file))
-            .transpose()?,
-        &args.request,
-    );
+    let config = config_file
+        .exists()
+        .then(|| Config::load(config_file))
+        .transpose()?;
+    let request = &args.request;
     let listing = Listing::read(&access_file(request, config_file, config.as_ref()))?;
     if args.list {
         say(&listing.text());
@@ -110,10 +108,8 @@ pub(crate) fn run_locally(
             dir.display()
         ));
     } else if args.only_settings {
-        let (fit, aside) = (
-            host::Fit::of(&source.description)?,
-            host::aside(config_file),
-        );
+        let fit = host::Fit::of(&source.description)?;
+        let aside = host::aside(config_file);
         super::warn(&fit.warnings);
         let effect = format!(
             "the backup replaces {}; the originals go to {}",

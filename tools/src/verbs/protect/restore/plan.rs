@@ -80,10 +80,8 @@ fn refuse<T>(text: String) -> Result<T, Failure> {
 
 /// Runs all checks, and returns the plan. Returns `None` if nothing is left to do.
 pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>, Failure> {
-    let (others, earlier) = (
-        Others::ask(job.config, job.node),
-        job.record.restore.clone(),
-    );
+    let others = Others::ask(job.config, job.node);
+    let earlier = job.record.restore.clone();
     job.service = job.config.service.clone().unwrap_or_default();
     if let Some(verb) = job.record.step.continuation().filter(|_| earlier.is_none()) {
         return refuse(format!(
@@ -426,11 +424,9 @@ fn check_volumes(job: &Job<'_>, work: &Work) -> Result<(), Failure> {
             .map(|dir| dir.dev())
     };
     for volume in &work.source.description.volumes {
-        let (name, bytes, used_bytes) = (
-            &volume.name,
-            size_of(job, volume)?,
-            volume.contents.used_bytes,
-        );
+        let name = &volume.name;
+        let bytes = size_of(job, volume)?;
+        let used_bytes = volume.contents.used_bytes;
         // A file system needs room for itself, and mkfs.ext4 makes an inode for each 16 KiB.
         let files_bytes =
             (used_bytes + used_bytes / 8 + (32 << 20)).max(volume.contents.inodes << 14);

@@ -113,19 +113,15 @@ pub(super) fn rebind_asterisk(copy: &Path, shown: &Path, moves: &Moves) -> Resul
         Ok(())
     })?;
     for path in files {
-        let (old, mut new) = (
-            std::fs::read(&path).map_err(cannot("read", &path))?,
-            Vec::<u8>::new(),
-        );
+        let old = std::fs::read(&path).map_err(cannot("read", &path))?;
+        let mut new = Vec::<u8>::new();
         let name = shown.join(path.strip_prefix(copy).unwrap_or(&path));
         for (number, line) in (1..).zip(old.split_inclusive(|byte| *byte == b'\n')) {
             let (code, comment) =
                 line.split_at(line.iter().position(|b| *b == b';').unwrap_or(line.len()));
             let text = String::from_utf8_lossy(code);
-            let (key, changed) = (
-                text.split('=').next().unwrap_or("").trim(),
-                moved(&text, moves),
-            );
+            let key = text.split('=').next().unwrap_or("").trim();
+            let changed = moved(&text, moves);
             if changed == text {
                 new.extend(line);
             } else if key == "bind" || key.ends_with("bindaddr") {

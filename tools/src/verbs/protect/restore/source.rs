@@ -269,10 +269,8 @@ impl Source {
     fn check_totals(&self, dir: &Path) -> Result<(), Failure> {
         for volume in &self.description.volumes {
             let totals = |c: Contents| format!("{} bytes in {} files", c.file_bytes, c.files);
-            let (found, wanted) = (
-                totals(Contents::of(&dir.join(&volume.name))?.0),
-                totals(volume.contents),
-            );
+            let found = totals(Contents::of(&dir.join(&volume.name))?.0);
+            let wanted = totals(volume.contents);
             if found != wanted {
                 return Err(Failure::Failed(format!(
                     "it has {found} of {}, but the volume had {wanted}",

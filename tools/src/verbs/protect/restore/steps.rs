@@ -81,10 +81,8 @@ pub(super) fn restore(job: &mut Job<'_>, work: &Rc<Work>) -> Result<Actions, Fai
         };
         add(text, |job, _| take_volumes(job));
         let marks = work.sets_mark && work.start.state == State::Untouched;
-        let (first, names) = (
-            if marks { "set a mark, and " } else { "" },
-            work.source.names().join(", "),
-        );
+        let first = if marks { "set a mark, and " } else { "" };
+        let names = work.source.names().join(", ");
         add(format!("{first}write the backup to {names}"), write);
     }
     add(
@@ -227,10 +225,8 @@ fn found_cluster(job: &Job<'_>) -> Result<(), Failure> {
     // The shell outlives this command, which could not be repeated without `repld`.
     let script = r#"systemctl stop "$0" && "$@" create --wipe --adopt; code=$?
         systemctl start "$0" && exit $code"#;
-    let (mut shell, replctl) = (
-        Watched::new("setsid", TIMEOUT),
-        replctl(job.config, job.node),
-    );
+    let mut shell = Watched::new("setsid", TIMEOUT);
+    let replctl = replctl(job.config, job.node);
     let lock = job.lock.try_clone().map_err(cannot("run", "sh".as_ref()))?;
     shell
         .command
@@ -301,10 +297,8 @@ fn release(job: &mut Job<'_>) -> Result<(), Failure> {
 
 fn configure(job: &mut Job<'_>, work: &Work) -> Result<(), Failure> {
     if work.source.snapshot.is_described() {
-        let (path, text) = (
-            host::aside(&job.config.file).join(OLD_CONFIG),
-            work.source.description.config.to_string(),
-        );
+        let path = host::aside(&job.config.file).join(OLD_CONFIG);
+        let text = work.source.description.config.to_string();
         durable::write(&path, text.as_bytes(), 0o600, true).map_err(cannot("write", &path))?;
     }
     job.write_section(&job.record.section)?;

@@ -295,10 +295,8 @@ impl<'a> Target<'a> {
 
     /// Makes a range of the device equal to that of `from`, durably.
     fn copy_blocks(&self, job: &Job<'_>, from: &Path, start: u64, end: u64) -> Result<(), Failure> {
-        let (end, failed) = (
-            end.min(self.volume.size_bytes),
-            cannot("write to", &self.device),
-        );
+        let end = end.min(self.volume.size_bytes);
+        let failed = cannot("write to", &self.device);
         let source = File::open(from).map_err(cannot("read", from))?;
         let device = File::options()
             .read(true)

@@ -132,10 +132,8 @@ impl Batch {
         let mut buffer = &mut self.buffer[..std::mem::take(&mut self.bytes)];
         let is_read = self.blocks.len() > 1 && disk.read_together(&self.blocks, buffer);
         for ((echo, len), blocks) in self.requests.drain(..).zip(self.blocks.drain(..)) {
-            let (offset, (data, rest)) = (
-                blocks.start * BLOCK_BYTES_U64,
-                buffer.split_at_mut(len as usize),
-            );
+            let offset = blocks.start * BLOCK_BYTES_U64;
+            let (data, rest) = buffer.split_at_mut(len as usize);
             let result = if is_read {
                 Ok(())
             } else {

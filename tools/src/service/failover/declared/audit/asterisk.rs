@@ -186,10 +186,8 @@ fn catch(declared: &Declared, run_dir: &Path) {
     // A child of pm2 is known by its parent, so the search must end before the first kill.
     let found = Vec::from_iter(launches(declared));
     for (launch, process, stat) in found {
-        let ((unit, _), label) = (
-            processes::owners(stat.pid, &root),
-            format!("process {} ({})", stat.pid, stat.comm),
-        );
+        let (unit, _) = processes::owners(stat.pid, &root);
+        let label = format!("process {} ({})", stat.pid, stat.comm);
         if unit == FREEPBX_UNIT || (unit == "asterisk.service" && has_unit(declared, &unit)) {
             continue;
         }

@@ -144,10 +144,8 @@ impl Guard {
 
     /// Sends the order if it is due, and replaces a guard that does not answer. Never blocks.
     pub(super) fn order(&mut self, order: Order, lease: Duration) -> Result<(), String> {
-        let (now, period) = (
-            Moment::now(),
-            ORDER_PERIOD_MAX.min(lease / ORDERS_PER_LEASE),
-        );
+        let now = Moment::now();
+        let period = ORDER_PERIOD_MAX.min(lease / ORDERS_PER_LEASE);
         if self.sent.as_ref().is_some_and(|(at, last)| {
             // Each status moves the deadline by a millisecond or so, in either direction.
             let is_urgent = order.until.after(period / 4) < last.until

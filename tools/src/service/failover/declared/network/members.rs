@@ -51,11 +51,9 @@ impl Members {
     /// The calling thread is unparked after each search.
     pub(super) fn watch(units: &[String]) -> Self {
         let list = Arc::new(Mutex::new(Vec::new()));
-        let (units, wanted, caller) = (
-            units.to_vec(),
-            Arc::downgrade(&list),
-            std::thread::current(),
-        );
+        let units = units.to_vec();
+        let wanted = Arc::downgrade(&list);
+        let caller = std::thread::current();
         let search = move || {
             while let Some(list) = wanted.upgrade() {
                 if let Ok(found) = find(&units) {

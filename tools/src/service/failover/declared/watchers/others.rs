@@ -39,10 +39,8 @@ struct FileId {
 }
 
 fn files(service: &Declared) -> BTreeMap<FileId, PathBuf> {
-    let (mut open, mut found) = (
-        VecDeque::from_iter(roots(service).cloned()),
-        BTreeMap::new(),
-    );
+    let mut open = VecDeque::from_iter(roots(service).cloned());
+    let mut found = BTreeMap::new();
     while let Some(path) = open.pop_front() {
         let Ok(file) = path.symlink_metadata() else {
             continue;

@@ -139,10 +139,8 @@ impl Route {
             Family::V4 => [0_u8; 4].into(),
             Family::V6 => [0_u8; 16].into(),
         });
-        let (to, metric) = (
-            VirtualAddress { ip, prefix_bits },
-            value(libc::RTA_PRIORITY).unwrap_or(0),
-        );
+        let to = VirtualAddress { ip, prefix_bits };
+        let metric = value(libc::RTA_PRIORITY).unwrap_or(0);
         let Some(hops) = hops(attributes).filter(|_| kind == libc::RTN_UNICAST) else {
             return Some(Self::to_main(to, metric));
         };
