@@ -66,3 +66,11 @@ impl Site {
         names
     }
 }
+
+/// Checks that `text` contains each of `parts`.
+#[track_caller]
+pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in {text}");
+    }
+}

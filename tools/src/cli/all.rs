@@ -237,6 +237,7 @@ fn text(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::assert_contains;
 
     #[test]
     fn one_answer_is_enough() {
@@ -266,10 +267,7 @@ mod tests {
             host("c", "[policy]\nx = 1\ny = 3\n[notify]"),
         ];
         let text = differences(&hosts);
-        assert!(
-            text.contains("of a and c differ in: notify, policy."),
-            "{text}"
-        );
+        assert_contains(&text, &["of a and c differ in: notify, policy."]);
         assert_eq!(text.lines().count(), 1, "{text}");
         hosts[3].1.section = "[service]".into();
         assert_eq!(differences(&hosts), "");

@@ -225,7 +225,7 @@ mod tests {
     use nbd_server::admin::VerifyStatus;
 
     use super::*;
-    use crate::testing::{Site, verified};
+    use crate::testing::{Site, assert_contains, verified};
 
     #[test]
     fn the_wire_percentage_is_omitted_if_nothing_was_compared() {
@@ -240,16 +240,10 @@ mod tests {
         };
         result.counts.wire_bytes = 1000;
         let text = format_result(&result, false);
-        assert!(
-            text.contains("compared 0 B, 1000 bytes over the wire"),
-            "{text}"
-        );
+        assert_contains(&text, &["compared 0 B, 1000 bytes over the wire"]);
         result.counts.bytes = 100_000;
         let text = format_result(&result, false);
-        assert!(
-            text.contains("1000 bytes (1.0000 %) over the wire"),
-            "{text}"
-        );
+        assert_contains(&text, &["1000 bytes (1.0000 %) over the wire"]);
     }
 
     #[test]
@@ -296,10 +290,7 @@ mod tests {
         for (bad, differing, has_more) in [(1, 0, false), (0, 1, false), (1, 1, true)] {
             (result.counts.bad_blocks, result.counts.differing_blocks) = (bad, differing);
             let text = format_result(&result, false);
-            assert!(
-                text.contains("pbx-b: block 3 (byte 12288) of volume db is bad"),
-                "{text}"
-            );
+            assert_contains(&text, &["pbx-b: block 3 (byte 12288) of volume db is bad"]);
             assert_eq!(text.contains("and more"), has_more, "{text}");
             assert!(
                 !text.contains("intact") && !text.contains("not fully"),
@@ -323,7 +314,7 @@ mod tests {
                 },
                 repair,
             );
-            assert!(reason.contains(words), "{reason}");
+            assert_contains(&reason, &[words]);
         }
     }
 

@@ -302,6 +302,8 @@ mod tests {
 
     use nbd_server::internal::host::net;
 
+    use crate::testing::assert_contains;
+
     #[test]
     fn checking_an_address_does_not_block_a_starting_daemon() {
         for host in ["127.0.0.1:0", "[::1]:0"] {
@@ -326,11 +328,8 @@ mod tests {
         assert_eq!(difference("db", 8 << 30), None);
         assert!(difference("rec", 8 << 30).is_some());
         let text = difference("db", 4 << 30).unwrap();
-        assert!(
-            text.contains("(db of 4 GiB)") && text.contains("(db of 8 GiB)"),
-            "{text}"
-        );
+        assert_contains(&text, &["(db of 4 GiB)", "(db of 8 GiB)"]);
         let text = difference("db", (8 << 30) - 4096).unwrap();
-        assert!(text.contains("(db of 8589930496 bytes)"), "{text}");
+        assert_contains(&text, &["(db of 8589930496 bytes)"]);
     }
 }

@@ -357,6 +357,7 @@ mod tests {
     use nbd_server::admin::service::ServiceView;
 
     use super::*;
+    use crate::testing::assert_contains;
 
     const STOP: Order = Order::Service(StopStart::Stop);
     const START: Order = Order::Service(StopStart::Start);
@@ -424,10 +425,7 @@ mod tests {
         for change in changes {
             let survey = following(STOP, change);
             let refusal = check_nodes(&survey, STOP).unwrap_err().line();
-            assert!(
-                refusal.contains("older version on pbx-b would"),
-                "{refusal}"
-            );
+            assert_contains(&refusal, &["older version on pbx-b would"]);
             check_nodes(&survey, START).unwrap();
         }
     }

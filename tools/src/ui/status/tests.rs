@@ -6,6 +6,7 @@ use nbd_server::internal::admin::{Diagnosis, Judgement, Silence};
 use nbd_server::config::{Config, DEFAULT_FILE};
 
 use super::{Asked, all, bytes};
+use crate::testing::assert_contains;
 
 fn config() -> Config {
     let mut text = String::from(
@@ -82,7 +83,7 @@ fn the_status_names_unencrypted_connections() {
         status.peers[1].encrypted = encrypted[1];
         let table = table(&status, false);
         assert_eq!(table.contains("encrypted"), !text.is_empty(), "{table}");
-        assert!(table.contains(text), "{table}");
+        assert_contains(&table, &[text]);
     };
     shows([None, None], "");
     shows(
@@ -200,10 +201,7 @@ fn a_verification_has_a_bar_on_the_node_that_runs_it() {
     let bar = "  verify [######..................] 25.0%, 3 GiB left\n";
     status.verify.running = Some(running);
     let text = table(&status, false);
-    assert!(
-        text.contains(bar) && text.contains("pbx-a is verifying"),
-        "{text}"
-    );
+    assert_contains(&text, &[bar, "pbx-a is verifying"]);
     status.verify.running = Some(elsewhere);
     let text = table(&status, false);
     assert!(
@@ -226,7 +224,7 @@ fn serious_faults_are_printed_in_capitals() {
         sums_pages_lost: Some(5),
     };
     let text = table(&status, false);
-    for loud in [
+    let expected = [
         "NO QUORUM",
         "I/O SUSPENDED (quorum)",
         "MEMORY NOT LOCKED",
@@ -234,9 +232,8 @@ fn serious_faults_are_printed_in_capitals() {
         "LOST BLOCKS 1",
         "CHECKSUMS LOST (5 pages)",
         "DATA THREAD STALLED for 4 s",
-    ] {
-        assert!(text.contains(loud), "{text}");
-    }
+    ];
+    assert_contains(&text, &expected);
 }
 
 #[test]
@@ -273,10 +270,7 @@ fn the_rest_of_a_reservation_is_rounded_up() {
     for (left_ms, seconds) in [(1, 1), (1000, 1), (1001, 2)] {
         let restart = serde_json::json!({ "node": "pbx-b", "left_ms": left_ms });
         let text = table_with(|r| r.restart = serde_json::from_value(restart).unwrap());
-        assert!(
-            text.contains(&format!("restart of pbx-b, {seconds} s left")),
-            "{text}"
-        );
+        assert_contains(&text, &[&format!("restart of pbx-b, {seconds} s left")]);
     }
 }
 
@@ -342,7 +336,7 @@ fn a_new_resource_differs_from_one_that_has_lost_its_primary() {
             (r.status.primary, r.status.quorum) = (None, None);
             (r.status.epoch, r.status.fenced) = (epoch, Some(fenced));
         });
-        assert!(text.contains(line), "{text}");
+        assert_contains(&text, &[line]);
     }
 }
 
@@ -387,9 +381,6 @@ fn each_write_lease_shows_its_owner_and_its_connection() {
             .into()
     });
     for end in ["pbx-b, connected", "pbx-c, not connected", "a removed node"] {
-        assert!(
-            text.contains(&format!("  db: write lease 2 of {end}\n")),
-            "{text}"
-        );
+        assert_contains(&text, &[&format!("  db: write lease 2 of {end}\n")]);
     }
 }

@@ -11,6 +11,7 @@ use nbd_server::tls::secret::Secret;
 use super::{files, show};
 use crate::Failure;
 use crate::nodes::secret;
+use crate::testing::assert_contains;
 
 struct Host(tempfile::TempDir);
 
@@ -66,9 +67,7 @@ fn no_reload() -> Result<(), Failure> {
 
 fn refused(result: Result<(), Failure>, words: &[&str]) {
     let error = result.expect_err("the command is refused").to_string();
-    for word in words {
-        assert!(error.contains(word), "{word:?} is not in {error}");
-    }
+    assert_contains(&error, words);
 }
 
 #[test]
@@ -186,16 +185,10 @@ fn the_former_secret_stays_while_other_hosts_are_asked_for_the_new_one() {
 fn the_overview_shows_the_state_and_the_next_step() {
     let host = Host::new();
     let clear = host.show("insecure = true");
-    assert!(
-        clear.contains("not encrypted") && clear.contains("certs new"),
-        "{clear}"
-    );
+    assert_contains(&clear, &["not encrypted", "certs new"]);
     host.create().expect("a secret is created");
     let text = host.show("");
-    assert!(
-        text.contains("never expires") && text.contains("next: nothing"),
-        "{text}"
-    );
+    assert_contains(&text, &["never expires", "next: nothing"]);
     let config = host.config("");
     let identity = Identity::load(&config, &config.nodes[0])
         .expect("the identity loads")
@@ -203,7 +196,7 @@ fn the_overview_shows_the_state_and_the_next_step() {
     assert!(text.contains(&identity.fingerprints()[0]), "{text}");
     assert!(!text.contains(&host.secrets()[0].text()), "{text}");
     let moving = host.show("insecure = true");
-    assert!(moving.contains("remove insecure = true"), "{moving}");
+    assert_contains(&moving, &["remove insecure = true"]);
 }
 
 #[test]
@@ -232,10 +225,12 @@ fn node_certificates_load_and_are_renewed_by_the_same_authority() {
         None
     );
     let text = host.show(&tls);
-    assert!(
-        text.contains("certificate  ")
-            && text.contains("next: nothing; a new host needs a certificate"),
-        "{text}"
+    assert_contains(
+        &text,
+        &[
+            "certificate  ",
+            "next: nothing; a new host needs a certificate",
+        ],
     );
 
     // A renewal keeps the authority.

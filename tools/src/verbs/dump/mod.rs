@@ -138,7 +138,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     use super::*;
-    use crate::testing::Site;
+    use crate::testing::{Site, assert_contains};
 
     const ALL: Options = Options {
         meta: true,
@@ -187,10 +187,7 @@ mod tests {
     #[test]
     fn a_short_store_is_unreadable_only_from_its_end() {
         let text = error_after("a/db.img", ALL, |file| file.set_len(1022 * 4096));
-        assert!(
-            text.contains("3 blocks from block 1022: cannot be read"),
-            "{text}"
-        );
+        assert_contains(&text, &["3 blocks from block 1022: cannot be read"]);
     }
 
     #[test]
@@ -199,18 +196,12 @@ mod tests {
         let text = error_after("a/meta", Options { meta: false, ..ALL }, |file| {
             file.write_all_at(&[0; 4096], offset)
         });
-        assert!(
-            text.contains("copy 1 of the superblock: all zeroes"),
-            "{text}"
-        );
+        assert_contains(&text, &["copy 1 of the superblock: all zeroes"]);
     }
 
     #[test]
     fn a_journal_that_lacks_one_block_is_truncated() {
         let text = error_after("a/journal", ALL, |file| file.set_len((16 << 20) - 4096));
-        assert!(
-            text.contains("at byte 16773120: the journal is truncated"),
-            "{text}"
-        );
+        assert_contains(&text, &["at byte 16773120: the journal is truncated"]);
     }
 }

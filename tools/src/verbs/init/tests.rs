@@ -5,6 +5,7 @@ use std::path::Path;
 use nbd_server::config::Config;
 
 use super::*;
+use crate::testing::assert_contains;
 
 fn host(name: &str) -> Host {
     Host {
@@ -38,9 +39,7 @@ fn config(args: &InitArgs) -> (Config, Plan) {
 #[track_caller]
 fn refused(args: &InitArgs, host: &Host, words: &[&str]) {
     let text = Plan::new(args, host).unwrap_err().to_string();
-    for word in words {
-        assert!(text.contains(word), "{word:?} is not in {text:?}");
-    }
+    assert_contains(&text, words);
 }
 
 #[test]
@@ -260,15 +259,12 @@ fn a_host_that_is_started_already_leaves_less_to_type() {
         steps::text(&config, &config.nodes[0], false, again, started)
     };
     let failed = text(false);
-    assert!(
-        failed.contains("systemctl enable --now repld@pbx\n"),
-        "{failed}"
-    );
+    assert_contains(&failed, &["systemctl enable --now repld@pbx\n"]);
     let text = text(true);
     assert!(text.contains("On every other host:\n  replctl init --node pbx-a=10.0.0.1"));
-    assert!(text.contains("--volume data=32GiB --start\n"), "{text}");
+    assert_contains(&text, &["--volume data=32GiB --start\n"]);
     assert!(!text.contains("scp") && !text.contains("replctl create") && !text.contains("enable"));
-    assert!(text.contains("  replctl promote\n"), "{text}");
+    assert_contains(&text, &["  replctl promote\n"]);
     assert_eq!(systemd::repld_unit(&config).as_deref(), Some("repld@pbx"));
 }
 
@@ -391,7 +387,7 @@ fn a_witness_leaves_the_promotion_to_a_data_node_and_brackets_ipv6_for_scp() {
         assert!(text.contains(part), "{part:?} is not in {text}");
     }
     let text = steps::text(&config, &config.nodes[1], false, None, true);
-    assert!(text.contains("On this host, once repld runs"), "{text}");
+    assert_contains(&text, &["On this host, once repld runs"]);
 }
 
 #[test]

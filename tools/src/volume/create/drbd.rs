@@ -117,6 +117,7 @@ fn superblock(mut disk: &File) -> io::Result<Option<Superblock>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::assert_contains;
 
     #[expect(clippy::big_endian_bytes, reason = "DRBD's metadata is big-endian")]
     fn refusal(magic: u32, sectors: u64, mdf: u32) -> Option<String> {
@@ -145,10 +146,7 @@ mod tests {
                 (0, 0x80, "Inconsistent"),
             ] {
                 let text = refusal(magic, sectors, mdf).unwrap();
-                assert!(
-                    text.contains(state) && text.contains("--allow-stale"),
-                    "{text}"
-                );
+                assert_contains(&text, &[state, "--allow-stale"]);
             }
         }
         assert_eq!(refusal(0, 0, 0), None, "a disk without DRBD");

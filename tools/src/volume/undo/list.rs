@@ -233,7 +233,7 @@ fn point_lines(points: &[Entry], clock: &Clock) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Site;
+    use crate::testing::{Site, assert_contains};
 
     #[test]
     fn each_node_without_points_has_its_own_reason() {
@@ -280,9 +280,6 @@ mod tests {
         );
         let text = node_lines(&rows, &clock);
         assert_eq!(text.matches("older").count(), 1);
-        assert!(
-            text.contains("1 older mark: run replctl undo --points"),
-            "{text}"
-        );
+        assert_contains(&text, &["1 older mark: run replctl undo --points"]);
     }
 }

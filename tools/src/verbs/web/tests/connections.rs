@@ -4,6 +4,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::testing::assert_contains;
 
 async fn exchange(mut stream: impl tls::Stream, request: &str) -> String {
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -58,10 +59,7 @@ async fn a_proxy_that_sends_plain_http_is_told_what_to_change() {
         "GET / HTTP/1.1\r\nHost: pbx.example\r\nX-Forwarded-For: 10.0.0.9\r\nConnection: close\r\n\r\n",
     ] {
         let reply = exchange(from_the_network().await, request).await;
-        assert!(
-            reply.contains(" 400 ") && reply.contains("proxy_pass"),
-            "{reply}"
-        );
+        assert_contains(&reply, &[" 400 ", "proxy_pass"]);
     }
 }
 
@@ -70,10 +68,7 @@ async fn plain_http_from_the_network_is_redirected_to_https() {
     let request = "GET / HTTP/1.1\r\nHost: [2001:db8::1]:9784\r\nConnection: close\r\n\r\n";
     let reply = exchange(from_the_network().await, request).await;
     assert!(reply.starts_with("HTTP/1.1 307"), "{reply}");
-    assert!(
-        reply.contains("location: https://[2001:db8::1]:9784/\r\n"),
-        "{reply}"
-    );
+    assert_contains(&reply, &["location: https://[2001:db8::1]:9784/\r\n"]);
 }
 
 #[tokio::test]

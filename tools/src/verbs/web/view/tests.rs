@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use nbd_server::admin::{DiskState, Replication, Role};
 
 use super::*;
-use crate::testing::add_volume;
+use crate::testing::{add_volume, assert_contains};
 use crate::verbs::web::facts::{Action, Facts, Line, Service, State, Table, Weight};
 use crate::verbs::web::tests::config;
 
@@ -87,7 +87,7 @@ fn what_somebody_named_is_text() {
             "{nasty}"
         );
         // Direction control characters in a name do not affect the text after it.
-        assert!(page.contains(&format!("<bdi>{escaped}</bdi>")), "{page}");
+        assert_contains(&page, &[&format!("<bdi>{escaped}</bdi>")]);
     }
     let long = "x".repeat(100_000);
     assert_eq!(tags(&shown(&long)), tags(&plain));
@@ -118,7 +118,7 @@ fn a_missing_phone_list_is_not_counted_as_zero() {
         ([&NodeInfo::default(), &none], ">number unknown"),
     ] {
         let shown = phones::part(&board, &infos.map(Clone::clone)).into_string();
-        assert!(shown.contains(count), "{shown}");
+        assert_contains(&shown, &[count]);
     }
 }
 
@@ -151,10 +151,7 @@ fn a_resync_has_a_bar_and_the_page_says_who_serves() {
         part("verdict")
     );
     let disk = part("disk");
-    assert!(
-        disk.contains("value=\"25.0\"") && disk.contains("3 GiB left, 0:51:12 to go"),
-        "{disk}"
-    );
+    assert_contains(&disk, &["value=\"25.0\"", "3 GiB left, 0:51:12 to go"]);
     assert!(part("nodes").contains("connecting"));
 }
 
@@ -175,13 +172,12 @@ fn a_split_brain_is_red_and_has_its_commands() {
     };
     let infos = [info("a", "b"), info("b", "a")];
     let banner = verdict::part(&board, &infos).into_string();
-    for part in [
+    let expected = [
         "verdict bad",
         "<h1>Split brain</h1>",
         "<pre><code>replctl demote",
-    ] {
-        assert!(banner.contains(part), "{banner}");
-    }
+    ];
+    assert_contains(&banner, &expected);
 }
 
 /// Returns the text that a reader sees.
@@ -230,13 +226,6 @@ fn past(now: SystemTime, lines: &[(u64, Weight, &str)]) -> NodeInfo {
     })
 }
 
-#[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "{part:?} is not in {text}");
-    }
-}
-
 #[test]
 fn the_primary_of_the_newest_epoch_serves() {
     let infos = [
@@ -255,7 +244,7 @@ fn a_card_names_its_volumes_only_if_their_states_differ() {
         (DiskState::Failed, "db UpToDate rec Failed"),
     ] {
         let info = answer("pbx-a", Role::Primary, |s| add_volume(s, state));
-        assert_has(&words(nodes::part(&three_nodes(), &[info], None)), &[text]);
+        assert_contains(&words(nodes::part(&three_nodes(), &[info], None)), &[text]);
     }
 }
 
@@ -277,7 +266,7 @@ fn a_stopped_service_is_a_warning_only_on_the_primary() {
     for (role, class) in [(Role::Primary, "dot warn"), (Role::Secondary, "dot quiet")] {
         let mut info = answer("pbx-a", role, |_| ());
         info.host = host(facts.clone()).host;
-        assert_has(
+        assert_contains(
             &nodes::part(&three_nodes(), &[info], None).into_string(),
             &[class],
         );
@@ -323,7 +312,7 @@ fn each_volume_shows_its_own_devices_and_copies() {
         ..Facts::default()
     })
     .host;
-    assert_has(
+    assert_contains(
         &words(disk::part(&three_nodes(), &infos)),
         &[
             "1 client on pbx-bUpToDate on pbx-a, pbx-brec",
@@ -383,7 +372,7 @@ fn a_verification_shows_the_progress_of_its_runner_and_damage_before_an_older_su
     ] {
         let infos = [("pbx-a", None), ("pbx-b", Some(25.0)), ("pbx-c", None)];
         let infos = infos.map(|(node, percent)| info(node, percent, left_blocks));
-        assert_has(
+        assert_contains(
             &words(disk::part(&three_nodes(), &infos)),
             &["25.0%, 1 KiB left", text],
         );
@@ -422,7 +411,7 @@ fn the_history_begins_with_the_newest_lines_and_folds_or_drops_the_oldest() {
         &three_nodes(),
         &[past(SystemTime::now(), &lines)],
     ));
-    assert_has(&text, &["#19;Older events"]);
+    assert_contains(&text, &["#19;Older events"]);
     assert!(text.ends_with("#299;"), "{text}");
 }
 
@@ -488,14 +477,13 @@ fn a_declared_service_is_listed_and_only_a_user_on_a_data_node_may_move_it() {
     let user = Some(Controls { token: "" });
     for (me, controls, buttons) in [(0, user, 1), (1, user, 1), (2, user, 0), (0, None, 0)] {
         let part = service::part(&Board::new(config.clone(), me), &infos, controls).into_string();
-        for words in [
+        let expected = [
             "192.0.2.10/24",
             "db at /srv/&lt;b&gt;",
             "asterisk",
             "/bin/ask<",
-        ] {
-            assert!(part.contains(words), "{part}");
-        }
+        ];
+        assert_contains(&part, &expected);
         assert_eq!(part.matches("<button").count(), buttons, "{part}");
         assert_eq!(part.matches("value=\"pbx-b\"").count(), buttons, "{part}");
     }
