@@ -13,7 +13,7 @@ use replicator::meta::superblock::Superblock;
 use replicator::recover::BlockRead;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64};
 
-use super::line::{self, Damage, Line};
+use super::line::{self, Line};
 use super::meta::id;
 use super::{Disk, Out, describe_read_error};
 use crate::Failure;
@@ -90,18 +90,7 @@ pub(super) fn dump(
     out: &mut Out,
 ) -> Result<(), Failure> {
     let path = disk.path.display().to_string();
-    out.line(Line::File {
-        kind: "journal",
-        path: path.clone(),
-        bytes: disk.bytes,
-    })?;
-    let damage = |offset, text: String| {
-        Line::Damage(Damage {
-            path: path.clone(),
-            offset,
-            text,
-        })
-    };
+    out.file("journal", disk)?;
     let mut block = [0; BLOCK_BYTES];
     let label = disk.read(0, &mut block).map_err(describe_read_error);
     let label = label.and_then(|()| match superblock {
@@ -120,13 +109,13 @@ pub(super) fn dump(
         Err(text) => {
             let state = "wrong".to_owned();
             out.line(Line::Label { state })?;
-            out.line(damage(0, text))?;
+            out.damage(&path, 0, text)?;
         }
     }
     let bytes = superblock.map_or(disk.bytes, |s| s.journal_bytes);
     if bytes > disk.bytes {
         let text = format!("the journal is truncated: it should have {bytes} bytes");
-        out.line(damage(disk.bytes, text))?;
+        out.damage(&path, disk.bytes, text)?;
     }
     let blocks = (bytes / BLOCK_BYTES_U64).saturating_sub(1);
     if blocks == 0 {
@@ -148,21 +137,13 @@ pub(super) fn dump(
         .map(|v| v.name.to_string())
         .collect();
     let parts = &scanned.parts;
-    if parts.start.id == label::IMAGE && parts.start.checksum == 0 {
+    let (start, last) = (&parts.start, parts.entries.last());
+    let end = last.map_or(start.position, |e| e.end());
+    if start.id == label::IMAGE && start.checksum == 0 {
         let text = "the log begins after the adopted data, which only the stores have".to_owned();
         out.line(Line::Note { text })?;
-    } else if parts.start.blocks > 0 {
-        let end = parts
-            .entries
-            .last()
-            .map_or(parts.start.position, |e| e.end());
-        explain_log_start(
-            &mut ring,
-            parts.start.position,
-            parts.start.blocks,
-            end,
-            out,
-        )?;
+    } else if start.blocks > 0 {
+        explain_log_start(&mut ring, start.position, start.blocks, end, out)?;
     }
     for (number, entry) in parts.entries.iter().enumerate() {
         let applied = number < parts.applied_entries;
@@ -172,19 +153,15 @@ pub(super) fn dump(
                 out.line(Line::Batch(shown(&header, &bytes, offset, applied, &names)))?;
             }
             Ok((_, _, Some(fault))) => {
-                out.line(damage(ring.offset(entry.position), fault.to_string()))?;
+                out.damage(&path, ring.offset(entry.position), fault.to_string())?;
             }
-            Err(text) => out.line(damage(ring.offset(entry.position), text))?,
+            Err(text) => out.damage(&path, ring.offset(entry.position), text)?,
         }
         if out.is_closed {
             return Ok(());
         }
     }
-    let end = parts
-        .entries
-        .last()
-        .map_or(parts.start.position, |e| e.end());
-    let tail = parts.entries.last().map_or(parts.start.id, |e| e.id());
+    let tail = last.map_or(start.id, |e| e.id());
     let offset = ring.offset(end);
     let (found, meaning) = (seen(scanned.seen), describe_decision(scanned.end.decision));
     if scanned.end.decision == Decision::Damaged {
@@ -198,7 +175,7 @@ pub(super) fn dump(
             id(tail),
             id(scanned.damaged_until.max(superblock.acked))
         );
-        out.line(damage(offset, text))?;
+        out.damage(&path, offset, text)?;
     }
     out.line(Line::End {
         offset,
@@ -247,7 +224,7 @@ fn explain_log_start(
             "{why}; the stores have this data, but a peer that needs this or an older batch must \
              resync"
         );
-        return out.line(Line::Damage(Damage { path, offset, text }));
+        return out.damage(&path, offset, text);
     }
     out.line(Line::Note {
         text: format!(
@@ -311,11 +288,7 @@ fn list_past_the_end(
     for (text, (first, count)) in unreadable {
         let path = ring.disk.path.display().to_string();
         let text = format!("{count} blocks from this offset cannot be read: {text}");
-        out.line(Line::Damage(Damage {
-            path,
-            offset: first,
-            text,
-        }))?;
+        out.damage(&path, first, text)?;
     }
     Ok(())
 }
@@ -356,7 +329,7 @@ fn list_in_file_order(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure>
     }
     if let Some((offset, text)) = unreadable {
         let path = ring.disk.path.display().to_string();
-        out.line(Line::Damage(Damage { path, offset, text }))?;
+        out.damage(&path, offset, text)?;
     }
     Ok(())
 }

@@ -180,7 +180,7 @@ pub(super) struct Checksums {
 }
 
 /// The result of comparing a store with its checksums.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Default)]
 pub(super) struct Verified {
     pub(super) volume: String,
     pub(super) blocks: u64,

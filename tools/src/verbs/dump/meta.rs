@@ -8,25 +8,17 @@ use replicator::meta::write_leases::LeaseState;
 use replicator::recover::BlockRead;
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, RecordId};
 
-use super::line::{self, Damage, Line};
+use super::line::{self, Line};
 use super::{Disk, Out, describe_read_error};
 use crate::Failure;
 
 /// Prints the copies. Returns the chosen superblock, or the newest intact copy if no two agree.
 pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>, Failure> {
     let path = disk.path.display().to_string();
-    out.line(Line::File {
-        kind: "metadata",
-        path: path.clone(),
-        bytes: disk.bytes,
-    })?;
+    out.file("metadata", disk)?;
     if disk.bytes < META_BYTES {
         let text = format!("the file is truncated: it should have {META_BYTES} bytes");
-        out.line(Line::Damage(Damage {
-            path: path.clone(),
-            offset: disk.bytes,
-            text,
-        }))?;
+        out.damage(&path, disk.bytes, text)?;
     }
     let mut blocks = [[0xff; BLOCK_BYTES]; COPIES];
     let mut unreadable: [Option<String>; COPIES] = Default::default();
@@ -62,11 +54,8 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
             state: state.to_owned(),
         })?;
         if let Some(text) = fault {
-            out.line(Line::Damage(Damage {
-                path: path.clone(),
-                offset,
-                text: format!("copy {copy} of the superblock: {text}"),
-            }))?;
+            let text = format!("copy {copy} of the superblock: {text}");
+            out.damage(&path, offset, text)?;
         }
     }
     let superblock = match agreed {
@@ -80,12 +69,7 @@ pub(super) fn dump(disk: &mut Disk, out: &mut Out) -> Result<Option<Superblock>,
                 ),
                 _ => error.to_string(),
             };
-            let damage = Damage {
-                path,
-                offset: 0,
-                text,
-            };
-            out.line(Line::Damage(damage))?;
+            out.damage(&path, 0, text)?;
             newest
         }
     };

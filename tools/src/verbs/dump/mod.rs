@@ -122,6 +122,16 @@ impl Out {
         self.is_closed |= print(&(text + "\n"))? == Reader::Closed;
         Ok(())
     }
+
+    fn file(&mut self, kind: &'static str, disk: &Disk) -> Result<(), Failure> {
+        let (path, bytes) = (disk.path.display().to_string(), disk.bytes);
+        self.line(Line::File { kind, path, bytes })
+    }
+
+    fn damage(&mut self, path: &str, offset: u64, text: String) -> Result<(), Failure> {
+        let path = path.to_owned();
+        self.line(Line::Damage(Damage { path, offset, text }))
+    }
 }
 
 /// Describes a read error.

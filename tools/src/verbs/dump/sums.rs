@@ -10,7 +10,7 @@ use replicator::store::recognition::Unapplied;
 use replicator::store::sums::{BlockSum, Found, PageRead, SumTable, Table, file_bytes};
 use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, Seq, VolumeId};
 
-use super::line::{self, Damage, Line};
+use super::line::{self, Line};
 use super::{Disk, Out, describe_read_error};
 use crate::Failure;
 
@@ -43,11 +43,7 @@ pub(super) fn dump(
     out: &mut Out,
 ) -> Result<Tables, Failure> {
     let path = disk.path.display().to_string();
-    out.line(Line::File {
-        kind: "checksums",
-        path: path.clone(),
-        bytes: disk.bytes,
-    })?;
+    out.file("checksums", disk)?;
     let named: Vec<(String, u64)> = match superblock {
         Some(superblock) => {
             let volumes = superblock.volumes.slots();
@@ -65,11 +61,8 @@ pub(super) fn dump(
         .collect();
     let needed = file_bytes(volumes.iter().map(|v| v.bytes));
     if disk.bytes < needed {
-        out.line(Line::Damage(Damage {
-            path: path.clone(),
-            offset: disk.bytes,
-            text: format!("the file is truncated: it should have {needed} bytes"),
-        }))?;
+        let text = format!("the file is truncated: it should have {needed} bytes");
+        out.damage(&path, disk.bytes, text)?;
     }
     let applied = superblock.map_or(Seq(0), |s| s.applied.id.seq);
     let mut load = |table| {
@@ -136,16 +129,12 @@ fn show(
             );
             // A crash can leave a lost page in the staged table. That is not damage, because the
             // resync fetches the data again.
-            out.line(match table {
-                "stores" => Line::Damage(Damage {
-                    path: path.to_owned(),
-                    offset: page.slots[0],
-                    text,
-                }),
-                _ => Line::Note {
+            match table {
+                "stores" => out.damage(path, page.slots[0], text)?,
+                _ => out.line(Line::Note {
                     text: format!("{path} at byte {}: {text}", page.slots[0]),
-                },
-            })?;
+                })?,
+            }
         }
     }
     Ok(())
@@ -194,20 +183,12 @@ fn verify_volume(
     out: &mut Out,
 ) -> Result<(), Failure> {
     let path = store.path.display().to_string();
-    out.line(Line::File {
-        kind: "store",
-        path: path.clone(),
-        bytes: store.bytes,
-    })?;
+    out.file("store", store)?;
     let blocks = volume.bytes / BLOCK_BYTES_U64;
     let mut counts = line::Verified {
         volume: volume.name.clone(),
         blocks,
-        same: 0,
-        skipped: 0,
-        unknown: 0,
-        differ: 0,
-        unreadable: 0,
+        ..Default::default()
     };
     let mut faults = Faults::new(path);
     let mut chunk = Vec::new();
@@ -287,11 +268,8 @@ impl Faults {
             1 => format!("block {}", range.start),
             count => format!("{count} blocks from block {}", range.start),
         };
-        out.line(Line::Damage(Damage {
-            path: self.path.clone(),
-            offset: range.start * BLOCK_BYTES_U64,
-            text: format!("{blocks}: {text}"),
-        }))
+        let text = format!("{blocks}: {text}");
+        out.damage(&self.path, range.start * BLOCK_BYTES_U64, text)
     }
 
     fn end(mut self, out: &mut Out) -> Result<(), Failure> {
