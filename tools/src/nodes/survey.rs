@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::service::{ServiceRequest, ServiceView};
-use nbd_server::admin::{DiskState, Report, Status};
+use nbd_server::admin::{Connection, DiskState, Report, Status};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
 use nbd_server::startup;
@@ -112,6 +112,11 @@ pub(crate) fn ask_service(node: &Node, request: ServiceRequest) -> Option<Servic
 pub(crate) fn has_current_disks(status: &Status) -> bool {
     let mut volumes = status.volumes.iter();
     volumes.all(|volume| volume.disk_state == DiskState::UpToDate)
+}
+
+pub(crate) fn is_connected(status: &Status, name: &str) -> bool {
+    let mut peers = status.peers.iter();
+    peers.any(|peer| peer.name == name && peer.connection == Connection::Connected)
 }
 
 #[cfg(test)]

@@ -49,6 +49,11 @@ fn plain(text: impl Into<String>) -> Cell {
     cell(text, Colour::Plain)
 }
 
+/// Returns the first row of a table. Commas separate the `names`.
+fn headings(names: &str) -> Vec<Vec<Cell>> {
+    vec![names.split(',').map(plain).collect()]
+}
+
 fn paint(cell: &Cell, width: usize, colour: bool) -> String {
     let code = match cell.colour {
         Colour::Plain => None,
@@ -191,11 +196,7 @@ pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     out.push_str(&served::calls([status]));
     out.push_str(&backup::line([status]));
 
-    let mut rows = vec![
-        ["VOLUME", "SIZE", "DISK", "CLIENTS", "URI"]
-            .map(plain)
-            .to_vec(),
-    ];
+    let mut rows = headings("VOLUME,SIZE,DISK,CLIENTS,URI");
     rows.extend(status.volumes.iter().map(|volume| {
         vec![
             plain(&volume.name),
@@ -205,19 +206,7 @@ pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
             plain(&volume.uri),
         ]
     }));
-    let mut peers = vec![
-        [
-            "PEER",
-            "ROLE",
-            "CONNECTION",
-            "REPLICATION",
-            "DISK",
-            "BEHIND",
-            "SYNC",
-        ]
-        .map(plain)
-        .to_vec(),
-    ];
+    let mut peers = headings("PEER,ROLE,CONNECTION,REPLICATION,DISK,BEHIND,SYNC");
     peers.extend(status.peers.iter().map(|peer| {
         vec![
             plain(&peer.name),
@@ -232,11 +221,8 @@ pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
             ),
             plain(peer.replication.as_str()),
             disk(peer.disk_state),
-            plain(peer.behind_bytes.map_or_else(|| "?".to_owned(), bytes)),
-            plain(
-                peer.sync_percent
-                    .map_or_else(|| "?".to_owned(), |p| format!("{p:.1}%")),
-            ),
+            plain(unknown(peer.behind_bytes.map(bytes))),
+            plain(unknown(peer.sync_percent.map(|p| format!("{p:.1}%")))),
         ]
     }));
     out.push_str(&aligned(&rows, colour));

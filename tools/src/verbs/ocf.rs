@@ -24,6 +24,7 @@ use nbd_server::restart::{self, Restart};
 
 use crate::Failure;
 use crate::nodes::in_use::{self, Renamed};
+use crate::nodes::survey::has_current_disks;
 use crate::system::host::host_name;
 use crate::ui::output::print;
 use crate::volume::attach;
@@ -611,9 +612,7 @@ fn score(status: &Status) -> Score {
             Score::SERVES_NOBODY
         };
     }
-    let up_to_date = |state: DiskState| state == DiskState::UpToDate;
-    let whole =
-        !status.volumes.is_empty() && status.volumes.iter().all(|v| up_to_date(v.disk_state));
+    let whole = !status.volumes.is_empty() && has_current_disks(status);
     if !whole || !quorum {
         return Score::None;
     }

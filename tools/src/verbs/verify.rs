@@ -14,7 +14,7 @@ use nbd_server::internal::admin::{Request, Response};
 use crate::Failure;
 use crate::nodes::send::report_in;
 use crate::ui::bar;
-use crate::ui::output::{print, to_json};
+use crate::ui::output::{counted, print, to_json};
 
 /// The interval between status requests.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -199,10 +199,7 @@ fn failure_reason(result: &VerifyResult, repair: bool) -> String {
         return "the verification was stopped before it finished: run it again".to_owned();
     }
     if result.counts.left_blocks > 0 {
-        let blocks = match result.counts.left_blocks {
-            1 => "1 block".to_owned(),
-            count => format!("{count} blocks"),
-        };
+        let blocks = counted(result.counts.left_blocks, "block");
         return if repair {
             format!(
                 "{blocks} could not be repaired: no good copy was reachable; see repld's \

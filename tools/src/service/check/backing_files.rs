@@ -57,7 +57,7 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding>
                 Code::LateWrites,
                 format!(
                     "writes of the terminated process {pid} have not reached {path} yet, and \
-                     repld waits for them; look for errors of that device in dmesg"
+                 repld waits for them; look for errors of that device in dmesg"
                 ),
             )
         };
@@ -278,6 +278,10 @@ fn nearest_existing(dir: &Path) -> PathBuf {
     there.unwrap_or(Path::new("/")).to_owned()
 }
 
+fn creation_note(dir: &Path, base: &Path) -> &'static str {
+    if base == dir { "" } else { ", will be created" }
+}
+
 /// Returns the free space on the file system of a directory, which need not exist yet.
 pub(crate) fn free_bytes(dir: &Path) -> Option<u64> {
     let stat = statvfs(&nearest_existing(dir)).ok()?;
@@ -329,11 +333,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
         let text = refused("data_dir", dir, &error);
         return vec![fail("data_dir", Code::BadDirectory, text)];
     }
-    let made = if base == *dir {
-        ""
-    } else {
-        ", will be created"
-    };
+    let made = creation_note(dir, &base);
     let mut findings = vec![pass(
         "data_dir",
         format!("{}: writable, with O_DIRECT{made}", dir.display()),
@@ -413,11 +413,7 @@ fn run_dir(node: &Node) -> Finding {
     let _ = std::fs::remove_file(&probe);
     match made {
         Ok(()) => {
-            let made = if base == *dir {
-                ""
-            } else {
-                ", will be created"
-            };
+            let made = creation_note(dir, &base);
             pass(
                 "run_dir",
                 format!("{}: sockets can be created{made}", dir.display()),
@@ -493,34 +489,27 @@ fn open(
         return Err((Code::StoreMounted, text));
     }
     if let Some(user) = found.user() {
-        return Err(match user {
-            User::Ended(pid) => (
-                Code::LateWrites,
-                format!(
-                    "writes of the terminated process {pid} have not reached {shown} yet, and \
-                     repld waits for them; look for errors of that device in dmesg"
-                ),
+        let code = match user {
+            User::Ended(_) => Code::LateWrites,
+            _ => Code::InUse,
+        };
+        let text = match user {
+            User::Ended(pid) => format!(
+                "writes of the terminated process {pid} have not reached {shown} yet, and \
+                 repld waits for them; look for errors of that device in dmesg"
             ),
-            User::Process(pid, name) => (
-                Code::InUse,
-                format!(
-                    "{shown} is in use by process {pid} ({name}); stop it, or name another file or device"
-                ),
+            User::Process(pid, name) => format!(
+                "{shown} is in use by process {pid} ({name}); stop it, or name another file or device"
             ),
-            User::Unseen => (
-                Code::InUse,
-                format!(
-                    "{shown} is locked from another container or host, and repld waits for the \
-                     lock"
-                ),
+            User::Unseen => format!(
+                "{shown} is locked from another container or host, and repld waits for the \
+                 lock"
             ),
-            User::Other => (
-                Code::InUse,
-                format!(
-                    "{shown} is in use, mounted or part of another device; release it or name another"
-                ),
+            User::Other => format!(
+                "{shown} is in use, mounted or part of another device; release it or name another"
             ),
-        });
+        };
+        return Err((code, text));
     }
     if found.kind() == Kind::Device
         && let Ok(size) = found.bytes()

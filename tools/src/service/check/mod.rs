@@ -151,13 +151,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         .collect();
     // Only a terminal gets the hint: scripts expect every line to be a finding.
     if std::io::stdout().is_terminal() {
-        let mut codes = Vec::new();
-        for code in findings.iter().filter_map(|f| f.code) {
-            if !codes.contains(&code) {
-                codes.push(code);
-            }
-        }
-        text.push_str(&explain::hint(&codes));
+        text += &explain::hint_for(&[], findings.iter().filter_map(|f| f.code));
     }
     print(&readable(text))?;
     match texts(&findings, Verdict::Fail).as_slice() {

@@ -10,17 +10,14 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::{
-    AddressFamily, SockFlag, SockType, SockaddrStorage, connect, setsockopt, socket, sockopt,
-};
-use nix::sys::time::TimeVal;
+use nix::sys::socket::{setsockopt, sockopt};
+use socket2::{Domain, Socket, Type};
 
 use nbd_server::admin::client::status_of;
 use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
-use nbd_server::admin::{Connection, Membership, PeerStatus};
+use nbd_server::admin::{Membership, PeerStatus};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
 use nbd_server::internal::admin::LastHost;
@@ -30,7 +27,7 @@ use replicator::wire::numbers::NodeList;
 
 use super::{Finding, Problem, fail, is_data_node, pass, warning};
 use crate::nodes::on_disk;
-use crate::nodes::survey::{ask_each, remote_report};
+use crate::nodes::survey::{ask_each, is_connected, remote_report};
 use crate::ui::explain::Code;
 use crate::ui::status::bytes;
 
@@ -41,17 +38,14 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const USUAL_PACKETS: [u32; 3] = [1500, 1400, 1280];
 
 pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
-    let connected_peers = if running {
-        connections(node)
-    } else {
-        Vec::new()
-    };
+    let status = running.then(|| status_of(node).ok()).flatten();
+    let is_linked = |name: &str| status.as_ref().is_some_and(|s| is_connected(s, name));
     let others = config.nodes.iter().filter(|other| other.name != node.name);
     ask_each(others, |other| {
         let about = |text: &str| format!("{} ({}): {text}", other.name, other.endpoint());
         match probe_peer(config, node, other) {
             Ok(Some((code, text))) => warning("peer", code, about(&text)),
-            Ok(None) if running && !connected_peers.contains(&other.name) => {
+            Ok(None) if running && !is_linked(&other.name) => {
                 let text = "answers, but this node is not connected to it; see replctl status";
                 warning("peer", Code::NotConnected, about(text))
             }
@@ -100,26 +94,6 @@ fn own(key: &'static str, address: SocketAddr) -> Finding {
             )
         }
     }
-}
-
-fn tcp_socket(address: SocketAddr) -> nix::Result<OwnedFd> {
-    let family = match address {
-        SocketAddr::V4(_) => AddressFamily::Inet,
-        SocketAddr::V6(_) => AddressFamily::Inet6,
-    };
-    socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)
-}
-
-/// Returns the peers to which this node's `repld` is connected.
-fn connections(node: &Node) -> Vec<String> {
-    let Ok(status) = status_of(node) else {
-        return Vec::new();
-    };
-    let connected = status
-        .peers
-        .into_iter()
-        .filter(|p| p.connection == Connection::Connected);
-    connected.map(|peer| peer.name).collect()
 }
 
 /// Probes a peer. `Err` is a failure, such as a wrong node; `Ok(Some(_))` is a warning.
@@ -282,17 +256,13 @@ fn lost_packets(address: SocketAddr, probe: &[u8], timeout: Duration) -> Option<
 }
 
 /// Connects with packets of at most `packet_bytes`, headers included.
-fn connect_with(address: SocketAddr, packet_bytes: u32) -> nix::Result<TcpStream> {
+fn connect_with(address: SocketAddr, packet_bytes: u32) -> io::Result<TcpStream> {
     let header_bytes = if address.is_ipv4() { 40 } else { 60 };
-    let fd = tcp_socket(address)?;
+    let fd = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     setsockopt(&fd, sockopt::TcpMaxSeg, &(packet_bytes - header_bytes))?;
     // The send time-out also limits `connect`.
-    setsockopt(
-        &fd,
-        sockopt::SendTimeout,
-        &TimeVal::new(TIMEOUT.as_secs() as i64, 0),
-    )?;
-    connect(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
+    fd.set_write_timeout(Some(TIMEOUT))?;
+    fd.connect(&address.into())?;
     Ok(TcpStream::from(fd))
 }
 

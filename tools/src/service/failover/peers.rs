@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use nbd_server::admin::Status;
 use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
-use nbd_server::admin::{Connection, Status};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::placement::Orders;
 use nbd_server::internal::admin::{Request, Response};
 
 use super::{Clock, Moment};
+use crate::nodes::survey::is_connected;
 use crate::system::mutex::lock;
 use crate::system::step;
 
@@ -70,13 +71,9 @@ impl Peers {
         let Some(status) = status else {
             return;
         };
-        let is_connected = |name: &str| {
-            let mut peers = status.peers.iter();
-            peers.any(|peer| peer.name == name && peer.connection == Connection::Connected)
-        };
-        self.0.retain(|name, _| is_connected(name));
+        self.0.retain(|name, _| is_connected(status, name));
         for peer in config.nodes.iter().filter(|n| n.role == NodeRole::Data) {
-            if !is_connected(&peer.name) || self.0.contains_key(&peer.name) {
+            if !is_connected(status, &peer.name) || self.0.contains_key(&peer.name) {
                 continue;
             }
             let mailbox = Arc::default();
@@ -156,6 +153,8 @@ fn poll(mut client: Client, mailbox: &Weak<Mutex<Mailbox>>) -> Result<(), Client
 
 #[cfg(test)]
 mod tests {
+    use nbd_server::admin::Connection;
+
     use super::*;
 
     #[test]

@@ -7,8 +7,8 @@ use nbd_server::config::size;
 use nbd_server::internal::admin::{Cause, Judgement};
 
 use super::{
-    Cell, Colour, aligned, bytes, cell, disk, health, integrity, paint, paragraphs, plain, resync,
-    role, verification,
+    Cell, Colour, aligned, bytes, cell, disk, headings, health, integrity, paint, paragraphs,
+    plain, resync, role, verification,
 };
 
 /// A node, and its report or the reason why there is none.
@@ -31,18 +31,7 @@ pub(crate) fn all(
     let state = paint(&state, 0, colour);
     let mut out = format!("{resource} is {state}: {}\n", verdict.summary);
     out.push_str(&paragraphs(&verdict.causes, colour));
-    let mut nodes = vec![
-        [
-            "NODE",
-            "ROLE",
-            "HEALTH",
-            "DISK",
-            "BEHIND",
-            "NOT CONNECTED TO",
-        ]
-        .map(plain)
-        .to_vec(),
-    ];
+    let mut nodes = headings("NODE,ROLE,HEALTH,DISK,BEHIND,NOT CONNECTED TO");
     nodes.extend(answers.iter().map(|answer| node(answer, answers)));
     out.push_str(&aligned(&volumes(answers), colour));
     let reports = answers.iter().filter_map(|answer| answer.said.ok());
@@ -157,7 +146,7 @@ fn unreachable_remarks(name: &str, why: &str, answers: &[Asked<'_>]) -> Vec<Stri
 /// Returns the table of volumes, with the number of clients on each node.
 fn volumes(answers: &[Asked<'_>]) -> Vec<Vec<Cell>> {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
-    let mut rows = vec![["VOLUME", "SIZE", "CLIENTS"].map(plain).to_vec()];
+    let mut rows = headings("VOLUME,SIZE,CLIENTS");
     // Prefer the Primary, which has the newest sizes.
     let mut with = statuses().filter(|status| !status.volumes.is_empty());
     let first = with.clone().find(|status| status.role == Role::Primary);

@@ -3,12 +3,11 @@
 use nbd_server::admin::Report;
 use nbd_server::internal::admin::FileSystem;
 
-use super::{Cell, Colour, aligned, bytes, cell, plain};
+use super::{Cell, Colour, aligned, bytes, cell, headings, plain};
 
 /// Formats a table of the file systems in these reports. Returns nothing if there is none.
 pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: bool) -> String {
-    let headings = ["VOLUME", "USED", "FREE", "SPACE", "INODES", "MOUNTED AT"];
-    let mut rows = vec![headings.map(plain).to_vec()];
+    let mut rows = headings("VOLUME,USED,FREE,SPACE,INODES,MOUNTED AT");
     for report in reports {
         rows.extend(report.file_systems.iter().flatten().map(|used| {
             vec![

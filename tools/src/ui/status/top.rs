@@ -2,7 +2,7 @@
 
 use nbd_server::internal::admin::Judgement;
 
-use super::{Cell, aligned, bytes, health, paint, plain};
+use super::{Cell, aligned, bytes, headings, health, paint, plain};
 use crate::ui::top::{Part, Rate, Top};
 
 /// Formats one screen: the verdict, the volumes, the data nodes, and what writes wait for.
@@ -15,7 +15,6 @@ pub(crate) fn top(resource: &str, verdict: &Judgement, top: &Top, colour: bool) 
             .iter()
             .map(|c| format!("  {} [{}]\n", c.text, c.code)),
     );
-    let headings = |line: &str| vec![Vec::from_iter(line.split(',').map(plain))];
     let mut volumes = headings("VOLUME,READS/S,READ/S,LATENCY,WRITES/S,WRITTEN/S,LATENCY");
     for volume in &top.volumes {
         let rates = [&volume.read, &volume.write].into_iter().flat_map(rate);

@@ -3,7 +3,7 @@
 use nbd_server::admin::Report;
 use nbd_server::internal::admin::undo::{UndoState, keep_text};
 
-use super::{Colour, aligned, bytes, cell, plain};
+use super::{Colour, aligned, bytes, cell, headings, plain};
 use crate::ui::when::Clock;
 
 /// Formats a table with a row for each node that has an undo file.
@@ -34,7 +34,7 @@ pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: b
             points,
         ])
     };
-    let mut rows = vec![["UNDO ON", "USED", "KEEP", "POINTS"].map(plain).to_vec()];
+    let mut rows = headings("UNDO ON,USED,KEEP,POINTS");
     rows.extend(reports.into_iter().filter_map(row));
     aligned(&rows, colour)
 }

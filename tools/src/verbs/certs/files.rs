@@ -201,13 +201,9 @@ pub(super) fn nodes(
         }
         Err(error) => return Err(Failure::Failed(format!("{}: {error}", ca_key.display()))),
     };
-    write(
-        &mut rollback,
-        &dir.join("ca.pem"),
-        authority.pem(),
-        0o644,
-        true,
-    )?;
+    let mut replace =
+        |name: &str, text: &str, mode| write(&mut rollback, &dir.join(name), text, mode, true);
+    replace("ca.pem", authority.pem(), 0o644)?;
     let validity = validity(days);
     let mut copies = String::new();
     for node in &config.nodes {
@@ -228,20 +224,8 @@ pub(super) fn nodes(
             format!("{}-key.pem", node.name),
             format!("{}.pem", node.name),
         ];
-        write(
-            &mut rollback,
-            &dir.join(&files[0]),
-            &key.serialize_pem(),
-            0o600,
-            true,
-        )?;
-        write(
-            &mut rollback,
-            &dir.join(&files[1]),
-            &certificate.pem(),
-            0o644,
-            true,
-        )?;
+        replace(&files[0], &key.serialize_pem(), 0o600)?;
+        replace(&files[1], &certificate.pem(), 0o644)?;
         if node.runs_repl_witness() {
             let command = crate::nodes::enrolment::enrol_command(config, node);
             copies += &format!("  {command}    # once the config names the files\n");

@@ -70,7 +70,7 @@ impl Cluster {
         let longest = spec.nodes.iter().map(String::len).max().unwrap_or(0);
         let short_dir = if dir.as_os_str().len() + longest + 20 > 107 {
             let made = tempfile::Builder::new().prefix("repl-").tempdir_in("/tmp");
-            Some(made.map_err(|source| io_error("make a directory in", Path::new("/tmp"), source))?)
+            Some(made.map_err(io_error("make a directory in", Path::new("/tmp")))?)
         } else {
             None
         };
@@ -104,7 +104,7 @@ impl Cluster {
             run_dir: &node.run_dir,
         });
         std::fs::write(&cluster.config, cluster.spec.config_text(places))
-            .map_err(|source| io_error("write", &cluster.config, source))?;
+            .map_err(io_error("write", &cluster.config))?;
         Ok(cluster)
     }
 
@@ -150,10 +150,8 @@ impl Cluster {
             .create(true)
             .append(true)
             .open(&log_path)
-            .map_err(|source| io_error("open", &log_path, source))?;
-        let log_too = log
-            .try_clone()
-            .map_err(|source| io_error("open", &log_path, source))?;
+            .map_err(io_error("open", &log_path))?;
+        let log_too = log.try_clone().map_err(io_error("open", &log_path))?;
         let enter = self
             .spec
             .hosts
@@ -178,7 +176,7 @@ impl Cluster {
             // instead.
             .process_group(0)
             .spawn()
-            .map_err(|source| io_error("start", &self.programs.repld, source))?;
+            .map_err(io_error("start", &self.programs.repld))?;
         self.nodes[node].child = Some(child);
         Ok(())
     }
@@ -188,11 +186,8 @@ impl Cluster {
         self.wait(&what, PATIENCE, |cluster| {
             cluster.ensure_running(node)?;
             let answer = cluster.ctl(node, &["status", "--json"], Duration::from_secs(5))?;
-            Ok(if answer.code == exit::DONE {
-                Ok(())
-            } else {
-                Err(answer.message())
-            })
+            let is_done = answer.code == exit::DONE;
+            Ok(is_done.then_some(()).ok_or_else(|| answer.message()))
         })
     }
 
@@ -215,7 +210,7 @@ impl Cluster {
                     log: tail(&log_path),
                 })
             }
-            Err(source) => Err(io_error("wait for", &self.programs.repld, source)),
+            Err(source) => Err(io_error("wait for", &self.programs.repld)(source)),
         }
     }
 
@@ -228,7 +223,7 @@ impl Cluster {
         let result = child.kill().and_then(|()| child.wait());
         result
             .map(drop)
-            .map_err(|source| io_error("kill", &self.programs.repld, source))
+            .map_err(io_error("kill", &self.programs.repld))
     }
 
     /// Sends SIGTERM to a node and returns its exit status. Kills the node if it does not exit in
@@ -247,7 +242,7 @@ impl Cluster {
             self.interrupted.load(Ordering::Relaxed)
         });
         let status = child::finish(&mut child, Duration::ZERO, || false)
-            .map_err(|source| io_error("wait for", &self.programs.repld, source))?;
+            .map_err(io_error("wait for", &self.programs.repld))?;
         match waited {
             Waited::Exited => Ok(status),
             Waited::Done => Err(ClusterError::Interrupted),
@@ -286,11 +281,8 @@ impl Cluster {
         let what = format!("{} is frozen", self.name(node));
         self.wait(&what, PATIENCE, |cluster| {
             let state = cluster.process_state(node);
-            Ok(if state == Some('T') {
-                Ok(())
-            } else {
-                Err(format!("state {state:?}"))
-            })
+            let is_frozen = state == Some('T');
+            Ok(is_frozen.then_some(()).ok_or(format!("state {state:?}")))
         })
     }
 
@@ -307,7 +299,7 @@ impl Cluster {
         };
         // The child has not been reaped, so its PID cannot have been reused.
         kill(Pid::from_raw(pid as i32), signal)
-            .map_err(|errno| io_error("signal", &self.programs.repld, errno.into()))
+            .map_err(|errno| io_error("signal", &self.programs.repld)(errno.into()))
     }
 
     fn process_state(&self, node: usize) -> Option<char> {
@@ -328,7 +320,7 @@ impl Cluster {
             .args(["--node", self.name(node)])
             .args(verb);
         let finished = finish(&mut command, bound, &self.interrupted)
-            .map_err(|source| io_error("run", &self.programs.replctl, source))?;
+            .map_err(io_error("run", &self.programs.replctl))?;
         if self.interrupted.load(Ordering::Relaxed) {
             return Err(ClusterError::Interrupted);
         }
@@ -524,8 +516,7 @@ impl Cluster {
     /// Returns the contents of a node's log file.
     #[must_use]
     pub fn log(&self, node: usize) -> String {
-        let bytes = std::fs::read(self.log_path(node)).unwrap_or_default();
-        String::from_utf8_lossy(&bytes).into_owned()
+        nbd_server::lossy::read(self.log_path(node)).unwrap_or_default()
     }
 
     /// The end of every node's log, for a failure report.
@@ -567,8 +558,8 @@ impl Drop for Cluster {
     }
 }
 
-fn io_error(what: &'static str, path: &Path, source: io::Error) -> ClusterError {
-    ClusterError::Io {
+pub(super) fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ClusterError {
+    move |source| ClusterError::Io {
         what,
         path: path.to_owned(),
         source,

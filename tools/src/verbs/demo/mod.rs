@@ -237,11 +237,7 @@ impl Demo {
                 ));
             }
             let over = Instant::now() >= end || load.any_ended();
-            Ok(if over {
-                Ok(())
-            } else {
-                Err("the demo is still running".into())
-            })
+            Ok(over.then_some(()).ok_or("the demo is still running".into()))
         })?;
         if load.any_ended() {
             let (_, ends) = load.stop(BOUND);
@@ -323,14 +319,10 @@ impl Demo {
         cluster.wait("the killed node catches up", BOUND, |cluster| {
             cluster.ensure_running(node)?;
             let status = cluster.status(primary)?;
-            let caught_up = status
-                .peer(&name)
-                .is_some_and(|peer| peer.up_to_date() && peer.durable_seq >= committed);
-            Ok(if caught_up {
-                Ok(())
-            } else {
-                Err(format!("{:?}", status.peer(&name)))
-            })
+            let peer = status.peer(&name);
+            let caught_up =
+                peer.is_some_and(|peer| peer.up_to_date() && peer.durable_seq >= committed);
+            Ok(caught_up.then_some(()).ok_or_else(|| format!("{peer:?}")))
         })?;
         self.report.catch_up_ms = started_at.elapsed().as_secs_f64() * 1e3;
         self.say(format_args!(
@@ -401,11 +393,7 @@ pub fn stop_cleanly(cluster: &mut Cluster, primary: usize) -> Result<(), Cluster
                     .iter()
                     .filter(|peer| peer.role.as_deref() != Some(Role::Witness.as_str()))
                     .all(|peer| peer.up_to_date() && peer.behind_bytes == Some(0));
-            Ok(if quiet {
-                Ok(())
-            } else {
-                Err(format!("{status:?}"))
-            })
+            Ok(quiet.then_some(()).ok_or_else(|| format!("{status:?}")))
         },
     )?;
     cluster.expect_done(primary, &["demote"])?;

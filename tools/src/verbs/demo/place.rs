@@ -15,44 +15,28 @@ use crate::system::host::probe_direct_io;
 /// Creates a temporary directory that supports O_DIRECT. It is placed in `wanted` if given, and
 /// otherwise in the first suitable default location.
 pub fn scratch_dir(wanted: Option<&Path>) -> Result<TempDir, ClusterError> {
-    let candidates: Vec<PathBuf> = match wanted {
-        Some(dir) => vec![dir.to_owned()],
-        None => usual_places(),
-    };
-    let mut tried = String::new();
+    let candidates = wanted.map_or_else(usual_places, |dir| vec![dir.to_owned()]);
+    let mut tried = Vec::new();
     for parent in candidates {
         let attempt = std::fs::create_dir_all(&parent)
             .and_then(|()| tempfile::Builder::new().prefix("repl-").tempdir_in(&parent))
             .and_then(|dir| probe_direct_io(dir.path()).map(|()| dir));
         match attempt {
             Ok(dir) => return Ok(dir),
-            Err(error) => {
-                if !tried.is_empty() {
-                    tried.push_str(", ");
-                }
-                tried.push_str(&format!("{} ({error})", parent.display()));
-            }
+            Err(error) => tried.push(format!("{} ({error})", parent.display())),
         }
     }
+    let tried = tried.join(", ");
     Err(ClusterError::NoDirectIo { tried })
 }
 
 fn usual_places() -> Vec<PathBuf> {
-    let mut places = Vec::new();
-    if let Some(dir) = std::env::var_os("TMPDIR") {
-        places.push(PathBuf::from(dir));
-    }
-    places.push(PathBuf::from("/var/tmp"));
-    places.push(PathBuf::from("/tmp"));
+    let mut places = Vec::from_iter(std::env::var_os("TMPDIR").map(PathBuf::from));
+    places.extend(["/var/tmp", "/tmp"].map(PathBuf::from));
     // The build directory is more likely than the temporary directories to be on a real disk.
-    if let Ok(exe) = std::env::current_exe()
-        && let Some(dir) = exe.parent()
-    {
-        places.push(dir.to_owned());
-    }
-    if let Ok(dir) = std::env::current_dir() {
-        places.push(dir);
-    }
+    let exe = std::env::current_exe().ok();
+    places.extend(exe.as_deref().and_then(Path::parent).map(Path::to_owned));
+    places.extend(std::env::current_dir());
     places
 }
 

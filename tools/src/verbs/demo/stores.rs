@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::sync::Arc;
 
-use super::cluster::{Cluster, ClusterError};
+use super::cluster::{Cluster, ClusterError, io_error};
 use super::workload::{Tally, Volume};
 
 /// Compares every volume's store across all data nodes and with the oracle. The nodes must have
@@ -24,11 +24,7 @@ pub fn compare(
         let mut files = Vec::new();
         for node in (0..cluster.len()).filter(|n| !cluster.is_witness(*n)) {
             let path = cluster.store(node, &volume.name);
-            let file = File::open(&path).map_err(|source| ClusterError::Io {
-                what: "open",
-                path: path.clone(),
-                source,
-            })?;
+            let file = File::open(&path).map_err(io_error("open", &path))?;
             files.push((path, file));
         }
         let mut first = vec![0; CHUNK];
@@ -43,11 +39,7 @@ pub fn compare(
                 } else {
                     &mut other[..length]
                 };
-                file.read_exact(into).map_err(|source| ClusterError::Io {
-                    what: "read",
-                    path: path.clone(),
-                    source,
-                })?;
+                file.read_exact(into).map_err(io_error("read", path))?;
                 if node == 0 {
                     let losses = volume.oracle().settle(at, &first[..length]);
                     if let Some((loss, name)) = losses.first().map(|loss| (loss, &volume.name)) {

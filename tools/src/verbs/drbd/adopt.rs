@@ -146,10 +146,8 @@ fn reconnect(migration: &Migration<'_>) -> Result<Duration, Failure> {
 
 /// Records that the adoption has begun, and forgets an earlier move.
 pub(super) fn begin(migration: &mut Migration<'_>) -> Result<(), Failure> {
-    (
-        migration.record.has_old_copy,
-        migration.record.returned_uuid,
-    ) = (false, None);
+    migration.record.has_old_copy = false;
+    migration.record.returned_uuid = None;
     migration.reach(Step::Stopping)
 }
 

@@ -90,10 +90,8 @@ fn check_join(
 fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
     migration.stop_drbd()?;
     adopt::note_disks(migration);
-    (
-        migration.record.has_old_copy,
-        migration.record.returned_uuid,
-    ) = (true, None);
+    migration.record.has_old_copy = true;
+    migration.record.returned_uuid = None;
     migration.reach(Step::Joining)?;
     if daemon::can_disable_drbd_unit(migration) {
         daemon::disable_drbd_unit(migration)?;

@@ -30,13 +30,7 @@ pub(super) enum Side {
 /// Returns the name and the device of each volume.
 pub(super) fn devices(migration: &Migration<'_>, side: Side) -> Vec<(String, String)> {
     match side {
-        Side::Replicator => migration
-            .record
-            .service
-            .devices
-            .clone()
-            .into_iter()
-            .collect(),
+        Side::Replicator => Vec::from_iter(migration.record.service.devices.clone()),
         Side::Drbd => {
             let volumes = migration.volumes.iter();
             Vec::from_iter(volumes.map(|(name, disk)| (name.clone(), disk.device())))

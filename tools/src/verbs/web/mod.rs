@@ -127,11 +127,7 @@ async fn listen(node: &Node, address: SocketAddr) -> Result<Vec<TcpListener>, Fa
 
 /// Starts the tasks that poll all nodes, and returns the server's shared state.
 fn start(config: &Config, node: &Node, web: &Web) -> Result<Arc<app::App>, getrandom::Error> {
-    let me = config
-        .nodes
-        .iter()
-        .position(|other| other.name == node.name)
-        .unwrap_or(0);
+    let me = config.node(&node.name).map_or(0, |(index, _)| index);
     let board = Arc::new(board::Board::new(config.clone(), me));
     let host = Arc::new(host::Host::new(config, node));
     let trust = Arc::new(trust::Trust::new(&config.resource, web)?);

@@ -51,27 +51,15 @@ pub(super) struct Peer {
 struct Connections(Mutex<BTreeMap<IpAddr, usize>>);
 
 impl Connections {
-    fn change(
-        &self,
-        ip: IpAddr,
-        change: impl FnOnce(&mut BTreeMap<IpAddr, usize>) -> bool,
-    ) -> Option<IpAddr> {
-        let mut connections = lock(&self.0);
-        change(&mut connections).then_some(ip)
-    }
-
     fn enter(self: &Arc<Self>, ip: IpAddr) -> Option<Counted> {
-        let accepted = self.change(ip, |connections| {
-            let all: usize = connections.values().sum();
-            let own = connections.get(&ip).copied().unwrap_or(0);
-            let has_place =
-                all < CONNECTIONS_MAX && (own < CONNECTIONS_OF_ONE_MAX || ip.is_loopback());
-            if has_place {
-                connections.insert(ip, own + 1);
-            }
-            has_place
-        });
-        accepted.map(|ip| Counted(Arc::clone(self), ip))
+        let mut connections = lock(&self.0);
+        let all: usize = connections.values().sum();
+        let own = connections.get(&ip).copied().unwrap_or(0);
+        let has_place = all < CONNECTIONS_MAX && (own < CONNECTIONS_OF_ONE_MAX || ip.is_loopback());
+        has_place.then(|| {
+            connections.insert(ip, own + 1);
+            Counted(Arc::clone(self), ip)
+        })
     }
 }
 
@@ -80,13 +68,11 @@ struct Counted(Arc<Connections>, IpAddr);
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.change(self.1, |connections| {
-            match connections.get_mut(&self.1) {
-                Some(count) if *count > 1 => *count -= 1,
-                _ => drop(connections.remove(&self.1)),
-            }
-            true
-        });
+        let mut connections = lock(&self.0.0);
+        match connections.get_mut(&self.1) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(connections.remove(&self.1)),
+        }
     }
 }
 

@@ -66,6 +66,7 @@ fn lines(events: &[Event]) -> impl DoubleEndedIterator<Item = Line> + use<> {
 impl Past {
     fn tell(&mut self, event: &Event, lines: &mut Vec<Option<Line>>) {
         let text = |key: &str| event.changes.get(key).and_then(Value::as_str);
+        let number = |key: &str| event.changes.get(key).and_then(Value::as_u64);
         let mut say = |weight, words: String| {
             let (time, text) = (event.time.clone(), words);
             lines.push(Some(Line { time, weight, text }));
@@ -120,19 +121,14 @@ impl Past {
                         "blocks are lost: no node has a good copy",
                     ),
                 ] {
-                    if let Some(count) = event
-                        .changes
-                        .get(key)
-                        .and_then(Value::as_u64)
-                        .filter(|n| *n > 0)
-                    {
+                    if let Some(count) = number(key).filter(|n| *n > 0) {
                         say(weight, format!("{count} {what}"));
                     }
                 }
                 if let Some(result) = text("verified") {
                     say(Weight::Note, format!("verification finished: {result}"));
                 }
-                if let Some(epoch) = event.changes.get("epoch").and_then(Value::as_u64) {
+                if let Some(epoch) = number("epoch") {
                     self.is_new = epoch == 0;
                 }
                 if self.is_new {

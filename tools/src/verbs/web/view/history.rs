@@ -6,6 +6,7 @@ use maud::{Markup, html};
 use nbd_server::admin::timestamp;
 
 use super::{name, time};
+use crate::ui::output::counted;
 use crate::verbs::web::board::{Board, NodeInfo};
 use crate::verbs::web::facts::{Line, Weight};
 
@@ -26,7 +27,7 @@ struct Told<'a> {
 
 /// Merges the histories of all hosts, newest first.
 fn told<'a>(board: &'a Board, infos: &'a [NodeInfo]) -> Vec<Told<'a>> {
-    let nodes = board.config.nodes.iter().zip(infos);
+    let nodes = std::iter::zip(&board.config.nodes, infos);
     let lines = nodes.filter_map(|(node, info)| {
         let facts = info.host.as_ref()?.as_ref().ok()?;
         Some(facts.history.iter().map(|line| (node.name.as_str(), line)))
@@ -77,11 +78,7 @@ pub(super) fn news(board: &Board, infos: &[NodeInfo]) -> Markup {
     };
     let faults = lately().filter(|weight| *weight >= Weight::Warn).count();
     let moves = lately().filter(|weight| *weight == Weight::Move).count();
-    let count = |count: usize, what: &str| match count {
-        0 => None,
-        1 => Some(format!("1 {what}")),
-        count => Some(format!("{count} {what}s")),
-    };
+    let count = |count: usize, what: &str| (count > 0).then(|| counted(count as u64, what));
     let all: Vec<_> = [count(faults, "fault"), count(moves, "promotion")]
         .into_iter()
         .flatten()
@@ -99,16 +96,13 @@ pub(super) fn news(board: &Board, infos: &[NodeInfo]) -> Markup {
 pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
     let told = told(board, infos);
     let (shown, older) = told.split_at(told.len().min(LINES_SHOWN));
-    let silent = board
-        .config
-        .nodes
-        .iter()
-        .zip(infos)
-        .filter_map(|(node, info)| match info.host.as_ref()? {
+    let silent = std::iter::zip(&board.config.nodes, infos).filter_map(|(node, info)| {
+        match info.host.as_ref()? {
             Ok(facts) => Some((&node.name, facts.no_history.as_deref()?)),
             // The node's card shows the detailed reason.
             Err(_) => Some((&node.name, "its web server is not reachable")),
-        });
+        }
+    });
     html! {
         h2 { "History" }
         @if told.is_empty() { p.quiet { "No events in the last seven days." } }

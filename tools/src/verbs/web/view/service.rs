@@ -13,7 +13,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<
     let Some(failover) = &board.config.failover else {
         return html! {};
     };
-    let nodes = || board.config.nodes.iter().zip(infos);
+    let nodes = || std::iter::zip(&board.config.nodes, infos);
     let source = primary(infos).map(|status| &status.node);
     let targets = nodes().filter(|(node, info)| {
         node.role == NodeRole::Data && Some(&node.name) != source && status(info).is_some()
@@ -45,12 +45,8 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<
 
 /// Renders the state on each host that has processes of the service.
 fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
-    let hosts = board
-        .config
-        .nodes
-        .iter()
-        .zip(infos)
-        .filter(|(node, _)| node.role == NodeRole::Data);
+    let hosts =
+        std::iter::zip(&board.config.nodes, infos).filter(|(node, _)| node.role == NodeRole::Data);
     let hosts = Vec::from_iter(hosts.map(|(node, info)| {
         (
             node,
