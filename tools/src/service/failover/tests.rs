@@ -1,12 +1,12 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 
 use nbd_server::admin::{Role, Status, to_line};
-use nbd_server::config::Failover;
+use nbd_server::config::{Failover, Service};
 use nbd_server::internal::admin::{Request, Response};
 use supervisor::{NodeView, Phase};
 
@@ -101,12 +101,7 @@ fn only_a_connected_data_node_that_could_be_promoted_is_waited_for() {
 
 #[test]
 fn a_program_with_another_service_or_state_cannot_take_over() {
-    let failover = Failover {
-        service: nbd_server::config::Service::Unit("pbx.target".into()),
-        start_delay: Duration::ZERO,
-        stop_timeout: Duration::ZERO,
-        early: false,
-    };
+    let failover = failover(Service::Unit("pbx.target".into()), 0, false);
     let offers = [
         (1, "unit pbx.target"),
         (2, "unit pbx.target"),
@@ -145,6 +140,22 @@ fn until(what: &str, mut is: impl FnMut() -> bool) {
     }
 }
 
+fn failover(service: Service, stop_seconds: u64, early: bool) -> Failover {
+    Failover {
+        service,
+        start_delay: Duration::ZERO,
+        stop_timeout: Duration::from_secs(stop_seconds),
+        early,
+    }
+}
+
+fn write_program(dir: &tempfile::TempDir, name: &str, script: &str) -> PathBuf {
+    let path = dir.path().join(name);
+    std::fs::write(&path, script).expect("written");
+    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("a program");
+    path
+}
+
 /// Starts a mock `repld` that answers with the current value of `status`.
 fn say(config: &Config, status: &Arc<Mutex<Status>>) {
     let listener = UnixListener::bind(config.nodes[1].admin_socket()).expect("a socket");
@@ -169,19 +180,12 @@ fn say(config: &Config, status: &Arc<Mutex<Status>>) {
 #[test]
 fn the_end_of_the_lease_cuts_a_slow_clean_stop_short() {
     let dir = tempfile::TempDir::new().expect("a directory");
-    let program = dir.path().join("program");
     let script = "#!/bin/sh\ntrap '' TERM; touch \"$REPLICATOR_RUN_DIR/ready\"; exec sleep 600\n";
-    std::fs::write(&program, script).expect("written");
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("a program");
+    let program = write_program(&dir, "program", script);
     let mut config = config();
     config.policy.lease_ms = 5000;
     config.nodes[1].run_dir = dir.path().to_owned();
-    config.failover = Some(Failover {
-        service: nbd_server::config::Service::Command(program),
-        start_delay: Duration::ZERO,
-        stop_timeout: Duration::from_secs(600),
-        early: false,
-    });
+    config.failover = Some(failover(Service::Command(program), 600, false));
     let mut status = lost();
     status.role = Role::Primary;
     status.limits.lease_ms = 5000;
@@ -206,18 +210,11 @@ fn the_end_of_the_lease_cuts_a_slow_clean_stop_short() {
 #[test]
 fn an_early_start_is_told_primary_only_while_the_lease_runs() {
     let dir = tempfile::TempDir::new().expect("a directory");
-    let program = dir.path().join("program");
     let script = "#!/bin/sh\nread -r word; touch \"$REPLICATOR_RUN_DIR/$word\"; exec sleep 60\n";
-    std::fs::write(&program, script).expect("written");
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("a program");
+    let program = write_program(&dir, "program", script);
     let mut config = config();
     config.nodes[1].run_dir = dir.path().to_owned();
-    config.failover = Some(Failover {
-        service: nbd_server::config::Service::Command(program),
-        start_delay: Duration::ZERO,
-        stop_timeout: Duration::from_secs(1),
-        early: true,
-    });
+    config.failover = Some(failover(Service::Command(program), 1, true));
     let mut status = lost();
     status.lease_left_ms = Some(500);
     status.early = Some(nbd_server::admin::EarlyStatus {
@@ -260,12 +257,25 @@ mod service {
     use nbd_server::config;
 
     fn program(dir: &tempfile::TempDir, script: &str) -> Service {
-        let path = dir.path().join("program");
-        std::fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("written");
-        let mode = std::fs::Permissions::from_mode(0o755);
-        std::fs::set_permissions(&path, mode).expect("a program");
+        let path = write_program(dir, "program", &format!("#!/bin/sh\n{script}\n"));
         let place = dir.path().display().to_string();
         Service::new(&config::Service::Command(path), &[("PLACE", place)])
+    }
+
+    fn run_until(service: &mut Service, what: &str, is: &dyn Fn(&Service) -> bool) {
+        until(what, || {
+            assert_eq!(service.look(Moment::now()), None, "{what}");
+            is(service)
+        });
+    }
+
+    fn await_failure(service: &mut Service) -> String {
+        let mut failure = None;
+        until("a failure is reported", || {
+            failure = service.look(Moment::now());
+            failure.is_some()
+        });
+        failure.expect("it was awaited")
     }
 
     #[test]
@@ -280,10 +290,7 @@ mod service {
         assert!(service.is_wanted() && service.look(Moment::now()).is_none());
         service.stop(Moment::now().after(Duration::from_millis(300)));
         assert!(!service.is_wanted() && !service.is_stopped());
-        until("it is stopped", || {
-            assert_eq!(service.look(Moment::now()), None);
-            service.is_stopped()
-        });
+        run_until(&mut service, "it is stopped", &Service::is_stopped);
         let free = std::process::Command::new("flock")
             .args(["-w", "20"])
             .arg(dir.path().join("held"))
@@ -297,12 +304,7 @@ mod service {
         let dir = tempfile::TempDir::new().expect("a directory");
         let mut service = program(&dir, "exit 3");
         service.start().expect("it starts");
-        let mut said = None;
-        until("it has ended", || {
-            said = service.look(Moment::now());
-            said.is_some()
-        });
-        assert!(said.expect("it is said").contains("exit status: 3"));
+        assert!(await_failure(&mut service).contains("exit status: 3"));
         assert!(service.is_stopped() && service.look(Moment::now()).is_none());
         let nothing = config::Service::Command(dir.path().join("nothing"));
         let refused = Service::new(&nothing, &[]).start();
@@ -316,15 +318,12 @@ mod service {
     /// Returns a factory for services that use a mock `systemctl`. The mock represents each active
     /// unit by a file.
     fn unit(dir: &tempfile::TempDir) -> impl Fn() -> Service + use<> {
-        let path = dir.path().join("systemctl");
         let script = "#!/bin/sh\ncd PLACE\necho \"$*\" >> said\n[ ! -e reexec ] || { echo \"$1\" >> missed; exit 1; }\n\
             case $1 in\nstart) [ ! -e broken ] && touch \"active-$2\" ;;\n\
             stop) shift; [ -e broken ] || for u; do while [ -e \"slow-$u\" ]; do sleep 0.02; done; rm -f \"active-$u\"; done ;;\n\
             show) [ ! -e parts ] || cat parts ;;\nis-active) while [ -e hangs ]; do sleep 0.02; done; [ -e \"active-$3\" ] || exit 3 ;;\nesac\n";
         let script = script.replace("PLACE", &dir.path().display().to_string());
-        std::fs::write(&path, script).expect("written");
-        let mode = std::fs::Permissions::from_mode(0o755);
-        std::fs::set_permissions(&path, mode).expect("a program");
+        let path = write_program(dir, "systemctl", &script);
         let systemctl: &'static str = Box::leak(path.display().to_string().into_boxed_str());
         move || Service::with(systemctl, &config::Service::Unit("pbx.target".into()), &[])
     }
@@ -344,18 +343,14 @@ mod service {
         // systemd reports the target as stopped before its last member unit has stopped.
         put("slow-pbx.service", "");
         service.stop(Moment::now().after(Duration::from_secs(60)));
-        until("the first of them is", || {
-            assert_eq!(service.look(Moment::now()), None);
+        run_until(&mut service, "the first of them is", &|_| {
             !file("active-srv-pbx.mount").exists()
         });
         assert!(!file("active-pbx.target").exists());
         service.look(Moment::now());
         assert!(!service.is_stopped());
         std::fs::remove_file(file("slow-pbx.service")).expect("removed");
-        until("all of it is stopped", || {
-            assert_eq!(service.look(Moment::now()), None);
-            service.is_stopped()
-        });
+        run_until(&mut service, "all of it is stopped", &Service::is_stopped);
         assert!(!file("active-extra.service").exists());
     }
 
@@ -366,12 +361,6 @@ mod service {
         let count = |name: &str, verb: &str| {
             let text = std::fs::read_to_string(file(name)).unwrap_or_default();
             text.lines().filter(|line| line.starts_with(verb)).count()
-        };
-        let run_until = |service: &mut Service, what: &str, is: &dyn Fn(&Service) -> bool| {
-            until(what, || {
-                assert_eq!(service.look(Moment::now()), None, "{what}");
-                is(service)
-            });
         };
         // Lets two calls fail, so that the first failure has been handled.
         let miss = |service: &mut Service, verb: &str| {
@@ -440,22 +429,14 @@ mod service {
         // A new instance detects that the unit is already running.
         assert!(make().is_wanted());
         service.stop(Moment::now().after(Duration::from_secs(60)));
-        until("it is stopped", || {
-            assert_eq!(service.look(Moment::now()), None);
-            service.is_stopped()
-        });
+        run_until(&mut service, "it is stopped", &Service::is_stopped);
         assert!(!active.exists());
 
         // The unit becomes inactive without being asked to stop.
         service.start().expect("it starts");
         until("it is active", || active.exists());
         std::fs::remove_file(&active).expect("removed");
-        let mut said = None;
-        until("that is said", || {
-            said = service.look(Moment::now());
-            said.is_some()
-        });
-        assert!(said.expect("it is").contains("is no longer active"));
+        assert!(await_failure(&mut service).contains("is no longer active"));
         service.stop(Moment::now());
         until("it is stopped", || {
             service.look(Moment::now());
@@ -469,8 +450,7 @@ mod service {
         std::fs::write(dir.path().join("hangs"), "").expect("written");
         let before = asked("is-active");
         let killed = asked("kill");
-        until("it is asked", || {
-            assert_eq!(service.look(Moment::now()), None);
+        run_until(&mut service, "it is asked", &|_| {
             asked("is-active") > before
         });
         service.stop(Moment::now());
@@ -485,12 +465,7 @@ mod service {
 
         std::fs::write(dir.path().join("broken"), "").expect("written");
         service.start().expect("systemctl is there");
-        let mut said = None;
-        until("that is said", || {
-            said = service.look(Moment::now());
-            said.is_some()
-        });
-        assert!(said.expect("it is").contains("cannot be started"));
+        assert!(await_failure(&mut service).contains("cannot be started"));
     }
 }
 
@@ -499,12 +474,7 @@ fn a_shutdown_cancels_a_promotion_that_waits_for_a_vote() {
     let dir = tempfile::TempDir::new().expect("a directory");
     let mut config = config();
     config.nodes[1].run_dir = dir.path().to_owned();
-    let failover = Failover {
-        service: nbd_server::config::Service::Command("/bin/true".into()),
-        start_delay: Duration::ZERO,
-        stop_timeout: Duration::from_secs(1),
-        early: false,
-    };
+    let failover = failover(Service::Command("/bin/true".into()), 1, false);
     // This `repld` answers a promotion only after a demotion.
     let listener = UnixListener::bind(config.nodes[1].admin_socket()).expect("a socket");
     let is_demoted = Arc::new(std::sync::atomic::AtomicBool::new(false));

@@ -11,14 +11,11 @@ fn status(node: &str, peers: &[(&str, Option<u64>, Option<f64>)]) -> Status {
             "connection_reason": null})
     };
     let peers: Vec<_> = peers.iter().map(peer).collect();
-    serde_json::from_value(serde_json::json!({"resource": "pbx", "node": node, "role": "Primary", "epoch": 3,
-        "primary": "pbx-a", "quorum": true, "suspended": "no", "health": "ok", "health_reason": "",
-        "seq": {"admitted": 1, "durable": 1, "committed": 1, "applied": 1}, "volumes": [], "peers": peers,
-        "version": "0.1.0", "memory_locked": true, "last_progress_ms": 3,
-        "limits": {"journal": {"size": 1, "used": 1}, "memory": {"size": null, "used": null, "registered": null},
-            "requests": 0, "requests_max": 1, "nbd_connections_max": 1024, "nbd_negotiating_max": 100,
-            "admin_connections_max": 64, "lease_ms": 1000}}))
-    .unwrap()
+    Status {
+        node: node.into(),
+        peers: serde_json::from_value(peers.into()).unwrap(),
+        ..crate::ui::status::example()
+    }
 }
 
 #[test]

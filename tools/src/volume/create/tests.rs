@@ -6,15 +6,16 @@ use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use nbd_server::config::Config;
+use nbd_server::config::{Config, Node};
 use nbd_server::lock::DataDirLock;
 use tempfile::TempDir;
 
 use super::report_wait;
 use super::{Contents, CreateError, create};
-use replicator::io::DiskError;
-use replicator::recover::BlockRead;
-use replicator::store::sums::STRIPE_BYTES;
+use crate::nodes::on_disk::Disk;
+use replicator::recover::read_superblock;
+use replicator::store::sums::{BlockSum, STRIPE_BYTES, SumTable, Table};
+use replicator::types::{Seq, VolumeId};
 
 fn config(dir: &Path, volume: &str) -> Config {
     let dir = dir.display();
@@ -26,12 +27,18 @@ fn config(dir: &Path, volume: &str) -> Config {
     Config::parse(Path::new("pbx.toml"), &text).unwrap()
 }
 
-#[test]
-fn a_new_node_has_all_its_files_and_reads_as_zeroes() {
+/// Returns a node that has no files yet.
+fn new_node() -> (TempDir, Config, Node) {
     let dir = TempDir::new().unwrap();
     let config = config(dir.path(), "");
-    let node = &config.nodes[0];
-    create(&config, node, false, Contents::Zeroed).unwrap();
+    let node = config.nodes[0].clone();
+    (dir, config, node)
+}
+
+#[test]
+fn a_new_node_has_all_its_files_and_reads_as_zeroes() {
+    let (_dir, config, node) = new_node();
+    create(&config, &node, false, Contents::Zeroed).unwrap();
     assert_eq!(
         fs::metadata(&node.data_dir).unwrap().permissions().mode() & 0o777,
         0o700
@@ -67,16 +74,14 @@ fn a_new_node_has_all_its_files_and_reads_as_zeroes() {
 
 #[test]
 fn an_existing_node_is_left_alone_unless_wiped() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
-    create(&config, node, false, Contents::Zeroed).unwrap();
+    let (_dir, config, node) = new_node();
+    create(&config, &node, false, Contents::Zeroed).unwrap();
     let store = node.store_path(&config.volumes[0]);
     let file = fs::OpenOptions::new().write(true).open(&store).unwrap();
     file.write_all_at(b"data", 8192).unwrap();
     let meta = fs::read(node.meta_path()).unwrap();
 
-    let error = create(&config, node, false, Contents::Zeroed).unwrap_err();
+    let error = create(&config, &node, false, Contents::Zeroed).unwrap_err();
     assert!(
         matches!(&error, CreateError::Exists(path) if *path == node.meta_path()),
         "{error}"
@@ -84,7 +89,7 @@ fn an_existing_node_is_left_alone_unless_wiped() {
     assert_eq!(fs::read(node.meta_path()).unwrap(), meta);
     // The files of an interrupted `create` are not overwritten either.
     fs::remove_file(node.meta_path()).unwrap();
-    let error = create(&config, node, false, Contents::Zeroed).unwrap_err();
+    let error = create(&config, &node, false, Contents::Zeroed).unwrap_err();
     assert!(error.to_string().contains("journal") && error.to_string().contains("--wipe"));
     assert_eq!(&fs::read(&store).unwrap()[8192..8196], b"data");
     for beside in [node.sums_path(), node.stage_path()] {
@@ -92,7 +97,7 @@ fn an_existing_node_is_left_alone_unless_wiped() {
         file.write_all_at(b"old", 4096).unwrap();
     }
 
-    create(&config, node, true, Contents::Zeroed).unwrap();
+    create(&config, &node, true, Contents::Zeroed).unwrap();
     for wiped in [&store, &node.sums_path(), &node.stage_path()] {
         assert!(fs::read(wiped).unwrap().iter().all(|&byte| byte == 0));
     }
@@ -105,15 +110,13 @@ fn an_existing_node_is_left_alone_unless_wiped() {
 
 #[test]
 fn a_running_node_is_never_wiped() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
-    create(&config, node, false, Contents::Zeroed).unwrap();
+    let (_dir, config, node) = new_node();
+    create(&config, &node, false, Contents::Zeroed).unwrap();
     let lock = DataDirLock::take(&node.data_dir, &report_wait).unwrap();
-    let error = create(&config, node, true, Contents::Zeroed).unwrap_err();
+    let error = create(&config, &node, true, Contents::Zeroed).unwrap_err();
     assert!(matches!(error, CreateError::Lock(_)), "{error}");
     drop(lock);
-    create(&config, node, true, Contents::Zeroed).unwrap();
+    create(&config, &node, true, Contents::Zeroed).unwrap();
 }
 
 #[test]
@@ -140,10 +143,8 @@ fn a_store_path_below_a_file_is_refused_before_anything_is_created() {
 
 #[test]
 fn a_leftover_checksum_file_or_stage_needs_wipe() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
-    create(&config, node, false, Contents::Zeroed).unwrap();
+    let (_dir, config, node) = new_node();
+    create(&config, &node, false, Contents::Zeroed).unwrap();
     for beside in [node.sums_path(), node.stage_path()] {
         for gone in [
             node.meta_path(),
@@ -157,29 +158,27 @@ fn a_leftover_checksum_file_or_stage_needs_wipe() {
                 let _ = fs::remove_file(gone);
             }
         }
-        let error = create(&config, node, false, Contents::Zeroed).unwrap_err();
+        let error = create(&config, &node, false, Contents::Zeroed).unwrap_err();
         assert!(
             matches!(&error, CreateError::Exists(path) if *path == beside),
             "{error}"
         );
-        create(&config, node, true, Contents::Zeroed).unwrap();
+        create(&config, &node, true, Contents::Zeroed).unwrap();
     }
 }
 
 #[test]
 fn the_checksum_file_and_stage_must_be_distinct_regular_files() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
-    create(&config, node, false, Contents::Zeroed).unwrap();
+    let (_dir, config, node) = new_node();
+    create(&config, &node, false, Contents::Zeroed).unwrap();
     let (sums, stage) = (node.sums_path(), node.stage_path());
     fs::remove_file(&stage).unwrap();
     fs::hard_link(&sums, &stage).unwrap();
-    let error = create(&config, node, true, Contents::Zeroed).unwrap_err();
+    let error = create(&config, &node, true, Contents::Zeroed).unwrap_err();
     assert!(matches!(error, CreateError::SamePlace(..)), "{error}");
     fs::remove_file(&stage).unwrap();
     std::os::unix::fs::symlink("/dev/null", &stage).unwrap();
-    let error = create(&config, node, true, Contents::Zeroed).unwrap_err();
+    let error = create(&config, &node, true, Contents::Zeroed).unwrap_err();
     assert!(matches!(error, CreateError::WrongType(_)), "{error}");
     assert!(
         node.meta_path().exists(),
@@ -189,9 +188,7 @@ fn the_checksum_file_and_stage_must_be_distinct_regular_files() {
 
 #[test]
 fn a_store_that_a_link_puts_on_another_disk_is_made_there() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
+    let (dir, config, node) = new_node();
     let store = node.store_path(&config.volumes[0]);
     let disk = dir.path().join("disk");
     fs::create_dir_all(store.parent().unwrap()).unwrap();
@@ -199,7 +196,7 @@ fn a_store_that_a_link_puts_on_another_disk_is_made_there() {
     std::os::unix::fs::symlink(disk.join("image"), &store).unwrap();
     // The link's target is missing in the first round, and exists in the second.
     for wipe in [false, true] {
-        create(&config, node, wipe, Contents::Zeroed).unwrap();
+        create(&config, &node, wipe, Contents::Zeroed).unwrap();
         assert!(fs::symlink_metadata(&store).unwrap().is_symlink());
         assert_eq!(fs::metadata(disk.join("image")).unwrap().len(), 64 << 20);
     }
@@ -207,15 +204,13 @@ fn a_store_that_a_link_puts_on_another_disk_is_made_there() {
 
 #[test]
 fn a_link_to_a_missing_device_creates_no_file_in_dev() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
+    let (_dir, config, node) = new_node();
     let device = Path::new("/dev/no-such-group-of-volumes");
     fs::create_dir_all(&node.data_dir).unwrap();
     for link in [node.store_path(&config.volumes[0]), node.journal_path()] {
         std::os::unix::fs::symlink(device.join("db"), &link).unwrap();
         for (wipe, contents) in [(false, Contents::Zeroed), (true, Contents::Seed)] {
-            let made = create(&config, node, wipe, contents);
+            let made = create(&config, &node, wipe, contents);
             let left = fs::remove_dir_all(device);
             assert!(
                 matches!(&made, Err(CreateError::NoDevice(path)) if path.starts_with(device)),
@@ -244,24 +239,9 @@ fn a_store_must_be_a_file_or_an_existing_block_device() {
     }
 }
 
-struct Reading(Vec<u8>);
-impl BlockRead for Reading {
-    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
-        let at = usize::try_from(offset).unwrap();
-        buffer.copy_from_slice(&self.0[at..at + buffer.len()]);
-        Ok(())
-    }
-}
-
 #[test]
 fn a_seed_is_kept_and_every_block_gets_a_checksum() {
-    use replicator::recover::read_superblock;
-    use replicator::store::sums::{BlockSum, SumTable, Table};
-    use replicator::types::{Seq, VolumeId};
-
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
+    let (_dir, config, node) = new_node();
     let store = node.store_path(&config.volumes[0]);
     fs::create_dir_all(store.parent().unwrap()).unwrap();
     // The seed is shorter than the volume. It has a hole, zeroes, and two blocks of data.
@@ -269,14 +249,14 @@ fn a_seed_is_kept_and_every_block_gets_a_checksum() {
     file.set_len(3 << 20).unwrap();
     file.write_all_at(&[7; 8192], 1 << 20).unwrap();
     file.write_all_at(&[0; 4096], 2 << 20).unwrap();
-    create(&config, node, false, Contents::Seed).unwrap();
+    create(&config, &node, false, Contents::Seed).unwrap();
     assert_eq!(fs::metadata(&store).unwrap().len(), 64 << 20);
-    let meta = fs::read(node.meta_path()).unwrap();
-    let superblock = read_superblock(&mut Reading(meta)).unwrap().superblock;
+    let mut meta = Disk::open(&node.meta_path()).unwrap();
+    let superblock = read_superblock(&mut meta).unwrap().superblock;
     assert!(superblock.fresh() && superblock.resync.is_some_and(|r| r.in_place));
-    let sums = fs::read(node.sums_path()).unwrap();
+    let mut sums = Disk::open(&node.sums_path()).unwrap();
     let sizes = [64u64 << 20].into_iter();
-    let (table, found) = SumTable::load(Table::Stores, sizes, &mut Reading(sums), Seq(0));
+    let (table, found) = SumTable::load(Table::Stores, sizes, &mut sums, Seq(0));
     assert_eq!(found.lost, 0);
     let expected = |block| BlockSum::of(VolumeId(0), block, &[7; 4096]);
     for block in 0..64 << 8 {
@@ -287,9 +267,9 @@ fn a_seed_is_kept_and_every_block_gets_a_checksum() {
         assert_eq!(table.sum(VolumeId(0), block), sum, "block {block}");
     }
     // A second `create --seed` needs `--wipe`, and still keeps the store.
-    let again = create(&config, node, false, Contents::Seed);
+    let again = create(&config, &node, false, Contents::Seed);
     assert!(matches!(again, Err(CreateError::BesideStores { .. })));
-    create(&config, node, true, Contents::Seed).unwrap();
+    create(&config, &node, true, Contents::Seed).unwrap();
     let mut kept = [0; 4096];
     fs::File::open(&store)
         .unwrap()
@@ -300,23 +280,19 @@ fn a_seed_is_kept_and_every_block_gets_a_checksum() {
 
 #[test]
 fn a_seed_that_is_larger_than_its_volume_is_refused() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
+    let (_dir, config, node) = new_node();
     let store = node.store_path(&config.volumes[0]);
     fs::create_dir_all(store.parent().unwrap()).unwrap();
     fs::File::create(&store).unwrap().set_len(65 << 20).unwrap();
-    let refused = create(&config, node, false, Contents::Seed);
+    let refused = create(&config, &node, false, Contents::Seed);
     assert!(matches!(refused, Err(CreateError::SeedTooLarge { .. })));
     assert_eq!(fs::metadata(&store).unwrap().len(), 65 << 20);
 }
 
 #[test]
 fn the_data_of_another_node_is_not_wiped_by_a_wrong_name() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
-    create(&config, node, false, Contents::Zeroed).unwrap();
+    let (_dir, config, node) = new_node();
+    create(&config, &node, false, Contents::Zeroed).unwrap();
     let meta = fs::read(node.meta_path()).unwrap();
     // All nodes use the same directories, as in the README.
     let mut other = config.clone();
@@ -341,28 +317,23 @@ fn the_data_of_another_node_is_not_wiped_by_a_wrong_name() {
 
 #[test]
 fn an_adopted_image_is_kept_and_its_data_is_marked_for_resync() {
-    use replicator::store::sums::{BlockSum, SumTable, Table};
-    use replicator::types::{Seq, VolumeId};
-
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
+    let (_dir, config, node) = new_node();
     let store = node.store_path(&config.volumes[0]);
-    let nothing = create(&config, node, false, Contents::Image).unwrap_err();
+    let nothing = create(&config, &node, false, Contents::Image).unwrap_err();
     assert!(matches!(&nothing, CreateError::NoImage(path) if *path == store));
     fs::create_dir_all(store.parent().unwrap()).unwrap();
     let file = fs::File::create(&store).unwrap();
     file.write_all_at(&[7; 8192], 1 << 20).unwrap();
     file.write_all_at(&[8; 4096], 9 << 20).unwrap();
     file.set_len(65 << 20).unwrap();
-    let refused = create(&config, node, false, Contents::Image).unwrap_err();
+    let refused = create(&config, &node, false, Contents::Image).unwrap_err();
     assert!(matches!(refused, CreateError::SeedTooLarge { .. }));
     file.set_len(63 << 20).unwrap();
-    create(&config, node, false, Contents::Image).unwrap();
+    create(&config, &node, false, Contents::Image).unwrap();
 
-    let sums = fs::read(node.sums_path()).unwrap();
+    let mut sums = Disk::open(&node.sums_path()).unwrap();
     let sizes = [64u64 << 20].into_iter();
-    let (table, found) = SumTable::load(Table::Stores, sizes, &mut Reading(sums), Seq(1));
+    let (table, found) = SumTable::load(Table::Stores, sizes, &mut sums, Seq(1));
     assert_eq!(found.lost, 0);
     for at in [1u64 << 20, 9 << 20] {
         assert_eq!(table.changed(VolumeId(0), at >> 16), Seq(1), "{at}");
@@ -381,12 +352,10 @@ fn an_adopted_image_is_kept_and_its_data_is_marked_for_resync() {
 
 #[test]
 fn a_store_with_files_is_offered_for_adoption_before_wiping() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
+    let (_dir, config, node) = new_node();
     fs::create_dir_all(&node.data_dir).unwrap();
     fs::write(node.store_path(&config.volumes[0]), "files").unwrap();
-    let error = create(&config, node, false, Contents::Zeroed).unwrap_err();
+    let error = create(&config, &node, false, Contents::Zeroed).unwrap_err();
     let text = error.to_string();
     let positions = ["--adopt", "--seed", "destroy", "--wipe"].map(|word| text.find(word).unwrap());
     assert!(positions.is_sorted(), "{text}");
@@ -447,14 +416,12 @@ fn a_node_that_does_not_fit_is_refused_before_the_old_one_is_wiped() {
 
 #[test]
 fn a_failed_create_leaves_a_seed_as_long_as_it_was() {
-    let dir = TempDir::new().unwrap();
-    let config = config(dir.path(), "");
-    let node = &config.nodes[0];
+    let (_dir, config, node) = new_node();
     // A directory of this name makes the write of the metadata fail.
     fs::create_dir_all(node.data_dir.join("meta.new")).unwrap();
     let store = node.store_path(&config.volumes[0]);
     fs::write(&store, "image").unwrap();
-    create(&config, node, false, Contents::Seed).unwrap_err();
+    create(&config, &node, false, Contents::Seed).unwrap_err();
     assert_eq!(fs::metadata(&store).unwrap().len(), 5);
 }
 
@@ -462,16 +429,14 @@ fn a_failed_create_leaves_a_seed_as_long_as_it_was() {
 fn drbd_cannot_attach_a_seed_and_an_image_keeps_its_bytes() {
     const MAGIC_09: [u8; 4] = [0x83, 0x74, 0x02, 0x6d];
     for (contents, is_kept) in [(Contents::Seed, false), (Contents::Image, true)] {
-        let dir = TempDir::new().unwrap();
-        let config = config(dir.path(), "");
-        let node = &config.nodes[0];
+        let (_dir, config, node) = new_node();
         let store = node.store_path(&config.volumes[0]);
         fs::create_dir_all(&node.data_dir).unwrap();
         let at = (64 << 20) - 4096 + 60;
         let disk = fs::File::create_new(&store).unwrap();
         disk.set_len(64 << 20).unwrap();
         disk.write_all_at(&MAGIC_09, at).unwrap();
-        create(&config, node, false, contents).unwrap();
+        create(&config, &node, false, contents).unwrap();
         let mut magic = [0; 4];
         disk.read_exact_at(&mut magic, at).unwrap();
         assert_eq!(magic == MAGIC_09, is_kept, "{contents:?}");

@@ -99,13 +99,11 @@ fn a_missing_phone_list_is_not_counted_as_zero() {
     let mut config = config(dir.path(), 9784, "x", "anyone");
     config.web.as_mut().unwrap().phones = Some("phones".into());
     let board = Board::new(config, 0);
-    let host = |phones| NodeInfo {
-        disk: None,
-        host: Some(Ok(Arc::new(Facts {
+    let host = |phones| {
+        host(Facts {
             phones,
             ..Facts::default()
-        }))),
-        ..NodeInfo::default()
+        })
     };
     let (none, one) = (host(Some(Ok(Table::default()))), host(facts("100").phones));
     let (failed, pending) = (host(Some(Err("no database".into()))), host(None));
@@ -135,11 +133,7 @@ fn a_resync_has_a_bar_and_the_page_says_who_serves() {
         peer.sync_left_bytes,
         peer.sync_seconds_left,
     ) = (Some(25.0), Some(3 << 30), Some(3072));
-    let info = NodeInfo {
-        disk: Some(Ok(Arc::new(status.into()))),
-        host: None,
-        ..NodeInfo::default()
-    };
+    let info = reporting(status);
     let parts = parts(&board, &[info, NodeInfo::default()], None);
     let part = |id: &str| {
         let (_, markup) = parts.iter().find(|(name, _)| *name == id).unwrap();
@@ -164,11 +158,7 @@ fn a_split_brain_is_red_and_has_its_commands() {
         (status.node, status.primary) = (node.into(), Some(node.into()));
         status.peers[0].name = other.into();
         status.peers[0].connection = nbd_server::admin::Connection::StandAlone;
-        NodeInfo {
-            disk: Some(Ok(Arc::new(status.into()))),
-            host: None,
-            ..NodeInfo::default()
-        }
+        reporting(status)
     };
     let infos = [info("a", "b"), info("b", "a")];
     let banner = verdict::part(&board, &infos).into_string();
@@ -193,16 +183,19 @@ fn three_nodes() -> Board {
     Board::new(crate::testing::Site::new("abc").config.clone(), 0)
 }
 
+fn reporting(status: Status) -> NodeInfo {
+    NodeInfo {
+        disk: Some(Ok(Arc::new(status.into()))),
+        ..NodeInfo::default()
+    }
+}
+
 /// Returns the answer of a node whose status is the example with `change` applied.
 fn answer(node: &str, role: Role, change: impl FnOnce(&mut Status)) -> NodeInfo {
     let mut status = crate::ui::status::example();
     (status.node, status.role) = (node.into(), role);
     change(&mut status);
-    NodeInfo {
-        disk: Some(Ok(Arc::new(status.into()))),
-        host: None,
-        ..NodeInfo::default()
-    }
+    reporting(status)
 }
 
 fn host(facts: Facts) -> NodeInfo {

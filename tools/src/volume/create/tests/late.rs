@@ -225,7 +225,8 @@ fn only_an_adopted_image_begins_a_resource_and_only_a_seed_awaits_a_resync() {
         let format =
             crate::volume::create::format::node_format(&site.config, site.node(), contents)
                 .unwrap();
-        let read = replicator::recover::read_superblock(&mut Reading(format.meta)).unwrap();
+        fs::write(site.path("meta"), format.meta).unwrap();
+        let read = read_superblock(&mut Disk::open(&site.path("meta")).unwrap()).unwrap();
         assert_eq!(read.superblock.uuid.0 != 0, contents == Contents::Image);
         assert_eq!(read.superblock.resync.is_some(), contents == Contents::Seed);
     }
