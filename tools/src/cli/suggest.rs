@@ -97,15 +97,9 @@ fn with_verb(before: &[OsString], verb: &str, after: &[OsString]) -> String {
 
 /// Formats arguments as a shell command that begins with `replctl`.
 fn command_line(args: &[OsString]) -> String {
-    let rest = args
-        .iter()
-        .skip(1)
-        .map(|arg| quoted(&arg.to_string_lossy()));
-    ["replctl".to_owned()]
-        .into_iter()
-        .chain(rest)
-        .collect::<Vec<_>>()
-        .join(" ")
+    let words = args.iter().map(|arg| quoted(&arg.to_string_lossy()));
+    let rest = words.skip(1).map(|word| format!(" {word}"));
+    format!("replctl{}", String::from_iter(rest))
 }
 
 /// Returns the arguments that are not options.

@@ -35,6 +35,10 @@ pub(crate) fn other_hosts<'a>(config: &'a Config, me: &'a Node) -> impl Iterator
     config.nodes.iter().filter(is_other)
 }
 
+pub(crate) fn is_data_node(config: &Config, name: &str) -> bool {
+    matches!(config.node(name), Ok((_, node)) if node.role == NodeRole::Data)
+}
+
 /// Queries every node for its status.
 pub(crate) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
     ask_each(&config.nodes, |to| {

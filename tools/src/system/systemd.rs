@@ -26,6 +26,11 @@ pub(crate) fn ask(words: &[&str], unit: &str) -> Result<String, Failure> {
     programs::output(&mut command(words, &[unit]), ANSWER)
 }
 
+/// Returns a value in the output of `systemctl show`. `key` includes the `=`.
+pub(crate) fn property<'a>(shown: &'a str, key: &str) -> Option<&'a str> {
+    shown.lines().find_map(|line| line.strip_prefix(key))
+}
+
 /// Whether `systemctl QUESTION UNIT` succeeds, as for `is-enabled`. False without systemd.
 pub(crate) fn unit_is(question: &str, unit: &str) -> bool {
     ask(&[question, "--quiet"], unit).is_ok()

@@ -34,12 +34,13 @@ impl Managed {
         failover: &Failover,
         passed: Option<Passed>,
     ) -> Result<Self, String> {
+        let with = |kind| Self {
+            kind,
+            refusal: None,
+        };
         if let Some(declared) = &config.service {
             let kind = Kind::Declared(DeclaredService::new(config, node, declared)?.into());
-            return Ok(Self {
-                kind,
-                refusal: None,
-            });
+            return Ok(with(kind));
         }
         let environment = [
             ("REPLICATOR_RESOURCE", config.resource.clone()),
@@ -56,10 +57,7 @@ impl Managed {
                 .map_err(|error| format!("cannot resume the service: {error}"))?,
             None => Service::new(&failover.service, &environment),
         };
-        Ok(Self {
-            kind: Kind::Scripted(service.into()),
-            refusal: None,
-        })
+        Ok(with(Kind::Scripted(service.into())))
     }
 
     pub(super) fn observe(&mut self) -> ServiceView {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::nodes::survey::has_current_disks;
+use crate::nodes::survey::{has_current_disks, is_data_node};
 use nbd_server::admin::service::{self, ServiceReport, ServiceView};
 use nbd_server::admin::{Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended};
-use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{fitness, placement};
 use supervisor::{
     EarlyPhase, Move, NodeView, Orders, Peer, PeerReport, Phase, Reach, Reservation, Switch,
@@ -22,11 +22,7 @@ const SLOW_MS: u64 = 2_000;
 
 pub(super) fn node(config: &Config, answer: &Answer, reports: &Reports) -> NodeView {
     let status = &*answer.status;
-    let is_data = |peer: &&PeerStatus| {
-        config
-            .node(&peer.name)
-            .is_ok_and(|(_, node)| node.role == NodeRole::Data)
-    };
+    let is_data = |peer: &&PeerStatus| is_data_node(config, &peer.name);
     // `repld` 0.1 lets the service of a cancelled early start reconnect.
     let early = status.early.filter(|_| !status.is_version_0_1());
     let write_leases = status.write_leases.iter().map(|lease| WriteLease {

@@ -392,21 +392,13 @@ impl Service {
 
 /// Spawns `systemctl` with the given operation on `units`, without waiting for it.
 fn say(systemctl: &str, word: Word, units: &[impl AsRef<OsStr>]) -> Result<(Word, Child), String> {
-    let child = Command::new(systemctl)
-        .args(word.args())
-        .args(units)
-        .stdin(Stdio::null())
-        .stdout(if word == Word::Parts {
-            Stdio::piped()
-        } else {
-            Stdio::inherit()
-        })
-        .stderr(if word == Word::Kill {
-            Stdio::null()
-        } else {
-            Stdio::inherit()
-        })
-        .spawn();
+    let mut call = Command::new(systemctl);
+    call.args(word.args()).args(units).stdin(Stdio::null());
+    let child = match word {
+        Word::Parts => call.stdout(Stdio::piped()).spawn(),
+        Word::Kill => call.stderr(Stdio::null()).spawn(),
+        _ => call.spawn(),
+    };
     let child = child.map_err(|error| start_error(Path::new(systemctl), &error))?;
     Ok((word, child))
 }

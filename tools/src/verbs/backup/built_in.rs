@@ -93,11 +93,7 @@ fn describe(
         owners.extend(found);
     }
     // The ids of a container come from its image, whatever names this host has for them.
-    if service
-        .units
-        .iter()
-        .any(|unit| containers::Name::of_unit(unit).is_some())
-    {
+    if containers::are_among(&service.units) {
         owners.clear();
         for dir in crate::service::systems::native_directories(&service.units) {
             for mount in &service.mounts {

@@ -2,7 +2,7 @@
 
 use nbd_server::admin::client::status_of;
 use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Membership, Report, Severity};
-use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Advice;
 use nbd_server::internal::migration::{Progress, Step};
 use nbd_server::shell::quoted;
@@ -10,6 +10,7 @@ use nbd_server::shell::quoted;
 use super::migration::other_reports;
 use super::{Resource, State};
 use crate::Failure;
+use crate::nodes::survey::is_data_node;
 use crate::procedure::actions::unchanged;
 use crate::ui::output::print;
 
@@ -19,11 +20,7 @@ pub(crate) fn refuse_early_witness(
     node: &Node,
     peer: &str,
 ) -> Result<(), Failure> {
-    let is_data = |name: &str| {
-        config
-            .node(name)
-            .is_ok_and(|(_, n)| n.role == NodeRole::Data)
-    };
+    let is_data = |name: &str| is_data_node(config, name);
     let progress = Progress::load(node).ok().flatten();
     let progress = progress.filter(|p| matches!(p.step, Step::Adopted | Step::Switched));
     let (Some(progress), false, Ok(status)) = (progress, is_data(peer), status_of(node)) else {

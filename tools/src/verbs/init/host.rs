@@ -30,11 +30,7 @@ impl Host {
     pub(super) fn list(&self) -> String {
         match self.addresses.as_slice() {
             [] => "none".to_owned(),
-            some => some
-                .iter()
-                .map(IpAddr::to_string)
-                .collect::<Vec<_>>()
-                .join(", "),
+            some => Vec::from_iter(some.iter().map(IpAddr::to_string)).join(", "),
         }
     }
 }

@@ -41,6 +41,10 @@ fn is_named(container: &Container, name: &str) -> bool {
     container.name().name == name || container.compose("project") == Some(name)
 }
 
+fn is_among(container: &Container, names: &[String]) -> bool {
+    names.iter().any(|name| is_named(container, name))
+}
+
 /// Whether `--omit` names the container, its project or one of its directories.
 pub(super) fn has_part(container: &Container, name: &str) -> bool {
     is_named(container, name) || container.directories.contains(&PathBuf::from(name))
@@ -48,12 +52,9 @@ pub(super) fn has_part(container: &Container, name: &str) -> bool {
 
 /// Whether `units` has each running container that one of the names selects.
 pub(super) fn are_listed(names: &[String], units: &[String]) -> bool {
-    let is_selected = |container: &&Container| names.iter().any(|name| is_named(container, name));
-    names.is_empty()
-        || running()
-            .iter()
-            .filter(is_selected)
-            .all(|container| units.contains(&container.name().unit()))
+    let is_selected = |container: &&Container| is_among(container, names);
+    let is_listed = |container: &Container| units.contains(&container.name().unit());
+    names.is_empty() || running().iter().filter(is_selected).all(is_listed)
 }
 
 fn at_port<'a>(all: &'a [Container], probe: Option<&Probe>) -> Vec<&'a Container> {
@@ -86,7 +87,7 @@ pub(super) fn select(
     } else if all.is_empty() {
         return Ok(Found::default());
     }
-    all.retain(|container| !options.omit.iter().any(|name| is_named(container, name)));
+    all.retain(|container| !is_among(container, &options.omit));
     let local = super::section::local(options);
     for container in &mut all {
         container
@@ -106,12 +107,7 @@ pub(super) fn select(
             .map(|server| format!("sip:{server}")),
         ..Found::default()
     };
-    seeds.extend(all.iter().filter(|container| {
-        options
-            .container
-            .iter()
-            .any(|name| is_named(container, name))
-    }));
+    seeds.extend(all.iter().filter(|c| is_among(c, &options.container)));
     let (wrappers, inside) = (containers::wrappers(units), audit::containers_in(units));
     for container in in_start_order(related(&all, seeds, directories)) {
         let name = container.name();

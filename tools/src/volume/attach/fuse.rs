@@ -58,10 +58,9 @@ pub(super) fn attach(
     let (mount, pid) = (state.mount(), state.pid());
     fs::create_dir_all(&mount).map_err(|error| failed("cannot be created", &mount, &error))?;
     let log = state.log();
-    let output = File::create(&log).map_err(|error| failed("cannot be created", &log, &error))?;
-    let again = output
-        .try_clone()
-        .map_err(|error| failed("cannot be created", &log, &error))?;
+    let not_created = |error| failed("cannot be created", &log, &error);
+    let output = File::create(&log).map_err(not_created)?;
+    let again = output.try_clone().map_err(not_created)?;
     let export = leased.unwrap_or(request.volume);
     let uri = nbd_server::nbd::client::Uri::unix(export, request.socket).to_string();
     let volume = state.volume();

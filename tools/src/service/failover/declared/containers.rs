@@ -136,6 +136,11 @@ pub(super) fn id_in(text: &str) -> Option<&str> {
         .find(|word| word.len() == ID_BYTES)
 }
 
+/// Whether one of the units stands for a container.
+pub(crate) fn are_among(units: &[String]) -> bool {
+    units.iter().any(|unit| Name::of_unit(unit).is_some())
+}
+
 /// Identifies a container on every host. Its id differs between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Name {

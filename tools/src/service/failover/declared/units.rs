@@ -89,7 +89,7 @@ pub(super) fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
 
 fn parse(shown: &str) -> Vec<Unit> {
     let unit = |block: &str| {
-        let value = |key| block.lines().find_map(|line| line.strip_prefix(key));
+        let value = |key| systemd::property(block, key);
         Some(Unit {
             state: match value("ActiveState=")? {
                 "active" | "reloading" | "refreshing" => UnitState::Active,

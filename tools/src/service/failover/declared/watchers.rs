@@ -20,7 +20,7 @@ use crate::service::systems::roots;
 use crate::system::mutex::lock;
 use crate::system::paths::real;
 use crate::system::step;
-use crate::system::systemd::SYSTEMCTL;
+use crate::system::systemd::{SYSTEMCTL, property};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two repairs of fail2ban.
@@ -133,10 +133,7 @@ fn path_units(service: &Declared) -> Vec<String> {
             .lines()
             .filter_map(|line| line.strip_prefix("Paths=")?.rsplit_once(" ("));
         paths.find(|(path, _)| is_affected(service, path))?;
-        block
-            .lines()
-            .find_map(|line| line.strip_prefix("Id="))
-            .map(str::to_owned)
+        property(block, "Id=").map(str::to_owned)
     };
     shown.split("\n\n").filter_map(unit).collect()
 }

@@ -258,20 +258,14 @@ fn choose_service(
 }
 
 fn options(network: &Network) -> Options {
-    let Network {
-        address,
-        interface,
-        gateway,
-        provider,
-        probe,
-    } = network.clone();
+    let network = network.clone();
     let given = |value: Option<String>| value.filter(|value| value != "none");
     Options {
-        address,
-        interface: given(interface),
-        gateway: given(gateway),
-        provider: given(provider),
-        probe,
+        address: network.address,
+        interface: given(network.interface),
+        gateway: given(network.gateway),
+        provider: given(network.provider),
+        probe: network.probe,
         ..Options::default()
     }
 }

@@ -327,10 +327,8 @@ impl Scene {
             .candidates()
             .filter(|process| process.container.is_none());
         on_host.filter_map(|process| {
-            Some((
-                self.leaked_files(process).next()?.clone(),
-                self.leak(process)?,
-            ))
+            let file = self.leaked_files(process).next()?;
+            Some((file.clone(), self.describe_leak(process, file)))
         })
     }
 

@@ -134,11 +134,7 @@ struct Watcher {
 impl Watcher {
     fn run(mut self) {
         let (mut seen, mut due, mut pause) = (None, Instant::now(), PAUSE_MIN);
-        let has_containers = self
-            .declared
-            .units
-            .iter()
-            .any(|unit| containers::Name::of_unit(unit).is_some());
+        let has_containers = containers::are_among(&self.declared.units);
         while let Some(latest) = self.latest.upgrade() {
             let stance = self.stance();
             let running = has_containers.then(|| Engine::ALL.map(containers::unit::running_groups));

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use super::super::{step, units};
 use super::{ANSWER_TIMEOUT, Engine};
+use crate::system::systemd;
 
 /// One start command that calls an engine.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,12 +25,7 @@ pub(crate) fn wrappers(units: &[String]) -> Vec<Wrapper> {
 fn parse(shown: &str) -> Vec<Wrapper> {
     let mut found = Vec::new();
     for block in shown.split("\n\n") {
-        let value = |key| {
-            block
-                .lines()
-                .find_map(|line| line.strip_prefix(key))
-                .unwrap_or_default()
-        };
+        let value = |key| systemd::property(block, key).unwrap_or_default();
         for words in units::commands(block) {
             let program = words[0]
                 .rsplit('/')

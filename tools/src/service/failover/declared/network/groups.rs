@@ -83,7 +83,8 @@ pub(super) fn is_populated(group: &Path) -> bool {
 
 /// Sends SIGKILL to all processes of the units.
 pub(super) fn kill(units: &[String]) -> Result<(), String> {
-    kill_groups(units).or_else(|_| ask_systemd_to_kill(units))
+    let killed = of(units).and_then(kill_each);
+    killed.or_else(|_| ask_systemd_to_kill(units))
 }
 
 /// A host with only cgroup v1 has no other way. One request is open at a time.
@@ -96,10 +97,6 @@ fn ask_systemd_to_kill(units: &[String]) -> Result<(), String> {
         }
     };
     step::spawn("kill", ask).map(drop)
-}
-
-fn kill_groups(units: &[String]) -> Result<(), String> {
-    kill_each(of(units)?)
 }
 
 pub(in super::super) fn kill_each(groups: Vec<PathBuf>) -> Result<(), String> {
