@@ -1,33 +1,9 @@
 #!/bin/bash
-# Boots one machine of machines.sh. The script starts in a new network namespace, and connects the
-# cables. It then runs again as PID 1, mounts the machine's root and executes systemd.
+# PID 1 of one machine of machines.sh: mounts the machine's root, and executes systemd.
 #
-#   machine-boot.sh DIRECTORY NAME NUMBER
+#   machine-boot.sh DIRECTORY NAME
 set -eu
-dir=$1 name=$2 number=$3
-
-# connect CABLE ADDRESS
-connect() {
-    local switch
-    switch=$(< "$dir/switch")
-    ip link add "eth$1" index "$number$1" address "02:00:00:00:0$1:0$number" type veth peer name "$name-$1" index "1$number$1" netns "$switch"
-    nsenter -t "$switch" -n ip link set "$name-$1" master "br$1" up
-    ip address add "$2/24" dev "eth$1"
-    ip link set "eth$1" up
-}
-
-if [ $$ != 1 ]; then
-    ip link set lo up
-    if [ "$name" = pbx-w ]; then
-        connect 2 "203.0.113.$number"
-        ip route add default via 203.0.113.1
-    else
-        connect 0 "10.0.0.$number"
-        connect 1 "192.0.2.1$number"
-        ip route add default via 192.0.2.1
-    fi
-    exec unshare --mount --uts --ipc --pid --cgroup --fork "$0" "$@"
-fi
+dir=$1 name=$2
 
 cd "$dir/$name"
 # Without "volatile", each sync of the root would flush the real machine's whole file system.

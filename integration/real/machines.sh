@@ -1,35 +1,22 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# Machines with their own systemd, as namespaces on this kernel. They boot in seconds, and can lose
-# their power or a cable. Source this file after lib.sh. All state is in files below $T.
-#
-#   machine         eth0: replication   eth1: phones        eth2: Internet
-#   pbx-a to pbx-c  10.0.0.1 to .3      192.0.2.11 to .13
-#   pbx-w                                                   203.0.113.5
-#   outside                             192.0.2.1           203.0.113.1
-#
-# "outside" is the switch, and the router between the last two networks. No route leaves it.
+# Machines: hosts of namespaces.sh that boot their own systemd, in seconds. Source this file after
+# lib.sh. All state is in files below $T.
 #
 # A power cut loses the cache of a mounted volume, but not that of the machine's own disk. The
 # machines have no udev and no /dev/nbd*, so volumes are attached with nbdfuse.
+. "$here/namespaces.sh"
 . "$here/machine-kernel.sh"
-
-declare -A cable_of=([replication]=0 [phones]=1 [internet]=2)
-declare -A number_of=([pbx-a]=1 [pbx-b]=2 [pbx-c]=3 [pbx-w]=5)
-clean_env=(env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin LANG=C.UTF-8 HOME=/root TERM=dumb)
 
 # make_machines ROOT NAME...: creates the network, and the machines, which are still off. Each has
 # an overlay on the Debian in ROOT.
 make_machines() {
-    local root=$1 groups n
+    local root=$1 n
     shift
-    need ip nsenter unshare setpriv losetup pgrep
+    need setpriv losetup pgrep
     [ -c /dev/fuse ] && [ -c /dev/loop-control ] || skip "no /dev/fuse or no loop devices"
-    groups=$(awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts)
-    [ -n "$groups" ] && mkdir "$groups/${T##*/}" || skip "no writable cgroup2"
-    ln -s "$groups/${T##*/}" "$T/cgroup"
     ln -s "$root" "$T/debian"
-    at_end "T=$T remove_machines"
     make_switch
+    at_end "T=$T remove_machines"
     for n in "$@"; do
         mkdir -p "$T/$n"/{changes/etc,work,root,disk}
         echo "$n" > "$T/$n/changes/etc/hostname"
@@ -39,42 +26,10 @@ make_machines() {
     done
 }
 
-make_switch() {
-    local cable
-    mkdir "$T/cgroup/switch"
-    (
-        in_group switch setsid unshare --net sleep infinity > /dev/null 2>&1 < /dev/null &
-        echo $! > "$T/switch"
-    )
-    wait_for 10 "the switch has its namespace" grep -qx sleep "/proc/$(< "$T/switch")/comm"
-    outside ip link set lo up
-    for cable in "${cable_of[@]}"; do
-        outside ip link add "br$cable" up type bridge forward_delay 0 mcast_snooping 0 || skip "no bridges"
-        # A bridge would otherwise change its MAC address when a port comes or goes.
-        outside ip link set "br$cable" address "02:00:00:00:0$cable:fe"
-    done
-    outside ip address add 192.0.2.1/24 dev br1
-    outside ip address add 203.0.113.1/24 dev br2
-    outside sysctl -q net.ipv4.ip_forward=1 net.ipv4.conf.all.arp_ignore=1
-}
-
 remove_machines() {
     local n
     for n in "${!number_of[@]}"; do power_off "$n"; done
-    end_group switch
-    rmdir "$(readlink "$T/cgroup")"
 }
-
-# in_group GROUP COMMAND...: replaces this subshell with the command, in that control group
-in_group() { echo "$BASHPID" > "$T/cgroup/$1/cgroup.procs" && exec "${@:2}"; }
-is_empty() { grep -qx 'populated 0' "$T/cgroup/$1/cgroup.events"; }
-end_group() {
-    echo 1 > "$T/cgroup/$1/cgroup.kill"
-    (wait_for 30 "the processes of $1 end" is_empty "$1") && find "$T/cgroup/$1" -depth -type d -delete
-}
-
-# outside COMMAND...: runs a program of this machine in the switch's network
-outside() { (in_group switch nsenter -t "$(< "$T/switch")" -n -- "$@"); }
 
 # on NAME COMMAND: runs a shell command on that machine, in /root
 on() {
@@ -102,15 +57,12 @@ has_booted() { [[ $(on "$1" "systemctl is-system-running" 2> /dev/null) =~ runni
 power_on() {
     local n
     for n in "$@"; do
-        mkdir "$T/cgroup/$n" || die "$n is already on"
         if has_own_kernel "$n"; then
+            mkdir "$T/cgroup/$n" || die "$n is already on"
             (boot_guest "$n" >> "$T/$n-boot.log" 2>&1 < /dev/null &)
-            continue
+        else
+            start_host "$n" unshare --pid --cgroup --fork "$here/machine-boot.sh" "$T" "$n"
         fi
-        (
-            in_group "$n" setsid "${clean_env[@]}" unshare --net "$here/machine-boot.sh" "$T" "$n" "${number_of[$n]}" >> "$T/$n-boot.log" 2>&1 < /dev/null &
-            echo $! > "$T/$n/parent"
-        )
     done
     for n in "$@"; do
         wait_for 10 "$n starts systemd" has_systemd "$n"
@@ -120,13 +72,9 @@ power_on() {
 
 # power_off NAME: cuts the power, and sets $cut_at to that time
 power_off() {
-    local cable loop sequence
-    [ -d "$T/cgroup/$1" ] || return 0
-    # Remove the cables before the processes, or the peers would see their connections close.
-    echo 1 > "$T/cgroup/$1/cgroup.freeze"
-    cut_at=$EPOCHREALTIME
-    for cable in "${cable_of[@]}"; do echo "link del $1-$cable"; done | outside ip -force -batch - 2> /dev/null
-    end_group "$1" || return
+    local loop sequence
+    has_power "$1" || return 0
+    end_host "$1" || return
     # Other tests reuse the name of a loop device, but never its sequence number.
     while read -r loop sequence; do
         [ "$(cat "/sys/block/$loop/diskseq")" != "$sequence" ] || losetup -d "/dev/$loop"
@@ -140,10 +88,6 @@ reboot_machine() {
     power_off "$1"
     power_on "$1"
 }
-
-# cut_cable NAME NETWORK: drops the traffic at the switch, while the machine's link stays up
-cut_cable() { outside ip link set "$1-${cable_of[$2]}" nomaster || die "$1 has no cable for $2"; }
-mend_cable() { outside ip link set "$1-${cable_of[$2]}" master "br${cable_of[$2]}" || die "$1 has no cable for $2"; }
 
 # Logs each change of an address on any machine. One netlink socket receives them all, so the log
 # has their true order.
