@@ -2,24 +2,21 @@
 # Three hosts on which the guides' commands run as printed: see console.py. Source this file in
 # place of lib.sh.
 #
-# Each host is a mount and host name namespace with the paths of docs/guides/install.md. All hosts
-# share one private loopback interface, and a script stands in for systemd.
-if [ -z "${CONSOLE_NAMESPACE:-}" ] && unshare --mount --net true 2> /dev/null; then
-    CONSOLE_NAMESPACE=1 exec unshare --mount --net -- "$0" "$@"
-fi
+# They are bare hosts of namespaces.sh, with the paths of docs/guides/install.md. A script stands in
+# for systemd.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+. "$here/namespaces.sh"
 need_root
-need ip nsenter nbdfuse nbdcopy fusermount3 losetup mkfs.ext4 /usr/bin/python3
-[ -n "${CONSOLE_NAMESPACE:-}" ] || skip "no namespaces here"
+need nbdfuse nbdcopy fusermount3 losetup mkfs.ext4 /usr/bin/python3
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 guides=$(realpath "$here/../../docs/guides")
-declare -A address=([pbx-a]=10.0.0.1 [pbx-b]=10.0.0.2 [pbx-c]=10.0.0.3 [pbx-w]=203.0.113.5)
 
 mkdir "$T/bin"
 cat > "$T/bin/on" << END
 #!/bin/bash
-exec nsenter -t "\$(cat "$T/\$1/pid")" -m -u env -u RUST_LOG PATH="$T/bin:$(realpath "$bin"):$PATH" \\
+$(declare -p T && declare -f exec_on in_group)
+exec_on "\$1" env -u RUST_LOG PATH="$T/bin:$(realpath "$bin"):$PATH" \\
     LOG="$T/\$1.log" bash -o pipefail -c "\$2"
 END
 cat > "$T/bin/systemctl" << 'END'
@@ -77,17 +74,19 @@ printed() {
         END { exit !found }' "$guides/$1.md" || die "$1.md has no $3 block under \"$2\""
 }
 
-# power_off HOST: kills the host's daemons, and removes its mounts and its address
+uplink() { if [ "$1" = pbx-w ]; then echo internet; else echo replication; fi; }
+
+# power_off HOST: kills the host's daemons, removes its mounts and cuts its cable. `on` still works.
 power_off() {
     "$T/bin/on" "$1" "
         for unit in repld@pbx replicator-failover@pbx repl-witness; do systemctl kill -s KILL \$unit; done
         umount -l /mnt/old /srv/*
         for disk in $T/$1/disk?; do replctl detach --force --timeout 2 \$disk; done" > /dev/null 2>&1
-    ip address del "${address[$1]}/32" dev lo 2> /dev/null
+    cut_cable "$1" "$(uplink "$1")"
 }
 
-# power_on HOST: gives the host its address back. The caller starts repld.
-power_on() { ip address replace "${address[$1]}/32" dev lo || die "no address for $1"; }
+# power_on HOST: mends the host's cable. The caller starts repld.
+power_on() { mend_cable "$1" "$(uplink "$1")"; }
 
 # holds HOST OPTIONS EXPRESSION: evaluates a Python expression on s, the JSON of `replctl status
 # OPTIONS`
@@ -124,25 +123,20 @@ install_cluster() {
     until_healthy "$1"
 }
 
-# add_host HOST [DIRECTORY...]: creates the host's namespaces and directories
+# add_host HOST [DIRECTORY...]
 add_host() {
-    local dir
-    mkdir -p "$T/$1/srv/pbx"
-    unshare --mount --uts --propagation private sleep infinity &
-    node_pid[$1]=$!
-    disown
-    echo $! > "$T/$1/pid"
-    wait_for 5 "the namespace of $1" grep -q sleep "/proc/$!/comm"
-    for dir in /etc/replicator /var/lib/replicator /run /srv /mnt "${@:2}"; do
-        mkdir -p "$T/$1$dir" "$dir"
-        on "$1" "mount --bind $T/$1$dir $dir"
-    done
-    on "$1" "hostname $1"
-    at_end "power_off $1"
+    start_bare_host "$1" /srv /mnt "${@:2}"
+    mkdir "$T/$1/srv/pbx"
+    at_end "(power_off $1)"
 }
 
-ip link set lo up && ip route add unreachable 10.0.0.0/24 || die "no loopback interface"
-for n in "${names[@]}"; do add_host "$n"; done
+make_switch
+# In these guides, the witness and the replication network reach each other.
+outside ip address add 10.0.0.254/24 dev br0
+for n in "${names[@]}"; do
+    add_host "$n"
+    on "$n" "ip route replace default via 10.0.0.254"
+done
 configure ""
 on pbx-a "replctl certs new"
 for n in pbx-b pbx-c; do cp -p "$T"/{pbx-a,$n}/etc/replicator/pbx.secret; done

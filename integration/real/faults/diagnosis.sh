@@ -3,22 +3,18 @@
 # the advised repair must bring the cluster back to ok. Only health, codes, names and commands are
 # compared, so messages can be reworded.
 #
-# Each host has its own network, mounts and host name. Faults that take seconds to show, and that
-# do not hide each other, are caused together.
-if [ -z "${DIAGNOSIS_NAMESPACE:-}" ] && unshare --mount --net true 2> /dev/null; then
-    DIAGNOSIS_NAMESPACE=1 exec unshare --mount --net -- "$0" "$@"
-fi
+# Faults that take seconds to show, and that do not hide each other, are caused together.
 . "$(dirname "$0")/../lib.sh"
+. "$here/namespaces.sh"
 need_root
-need ip nft nsenter setpriv nbdcopy shred /usr/bin/python3
-[ -n "${DIAGNOSIS_NAMESPACE:-}" ] || skip "no namespaces here"
+need nft setpriv nbdcopy shred /usr/bin/python3
 scratch
 bin=$(realpath "$bin")
 data=/var/lib/replicator/pbx file=/etc/replicator/pbx.toml secret=/etc/replicator/pbx.secret
 notify=/etc/replicator/notify
 
 # try HOST COMMAND: runs a shell command on pbx-HOST, with its output in $T/out.log
-try() { nsenter -t "${node_pid[host-$1]}" -m -u -n env PATH="$bin:$PATH" bash -c "$2" > "$T/out.log" 2>&1 < /dev/null; }
+try() { (exec_on "pbx-$1" env PATH="$bin:$PATH" bash -c "$2") > "$T/out.log" 2>&1 < /dev/null; }
 on() { try "$@" || die "pbx-$1# $2"; }
 
 # prints HOST COMMAND PATTERN...: whether each pattern matches a line of one run's output
@@ -36,7 +32,7 @@ advises() { verdict degraded "$1"; }
 mended() { verdict ok && say "$1"; }
 
 launch() {
-    nsenter -t "${node_pid[host-$1]}" -m -u -n "$bin/repld" >> "$T/pbx-$1.log" 2>&1 < /dev/null &
+    exec_on "pbx-$1" "$bin/repld" >> "$T/pbx-$1.log" 2>&1 < /dev/null &
     node_pid[$1]=$!
 }
 boot() { launch "$1" && shows "$1" "replctl status --json" '"health"'; }
@@ -53,21 +49,10 @@ stopped_with() {
     say "${1//$T/}"
 }
 
-ip link add switch type bridge && ip link set switch up || skip "no bridges here"
-i=0
+make_switch
 for n in a b c; do
-    i=$((i + 1))
-    unshare --mount --uts --net sleep infinity &
-    node_pid[host-$n]=$!
-    disown
-    wait_for 5 "the namespace of pbx-$n" grep -q sleep "/proc/$!/comm"
-    ip link add "port-$n" type veth peer name eth0 netns $! && ip link set "port-$n" master switch up || skip "no veth here"
-    on $n "hostname pbx-$n && ip link set lo up && ip address add 10.0.0.$i/24 dev eth0 && ip link set eth0 up"
-    for dir in /etc/replicator /var/lib/replicator /run; do
-        mkdir -p "$T/$n$dir" $dir
-        on $n "mount --bind $T/$n$dir $dir"
-    done
-    printf '[[node]]\nname = "pbx-%s"\naddress = "10.0.0.%s:7789"\ndata_dir = "%s"\nrun_dir = "/run/replicator/pbx"\n' $n $i $data >> "$T/nodes"
+    start_bare_host pbx-$n
+    printf '[[node]]\nname = "pbx-%s"\naddress = "10.0.0.%s:7789"\ndata_dir = "%s"\nrun_dir = "/run/replicator/pbx"\n' $n "${number_of[pbx-$n]}" $data >> "$T/nodes"
 done
 cat > "$T/config" << END
 resource = "pbx"
@@ -179,7 +164,7 @@ stopped_with "shred -n 0 -z $data/meta" "^FAIL.*\[damaged-meta\]"
 stopped_with "rm $data/journal" "^FAIL.*$data/journal.*\[bad-file\]"
 stopped_with "shred -n 0 -z $data/journal" "^FAIL.*\[wrong-journal\]"
 stopped_with "truncate -s 0 $data/sums" "^FAIL.*$data/sums.*\[too-small\]"
-stopped_with "cp $T/b$data/meta $data/meta" "^FAIL.*pbx-b.*\[wrong-node\]"
+stopped_with "cp $T/pbx-b$data/meta $data/meta" "^FAIL.*pbx-b.*\[wrong-node\]"
 
 on c "mount --bind -o ro $data $data"
 checks c "^FAIL.*$data.*\[bad-directory\]"
@@ -188,7 +173,7 @@ checks c "^FAIL.*\[wrong-node\]"
 on c "cp $T/config $file"
 say "a read-only data_dir; another resource's name"
 
-nsenter -t "${node_pid[host-c]}" -n /usr/bin/python3 -c '
+exec_on pbx-c /usr/bin/python3 -c '
 import signal, socket
 taken = [socket.create_server(a) for a in (("10.0.0.3", 7789), ("127.0.0.1", 9942))]
 signal.pause()' &

@@ -1,53 +1,28 @@
 #!/bin/bash
 # Runs the first commands of docs/guides/install.md: `replctl init --start` on one of three hosts,
-# the command that it prints on the others, and a promotion. Each host is a namespace with its own
-# name, address and directories. A script stands in for systemd.
+# the command that it prints on the others, and a promotion. A script stands in for systemd.
 . "$(dirname "$0")/../lib.sh"
+. "$here/namespaces.sh"
 need_root
-need ip unshare nsenter nbdcopy
+need nbdcopy
 scratch
-switch=repl-init-$$
-ip netns add $switch 2> /dev/null || skip "no network namespaces here"
-at_end "ip netns del $switch"
-ip -n $switch link add br0 type bridge && ip -n $switch link set br0 up || die "no bridge"
+make_switch
+for n in "${names[@]}"; do start_bare_host "$n"; done
 
 mkdir -p "$T/bin"
 cat > "$T/bin/systemctl" << 'END'
 #!/bin/bash
 [ "$*" = "enable --now repld@pbx" ] || exit 1
-[ ! -e /run/replicator/broken ] || exit 1
-setsid repld > "/run/replicator/$(hostname).log" 2>&1 < /dev/null &
-echo $! > "/run/replicator/$(hostname).pid"
+[ ! -e /run/broken ] || exit 1
+setsid repld > "/run/$(hostname).log" 2>&1 < /dev/null &
+echo $! > "/run/$(hostname).pid"
 # The real unit has Type=notify, so systemctl returns only when repld is ready.
 until replctl status --json > /dev/null 2>&1; do kill -0 $! && [ $SECONDS -lt 150 ] && sleep 0.05 || exit 1; done
 END
 chmod 755 "$T/bin/systemctl"
 
-declare -A host=()
 # on HOST COMMAND...
-on() {
-    local n=$1
-    shift
-    nsenter -t "${host[$n]}" -m -u -n env PATH="$T/bin:$(realpath "$bin"):$PATH" "$@"
-}
-i=0
-for n in "${names[@]}"; do
-    i=$((i + 1))
-    unshare -m -u -n --propagation private sleep infinity &
-    host[$n]=$!
-    node_pid[$n]=$!
-    wait_for 5 "a namespace" grep -q sleep "/proc/$!/comm"
-    ip -n $switch link add "p$i" type veth peer name eth0 netns $! && ip -n $switch link set "p$i" up master br0 || die "no cable"
-    for dir in /etc /var/lib /run; do
-        mkdir -p "$T/$n$dir" $dir/replicator
-        on "$n" mount --bind "$T/$n$dir" $dir/replicator || die "mount"
-    done
-    on "$n" hostname "$n"
-    on "$n" ip link set lo up
-    on "$n" ip link set eth0 up
-    on "$n" ip addr add "10.0.0.$i/24" dev eth0 || die "no address"
-    at_end "kill -KILL \$(cat '$T/$n/run/$n.pid')"
-done
+on() { (exec_on "$1" env PATH="$T/bin:$(realpath "$bin"):$PATH" "${@:2}"); }
 
 init=(replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --node pbx-c=10.0.0.3 --volume data=64MiB --start)
 touch "$T/pbx-a/run/broken"
@@ -71,11 +46,11 @@ say "three hosts, four commands: the volume is served"
 
 head -c 64M /dev/urandom > "$T/image"
 export="nbd+unix:///data?socket=$T"
-nbdcopy "$T/image" "$export/pbx-a/run/pbx/nbd.sock" || die "nbdcopy"
+nbdcopy "$T/image" "$export/pbx-a/run/replicator/pbx/nbd.sock" || die "nbdcopy"
 # The image is as large as the journal, so pbx-c may still be in a resync.
 is_healthy() { on pbx-a replctl status --all | grep -q "^pbx is ok"; }
 wait_for 30 "the cluster is healthy" is_healthy
 kill -KILL "$(cat "$T/pbx-a/run/pbx-a.pid")"
 on pbx-c replctl promote || die "promote on another host"
-nbdcopy "$export/pbx-c/run/pbx/nbd.sock" - | cmp - "$T/image" || die "pbx-c has something else"
+nbdcopy "$export/pbx-c/run/replicator/pbx/nbd.sock" - | cmp - "$T/image" || die "pbx-c has something else"
 say "the first one is dead, another one has everything"
