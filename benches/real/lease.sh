@@ -41,7 +41,7 @@ at_end "kill -KILL $!"
 wait_for 10 "a call is up" answered caller INVITE 2
 
 say "measuring for $seconds s with lease_ms = $lease_ms"
-ip netns exec "$switch" /usr/bin/python3 "$bench/lease.py" watch "$seconds" "$vip" "$active" "$T"/*/var/log/{repld,failover}.log > "$round/record.txt" &
+exec_outside /usr/bin/python3 "$bench/lease.py" watch "$seconds" "$vip" "$active" "$T"/*/var/log/{repld,failover}.log > "$round/record.txt" &
 watcher=$!
 at_end "kill $watcher"
 # Once a minute, renew the callee's registration, and keep the recordings from filling their volume.

@@ -10,7 +10,7 @@ status_of() { on "$1" timeout 5 crm_mon -1 --output-as=xml 2> /dev/null; }
 ask_crm_mon() {
     local n answer
     for n in "${names[@]}"; do
-        [ "${state[$n]:-off}" = up ] || continue
+        has_power "$n" || continue
         answer=$(status_of "$n" | xmllint --xpath "string($1)" - 2> /dev/null)
         [ -z "$answer" ] || { echo "$answer"; return; }
     done
@@ -97,22 +97,22 @@ serves() { [ "$(active)" = "$1" ]; }
 fault_power_of_dc() { fault_power "$1"; }
 
 fault_partition() {
-    cut "$1"
+    cables cut "$1" replication phones
     goes_on
-    heal "$1"
+    cables mend "$1" replication phones
 }
 
 # Cuts only the replication network. Corosync has a second link, so all hosts stay in the cluster.
 fault_replication() {
-    port "$1" 0 0
+    cables cut "$1" replication
     goes_on
-    port "$1" 3 0
+    cables mend "$1" replication
 }
 
 fault_freeze() {
-    freeze "$1"
+    freeze_host "$1" || die "freeze of $1"
     goes_on
-    thaw "$1"
+    thaw_host "$1" || die "thaw of $1"
 }
 
 # kill_on NODE PROGRAM: kills the program, and waits until Pacemaker reacts. pkill is safe here,
@@ -221,9 +221,9 @@ tenths() { echo "$(($1 / 10)).$(($1 % 10))"; }
 fault_flapping() {
     local turns
     for ((turns = 0; turns < 6; turns++)); do
-        cut "$1"
+        cables cut "$1" replication phones
         sleep "$(tenths $((1 + RANDOM % 9)))"
-        heal "$1"
+        cables mend "$1" replication phones
         sleep "$(tenths $((1 + RANDOM % 9)))"
     done
 }

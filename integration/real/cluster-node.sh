@@ -5,11 +5,11 @@
 #   cluster-node.sh NAME NUMBER DIRECTORY DAEMON PROGRAMS      the last two are directories
 
 set -u
+PATH=/usr/sbin:/usr/bin:/sbin:/bin
 name=$1 number=$2 dir=$3 daemon=$4 programs=$5
 # A host resets itself by sending SIGUSR1 here. `revive` in cluster-hosts.sh then boots it again.
 trap 'exit 0' USR1
 
-mount --make-rprivate /
 mount -t proc proc /proc
 # A fenced host resets itself, which must never reset the real machine. With SysRq disabled,
 # Pacemaker can only use the reboot system call, which just ends this PID namespace.
@@ -33,15 +33,11 @@ mount --bind "$dir/$name/host" /run/host
 touch /run/host/alerts
 chown hacluster:haclient /run/crm /run/host/alerts && chmod 750 /run/crm
 hostname "$name"
-ip link set lo up
-# power_on connects the cables when it sees this file.
-echo ready > /run/host/ready
-until ip link show eth1 > /dev/null 2>&1; do sleep 0.02; done
-ip address add "10.0.0.$number/24" dev eth0
+# The guides of these hosts use another network for the phones.
+ip -4 address flush dev eth1
 ip address add "192.168.1.$number/24" dev eth1
-ip link set eth0 up
-ip link set eth1 up
-ip route add default via 192.168.1.254
+ip route replace default via 192.168.1.254
+echo ready > /run/host/ready
 
 # Keep repld running independently of Pacemaker, as systemd does.
 (

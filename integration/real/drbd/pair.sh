@@ -9,20 +9,19 @@ for part in cluster-page cluster-hosts cluster-install drbd/stand-ins drbd/steps
     . "$here/$part.sh"
 done
 need_root
-need corosync corosync-qdevice corosync-qnetd pacemakerd crm pcs drbdadm nbdfuse losetup mkfs.xfs unshare nsenter ip bridge
+need corosync corosync-qdevice corosync-qnetd pacemakerd crm pcs drbdadm nbdfuse losetup mkfs.xfs
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 chmod 755 "$T"
 names=(pbx-a pbx-b) pgbin=/nonexistent config=$T/pbx.toml
 network
-make_freezers
 
 # The switch's namespace acts as the third machine.
 outside ip address add 10.0.0.3/24 dev br0
 start_witness() {
-    ip netns exec "$switch" "$bin/repl-witness" --dir "$T/witness" serve >> "$T/witness.log" 2>&1 &
+    exec_outside "$bin/repl-witness" --dir "$T/witness" serve >> "$T/witness.log" 2>&1 &
     node_pid[witness]=$!
-    ip netns exec "$switch" unshare -m sh -c 'mount -t tmpfs tmpfs /run && mkdir /run/corosync-qnetd && exec corosync-qnetd -f -s off' >> "$T/qnetd.log" 2>&1 &
+    exec_outside unshare -m sh -c 'mount -t tmpfs tmpfs /run && mkdir /run/corosync-qnetd && exec corosync-qnetd -f -s off' >> "$T/qnetd.log" 2>&1 &
     node_pid[qnetd]=$!
 }
 start_witness

@@ -66,7 +66,7 @@ cut_of() {
     if [ "$1" = ms_repl ]; then
         timeout 90 /usr/bin/python3 "$here/cluster.py" writable "$at" "${sockets[@]}" > "$T/took" &
     else
-        timeout 90 ip netns exec "$switch" /usr/bin/python3 "$here/cluster.py" answers "$at" $dummy_vip > "$T/took" &
+        exec_outside timeout 90 /usr/bin/python3 "$here/cluster.py" answers "$at" $dummy_vip > "$T/took" &
     fi
     local probe=$!
     sleep "$(awk -v now="$(now)" -v at="$at" 'BEGIN { print at - now }')"

@@ -60,14 +60,13 @@ if [ ${#faults[@]} = 0 ]; then
 fi
 
 need_root
-need corosync pacemakerd crm crm_mon crm_resource cibadmin crm_verify crm_standby crmadmin nbdfuse losetup fusermount3 mkfs.ext4 unshare nsenter \
-    ip bridge arping xmllint pcs
+need corosync pacemakerd crm crm_mon crm_resource cibadmin crm_verify crm_standby crmadmin nbdfuse losetup fusermount3 mkfs.ext4 \
+    arping xmllint pcs
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 [ -x /usr/lib/ocf/resource.d/heartbeat/pgsql ] || skip "no resource agents (package resource-agents)"
 pgbin=$(ls -d /usr/lib/postgresql/*/bin 2> /dev/null | sort -V | tail -n 1)
 [ -n "$pgbin" ] || skip "no PostgreSQL server"
 /usr/bin/python3 -c 'import psycopg2, nbd' 2> /dev/null || skip "no psycopg2 or nbd for Python"
-unshare --net --mount --pid --fork true 2> /dev/null || skip "no namespaces of one's own here"
 scratch
 # The user postgres needs access to this directory.
 chmod 755 "$T"
@@ -75,8 +74,6 @@ vip=192.168.1.100 port=5000
 python() { /usr/bin/python3 "$here/cluster.py" "$@"; }
 
 network
-make_freezers
-[ -n "$freezers" ] || skip "no cgroups that can be frozen"
 
 {
     echo 'resource = "pbx"'
@@ -136,10 +133,10 @@ made "$T/cib.xml" "$T/cluster.crm" ${witness:+"$T/witness.crm"}
 join_cluster "$T/cib.xml"
 
 touch "$T/rows" "$T/recordings"
-ip netns exec "$switch" /usr/bin/python3 "$here/cluster.py" rows $vip "$T/rows" > "$T/rows.log" 2>&1 &
+exec_outside /usr/bin/python3 "$here/cluster.py" rows $vip "$T/rows" > "$T/rows.log" 2>&1 &
 writers=($!)
 at_end "kill $!"
-ip netns exec "$switch" /usr/bin/python3 "$here/cluster.py" recordings $vip $port "$T/recordings" > "$T/recordings.log" 2>&1 &
+exec_outside /usr/bin/python3 "$here/cluster.py" recordings $vip $port "$T/recordings" > "$T/recordings.log" 2>&1 &
 writers+=($!)
 at_end "kill $!"
 wait_for 180 "all hosts are in the cluster, and serve" settled
@@ -148,7 +145,7 @@ on "$first" crm_verify -L -V || die "the cluster's configuration"
 
 if [ -n "$hold" ]; then
     for n in "${names[@]}"; do echo "$n: nsenter -t $(cat "$T/$n/init") -m -u -i -n -p"; done
-    echo "outside: ip netns exec $switch"
+    echo "outside: nsenter -t $(< "$T/switch") -n"
     until [ -e "$hold" ]; do revive; sleep 0.5; done
     exit
 fi

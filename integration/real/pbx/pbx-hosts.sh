@@ -3,7 +3,7 @@
 # after cluster-install.sh.
 
 vip=192.168.1.100
-freezers='' data_hosts=("${names[@]}")
+data_hosts=("${names[@]}")
 # Not empty if Pacemaker runs the service instead of `replctl auto-failover`.
 pacemaker=
 # The timeouts in [policy]. The disk timeout is long because all nodes share one disk with other
@@ -18,14 +18,13 @@ run_said() { said sh "$2" > "$T/$2.sh" && on "$1" sh -ex "$T/$2.sh" > "$T/$2.log
 # Creates the network, and the files that all hosts share.
 install_pbx() {
     need_root
-    need nbdfuse losetup fusermount3 mkfs.ext4 blkid setpriv unshare nsenter ip bridge arping corosync-keygen \
+    need nbdfuse losetup fusermount3 mkfs.ext4 blkid setpriv arping corosync-keygen \
         kamailio kamcmd rtpengine redis-server sipp baresip dnsmasq
     [ -z "$pacemaker" ] || need corosync pacemakerd crm crm_mon crm_verify crmadmin xmllint
     [ -e /dev/fuse ] || skip "no /dev/fuse"
     ls /usr/lib/*/kamailio/modules/db_postgres.so > /dev/null 2>&1 || skip "no package kamailio-postgres-modules"
     pgbin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
     [ -x "$pgbin/postgres" ] || skip "no PostgreSQL server"
-    unshare --net --mount --pid --fork true 2> /dev/null || skip "no namespaces of one's own here"
     scratch
     # The database, the SIP server and the recorder run as their own users, which need access.
     chmod 755 "$T"
@@ -78,7 +77,7 @@ boot_pbx() {
 }
 
 # has_address HOST: whether the host is up and has the virtual address
-has_address() { [ "${state[$1]:-off}" = up ] && on "$1" ip -o address show dev eth1 | grep -qF " $vip/"; }
+has_address() { has_power "$1" && on "$1" ip -o address show dev eth1 | grep -qF " $vip/"; }
 serves() {
     for active in "${names[@]}"; do has_address "$active" && return; done
     return 1

@@ -30,10 +30,10 @@ END
 beside_dummy() {
     local n sockets=()
     for n in "${names[@]}"; do
-        [ "${state[$n]}" != up ] || sockets+=("/proc/$(cat "$T/$n/init")/root/run/replicator/pbx/nbd.sock")
+        ! has_power "$n" || sockets+=("/proc/$(cat "$T/$n/init")/root/run/replicator/pbx/nbd.sock")
     done
     timeout 90 /usr/bin/python3 "$here/cluster.py" writable "$1" "${sockets[@]}" > "$T/writable" &
-    timeout 90 ip netns exec "$switch" /usr/bin/python3 "$here/cluster.py" answers "$1" $dummy_vip > "$T/answers" &
+    exec_outside timeout 90 /usr/bin/python3 "$here/cluster.py" answers "$1" $dummy_vip > "$T/answers" &
 }
 compare_with_dummy() {
     wait_for 60 "a volume can be written" test -s "$T/writable"

@@ -10,7 +10,7 @@ wrong() { wrong+=("$1"); say "WRONG: $1"; }
 # phone SCENARIO LOG OPTION...: replaces the calling shell with SIPp. $round/LOG.txt lists each sent
 # and received message, with its time.
 phone() {
-    cd "$round" && exec ip netns exec "$switch" sipp "$vip" -sf "$here/pbx/$1.xml" -i $phones.254 -nostdin -max_retrans 20 \
+    cd "$round" && exec_outside sipp "$vip" -sf "$here/pbx/$1.xml" -i $phones.254 -nostdin -max_retrans 20 \
         -trace_err -error_file "$2.err" -trace_shortmsg -shortmessage_file "$2.txt" "${@:3}" > "$2.log" 2>&1
 }
 # accounts NAME...: prints a SIPp injection file with these accounts
@@ -122,13 +122,13 @@ softphone() {
         { gsub(/\. /, " "); sub(/\.$/, "") }
         $2 == "SRV" { print "srv-host=" $1 "," $6 "," $5 "," $3 "," $4 }
         $2 == "A" { print "host-record=" $1 "," $3 }' > "$dir/dnsmasq.conf"
-    ip netns exec "$switch" dnsmasq --keep-in-foreground --conf-file="$dir/dnsmasq.conf" --pid-file > "$T/dnsmasq.log" 2>&1 &
+    exec_outside dnsmasq --keep-in-foreground --conf-file="$dir/dnsmasq.conf" --pid-file > "$T/dnsmasq.log" 2>&1 &
     at_end "kill $!"
     wait_for 10 "the name server" grep -q started "$T/dnsmasq.log"
     printf '%s\n' "sip_listen $phones.254:5100" "dns_server $phones.254:53" 'module_path /usr/lib/baresip/modules' 'module g711.so' \
         'module_tmp account.so' > "$dir/config"
     echo "<sip:$1@pbx.example>;auth_pass=$2;regint=60" > "$dir/accounts"
-    ip netns exec "$switch" baresip -f "$dir" > "$T/baresip.log" 2>&1 < /dev/null &
+    exec_outside baresip -f "$dir" > "$T/baresip.log" 2>&1 < /dev/null &
     at_end "kill -KILL $!"
     wait_for 10 "the softphone registers" is_registered "$1"
     grep -q 'SRV.* _sip._udp.pbx.example' "$T/dnsmasq.log" || die "the softphone did not ask for SRV"
