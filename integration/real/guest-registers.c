@@ -6,6 +6,9 @@
  * buffer (xstateregs_set in arch/x86/kernel/fpu/regset.c). The guest then treats its init as dead.
  * So this wrapper pads the state with zeroes. They fill the AMX tiles, which no process in the
  * guest has permission to use.
+ *
+ * At each system call the kernel also writes back the state that it has just read. The wrapper
+ * leaves that write out, which saves a tenth of a guest's time.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -18,6 +21,9 @@
 static long (*real)(enum __ptrace_request, ...);
 static _Alignas(64) char whole[1 << 16]; /* more than any processor has */
 static size_t whole_bytes;
+/* The state that was last read, and its thread. That is 0 once the state may have changed. */
+static char last[sizeof whole];
+static pid_t last_thread;
 
 long ptrace(enum __ptrace_request request, ...)
 {
@@ -28,10 +34,22 @@ long ptrace(enum __ptrace_request request, ...)
     va_end(arguments);
     if (!real)
         real = (long (*)(enum __ptrace_request, ...))dlsym(RTLD_NEXT, "ptrace");
-    if (request != PTRACE_SETREGSET || (unsigned long)address != NT_X86_XSTATE)
-        return real(request, thread, address, data);
-
     const struct iovec *known = data;
+    int is_extended = (unsigned long)address == NT_X86_XSTATE, is_current = thread == last_thread;
+    if (request != PTRACE_GETREGS && request != PTRACE_SETREGS && request != PTRACE_GETSIGINFO)
+        last_thread = 0;
+    if (request == PTRACE_GETREGSET && is_extended) {
+        if (real(request, thread, address, data) < 0)
+            return -1;
+        memcpy(last, known->iov_base, known->iov_len);
+        last_thread = thread;
+        return 0;
+    }
+    if (request != PTRACE_SETREGSET || !is_extended)
+        return real(request, thread, address, data);
+    if (is_current && !memcmp(last, known->iov_base, known->iov_len))
+        return 0;
+
     if (!whole_bytes) {
         struct iovec host = {whole, sizeof whole};
         if (real(PTRACE_GETREGSET, thread, address, &host) < 0)
