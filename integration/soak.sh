@@ -23,7 +23,8 @@ while [ $# -gt 0 ]; do
     esac
     shift 2
 done
-need nbdkit ip nft nsenter
+need nbdkit nft
+. "$here/namespaces.sh"
 . "$here/database.sh"
 ulimit -c 0
 RANDOM=$((seed % 32768))
@@ -51,28 +52,22 @@ die() {
 
 # --- The network: one namespace for each node, on a switch whose links can be cut.
 
-declare -A address=() holder=()
+declare -A address=()
 network() {
-    ip link set lo up && ip link add switch type bridge && ip link set switch up || skip "no bridge"
-    nft 'add table bridge links; add set bridge links cut { type ipv4_addr . ipv4_addr; };
+    local n
+    ip link set lo up
+    make_switch
+    outside nft 'add table bridge links; add set bridge links cut { type ipv4_addr . ipv4_addr; };
         add chain bridge links forward { type filter hook forward priority 0; };
         add rule bridge links forward ip saddr . ip daddr @cut drop' || skip "no nftables on bridges"
-    local n i=0 pid
     for n in "${names[@]}"; do
-        i=$((i + 1)) address[$n]=10.77.0.$i
-        unshare --net sleep 1000000 &
-        pid=$! holder[$n]=$pid
-        at_end "kill $pid"
-        wait_for 30 "a namespace for $n" apart "$pid"
-        ip link add "port$i" type veth peer name eth0 netns "$pid" || die "veth"
-        ip link set "port$i" master switch up
-        nsenter --net="/proc/$pid/ns/net" sh -c "ip link set lo up; ip address add 10.77.0.$i/24 dev eth0; ip link set eth0 up"
+        start_bare_host "$n"
+        address[$n]=10.0.0.${number_of[$n]}
     done
 }
-apart() { [ "$(readlink "/proc/$1/ns/net")" != "$(readlink /proc/self/ns/net)" ]; }
-cut_link() { nft "add element bridge links cut { ${address[$1]} . ${address[$2]}, ${address[$2]} . ${address[$1]} }" || die "nft"; }
+cut_link() { outside nft "add element bridge links cut { ${address[$1]} . ${address[$2]}, ${address[$2]} . ${address[$1]} }" || die "nft"; }
 isolate() { local n; for n in "${names[@]}"; do [ "$n" = "$1" ] || cut_link "$1" "$n"; done; }
-heal_links() { nft flush set bridge links cut || die "nft"; }
+heal_links() { outside nft flush set bridge links cut || die "nft"; }
 
 # --- Disks that can fail and hang: each file is replaced by nbdfuse on top of nbdkit.
 
@@ -90,8 +85,9 @@ disk() { # FILE
     wait_for 30 "nbdfuse for $1" test -s "$1.pid"
 }
 
+# repld enters only its host's network, because its disks are mounts of this script.
 start() {
-    nsenter --net="/proc/${holder[$1]}/ns/net" "$bin/repld" --config "$config" --node "$1" >> "$T/$1.log" 2>&1 < /dev/null &
+    nsenter -t "$(< "$T/$1/parent")" -n "$bin/repld" --config "$config" --node "$1" >> "$T/$1.log" 2>&1 < /dev/null &
     node_pid[$1]=$!
 }
 
@@ -269,7 +265,7 @@ link_cut() { pick "$victim" "$primary"; cut_link "$picked" "$heir"; goes_on "a l
 link_half_cut() {
     local ends=("$victim" "$primary")
     [ $((RANDOM % 2)) = 0 ] || ends=("$primary" "$victim")
-    nft "add element bridge links cut { ${address[${ends[0]}]} . ${address[${ends[1]}]} }" || die "nft"
+    outside nft "add element bridge links cut { ${address[${ends[0]}]} . ${address[${ends[1]}]} }" || die "nft"
     goes_on "a link loses one direction"
     a_while 6
     heal_links
