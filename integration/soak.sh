@@ -6,7 +6,7 @@
 #
 #   integration/soak.sh [--seconds S] [--seed N] [--faults "NAME..."]
 #
-# Runs for S seconds (default 600), and then until the last fault is healed. The seed fixes the
+# Injects faults for S seconds (default 600), and waits until the last is healed. The seed fixes the
 # order of the faults, but not their timing. The script needs root, and removes its namespaces,
 # mounts and loop devices at the end. The last line is a summary. After a failure the logs are kept
 # in target/soak-logs.
@@ -406,7 +406,9 @@ books
 begin_load
 goes_on "at the start"
 
-while [ $((SECONDS - started)) -lt "$seconds" ]; do
+# The set-up does not count, or a short run on a busy machine would have no fault.
+faults_end=$((SECONDS + seconds))
+while [ $SECONDS -lt $faults_end ]; do
     others
     pick "${secondaries[@]}"
     victim=$picked
