@@ -316,9 +316,9 @@ suites=(tests verdicts)
 # clusters.
 alone=(pbx pbx-pacemaker service service-network service-rewind twin-short from-drbd update-in-call twin-kernel)
 low_priority=(core lint scripts)
-# The last two lists run side by side, the longest parts first. The sites have the time-outs that
+# The last two lists run side by side, the short parts last. The sites have the time-outs that
 # "replctl protect" sets, which must hold on a busy machine.
-sites=(fire twin cloud containers manual protect asterisk when-idle busy-hour asterisk-custom audit placement)
+sites=(fire containers protect manual audit when-idle cloud twin busy-hour asterisk asterisk-custom placement)
 # Each long guest keeps one core busy for minutes, so it would starve clusters with a short lease.
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
 by_default=(format links build compile core tests demo)
