@@ -304,23 +304,22 @@ run() {
 # The programs and their tests are built first, because many parts wait for them.
 computing=(build compile core lint)
 quick=(format scripts links python)
-# The scripts with real clusters mostly wait for leases, disks, packages and guests. AT_ONCE of them
-# run at a time, the longest first.
-real=(cluster recovery agents released released-final released-0.2 pair flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
-at_once=${AT_ONCE:-3}
-# The test suites follow those scripts. Each keeps two cores busy by itself, so an overlap would gain
-# no time, and would delay the heartbeats of all clusters.
-suites=(tests verdicts)
-# Parts that run after those, with only the low-priority parts beside them. Under load, a failover
-# takes longer than a phone waits. The two guests of from-drbd would take both cores from other
-# clusters.
-alone=(pbx pbx-pacemaker service service-network service-rewind twin-short from-drbd update-in-call twin-kernel)
 low_priority=(core lint scripts)
-# The last two lists run side by side, the short parts last. The sites have the time-outs that
-# "replctl protect" sets, which must hold on a busy machine.
+# The other parts run in four stages, with only the low-priority parts beside them.
+#
+# 1. One at a time. Under load, a failover takes longer than a phone waits. The two guests of
+# from-drbd would take both cores from other clusters.
+alone=(update-in-call service service-network service-rewind twin-short twin-kernel from-drbd pbx pbx-pacemaker)
+# 2. Sites and guests side by side, the short ones last. Each guest keeps one core busy for minutes.
+# The sites have the time-outs that "replctl protect" sets, which must hold on a busy machine.
 sites=(fire containers protect manual audit when-idle cloud twin busy-hour asterisk asterisk-custom placement)
-# Each long guest keeps one core busy for minutes, so it would starve clusters with a short lease.
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
+# 3. The short scripts, which mostly wait for leases, disks, packages and guests. AT_ONCE of them run
+# at a time, the longest first.
+real=(recovery cluster agents restore released released-final released-0.2 pair flips kernel oldest resync soak filesystems postgres compare full mount mount-6.12 mount-faults mount-faults-6.12 devices tools demo diagnosis operate backup fio copy alone qemu reconnect attach leftovers metrics web phones init tls sip pbx-serve pbx-setup package vendors)
+at_once=${AT_ONCE:-3}
+# 4. The test suites. Each runs many clusters, so an overlap would delay their heartbeats.
+suites=(tests verdicts)
 by_default=(format links build compile core tests demo)
 # Of these slow parts, "ci" has only those of the second list.
 slow=(restore pair released-0.2 twin-kernel "${sites[@]}" "${guests[@]}")
@@ -359,7 +358,7 @@ for name in "${wanted[@]}"; do
 done
 
 declare -A begun=() running=()
-built=no compiled=no installed=yes
+compiled=no
 export PORTS=12000
 begin() { # PART
     [ "$1" = packages ] || say "$1"
@@ -376,7 +375,8 @@ begin() { # PART
     } 2> "$logs/$1.time" &
     running[$1]=$!
     set +m
-    PORTS=$((PORTS + 300))
+    # The kernel gives the ports from 32768 on to outgoing connections.
+    PORTS=$((PORTS < 32000 ? PORTS + 300 : 12000))
 }
 # begin_some COUNT PART...: starts wanted parts that have not begun, until COUNT of them are
 # running.
@@ -392,10 +392,13 @@ begin_some() {
         fi
     done
 }
-# none_runs_but PART...: whether every running part is one of these
-none_runs_but() {
+# are_done PART...: whether each of these parts has ended, or is not wanted
+are_done() {
     local name
-    for name in "${!running[@]}"; do is_in "$name" "$@" || return 1; done
+    for name in "$@"; do
+        [ -z "${running[$name]:-}" ] || return 1
+        [ -n "${begun[$name]:-}" ] || ! is_in "$name" "${wanted[@]}" || return 1
+    done
 }
 
 # A guest is pinned to one core. Two guests that each chose at random would share a core in every
@@ -415,6 +418,22 @@ begin_guests() { # CORE...
     done
 }
 
+continue_stages() {
+    if ! are_done "${alone[@]}"; then
+        begin_some 1 "${alone[@]}"
+    elif ! are_done "${sites[@]}"; then
+        begin_some 2 "${sites[@]}"
+        # The guests have priority, so they leave one core to the sites.
+        begin_guests "${cores[-1]}"
+    elif ! are_done "${guests[@]}"; then
+        begin_guests "${cores[@]}"
+    elif ! are_done "${real[@]}"; then
+        begin_some "$at_once" "${real[@]}"
+    elif [ $compiled = yes ]; then
+        begin_some 1 "${suites[@]}"
+    fi
+}
+
 # Ctrl-C stops all parts, and each script cleans up.
 stop_all() {
     trap '' INT TERM
@@ -429,35 +448,26 @@ say "seed $TEST_SEED, sweep $SWEEP of 6${not_now[*]:+, which leaves out ${not_no
 mapfile -t missing < <(missing_packages)
 if [ ${#missing[@]} != 0 ] && [ "$(id -u)" = 0 ] && [ -z "${NO_INSTALL:-}" ] && command -v apt-get > /dev/null; then
     say "installing ${missing[*]}"
-    installed=no
     begin packages
 fi
 
 while :; do
-    if [ $installed = yes ]; then begin_some 2 "${quick[@]}"; fi
-    if [ $built = yes ] && [ $installed = yes ]; then begin_some "$at_once" "${real[@]}"; fi
-    if [ $compiled = yes ] && none_runs_but "${computing[@]}" "${quick[@]}"; then begin_some 1 "${suites[@]}"; fi
+    if are_done packages; then begin_some 2 "${quick[@]}"; fi
     begin_some 1 "${computing[@]}"
-    if [ $built = yes ] && none_runs_but "${low_priority[@]}"; then begin_some 1 "${alone[@]}"; fi
-    if [ $built = yes ] && none_runs_but "${low_priority[@]}" "${sites[@]}" "${guests[@]}"; then
-        begin_some 2 "${sites[@]}"
-        # The guests have priority, so they leave one core to the sites.
-        if none_runs_but "${low_priority[@]}" "${guests[@]}"; then begin_guests "${cores[@]}"; else begin_guests "${cores[-1]}"; fi
-    fi
+    if are_done packages build compile; then continue_stages; fi
     [ ${#running[@]} != 0 ] || break
     wait -n -p pid "${running[@]}"
     code=$?
     for name in "${!running[@]}"; do [ "${running[$name]}" != "$pid" ] || break; done
     unset "running[$name]"
     if [ "$name" = packages ]; then
-        installed=yes
         [ $code = 0 ] || { echo "could not install all of it:"; tail -n 5 "$logs/packages.log"; }
         say "installed what was missing, $SECONDS s after the start"
     else
         ended "$name" $((SECONDS - begun[$name])) $code
     fi
     case $name:$code in
-        build:0) built=yes ;;
+        build:0) ;;
         compile:0) compiled=yes ;;
         # After a failed build only the lints can run, and they may explain the failure.
         build:*) if is_in lint "${wanted[@]}"; then wanted=(lint); else wanted=(); fi ;;
