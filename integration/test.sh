@@ -309,7 +309,7 @@ low_priority=(core lint scripts)
 #
 # 1. One at a time. Under load, a failover takes longer than a phone waits. The two guests of
 # from-drbd would take both cores from other clusters.
-alone=(update-in-call service service-network service-rewind twin-short twin-kernel from-drbd pbx pbx-pacemaker)
+alone=(twin-kernel update-in-call service service-network service-rewind twin-short from-drbd pbx pbx-pacemaker)
 # 2. Sites and guests side by side, the short ones last. Each guest keeps one core busy for minutes.
 # The sites have the time-outs that "replctl protect" sets, which must hold on a busy machine.
 sites=(fire containers protect manual audit when-idle cloud twin busy-hour asterisk asterisk-custom placement)

@@ -133,10 +133,15 @@ leave_last_host() {
     power_on "$standby"
 }
 
-# Only a guest has memory of its own to exhaust.
+# Only a guest has memory of its own to exhaust. Each page of its processes can need a mapping on this
+# machine, which limits a process to 256 MiB. So a file in memory takes the rest, and the process gets
+# the score that it would have as the largest one.
 exhaust_memory() {
     has_own_kernel "$active" || die "$active shares this machine's memory"
-    at_active "systemd-run --wait -u leak tail /dev/zero; dmesg | grep 'Killed process .*(tail)'"
+    at_active "mount -t tmpfs -o size=100%,X-mount.mkdir tmpfs /run/leak &&
+        fallocate -l \$(awk '/MemAvailable/ { print \$2 - 100000 }' /proc/meminfo)KiB /run/leak/file || exit
+        systemd-run --wait -u leak -p OOMScoreAdjust=1000 tail /dev/zero
+        umount /run/leak && dmesg | grep 'Killed process .*(tail)'"
 }
 
 # --- Disks
