@@ -309,10 +309,10 @@ low_priority=(core lint scripts)
 #
 # 1. One at a time. Under load, a failover takes longer than a phone waits. The two guests of
 # from-drbd would take both cores from other clusters.
-alone=(twin-kernel update-in-call service service-network service-rewind twin-short from-drbd pbx pbx-pacemaker)
+alone=(twin-kernel update-in-call service-rewind from-drbd pbx pbx-pacemaker)
 # 2. Sites and guests side by side, the short ones last. Each guest keeps one core busy for minutes.
 # The sites have the time-outs that "replctl protect" sets, which must hold on a busy machine.
-sites=(fire containers protect manual audit when-idle cloud twin busy-hour asterisk asterisk-custom placement)
+sites=(fire containers protect manual audit when-idle cloud twin busy-hour asterisk asterisk-custom service twin-short placement service-network)
 guests=(from-drbd-pacemaker from-drbd-kills restart-pacemaker restart units upgrade upgrade-0.2 guard mount-rules luks service-kernel eleven two-hosts mount-unit points hosts)
 # 3. The short scripts, which mostly wait for leases, disks, packages and guests. AT_ONCE of them run
 # at a time, the longest first.
@@ -323,7 +323,7 @@ suites=(tests verdicts)
 by_default=(format links build compile core tests demo)
 # Of these slow parts, "ci" has only those of the second list.
 slow=(restore pair released-0.2 twin-kernel "${sites[@]}" "${guests[@]}")
-ci_adds=(manual two-hosts upgrade)
+ci_adds=(manual service twin-short service-network two-hosts upgrade)
 
 is_in() { local name=$1; shift; [[ " $* " == *" $name "* ]]; }
 # A script that no list names joins "ci", so that no test can be forgotten.
