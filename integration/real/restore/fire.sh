@@ -231,6 +231,10 @@ alone_with_kills() {
     power_off pbx-c
     power_on pbx-c
     has_all_data
+    # The backup still has the old address, and the service now has its section.
+    wait_for 30 "the service runs" shows pbx-c "pbx-c serves"
+    run pbx-c "replctl restore --yes --alone && grep -x 'bind = $address' /etc/asterisk/pjsip.conf"
+    has_all_data
     follow fire 7p
     back_up
     buy pbx-b pbx-w

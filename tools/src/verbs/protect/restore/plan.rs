@@ -125,7 +125,7 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
     let report = report_of(job.node)?;
     let work = Work {
         download: download_dir(job, &start.request),
-        moves: moves.unwrap_or_default(),
+        moves: moves.unwrap_or_else(|| site::moves_to(&source.description.config, &job.service)),
         sets_mark: report.epoch > 0
             && report.feature_level >= Some(BOOKMARK_LEVEL)
             && local::open(job.config, job.node).is_ok(),
@@ -235,7 +235,7 @@ fn choose_service(
         if installs {
             job.use_section(job.own_section()?.unwrap_or_default())?;
         }
-        return Ok(installs.then(Moves::new));
+        return Ok(installs.then(|| site::moves_to(&source.description.config, &job.service)));
     }
     let (text, moves) = match site::section(&source.description.config, job.config, network) {
         Some(found) => found,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use nbd_server::config::Config;
-use nbd_server::internal::config::VirtualAddress;
+use nbd_server::internal::config::{Declared, VirtualAddress};
 use toml::{Table, Value};
 
 use super::args::Network;
@@ -23,6 +23,20 @@ fn addresses(service: &Table) -> Vec<IpAddr> {
     list.iter()
         .filter_map(|value| Some(value.as_str()?.parse::<VirtualAddress>().ok()?.ip))
         .collect()
+}
+
+/// Pairs the addresses that only the `old` config has with those that only `service` has.
+pub(super) fn moves_to(old: &Table, service: &Declared) -> Moves {
+    let before = old.get("service").and_then(Value::as_table);
+    let before = before.map(addresses).unwrap_or_default();
+    let after = Vec::from_iter(service.addresses.iter().map(|address| address.ip));
+    let mut added = Vec::from_iter(after.iter().filter(|ip| !before.contains(ip)));
+    let removed = before.iter().filter(|ip| !after.contains(ip));
+    let pair = |old: &IpAddr| {
+        let index = added.iter().position(|ip| ip.is_ipv4() == old.is_ipv4())?;
+        Some((*old, *added.remove(index)))
+    };
+    removed.filter_map(pair).collect()
 }
 
 /// Returns the section for the hosts of `config`, if the `old` config has one.
@@ -149,6 +163,18 @@ pub(super) fn rebind_asterisk(copy: &Path, shown: &Path, moves: &Moves) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_existing_service_moves_only_the_addresses_that_it_has_replaced() {
+        let old = "[service]\naddress = ['10.0.0.1/8', '10.0.0.2/8', '10.0.0.3/8']";
+        let now = ["fd00::1/64", "10.0.0.7/8", "10.0.0.1/8"];
+        let service = Declared {
+            addresses: now.map(|text| text.parse().unwrap()).into(),
+            ..Declared::default()
+        };
+        let expected = [(IpAddr::from([10, 0, 0, 2]), IpAddr::from([10, 0, 0, 7]))];
+        assert_eq!(moves_to(&old.parse().unwrap(), &service), expected);
+    }
 
     #[test]
     fn a_new_address_reaches_the_probe_and_the_transports_and_the_old_site_is_dropped() {
