@@ -138,7 +138,8 @@ share_package() {
 
 # boot_hosts NAME: starts a guest that share_hosts has prepared
 boot_hosts() {
-    boot "$1" 2G "$share/guest" "ubda=$T/pbx-a.disk" "ubdb=$T/pbx-b.disk" "ubdc=$T/pbx-c.disk" \
+    # The flag "c" opens a disk without a lock. The kernel's own lock can outlive its reset.
+    boot "$1" 2G "$share/guest" "ubdac=$T/pbx-a.disk" "ubdbc=$T/pbx-b.disk" "ubdcc=$T/pbx-c.disk" \
         selinux=0 systemd.show_status=false
 }
 
