@@ -230,7 +230,7 @@ alone_with_kills() {
     with_kills "$(block text alone | grep -o -- '--.*')" --address $address/24 --gateway 192.0.2.1
     power_off pbx-c
     power_on pbx-c
-    has_all_data
+    has_old_data
     # The backup still has the old address, and the service now has its section.
     wait_for 30 "the service runs" shows pbx-c "pbx-c serves"
     run pbx-c "replctl restore --yes --alone && grep -x 'bind = $address' /etc/asterisk/pjsip.conf"
