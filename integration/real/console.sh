@@ -2,7 +2,7 @@
 # Three hosts on which the guides' commands run as printed: see console.py. Source this file in
 # place of lib.sh.
 #
-# They are bare hosts of namespaces.sh, with the paths of docs/guides/install.md. A script stands in
+# Each host is a bare host of namespaces.sh, with the paths of docs/guides/install.md. A script stands in
 # for systemd.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 . "$here/namespaces.sh"
