@@ -1,13 +1,16 @@
 //! Runs the jobs that change the stores, the stage and the checksums, one at a time and in queue
 //! order. Journal writes and promises never wait for a job.
 //!
-//! Every job takes the same steps, so that a crash always finds their effects in the same order:
+//! A job takes these steps, so that a crash finds their effects in a known order:
 //!
 //! 1. Perform the job's own operations.
 //! 2. Flush the files that they wrote.
 //! 3. Write the dirty checksum pages.
 //! 4. Flush the checksum file.
 //! 5. Update the superblock.
+//!
+//! An apply takes step 2 together with step 4, because a restart replays it. A job that writes only
+//! the undo file has none of the steps after the first.
 
 use super::apply::unapplied_extents;
 use super::job::{Area, Ended, Job, Next, Repair, Restart};

@@ -1,8 +1,8 @@
 //! A node's own disks: the journal, the superblock, the stores and their block checksums.
 //!
-//! This module has no notion of peers, elections or leases. Its caller sets the committed floor,
-//! and the module applies the committed records to the stores. Changes to the stores are jobs,
-//! which run one at a time.
+//! This module has no state of peers, elections or the Primary's lease. Its caller sets the
+//! committed floor, and the module applies the committed records to the stores. Changes to the
+//! stores are jobs, which run one at a time.
 //!
 //! | file | contents |
 //! |---|---|

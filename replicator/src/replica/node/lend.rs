@@ -1,7 +1,7 @@
 //! Lends each mechanism the parts of the node that it may use. This file shows every such
 //! dependency.
 //!
-//! A context contains copies of the role and the conditions, so it is built anew for each call.
+//! A context contains copies of state, such as the role, so it is built anew for each call.
 
 use super::Replica;
 use crate::memory::Memory;

@@ -20,7 +20,7 @@ use crate::nodes::survey;
 use crate::service::hosts::Others;
 use crate::service::relocate::orders::{StopStart, switch_service};
 use crate::system::programs::{UNLIMITED, output, replctl, within};
-use crate::system::systemd;
+use crate::system::systemd::{self, SYSTEMCTL};
 use crate::system::tree::cannot;
 use crate::system::watched::Watched;
 use crate::ui::when::Clock;
@@ -223,14 +223,16 @@ fn found_cluster(job: &Job<'_>) -> Result<(), Failure> {
         ))
     })?;
     // The shell outlives this command, which could not be repeated without `repld`.
-    let script = r#"systemctl stop "$0" && "$@" create --wipe --adopt; code=$?
-        systemctl start "$0" && exit $code"#;
+    let script = format!(
+        r#"{SYSTEMCTL} stop "$0" && "$@" create --wipe --adopt; code=$?
+        {SYSTEMCTL} start "$0" && exit $code"#
+    );
     let mut shell = Watched::new("setsid", TIMEOUT);
     let replctl = replctl(job.config, job.node);
     let lock = job.lock.try_clone().map_err(cannot("run", "sh".as_ref()))?;
     shell
         .command
-        .args(["--fork", "--wait", "sh", "-c", script, &unit])
+        .args(["--fork", "--wait", "sh", "-c", &script, &unit])
         .arg(replctl.get_program())
         .args(replctl.get_args())
         .stdin(lock);
