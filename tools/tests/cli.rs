@@ -187,7 +187,7 @@ fn a_forced_promotion_requires_the_name_of_the_resource() {
     let config = write_config(dir.path());
     let args = ["--config", &config, "--node", "a", "promote", "--force"];
     for (line, code, words) in [
-        ("", 2, "as one line on stdin"),
+        ("", 2, "as one line on stdin, or add --confirm r"),
         ("yes\n", 2, "as one line on stdin"),
         ("r", 3, "repld is not running"),
         ("r\n", 3, "repld is not running"),

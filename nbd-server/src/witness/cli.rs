@@ -101,11 +101,14 @@ enum Verb {
     ///
     /// After replctl promote --force on one host, the witness withholds its vote from the others.
     /// Use this if the forced host's data is to be given up instead. Stop repld on that host first,
-    /// or two hosts serve. Confirm with the cluster's name as one line on stdin.
+    /// or two hosts serve. Confirm with the cluster's name, in --confirm or as one line on stdin.
     #[command(after_long_help = help("Keep the old history", "echo pbx-3f2a9c41d07be865 | repl-witness restore-vote pbx-3f2a9c41d07be865"))]
     RestoreVote {
         /// The cluster's name, as repl-witness list shows it
         cluster: String,
+        /// Confirm with this name instead of a line on stdin
+        #[arg(long, value_name = "NAME")]
+        confirm: Option<String>,
     },
 }
 
@@ -200,11 +203,11 @@ fn run(dir: &Path, verb: Verb) -> Result<String, String> {
             let () = local::call(dir, &Request::Remove { id: cluster })?;
             Ok(String::new())
         }
-        Verb::RestoreVote { cluster } => restore_vote(dir, cluster),
+        Verb::RestoreVote { cluster, confirm } => restore_vote(dir, cluster, confirm),
     }
 }
 
-fn restore_vote(dir: &Path, id: String) -> Result<String, String> {
+fn restore_vote(dir: &Path, id: String, confirm: Option<String>) -> Result<String, String> {
     let forced: Option<String> = local::call(dir, &Request::ForcedNode { id: id.clone() })?;
     let Some(forced) = forced else {
         return Ok(format!("The vote for {id} is not withheld.\n"));
@@ -213,15 +216,10 @@ fn restore_vote(dir: &Path, id: String) -> Result<String, String> {
         "every write that {forced} has accepted since its forced promotion is given up, and two \
          hosts serve unless {forced} stays off"
     );
-    if io::stdin().is_terminal() {
-        eprint!("If you continue, {loss}.\nType the name of the cluster to continue: ");
-    }
-    let mut line = String::new();
-    let read = io::stdin().lock().take(256).read_line(&mut line);
-    if read.is_err() || line.trim() != id {
+    if confirm.or_else(|| ask_for_name(&loss)).as_ref() != Some(&id) {
         return Err(format!(
             "nothing was changed: to confirm that {loss}, give the cluster's name, {id}, as one \
-             line on stdin"
+             line on stdin, or add --confirm {id}"
         ));
     }
     let () = local::call(dir, &Request::RestoreVote { id })?;
@@ -229,6 +227,16 @@ fn restore_vote(dir: &Path, id: String) -> Result<String, String> {
         "The witness votes for the old history again. Never promote {forced} again. Promote the \
          old host first; replctl status --all there has the next steps.\n"
     ))
+}
+
+/// Reads one line from stdin. Only a terminal gets the question.
+fn ask_for_name(loss: &str) -> Option<String> {
+    if io::stdin().is_terminal() {
+        eprint!("If you continue, {loss}.\nType the name of the cluster to continue: ");
+    }
+    let mut line = String::new();
+    io::stdin().lock().take(256).read_line(&mut line).ok()?;
+    Some(line.trim().to_owned())
 }
 
 fn read(file: Option<&Path>) -> Result<Vec<u8>, String> {

@@ -201,11 +201,11 @@ pub(super) fn give(names: Vec<String>) {
 /// only on a terminal.
 fn require(prompt: &str, name: &str, refusal: String) -> Result<(), Failure> {
     let given = GIVEN.with_borrow(Vec::clone);
+    let refusal = Failure::Usage(format!("{refusal}, or add --confirm {name}"));
     if given.iter().any(|given| given == name) {
         return Ok(());
     } else if !given.is_empty() {
-        let text = format!("{refusal}, or add --confirm {name}");
-        return Err(Failure::Usage(text));
+        return Err(refusal);
     }
     if std::io::stdin().is_terminal() {
         eprint!("{prompt}");
@@ -217,7 +217,7 @@ fn require(prompt: &str, name: &str, refusal: String) -> Result<(), Failure> {
         .read_line(&mut line)
         .map_err(|error| Failure::Failed(format!("cannot read from stdin: {error}")))?;
     let is_confirmed = line.lines().next().map(str::trim) == Some(name);
-    is_confirmed.then_some(()).ok_or(Failure::Usage(refusal))
+    is_confirmed.then_some(()).ok_or(refusal)
 }
 
 #[cfg(test)]

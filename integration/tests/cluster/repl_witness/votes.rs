@@ -67,6 +67,8 @@ fn the_witness_withholds_its_vote_from_the_old_host_until_an_operator_restores_i
     write(&scene, B, 2);
     let early = witness.run(&["restore-vote", &id], &id);
     assert!(!early.status.success(), "pbx-b still serves");
+    let text = String::from_utf8_lossy(&early.stderr);
+    assert!(!text.contains("--confirm"), "stdin confirms: {text}");
 
     scene.cluster.kill(B).expect("killed");
     witness.kill();
@@ -76,7 +78,9 @@ fn the_witness_withholds_its_vote_from_the_old_host_until_an_operator_restores_i
     assert_eq!(promote_briefly(&scene, A), exit::NO_QUORUM);
 
     assert!(!witness.run(&["restore-vote", &id], "yes").status.success());
-    witness.succeeds(&["restore-vote", &id], &id);
+    let mistyped = witness.run(&["restore-vote", &id, "--confirm", "yes"], "");
+    assert!(!mistyped.status.success());
+    witness.succeeds(&["restore-vote", &id, "--confirm", &id], "");
     scene.promote(A);
     assert_eq!(first_byte(&scene, A), 1);
 }
