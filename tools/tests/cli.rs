@@ -57,6 +57,7 @@ fn help_names_every_verb() {
         "connect",
         "disconnect",
         "events",
+        "points",
         "demo",
     ];
     for word in verbs

@@ -119,7 +119,7 @@ impl Operator {
                 "replctl explain no-quorum",
                 "replctl events --since 12h",
                 "replctl top",
-                "replctl undo",
+                "replctl points",
                 "replctl adjust --dry-run",
                 "replctl adjust",
                 "replctl suspend-io",

@@ -96,6 +96,7 @@ impl Step {
         match self {
             Self::Idle | Self::Protected => None,
             Self::Copying | Self::Starting | Self::Joining => Some("protect"),
+            // This advice is also for a host of a released version, which lacks `--revert`.
             Self::Leaving | Self::Returning | Self::Returned => Some("protect --undo"),
             Self::Restoring => Some("restore"),
         }

@@ -59,7 +59,8 @@ pub(super) fn complete(command: Command) -> Command {
         for (verb, order) in verbs.split(' ').zip(&mut order) {
             command = command.mut_subcommand(verb, |command| {
                 let about = command.get_about().cloned().unwrap_or_default();
-                let _ = writeln!(overview, "  {verb:<17}{about}");
+                let names = Vec::from_iter(command.get_visible_aliases().chain([verb])).join(", ");
+                let _ = writeln!(overview, "  {names:<17}{about}");
                 command.display_order(order)
             });
         }
@@ -588,7 +589,7 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "undo",
-        examples: &[("See how far back each node reaches", "replctl undo")],
+        examples: &[("See how far back each node reaches", "replctl points")],
         related: &["attach", "mark", "rewind"],
         page: "guides/undo.md",
     },

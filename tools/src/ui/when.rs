@@ -148,7 +148,7 @@ impl When {
                 )),
                 None => NoPoint::Missing(format!(
                     "{self} is not a time, and this node has no such mark or record. Times look \
-                     like 10:15, '2026-03-01 10:15:30' or '10m ago'; replctl undo lists the marks"
+                     like 10:15, '2026-03-01 10:15:30' or '10m ago'; replctl points lists the marks"
                 )),
             }),
             1 => Ok(found.remove(0)),

@@ -102,7 +102,7 @@ fn without_data(
             format!("{node} may have it: make that node the Primary once it is up")
         }
         (None, None) => {
-            "you can repeat it with replctl rewind --to and a point from replctl undo".to_owned()
+            "you can repeat it with replctl rewind --to and a point from replctl points".to_owned()
         }
     };
     Advice::manual(primary, text(&way))

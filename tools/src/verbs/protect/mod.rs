@@ -121,7 +121,7 @@ fn plan(job: &mut Job<'_>, args: &ProtectArgs) -> Result<Option<Plan>, Failure> 
     } else if args.undo {
         return undo::plan(job, &others);
     } else if job.record.step == Step::Returned {
-        let undo = job.command("protect --undo");
+        let undo = job.command("protect --revert");
         return Err(Failure::Failed(format!(
             "`{undo}` has not finished: repeat it first"
         )));

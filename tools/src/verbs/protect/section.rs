@@ -324,7 +324,7 @@ pub(super) fn check_agrees(
     match agreements.iter().find(|(_, agrees)| !agrees) {
         Some((option, _)) => Err(Failure::Usage(format!(
             "--{option} differs from the [service] that {host} has already: leave the option out. To \
-             change the service, edit the config, or begin anew after --undo"
+             change the service, edit the config, or begin anew after --revert"
         ))),
         None => Ok(()),
     }

@@ -46,7 +46,7 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
         _ if job.is_primary()? => {
             return Err(Failure::Failed(format!(
                 "the service ends up on the last host that is undone: run `{}` on {declaring} first",
-                job.command("protect --undo")
+                job.command("protect --revert")
             )));
         }
         _ => return Ok(Some(leave(job))),
@@ -241,7 +241,7 @@ fn forget(job: &mut Job<'_>) -> Result<(), Failure> {
 fn recover(job: &mut Job<'_>) -> Result<String, Failure> {
     let again = format!(
         "Fix that, and run `{}` again",
-        job.command("protect --undo")
+        job.command("protect --revert")
     );
     if job.record.step != Step::Returning {
         return Ok(again);

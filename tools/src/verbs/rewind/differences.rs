@@ -204,7 +204,7 @@ fn windows(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
 
 fn unreadable(part: &Part, error: &ReadError) -> Failure {
     Failure::Failed(format!(
-        "{} cannot be rewound: {error}; replctl undo lists the other points and nodes",
+        "{} cannot be rewound: {error}; replctl points lists the other points and nodes",
         part.name
     ))
 }

@@ -81,7 +81,7 @@ pub(crate) fn run(
     if args.to.is_none() && report.rewinds().next().is_none() {
         if args.abandon {
             let text = "no rewind is unfinished; to undo a finished one, rewind to the mark \
-                        before it, which replctl undo lists";
+                        before it, which replctl points lists";
             return Err(Failure::Failed(text.to_owned()));
         }
         print("no rewind is unfinished\n")?;

@@ -168,7 +168,7 @@ impl<'a> Planner<'a> {
         let mut parts = self.locked();
         if !parts.iter().any(Part::is_partial) {
             let text = "the rewind has no writes left, so it is too late to abandon it: run replctl \
-                        rewind --finish; replctl undo lists the mark before it";
+                        rewind --finish; replctl points lists the mark before it";
             return Err(Failure::Failed(text.to_owned()));
         }
         for part in &mut parts {
@@ -302,7 +302,7 @@ impl<'a> Planner<'a> {
         Failure::Failed(format!(
             "{here} has neither the rewind's file nor {missing}. replctl status --all shows whether \
              another node can finish it. To go on here, run replctl rewind --to with a point from \
-             replctl undo, or replctl rewind --abandon"
+             replctl points, or replctl rewind --abandon"
         ))
     }
 }

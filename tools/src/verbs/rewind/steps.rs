@@ -107,7 +107,7 @@ fn way_back(written: &[&Part], present: &Point) -> String {
     let line = |group: &[&Part]| {
         let names = Vec::from_iter(group.iter().map(|part| part.name.as_str())).join(" ");
         Some(format!(
-            "to undo this, while replctl undo lists the mark: replctl rewind --to {} {names}\n",
+            "to undo this, while replctl points lists the mark: replctl rewind --to {} {names}\n",
             before(group[0])?
         ))
     };

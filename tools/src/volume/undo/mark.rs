@@ -71,7 +71,7 @@ pub(crate) fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), F
         Err(_) => {
             commit(node, name, timeout)?;
             let here = &node.name;
-            format!("mark {shown} is set; {here} keeps no points, so look for it in replctl undo\n")
+            format!("mark {shown} is set; {here} keeps no points, so look for it in replctl points\n")
         }
     };
     print(&line).map(drop)
@@ -122,7 +122,7 @@ pub(crate) fn make_point(
         if Instant::now() >= deadline {
             return Err(Failure::Failed(format!(
                 "the mark is committed, but {} has no point for it after {} s; see replctl status \
-                 and replctl undo",
+                 and replctl points",
                 node.name,
                 timeout.as_secs()
             )));

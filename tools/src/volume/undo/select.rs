@@ -58,7 +58,7 @@ pub(crate) fn select(
     };
     let behind = lag.filter(|_| chosen.is_past_newest).map(|why| {
         format!(
-            "{} may be behind, because {why}: this is its newest point, and replctl undo shows \
+            "{} may be behind, because {why}: this is its newest point, and replctl points shows \
              whether another node has a later one",
             node.name
         )
