@@ -130,7 +130,12 @@ install_packages() {
 # ended NAME SECONDS CODE: counts and reports a finished part. Exit code 0 means passed. 77 means
 # skipped, and the log's last SKIP line has the reason.
 ended() {
-    local name=$1 seconds=$2 code=$3 log=$logs/$1.log
+    local name=$1 seconds=$2 code=$3 log=$logs/$1.log line
+    # The checks that the part has left out, from integration::report_skip and from skip_check.
+    while read -r line; do
+        skipped=$((skipped + 1))
+        echo "skipped: $line"
+    done < <(sort -u "$logs/$name.skips")
     case $name:$code in
         core:* | tests:* | verdicts:*) suite "$@" ;;
         *:0) pass "$name" "$seconds" ;;
@@ -141,7 +146,7 @@ ended() {
 
 # suite NAME SECONDS CODE: like ended, for a test runner. Adds the runner's own counts.
 suite() {
-    local name=$1 seconds=$2 code=$3 log=$logs/$1.log good bad ignored line
+    local name=$1 seconds=$2 code=$3 log=$logs/$1.log good bad ignored
     # nextest: "Summary [..] 9 tests run: 7 passed, 2 failed, 1 skipped"; cargo test: "test result: ..."
     count() { sed -nE "/^ *Summary |^test result: /s/.*[ ,]([0-9]+) $1.*/\1/p" "$log" | awk '{ n += $1 } END { print n + 0 }'; }
     good=$(count passed) bad=$(($(count failed) + $(count 'timed out') + $(count 'exec failed')))
@@ -150,11 +155,6 @@ suite() {
     # "SKIP [..] (..) binary [reason] test", or "test [reason] test ... ignored".
     sed -nE 's/^ *SKIP \[[^]]*\] (\([^)]*\) )?[^ ]+ (.*)/\2/p; s/^test (.*[^ ]) +\.\.\. ignored.*/\1/p' "$log" |
         sed -E 's/^\[([^]]*)\] (.*)/skipped: \2 (\1)/; t; s/(.*)/skipped: \1 (ignored)/' | sort -u
-    # The checks that a running test has left out, from integration::report_skip.
-    while read -r line; do
-        skipped=$((skipped + 1))
-        echo "skipped: $line"
-    done < <(sort -u "$logs/$name.skips" 2> /dev/null)
     if [ "$code" != 0 ] && [ "$bad" = 0 ]; then bad=1; fi
     if [ "$bad" = 0 ]; then
         echo "passed: $name, $good tests ($seconds s)"
@@ -242,14 +242,13 @@ build_tests() {
         cargo test --no-run --locked --profile ci --tests "$@"
     fi
 }
-# run_tests PART NAME FILTER CARGO-ARGUMENT...: runs the binaries from "build_tests NAME" that match
+# run_tests NAME FILTER CARGO-ARGUMENT...: runs the binaries from "build_tests NAME" that match
 # nextest's filter. nextest does not call cargo for this, because other parts are building meanwhile.
 # Without nextest, the arguments select the same tests.
 run_tests() {
-    local part=$1 name=$2 filter=$3
-    shift 3
-    export TMPDIR=${TMPDIR:-/var/tmp} TEST_SKIPS_FILE=$logs/$part.skips
-    : > "$TEST_SKIPS_FILE"
+    local name=$1 filter=$2
+    shift 2
+    export TMPDIR=${TMPDIR:-/var/tmp}
     if cargo nextest --version > /dev/null 2>&1; then
         "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" \
             --filterset "$filter" --no-tests pass --no-fail-fast --status-level skip
@@ -280,10 +279,10 @@ run() {
         build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches -p demo --features nbd-server/record ;;
         lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;
         compile) build_tests others "${others[@]}" ;;
-        core) build_tests core "${core[@]}" && run_tests core core 'all()' --tests "${core[@]}" ;;
+        core) build_tests core "${core[@]}" && run_tests core 'all()' --tests "${core[@]}" ;;
         # Most tests wait for clusters. .config/nextest.toml limits how many run at a time.
-        tests) NEXTEST_TEST_THREADS=8 run_tests tests others 'not binary(verdicts)' --tests "${others[@]}" -- --skip verdicts_come_true ;;
-        verdicts) run_tests verdicts others 'binary(verdicts)' --test verdicts "${others[@]}" ;;
+        tests) NEXTEST_TEST_THREADS=8 run_tests others 'not binary(verdicts)' --tests "${others[@]}" -- --skip verdicts_come_true ;;
+        verdicts) run_tests others 'binary(verdicts)' --test verdicts "${others[@]}" ;;
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
         soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
         released-final) RELEASED=cc2b0b3 run released ;;
@@ -371,6 +370,8 @@ begin() { # PART
         # A guest runs a whole machine on one core, with its own timeouts. It needs priority to meet
         # them.
         ! is_in "$1" kernel mount{,-faults}{,-6.12} from-drbd oldest "${guests[@]}" || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
+        export TEST_SKIPS_FILE=$logs/$1.skips
+        : > "$TEST_SKIPS_FILE"
         time run "$1" > "$logs/$1.log" 2>&1 < /dev/null
     } 2> "$logs/$1.time" &
     running[$1]=$!

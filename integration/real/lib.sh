@@ -16,6 +16,8 @@ T=/nonexistent
 
 say() { printf '[%4d s] %s\n' "$SECONDS" "$*"; }
 skip() { echo "SKIP: $*"; exit 77; }
+# skip_check REASON: reports a check that this machine cannot run. The script continues.
+skip_check() { echo "$(basename "$0" .sh) ($*)" | tee -a "${TEST_SKIPS_FILE:-/dev/null}" | sed 's/^/skipped: /'; }
 die() {
     echo "FAILED: $*" >&2
     local log

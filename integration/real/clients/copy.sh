@@ -2,7 +2,7 @@
 # Copies a random image in and out with nbdcopy and qemu-img, before and after a failover. At the
 # end the store must equal the image.
 . "$(dirname "$0")/../lib.sh"
-need nbdcopy nbdinfo
+need nbdcopy nbdinfo qemu-img qemu-io
 scratch
 
 # The journal must hold the second copy of the image, which is written while a node is down.
@@ -27,13 +27,11 @@ kill9 pbx-a
 promote pbx-b
 nbdcopy "$(uri pbx-b db)" "$T/back" || die "nbdcopy out of the new Primary"
 cmp "$T/image" "$T/back" || die "the new Primary has something else"
-if command -v qemu-img > /dev/null; then
-    qemu-img compare -f raw -F raw "$T/image" "$(uri pbx-b db)" || die "qemu-img compare"
-    qemu-io -f raw -c 'write -P 0xab 1000 3000' -c 'read -P 0xab 1000 3000' -c 'write -z 64k 64k' \
-        -c 'read -P 0 64k 64k' -c 'write -f -P 1 4k 4k' -c 'discard 1M 1M' -c flush \
-        "$(uri pbx-b db)" > "$T/qemu-io" || die "qemu-io: $(cat "$T/qemu-io")"
-    nbdcopy --flush "$T/image" "$(uri pbx-b db)" || die "nbdcopy in again"
-fi
+qemu-img compare -f raw -F raw "$T/image" "$(uri pbx-b db)" || die "qemu-img compare"
+qemu-io -f raw -c 'write -P 0xab 1000 3000' -c 'read -P 0xab 1000 3000' -c 'write -z 64k 64k' \
+    -c 'read -P 0 64k 64k' -c 'write -f -P 1 4k 4k' -c 'discard 1M 1M' -c flush \
+    "$(uri pbx-b db)" > "$T/qemu-io" || die "qemu-io: $(cat "$T/qemu-io")"
+nbdcopy --flush "$T/image" "$(uri pbx-b db)" || die "nbdcopy in again"
 say "the same image through pbx-b"
 
 start pbx-a

@@ -12,9 +12,13 @@ losetup -f > /dev/null 2>&1 || skip "no loop devices"
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount --propagation private "$0" "$@"
 scratch
 
-# mkfs.xfs needs at least 300 MB. If the kernel lacks XFS, only ext4 is tested.
 kinds=(ext4)
-if command -v mkfs.xfs xfs_repair > /dev/null && { grep -qw xfs /proc/filesystems || modprobe -q xfs; }; then kinds+=(xfs); fi
+if command -v mkfs.xfs xfs_repair > /dev/null && { grep -qw xfs /proc/filesystems || modprobe -q xfs; }; then
+    kinds+=(xfs)
+else
+    skip_check "no XFS in the kernel, or no xfsprogs"
+fi
+# mkfs.xfs needs at least 300 MB.
 volumes=()
 for kind in "${kinds[@]}"; do volumes+=("$kind=320MiB"); done
 cluster 256MiB "${volumes[@]}"

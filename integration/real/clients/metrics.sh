@@ -3,7 +3,7 @@
 # the older text format. If promtool is installed, it also checks the metrics, the alert rules and
 # the dashboard's queries.
 . "$(dirname "$0")/../lib.sh"
-need /usr/bin/python3
+need /usr/bin/python3 promtool
 /usr/bin/python3 -c 'import prometheus_client' 2> /dev/null || skip "no prometheus_client for Python"
 scratch
 
@@ -46,17 +46,14 @@ END
 for n in pbx-a pbx-b; do
     /usr/bin/python3 "$T/read.py" "$T/$n.metrics" > "$T/page" 2> "$T/read.log" || die "the page of $n is not what it should be"
     say "$n: $(cat "$T/read.log")"
-    if command -v promtool > /dev/null; then
-        promtool check metrics < "$T/page" > "$T/promtool.log" 2>&1 || die "promtool does not like the page of $n"
-        say "$n: promtool has nothing to say"
-    fi
+    promtool check metrics < "$T/page" > "$T/promtool.log" 2>&1 || die "promtool does not like the page of $n"
+    say "$n: promtool has nothing to say"
 done
 
-if command -v promtool > /dev/null; then
-    monitoring=$here/../../tools/monitoring
-    promtool test rules "$monitoring/alerts-test.yml" > "$T/promtool.log" 2>&1 || die "the alert rules"
-    # promtool checks only rules, so wrap each query in a recording rule.
-    /usr/bin/python3 - "$monitoring/dashboard.json" > "$T/dashboard.yml" << 'END'
+monitoring=$here/../../tools/monitoring
+promtool test rules "$monitoring/alerts-test.yml" > "$T/promtool.log" 2>&1 || die "the alert rules"
+# promtool checks only rules, so wrap each query in a recording rule.
+/usr/bin/python3 - "$monitoring/dashboard.json" > "$T/dashboard.yml" << 'END'
 import json, sys
 dashboard = json.load(open(sys.argv[1]))
 queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
@@ -64,6 +61,5 @@ assert len(queries) > 10, queries
 rules = [{"record": f"query:{i}", "expr": q.replace("$__rate_interval", "1m")} for i, q in enumerate(queries)]
 json.dump({"groups": [{"name": "dashboard", "rules": rules}]}, sys.stdout)
 END
-    promtool check rules "$T/dashboard.yml" > "$T/promtool.log" 2>&1 || die "the queries of the dashboard"
-    say "promtool: alerts come when they should, and the queries of the dashboard can be read"
-fi
+promtool check rules "$T/dashboard.yml" > "$T/promtool.log" 2>&1 || die "the queries of the dashboard"
+say "promtool: alerts come when they should, and the queries of the dashboard can be read"

@@ -77,10 +77,12 @@ if private_etc; then
         cmp -n $((1 << 20)) "$T/image" "$T/nbd/disk" || die "nbdfuse reads something else"
         umount "$T/nbd" && wait $nbdfuse || die "nbdfuse does not end"
         say "the printed nbdfuse commands work"
+    else
+        skip_check "no nbdfuse, or no /dev/fuse"
     fi
     umount -l /etc
 else
-    say "no overlay file system: other DNS names and nbdfuse are not tested"
+    skip_check "no overlay file system: other DNS names and nbdfuse are not tested"
 fi
 
 # Refuse clients without TLS, without a certificate, or with a certificate of another authority.
