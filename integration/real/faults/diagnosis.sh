@@ -124,6 +124,7 @@ on c "cp $T/config $file"
 on a "printf '#!/bin/sh\nexit 1\n' > $notify && chmod 755 $notify"
 mended "the notify command, the secret and the config deleted"
 checks a "pbx-a.*\[notify-failed\]"
+shows b "replctl status --all" "alert from pbx-a"
 on a "install $T/notify $notify"
 
 kill -STOP "${node_pid[c]}"
@@ -172,6 +173,11 @@ on c "umount $data && sed -i '1s/pbx/other/' $file"
 checks c "^FAIL.*\[wrong-node\]"
 on c "cp $T/config $file"
 say "a read-only data_dir; another resource's name"
+
+on c "mount -t tmpfs -o nr_inodes=1,mode=700 tmpfs /run/replicator/pbx"
+checks c "^FAIL.*no free inodes.*\[bad-directory\]"
+on c "umount /run/replicator/pbx"
+say "a file system without inodes"
 
 exec_on pbx-c /usr/bin/python3 -c '
 import signal, socket

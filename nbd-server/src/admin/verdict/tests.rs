@@ -356,6 +356,9 @@ fn an_unreachable_primary_serves_if_the_others_are_connected_to_it() {
         "a serves; any one of the others may fail",
     );
     assert_eq!(scene.codes(), ["unreachable"]);
+    // The peers of a host without power also count it as connected, until a time-out.
+    let text = &scene.verdict().causes[0].text;
+    assert!(text.starts_with("a has just gone down, or"), "{text}");
     scene.kill("b");
     let text = "a serves; if another node fails now, I/O stops: b is down";
     scene.is(Health::Degraded, 0, text);
