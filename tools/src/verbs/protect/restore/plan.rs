@@ -543,7 +543,8 @@ fn outcome(job: &Job<'_>, others: &Others<'_>, work: &Work) -> String {
     if work.source.snapshot.is_described() {
         let old = host::aside(&job.config.file).join(steps::OLD_CONFIG);
         text += &format!(
-            "\nCopy tables such as [notify] and [web] from the old config, {}.",
+            "\nCopy your own settings, as under [policy], [notify] and [web], from the old \
+             config, {}.",
             old.display()
         );
     }
