@@ -37,7 +37,7 @@ while IFS= read -r line || [ -n "$line" ]; do
     fi
     case $name in
         ADDRESS | INTERFACE | DOMAIN | PUBLIC_ADDRESS | WHEN_HERE | DATA | DATA_DEVICE | RECORDINGS | RECORDINGS_DEVICE | KAMAILIO_CONFIG) [ -z "$value" ] || printf -v "$name" %s "$value" ;;
-        *) fail "$settings, line $number: unknown setting $name (see docs/reference/pbx.md)" ;;
+        *) fail "$settings, line $number: unknown setting $name (see docs/guides/pbx.md)" ;;
     esac
 done < "$settings"
 [[ $ADDRESS =~ ^[0-9.]+/[0-9]+$ ]] || fail "$settings: ADDRESS is '$ADDRESS'; set it to an IPv4 address with its prefix length, such as 192.168.1.100/24"
