@@ -1,7 +1,7 @@
 #!/bin/bash
 # Parses the metrics of a Primary and a Secondary with Prometheus' own parsers for OpenMetrics and
-# the older text format. If promtool is installed, it also checks the metrics, the alert rules and
-# the dashboard's queries.
+# the older text format. promtool then checks the metrics, the alert rules and the dashboard's
+# queries.
 . "$(dirname "$0")/../lib.sh"
 need /usr/bin/python3 promtool
 /usr/bin/python3 -c 'import prometheus_client' 2> /dev/null || skip "no prometheus_client for Python"
