@@ -25,7 +25,7 @@ use nbd_server::restart::{self, Handover, Process};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::Identity;
 use nbd_server::{running, startup, stores};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use replicator::meta::superblock::META_BYTES;
 use replicator::recover::{RecoverError, Recovered, Summary, recover_with, recover_witness};
@@ -86,6 +86,7 @@ fn main() -> ExitCode {
     if is_standby {
         return exit_code(stand_by(&args));
     }
+    lock_code();
     // A blocked stderr must not stall the data path, so this writer drops lines instead.
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
     let log = Arc::new(Mutex::new(Some(guard)));
@@ -405,6 +406,15 @@ fn find_foreign_stores(
         );
     }
     findings.strange
+}
+
+/// Locks the whole process into memory. A host that runs out of memory drops program code first,
+/// and `repld` would then wait for the root disk while its lease expires.
+fn lock_code() {
+    // Any limit is left to the buffer pool. It could also make later allocations fail.
+    if getrlimit(Resource::RLIMIT_MEMLOCK).is_ok_and(|(soft, _)| soft == RLIM_INFINITY) {
+        host::priority::lock_memory();
+    }
 }
 
 /// Raises the soft limits on locked memory and open files to the hard limits. Fails if too few

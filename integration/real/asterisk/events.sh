@@ -57,7 +57,7 @@ event asterisk-crash "Asterisk crashes" crash asterisk
 event asterisk-freeze "Asterisk freezes, and an operator kills it after 40 s" freeze_asterisk 40
 event power "The host loses power for 15 s" cut_power 15
 
-event memory "A process takes all memory" exhaust_memory; on_kernel; may silence "P4: a host that stalls cannot confirm its lease"
+event memory "A process takes all memory" exhaust_memory; on_kernel
 cluster_event repld-kill "\`repld\` crashes" crash repld@pbx; on_kernel; may silence "$no_lease"
 cluster_event repld-restart "\`systemctl restart repld@pbx\`" at_active "systemctl restart repld@pbx"; on_kernel; may silence "$no_lease"
 cluster_event update "An update of all machines, with \`replctl restart\`" update_site; on_kernel

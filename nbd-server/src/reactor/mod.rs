@@ -18,7 +18,7 @@
 //! | [`acks`], [`queues`] | peer latency and queue depths |
 //! | [`flusher`] | protection from memory reclaim deadlocks |
 //! | `exec` | descriptors and signals across a restart in place |
-//! | `bpf`, `priority` | the system calls of `auto-failover` that have no safe wrapper |
+//! | `bpf`, `priority` | packet filters, priority and locked memory: system calls without a safe wrapper |
 //! | `point_reads` | concurrent reads for the process that serves an undo point |
 //! | `tcp_info` | the kernel's state of a TCP connection |
 //! | [`record`] | the I/O trace for power-cut tests |

@@ -27,6 +27,11 @@ pub fn raise() {
         set_niceness(id, NICENESS);
     }
     set_oom_score(b"-1000");
+    lock_memory();
+}
+
+/// Keeps the program's code, and all memory that it uses from now on, from being paged out.
+pub fn lock_memory() {
     // Under a limit for locked memory the first call fails, and the second would fail allocations.
     if mlockall(MlockAllFlags::MCL_CURRENT).is_ok() {
         let once_used = MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT);
