@@ -253,7 +253,8 @@ run_tests() {
         "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" \
             --filterset "$filter" --no-tests pass --no-fail-fast --status-level skip
     else
-        "${own_mounts[@]}" cargo test --locked --profile ci --no-fail-fast "$@"
+        "${own_mounts[@]}" cargo test --config "target.'cfg(unix)'.runner = ['$PWD/integration/each-test.sh']" \
+            --locked --profile ci --no-fail-fast "$@"
     fi
 }
 
