@@ -71,7 +71,9 @@ pub(crate) fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), F
         Err(_) => {
             commit(node, name, timeout)?;
             let here = &node.name;
-            format!("mark {shown} is set; {here} keeps no points, so look for it in replctl points\n")
+            format!(
+                "mark {shown} is set; {here} keeps no points, so look for it in replctl points\n"
+            )
         }
     };
     print(&line).map(drop)
