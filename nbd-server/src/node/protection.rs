@@ -264,12 +264,24 @@ fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding
     Finding::new(Code::Unprotected, Severity::Degraded, text, remedy).with_advice(advice)
 }
 
-/// Reports a data node whose config lacks the Primary's mounts and directories.
-pub(crate) fn not_joined(config: &Config, host: &str) -> Finding {
+/// The reason why `replctl protect` has yet to run on a data host.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Gap {
+    /// The host's config lacks the Primary's mounts and directories.
+    OtherSection,
+    /// The host has only a copy of the config, as after its replacement. Starting `auto-failover`
+    /// there would skip the comparison of the hosts.
+    NeverRan,
+}
+
+/// Reports a data host that is not set up for the Primary's service.
+pub(crate) fn not_joined(config: &Config, host: &str, gap: Gap) -> Finding {
     let more = config.provider().map_or("", |_| " or no provider");
-    let text = format!(
-        "{host} cannot take over the service, because its [service] is missing or has other directories{more}"
-    );
+    let why = match gap {
+        Gap::OtherSection => format!("its [service] is missing or has other directories{more}"),
+        Gap::NeverRan => "replctl protect has not run there".to_owned(),
+    };
+    let text = format!("{host} cannot take over the service, because {why}");
     Finding {
         spares_service: true,
         ..next_command(config, host, &text, "set it up for the service", "protect")

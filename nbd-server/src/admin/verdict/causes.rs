@@ -11,6 +11,7 @@ use replicator::internal::Ailment;
 use super::quorum::{Quorum, Standing};
 use super::survey::{Service, Survey, ailment, followed, outsider};
 use super::{Cause, Urgency, outage};
+use crate::admin::inventory::awaits_protect;
 use crate::admin::{
     Advice, Code, Finding, Health, Membership, PeerStatus, Report, Role, Severity, repairs,
 };
@@ -96,6 +97,8 @@ fn in_own_words(node: &Node, reason: &str) -> Cause {
 fn of_findings(survey: &Survey<'_>, report: &Report) -> Vec<Cause> {
     let name = report.node.as_str();
     let has_rift = ailment(report) == Some(Ailment::OtherHistory);
+    let mut others = survey.reports().filter(|other| other.node != name);
+    let is_unprotected = others.any(|other| awaits_protect(other, name));
     let cause = |finding: &Finding| {
         let urgency = match (finding.code(), finding.severity) {
             // The cause for the link says more.
@@ -104,6 +107,8 @@ fn of_findings(survey: &Survey<'_>, report: &Report) -> Vec<Cause> {
             (Some(Code::Maintenance | Code::ServiceStopped | Code::Rewinding), _) => return None,
             // A node must not be promoted with the history that it is about to give up.
             (Some(Code::NoAutoFailover), _) if has_rift && is_outside(survey, name) => return None,
+            // `replctl protect` starts it, after the checks that this advice would skip.
+            (Some(Code::NoAutoFailover), _) if is_unprotected => return None,
             (Some(Code::NoAutoFailover), Severity::Notice) => Urgency::Notice,
             // The operator has to read this before any advice that restarts something.
             (Some(Code::ServiceSilenced), _) => Urgency::First,
