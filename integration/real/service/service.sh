@@ -128,6 +128,12 @@ run pbx-c "sed -i 's/\"top\"/\"tpo\"/' /etc/replicator/pbx.toml"
 wait_for 5 "the status names a forgotten adjust" says pbx-a "pbx-c has not loaded its changes to ?service"
 run pbx-c "replctl adjust | grep '^left to do: .*tpo.service is not installed'"
 run pbx-c "sed -i s/tpo/top/ /etc/replicator/pbx.toml && replctl adjust"
+for key in address probe; do
+    run pbx-c "cp /etc/replicator/pbx.toml before && sed -i '/^$key = /{s/0.2.10/0.2.19/; s/hangs/hnags/}' /etc/replicator/pbx.toml && replctl adjust"
+    wait_for 5 "the status names the key" says pbx-a "differ in: service ($key)"
+    run pbx-a "! replctl move pbx-c 2> refusal && grep 'pbx-c has another $key' refusal"
+    run pbx-c "cp before /etc/replicator/pbx.toml && replctl adjust"
+done
 ! says pbx-a "has not loaded" || die "the status still asks for adjust"
 run pbx-c "systemctl enable repld@pbx && grep 'does not start at boot' <(replctl check) && systemctl disable repld@pbx"
 run pbx-b "! ss -Hltn 'sport = 9784' | grep . && replctl adjust | grep -x 'nothing has changed'"

@@ -16,6 +16,7 @@ use serde::Serialize;
 use super::requests::{Screen, StatusWithCodes, without_clock_values};
 use crate::Failure;
 use crate::nodes::survey::{Reply, ask_all, ask_each, connect, judge, status_of};
+use crate::service::hosts::differing_service_keys;
 use crate::ui::output::{Reader, print};
 use crate::ui::status::Asked;
 use crate::ui::{explain, status};
@@ -134,7 +135,12 @@ fn differences(hosts: &[(&str, Inventory)]) -> String {
         let mut keys = BTreeSet::from_iter(model.settings.keys().chain(host.settings.keys()));
         // `protect` sizes the undo file for each host's disk.
         keys.retain(|key| *key != "undo" && model.settings.get(*key) != host.settings.get(*key));
-        let keys = Vec::from_iter(keys.into_iter().map(String::as_str)).join(", ");
+        let inner = Vec::from_iter(differing_service_keys(model, host)).join(", ");
+        let shown = |key: &String| match key == "service" && !inner.is_empty() {
+            true => format!("service ({inner})"),
+            false => key.clone(),
+        };
+        let keys = Vec::from_iter(keys.into_iter().map(shown)).join(", ");
         // The verdict names a host on which `protect` has yet to run.
         (!keys.is_empty() && model.section.is_empty() == host.section.is_empty()).then(|| {
             format!(

@@ -91,6 +91,9 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     }
     let survey = await_findings(&nodes, survey, to);
     let target = checks::cluster(config, &survey, to).map_err(unchanged)?;
+    if config.service.is_some() {
+        checks::same_service(&nodes, &survey, to).map_err(unchanged)?;
+    }
     let source = survey.primary();
     let mut planned = Move::new(to, source.unwrap_or(target).status.epoch);
     match source {
