@@ -308,6 +308,8 @@ replace_machines() {
     buy pbx-a
     steps "Replace a dead disk or host" 1
     plain_steps "Replace a dead disk or host" 2
+    wait_for 10 "status asks for protect" shows pbx-b "replctl protect --yes"
+    ! shows pbx-b "start auto-failover" || die "status advises a start without protect"
     set_up_odbc pbx-a
     steps "Replace a dead disk or host" 2
     if on pbx-b "grep -qF '[backup]' $config"; then install_restic pbx-a && typed pbx-a "replctl backup --enable"; fi
@@ -391,7 +393,9 @@ page_security() {
     before=$(on pbx-a "pidof asterisk; sha256sum /etc/replicator/pbx.secret")
     steps "Replace the secret" 1
     run pbx-b "$(grep -o 'replctl certs roll [[:alnum:]][[:alnum:]-]\{15,\}' "$T/commands.log" | tail -n 1)"
+    run pbx-b "grep 'still trusts the old secret' <(replctl check)"
     steps "Replace the secret" 2
+    run pbx-b "! grep 'still trusts the old secret' <(replctl check)"
     works_on pbx-a
     run pbx-a "[ \$(pidof asterisk) = ${before%%$'\n'*} ] && ! sha256sum -c" <<< "${before#*$'\n'}"
 }

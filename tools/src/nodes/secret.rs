@@ -171,7 +171,9 @@ pub(crate) fn roll(
         (Some(_), _) if is_begun => {
             return Err(Failure::Failed(format!(
                 "another change of the secret is in progress: first run `{replctl} certs roll \
-                 --finish` on every host"
+                 --finish` on every host. If two hosts have each created a new secret, choose one, \
+                 and give it to all hosts that accept it. Then run `{replctl} certs join --force \
+                 SECRET` with it on the others"
             )));
         }
         (wanted, _) => {

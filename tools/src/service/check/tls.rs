@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::SystemTime;
 
 use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::{Identity, IdentityError};
+use nbd_server::tls::identity::{Identity, IdentityError, replctl};
 
 use super::{Finding, fail, pass, warning};
 use crate::ui::explain::Code;
@@ -28,6 +28,14 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Finding> {
              on every host"
         );
         findings.push(pass("tls", text));
+        if config.tls.files(&node.name).is_none() && identity.fingerprints().len() > 1 {
+            let text = format!(
+                "this host still trusts the old secret: when all hosts have the new one, run {} \
+                 certs roll --finish",
+                replctl(config)
+            );
+            findings.push(warning("tls", Code::OpenSecret, text));
+        }
         if let Some(text) = identity
             .expires()
             .and_then(|end| end.warning(SystemTime::now()))
