@@ -120,6 +120,7 @@ impl Operator {
                 "replctl events --since 12h",
                 "replctl top",
                 "replctl points",
+                "replctl undo --json",
                 "replctl adjust --dry-run",
                 "replctl adjust",
                 "replctl suspend-io",

@@ -59,7 +59,11 @@ pub(super) fn complete(command: Command) -> Command {
         for (verb, order) in verbs.split(' ').zip(&mut order) {
             command = command.mut_subcommand(verb, |command| {
                 let about = command.get_about().cloned().unwrap_or_default();
-                let names = Vec::from_iter(command.get_visible_aliases().chain([verb])).join(", ");
+                // Scripts take the first word of a line as the verb.
+                let aliases = command
+                    .get_visible_aliases()
+                    .map(|name| format!(" ({name})"));
+                let names = format!("{verb}{}", String::from_iter(aliases));
                 let _ = writeln!(overview, "  {names:<17}{about}");
                 command.display_order(order)
             });
@@ -589,7 +593,13 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "undo",
-        examples: &[("See how far back each node reaches", "replctl points")],
+        examples: &[
+            ("See how far back each node reaches", "replctl points"),
+            (
+                "The same as JSON, under the older name",
+                "replctl undo --json",
+            ),
+        ],
         related: &["attach", "mark", "rewind"],
         page: "guides/undo.md",
     },
