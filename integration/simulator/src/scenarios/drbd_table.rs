@@ -114,7 +114,8 @@ fn the_source_files_named_in_the_docs_exist() {
         let entries = fs::read_dir(dir).expect("a directory");
         entries.map(|entry| entry.expect("an entry").path())
     };
-    let files = entries(root().join("docs")).flat_map(entries);
+    let (folders, pages): (Vec<_>, Vec<_>) = entries(root().join("docs")).partition(|p| p.is_dir());
+    let files = folders.into_iter().flat_map(entries).chain(pages);
     for page in files.filter(|file| file.extension().is_some_and(|e| e == "md")) {
         let text = fs::read_to_string(&page).expect("text");
         let names = text.split('`').skip(1).step_by(2);
