@@ -71,8 +71,8 @@ class DirectPhone(Phone):
                 print("direct", flush=True)
 
     def request(self, method: str, sequence: int, to: str, body: str = "") -> None:
-        # A real phone does not ask for its call after a short gap in the audio.
-        if method != "OPTIONS":
+        # A real phone does not ask for a direct call after a short gap in the audio.
+        if method != "OPTIONS" or self.media_host == self.server:
             super().request(method, sequence, to, body)
 
 

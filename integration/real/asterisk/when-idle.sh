@@ -82,8 +82,9 @@ fails "$active" "nothing was stopped" "replctl move $standby --when-idle --timeo
 start_phone call.log direct $address
 wait_for 20 "the audio is direct" is_direct
 run "$active" "replctl move $standby"
-wait_for 10 "the move hangs up" grep -q 'ended the server has hung up' "$T/call.log"
-say "a hung count stops a waiting move, but no plain one, which hangs up a call with direct_media"
+# A stopping Asterisk first takes the audio back, and may exit before it has sent the BYE.
+wait_for 10 "the move ends the call" grep -q '^ended' "$T/call.log"
+say "a hung count stops a waiting move, but no plain one, which ends a call with direct_media"
 
 wait_for 20 "the audio is direct again" is_direct
 settle_site
