@@ -202,6 +202,8 @@ check_python() {
 # does, would keep another part's mounts busy.
 own_mounts=()
 [ "$(id -u)" != 0 ] || ! unshare --mount true 2> /dev/null || own_mounts=(unshare --mount)
+# Tests send signals that nohup or a background job would make all their processes ignore.
+isolated=(env "--default-signal=HUP,INT,QUIT" "${own_mounts[@]}")
 
 # Several clusters and a build stall one shared disk for seconds, and the nodes then rightly drop each
 # other in tests that inject no fault. So the run gets its own /var/tmp, an ext4 in memory. A plain
@@ -250,10 +252,10 @@ run_tests() {
     shift 2
     export TMPDIR=${TMPDIR:-/var/tmp}
     if cargo nextest --version > /dev/null 2>&1; then
-        "${own_mounts[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" \
+        "${isolated[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" \
             --filterset "$filter" --no-tests pass --no-fail-fast --status-level skip
     else
-        "${own_mounts[@]}" cargo test --config "target.'cfg(unix)'.runner = ['$PWD/integration/each-test.sh']" \
+        "${isolated[@]}" cargo test --config "target.'cfg(unix)'.runner = ['$PWD/integration/each-test.sh']" \
             --locked --profile ci --no-fail-fast "$@"
     fi
 }
@@ -285,16 +287,16 @@ run() {
         tests) NEXTEST_TEST_THREADS=8 run_tests others 'not binary(verdicts)' --tests "${others[@]}" -- --skip verdicts_come_true ;;
         verdicts) run_tests others 'binary(verdicts)' --test verdicts "${others[@]}" ;;
         demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
-        soak) "${own_mounts[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
+        soak) "${isolated[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
         released-final) RELEASED=cc2b0b3 run released ;;
         *-0.2) RELEASED=86447a2d run "${1%-*}" ;;
         *-6.12) LINUX=6.12 run "${1%-*}" ;;
-        twin-short) "${own_mounts[@]}" "${script[twin]}" switch-1 stun-3 disk-20 database-stop no-majority supervisor-pause power ;;
-        twin-kernel) "${own_mounts[@]}" "${script[twin]}" --kernel ;;
+        twin-short) "${isolated[@]}" "${script[twin]}" switch-1 stun-3 disk-20 database-stop no-majority supervisor-pause power ;;
+        twin-kernel) "${isolated[@]}" "${script[twin]}" --kernel ;;
         # This part records its calls on the real disk. Its workers must not starve the parts beside it.
-        busy-hour) TMPDIR=${TMPDIR:-$target} "${own_mounts[@]}" "${script[$1]}" --seconds 300 --nice 19 ;;
-        pbx-pacemaker) "${own_mounts[@]}" "${script[pbx]}" --pacemaker ;;
-        *) "${own_mounts[@]}" "${script[$1]}" ;;
+        busy-hour) TMPDIR=${TMPDIR:-$target} "${isolated[@]}" "${script[$1]}" --seconds 300 --nice 19 ;;
+        pbx-pacemaker) "${isolated[@]}" "${script[pbx]}" --pacemaker ;;
+        *) "${isolated[@]}" "${script[$1]}" ;;
     esac
 }
 
