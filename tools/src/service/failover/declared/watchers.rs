@@ -25,6 +25,8 @@ use crate::system::systemd::{SYSTEMCTL, property};
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two repairs of fail2ban.
 const PERIOD: Duration = Duration::from_secs(5);
+/// How long a ban may wait in the queue of a jail, which fail2ban reads once a second.
+const BAN_DELAY: Duration = Duration::from_secs(3);
 const FAIL2BAN: &str = "fail2ban.service";
 /// The addresses from which the SIP probe is sent.
 const PROBE_SOURCES: [&str; 2] = ["127.0.0.1", "::1"];
@@ -217,6 +219,9 @@ fn restart(name: &str, jail: &Jail) -> Result<(), String> {
         &["reload", "--restart", "--if-exists", name],
     )?;
     if jail.bans_probe() {
+        exempt_probe(name)?;
+        // The jail may have queued a ban before the exemption, and no command shows that queue.
+        std::thread::sleep(BAN_DELAY);
         exempt_probe(name)?;
     }
     Ok(())
