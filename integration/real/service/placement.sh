@@ -96,9 +96,11 @@ say "maintenance survives restarts, a gateway may be IPv6, and the preferred hos
 
 everywhere "touch /run/broken"
 run pbx-c "systemctl kill --signal=KILL phones"
-await "pbx is down: pbx-b serves the disk*pbx-b retries it after a pause of ?0 s"
+await "pbx is down: pbx-[ab] serves the disk*pbx-[ab] retries it after a pause of ?0 s"
+# The longer log goes first, and either host may have missed the last records of pbx-c.
+if grep -q "pbx-b retries it" "$T/status.log"; then order=(pbx-a pbx-b); else order=(pbx-b pbx-a); fi
 run pbx-a "replctl service stop"
 everywhere "rm /run/broken"
 run pbx-a "replctl service start"
-has_been_on pbx-c pbx-a pbx-b
+has_been_on pbx-c "${order[@]}"
 say "a service that fails everywhere stays on the last host"
