@@ -224,6 +224,13 @@ fn no_other_node_is_promoted_meanwhile_and_a_killed_restart_is_continued() {
     assert_eq!(code, 0, "the fence device has failed: {message}");
 
     scene.cluster.kill(0).expect("killed");
+    // The script's `sleep` has inherited the lock, and outlives the script for a moment.
+    let lock = node(scene, 0).data_dir.join("lock");
+    let released = scene.cluster.wait("the lock is free", BOUND, |_| {
+        let file = fs::File::open(&lock).expect("the lock file");
+        Ok(file.try_lock_shared().map_err(|error| error.to_string()))
+    });
+    released.expect("it is free");
     installation.proceed();
     installation
         .scene
