@@ -63,7 +63,10 @@ class Browser:
 
     def see(self, selector: str, text: str) -> None:
         """Some element that this selects shows the text."""
-        wait(f"{selector} says {text!r}, but {self.texts(selector)}", lambda: any(text in shown for shown in self.texts(selector)))
+        try:
+            wait(f"{selector} says {text!r}", lambda: any(text in shown for shown in self.texts(selector)))
+        except AssertionError as late:
+            raise AssertionError(f"{late}, but {self.texts(selector)}") from None
 
     def type(self, selector: str, text: str) -> None:
         self.driver.find_element(By.CSS_SELECTOR, selector).send_keys(text)
