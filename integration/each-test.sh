@@ -5,7 +5,7 @@
 set -u -o pipefail
 
 at_once=${NEXTEST_TEST_THREADS:-$(nproc)}
-# The same limit as in .config/nextest.toml.
+# The limit on clusters matches that in .config/nextest.toml.
 [ "$CARGO_PKG_NAME" != integration ] || at_once=4
 
 # Each test's output is printed at its end, so that the lines of two tests do not mix.
