@@ -71,7 +71,8 @@ class DirectPhone(Phone):
                 print("direct", flush=True)
 
     def request(self, method: str, sequence: int, to: str, body: str = "") -> None:
-        # A real phone does not ask for a direct call after a short gap in the audio.
+        # OPTIONS would end a direct call that a real phone keeps, so it is sent only while
+        # the audio goes through the server.
         if method != "OPTIONS" or self.media_host == self.server:
             super().request(method, sequence, to, body)
 
