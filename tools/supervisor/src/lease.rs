@@ -53,7 +53,6 @@ impl Lease {
     pub(crate) fn new(length: Duration) -> Self {
         Self {
             length,
-            next_length: length,
             ..Self::default()
         }
     }

@@ -116,7 +116,7 @@ impl Permission {
     }
 
     pub(crate) fn is_unit_inactive(&self, now: Moment) -> bool {
-        !self.demands_stop() && self.inactive_until.is_some_and(|until| now < until)
+        self.inactive_until.is_some_and(|until| now < until)
     }
 
     pub(crate) fn demands_stop(&self) -> bool {
