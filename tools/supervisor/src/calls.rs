@@ -112,4 +112,14 @@ mod tests {
         bench.pass(1);
         assert_eq!(reported(&bench), (None, false));
     }
+
+    #[test]
+    fn a_count_permits_a_stop_for_a_quarter_of_a_second() {
+        let mut bench = counting();
+        bench.seen.service.count = Some(Ok(0));
+        for (count_ms, is_fresh) in [(250, true), (1, false)] {
+            bench.pass(count_ms);
+            assert_eq!(reported(&bench), (Some(0), is_fresh));
+        }
+    }
 }

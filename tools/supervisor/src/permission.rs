@@ -248,4 +248,22 @@ mod tests {
         permission.on_start();
         assert!(!permission.excuses_inactive_unit(at(2)));
     }
+
+    #[test]
+    fn service_start_in_maintenance_restarts_an_inactive_unit() {
+        let mut permission = after("on on");
+        assert!(permission.excuses_inactive_unit(at(0)) && !permission.demands_stop());
+        run(&mut permission, "start");
+        assert!(permission.excuses_inactive_unit(at(1)) && permission.demands_stop());
+        permission.on_started();
+        assert!(permission.allows_start(at(1)));
+    }
+
+    #[test]
+    fn service_stop_clears_no_failure() {
+        let mut permission = after("");
+        permission.on_failure(at(0));
+        run(&mut permission, "stop");
+        assert!(permission.has_failed());
+    }
 }

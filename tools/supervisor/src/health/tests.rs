@@ -1,4 +1,4 @@
-use UnitState::{Active, Changing, Failed, Stopped};
+use UnitState::{Active, Changing, Failed, Restarting, Stopped};
 
 use super::*;
 
@@ -83,7 +83,7 @@ fn silence_needs_a_second_sign_or_much_more_time_and_any_answer_is_life() {
         assert_eq!(site.next(seconds), "nothing");
         site.check.probe = Some(Probe::Busy("503".to_owned()));
         assert_eq!(
-            (site.next(9999).as_str(), site.health.trouble()),
+            (site.next(2000).as_str(), site.health.trouble()),
             ("nothing", None)
         );
         site.fall_silent(sign);
@@ -121,7 +121,7 @@ fn an_operator_and_a_package_get_time_for_their_restart() {
         let mut site = Site::new();
         (site.unit(unit).state, site.check.upgrades) = (state, upgrades);
         site.fall_silent((unit == "pbx").then_some(Sign::Refuses));
-        assert_eq!(site.next(9999), expected);
+        assert_eq!(site.next(2000), expected);
     }
 }
 
@@ -157,7 +157,7 @@ fn nothing_is_restarted_for_a_missing_prerequisite() {
         let mut site = Site::new();
         site.fall_silent(Some(Sign::Refuses));
         excuse(&mut site);
-        assert!(site.next(9999) == "nothing" && site.health.trouble().is_some());
+        assert!(site.next(2000) == "nothing" && site.health.trouble().is_some());
         (site.context, site.check.io_waits) = Default::default();
         assert_eq!(site.next(99), "restart pbx after 10 s");
     }
@@ -223,4 +223,248 @@ fn a_failed_device_needs_three_checks() {
     let mut site = Site::new();
     site.check.storage_fault = Some(String::new());
     assert_eq!(site.next(9), "fail after 2 s");
+}
+
+#[test]
+fn a_check_from_before_a_restart_is_ignored() {
+    let mut site = Site::new();
+    (site.unit("db").is_essential, site.unit("db").state) = (true, Failed);
+    let old = site.check.clone();
+    assert_eq!(site.next(1), "restart db after 0 s");
+    assert_eq!(site.health.judge(&old, &site.context, site.check.at), []);
+}
+
+#[test]
+fn a_pause_of_the_host_counts_as_3_s_of_silence_and_the_status_shows_4_s() {
+    let mut site = Site::new();
+    site.fall_silent(None);
+    site.check.at = site.check.at.after(Duration::from_secs(999));
+    for trouble in [None, Some("no answer")] {
+        assert_eq!(
+            (site.next(1).as_str(), site.health.trouble()),
+            ("nothing", trouble)
+        );
+    }
+    assert_eq!(site.next(999), "restart pbx after 115 s");
+}
+
+#[test]
+fn a_short_silence_shows_only_during_a_start_or_from_the_second_excused_check() {
+    for (starts, is_excused, shown) in [
+        (false, false, [false, false]),
+        (false, true, [false, true]),
+        (true, false, [true, true]),
+    ] {
+        let mut site = Site::new();
+        if starts {
+            site.health = Health::default();
+        }
+        site.context.is_excused = is_excused;
+        site.fall_silent(None);
+        for is_shown in shown {
+            site.next(1);
+            assert_eq!(site.health.trouble() == Some("no answer"), is_shown);
+        }
+    }
+}
+
+#[test]
+fn a_busy_server_has_not_come_up_yet() {
+    let mut site = Site::new();
+    (site.health, site.check.probe) = (Health::default(), Some(Probe::Busy("503".to_owned())));
+    assert_eq!(
+        (site.next(200).as_str(), site.health.trouble()),
+        ("nothing", Some("503"))
+    );
+}
+
+#[test]
+fn each_sign_has_its_own_time_and_waiting_writes_excuse_no_frozen_server() {
+    let mut site = Site::new();
+    site.fall_silent(Some(Sign::Refuses));
+    assert_eq!(site.next(9), "nothing");
+    site.fall_silent(Some(Sign::Frozen));
+    site.check.io_waits = true;
+    assert_eq!(site.next(99), "restart pbx after 15 s");
+}
+
+#[test]
+fn only_a_unit_that_somebody_has_stopped_and_that_may_be_the_cause_excuses_silence() {
+    for (state, sign, knows_server, expected) in [
+        (Stopped, None, true, "nothing"),
+        (Stopped, Some(Sign::Refuses), false, "nothing"),
+        (Stopped, Some(Sign::Refuses), true, "restart pbx after 10 s"),
+        (Changing, None, true, "restart pbx after 119 s"),
+    ] {
+        let mut site = Site::new();
+        (site.unit("db").state, site.check.upgrades) = (state, true);
+        site.check.server.take_if(|_| !knows_server);
+        site.fall_silent(sign);
+        assert_eq!(site.next(200), expected);
+    }
+}
+
+#[test]
+fn a_unit_that_stays_stopped_after_a_start_excuses_no_more_silence() {
+    let mut site = Site::new();
+    site.unit("db").state = Stopped;
+    assert_eq!(site.next(999), "start db after 120 s");
+    site.check.upgrades = true;
+    site.fall_silent(None);
+    assert_eq!(site.next(999), "restart pbx after 119 s");
+}
+
+#[test]
+fn a_server_that_somebody_has_restarted_gets_the_time_of_a_start_if_it_had_its_address() {
+    for (unit, network_fault, seconds) in [
+        ("pbx", None, 118),
+        ("web", None, 9),
+        ("pbx", Some("no address"), 10),
+    ] {
+        let mut site = Site::new();
+        (site.unit(unit).invocation, site.context.network_fault) = ("2".to_owned(), network_fault);
+        site.fall_silent(Some(Sign::Refuses));
+        assert!(site.next(1).starts_with("report"));
+        site.context.network_fault = None;
+        assert_eq!(site.next(999), format!("restart pbx after {seconds} s"));
+    }
+}
+
+#[test]
+fn neither_a_restart_by_systemd_nor_a_missing_address_completes_a_start() {
+    let mut site = Site::new();
+    (site.health, site.context.network_fault) = (Health::default(), Some("no address"));
+    for invocation in ["1", "2"] {
+        site.unit("pbx").invocation = invocation.to_owned();
+        site.next(1);
+        assert!(!site.health.has_started());
+    }
+}
+
+#[test]
+fn a_restart_lasts_until_its_unit_runs_and_is_not_reported_as_that_of_an_operator() {
+    let mut site = Site::new();
+    site.fall_silent(Some(Sign::Frozen));
+    assert_eq!(site.next(99), "restart pbx after 15 s");
+    (site.unit("pbx").state, site.check.probe) = (Restarting, Some(Probe::Passes));
+    assert!(site.next(200) == "nothing" && !site.health.passes());
+    (site.unit("pbx").state, site.unit("pbx").invocation) = (Active, "2".to_owned());
+    site.unit("web").state = Restarting;
+    assert!(site.next(1) == "nothing" && site.health.passes());
+    site.unit("pbx").invocation = "3".to_owned();
+    assert!(site.next(1).contains("an operator restarted pbx"));
+}
+
+#[test]
+fn a_failed_unit_only_impairs_the_service_while_the_probe_passes() {
+    let mut site = Site::new();
+    site.unit("pbx").state = Failed;
+    site.fall_silent(None);
+    assert_eq!(
+        (site.next(1).as_str(), site.health.impairment()),
+        ("restart pbx after 0 s", None)
+    );
+    site.check.probe = Some(Probe::Passes);
+    assert_eq!(site.next(1), "start pbx after 0 s");
+    assert!(site.health.passes() && site.health.impairment().is_some());
+}
+
+#[test]
+fn any_unit_may_be_an_unknown_server_if_the_port_is_closed_or_no_unit_runs() {
+    for (stopped, sign, expected) in [
+        (&["web"][..], Some(Sign::Refuses), "start web after 20 s"),
+        (&["web"], None, "start web after 120 s"),
+        (&["db", "pbx", "web"], None, "restart db pbx web after 20 s"),
+    ] {
+        let mut site = Site::new();
+        site.check.server = None;
+        for name in stopped {
+            site.unit(name).state = Stopped;
+        }
+        site.fall_silent(sign);
+        assert_eq!(site.next(999), expected);
+    }
+}
+
+#[test]
+fn a_failed_unit_is_blamed_only_for_an_unknown_server_that_has_never_opened_its_port() {
+    for (starts, knows_server, has_failed, silent_s, fails) in [
+        (true, false, false, 10, true),
+        (true, false, true, 119, false),
+        (true, false, true, 120, true),
+        (true, true, false, 10, false),
+        (false, false, false, 10, false),
+    ] {
+        let mut site = Site::new();
+        if starts {
+            site.health = Health::default();
+        }
+        site.check.server.take_if(|_| !knows_server);
+        site.context.has_failed = has_failed;
+        site.fall_silent(Some(Sign::Refuses));
+        assert_eq!(site.next(silent_s), "nothing");
+        site.unit("web").state = Failed;
+        assert_eq!(site.next(1) == "fail after 0 s", fails);
+    }
+}
+
+#[test]
+fn a_unit_that_an_operator_stops_twice_moves_nothing() {
+    let mut site = Site::new();
+    for _ in 0..2 {
+        (site.unit("db").is_essential, site.unit("db").state) = (true, Stopped);
+        assert_eq!(site.next(99), "restart db after 20 s");
+        site.unit("db").state = Active;
+        site.next(1);
+    }
+}
+
+#[test]
+fn units_that_fail_in_turn_fail_the_service_unless_it_works_in_between() {
+    for (works_s, last) in [(0, "fail"), (1, "restart db")] {
+        let mut site = Site::new();
+        for (name, expected) in [("db", "restart db"), ("web", "restart web"), ("db", last)] {
+            (site.unit(name).is_essential, site.unit(name).state) = (true, Failed);
+            assert_eq!(site.next(1), format!("{expected} after 0 s"));
+            site.unit(name).state = Active;
+            site.next(works_s);
+        }
+    }
+}
+
+#[test]
+fn a_late_unit_reloads_only_later_units_that_run() {
+    let mut site = Site::new();
+    site.health = Health::default();
+    (site.unit("pbx").state, site.unit("web").state) = (Changing, Changing);
+    assert_eq!(site.next(200), "nothing");
+    site.unit("pbx").state = Active;
+    assert_eq!(site.next(1), "nothing");
+}
+
+#[test]
+fn a_unit_that_fails_beside_an_upgrade_gets_the_time_for_that_state() {
+    for (is_essential, expected) in [
+        (true, "restart db after 20 s"),
+        (false, "start db after 1800 s"),
+    ] {
+        let mut site = Site::new();
+        (site.unit("db").is_essential, site.unit("db").state) = (is_essential, Changing);
+        site.check.upgrades = true;
+        assert_eq!(site.next(10), "nothing");
+        site.unit("db").state = Failed;
+        assert_eq!(site.next(2000), expected);
+    }
+}
+
+#[test]
+fn the_pauses_of_a_unit_begin_anew_after_10_minutes_without_a_start() {
+    for (works_s, pause_s) in [(598, 9), (599, 4)] {
+        let mut site = Site::new();
+        for (state, seconds) in [(Failed, 1), (Active, works_s), (Failed, 1)] {
+            site.unit("web").state = state;
+            site.next(seconds);
+        }
+        assert_eq!(site.next(99), format!("start web after {pause_s} s"));
+    }
 }
