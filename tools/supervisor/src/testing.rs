@@ -16,6 +16,7 @@ pub(crate) struct Bench {
     pub(crate) seen: Observation,
     /// Whether `repld` gives a new status for each step.
     pub(crate) answers: bool,
+    log: Vec<String>,
 }
 
 pub(crate) fn settings(kind: Kind) -> Settings {
@@ -78,6 +79,7 @@ impl Bench {
             machine: Supervisor::new(settings(kind), None),
             seen,
             answers: true,
+            log: Vec::new(),
         };
         assert_eq!(bench.pass(1), []);
         bench
@@ -88,7 +90,9 @@ impl Bench {
         let mut bench = Self::standby(kind);
         bench.begin_term("b");
         assert_eq!(bench.pass(301), [Action::Start(4)]);
-        bench.pass_check();
+        if kind == Kind::Declared {
+            bench.pass_check();
+        }
         bench.pass(1001);
         assert_eq!(bench.machine.report().phase, Phase::Running);
         bench
@@ -123,11 +127,19 @@ impl Bench {
         (node.is_primary, node.primary, node.lease_left) = (false, None, Some(ms(0)));
     }
 
-    /// Takes a step for each millisecond. Returns the actions, without repetitions and the log.
+    /// Lets time pass. Returns the actions, without repetitions and the log. The steps are 1 ms
+    /// apart at both ends, where tests check exact times, and up to 100 ms in between.
     pub(crate) fn pass(&mut self, count_ms: u64) -> Vec<Action> {
         let mut actions = Vec::new();
-        for _ in 0..count_ms {
-            self.seen.now = self.seen.now.after(ms(1));
+        let mut passed_ms = 0;
+        while passed_ms < count_ms {
+            let step_ms = if passed_ms < 3 {
+                1
+            } else {
+                (count_ms - passed_ms - 1).clamp(1, 100)
+            };
+            passed_ms += step_ms;
+            self.freeze(step_ms);
             if let Some(node) = self.seen.node.as_mut().filter(|_| self.answers) {
                 node.at = self.seen.now;
             }
@@ -135,7 +147,9 @@ impl Bench {
             self.seen.service.count = None;
             for action in self.machine.step(seen) {
                 self.obey(&action);
-                if !matches!(action, Action::Log(_)) && !actions.contains(&action) {
+                if let Action::Log(line) = action {
+                    self.log.push(line);
+                } else if !actions.contains(&action) {
                     actions.push(action);
                 }
             }
@@ -143,6 +157,59 @@ impl Bench {
             self.seen.reply = None;
         }
         actions
+    }
+
+    /// Lets time pass without a step.
+    pub(crate) fn freeze(&mut self, count_ms: u64) {
+        self.seen.now = self.seen.now.after(ms(count_ms));
+    }
+
+    /// Asserts that this time passes without an action. Returns those of the next millisecond.
+    #[track_caller]
+    pub(crate) fn after_quiet(&mut self, count_ms: u64) -> Vec<Action> {
+        assert_eq!(self.pass(count_ms), []);
+        self.pass(1)
+    }
+
+    /// Returns the number of lines in the log that contain `text`.
+    pub(crate) fn logged(&self, text: &str) -> usize {
+        self.log.iter().filter(|line| line.contains(text)).count()
+    }
+
+    pub(crate) fn report(&self) -> &Report {
+        self.machine.report()
+    }
+
+    pub(crate) fn set_maintenance(&mut self, is_on: bool) {
+        let switch = &mut self.seen.orders.as_mut().unwrap().maintenance;
+        (switch.version, switch.is_on) = (switch.version + 1, is_on);
+    }
+
+    /// Runs `replctl service stop` or `start`.
+    pub(crate) fn set_stopped(&mut self, is_on: bool) {
+        let switch = &mut self.seen.orders.as_mut().unwrap().stopped;
+        (switch.version, switch.is_on) = (switch.version + 1, is_on);
+    }
+
+    /// Plans a move in the current epoch.
+    pub(crate) fn plan(&mut self, to: &str, has_begun: bool) {
+        let (to, epoch) = (to.to_owned(), self.node().epoch);
+        self.seen.planned = Some(Move {
+            to,
+            epoch,
+            has_begun,
+        });
+    }
+
+    /// Shows a reservation of the current epoch, for 5 s.
+    pub(crate) fn reserve(&mut self) {
+        let (epoch, until) = (self.node().epoch, self.seen.now.after(ms(5000)));
+        self.seen.reservation = Some(Reservation { epoch, until });
+    }
+
+    /// Leaves a quarter of the lease, which no longer permits the service.
+    pub(crate) fn miss_renewal(&mut self) {
+        self.node().lease_left = Some(LEASE / 4);
     }
 
     fn obey(&mut self, action: &Action) {

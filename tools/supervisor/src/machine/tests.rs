@@ -1,11 +1,43 @@
 //! The rules, one at a time. The simulator tests them together.
 
+mod checks;
 mod lease;
+mod outages;
 mod placement;
+mod report;
+mod role;
 mod routing;
 mod silence;
+mod start;
+mod update;
 
 use crate::testing::*;
 use crate::*;
 
 type Change = fn(&mut Bench);
+
+/// Asserts that `outcome` returns the expected value for each change.
+#[track_caller]
+fn assert_cases<T: PartialEq + std::fmt::Debug>(
+    cases: &[(Change, T)],
+    outcome: impl Fn(Change) -> T,
+) {
+    for (number, (change, expected)) in cases.iter().enumerate() {
+        assert_eq!(outcome(*change), *expected, "case {number}");
+    }
+}
+
+/// Returns the reason of the stop among these actions.
+fn stop_reason(actions: &[Action]) -> Option<Reason> {
+    actions.iter().find_map(|action| match action {
+        Action::Stop { reason, .. } => Some(*reason),
+        _ => None,
+    })
+}
+
+fn early_phase(since_ms: u64, is_committed: bool) -> Option<EarlyPhase> {
+    Some(EarlyPhase {
+        since_ms,
+        is_committed,
+    })
+}

@@ -165,20 +165,14 @@ fn a_shutdown_does_not_trust_a_status_from_before_the_end_of_a_promotion() {
 
 #[test]
 fn an_early_start_needs_its_setting_and_a_rest_and_is_confirmed_only_with_a_lease() {
-    let phase = |since_ms, is_committed| {
-        Some(EarlyPhase {
-            since_ms,
-            is_committed,
-        })
-    };
     let mut plain = Bench::standby(Kind::Command);
-    plain.node().early = phase(7, false);
+    plain.node().early = early_phase(7, false);
     assert_eq!(plain.pass(1), []);
 
     let mut bench = Bench::standby(Kind::EarlyCommand);
-    bench.node().early = phase(7, false);
+    bench.node().early = early_phase(7, false);
     assert_eq!(bench.pass(1), [Action::StartEarly(7)]);
-    bench.node().early = phase(8, false);
+    bench.node().early = early_phase(8, false);
     assert!(matches!(
         bench.pass(1)[..],
         [Action::Stop {
@@ -192,8 +186,26 @@ fn an_early_start_needs_its_setting_and_a_rest_and_is_confirmed_only_with_a_leas
         (vec![], vec![Action::StartEarly(8)])
     );
     bench.begin_term("b");
-    (bench.node().early, bench.node().lease_left) = (phase(8, true), Some(ms(250)));
+    (bench.node().early, bench.node().lease_left) = (early_phase(8, true), Some(ms(250)));
     assert_eq!(bench.pass(1000), []);
     bench.node().lease_left = Some(ms(251));
     assert_eq!(bench.pass(1), [Action::ConfirmEarly]);
+}
+
+#[test]
+fn a_planned_stop_has_its_whole_time_until_the_lease_is_lost() {
+    let mut bench = Bench::serving(Kind::Command);
+    bench.set_stopped(true);
+    assert_eq!(
+        killed_after_ms(&bench.pass(1), bench.seen.now),
+        Some(60_000)
+    );
+    bench.miss_renewal();
+    assert_eq!(
+        bench.pass(1),
+        [
+            Action::KillAt(bench.seen.now.after(ms(125 + 300))),
+            Action::FailWaitingDevices
+        ]
+    );
 }

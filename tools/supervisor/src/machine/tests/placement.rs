@@ -9,15 +9,6 @@ fn leases(kind: Kind, change: Change) -> Option<u32> {
     bench.leases_until_promotion()
 }
 
-fn plan(bench: &mut Bench, to: &str, has_begun: bool) {
-    let epoch = bench.node().epoch;
-    bench.seen.planned = Some(Move {
-        to: to.to_owned(),
-        epoch,
-        has_begun,
-    });
-}
-
 #[test]
 fn the_longest_log_goes_first_then_the_first_name_and_the_former_primary_last() {
     let cases: [(Change, _); 11] = [
@@ -151,16 +142,16 @@ fn a_node_waits_for_the_target_of_a_move_only_while_that_can_take_over() {
     let mut bench = Bench::standby(Kind::Unit);
     bench.end_term();
     for to in ["a", "c"] {
-        plan(&mut bench, to, false);
+        bench.plan(to, false);
         assert_eq!(bench.leases_until_promotion(), None);
     }
     assert_eq!(bench.leases_until_promotion(), Some(0));
     let lost: Change = |b| {
-        plan(b, "c", false);
+        b.plan("c", false);
         b.node().peers[1].is_connected = false;
     };
     let behind: Change = |b| {
-        plan(b, "b", false);
+        b.plan("b", false);
         (b.node().is_up_to_date, b.node().durable_seq) = (false, Some(8));
     };
     assert_eq!(
@@ -173,7 +164,7 @@ fn a_node_waits_for_the_target_of_a_move_only_while_that_can_take_over() {
 fn the_primary_gives_up_the_service_only_for_a_begun_move_of_its_own_term() {
     for (has_begun, epoch, stops) in [(false, 4, false), (true, 5, false), (true, 4, true)] {
         let mut bench = Bench::serving(Kind::Unit);
-        plan(&mut bench, "a", has_begun);
+        bench.plan("a", has_begun);
         bench.node().epoch = epoch;
         assert_eq!(
             matches!(
@@ -192,7 +183,7 @@ fn the_primary_gives_up_the_service_only_for_a_begun_move_of_its_own_term() {
 fn the_new_host_reports_a_move_with_its_cause_and_length() {
     let cases: [(Change, _); 2] = [
         (|_| (), "a stopped answering"),
-        (|b| plan(b, "b", false), "a planned move"),
+        (|b| b.plan("b", false), "a planned move"),
     ];
     for (change, cause) in cases {
         let mut bench = Bench::standby(Kind::Declared);
@@ -211,4 +202,88 @@ fn the_new_host_reports_a_move_with_its_cause_and_length() {
         };
         assert_eq!(bench.machine.report().outages, [outage]);
     }
+}
+
+#[test]
+fn no_promotion_is_requested_without_a_majority_in_maintenance_or_during_a_stop_or_restart() {
+    let cases: &[(Change, _)] = &[
+        (|b| b.node().has_quorum = false, None),
+        (|b| b.set_maintenance(true), None),
+        (|b| b.seen.service.run = Run::Stopping, None),
+        (Bench::reserve, Some(4)),
+    ];
+    assert_cases(cases, |change| leases(Kind::Unit, change));
+}
+
+#[test]
+fn the_wait_for_a_target_does_not_count_while_this_node_is_primary() {
+    let mut bench = Bench::standby(Kind::Unit);
+    bench.begin_term("b");
+    bench.node().lease_left = Some(ms(0));
+    bench.plan("c", false);
+    bench.pass(5000);
+    bench.end_term();
+    assert_eq!(bench.leases_until_promotion(), None);
+}
+
+#[test]
+fn a_lost_gateway_moves_only_a_declared_service_that_has_a_lease_and_no_order() {
+    let cases: &[(Change, _)] = &[
+        (|_| (), true),
+        (Bench::miss_renewal, false),
+        (|b| b.seen.shuts_down = true, false),
+        (|b| b.set_maintenance(true), false),
+        (|b| b.set_stopped(true), false),
+    ];
+    let moves = |kind, change: Change| {
+        let mut bench = Bench::serving(kind);
+        bench.seen.gateway = Reach::Lost;
+        change(&mut bench);
+        bench.pass(10_001).contains(&Action::MoveTo("a".to_owned()))
+    };
+    assert_cases(cases, |change| moves(Kind::Declared, change));
+    assert!(!moves(Kind::Command, |_| ()));
+}
+
+#[test]
+fn a_missing_address_moves_only_a_service_that_should_have_it() {
+    let cases: &[(Change, _)] = &[
+        (|_| (), true),
+        (|b| b.seen.service.run = Run::Starting, false),
+        (
+            |b| {
+                b.begin_term("b");
+                b.node().write_leases.clear();
+            },
+            false,
+        ),
+    ];
+    assert_cases(cases, |change| {
+        let mut bench = Bench::serving(Kind::Declared);
+        bench.seen.service.address_fault = Some(String::new());
+        change(&mut bench);
+        bench.after_quiet(15_000) == [Action::MoveTo("a".to_owned())]
+    });
+}
+
+#[test]
+fn a_better_host_does_not_interrupt_a_retry_that_has_begun() {
+    let mut bench = Bench::serving(Kind::Declared);
+    let peers = std::mem::take(&mut bench.node().peers);
+    bench.fail();
+    assert!(bench.pass(5001).contains(&Action::Start(4)));
+    bench.node().peers = peers;
+    assert_eq!(bench.pass(1000), []);
+}
+
+#[test]
+fn a_peer_that_reports_no_fitness_goes_first_only_for_a_unit_or_command() {
+    let older: Change = |b| {
+        let peer = &mut b.node().peers[1];
+        (peer.report, peer.is_candidate, peer.durable_seq) = (None, false, Some(10));
+    };
+    assert_eq!(
+        [Kind::Unit, Kind::Declared].map(|kind| leases(kind, older)),
+        [Some(1), Some(0)]
+    );
 }

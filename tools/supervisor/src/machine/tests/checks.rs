@@ -1,0 +1,94 @@
+//! The consequences of a check (A9, A11). `health/tests.rs` has the choice of the remedy.
+
+use super::*;
+
+/// Completes a check that finds the only unit in this state.
+pub(super) fn check(bench: &mut Bench, state: UnitState) -> Vec<Action> {
+    let unit = Unit {
+        name: "pbx".to_owned(),
+        state,
+        invocation: String::new(),
+        is_essential: true,
+    };
+    bench.seen.service.check = Some(Check {
+        at: bench.seen.now,
+        units: Some(vec![unit]),
+        ..Check::default()
+    });
+    bench.pass(1)
+}
+
+#[test]
+fn nothing_is_restarted_in_maintenance_or_while_a_prerequisite_is_missing() {
+    let cases: &[(Change, _)] = &[
+        (|_| (), true),
+        (|b| b.set_maintenance(true), false),
+        (|b| b.node().io_waits = true, false),
+        (Bench::reserve, false),
+        (Bench::miss_renewal, false),
+        (|b| b.seen.service.link_fault = Some(String::new()), false),
+        (
+            |b| b.seen.service.address_fault = Some(String::new()),
+            false,
+        ),
+    ];
+    assert_cases(cases, |change| {
+        let mut bench = Bench::serving(Kind::Declared);
+        change(&mut bench);
+        let actions = check(&mut bench, UnitState::Failed);
+        assert!(bench.report().trouble.is_some());
+        actions == [Action::Restart(vec!["pbx".to_owned()])]
+    });
+}
+
+#[test]
+fn the_end_of_maintenance_starts_a_stopped_unit_at_once() {
+    let cases: &[(Change, _)] = &[
+        (
+            |b| {
+                b.set_maintenance(true);
+                b.pass(1);
+                b.set_maintenance(false);
+            },
+            true,
+        ),
+        (|b| b.set_stopped(false), false),
+    ];
+    assert_cases(cases, |change| {
+        let mut bench = Bench::serving(Kind::Declared);
+        change(&mut bench);
+        !check(&mut bench, UnitState::Stopped).is_empty()
+    });
+}
+
+#[test]
+fn a_service_is_starting_until_a_check_passes_and_a_command_needs_none() {
+    let mut bench = Bench::standby(Kind::Declared);
+    bench.begin_term("b");
+    bench.pass(2000);
+    assert_eq!(bench.report().phase, Phase::Starting);
+    assert_eq!(bench.report().trouble.as_deref(), Some("it is starting"));
+    bench.pass_check();
+    assert_eq!(bench.logged("the service is up"), 1);
+    assert_eq!(Bench::serving(Kind::Command).report().trouble, None);
+}
+
+#[test]
+fn only_a_service_that_does_not_work_gets_the_short_stop() {
+    let cases: &[(Change, _)] = &[
+        (|_| (), false),
+        (Bench::fail, true),
+        (
+            |b| {
+                check(b, UnitState::Stopped);
+            },
+            true,
+        ),
+    ];
+    assert_cases(cases, |change| {
+        let mut bench = Bench::serving(Kind::Declared);
+        change(&mut bench);
+        bench.set_stopped(true);
+        matches!(bench.pass(1)[..], [Action::Stop { is_sick: true, .. }])
+    });
+}
