@@ -10,6 +10,7 @@ use super::common::peers::Peers;
 use super::common::repairs::{Demand, Filled, RepairIo, RepairState, Repairs};
 use super::common::role::{FollowerView, RoleView, TermView, Upstream};
 use super::common::store_reads::{BlockBuffer, Reader, StoreReads};
+use crate::config::ReplicaConfig;
 pub(super) use crate::disk::tests::rig::{Bytes, Heap};
 use crate::disk::tests::rig::{Rig, fill};
 use crate::env::For;
@@ -17,7 +18,7 @@ use crate::io::{AdminResult, Output};
 use crate::journal::batch::Kind;
 use crate::journal::testing::{HISTORY, UUID, config};
 use crate::memory::Buffer;
-use crate::meta::config::{ClusterConfig, ConfigAt};
+use crate::meta::config::{ClusterConfig, ConfigAt, Name, Standing};
 use crate::meta::fences::FenceMarks;
 use crate::store::sums::BlockSum;
 use crate::types::*;
@@ -50,6 +51,24 @@ pub(super) fn with_members(names: &[&str]) -> ClusterConfig {
         node.member = names.contains(&node.name.as_str());
     }
     config
+}
+
+/// A config with a voter for each letter. Capitals are members: "ABc" has two members and a third
+/// voter.
+pub(super) fn config_of(letters: &str) -> ClusterConfig {
+    let standing = |letter: char| {
+        let name = letter.to_ascii_lowercase();
+        let incarnation = Incarnation(u128::from(name) - u128::from('a') + 1);
+        Standing::full(
+            Name::from(&name.to_string()).unwrap(),
+            incarnation,
+            letter.is_uppercase(),
+        )
+    };
+    ClusterConfig {
+        nodes: letters.chars().map(standing).collect(),
+        ..config(1)
+    }
 }
 
 /// A block that is filled with one byte.
@@ -105,6 +124,13 @@ impl Bench {
         let (mut bench, at) = (Self::new(), first_config().at);
         bench.rig.disk.adopt_config(ConfigAt { at, config });
         bench
+    }
+
+    /// Changes the node's settings.
+    pub(super) fn adjust(&mut self, change: impl FnOnce(&mut ReplicaConfig)) {
+        let mut config = self.rig.env.config().clone();
+        change(&mut config);
+        self.rig.env.set_config(config, Vec::new());
     }
 
     pub(super) fn peer(&mut self, conn: ConnId) -> &mut Peer {

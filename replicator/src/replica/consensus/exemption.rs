@@ -3,6 +3,9 @@
 //! T2 lets no other node be promoted without that member, so its term needs no answers to its
 //! heartbeats. The lease still has an end, because the host relies on it after the exemption.
 
+#[cfg(test)]
+mod tests;
+
 use super::voter;
 use crate::disk::Disk;
 use crate::env::Env;

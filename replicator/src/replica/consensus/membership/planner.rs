@@ -1,6 +1,9 @@
 //! Plans the membership changes that the Primary makes on its own: admitting, dropping and
 //! reverting.
 
+#[cfg(test)]
+mod tests;
+
 use super::{Change, Context};
 use crate::disk::Disk;
 use crate::env::Env;
