@@ -13,7 +13,6 @@ mod config;
 mod damage;
 mod disk_faults;
 mod disk_stalls;
-mod drbd_table;
 mod early_start;
 mod existing_image;
 mod failed_repair;

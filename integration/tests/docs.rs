@@ -1,4 +1,4 @@
-//! Checks `integration/drbd-tests.md` against the sources. Every test that the page names must
+//! Checks the pages against the sources. In `integration/drbd-tests.md`, every named test must
 //! exist, every scenario named after a DRBD test must be listed, and the totals must be right.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// Adds the names of all tests in the Rust files under `dir` to `names`.
