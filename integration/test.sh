@@ -66,6 +66,7 @@ export TEST_SEED=${TEST_SEED:-${SWEEP/all/7}}
 export PROPTEST_RNG_SEED=$TEST_SEED
 passed=0 failed=0 skipped=0
 
+. tools/packages/prerequisites.sh
 # Each entry is a required program or file, and the Debian package that provides it.
 packages=(
     nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio restic:restic rsync:rsync
@@ -90,41 +91,6 @@ fail() {
     failed=$((failed + 1))
     echo "failed: $1; the end of $2:"
     tail -n 60 "$2" | sed 's/^/    /'
-}
-
-missing_packages() {
-    local pair
-    for pair in "${packages[@]}"; do
-        [ -e "${pair%%:*}" ] || command -v "${pair%%:*}" > /dev/null || echo "${pair#*:}"
-    done | sort -u
-}
-
-# Installs packages without starting their daemons or enabling them at boot.
-install_packages() {
-    local links_before links_after link policy=/usr/sbin/policy-rc.d clusters=/etc/postgresql-common/createcluster.conf
-    local made_policy=
-    enabled_links() { find /etc/systemd/system /etc/systemd/user /etc/rc?.d -type l 2> /dev/null | sort; }
-    links_before=$(enabled_links)
-    if [ ! -e $policy ]; then
-        printf '#!/bin/sh\nexit 101\n' > $policy && chmod 755 $policy && made_policy=1
-    fi
-    if [ ! -e $clusters ]; then
-        mkdir -p "$(dirname $clusters)" && echo 'create_main_cluster = false' > $clusters
-    fi
-    export DEBIAN_FRONTEND=noninteractive RUNLEVEL=1
-    local apt=(apt-get -q -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold)
-    "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@"
-    local code=$?
-    [ -z "$made_policy" ] || rm -f $policy
-    links_after=$(enabled_links)
-    # Disable the services that the installation has enabled.
-    comm -13 <(echo "$links_before") <(echo "$links_after") | while read -r link; do
-        case $link in
-            /etc/systemd/*) rm -f "$link" ;;
-            /etc/rc?.d/S*) mv "$link" "${link%/S*}/K01${link##*/S[0-9][0-9]}" ;;
-        esac
-    done
-    return $code
 }
 
 # ended NAME SECONDS CODE: counts and reports a finished part. Exit code 0 means passed. 77 means
@@ -449,8 +415,8 @@ stop_all() {
 trap stop_all INT TERM
 
 say "seed $TEST_SEED, sweep $SWEEP of 6${not_now[*]:+, which leaves out ${not_now[*]}}"
-mapfile -t missing < <(missing_packages)
-if [ ${#missing[@]} != 0 ] && [ "$(id -u)" = 0 ] && [ -z "${NO_INSTALL:-}" ] && command -v apt-get > /dev/null; then
+mapfile -t missing < <(missing_packages "${packages[@]}")
+if [ ${#missing[@]} != 0 ] && may_install; then
     say "installing ${missing[*]}"
     begin packages
 fi
@@ -477,7 +443,7 @@ while :; do
         build:*) if is_in lint "${wanted[@]}"; then wanted=(lint); else wanted=(); fi ;;
     esac
 done
-mapfile -t missing < <(missing_packages)
+mapfile -t missing < <(missing_packages "${packages[@]}")
 [ ${#missing[@]} = 0 ] || echo "missing packages: ${missing[*]} (apt-get install ${missing[*]})"
 
 echo "$SECONDS s"

@@ -9,13 +9,16 @@
 #   REPLICATOR_PROGRAMS=DIR          packs the programs in DIR instead of building them; the
 #                                    programs in target/ci are for tests only
 #   MAINTAINER='NAME <ADDRESS>'      replaces the placeholder in the .deb packages
+#   NO_INSTALL=1                     installs nothing
 #
+# As root, the script installs the Debian packages that it lacks. Otherwise it lists them.
 # target/packages/SHA256SUMS gets the checksums of all packages in that directory.
 #
 # This script defines the packages' files and their paths. tools/packages has the metadata that is
 # specific to .deb or .rpm.
 set -eu
 cd "$(dirname "$0")/.."
+. tools/packages/prerequisites.sh
 fail() { echo "package.sh: $*" >&2; exit 1; }
 
 # A release must be one commit, and the newest section of its changelog must describe it.
@@ -31,24 +34,31 @@ check_release() {
 is_release=
 if [ "${1:-}" = release ]; then
     shift
-    check_release
     is_release=yes
 fi
 kinds=("$@")
 if [ $# = 0 ]; then kinds=(deb rpm witness); fi
+needs=(cc:gcc /usr/include/stdio.h:libc6-dev)
+# The version of a package comes from the commit.
+[ ! -e .git ] || needs+=(git:git)
 for kind in "${kinds[@]}"; do
     case $kind in
-        deb) needs=(dh:debhelper) ;;
+        deb) needs+=(dh:debhelper) ;;
         # Without eu-strip, rpmbuild would silently leave the debug package without symbols.
-        rpm) needs=(rpmbuild:rpm eu-strip:elfutils) ;;
-        witness) needs=(dpkg-deb:dpkg strip:binutils) ;;
-        witness-arm64) needs=(dpkg-deb:dpkg "aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu libc6-dev-arm64-cross") ;;
+        rpm) needs+=(rpmbuild:rpm eu-strip:elfutils cpio:cpio) ;;
+        witness) needs+=(dpkg-deb:dpkg strip:binutils) ;;
+        witness-arm64) needs+=(dpkg-deb:dpkg aarch64-linux-gnu-gcc:gcc-aarch64-linux-gnu /usr/aarch64-linux-gnu/include/stdio.h:libc6-dev-arm64-cross) ;;
         *) echo "package.sh: no kind of package $kind; write deb, rpm, witness or witness-arm64" >&2; exit 2 ;;
     esac
-    for pair in "${needs[@]}"; do
-        command -v "${pair%:*}" > /dev/null || fail "no program ${pair%:*}; apt-get install ${pair#*:}"
-    done
 done
+command -v cargo > /dev/null || fail "the account $(id -un) has no cargo in its PATH; install Rust from https://rustup.rs, or use the account that has it"
+mapfile -t missing < <(missing_packages "${needs[@]}")
+if [ ${#missing[@]} != 0 ]; then
+    may_install || fail "some programs are missing; run as root: apt-get install ${missing[*]}"
+    echo "package.sh: installing ${missing[*]}" >&2
+    install_packages "${missing[@]}" >&2 || fail "cannot install ${missing[*]}; apt's messages are above"
+fi
+[ -z "$is_release" ] || check_release
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 if [ -z "${REPLICATOR_PROGRAMS:-}" ]; then

@@ -60,7 +60,7 @@ check_release() {
     git init -q "$copy"
     sed -i '1a ## Unreleased' "$copy/CHANGELOG.md" && commit
     ! release && grep -q 'CHANGELOG.md begins with' "$T/release.log" || die "a release that the changelog does not name"
-    sed -i 2d "$copy/CHANGELOG.md"
+    sed -i "2s/Unreleased/$version/" "$copy/CHANGELOG.md"
     ! release && grep -q 'commit or remove' "$T/release.log" || die "a release with uncommitted changes"
     commit && release || die "no release"
     witness=$(echo "$T"/release/packages/repl-witness_*.deb)
