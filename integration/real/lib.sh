@@ -65,9 +65,14 @@ wait_for() {
 # at_end COMMAND: registers a cleanup command. Cleanups run in reverse order, and may fail.
 at_end() { cleanups+=("$1"); }
 
-finish_up() {
+run_cleanups() {
     local i
     for ((i = ${#cleanups[@]} - 1; i >= 0; i--)); do eval "${cleanups[i]}" > /dev/null 2>&1; done
+}
+
+finish_up() {
+    local i
+    run_cleanups
     for i in "${node_pid[@]}"; do kill -KILL "$i" 2> /dev/null; done
     wait 2> /dev/null
     [ -n "${KEEP:-}" ] || rm -rf "$T"

@@ -60,8 +60,13 @@ fit_into_guest() {
     printf '[mariadbd]\nloose_innodb_buffer_pool_size_max = 128M\n' | install -D -m644 /dev/stdin "$T/$1/changes/etc/mysql/conf.d/guest.cnf"
 }
 
-# Boots the site, protects it if it has a second host, and begins the call.
 start_site() {
+    boot_site
+    start_held_call
+}
+
+# Boots the site, and protects it if it has a second host.
+boot_site() {
     ! has_own_kernel pbx-a || fit_into_guest pbx-a
     if is_cluster; then
         without_phone_system pbx-w
@@ -75,6 +80,9 @@ start_site() {
     set_up_asterisk pbx-a
     run pbx-a "sed -i 's/^bind.*/bind = $address/' /etc/asterisk/pjsip.conf && ip address replace $address/24 dev eth1 && systemctl restart asterisk"
     ! is_cluster || protect_site
+}
+
+start_held_call() {
     : > "$T/call.log"
     (outside setsid "$here/asterisk/held_call.py" $address >> "$T/call.log" 2>&1 &)
     settle_site

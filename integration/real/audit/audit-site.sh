@@ -42,6 +42,12 @@ set_up_site() {
 
 says() { [[ $(on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | tr -s ' \n' ' ') == *$2* ]]; }
 serves() { wait_for 120 "$1 serves, and all is well" says "$1" "pbx is ok: $1 serves"; }
+# Waits until all is well, and sets $active and $standby.
+find_roles() {
+    wait_for 120 "all is well" says pbx-a "pbx is ok: pbx-? serves"
+    active=pbx-a standby=pbx-b
+    grep -q "ok: pbx-a serves" "$T/status.log" || active=pbx-b standby=pbx-a
+}
 move_to() { run "$1" "replctl move $1" && serves "$1"; }
 is_clean() { run "$1" "(replctl check || :) | grep ' audit ' > audit; cat audit; grep -q ^ok audit"; }
 

@@ -1,0 +1,36 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# The site for situations with Asterisk and MariaDB: two hosts and a witness, as "replctl protect"
+# leaves them. A situation begins without a call. Source this file after lib.sh.
+. "$here/asterisk/site.sh"
+. "$here/asterisk/events.sh"
+. "$here/saved-site.sh"
+. "$here/situations.sh"
+
+build_protected_site() { boot_site; find_roles; }
+start_protected_site() {
+    need_site
+    make_site "$site_label" pbx-a pbx-b pbx-w
+    start_saved_site asterisk build_protected_site "$bin"/{repld,replctl,repl-witness} "$tools"/{systemd,packages/witness}/* \
+        "$here"/asterisk/{site.sh,installed.sh,cdr.sql,odbc.ini,etc/*}
+}
+set_up() { start_protected_site; }
+
+find_roles() { wait_for 30 "the cluster is ok" site_is_ok; find_active; }
+settle() { find_roles; stop_phone; }
+
+# Ends the test's phones, and their calls.
+stop_phone() {
+    local pid
+    while read -r pid; do
+        ! grep -qaE 'held_call.py|callers.py' "/proc/$pid/cmdline" || kill "$pid"
+    done < "$T/cgroup/switch/cgroup.procs" 2> /dev/null
+    run "$active" "asterisk -rx 'channel request hangup all'"
+}
+
+# fails HOST TEXT COMMAND: the command must fail, and print the text
+fails() {
+    ! on "$1" "$3" > "$T/fails.log" 2>&1 || die "accepted on $1: $3"
+    grep -q -- "$2" "$T/fails.log" || die "no '$2' from: $3"
+}
+# has_no_end CAUSE: checks that the held call has lasted since $mark
+has_no_end() { [[ $(call_since "$mark") == '0 '* ]] || die "$1 has ended the call"; }

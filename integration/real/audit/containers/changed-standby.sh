@@ -1,0 +1,15 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# The standby stops a container of the service, and reports a new one, a missing one and a missing image.
+run "$standby" "$compose up -d --force-recreate --no-deps sip"
+wait_for 60 "the standby stops the container" runs_only_other "$standby"
+run "$standby" "docker run -d --name late -v /var/lib/phone:/data $plain $idle"
+finds "$standby" "the container late uses this host"
+run "$standby" "$(grep -o -m 1 'docker stop [a-z]*' "$T/status.log") && docker rename sip away"
+wait_for 60 "the standby is unfit" says "$active" "the container sip does not exist"
+run "$standby" "docker rename away sip && docker rmi -f localhost/phone"
+wait_for 60 "the standby is unfit" says "$active" "lacks its image localhost/phone"
+run "$standby" "$compose down && docker import image.tar localhost/phone && $compose up --no-start && systemctl stop docker.socket docker"
+finds "$standby" "docker does not run"
+run "$standby" "$(grep -o -m 1 'systemctl .* docker' "$T/status.log")"
+run "$active" "docker restart sip && pid=\$(pidof mariadbd) && systemctl restart docker && [ \$(pidof mariadbd) = \$pid ]"
+serves "$active"
