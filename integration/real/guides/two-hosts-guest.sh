@@ -11,6 +11,8 @@ for n in pbx-a pbx-b; do
     again=$(run $n "${again:-$(block two-2 2)}" | grep -- --secret) || fail "$n does not print the command for the other host"
     say "$n: the package is installed, the node is started"
 done
+# A host without free memory would otherwise drop the code, and lose its lease.
+run pbx-a "grep -m 1 '^VmFlags:.* ex ' /proc/\$(systemctl show -P MainPID repld@pbx)/smaps | grep -w lo"
 allow_slow_disks pbx-a pbx-b
 enrol=$(block two-3 1)
 run pbx-b "${enrol%% | ssh *}" | run pbx-c "${enrol##* 10.0.0.3 }"
