@@ -51,6 +51,8 @@ remove_switch() {
     local n
     for n in "${!number_of[@]}"; do ! has_power "$n" || end_host "$n"; done
     end_group switch
+    # The hosts are no children of the test, so its own processor time lacks theirs.
+    awk '$1 == "usage_usec" { print "hosts", $2 / 1e6 }' "$T/cgroup/cpu.stat" >> "${TEST_TIME_FILE:-/dev/null}"
     rmdir "$(readlink "$T/cgroup")"
 }
 

@@ -4,7 +4,9 @@
 
 commit=${RELEASED:-c70ab7e}
 root=$here/../..
-released=$(realpath -m "$bin/../released-$commit")
+# The build is kept under this name, so a branch or a tag must become its commit.
+[[ $commit =~ ^[0-9a-f]{7,}$ ]] || commit=$(git -C "$root" rev-parse --short=8 "$commit^{commit}") || exit 2
+released=$(realpath -m "$bin/../released/$commit")
 
 # Builds the release once, beside the current build. Most libraries are reused from the current
 # build, so their features must match. The product's own crates are not optimized, to save time.
@@ -40,5 +42,6 @@ compile_released() {
             ! grep -qE 'failed to (download|fetch|get|query)|[Cc]ould not resolve|offline' "$T/build.log" || skip "the libraries of the released version can not be had"
             die "the released version is not built"
         }
+    rm -rf "$released"/ci/{.fingerprint,build,deps}
     touch "$released/$commit"
 }

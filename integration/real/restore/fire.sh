@@ -20,7 +20,7 @@ s3=198.51.100.9
 # The rclone of Debian 12 has no S3 server.
 need_s3_server() {
     local prefix
-    prefix=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/rclone")
+    prefix=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/rclone/env")
     PATH=$prefix/bin:$PATH
     rclone serve s3 --help 2>&1 | grep -q auth-key || micromamba create -qy -p "$prefix" -c conda-forge rclone ||
         skip "needs rclone 1.65 or later, or micromamba"

@@ -1,0 +1,102 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# Runs one part. Most are a script, whose arguments are in parts.txt; the others are here.
+
+# needs_check FILE: in a run of "changed", only a script that has changed, or that names a changed one
+needs_check() {
+    [ ${#changed_paths[@]} = 0 ] || is_in "$1" "${changed_paths[@]}" ||
+        printf '/%s\n' "${changed_paths[@]##*/}" | grep '\.sh$' | grep -qFf - "$1"
+}
+
+check_scripts() {
+    local file
+    git ls-files -z ':!*.md' | xargs -0 grep -lE '^#!/bin/(ba)?sh|^# shellcheck shell=' -- | while read -r file; do
+        bash -n "$file" || exit 1
+    done || return 1
+    command -v shellcheck > /dev/null || { echo "SKIP: no program shellcheck"; return 77; }
+    # Check one file at a time, because one call with all files is many times slower.
+    for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real}/*.sh tools/{package,packages/*}.sh .ci/run; do
+        needs_check "$file" || continue
+        shellcheck -x -P SCRIPTDIR:integration/real -S warning "$file" || return 1
+    done
+    for file in tools/pbx/{serve,standby,setup,postgres,phones} tools/providers/*; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
+    shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.postinst
+}
+
+# Debian 12 has no ruff, so both linters come from PyPI, into the target directory.
+check_python() {
+    local env=$target/linters files
+    local older='integration/real/(beside-drbd|capture|cluster-config|cluster|pbx|released|tools|web)\.py'
+    if [ ! -x "$env/bin/mypy" ] && [ -z "${NO_INSTALL:-}" ]; then
+        /usr/bin/python3 -m venv "$env" && "$env/bin/pip" install --quiet --no-compile ruff==0.17.8 mypy==2.5.0
+    fi
+    [ -x "$env/bin/mypy" ] || { echo "SKIP: ruff and mypy could not be installed"; return 77; }
+    # The scripts of 0.1.0 are not linted. sip.py is a test, and needs no type annotations.
+    mapfile -t files < <(git ls-files '*.py' | grep -vxE "$older")
+    "$env/bin/ruff" check --no-cache "${files[@]}" || return 1
+    mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -vx integration/real/pbx/sip.py)
+    "$env/bin/mypy" --strict --cache-dir "$env/cache" "${files[@]}"
+}
+
+# The package selections for the two test suites.
+core=(-p replicator -p simulator --features planted)
+others=(--workspace --exclude replicator --exclude simulator)
+
+# build_tests NAME CARGO-ARGUMENT...
+build_tests() {
+    local name=$1
+    shift
+    if cargo nextest --version > /dev/null 2>&1; then
+        cargo metadata --locked --format-version 1 --all-features --filter-platform "$(rustc --print host-tuple)" > "$target/$name-packages.json" &&
+            cargo nextest list --list-type binaries-only --message-format json --locked --cargo-profile ci "$@" > "$target/$name.json"
+    else
+        cargo test --no-run --locked --profile ci --tests "$@"
+    fi
+}
+# run_tests NAME FILTER CARGO-ARGUMENT...: runs the binaries from "build_tests NAME" that match
+# nextest's filter. nextest does not call cargo for this, because other parts are building meanwhile.
+# Without nextest, the arguments select those tests, or more.
+run_tests() {
+    local name=$1 filter=$2
+    shift 2
+    export TMPDIR=${TMPDIR:-/var/tmp}
+    if cargo nextest --version > /dev/null 2>&1; then
+        "${isolated[@]}" cargo nextest run --cargo-metadata "$target/$name-packages.json" --binaries-metadata "$target/$name.json" \
+            --filterset "$filter" --no-tests pass --no-fail-fast --status-level skip
+    else
+        "${isolated[@]}" cargo test --config "target.'cfg(unix)'.runner = ['$PWD/integration/each-test.sh']" \
+            --locked --profile ci --no-fail-fast "$@"
+    fi
+}
+
+# The short forms of "tests". The first starts no cluster. The second adds the tests that compare a
+# page with the programs, or that run backup, drbd, init, protect, restore or web.
+unit_tests='not (package(integration) | binary(reactor)) | binary(docs)'
+verb_tests="$unit_tests | binary(syncs) | test(/^(commands|contract|examples|failed_tools|metrics|needrestart|pages|programs|rewind::(interruptions|origins))::/)"
+# Most tests wait for clusters. .config/nextest.toml limits how many run at a time.
+run_other_tests() { NEXTEST_TEST_THREADS=8 run_tests others "$1" --tests "${others[@]}" -- --skip verdicts_come_true; }
+
+# run PART
+run() {
+    local words
+    case $1 in
+        packages) install_packages "${missing[@]}" ;;
+        format) cargo fmt --all --check ;;
+        scripts) check_scripts ;;
+        python) check_python ;;
+        links) integration/links.py ;;
+        # Use the same features as the tests, or everything would be built twice.
+        build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches -p demo --features nbd-server/record ;;
+        lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;
+        compile) RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/integration/runner/rustc.sh} build_tests others "${others[@]}" ;;
+        core) build_tests core "${core[@]}" && run_tests core 'all()' --tests "${core[@]}" ;;
+        tests) run_other_tests 'not binary(verdicts)' ;;
+        tests-unit) run_other_tests "$unit_tests" ;;
+        tests-verbs) run_other_tests "$verb_tests" ;;
+        verdicts) run_tests others 'binary(verdicts)' --test verdicts "${others[@]}" ;;
+        demo) "$REPLICATOR_PROGRAMS/demo" --json ;;
+        soak) "${isolated[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
+        # This part records its calls on the real disk. Its workers must not starve the parts beside it.
+        busy-hour) TMPDIR=${TMPDIR:-$target} "${isolated[@]}" "${script[$1]}" --seconds 300 --nice 19 ;;
+        *) read -ra words <<< "${command_of[$1]}" && "${isolated[@]}" env "${words[@]}" ;;
+    esac
+}

@@ -1,0 +1,147 @@
+#!/bin/bash
+# Tests the runner: that parts.txt matches the scripts, which parts a change chooses, the schedule, and
+# the results of situations. It starts no cluster.
+# shellcheck disable=SC2034,SC2317
+set -u
+cd "$(dirname "$0")/../.." || exit 1
+export SWEEP=1 LC_ALL=C
+unset AT_ONCE TEST_SKIPS_FILE
+. integration/runner/table.sh
+read_table
+root=$PWD work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+wrong() { echo "FAILED: $*" | tee -a "$work/failures"; }
+# equals ACTUAL EXPECTED
+equals() { [ "$1" = "$2" ] || wrong "line ${BASH_LINENO[0]}: \"$1\" instead of \"$2\""; }
+
+# --- The table.
+
+# named_files SCRIPT: prints the files that its code names with a plain path
+named_files() {
+    grep -v '^ *#' "$1" | grep -oE '\$(here|root|tools|guides)"?/[A-Za-z0-9_./-]+|"\$0"\)/\.\./[a-z-]+\.sh' | tr -d '"' |
+        sed -E 's,^\$(here/\.\./\.\.|root)/,,; s,^\$(here|0\)/\.\.),integration/real,; s,^\$tools,tools,; s,^\$guides,docs/guides,' | sort -u
+}
+# covers PART PATH: whether the path chooses the part, or one of its short forms
+covers() {
+    local name
+    has_path "$1" "$2" && return
+    for name in "${!longer_of[@]}"; do
+        [[ "${longer_of[$name]} " == *" $1 "* ]] && has_path "$name" "$2" && return
+    done
+}
+check_rows() {
+    local name file verb verbs='backup|certs|demo|drbd|dump|init|ocf|protect|restart|restore|rewind|verify|web'
+    for name in "${!script_of[@]}"; do
+        [ "${run_of[$name]}" != changed ] || continue
+        for file in $(named_files "${script_of[$name]}"); do
+            # lib.sh chooses all of ci. Nearly every commit has the changelog, which tests/docs.rs checks.
+            [[ -f $file && $file != @(integration/real/lib.sh|CHANGELOG.md) ]] || continue
+            [[ ${run_of[$name]} != all || $file == integration/* ]] || continue
+            covers "$name" "$file" || wrong "$name reads $file; add that to its row in parts.txt"
+        done
+        [[ ${run_of[$name]} != all && -z ${longer_of[$name]:-} ]] || continue
+        for verb in $(grep -v '^ *#' "${script_of[$name]}" | grep -oE "(replctl|\bctl \S+) ($verbs)\b" | sed 's/.* //' | sort -u); do
+            file=tools/src/verbs/${verb/restore/protect/restore}
+            covers "$name" "$file/mod.rs" || covers "$name" "$file.rs" || wrong "$name runs replctl $verb; add @$verb to its row in parts.txt"
+        done
+    done
+}
+# A pattern without a file is left over from a renamed one.
+check_patterns() {
+    local files file word pattern
+    mapfile -t files < <(git ls-files -co --exclude-standard)
+    while read -r word; do
+        paths_of[@one]=
+        add_paths @one "$word"
+        pattern=${paths_of[@one]#|}
+        # shellcheck disable=SC2053
+        for file in "${files[@]}"; do [[ $file != $pattern ]] || continue 2; done
+        wrong "no file matches $word in parts.txt"
+    done < <(sed 's/#.*//; s/ = .*//' integration/parts.txt | tr -s ' ' '\n' | grep / | sort -u)
+}
+check_rows
+check_patterns
+
+# --- The choice.
+
+sorted() { printf '%s\n' "$@" | sort | xargs; }
+choice() ("$@"; complete_choice; sorted "${wanted[@]}")
+# chooses PATH PART|!PART...
+chooses() {
+    local chosen name
+    chosen=$(choice want_affected "$1")
+    for name in "${@:2}"; do
+        if is_in "${name#!}" "$chosen"; then [[ $name != !* ]]; else [[ $name == !* ]]; fi || wrong "$1 must choose $name, but chooses: $chosen"
+    done
+}
+for path in 'a new file' tools/src/verbs/new/mod.rs integration/test.sh integration/real/lib.sh; do
+    equals "$(choice want_affected "$path")" "$(choice want_run ci)"
+done
+chooses tools/src/verbs/web/view.rs build compile lint tests-verbs web web-move !tests !core !manual
+chooses tools/src/verbs/protect/restore/plan.rs restore fire manual-backup !fire-short !protect
+chooses tools/src/service/failover/tests.rs tests-unit !tests !service
+chooses tools/supervisor/src/lease.rs core tests verdicts twin !twin-short !fio
+chooses tools/supervisor/src/provider.rs cloud
+chooses replicator/src/lib.rs core tests fio kernel manual !oldest
+chooses docs/guides/cloud.md links tests-unit cloud !lint
+chooses integration/real/asterisk/protected/new.sh scripts protected !when-idle-short
+equals "$(choice want_affected .gitignore)" links
+equals "$(choice want_named audit/revert)" "audit.revert build"
+! is_in twin-short "$(choice want_run all)" || wrong "all has a short form beside its long one"
+is_in oldest "$(SWEEP=2 choice want_run ci)" || wrong "sweep 2 lacks the oldest kernel"
+
+changes() (find_changes "$@" > /dev/null 2>&1; IFS=,; echo "${changed_paths[*]}")
+commit() { git add -A && git -c user.name=test -c user.email=test@example.org commit -qm test; }
+git init -q -b main "$work/repo" && cd "$work/repo" || exit 1
+echo a > old && echo b > edited && commit && git branch topic
+touch theirs && commit && git checkout -q topic
+git mv old renamed && commit && echo c > edited && touch 'new ü'
+equals "$(changes)" "edited,new ü"
+equals "$(changes main)" "edited,old,renamed,new ü"
+equals "$(changes HEAD~..HEAD)" "old,renamed"
+equals "$(changes mian; echo $?) $(changes a..b; echo $?)" "2 2"
+git branch -q -u main
+equals "$(changes)" "edited,old,renamed,new ü"
+
+# --- The schedule.
+
+# schedule FAILING-PART PART...: prints the last line of a run, and logs the running parts at each start
+schedule() (
+    logs=$work failing=$1 wanted=("${@:2}")
+    . "$root/integration/runner/report.sh"
+    . "$root/integration/runner/schedule.sh"
+    run() { [ "$1" != "$failing" ]; }
+    say() { sorted "$1" "${!running[@]}" >> "$work/starts"; }
+    : > "$work/starts"
+    sort_wanted quickest
+    run_wanted > /dev/null
+    echo "$passed passed, $failed failed"
+)
+equals "$(schedule fio manual pbx fio copy qemu build)" "5 passed, 1 failed"
+equals "$(paste -sd , "$work/starts")" "build,qemu,copy qemu,copy fio qemu,pbx,manual"
+equals "$(schedule build build compile lint fio tests)" "1 passed, 1 failed"
+equals "$(schedule tests build tests kernel mount)" "3 passed, 1 failed"
+
+# --- Situations.
+
+mkdir "$work/part" && cd "$work/part" || exit 1
+cat > ../part.sh << END
+. "$root/integration/real/lib.sh"
+. "\$here/situations.sh"
+set_up() { eval "\${FAULT:-}"; scratch; echo +site; }
+settle() { [ ! -e "\$T/broken" ] || die "the site is broken"; }
+run_situations "\$@"
+END
+printf 'spoils_site\necho +spoils\n' > a-spoils.sh
+echo 'echo +good' > good.sh
+echo 'die wrong' > fails.sh
+echo 'touch "$T/broken"' > breaks.sh
+echo 'skip "no program"' > skips.sh
+situations() { { bash "$work/part.sh" "$@" 2>&1; echo "+exit $?"; } | sed -n 's/^+//p; s,^FAILED: part/,failed ,p; s/^\(skipped\):.*/\1/p' | paste -sd ,; }
+equals "$(situations good good a-spoils good)" "site,good,good,spoils,site,good,exit 0"
+equals "$(situations)" "site,site,site,good,skipped,site,spoils,failed breaks,failed fails,exit 1"
+equals "$(situations skips)" "site,skipped,exit 77"
+equals "$(situations none)" "exit 2"
+equals "$(FAULT='die wrong' situations good) $(FAULT='skip missing' situations good)" "exit 1 exit 77"
+
+[ ! -e "$work/failures" ]
