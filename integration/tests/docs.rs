@@ -127,3 +127,10 @@ fn the_source_files_named_in_the_docs_exist() {
     }
     assert!(missing.is_empty(), "{}", missing.join("\n"));
 }
+
+/// `update-in-call.sh` follows this step, but is too slow to run after each edit of the changelog.
+#[test]
+fn the_changelog_has_the_upgrade_step_for_the_lease() {
+    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).expect("the changelog");
+    assert!(changelog.contains("add `lease_ms = "));
+}
