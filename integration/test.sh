@@ -8,7 +8,7 @@
 #                                        branch by default, or else HEAD. It can also be FROM..TO
 #   integration/test.sh ci               every check that a change must pass
 #   integration/test.sh all              before a release: every part, by default with SWEEP=all
-#   integration/test.sh PART...          only these parts. PART/NAME is one situation of a part
+#   integration/test.sh PART...          only these parts. PART/NAME is one situation; PART/ names them
 #   integration/test.sh --dry-run ...    only prints the chosen parts
 #   integration/test.sh --help           this text, and the parts of each run
 #
@@ -41,7 +41,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}") logs=$target/test-logs
 arguments=() only_prints=
 for word in "$@"; do
     case $word in
-        --dry-run | --help | -h) only_prints=$word ;;
+        --dry-run | --help | -h) only_prints+=$word ;;
         *) arguments+=("$word") ;;
     esac
 done

@@ -41,6 +41,16 @@ need() {
 
 need_root() { [ "$(id -u)" = 0 ] || skip "needs root"; }
 
+# check_names "KNOWN..." ARGUMENT...: ends the script unless each argument is a known name. With
+# --list, prints those names instead.
+check_names() {
+    local name
+    [ "${2:-}" != --list ] || { tr ' ' '\n' <<< "$1"; exit 0; }
+    for name in "${@:2}"; do
+        [[ $name != *' '* && " $1 " == *" $name "* ]] || { echo "no situation $name; choose from: $1" >&2; exit 2; }
+    done
+}
+
 # Prints the Debian mirror that this machine's apt uses.
 debian_mirror() {
     # shellcheck disable=SC2016

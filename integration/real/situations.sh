@@ -12,7 +12,7 @@
 situations=${0%.sh}
 # Only marks a file. The order of the situations depends on the mark, so is_spoiling reads it.
 spoils_site() { :; }
-is_spoiling() { grep -qx spoils_site "$situations/$1.sh"; }
+is_spoiling() { grep -q '^ *spoils_site\b' "$situations/$1.sh"; }
 
 # Prints all names. Those that spoil the site come last, so that the others can share one.
 all_situations() {
@@ -28,9 +28,14 @@ all_situations() {
 run_situation() (
     cleanups=()
     trap run_cleanups EXIT
+    # A mistyped check must not pass. Bash calls this function in a child process.
+    command_not_found_handle() { echo "$1" >> "$T/unknown"; return 127; }
     echo "--- $1, at $(date +%T)" >> "$T/commands.log"
     # shellcheck source=/dev/null
-    . "$situations/$1.sh" || die "the last command of $1"
+    . "$situations/$1.sh"
+    code=$?
+    [ ! -e "$T/unknown" ] || die "no such command: $(sort -u "$T/unknown" | xargs)"
+    [ $code = 0 ] || die "the last command of $1 has exit code $code"
 )
 
 # use_one_site NAME...: runs situations while the site is usable, and adds their results to $results
@@ -57,12 +62,9 @@ use_one_site() (
 
 # run_situations [--list | NAME...]: without a name, runs all of them
 run_situations() {
-    local chosen=("$@") name ended=0 code
-    [ "${1:-}" != --list ] || { all_situations; exit; }
+    local chosen=("$@") ended=0 code
     [ $# != 0 ] || mapfile -t chosen < <(all_situations)
-    for name in "${chosen[@]}"; do
-        [ -f "$situations/$name.sh" ] || { echo "no situation $name; choose from: $(all_situations | xargs)" >&2; exit 2; }
-    done
+    check_names "$(all_situations | xargs)" "$@"
     results=$(mktemp) || exit
     trap 'rm -f "$results"' EXIT
     trap 'exit 130' INT TERM HUP

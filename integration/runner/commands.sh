@@ -9,7 +9,7 @@ needs_check() {
 
 check_scripts() {
     local file
-    git ls-files -z ':!*.md' | xargs -0 grep -lE '^#!/bin/(ba)?sh|^# shellcheck shell=' -- | while read -r file; do
+    git ls-files -z -co --exclude-standard ':!*.md' | xargs -0 grep -lE '^#!/bin/(ba)?sh|^# shellcheck shell=' -- | while read -r file; do
         bash -n "$file" || exit 1
     done || return 1
     command -v shellcheck > /dev/null || { echo "SKIP: no program shellcheck"; return 77; }
@@ -31,7 +31,7 @@ check_python() {
     fi
     [ -x "$env/bin/mypy" ] || { echo "SKIP: ruff and mypy could not be installed"; return 77; }
     # The scripts of 0.1.0 are not linted. sip.py is a test, and needs no type annotations.
-    mapfile -t files < <(git ls-files '*.py' | grep -vxE "$older")
+    mapfile -t files < <(git ls-files -co --exclude-standard '*.py' | grep -vxE "$older")
     "$env/bin/ruff" check --no-cache "${files[@]}" || return 1
     mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -vx integration/real/pbx/sip.py)
     "$env/bin/mypy" --strict --cache-dir "$env/cache" "${files[@]}"
@@ -97,6 +97,6 @@ run() {
         soak) "${isolated[@]}" integration/soak.sh --seconds 30 --seed "$TEST_SEED" ;;
         # This part records its calls on the real disk. Its workers must not starve the parts beside it.
         busy-hour) TMPDIR=${TMPDIR:-$target} "${isolated[@]}" "${script[$1]}" --seconds 300 --nice 19 ;;
-        *) read -ra words <<< "${command_of[$1]}" && "${isolated[@]}" env "${words[@]}" ;;
+        *) [ -n "${script_of[$1]:-}" ] && read -ra words <<< "${command_of[$1]}" && "${isolated[@]}" env "${words[@]}" ;;
     esac
 }

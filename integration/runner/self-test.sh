@@ -34,8 +34,8 @@ check_rows() {
     for name in "${!script_of[@]}"; do
         [ "${run_of[$name]}" != changed ] || continue
         for file in $(named_files "${script_of[$name]}"); do
-            # lib.sh chooses all of ci. Nearly every commit has the changelog, which tests/docs.rs checks.
-            [[ -f $file && $file != @(integration/real/lib.sh|CHANGELOG.md) ]] || continue
+            # lib.sh and the runner choose all of ci. Nearly every commit has the changelog, which tests/docs.rs checks.
+            [[ -f $file && $file != @(integration/real/lib.sh|integration/runner/*|CHANGELOG.md) ]] || continue
             [[ ${run_of[$name]} != all || $file == integration/* ]] || continue
             covers "$name" "$file" || wrong "$name reads $file; add that to its row in parts.txt"
         done
@@ -57,10 +57,19 @@ check_patterns() {
         # shellcheck disable=SC2053
         for file in "${files[@]}"; do [[ $file != $pattern ]] || continue 2; done
         wrong "no file matches $word in parts.txt"
-    done < <(sed 's/#.*//; s/ = .*//' integration/parts.txt | tr -s ' ' '\n' | grep / | sort -u)
+    done < <(table_rows | sed 's/ = .*//' | tr -s ' ' '\n' | grep / | sort -u)
+}
+# A long form replaces its short one, which would hide a situation that was renamed.
+check_short_forms() {
+    local name situation known
+    for name in "${!longer_of[@]}"; do
+        [ "${kind_of[$name]}" = site ] && known=$(situations_of "$name") || continue
+        for situation in ${command_of[$name]#*.sh}; do is_in "$situation" "$known" || wrong "$name names $situation, which does not exist"; done
+    done
 }
 check_rows
 check_patterns
+check_short_forms
 
 # --- The choice.
 
@@ -87,6 +96,8 @@ chooses docs/guides/cloud.md links tests-unit cloud !lint
 chooses integration/real/asterisk/protected/new.sh scripts protected !when-idle-short
 equals "$(choice want_affected .gitignore)" links
 equals "$(choice want_named audit/revert)" "audit.revert build"
+for name in audit/typo fire/reboot service/any manual/--list; do equals "$(choice want_named $name 2> /dev/null; echo $?)" 2; done
+equals "$( (add_part gone gone ci script 1) 2> /dev/null; echo $?)" 2
 ! is_in twin-short "$(choice want_run all)" || wrong "all has a short form beside its long one"
 is_in oldest "$(SWEEP=2 choice want_run ci)" || wrong "sweep 2 lacks the oldest kernel"
 
@@ -132,7 +143,7 @@ set_up() { eval "\${FAULT:-}"; scratch; echo +site; }
 settle() { [ ! -e "\$T/broken" ] || die "the site is broken"; }
 run_situations "\$@"
 END
-printf 'spoils_site\necho +spoils\n' > a-spoils.sh
+printf 'spoils_site # with a reason\necho +spoils\n' > a-spoils.sh
 echo 'echo +good' > good.sh
 echo 'die wrong' > fails.sh
 echo 'touch "$T/broken"' > breaks.sh
@@ -141,6 +152,8 @@ situations() { { bash "$work/part.sh" "$@" 2>&1; echo "+exit $?"; } | sed -n 's/
 equals "$(situations good good a-spoils good)" "site,good,good,spoils,site,good,exit 0"
 equals "$(situations)" "site,site,site,good,skipped,site,spoils,failed breaks,failed fails,exit 1"
 equals "$(situations skips)" "site,skipped,exit 77"
+printf 'has_no_ned\ntrue\n' > mistyped.sh
+equals "$(situations mistyped)" "site,failed mistyped,exit 1"
 equals "$(situations none)" "exit 2"
 equals "$(FAULT='die wrong' situations good) $(FAULT='skip missing' situations good)" "exit 1 exit 77"
 

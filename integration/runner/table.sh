@@ -3,7 +3,7 @@
 
 parts=() wanted=() changed_paths=()
 declare -A run_of=() kind_of=() seconds_of=() paths_of=() longer_of=() command_of=() script_of=() reason_of=()
-declare -A script=([compare]=benches/real/compare.sh [soak]=integration/soak.sh)
+declare -A script=([compare]=benches/real/compare.sh [soak]=integration/soak.sh [runner]=integration/runner/self-test.sh)
 
 is_in() { [[ " ${*:2} " == *" $1 "* ]]; }
 refuse() { echo "test.sh: $*" >&2; exit 2; }
@@ -55,6 +55,13 @@ add_part() {
         fi
         command_of[$name]+=" $word"
     done
+    [[ -n ${script_of[$name]:-} || $4 == @(lint|cargo|suite) || $name == demo ]] || refuse "parts.txt: $name has no script; correct or remove its row"
+}
+
+# Prints each row on one line.
+table_rows() {
+    sed '1s/^\xef\xbb\xbf//; s/\r$//; s/#.*//' integration/parts.txt |
+        awk '{ printf "%s%s", /^[ \t]/ ? "" : "\n", $0 } END { print "" }'
 }
 
 read_table() {
@@ -67,7 +74,7 @@ read_table() {
             *' = '*) add_part "${row#* = }" "${words[@]}" ;;
             ?*) add_part "${words[0]}" "${words[@]}" ;;
         esac
-    done < <(awk '{ sub(/\r$/, ""); sub(/#.*/, ""); printf "%s%s", /^[ \t]/ ? "" : "\n", $0 } END { print "" }' integration/parts.txt)
+    done < <(table_rows)
     # No test can be forgotten.
     for name in "${!script[@]}"; do
         [ -n "${run_of[$name]:-}" ] || add_part "$name" "$name" ci script 60 @product
@@ -96,13 +103,21 @@ want_run() {
     for name in "${parts[@]}"; do ! is_in_run "$name" "$1" || want "$name" "${2:-}"; done
 }
 
+# situations_of PART: prints the names that its script accepts. Other scripts would ignore --list, and run.
+situations_of() {
+    local file=${script_of[$1]:-/dev/null}
+    ! grep -qE '^run_situations |check_names |^ *--list\)' "$file" || "$file" --list | awk '!/^-/ { print $1 }' | xargs
+}
+
 # want_named PART[/SITUATION]
 want_named() {
-    local part=${1%%/*} name=${1/\//.}
+    local part=${1%%/*} name=${1/\//.} known
+    ! is_in "$1" ci all changed || refuse "$1 is a whole run, and takes no parts beside it"
     [[ -n $part && -n ${run_of[$part]:-} ]] || refuse "no part $part; integration/test.sh --help lists them"
     if [ "$part" != "$1" ] && [ -z "${run_of[$name]:-}" ]; then
-        [[ -n ${script_of[$part]:-} && ${kind_of[$part]} == site && ${1#*/} =~ ^[a-z0-9_-]+$ ]] || refuse "no situation $1"
-        add_part "${script_of[$part]} ${1#*/}" "$name" changed site 60
+        [ "${kind_of[$part]}" = site ] && known=$(situations_of "$part") && [ -n "$known" ] || refuse "$part has no situations; leave out /${1#*/}"
+        is_in "${1#*/}" "$known" || refuse "no situation $1; choose from: $known"
+        add_part "$(basename "${script_of[$part]}" .sh) ${1#*/}" "$name" changed site 60
     fi
     want "$name"
 }

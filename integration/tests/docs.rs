@@ -128,9 +128,11 @@ fn the_source_files_named_in_the_docs_exist() {
     assert!(missing.is_empty(), "{}", missing.join("\n"));
 }
 
-/// `update-in-call.sh` follows this step, but is too slow to run after each edit of the changelog.
+/// `update-in-call.sh` and `manual.sh` rely on these words, but are too slow to run after each edit
+/// of the two pages.
 #[test]
-fn the_changelog_has_the_upgrade_step_for_the_lease() {
-    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).expect("the changelog");
-    assert!(changelog.contains("add `lease_ms = "));
+fn the_pages_have_the_words_that_slow_scripts_read() {
+    let has = |page, words| fs::read_to_string(root().join(page)).is_ok_and(|t| t.contains(words));
+    assert!(has("CHANGELOG.md", "add `lease_ms = "));
+    assert!(has("README.md", "nine commands"));
 }

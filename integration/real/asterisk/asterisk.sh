@@ -16,9 +16,7 @@
 . "$here/asterisk/faults.sh"
 
 [ $# != 0 ] || set -- "${faults[@]}"
-for fault in "$@"; do
-    [[ " ${faults[*]} " == *" $fault "* ]] || { echo "no fault $fault; choose from: ${faults[*]}" >&2; exit 2; }
-done
+check_names "${faults[*]}" "$@"
 need_root
 need sipp dh journalctl ss /usr/bin/python3
 scratch

@@ -402,9 +402,7 @@ page_security() {
 
 pages=("$@")
 [ $# != 0 ] || pages=("${path[@]}")
-for name in "${pages[@]}"; do
-    [[ " ${path[*]} " == *" $name "* ]] || { echo "no page $name; choose from: ${path[*]}" >&2; exit 2; }
-done
+check_names "${path[*]}" "$@"
 need_root
 need sipp dh journalctl ss restic /usr/bin/python3
 scratch

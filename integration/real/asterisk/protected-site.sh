@@ -11,7 +11,7 @@ start_protected_site() {
     need_site
     make_site "$site_label" pbx-a pbx-b pbx-w
     start_saved_site asterisk build_protected_site "$bin"/{repld,replctl,repl-witness} "$tools"/{systemd,packages/witness}/* \
-        "$here"/asterisk/{site.sh,installed.sh,cdr.sql,odbc.ini,etc/*}
+        "$here"/asterisk/{protected-site.sh,site.sh,installed.sh,cdr.sql,odbc.ini,etc/*}
 }
 set_up() { start_protected_site; }
 

@@ -11,9 +11,7 @@
 
 steps=(programs power move expired down late slow throttle)
 [ $# != 0 ] || set -- "${steps[@]}"
-for step in "$@"; do
-    [[ $* = by-hand || " ${steps[*]} " = *" $step "* ]] || { echo "no step $step; choose from: ${steps[*]}" >&2; exit 2; }
-done
+[ "$*" = by-hand ] || check_names "${steps[*]}" "$@"
 start_cloud
 
 if [ "$1" = by-hand ]; then

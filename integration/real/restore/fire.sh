@@ -254,7 +254,9 @@ script_backup() {
     has_all_data
 }
 
-[ $# != 0 ] || set -- new_hosts moved_half_way features living lost_half_way alone_with_kills script_backup
+cases=(new_hosts moved_half_way features living lost_half_way alone_with_kills script_backup)
+check_names "${cases[*]}" "$@"
+[ $# != 0 ] || set -- "${cases[@]}"
 need restic ss
 need_site
 need_s3_server
