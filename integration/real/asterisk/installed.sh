@@ -60,3 +60,7 @@ set_up_asterisk() {
     # The old SIP driver would take port 5060 from PJSIP. Asterisk 22 has a second voicemail module.
     run "$1" "sed -i '/^autoload/a noload => chan_sip.so\\nnoload => app_voicemail_odbc.so' /etc/asterisk/modules.conf && systemctl restart asterisk"
 }
+
+# asterisk_pid HOST: prints the server's pid. The count of calls runs a client of the same name, which
+# pidof would list too.
+asterisk_pid() { on "$1" "pgrep --oldest -x asterisk"; }

@@ -390,14 +390,14 @@ page_security() {
     local before
     steps "Ports and encryption"
     run pbx-a "! runuser -u asterisk -- ls /run/replicator/pbx/ && ! runuser -u asterisk -- cat /etc/replicator/pbx.secret"
-    before=$(on pbx-a "pidof asterisk; sha256sum /etc/replicator/pbx.secret")
+    before=$(asterisk_pid pbx-a && on pbx-a "sha256sum /etc/replicator/pbx.secret")
     steps "Replace the secret" 1
     run pbx-b "$(grep -o 'replctl certs roll [[:alnum:]][[:alnum:]-]\{15,\}' "$T/commands.log" | tail -n 1)"
     run pbx-b "grep 'still trusts the old secret' <(replctl check)"
     steps "Replace the secret" 2
     run pbx-b "! grep 'still trusts the old secret' <(replctl check)"
     works_on pbx-a
-    run pbx-a "[ \$(pidof asterisk) = ${before%%$'\n'*} ] && ! sha256sum -c" <<< "${before#*$'\n'}"
+    run pbx-a "[ $(asterisk_pid pbx-a) = ${before%%$'\n'*} ] && ! sha256sum -c" <<< "${before#*$'\n'}"
 }
 
 pages=("$@")

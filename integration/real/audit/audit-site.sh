@@ -78,7 +78,7 @@ END
 # is_silenced_and_continues HOST: takes the lease away for a while, but leaves the phones' network
 is_silenced_and_continues() {
     local pid own=192.0.2.1${number_of[$1]}
-    pid=$(on "$1" "pidof asterisk")
+    pid=$(asterisk_pid "$1") || die "Asterisk does not run"
     wait_for 20 "Asterisk answers at the host's own address" answers_sip "$own"
     cut_cable pbx-w internet
     cut_cable "$1" replication
@@ -87,7 +87,7 @@ is_silenced_and_continues() {
     mend_cable "$1" replication
     mend_cable pbx-w internet
     serves "$1"
-    run "$1" "[ \$(pidof asterisk) = $pid ]"
+    run "$1" "[ $(asterisk_pid "$1") = $pid ]"
 }
 
 # is_killed_after_cut HOST OTHER: cuts the active host off until the other one serves

@@ -26,7 +26,7 @@ set_up() {
     refused pbx-b "$spool" "replctl protect --yes"
     run pbx-b "$link && replctl protect --yes && ! pidof asterisk && ! pgrep '^(PM2|node)'"
     serves pbx-a
-    run pbx-a "pidof postgres && pidof mariadbd && grep freepbx.service /proc/\$(pidof asterisk)/cgroup"
+    run pbx-a "pidof postgres && pidof mariadbd && grep freepbx.service /proc/$(asterisk_pid pbx-a)/cgroup"
     pm2_is_in_unit pbx-a || die "pm2 runs outside freepbx.service"
     is_clean pbx-a
     is_clean pbx-b

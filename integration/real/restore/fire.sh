@@ -174,11 +174,11 @@ features() {
 living() {
     local pid
     back_up
-    pid=$(on "$active" "pidof asterisk")
+    pid=$(asterisk_pid "$active") || die "Asterisk does not run"
     follow trial
     run pbx-b "ls /var/tmp/trial/data$mailbox/*.wav && ! replctl restore --yes"
     run "$active" "sed s/long/wrong/ /etc/replicator/restic.env > wrong && ! replctl restore --yes --from wrong && ! replctl restore"
-    [ "$(on "$active" "pidof asterisk")" = "$pid" ] || die "a trial or a refusal has restarted Asterisk"
+    [ "$(asterisk_pid "$active")" = "$pid" ] || die "a trial or a refusal has restarted Asterisk"
     run "$active" "mariadb -e 'drop table asteriskcdrdb.cdr' && rm -r $mailbox && touch /etc/asterisk/later"
     half_restore
     run "$active" "! replctl backup && replctl restore --abandon --yes && ls /etc/asterisk/later"

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # Links, settings and open files that leave the volume are found, and end no call.
-pid=$(on "$active" "pidof asterisk")
+pid=$(asterisk_pid "$active") || die "Asterisk does not run"
 run "$standby" "rm $spool && mkdir $spool"
 run "$active" "mkdir /data/{voicemail,moved} && ln -s /data/voicemail $spool/more && cp /etc/asterisk/asterisk.conf ."
 run "$active" "sed -i 's/^\[directories.*/[directories]/; s,^astspooldir.*,astspooldir => /data/moved,' /etc/asterisk/asterisk.conf"
@@ -15,4 +15,4 @@ run "$standby" "rm /etc/mysql/mariadb.conf.d/90-data.cnf && rmdir $spool && ln -
 run "$active" "cp asterisk.conf /etc/asterisk/"
 both "sed -i '/^\[service\]/a local = [\"/data/voicemail\", \"/data/tables/d\"]' $file && replctl adjust"
 serves "$active"
-run "$active" "[ \$(pidof asterisk) = $pid ] && mariadb -e 'drop database d'"
+run "$active" "[ $(asterisk_pid "$active") = $pid ] && mariadb -e 'drop database d'"

@@ -3,6 +3,6 @@
 unit=$(on "$active" "systemctl show -P InvocationID freepbx")
 run "$active" "CHOWN_SECONDS=30 /usr/sbin/fwconsole restart && fwconsole stop && fwconsole start"
 serves "$active"
-run "$active" "[ \$(systemctl show -P InvocationID freepbx) = $unit ] && grep freepbx.service /proc/\$(pidof asterisk)/cgroup"
+run "$active" "[ \$(systemctl show -P InvocationID freepbx) = $unit ] && grep freepbx.service /proc/$(asterisk_pid "$active")/cgroup"
 is_silenced_and_continues "$active"
 is_killed_after_cut "$active" "$standby"
