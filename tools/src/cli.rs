@@ -128,7 +128,13 @@ fn run(cli: Cli) -> Result<(), Failure> {
             return attach::attach(&cli.config, cli.node, args);
         }
         Verb::Restore(args) if !args.needs_cluster() => {
-            return crate::verbs::protect::restore::run_locally(&cli.config, &args, confirm::loss);
+            let name = cli.node.or_else(|| host_name().ok());
+            return crate::verbs::protect::restore::run_locally(
+                &cli.config,
+                name.as_deref(),
+                &args,
+                confirm::loss,
+            );
         }
         Verb::Detach(args) => return attach::detach(&args),
         Verb::Hold(args) => return attach::hold(&args),
@@ -209,7 +215,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             ..
         } => can_stop::can_stop(config, node, Duration::from_secs(wait), announce, when_idle),
         Verb::ServePoint(args) => crate::volume::undo::attach::serve(config, node, &args),
-        Verb::Backup(args) => crate::verbs::backup::run(config, node, &args),
+        Verb::Backup(args) => crate::verbs::backup::run(config, node, &args, &confirm),
         Verb::Restart(args) => crate::verbs::restart::run(config, node, &args),
         Verb::AutoFailover { can_resume } => failover::run(config, node, can_resume.as_deref()),
         Verb::Web { .. } => web::run(config, node),

@@ -136,7 +136,8 @@ install_restic() {
 
 page_asterisk() {
     local n
-    mkdir "$T/storage"
+    # A repository on the file system of the stores would be a finding.
+    mount -t tmpfs -o X-mount.mkdir storage "$T/storage" && at_end "umount -l $T/storage" || skip "no tmpfs"
     make_machines "$debian" "${machines[@]}"
     at_end "keep_logs manual"
     share_type_on

@@ -10,6 +10,7 @@
 . "$here/cluster-page.sh"
 . "$here/asterisk/site.sh"
 . "$here/asterisk/checks.sh"
+. "$here/restore/programs.sh"
 
 guides=$here/../../docs/guides
 page=$guides/restore.md
@@ -17,14 +18,6 @@ machines=(pbx-a pbx-b pbx-c pbx-w)
 # An address on the loopback interface of the switch. No route leaves the machines' network.
 s3=198.51.100.9
 
-# The rclone of Debian 12 has no S3 server.
-need_s3_server() {
-    local prefix
-    prefix=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}/rclone/env")
-    PATH=$prefix/bin:$PATH
-    rclone serve s3 --help 2>&1 | grep -q auth-key || micromamba create -qy -p "$prefix" -c conda-forge rclone ||
-        skip "needs rclone 1.65 or later, or micromamba"
-}
 s3_listens() { [ -n "$(outside ss -Hltn sport = 9000)" ]; }
 start_s3() {
     mkdir "$T/buckets"
@@ -67,8 +60,15 @@ set_up() {
     wait_for 60 "the timer has made a backup" shows pbx-b "last good backup"
 }
 
+# With several clusters in the repository, the guide's commands would need --at.
+adopt_predecessors() {
+    run "$active" 'for c in $(replctl restore --list | sed -n "s/.*  cluster \([0-9a-f]*\)$/\1/p" | sort -u); do
+        replctl backup --adopt $c --yes || exit; done'
+}
+
 burn() {
     local n
+    adopt_predecessors
     for n in "${machines[@]}"; do
         power_off "$n"
         rm -rf --one-file-system "${T:?}/$n" && cp -a "$T/$n.new" "$T/$n"
@@ -187,6 +187,25 @@ living() {
     has_all_data
 }
 
+# Kills a restore while Asterisk starts, which takes until the repeated command has made its plan.
+killed_at_start() {
+    local database
+    back_up
+    burn
+    buy pbx-c pbx-b pbx-w
+    follow fire 1,5p
+    printf '[Service]\nExecStartPre=+/bin/sh -c "touch /root/starts; until grep -qs ^.1/ /root/second; do sleep 0.2; done"\n' > "$T/slow.conf"
+    put pbx-c /etc/systemd/system/asterisk.service.d -m644 "$T/slow.conf"
+    run pbx-c "systemctl daemon-reload && systemd-run -u first replctl restore --yes"
+    wait_for 60 "Asterisk is starting" on pbx-c "[ -e starts ] && systemctl -q is-active mariadb"
+    database=$(on pbx-c "pidof mariadbd")
+    run pbx-c "systemctl kill -s KILL first && replctl restore --yes --scratch /var/tmp > second && grep 'backup --enable' second"
+    [ "$(on pbx-c "pidof mariadbd")" = "$database" ] || die "the repeated restore has restarted the database"
+    follow fire '7,$p'
+    register_bob
+    has_all_data
+}
+
 moved_half_way() {
     back_up
     half_restore
@@ -254,12 +273,13 @@ script_backup() {
     has_all_data
 }
 
-cases=(new_hosts moved_half_way features living lost_half_way alone_with_kills script_backup)
+cases=(new_hosts moved_half_way features living lost_half_way killed_at_start alone_with_kills script_backup)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"
-need restic ss
+need ss
+need_restic
 need_site
-need_s3_server
+need_rclone
 set_up
 for case in "$@"; do
     say "$case"

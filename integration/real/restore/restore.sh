@@ -5,16 +5,16 @@
 # The test covers /etc/passwd, so it always takes a mount namespace of its own.
 [ "$(id -u)" != 0 ] || [ "${1:-}" = --inside ] || exec unshare --mount "$0" --inside
 . "$(dirname "$0")/../lib.sh"
+. "$here/restore/commands.sh"
+. "$here/restore/programs.sh"
 need_root
-need restic rsync nbdfuse nbdcopy mkfs.ext4 mkfs.xfs debugfs setfacl setfattr
+need_restic
+need rsync nbdfuse nbdcopy mkfs.ext4 mkfs.xfs debugfs setfacl setfattr
 [ -c /dev/fuse ] && [ -c /dev/loop-control ] || skip "no /dev/fuse or no loop devices"
 scratch
 exec < /dev/null
 export RESTIC_CACHE_DIR=$T/cache
 
-a() { ctl pbx-a "$@" > "$T/said.log" 2>&1 || die "replctl $*"; }
-says() { grep -q -- "$1" "$T/said.log" || die "the output lacks: $1"; }
-refused() { ! ctl pbx-a "${@:2}" > "$T/said.log" 2>&1 || die "accepted: ${*:2}"; says "$1"; }
 repository() { RESTIC_PASSWORD="a b" restic -q -r "$T/repository" "$@" || die "restic $*"; }
 count_is() { [ "$(repository list snapshots | wc -l)" = "$1" ] || die "the repository does not have $1 backups"; }
 committed() { ctl pbx-a status --json | grep -o '"committed": *[0-9]*' | head -n 1; }
@@ -28,12 +28,6 @@ state() {
 has_state() { attach_all; mount_all; state | diff "$T/$1" - || die "the volumes differ from the state $1"; }
 # user_is ID: gives the user "voice" that id, for the processes of this test
 user_is() { { cat "$T/users"; [ -z "$1" ] || echo "voice:x:$1:1::/:/bin/false"; } > "$T/passwd"; }
-# with_program NAME LINE COMMAND...: runs the command while that line stands in for a program
-with_program() {
-    printf '#!/bin/bash\nPATH=${PATH#*:}\n%s\n' "$2" | install -D /dev/stdin "$T/hook/$1"
-    PATH=$T/hook:$PATH "${@:3}"
-    rm "$T/hook/$1"
-}
 
 cp /etc/passwd "$T/users" && user_is 4001 && mount --bind "$T/passwd" /etc/passwd || skip "no bind mounts"
 names=(pbx-a)
@@ -77,6 +71,7 @@ says "was ended after"
 refused "was ended after 3s" backup -- sleep 3600
 sed -i 's/^timeout = .*/keep = "1d"\nkeep_months = 0/' "$config" && a adjust
 for day in 1 2; do repository backup --host pbx --tag replctl --time "2020-01-0$day 02:00:00" "$T/users"; done
+a backup --adopt unknown --yes
 repository backup --host other --tag replctl --time "2019-01-01 02:00:00" "$T/users"
 with_program restic '[ $1 != backup ] || set -- "$@" --exclude large; exec restic "$@"' a backup
 a restore --list

@@ -15,6 +15,62 @@ pub struct Run {
     pub time_ms: u64,
     /// Why the run failed; null if it is good.
     pub failure: Option<String>,
+    /// The id of the restic snapshot that the run has stored.
+    pub snapshot: Option<String>,
+    /// Whether this run, or another since the last good one, has found damage in the repository.
+    #[serde(default)]
+    pub damaged: bool,
+    /// How many shares of the repository all runs have read back. The count selects the next share.
+    #[serde(default)]
+    pub shares_read: u64,
+    /// Why a good run could not remove the expired backups.
+    pub expiry_failure: Option<String>,
+}
+
+/// The result of one host's last attempt to open its repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Storage {
+    /// restic's id of the repository; null if the attempt has failed.
+    pub id: Option<String>,
+    /// Why the attempt has failed.
+    pub failure: Option<String>,
+    /// Whether the repository is on a file system of the host's root, stores or volumes.
+    pub on_own_disk: bool,
+}
+
+impl Storage {
+    /// Makes each text one line of limited length.
+    pub(crate) fn bounded(self) -> Self {
+        Self {
+            id: self.id.as_deref().map(bounded_line),
+            failure: self.failure.as_deref().map(bounded_line),
+            ..self
+        }
+    }
+
+    /// Describes why the repository of `host` would be of no use after a fire. A peer without an
+    /// id is not compared.
+    #[must_use]
+    pub fn fault<'a>(
+        &self,
+        host: &str,
+        peers: impl IntoIterator<Item = (&'a str, &'a Self)>,
+    ) -> Option<String> {
+        if self.on_own_disk {
+            return Some(format!(
+                "the backup repository of {host} is on its own disk, and would be lost with that host"
+            ));
+        }
+        let own = self.id.as_ref()?;
+        peers.into_iter().find_map(|(peer, storage)| {
+            let other = storage.id.as_ref().filter(|id| *id != own)?;
+            Some(format!(
+                "{host} backs up to repository {own:.8}, but {peer} to {other:.8}, so a restore may \
+                 miss the newest backup"
+            ))
+        })
+    }
 }
 
 /// The newest runs that a node has learned of.
@@ -39,13 +95,20 @@ impl Results {
             node: node.to_owned(),
             time_ms,
             failure: None,
+            snapshot: None,
+            damaged: self.last.as_ref().is_some_and(|run| run.damaged),
+            shares_read: self.last.as_ref().map_or(0, |run| run.shares_read),
+            expiry_failure: None,
         }
     }
 
     /// Adds a run, unless newer ones are known. Each text becomes one line of limited length.
     pub fn add(&mut self, mut run: Run) {
         run.node = bounded_line(&run.node);
-        run.failure = run.failure.as_deref().map(bounded_line);
+        for text in [&mut run.failure, &mut run.snapshot, &mut run.expiry_failure] {
+            *text = text.as_deref().map(bounded_line);
+        }
+        run.damaged &= run.failure.is_some();
         let is_newer = |known: &Option<Run>| known.as_ref().is_none_or(|k| k.order < run.order);
         if run.failure.is_none() && is_newer(&self.good) {
             self.good = Some(run.clone());
@@ -76,6 +139,8 @@ pub struct BackupStatus {
     pub overdue_at_ms: u64,
     /// Whether `replctl backup` is running on this host.
     pub running: bool,
+    /// This host's repository. Null with a `command`, before the first attempt, and from 0.3.0.
+    pub storage: Option<Storage>,
 }
 
 #[cfg(test)]
@@ -103,6 +168,16 @@ mod tests {
                 assert_eq!(one, new);
             }
         }
+    }
+
+    #[test]
+    fn damage_stays_on_record_until_a_good_backup() {
+        let of_0_3 = r#"{"last":{"order":[1,1],"node":"a","time_ms":1,"failure":"x"}}"#;
+        let mut results: Results = serde_json::from_str(of_0_3).unwrap();
+        results.last.as_mut().unwrap().damaged = true;
+        let interrupted = after(&results, 1, 2, Some("interrupted"));
+        assert!(!after(&interrupted, 1, 3, None).last.unwrap().damaged);
+        assert!(interrupted.last.unwrap().damaged);
     }
 
     #[test]

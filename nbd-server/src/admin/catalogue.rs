@@ -107,6 +107,8 @@ codes! {
     NoGateway "no-gateway",
     NotifyFailed "notify-failed",
     BackupFailed "backup-failed",
+    BackupDamaged "backup-damaged",
+    BackupStorage "backup-storage",
     BackupOverdue "backup-overdue",
     NoUndo "no-undo",
     NoBackup "no-backup",

@@ -44,6 +44,8 @@ pub enum Method {
         file: PathBuf,
         /// The backups that stay in the repository.
         retention: Retention,
+        /// The share of the repository that each backup reads back, if the config sets one.
+        read_percent: Option<u8>,
     },
 }
 
@@ -146,7 +148,10 @@ fn number(
 fn method(table: &Table<'_>, volumes: &[Volume]) -> Result<Method> {
     let command = table.opt_text("command", "command = \"/usr/local/sbin/pbx-backup\"")?;
     let (chosen, excluded): (_, &[_]) = match command {
-        Some(_) => ("command", &["restic", "keep", "keep_months"]),
+        Some(_) => (
+            "command",
+            &["restic", "keep", "keep_months", "read_percent"],
+        ),
         None => ("restic", &["mount"]),
     };
     let method = match command {
@@ -167,6 +172,7 @@ fn method(table: &Table<'_>, volumes: &[Volume]) -> Result<Method> {
             Method::Restic {
                 file: table.path("restic", &file)?,
                 retention,
+                read_percent: number(table, "read_percent", 100, "a number from 0 to 100")?,
             }
         }
     };
@@ -194,6 +200,7 @@ mod tests {
             ("timeout = '0s'", false),
             ("restic = '/etc/x'", false),
             ("keep = '1d'", false),
+            ("read_percent = 5", false),
             ("hour = 23", true),
             ("hour = 24", false),
             ("hour = -1", false),

@@ -453,6 +453,13 @@ pub(super) const BACKUP: Section = Section {
             unset: Unset::Described("`6`, with `restic`"),
         },
         Key {
+            name: "read_percent",
+            about: "Each backup reads back at least this share of the repository's data. With 0 \
+                    it checks only the structure.",
+            values: Values::Described("0 to 100"),
+            unset: Unset::Described("all up to 1 GiB, or else enough to read all in 28 days"),
+        },
+        Key {
             name: "command",
             about: "The program that copies the volumes. It must exit 0 only if the copy is good.",
             values: PATH,

@@ -1,4 +1,4 @@
-//! Keeps the results of backups for the status, and warns of a failed or overdue one.
+//! Keeps the results of backups for the status, and warns of faults in them and in their storage.
 //!
 //! Each data node copies the results from its peers' status and saves them. So a new Primary has
 //! the age of the last good backup, even if the host that made it is gone.
@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::admin::backup::{BackupStatus, Results};
+use crate::admin::backup::{BackupStatus, Results, Storage};
 use crate::admin::client::{Client, ClientError};
 use crate::admin::protocol::{Request, Response};
 use crate::admin::remote::OLDER_PAUSE;
-use crate::admin::{Connection, Finding, Role, Status, backups};
+use crate::admin::{Connection, Finding, Role, Severity, Status, backups};
+use crate::config::backup::Method;
 use crate::control::common::Context;
 use crate::node::backups::{ResultFile, observe};
 
@@ -35,6 +36,9 @@ pub(super) struct Backups {
     is_running: Cell<bool>,
     /// The peers whose last report had no `[backup]`.
     peers_without: RefCell<BTreeSet<String>>,
+    storage: RefCell<Option<Storage>>,
+    /// The repository in each peer's last report.
+    peer_storages: RefCell<BTreeMap<String, Storage>>,
 }
 
 impl Backups {
@@ -44,6 +48,8 @@ impl Backups {
             results: RefCell::new(ResultFile::Cluster.load(&cx.node())),
             is_running: Cell::new(false),
             peers_without: RefCell::default(),
+            storage: RefCell::default(),
+            peer_storages: RefCell::default(),
         }
     }
 
@@ -69,7 +75,12 @@ impl Backups {
 
     async fn refresh(&self, saved: &mut Results) -> std::io::Result<()> {
         let node = self.cx.node();
-        let (own, is_running) = self.cx.worker.run(move || observe(&node)).await?;
+        let has_restic = node
+            .backup()
+            .is_some_and(|b| matches!(b.method, Method::Restic { .. }));
+        let read = move || (observe(&node), Storage::load(&node));
+        let ((own, is_running), storage) = self.cx.worker.run(read).await?;
+        self.storage.replace(storage.filter(|_| has_restic));
         self.is_running.set(is_running);
         self.results.borrow_mut().merge(own);
         self.results
@@ -127,8 +138,11 @@ impl Backups {
 
     fn take_report(&self, peer: String, backup: Option<BackupStatus>) {
         let mut without = self.peers_without.borrow_mut();
+        let mut storages = self.peer_storages.borrow_mut();
+        storages.remove(&peer);
         if let Some(backup) = backup {
             without.remove(&peer);
+            storages.extend(backup.storage.map(|storage| (peer, storage.bounded())));
             self.results.borrow_mut().merge(backup.results);
         } else {
             without.insert(peer);
@@ -151,6 +165,7 @@ impl Backups {
                 0
             },
             running: self.is_running.get(),
+            storage: self.storage.borrow().clone(),
             results,
         })
     }
@@ -167,9 +182,35 @@ impl Backups {
         if let Some(run) = &backup.results.last
             && let Some(why) = &run.failure
         {
-            return Some(backups::failed(&config, &status.node, &run.node, why));
+            let finding = if run.damaged {
+                backups::damaged
+            } else {
+                backups::failed
+            };
+            return Some(finding(&config, &status.node, &run.node, why));
+        } else if now_ms() > backup.overdue_at_ms {
+            return Some(backups::overdue(&config, &status.node));
         }
-        (now_ms() > backup.overdue_at_ms).then(|| backups::overdue(&config, &status.node))
+        Some(backups::not_expired(&backup.results.last?.expiry_failure?))
+    }
+
+    /// Returns the warning about this host's repository. Only the Primary compares the hosts.
+    pub(super) fn storage_finding(&self, status: &Status) -> Option<Finding> {
+        let (own, config, me) = (self.status()?.storage?, self.cx.config(), &*status.node);
+        let is_primary = status.role == Role::Primary;
+        if let Some(why) = &own.failure {
+            // Some sites mount the storage only on the active host, so this sends no alert.
+            let text = format!("a backup on {me} would fail: {why}");
+            return Some(backups::storage(&config, [me], Severity::Notice, &text));
+        }
+        let storages = self.peer_storages.borrow();
+        let peers = storages
+            .iter()
+            .map(|(name, storage)| (name.as_str(), storage))
+            .filter(|(name, _)| is_primary && !own.on_own_disk && config.node(name).is_ok());
+        let text = own.fault(me, peers.clone())?;
+        let hosts = peers.map(|(name, _)| name).chain([me]);
+        Some(backups::storage(&config, hosts, Severity::Degraded, &text))
     }
 }
 
@@ -249,6 +290,35 @@ mod tests {
         assert!(finding.spares_service);
         backups.take_report("b".into(), backups.status());
         assert_eq!(backups.finding(&standby), None);
+    }
+
+    #[test]
+    fn a_repository_on_the_own_disk_or_unlike_a_peers_is_a_finding() {
+        let bench = daily();
+        let backups = Backups::load(&bench.cx);
+        let storage = |id: Option<&str>, on_own_disk| {
+            Some(Storage {
+                id: id.map(str::to_owned),
+                failure: None,
+                on_own_disk,
+            })
+        };
+        for (is_local, peers, is_found) in [
+            (false, storage(Some("1"), false), false),
+            (false, storage(Some("2"), false), true),
+            (false, None, false),
+            (false, storage(None, false), false),
+            (true, None, true),
+        ] {
+            backups.storage.replace(storage(Some("1"), is_local));
+            let report = BackupStatus {
+                storage: peers,
+                ..backups.status().unwrap()
+            };
+            backups.take_report(bench.cx.config().nodes[1].name.clone(), Some(report));
+            let found = backups.storage_finding(&example());
+            assert_eq!(found.map(|f| f.spares_service), is_found.then_some(true));
+        }
     }
 
     #[test]

@@ -6,9 +6,9 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use crate::admin::backup::Results;
+use crate::admin::backup::{Results, Storage};
 use crate::config::Node;
 use crate::host::durable;
 
@@ -45,15 +45,35 @@ impl ResultFile {
     /// # Errors
     /// Returns any I/O error.
     pub fn save(self, node: &Node, results: &Results) -> io::Result<()> {
-        // A missing `data_dir` is a fault, which a new directory would hide.
-        fs::metadata(&node.data_dir)?;
-        durable::write(
-            &self.path(node),
-            &serde_json::to_vec_pretty(results)?,
-            0o644,
-            true,
-        )
+        save(node, &self.path(node), results)
     }
+}
+
+impl Storage {
+    fn path(node: &Node) -> PathBuf {
+        node.data_dir.join("backup-storage.json")
+    }
+
+    /// Reads the result that `replctl backup` has saved last.
+    #[must_use]
+    pub fn load(node: &Node) -> Option<Self> {
+        let bytes = fs::read(Self::path(node)).ok()?;
+        serde_json::from_slice(&bytes).ok().map(Self::bounded)
+    }
+
+    /// Saves the result for `repld`, which never contacts the storage itself.
+    ///
+    /// # Errors
+    /// Returns any I/O error.
+    pub fn save(&self, node: &Node) -> io::Result<()> {
+        save(node, &Self::path(node), self)
+    }
+}
+
+fn save(node: &Node, path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
+    // A missing `data_dir` is a fault, which a new directory would hide.
+    fs::metadata(&node.data_dir)?;
+    durable::write(path, &serde_json::to_vec_pretty(value)?, 0o644, true)
 }
 
 /// Returns the file that a running backup locks exclusively. `repld` takes brief shared locks.

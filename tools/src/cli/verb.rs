@@ -219,7 +219,8 @@ pub(super) enum Verb {
     ///
     /// To set it up, write RESTIC_REPOSITORY and RESTIC_PASSWORD to /etc/replicator/restic.env, and
     /// use --enable, on each data host. The Primary, which needs an undo file, then sets a mark
-    /// each night, and stores all volumes as they were at that mark.
+    /// each night, and stores all volumes as they were at that mark. It also checks the
+    /// repository, and reads back a share of the data.
     ///
     /// A command of your own, from the config or as COMMAND, finds the volume data at the NBD URI
     /// in $REPLICATOR_URI_data, and mounted volumes below $REPLICATOR_FILES. Its backup is good if

@@ -30,6 +30,8 @@ pub(crate) struct Watched {
     patience: Duration,
     /// The amount that the program is expected to write. With it, a terminal shows a bar.
     pub(crate) total_bytes: Option<u64>,
+    /// All error output of the last run.
+    pub(crate) errors: String,
 }
 
 impl Watched {
@@ -43,6 +45,7 @@ impl Watched {
             command,
             patience,
             total_bytes: None,
+            errors: String::new(),
         }
     }
 
@@ -81,12 +84,13 @@ impl Watched {
         let status = child::finish(&mut program, GRACE, || false).map_err(failed)?;
         bar.inspect(|bar| bar.finish_and_clear());
         stop()?;
+        self.errors = text_of(errors)?;
         let how = match status.success() {
             _ if is_stalled => format!("no progress for {} s", self.patience.as_secs()),
             true => return text_of(output),
             false => status.to_string(),
         };
-        let cause = cause(&text_of(errors)?);
+        let cause = cause(&self.errors);
         Err(Failure::Failed(format!("{name} failed ({how}){cause}")))
     }
 }

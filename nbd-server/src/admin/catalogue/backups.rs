@@ -27,6 +27,44 @@ pub(crate) fn failed(config: &Config, primary: &str, host: &str, why: &str) -> F
     .with_advice([read, repeat(config, primary)])
 }
 
+/// A backup has found damage in the repository, and none has been good since.
+pub(crate) fn damaged(config: &Config, primary: &str, host: &str, why: &str) -> Finding {
+    let text = format!("stored backups may be unusable; the last run failed on {host}: {why}");
+    let repair = "check the storage, then repair the repository and back up";
+    let delete = "if old backups stay damaged, delete them";
+    sparing(
+        Code::BackupDamaged,
+        Severity::Degraded,
+        &text,
+        "run replctl backup --repair",
+    )
+    .with_advice([
+        Advice::replctl(config, primary, repair, "backup --repair"),
+        Advice::replctl(config, primary, delete, "backup --repair --yes")
+            .losing("the backups that cannot be repaired"),
+    ])
+}
+
+/// The repository of one of the `hosts` is in the wrong place, or cannot be opened.
+pub(crate) fn storage<'a>(
+    config: &Config,
+    hosts: impl IntoIterator<Item = &'a str>,
+    severity: Severity,
+    text: &str,
+) -> Finding {
+    let what = "mount the shared storage or correct restic.env, and open the repository again";
+    let step = |host| Advice::replctl(config, host, what, "backup --enable");
+    let remedy = "mount the shared storage or correct restic.env, and run replctl backup --enable";
+    sparing(Code::BackupStorage, severity, text, remedy).with_advice(hosts.into_iter().map(step))
+}
+
+/// The last backup is good, but the expired ones are still stored.
+pub(crate) fn not_expired(why: &str) -> Finding {
+    let text = format!("expired backups were not removed: {why}");
+    let remedy = "if the storage refuses deletions, remove them from a machine that may delete";
+    sparing(Code::BackupStorage, Severity::Notice, &text, remedy)
+}
+
 /// No backup has succeeded for two periods.
 pub(crate) fn overdue(config: &Config, primary: &str) -> Finding {
     let enable = format!(

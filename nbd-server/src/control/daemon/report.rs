@@ -22,6 +22,7 @@ impl Daemon {
         let own = [(status.node.as_str(), &write_leases[..])];
         findings.extend(rewinds::unfinished(&config, &write_leases, primary, &own));
         findings.extend(self.backups.finding(&status));
+        findings.extend(self.backups.storage_finding(&status));
         Report {
             write_leases,
             majority_contact_ms: Some(snapshot.contact.length_ms(clock::now())),

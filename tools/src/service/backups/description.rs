@@ -12,7 +12,8 @@ use nbd_server::internal::host::durable;
 use nbd_server::internal::protection::{Account, Kind, Traits};
 use serde::{Deserialize, Serialize};
 
-use super::restic::{Entry, Repository, Snapshot};
+use super::restic::{Entry, Repository};
+use super::snapshot::Snapshot;
 use crate::Failure;
 use crate::system::tree::{self, cannot};
 use crate::system::watched::Stop;
@@ -195,8 +196,27 @@ impl Description {
         ))
     }
 
+    /// Whether both backups have file systems, but none in common.
+    pub(crate) fn is_unrelated_to(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|backup| {
+            let volumes = backup.volumes.iter();
+            BTreeSet::from_iter(volumes.filter_map(|v| v.file_system.as_ref()?.uuid.as_ref()))
+        });
+        !own.is_empty() && !others.is_empty() && own.is_disjoint(&others)
+    }
+
+    /// Returns the names and addresses of the hosts that made the backup.
+    pub(crate) fn hosts(&self) -> Option<String> {
+        let host = |node: &toml::Value| {
+            let text = |key| Some(node.get(key)?.as_str()?.escape_debug());
+            Some(format!("{}={}", text("name")?, text("address")?))
+        };
+        let nodes = self.config.get("node")?.as_array()?;
+        Some(Vec::from_iter(nodes.iter().filter_map(host)).join(" "))
+    }
+
     /// A script stores one directory for each volume, and restic adds the names of the owners.
-    fn derive(entries: Vec<Entry>) -> Self {
+    pub(crate) fn derive(entries: Vec<Entry>) -> Self {
         let (mut volumes, mut names) = (BTreeMap::<String, Contents>::new(), BTreeMap::new());
         for entry in entries {
             names.insert((Kind::User, entry.uid), entry.user);

@@ -1,8 +1,12 @@
 //! The stored backups, which `backup` writes and `restore` reads, and what a host needs for them.
 
 mod access;
+pub(crate) mod choice;
+pub(crate) mod damage;
 pub(crate) mod description;
 pub(crate) mod restic;
+pub(crate) mod snapshot;
+pub(crate) mod storage;
 
 use nbd_server::config::Config;
 use nbd_server::internal::backup::Method;

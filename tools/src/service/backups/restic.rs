@@ -1,64 +1,35 @@
 //! The calls of restic. They work with version 0.14 and later.
+//!
+//! Most exit codes have a meaning only from 0.17 on, so restic's words identify a cause. Some
+//! commands exit 0 although the storage has refused a change, so a new listing confirms each one.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::internal::backup::Retention;
-use replicator::internal::undo::UnixMs;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::access::{self, PASSWORDS, REPOSITORY, Variables};
+use super::access::{self, PASSWORDS, REPOSITORY, REPOSITORY_FILE, Variables};
+use super::snapshot::{CLUSTER, HISTORY, Origin, Snapshot};
 use crate::Failure;
 use crate::system::programs;
 use crate::system::watched::{Stop, Watched};
 
-/// Marks the snapshots that have a description. Only those expire.
-const TAG: &str = "replctl";
-/// The start of the name of each backup's mark. That name is also a tag of the snapshot.
-pub(crate) const MARK_PREFIX: &str = "backup ";
+/// The variables that restic never gets. The host would hide snapshots, progress lines would mix
+/// with the JSON, and the file's contents are in [`REPOSITORY`].
+const IGNORED: [&str; 3] = ["RESTIC_HOST", "RESTIC_PROGRESS_FPS", REPOSITORY_FILE];
+/// How long a backup waits while another cluster removes its expired ones.
+const LOCK_PATIENCE: Duration = Duration::from_secs(60);
+const LOCK_PAUSE: Duration = Duration::from_secs(3);
 /// How long the repository may take for its first answer.
 const OPEN_PATIENCE: Duration = Duration::from_secs(120);
 /// How long a transfer may stall. restic itself retries for up to 15 minutes.
-const PATIENCE: Duration = Duration::from_secs(1800);
+pub(super) const PATIENCE: Duration = Duration::from_secs(1800);
 
 /// Returns the default path of the file with the repository and its password.
 pub(crate) fn default_file(config_file: &Path) -> PathBuf {
     config_file.with_file_name("restic.env")
-}
-
-/// One backup in a repository.
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Snapshot {
-    pub(crate) id: String,
-    pub(crate) short_id: String,
-    time: String,
-    /// The name of the resource.
-    #[serde(default)]
-    pub(crate) hostname: String,
-    #[serde(default)]
-    tags: Vec<String>,
-}
-
-impl Snapshot {
-    pub(crate) fn time(&self) -> UnixMs {
-        let time = self.time.parse::<jiff::Timestamp>().unwrap_or_default();
-        UnixMs(time.as_millisecond().try_into().unwrap_or(0))
-    }
-
-    /// Whether `name` is the snapshot's id, its mark, or the time in that mark's name.
-    pub(crate) fn is_named(&self, name: &str) -> bool {
-        let time = name.strip_prefix(MARK_PREFIX).unwrap_or(name);
-        let mut times = self
-            .tags
-            .iter()
-            .filter_map(|tag| tag.strip_prefix(MARK_PREFIX));
-        self.id == name || self.short_id == name || times.any(|own| own == time)
-    }
-
-    pub(crate) fn is_described(&self) -> bool {
-        self.tags.iter().any(|tag| tag == TAG)
-    }
 }
 
 /// A file or directory of a snapshot.
@@ -79,7 +50,7 @@ pub(crate) struct Repository {
     variables: Variables,
 }
 
-fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Failure> {
+pub(super) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Failure> {
     serde_json::from_str(json).map_err(|error| {
         Failure::Failed(format!(
             "cannot read the answer of restic: {error}; run restic check"
@@ -106,40 +77,81 @@ impl Repository {
         }
     }
 
-    fn restic(&self, patience: Duration, words: &[&str]) -> Watched {
+    /// Returns the repository's path, if it is a directory.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        let path = Path::new(self.variables[REPOSITORY].trim_start_matches("local:"));
+        path.is_absolute().then_some(path)
+    }
+
+    /// Names all that a new host needs to open the repository.
+    pub(crate) fn needs(&self) -> Vec<String> {
+        let inherited = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        let others = access::other_needs(&self.variables, inherited);
+        [vec![self.file.display().to_string()], others].concat()
+    }
+
+    /// Refuses a file that works only in the present directory.
+    pub(crate) fn refuse_relative_paths(&self) -> Result<(), Failure> {
+        access::relative_path(&self.variables).map_or(Ok(()), |name| {
+            let file = self.file.display();
+            Err(Failure::Failed(format!(
+                "{file}: give {name} an absolute path"
+            )))
+        })
+    }
+
+    /// Returns restic's major and minor version.
+    pub(crate) fn version(&self, stop: Stop<'_>) -> Result<(u32, u32), Failure> {
+        let text = self.restic(OPEN_PATIENCE, &["version"]).run(stop)?;
+        let mut numbers = text.split([' ', '.']).filter_map(|word| word.parse().ok());
+        numbers.next().zip(numbers.next()).ok_or_else(|| {
+            Failure::Failed("`restic version` prints no version: install 0.14 or later".to_owned())
+        })
+    }
+
+    pub(super) fn restic(&self, patience: Duration, words: &[&str]) -> Watched {
         let mut restic = Watched::new("restic", patience);
-        for name in PASSWORDS.into_iter().chain(["RESTIC_REPOSITORY_FILE"]) {
+        for name in PASSWORDS {
             restic.command.env_remove(name);
         }
         restic.command.envs(&self.variables).args(words);
+        for name in IGNORED {
+            restic.command.env_remove(name);
+        }
         restic
     }
 
     /// A reader must get past the lock of a dead host, and a cache would hide damage.
-    fn reader(&self, patience: Duration, words: &[&str]) -> Watched {
+    pub(super) fn reader(&self, patience: Duration, words: &[&str]) -> Watched {
         self.restic(patience, &[&["--no-lock", "--no-cache"], words].concat())
     }
 
-    /// Checks that the repository answers, and accepts the password.
-    pub(crate) fn open(&self, stop: Stop<'_>) -> Result<(), Failure> {
+    /// Checks that the repository answers, and accepts the password. Returns its id.
+    pub(crate) fn open(&self, stop: Stop<'_>) -> Result<String, Failure> {
+        #[derive(Deserialize)]
+        struct Settings {
+            id: String,
+        }
         let opened = self.reader(OPEN_PATIENCE, &["cat", "config"]).run(stop);
         stop()?;
-        opened.map(drop).map_err(|why| {
-            let why = why
-                .line()
-                .replace(": Is there a repository at the following location?", "");
-            let race = match why.contains("config or key") {
-                true => {
-                    ". If two hosts have just created it at the same time, empty it, and run \
+        opened
+            .and_then(|json| Ok(parse::<Settings>(&json)?.id))
+            .map_err(|why| {
+                let why = why
+                    .line()
+                    .replace(": Is there a repository at the following location?", "");
+                let race = match why.contains("config or key") {
+                    true => {
+                        ". If two hosts have just created it at the same time, empty it, and run \
                          replctl backup --enable on one host after the other"
-                }
-                false => "",
-            };
-            let (place, file) = (self.place(), self.file.display());
-            Failure::Failed(format!(
-                "cannot open {place}: {why}; check the storage and {file}{race}"
-            ))
-        })
+                    }
+                    false => "",
+                };
+                let (place, file) = (self.place(), self.file.display());
+                Failure::Failed(format!(
+                    "cannot open {place}: {why}; check the storage and {file}{race}"
+                ))
+            })
     }
 
     /// Creates the repository. restic refuses if it exists.
@@ -155,14 +167,32 @@ impl Repository {
         Ok(all)
     }
 
+    /// Returns the ids of all snapshots, also of the unreadable ones.
+    pub(crate) fn ids(&self, stop: Stop<'_>) -> Result<Vec<String>, Failure> {
+        let ids = self.reader(PATIENCE, &["list", "snapshots"]).run(stop)?;
+        Ok(ids.lines().map(str::to_owned).collect())
+    }
+
+    /// Returns the size of the data of all snapshots.
+    pub(crate) fn size_bytes(&self, stop: Stop<'_>) -> Result<u64, Failure> {
+        #[derive(Deserialize)]
+        struct Totals {
+            total_size: u64,
+        }
+        let words = ["stats", "--no-lock", "--json", "--mode=raw-data"];
+        Ok(parse::<Totals>(&self.restic(PATIENCE, &words).run(stop)?)?.total_size)
+    }
+
     /// Refuses if a snapshot is missing from `readable`. restic lists the others without failing.
     pub(crate) fn refuse_unreadable(
         &self,
         readable: &[Snapshot],
         stop: Stop<'_>,
     ) -> Result<(), Failure> {
-        let ids = self.reader(PATIENCE, &["list", "snapshots"]).run(stop)?;
-        let unreadable = ids.lines().find(|id| readable.iter().all(|s| s.id != *id));
+        let ids = self.ids(stop)?;
+        let unreadable = ids
+            .into_iter()
+            .find(|id| readable.iter().all(|s| s.id != *id));
         unreadable.map_or(Ok(()), |id| {
             Err(Failure::Failed(format!(
                 "backup {id:.8} is damaged or has just been added, and may be the newest one: run \
@@ -196,64 +226,112 @@ impl Repository {
         restic
     }
 
-    /// Stores `dir` as a snapshot with the tag `label`, and returns restic's summary.
+    /// Removes the locks of dead processes. A backup also works on storage that refuses this.
+    pub(crate) fn unlock(&self, stop: Stop<'_>) {
+        let _ = self.restic(OPEN_PATIENCE, &["unlock"]).run(stop);
+    }
+
+    /// Stores `dir` as a snapshot, and returns restic's summary.
     pub(crate) fn store(
         &self,
         resource: &str,
-        label: &str,
+        tags: &[String],
         dir: &Path,
         stop: Stop<'_>,
     ) -> Result<String, Failure> {
-        self.restic(PATIENCE, &["unlock"]).run(stop)?;
         // A point can have a file's new time but its old data. Without --force, each later backup
         // would take that file for unchanged.
         let words = [
-            "backup", "--force", "--host", resource, "--tag", TAG, "--tag", label, ".",
-        ];
-        let mut restic = self.restic(PATIENCE, &words);
-        restic.command.current_dir(dir);
-        restic.run(stop)
-    }
-
-    /// Removes the snapshot of a failed backup, if restic has stored one.
-    pub(crate) fn discard(
-        &self,
-        resource: &str,
-        label: &str,
-        stop: Stop<'_>,
-    ) -> Result<(), Failure> {
-        for snapshot in self.snapshots(stop)? {
-            if snapshot.hostname == resource && snapshot.tags.iter().any(|tag| tag == label) {
-                self.restic(PATIENCE, &["forget", &snapshot.id]).run(stop)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Removes the resource's expired snapshots.
-    pub(crate) fn expire(
-        &self,
-        resource: &str,
-        retention: Retention,
-        stop: Stop<'_>,
-    ) -> Result<(), Failure> {
-        let hours = retention.keep.as_secs().div_ceil(3600);
-        let words = [
-            "forget",
-            "--prune",
-            "--group-by=host",
+            "backup",
+            "--force",
             "--host",
             resource,
             "--tag",
-            TAG,
+            &tags.join(","),
+            ".",
         ];
         let mut restic = self.restic(PATIENCE, &words);
-        restic.command.args([
-            format!("--keep-within={hours}h"),
-            // This counts only days with a backup, so it outlasts a long pause and a wrong clock.
-            format!("--keep-daily={}", hours.div_ceil(24) + 1),
-            format!("--keep-monthly={}", retention.months),
-        ]);
-        restic.run(stop).map(drop)
+        restic.command.current_dir(dir);
+        let is_locked = |why: &Failure| why.line().contains("already locked");
+        programs::poll(
+            LOCK_PATIENCE,
+            LOCK_PAUSE,
+            || restic.run(stop),
+            |result| !result.as_ref().is_err_and(is_locked),
+        )
+    }
+
+    /// Runs a command that deletes or replaces the files of the `snapshots`.
+    fn change(
+        &self,
+        words: &[&str],
+        snapshots: &[&Snapshot],
+        stop: Stop<'_>,
+    ) -> Result<(), Failure> {
+        // Without ids, restic would act on all snapshots.
+        if snapshots.is_empty() {
+            return Ok(());
+        }
+        let mut restic = self.restic(PATIENCE, words);
+        restic.command.args(snapshots.iter().map(|s| &s.id));
+        restic.run(stop)?;
+        let ids = self.ids(stop)?;
+        snapshots
+            .iter()
+            .find(|s| ids.contains(&s.id))
+            .map_or(Ok(()), |kept| {
+                let why = restic
+                    .errors
+                    .lines()
+                    .next()
+                    .unwrap_or("restic names no cause");
+                Err(Failure::Failed(format!(
+                    "the storage refuses to change backup {}: {why}",
+                    kept.short_id
+                )))
+            })
+    }
+
+    /// Removes snapshots. Their data stays until [`Self::prune`].
+    pub(crate) fn forget(&self, snapshots: &[&Snapshot], stop: Stop<'_>) -> Result<(), Failure> {
+        self.change(&["forget"], snapshots, stop)
+    }
+
+    /// Gives snapshots of other clusters to `owner`. That changes their ids.
+    pub(crate) fn retag(
+        &self,
+        snapshots: &[&Snapshot],
+        owner: &Origin,
+        stop: Stop<'_>,
+    ) -> Result<(), Failure> {
+        let mut options = BTreeSet::from([format!("--add={CLUSTER}{}", owner.cluster)]);
+        for snapshot in snapshots {
+            options.extend(
+                snapshot
+                    .cluster()
+                    .map(|id| format!("--remove={CLUSTER}{id}")),
+            );
+            options.extend(
+                snapshot
+                    .history()
+                    .map(|id| format!("--remove={HISTORY}{id}")),
+            );
+        }
+        let words = ["tag"]
+            .into_iter()
+            .chain(options.iter().map(String::as_str));
+        self.change(&Vec::from_iter(words), snapshots, stop)
+    }
+
+    /// Deletes the data that no snapshot uses. That needs room for copies of partly used files.
+    pub(crate) fn prune(&self, stop: Stop<'_>) -> Result<(), Failure> {
+        self.restic(PATIENCE, &["prune"]).run(stop).map(drop)
+    }
+
+    /// Deletes only wholly unused files. That needs room for a lock and a new index.
+    pub(crate) fn prune_whole_files(&self, stop: Stop<'_>) -> Result<(), Failure> {
+        self.restic(PATIENCE, &["prune", "--max-repack-size=0"])
+            .run(stop)
+            .map(drop)
     }
 }

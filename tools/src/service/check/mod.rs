@@ -12,6 +12,7 @@ mod host;
 mod patience;
 mod peers;
 mod platform;
+mod repository;
 mod running;
 mod services;
 mod start;
@@ -135,6 +136,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             running,
         ));
         findings.extend(undo::check(config, node, report.as_ref()));
+        findings.extend(repository::check(config, node));
     }
     if let Some(text) = crate::system::host::denial(&node.admin_socket()) {
         // The program that has this node's addresses may be its own `repld`.

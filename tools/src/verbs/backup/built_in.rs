@@ -1,169 +1,217 @@
-//! The backup that needs no script: stores all volumes and their description with restic.
+//! The backup that needs no script: stores the volumes with restic, reads the repository back, and
+//! only then removes the expired backups.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use nbd_server::config::Config;
-use nbd_server::internal::backup::Retention;
-use nbd_server::internal::protection::{Kind, Query, read_parts, traits_of};
-use toml::{Table, Value};
+use nbd_server::internal::backup::{Retention, Run};
 
+use super::describe::describe;
 use super::processes::say;
+use super::repair::{self, Repair};
 use super::workspace::Served;
+use super::{adopt, retention, room};
 use crate::Failure;
-use crate::service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
+use crate::service::backups::damage::Share;
+use crate::service::backups::description::Volume;
 use crate::service::backups::restic::Repository;
-use crate::service::failover::containers;
-use crate::service::hosts::accounts_of;
-use crate::service::local::is_replicated;
-use crate::system::paths::below;
-use crate::system::tree::cannot;
+use crate::service::backups::snapshot::{Origin, Snapshot};
+use crate::system::tree::{self, cannot};
 use crate::system::watched::Stop;
 
-/// Stores the `volumes`, which `served` has below its directory of files.
-pub(super) fn store(
-    config: &Config,
-    repository: &Repository,
-    (served, volumes): (&Served<'_>, Vec<Volume>),
-    mark: &str,
-    stop: Stop<'_>,
-) -> Result<(), Failure> {
-    let root = served.files();
-    describe(config, &root, volumes)?
-        .write(&root)
-        .map_err(cannot("write to", &root))?;
-    served.check()?;
-    let stored = repository.store(&config.resource, mark, &root, stop);
-    let summary = served.check().and(stored).inspect_err(|_| {
-        // If the snapshot stays, a restore finds that its files do not match the description.
-        let _ = repository.discard(&config.resource, mark, stop);
-    })?;
-    let is_shown = |line: &&str| {
-        ["Added", "processed", "snapshot"]
-            .iter()
-            .any(|w| line.starts_with(w))
-    };
-    summary.lines().filter(is_shown).for_each(say);
-    Ok(())
+/// One run of the built-in backup.
+pub(super) struct BuiltIn<'a> {
+    pub(super) config: &'a Config,
+    pub(super) repository: &'a Repository,
+    pub(super) origin: Origin,
+    pub(super) retention: Retention,
+    /// Returns the share that follows so many others.
+    pub(super) share: &'a dyn Fn(u64) -> Share,
+    pub(super) repair: Option<Repair>,
+    /// The id of the last good backup.
+    pub(super) good: Option<&'a str>,
+    /// Takes the facts that the status shows.
+    pub(super) record: &'a mut Run,
+    pub(super) stop: Stop<'a>,
 }
 
-/// Removes the expired backups.
-pub(super) fn expire(
-    config: &Config,
-    repository: &Repository,
-    retention: Retention,
-    stop: Stop<'_>,
-) -> Result<(), Failure> {
-    match repository.expire(&config.resource, retention, stop) {
-        // The lock of a dead host stays for half an hour.
-        Err(why) if why.line().contains("already locked") => {
-            say("warning: the repository is in use, so old backups stay until the next run");
-            Ok(())
+impl BuiltIn<'_> {
+    /// Backs up the `volumes`, which `served` has below its directory of files.
+    pub(super) fn run(
+        &mut self,
+        served: &Served<'_>,
+        volumes: Vec<Volume>,
+        mark: &str,
+    ) -> Result<(), Failure> {
+        let (repository, stop, root) = (self.repository, self.stop, served.files());
+        describe(self.config, &root, volumes)?
+            .write(&root)
+            .map_err(cannot("write to", &root))?;
+        self.warn_of_links(&root)?;
+        served.check()?;
+        repository.unlock(stop);
+        room::reserve(repository);
+        let earlier = repository.snapshots(stop)?;
+        let tags = self.origin.tags(mark, &earlier);
+        if let Err(why) = self.store(served, &tags) {
+            self.remove_cause(why, &earlier)?;
+            self.store(served, &tags)
+                .map_err(|why| self.explain_full(why))?;
         }
-        result => result.map_err(|why| {
-            Failure::Failed(format!(
-                "the backup is stored, but old ones cannot be removed: {why}"
-            ))
-        }),
-    }
-}
-
-fn describe(
-    config: &Config,
-    root: &Path,
-    mut volumes: Vec<Volume>,
-) -> Result<Description, Failure> {
-    let service = config.service.clone().unwrap_or_default();
-    let mut owners = BTreeSet::new();
-    for volume in &mut volumes {
-        if volume.file_system.is_none() && service.mounts.iter().any(|m| m.volume == volume.name) {
-            let image = root
-                .join(&volume.name)
-                .join(crate::service::backups::description::IMAGE);
-            // A wiped volume must not count as a good backup, and push out the real ones.
-            crate::system::blkid::kind(&image)?.ok_or_else(|| {
-                Failure::Failed(format!(
-                    "the service's volume {} has no file system: run replctl restore",
-                    volume.name
-                ))
-            })?;
+        let mut all = repository.snapshots(stop)?;
+        let new = all.iter().rfind(|s| s.has_tags(&tags)).cloned();
+        self.record.snapshot = new.as_ref().map(|new| new.id.clone());
+        if let Some((repair, new)) = self.repair.zip(new.as_ref()) {
+            repair::remove_incomplete(repository, &self.origin, (&mut all, new), repair, stop)?;
         }
-        let (contents, found) = Contents::of(&root.join(&volume.name))?;
-        volume.contents = contents;
-        owners.extend(found);
-    }
-    // The ids of a container come from its image, whatever names this host has for them.
-    if containers::are_among(&service.units) {
-        owners.clear();
-        for dir in crate::service::systems::native_directories(&service.units) {
-            for mount in &service.mounts {
-                let place = below(&root.join(&mount.volume), &dir);
-                owners.extend(Contents::of(&place)?.1);
+        let share = self.due_share();
+        self.read_back(share)?;
+        let new = new.ok_or_else(|| {
+            Failure::Failed(
+                "the repository does not list the new backup: check the storage".to_owned(),
+            )
+        })?;
+        self.record.damaged = false;
+        self.record.shares_read = self.record.shares_read.wrapping_add(1);
+        say(&match share {
+            Share::Nothing => "checked the repository's structure, but read no data".to_owned(),
+            Share::Part { number, of } => {
+                format!("checked the repository, and read back part {number} of {of}")
             }
+            Share::All => "checked the repository, and read back all data".to_owned(),
+        });
+        adopt::name_others(self.config, Some(&self.origin), &all);
+        self.expire(&all, &new, share)
+    }
+
+    fn warn_of_links(&self, root: &Path) -> Result<(), Failure> {
+        if self.repository.version(self.stop)? >= (0, 16) {
+            return Ok(());
+        }
+        tree::walk(root, |path, file| {
+            if file.is_symlink() && path.read_link()?.to_str().is_none() {
+                say(&format!(
+                    "warning: the link {:?} gets a wrong target in the backup, because its target \
+                     is not UTF-8; install restic 0.16 or later",
+                    path.strip_prefix(root).unwrap_or(path)
+                ));
+            }
+            Ok(())
+        })
+    }
+
+    fn store(&self, served: &Served<'_>, tags: &[String]) -> Result<(), Failure> {
+        let (repository, stop) = (self.repository, self.stop);
+        let stored = repository.store(&self.config.resource, tags, &served.files(), stop);
+        let summary = served.check().and(stored).inspect_err(|_| {
+            // If the snapshot stays, a restore finds that its files do not match the description.
+            let all = repository.snapshots(stop).unwrap_or_default();
+            let _ = repository.forget(
+                &Vec::from_iter(all.iter().filter(|s| s.has_tags(tags))),
+                stop,
+            );
+        })?;
+        let is_shown = |line: &&str| {
+            ["Added", "processed", "snapshot"]
+                .iter()
+                .any(|w| line.starts_with(w))
+        };
+        summary.lines().filter(is_shown).for_each(say);
+        Ok(())
+    }
+
+    /// Makes room if `why` is full storage. Otherwise fails with the cause, which may be damage.
+    fn remove_cause(&mut self, why: Failure, all: &[Snapshot]) -> Result<(), Failure> {
+        if !room::is_full(&why) {
+            let was_damaged = self.record.damaged;
+            let checked = self.read_back(Share::Nothing);
+            return Err(checked
+                .err()
+                .filter(|_| self.record.damaged && !was_damaged)
+                .unwrap_or(why));
+        }
+        say("the storage is full, so the expired backups are removed first");
+        // In a damaged repository, an expired backup may be the only sound one.
+        self.read_back(self.due_share()).map_err(|why| {
+            Failure::Failed(format!(
+                "the storage is full, so enlarge it; no backup was removed, because {why}"
+            ))
+        })?;
+        let own = self.own(all);
+        let good = own
+            .iter()
+            .max_by_key(|s| (self.good.is_some_and(|id| s.has_id(id)), s.number()));
+        let expired = good.map(|good| retention::expired(&own, good, self.retention));
+        room::free(self.repository, &expired.unwrap_or_default(), self.stop).map_err(|why| {
+            Failure::Failed(format!(
+                "the storage is full, and restic cannot prune it: allow deletions, free some MiB \
+                 there or raise its quota, and run replctl backup; {why}"
+            ))
+        })
+    }
+
+    fn explain_full(&self, why: Failure) -> Failure {
+        if !room::is_full(&why) {
+            return why;
+        }
+        // The data of the failed attempt would keep the storage full for its other users.
+        let _ = room::with_reserve(self.repository, || {
+            self.repository.prune_whole_files(self.stop)
+        });
+        Failure::Failed(format!(
+            "the storage is full: enlarge it, or lower keep and keep_months under [backup] and run \
+             replctl adjust. replctl backup then prunes this cluster's expired backups, but never \
+             the last good one; those of 0.3.0 or a former cluster need --adopt first; {why}"
+        ))
+    }
+
+    fn own<'s>(&self, all: &'s [Snapshot]) -> Vec<&'s Snapshot> {
+        all.iter().filter(|s| self.origin.owns(s)).collect()
+    }
+
+    /// After damage, a sound share proves nothing about the rest.
+    fn due_share(&self) -> Share {
+        match self.record.damaged {
+            true => Share::All,
+            false => (self.share)(self.record.shares_read),
         }
     }
-    owners.insert((Kind::User, 0));
-    let mut traits = match config.service {
-        Some(_) => traits_of(&Query {
-            units: service.units.clone(),
-            accounts: accounts_of(&owners),
-            ..Query::default()
-        }),
-        None => Default::default(),
-    };
-    traits
-        .files
-        .retain(|path, _| !is_replicated(&service, path));
-    let mut settings = Vec::new();
-    for path in traits
-        .files
-        .keys()
-        .map(Path::new)
-        .filter(|path| path.is_file())
-    {
-        let setting = Setting::read(path).map_err(cannot("read", path))?;
-        owners.extend([(Kind::User, setting.uid), (Kind::Group, setting.gid)]);
-        settings.push(setting);
-    }
-    Ok(Description {
-        format: FORMAT,
-        volumes,
-        accounts: accounts_of(&owners),
-        traits,
-        settings,
-        config: portable(config)?,
-    })
-}
 
-/// Returns the config without comments and password hashes. All other secrets are in other files.
-fn portable(config: &Config) -> Result<Table, Failure> {
-    let text = read_parts(config).map_err(Failure::Failed)?.text();
-    let mut table: Table = text.parse().expect("read_parts has parsed the text");
-    if let Some(Value::Table(web)) = table.get_mut("web") {
-        web.remove("passwords");
+    fn read_back(&mut self, share: Share) -> Result<(), Failure> {
+        let checked = self.repository.check(share, self.stop);
+        let unread = |why| Failure::Failed(format!("the repository cannot be read back: {why}"));
+        let Some(damage) = checked.map_err(unread)? else {
+            return Ok(());
+        };
+        self.record.damaged = true;
+        let remedy = match self.repair {
+            None => "run replctl backup --repair",
+            Some(_) => {
+                "name a new repository on sound storage in restic.env, and run replctl \
+                        backup --enable on each data host"
+            }
+        };
+        Err(Failure::Failed(format!(
+            "the repository is damaged ({}): {remedy}",
+            damage.summary()
+        )))
     }
-    // A plain list belongs to the first volume, and a table does not keep the order of its keys.
-    if let Some([first, _, ..]) = config.service.as_ref().map(|service| &service.mounts[..])
-        && let Some(list @ Value::Array(_)) = table
-            .get_mut("service")
-            .and_then(|s| s.get_mut("directories"))
-    {
-        *list = Table::from_iter([(first.volume.clone(), list.clone())]).into();
-    }
-    Ok(table)
-}
 
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_stored_config_has_no_passwords_and_no_comments() {
-        let site = crate::testing::Site::new("a");
-        let text = "resource = 'pbx' # hidden\n[web.passwords]\nanna = 'hidden'\n";
-        std::fs::write(&site.config.file, text).unwrap();
-        let stored = super::portable(&site.config).unwrap().to_string();
-        assert!(
-            stored.contains("pbx") && !stored.contains("hidden"),
-            "{stored}"
-        );
+    /// Removes the expired backups. The `new` one is good even if the storage refuses that.
+    fn expire(&mut self, all: &[Snapshot], new: &Snapshot, share: Share) -> Result<(), Failure> {
+        let expired = retention::expired(&self.own(all), new, self.retention);
+        if expired.is_empty() {
+            return Ok(());
+        }
+        if let Err(why) = room::free(self.repository, &expired, self.stop) {
+            say(&format!("warning: expired backups were not removed: {why}"));
+            self.record.expiry_failure = Some(why.line());
+        }
+        // restic has rewritten the index, and may have moved data of the new backup.
+        self.read_back(if share == Share::All {
+            share
+        } else {
+            Share::Nothing
+        })
     }
 }

@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Request;
-use nbd_server::internal::backup::Method;
+use nbd_server::internal::backup::{Method, Storage};
 use nbd_server::internal::protection::read_parts;
 use nbd_server::tls::identity::replctl;
 use toml::{Table, Value};
 
 use super::processes::say;
+use super::{adopt, storage};
 use crate::Failure;
 use crate::nodes::send::send;
+use crate::service::backups::choice::Reader;
 use crate::service::backups::description::Description;
 use crate::service::backups::restic::{Repository, default_file};
+use crate::service::backups::snapshot::{Origin, Snapshot};
 use crate::system::tree::{cannot, rewrite};
 use crate::system::watched::{Stop, Watched};
 use crate::system::{programs, systemd};
@@ -43,9 +46,15 @@ pub(super) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let repository = Repository::from_file(&file)?;
     std::fs::set_permissions(&file, Permissions::from_mode(0o600))
         .map_err(cannot("protect", &file))?;
+    repository.refuse_relative_paths()?;
+    if repository.version(stop)? < (0, 14) {
+        return Err(Failure::Failed(
+            "restic is too old: install 0.14 or later".to_owned(),
+        ));
+    }
     let place = repository.place();
     match repository.open(stop) {
-        Ok(()) => say(&format!("opened the repository {place}")),
+        Ok(_) => say(&format!("opened the repository {place}")),
         Err(why) => {
             repository
                 .create(stop)
@@ -56,17 +65,23 @@ pub(super) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
                         file.display()
                     )),
                 })?;
-            repository.open(stop)?;
             say(&format!("created the repository {place}"));
         }
     }
-    if place.starts_with('/') {
-        say(&format!(
-            "{place} must be storage outside the cluster, which every data host mounts"
-        ));
-    }
+    storage::open(config, node, &file, stop)?;
+    let reader = Reader {
+        resource: Some(&config.resource),
+        origin: Origin::of(node).ok(),
+    };
+    let mut all = repository.snapshots(stop)?;
+    all.retain(Snapshot::is_described);
+    adopt::name_others(config, reader.origin.as_ref(), &all);
     if node.backup().is_none() {
-        add_table(config, &file, former_table(config, &repository, stop)?)?;
+        add_table(
+            config,
+            &file,
+            former_table(&reader, &repository, &all, stop)?,
+        )?;
     }
     let timeout_ms = TIMEOUT.as_secs() * 1000;
     send(
@@ -88,33 +103,43 @@ pub(super) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             replctl(config)
         ));
     }
-    say(&format!(
-        "keep a copy of {} outside the cluster: no restore works without it",
-        file.display()
-    ));
+    super::await_status(node, |status| status.storage == Storage::load(node));
+    say("keep copies outside the cluster, because no restore works without them:");
+    for need in repository.needs() {
+        say(&format!("  {need}"));
+    }
+    say(
+        "also keep the key of any encrypted volume, and the files outside the volumes that you need: \
+         TLS certificates, firewall rules, your own units and scripts, and container images",
+    );
     Ok(())
 }
 
 /// Returns `[backup]` as the last backup has it. With the default retention, a new host could
 /// delete backups that the old ones kept.
 fn former_table(
-    config: &Config,
+    reader: &Reader<'_>,
     repository: &Repository,
+    all: &[Snapshot],
     stop: Stop<'_>,
 ) -> Result<Table, Failure> {
-    let all = repository.snapshots(stop)?;
-    let Some(last) = all
+    let own = all
         .iter()
-        .rfind(|s| s.is_described() && s.hostname == config.resource)
-    else {
+        .filter(|s| reader.owns(s))
+        .max_by_key(|s| s.number());
+    let Some(last) = own.or_else(|| Some(reader.choose(all, None).ok()?.snapshot)) else {
         return Ok(Table::new());
     };
-    let former = Description::fetch(repository, last, stop)?.config;
-    Ok(former
-        .get("backup")
-        .and_then(Value::as_table)
-        .cloned()
-        .unwrap_or_default())
+    let id = &last.short_id;
+    let former = Description::fetch(repository, last, stop).map_err(|why| {
+        Failure::Failed(format!(
+            "cannot read the settings in backup {id}: {why}; add [backup] with the key restic to \
+             the config yourself, and repeat the command"
+        ))
+    })?;
+    say(&format!("[backup] gets the settings of backup {id}"));
+    let table = former.config.get("backup").and_then(Value::as_table);
+    Ok(table.cloned().unwrap_or_default())
 }
 
 fn add_table(config: &Config, file: &Path, mut table: Table) -> Result<(), Failure> {

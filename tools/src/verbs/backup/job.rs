@@ -6,15 +6,17 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::Method;
+use nbd_server::internal::backup::{Method, Run};
 use nbd_server::nbd::client::Uri;
 
-use super::built_in;
+use super::built_in::BuiltIn;
 use super::processes::{self, INTERRUPTED, say};
+use super::repair::{self, Repair};
 use super::workspace::Workspace;
+use super::{schedule, storage};
 use crate::Failure;
 use crate::service::backups::check_method;
-use crate::service::backups::restic::{MARK_PREFIX, Repository};
+use crate::service::backups::snapshot::{MARK_PREFIX, Origin};
 use crate::system::signals;
 use crate::ui::when::Clock;
 use crate::volume::undo::serve::Server;
@@ -27,6 +29,9 @@ pub(super) struct Job<'a> {
     pub(super) method: &'a Method,
     /// The arguments of a command.
     pub(super) arguments: &'a [OsString],
+    pub(super) repair: Option<Repair>,
+    /// The id of the last good backup.
+    pub(super) good: Option<&'a str>,
 }
 
 pub(super) fn time_limit(node: &Node) -> Duration {
@@ -40,6 +45,7 @@ impl Job<'_> {
         config: &Config,
         node: &Node,
         workspace: &Workspace,
+        record: &mut Run,
     ) -> Result<(), Failure> {
         let (began, limit) = (Instant::now(), time_limit(node));
         self.check(config, node)?;
@@ -83,15 +89,33 @@ impl Job<'_> {
                 }
                 processes::run_command(&mut command, &stop, &served.helpers())
             }
-            Method::Restic { file, retention } => {
-                let repository = Repository::from_file(file)?;
-                repository.open(&stop)?;
+            Method::Restic {
+                file,
+                retention,
+                read_percent,
+            } => {
+                let repository = &storage::open(config, node, file, &stop)?;
+                if self.repair.is_some() {
+                    repair::remove_damaged_files(repository, record, &stop)?;
+                }
                 let shown = volumes
                     .iter()
                     .map(|volume| served.show(volume, open(volume, false)?));
                 let shown = shown.collect::<Result<_, _>>()?;
-                built_in::store(config, &repository, (&served, shown), &name, &stop)?;
-                built_in::expire(config, &repository, *retention, &stop)
+                let every = node.backup().map_or(Duration::MAX, |backup| backup.every);
+                let size_bytes = || repository.size_bytes(&stop).ok();
+                let mut backup = BuiltIn {
+                    config,
+                    repository,
+                    origin: Origin::of(node)?,
+                    retention: *retention,
+                    share: &|count| schedule::share(every, *read_percent, count, size_bytes),
+                    repair: self.repair,
+                    good: self.good,
+                    record,
+                    stop: &stop,
+                };
+                backup.run(&served, shown, &name)
             }
         };
         let outcome = copy();

@@ -1,38 +1,48 @@
 //! `replctl backup`: sets a mark, and has restic or a command copy the volumes as they were at that
 //! mark. No write waits for the copy.
 
+mod adopt;
 mod built_in;
+mod describe;
 mod enable;
 mod job;
 mod processes;
+mod repair;
+mod retention;
+mod room;
 mod schedule;
+mod storage;
 mod workspace;
 
 use std::ffi::OsString;
 use std::time::Duration;
 
 use nbd_server::admin::client::{ClientError, report_of};
-use nbd_server::admin::{AdminError, Connection, ExitCode, Report, Role};
+use nbd_server::admin::{AdminError, ExitCode, Role};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::backup::{Backup, BackupStatus, Method, ResultFile, Results, Run};
+use nbd_server::internal::backup::{BackupStatus, Method, ResultFile, Results, Run};
 use nbd_server::internal::protection::{self, Step};
 use replicator::internal::undo::UnixMs;
 
 use crate::Failure;
-use crate::nodes::survey::{ask_each, remote_report};
+use crate::service::backups::storage::peer_statuses;
 use crate::service::backups::unmounted;
 use crate::system::programs;
 use crate::system::tree::cannot;
 use crate::ui::when::Clock;
 use job::Job;
 use processes::{INTERRUPTED, say};
+use repair::Repair;
 use workspace::Workspace;
 
 /// How long `repld` may take to show a result.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
+type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
+
 /// The arguments of `replctl backup`.
 #[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("upkeep").conflicts_with_all(["if_due", "command", "clean_up", "enable"])))]
 pub(crate) struct BackupArgs {
     /// Do nothing unless this node is Primary and a backup is due
     #[arg(long, conflicts_with = "command")]
@@ -46,6 +56,15 @@ pub(crate) struct BackupArgs {
     /// Set up backups with restic on this host: the repository, the config and the timer
     #[arg(long, conflicts_with_all = ["if_due", "command", "clean_up"])]
     enable: bool,
+    /// Read the whole repository, take its damaged files out of use, and back up
+    #[arg(long, group = "upkeep")]
+    repair: bool,
+    /// Take over the backups of a former cluster, so that they expire; also takes a backup's id
+    #[arg(long, value_name = "CLUSTER", group = "upkeep")]
+    adopt: Option<String>,
+    /// With --repair, DELETE the backups that stay damaged; with --adopt, do not ask
+    #[arg(long, requires = "upkeep")]
+    yes: bool,
     /// The process that watches this one
     #[arg(long, hide = true, value_name = "PID")]
     worker_of: Option<i32>,
@@ -66,6 +85,8 @@ impl BackupArgs {
         ];
         words.push(format!("--worker-of={}", std::process::id()).into());
         words.extend(self.if_due.then(|| "--if-due".into()));
+        words.extend(self.repair.then(|| "--repair".into()));
+        words.extend(self.yes.then(|| "--yes".into()));
         words.extend(
             self.mount
                 .iter()
@@ -87,11 +108,19 @@ impl BackupArgs {
 }
 
 /// Runs `replctl backup`.
-pub(crate) fn run(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> {
+pub(crate) fn run(
+    config: &Config,
+    node: &Node,
+    args: &BackupArgs,
+    confirm: Confirm<'_>,
+) -> Result<(), Failure> {
     if args.clean_up {
         return Workspace::clean_up(node);
     } else if args.enable {
         return enable::run(config, node);
+    } else if let Some(cluster) = &args.adopt {
+        let confirm = |loss: &str| if args.yes { Ok(()) } else { confirm(loss) };
+        return adopt::run(config, node, cluster.trim(), &confirm);
     }
     if let Some(parent) = args.worker_of {
         processes::end_with(parent)?;
@@ -105,8 +134,24 @@ pub(crate) fn run(config: &Config, node: &Node, args: &BackupArgs) -> Result<(),
     }
 }
 
+fn needs_restic(option: &str) -> Failure {
+    Failure::Usage(format!(
+        "{option} needs restic under [backup]: run replctl backup --enable"
+    ))
+}
+
 fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> {
     let name = &node.name;
+    match node.backup().map(|backup| &backup.method) {
+        // The timer also runs on a standby, whose storage must work before a failover.
+        Some(Method::Restic { file, .. }) if args.if_due => {
+            if let Err(why) = storage::open(config, node, file, &|| Ok(())) {
+                say(&format!("warning: {why}"));
+            }
+        }
+        Some(Method::Command { .. }) if args.repair => return Err(needs_restic("--repair")),
+        _ => {}
+    }
     let report = match report_of(node) {
         Err(error @ ClientError::Absent { .. }) if args.if_due => {
             return args.decline(ExitCode::Failed, error.to_string());
@@ -138,8 +183,11 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
                 mount: args.mount.clone(),
             },
             arguments,
+            repair: None,
+            good: None,
         };
-        return job.run(config, node, &workspace);
+        let mut unrecorded = Results::default().next_run(name, report.epoch, 0);
+        return job.run(config, node, &workspace, &mut unrecorded);
     }
     let backup = node.backup().ok_or_else(|| {
         let file = config.file.display();
@@ -163,19 +211,39 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
     let clock = Clock::system();
     let local_seconds = |ms| clock.local_seconds(UnixMs(ms));
     // A failure is repeated even after a good backup, because only a success ends its warning.
-    let good = results.last.as_ref().filter(|run| run.failure.is_none());
-    let good = good.map(|run| local_seconds(run.time_ms));
-    if args.if_due && !schedule::is_due(backup, good, local_seconds(clock.now().0)) {
-        return args.decline(
-            ExitCode::Failed,
-            "this period already has a good backup".to_owned(),
-        );
+    // Damage is not, because each attempt would download the whole repository.
+    let is_final = |run: &&Run| run.failure.is_none() || run.damaged && run.snapshot.is_some();
+    let done = results.last.as_ref().filter(is_final);
+    let done_seconds = done.map(|run| local_seconds(run.time_ms));
+    if args.if_due && !schedule::is_due(backup, done_seconds, local_seconds(clock.now().0)) {
+        let why = match done.is_some_and(|run| run.damaged) {
+            true => "this period has a backup in a damaged repository: run replctl backup --repair",
+            false => "this period already has a good backup",
+        };
+        return args.decline(ExitCode::Failed, why.to_owned());
     }
 
-    let run = results.next_run(name, report.epoch, clock.now().0);
-    let outcome = run_recorded(config, node, backup, &workspace, (&results, &run));
+    let job = Job {
+        method: &backup.method,
+        arguments: &[],
+        repair: args.repair.then_some(Repair {
+            may_delete: args.yes,
+        }),
+        good: results
+            .good
+            .as_ref()
+            .and_then(|run| run.snapshot.as_deref()),
+    };
+    let mut run = results.next_run(name, report.epoch, clock.now().0);
+    let outcome = run_recorded(config, node, &job, &workspace, (&results, &mut run));
     drop(workspace);
-    await_status(node, &run);
+    await_status(node, |status| {
+        !status.running
+            && status
+                .results
+                .last
+                .is_some_and(|last| last.order >= run.order)
+    });
     outcome
 }
 
@@ -183,31 +251,15 @@ fn still_running(host: &str) -> String {
     format!("another backup is still running on {host}; wait for it, or end it there")
 }
 
-/// Returns the statuses of the connected data nodes that answer.
-fn peer_statuses<'a>(
-    config: &Config,
-    node: &Node,
-    report: &'a Report,
-) -> Vec<(&'a str, BackupStatus)> {
-    let query = |name: &'a str| {
-        let report = remote_report(config, node, config.node(name).ok()?.1)?;
-        Some((name, report.backup?))
-    };
-    let peers = report.peers.iter();
-    let peers = peers.filter(|p| p.connection == Connection::Connected && p.role != Role::Witness);
-    let statuses = ask_each(peers, |peer| query(&peer.name));
-    statuses.into_iter().flatten().collect()
-}
-
 /// Runs the configured command. The run is on record as interrupted until it has ended.
 fn run_recorded(
     config: &Config,
     node: &Node,
-    backup: &Backup,
+    job: &Job<'_>,
     workspace: &Workspace,
-    (earlier, run): (&Results, &Run),
+    (earlier, run): (&Results, &mut Run),
 ) -> Result<(), Failure> {
-    let record = |failure| {
+    let record = |run: &Run, failure| {
         let mut results = earlier.clone();
         results.add(Run {
             failure,
@@ -217,30 +269,19 @@ fn run_recorded(
         saved.map_err(cannot("record the backup in", &ResultFile::Run.path(node)))
     };
     // A full `data_dir` is no reason to skip the copy. The second call reports the error.
-    let _ = record(Some(INTERRUPTED.to_owned()));
-    let job = Job {
-        method: &backup.method,
-        arguments: &[],
-    };
-    if let Some(text) = unmounted(config, &backup.method) {
+    let _ = record(run, Some(INTERRUPTED.to_owned()));
+    if let Some(text) = unmounted(config, job.method) {
         say(&format!("warning: {text}"));
     }
-    let outcome = job.run(config, node, workspace);
-    let recorded = record(outcome.as_ref().err().map(Failure::line));
+    let outcome = job.run(config, node, workspace, run);
+    let recorded = record(run, outcome.as_ref().err().map(Failure::line));
     outcome.and(recorded)
 }
 
 /// Waits briefly until `repld` has read the result, so that the next `status` shows it.
-fn await_status(node: &Node, run: &Run) {
+fn await_status(node: &Node, is_shown: impl Fn(BackupStatus) -> bool) {
     programs::wait_until(STATUS_TIMEOUT, || {
         let status = report_of(node).ok().and_then(|report| report.backup);
-        let is_stale = |status: BackupStatus| {
-            status.running
-                || status
-                    .results
-                    .last
-                    .is_none_or(|last| last.order < run.order)
-        };
-        !status.is_some_and(is_stale)
+        status.is_none_or(&is_shown)
     });
 }

@@ -37,7 +37,7 @@ pub(super) struct Request {
     /// beside the config]
     #[arg(long, value_name = "FILE", value_parser = |text: &str| std::path::absolute(text))]
     pub(super) from: Option<PathBuf>,
-    /// A backup's id, or a time for the last backup before it [default: the newest backup]
+    /// A backup's id, or a time for the last backup before it [default: this cluster's newest one]
     #[arg(long, value_name = "ID|WHEN", allow_hyphen_values = true)]
     pub(super) at: Option<String>,
     /// Restore only this volume; repeat for more

@@ -7,6 +7,7 @@
 mod args;
 mod host;
 mod plan;
+mod salvage;
 mod site;
 mod source;
 mod steps;
@@ -24,12 +25,14 @@ use serde::{Deserialize, Serialize};
 use super::job::{Job, say};
 use crate::Failure;
 use crate::procedure::actions::{refused, unchanged};
+use crate::service::backups::choice::{Reader, Refusal};
 use crate::service::backups::restic::default_file;
+use crate::service::backups::snapshot::Origin;
 use crate::system::signals;
 use crate::system::tree::cannot;
 use args::Request;
 pub(crate) use args::RestoreArgs;
-use source::Listing;
+use source::{Listing, Purpose};
 
 type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
 
@@ -60,6 +63,27 @@ pub(super) struct Progress {
     /// Whether the operator had stopped the service before.
     was_stopped: bool,
     step_before: Step,
+    /// Whether only the start of the service is left. The service may be running by now.
+    #[serde(default)]
+    is_handed_over: bool,
+    /// The text for the end of the restore.
+    outcome: Option<String>,
+    /// When the last step began, in Unix milliseconds.
+    ended_ms: Option<u64>,
+}
+
+impl Progress {
+    /// Whether a command with these options asks for the same result as the interrupted one.
+    fn is_repeated_by(&self, given: &Request) -> bool {
+        let is_other = |at: &String| at.len() < 8 || !self.snapshot.starts_with(at);
+        let mut given = Request {
+            scratch: None,
+            alone: false,
+            ..given.clone()
+        };
+        given.at = given.at.filter(is_other);
+        given.or(self.request.clone()) == self.request
+    }
 }
 
 fn access_file(request: &Request, config_file: &Path, config: Option<&Config>) -> PathBuf {
@@ -80,6 +104,7 @@ impl RestoreArgs {
 /// Runs `--list`, `--to` or `--only-settings`. `confirm` gets the resource and the effect.
 pub(crate) fn run_locally(
     config_file: &Path,
+    node_name: Option<&str>,
     args: &RestoreArgs,
     confirm: fn(&str, &str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -89,11 +114,28 @@ pub(crate) fn run_locally(
         .transpose()?;
     let request = &args.request;
     let listing = Listing::read(&access_file(request, config_file, config.as_ref()))?;
-    if args.list {
-        say(&listing.text());
-    }
     let resource = config.as_ref().map(|config| config.resource.as_str());
-    let source = listing.select(resource, request.at.as_deref(), &request.volume)?;
+    let node = config
+        .as_ref()
+        .zip(node_name)
+        .and_then(|(config, name)| config.local_node(name).ok());
+    let origin = node.and_then(|(_, node)| Origin::of(node).ok());
+    let reader = Reader { resource, origin };
+    if args.list {
+        say(&listing.text(&reader));
+    }
+    let purpose = args
+        .to
+        .as_ref()
+        .map_or(Purpose::Restore, |_| Purpose::Trial);
+    let source = match listing.select(&reader, request.at.as_deref(), &request.volume, purpose) {
+        Err(Refusal::Doubt(why)) if args.list => {
+            super::warn(&[why]);
+            return Ok(());
+        }
+        selected => selected?,
+    };
+    super::warn(&source.warnings);
     say(source.text().trim_end());
     if let Some(dir) = &args.to {
         let dir = std::path::absolute(dir).map_err(cannot("use", dir))?;

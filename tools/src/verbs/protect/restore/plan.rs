@@ -14,16 +14,19 @@ use replicator::internal::undo::{BOOKMARK_LEVEL, survivable_bytes};
 use super::args::{Network, Request, RestoreArgs};
 use super::host::{self, Fit};
 use super::site::{self, Moves};
-use super::source::{Listing, Source};
+use super::source::{Listing, Purpose, Source};
 use super::{Progress, State, steps, volumes};
 use crate::Failure;
 use crate::nodes::survey;
+use crate::service::backups::choice::Reader;
 use crate::service::backups::description::Volume;
+use crate::service::backups::snapshot::Origin;
 use crate::service::hosts::Others;
 use crate::service::systems;
 use crate::system::paths::below;
 use crate::system::programs;
 use crate::system::systemd;
+use crate::ui::when::Clock;
 use crate::verbs::protect::args::Options;
 use crate::verbs::protect::job::{Job, Plan};
 use crate::verbs::protect::{
@@ -31,6 +34,10 @@ use crate::verbs::protect::{
 };
 use crate::volume::attach;
 use crate::volume::undo::local;
+
+/// For this long, a command continues a restore that was killed in its last step. The status shows
+/// no such restore, so a later command means a new one.
+const REPEAT_MS: u64 = 3_600_000;
 
 /// All that the steps of one run share.
 pub(super) struct Work {
@@ -81,6 +88,18 @@ fn refuse<T>(text: String) -> Result<T, Failure> {
 /// Runs all checks, and returns the plan. Returns `None` if nothing is left to do.
 pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>, Failure> {
     let others = Others::ask(job.config, job.node);
+    let is_repeated = !args.abandon
+        && job
+            .record
+            .restore
+            .as_ref()
+            .is_some_and(|p| p.is_repeated_by(&args.request));
+    let is_recent = |ms| Clock::system().now().0.abs_diff(ms) < REPEAT_MS;
+    if job.record.step != Step::Restoring {
+        job.record
+            .restore
+            .take_if(|p| !(is_repeated && p.ended_ms.is_some_and(is_recent)));
+    }
     let earlier = job.record.restore.clone();
     job.service = job.config.service.clone().unwrap_or_default();
     if let Some(verb) = job.record.step.continuation().filter(|_| earlier.is_none()) {
@@ -95,15 +114,24 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
             .as_ref()
             .is_some_and(|p| p.state != State::Untouched || host != job.node.name)
     {
-        return Ok(Some(steps::tidy(job, host)));
+        return Ok(Some(steps::tidy(job, host, is_repeated || args.abandon)));
     } else if args.abandon {
         return steps::abandon(job, args.dry_run);
+    }
+    let written = earlier
+        .as_ref()
+        .filter(|p| is_repeated && p.state == State::Written);
+    if written.is_some_and(|p| p.is_handed_over || is_taken_over(job, p)) {
+        return Ok(Some(steps::start_only(job)));
     }
     let former = earlier
         .as_ref()
         .map(|p| p.request.clone())
         .unwrap_or_default();
-    let request = args.request.clone().or(former);
+    let request = match written {
+        Some(_) => former,
+        None => args.request.clone().or(former),
+    };
     let pinned = earlier
         .as_ref()
         .filter(|p| (&p.request.at, &p.request.from) == (&request.at, &request.from));
@@ -115,15 +143,19 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
         &job.config.file,
         Some(job.config),
     ))?;
-    let source = listing.select(Some(&job.config.resource), at, &request.volume)?;
+    let reader = Reader {
+        resource: Some(&job.config.resource),
+        origin: Origin::of(job.node).ok(),
+    };
+    let source = listing.select(&reader, at, &request.volume, Purpose::Restore)?;
     let fit = Fit::of(&source.description)?;
-    let mut warnings = fit.warnings.clone();
+    let mut warnings = [&source.warnings[..], &fit.warnings].concat();
 
     let moves = choose_service(job, &source, &request)?;
     let installs = moves.is_some();
     let start = progress(job, &source, request, installs)?;
     let report = report_of(job.node)?;
-    let work = Work {
+    let mut work = Work {
         download: download_dir(job, &start.request),
         moves: moves.unwrap_or_else(|| site::moves_to(&source.description.config, &job.service)),
         sets_mark: report.epoch > 0
@@ -153,15 +185,35 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
         }
         _ => format!("all changes to {names} since {time} are lost, and all calls end"),
     };
+    let outcome = outcome(job, &others, &work);
+    work.start.outcome = Some(outcome.clone());
     Ok(Some(Plan {
         summary,
         warnings,
         effect,
         step: Step::Restoring,
-        outcome: outcome(job, &others, &work),
+        outcome,
         actions: steps::restore(job, &Rc::new(work))?,
         recover: steps::recover,
     }))
+}
+
+fn is_restore_mount(point: &str, volume: &str) -> bool {
+    Path::new(point).ends_with(Path::new("restore").join(volume))
+}
+
+/// Whether a service has mounted a restored volume, as another cluster manager does after a reboot.
+fn is_taken_over(job: &Job<'_>, progress: &Progress) -> bool {
+    let is_set_up = !progress.installs || job.report().is_some();
+    let mut restored = attach::attached(job.node);
+    restored.retain(|found| progress.volumes.contains(&found.volume));
+    is_set_up
+        && restored.iter().any(|found| {
+            found
+                .mounted
+                .iter()
+                .any(|point| !is_restore_mount(point, &found.volume))
+        })
 }
 
 /// Returns the progress of an interrupted run, or of a new one.
@@ -180,6 +232,9 @@ fn progress(
         installs,
         was_stopped: steps::is_stopped(job),
         step_before: job.record.step,
+        is_handed_over: false,
+        outcome: None,
+        ended_ms: None,
     };
     let Some(earlier) = job.record.restore.clone() else {
         return Ok(new);
@@ -333,6 +388,8 @@ pub(super) fn check_cluster(
             "{host} is the active host: restore there. To make this host a standby, run `{}`",
             job.command("protect")
         ));
+    } else if work.start.state != State::Untouched && active(job, others).is_some() {
+        return refuse("the service has started meanwhile, and keeps running".into());
     } else if report.rewinds().next().is_some() {
         return refuse(
             "a rewind is unfinished: replctl status shows how to finish or abandon it".into(),
@@ -366,9 +423,10 @@ pub(super) fn check_cluster(
     {
         let is_own = |found: &attach::Attached| {
             is_resumed
-                && found.mounted.iter().all(|point| {
-                    Path::new(point).ends_with(Path::new("restore").join(&volume.name))
-                })
+                && found
+                    .mounted
+                    .iter()
+                    .all(|point| is_restore_mount(point, &volume.name))
         };
         let local = attached.iter().find(|found| found.volume == volume.name);
         let is_used = local.map_or(volume.nbd_clients > Some(0), |found| !is_own(found));

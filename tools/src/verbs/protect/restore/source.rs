@@ -6,75 +6,41 @@ use std::path::{Path, PathBuf};
 use nbd_server::config::size;
 use nbd_server::internal::host::durable;
 
+use super::salvage;
 use crate::Failure;
+use crate::service::backups::choice::{Reader, Refusal, doubt};
 use crate::service::backups::description::{self, Contents, Description, Volume};
-use crate::service::backups::restic::{Repository, Snapshot};
+use crate::service::backups::restic::Repository;
+use crate::service::backups::snapshot::Snapshot;
 use crate::system::tree::{self, Survey, cannot};
 use crate::system::watched::Stop;
-use crate::ui::when::{Clock, When};
+use crate::ui::when::Clock;
 
 /// Marks a directory as a download. It names the backup once that is complete and checked.
 const RECEIPT: &str = ".downloaded";
-const OTHER_BACKUP: &str = "restic check examines the repository, and --at chooses another backup";
+const OTHER_BACKUP: &str =
+    "--at chooses another backup, and replctl backup --repair repairs the repository";
 
 /// One backup, with only the volumes that are wanted.
 pub(super) struct Source {
-    repository: Repository,
+    pub(super) repository: Repository,
     pub(super) snapshot: Snapshot,
     pub(super) description: Description,
+    /// The names of the backup's other volumes.
+    pub(super) unwanted: Vec<String>,
+    /// The reasons why the operator may have meant another backup.
+    pub(super) warnings: Vec<String>,
+    purpose: Purpose,
+    /// Why a trial has derived the description from the list of files.
+    unreadable: Option<String>,
 }
 
-/// Returns the backup with the id or mark `at`, or the last one of `resource` before that time.
-fn choose<'a>(
-    all: &'a [Snapshot],
-    resource: Option<&str>,
-    at: Option<&str>,
-) -> Result<&'a Snapshot, Failure> {
-    let refuse = |why: String| {
-        Failure::Failed(format!(
-            "{why}; replctl restore --list shows the ids for --at"
-        ))
-    };
-    let at = at.unwrap_or("latest").trim();
-    // The marks of two resources can have the same name.
-    let is_meant =
-        |s: &Snapshot| resource.is_none_or(|own| s.hostname == own) || s.id.starts_with(at);
-    if let Some(named) = all.iter().find(|s| s.is_named(at) && is_meant(s)) {
-        return Ok(named);
-    }
-    let when: When = at
-        .parse()
-        .map_err(|why: &str| Failure::Usage(why.to_owned()))?;
-    let limit = match when.time(&Clock::system())? {
-        _ if when.is_latest() => None,
-        None => {
-            return Err(refuse(format!(
-                "{at:?} is neither a time nor the id of a backup"
-            )));
-        }
-        time => time,
-    };
-    let resource = match (resource, all) {
-        (_, []) => return Err(Failure::Failed("the repository has no backups".to_owned())),
-        (Some(name), _) => name,
-        (None, [first, rest @ ..]) if rest.iter().all(|s| s.hostname == first.hostname) => {
-            &first.hostname
-        }
-        _ => {
-            return Err(refuse(
-                "the repository has backups of several resources".to_owned(),
-            ));
-        }
-    };
-    // The list shows whole seconds.
-    let is_early = |s: &Snapshot| limit.is_none_or(|limit| s.time().0 / 1000 <= limit.0 / 1000);
-    let found = all.iter().rfind(|s| s.hostname == resource && is_early(s));
-    let before = limit.map_or(String::new(), |_| format!(" before {when}"));
-    found.ok_or_else(|| {
-        refuse(format!(
-            "the repository has no backup of {resource}{before}"
-        ))
-    })
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// Only a complete backup is of use.
+    Restore,
+    /// The undamaged files of a damaged backup are wanted too.
+    Trial,
 }
 
 /// A repository, with its snapshots.
@@ -93,44 +59,70 @@ impl Listing {
         })
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn text(&self, reader: &Reader<'_>) -> String {
         let clock = Clock::system();
-        let line =
-            |s: &Snapshot| format!("{}  {}  {}\n", s.short_id, clock.time(s.time()), s.hostname);
+        let line = |s: &Snapshot| {
+            let (time, cluster) = (clock.time(s.time()), s.cluster_name());
+            let own = if reader.owns(s) { " (this one)" } else { "" };
+            format!(
+                "{}  {time}  {}  cluster {cluster}{own}\n",
+                s.short_id, s.hostname
+            )
+        };
         self.snapshots.iter().map(line).collect()
     }
 
     /// Reads the description of one backup. An empty list of `volumes` means all.
     pub(super) fn select(
         self,
-        resource: Option<&str>,
+        reader: &Reader<'_>,
         at: Option<&str>,
         volumes: &[String],
-    ) -> Result<Source, Failure> {
+        purpose: Purpose,
+    ) -> Result<Source, Refusal> {
         let (repository, stop): (_, Stop<'_>) = (self.repository, &|| Ok(()));
-        if at.is_none_or(|at| self.snapshots.iter().all(|s| !s.id.starts_with(at))) {
+        if at.is_none_or(|at| self.snapshots.iter().all(|s| !s.has_id(at.trim()))) {
             repository.refuse_unreadable(&self.snapshots, stop)?;
         }
-        let snapshot = choose(&self.snapshots, resource, at)?.clone();
+        let choice = reader.choose(&self.snapshots, at)?;
+        let snapshot = choice.snapshot.clone();
         let id = &snapshot.short_id;
-        let mut description = Description::fetch(&repository, &snapshot, stop).map_err(|why| {
-            Failure::Failed(format!("backup {id} is unreadable: {why}; {OTHER_BACKUP}"))
-        })?;
+        let (mut description, unreadable) = match Description::fetch(&repository, &snapshot, stop) {
+            Ok(description) => (description, None),
+            Err(why) => {
+                let entries =
+                    (purpose == Purpose::Trial).then(|| repository.entries(&snapshot, stop));
+                let entries = entries.and_then(Result::ok).ok_or_else(|| {
+                    Failure::Failed(format!("backup {id} is unreadable: {why}; {OTHER_BACKUP}"))
+                })?;
+                (Description::derive(entries), Some(why.line()))
+            }
+        };
+        if let Some(rival) = choice.rival
+            && Description::fetch(&repository, rival, stop)
+                .is_ok_and(|other| other.is_unrelated_to(&description))
+        {
+            let why = "the backups have different file systems, and may be of several clusters";
+            return Err(doubt(why, [&snapshot, rival]));
+        }
         let found = &mut description.volumes;
         if let Some(name) = volumes
             .iter()
             .find(|name| found.iter().all(|v| v.name != **name))
         {
-            return Err(Failure::Usage(format!(
-                "backup {id} has no volume {name:?}"
-            )));
+            return Err(Failure::Usage(format!("backup {id} has no volume {name:?}")).into());
         } else if found.is_empty() {
             return Err(Failure::Failed(format!(
                 "backup {id} has no directory for a volume: restore it with restic"
-            )));
+            ))
+            .into());
         }
-        found.retain(|volume| volumes.is_empty() || volumes.contains(&volume.name));
+        let unwanted = found.extract_if(.., |v| !volumes.is_empty() && !volumes.contains(&v.name));
         Ok(Source {
+            unwanted: unwanted.map(|volume| volume.name).collect(),
+            warnings: choice.warnings,
+            purpose,
+            unreadable,
             repository,
             snapshot,
             description,
@@ -175,6 +167,11 @@ impl Source {
             };
             text += &format!("  volume {}{facts}\n", volume.name);
         }
+        text.extend(
+            self.description
+                .hosts()
+                .map(|hosts| format!("  hosts {hosts}\n")),
+        );
         let service = self.description.config.get("service");
         for key in ["address", "units"] {
             text.extend(
@@ -253,14 +250,23 @@ impl Source {
         restic.total_bytes = Some(self.volumes().map(|v| v.contents.file_bytes).sum());
         let downloaded = restic.run(stop);
         stop()?;
-        downloaded
-            .and_then(|_| self.check_totals(dir))
-            .map_err(|why| {
-                Failure::Failed(format!(
-                    "backup {} cannot be restored: {why}; {OTHER_BACKUP}",
-                    self.snapshot.short_id
-                ))
-            })?;
+        let checked = downloaded.and_then(|_| self.check_totals(dir));
+        if let Some(why) = self
+            .unreadable
+            .clone()
+            .or(checked.err().map(|why| why.line()))
+        {
+            let rest = match self.purpose {
+                Purpose::Restore => "--to DIR saves its undamaged files".to_owned(),
+                Purpose::Trial => salvage::run(self, dir, restic.errors)?
+                    .unwrap_or_else(|| format!("The files in {} may be incomplete", dir.display())),
+            };
+            return Err(Failure::Failed(format!(
+                "backup {} cannot be restored: {}. {rest}; {OTHER_BACKUP}",
+                self.snapshot.short_id,
+                why.replace(char::is_control, " ")
+            )));
+        }
         tree::sync(dir)?;
         fs::write(&receipt, self.receipt()).map_err(cannot("write", &receipt))
     }
@@ -297,40 +303,4 @@ pub(super) fn remove_download(dir: &Path) -> Result<(), Failure> {
         }
     }
     tree::remove(dir)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_id_selects_the_backup_of_another_resource() {
-        let all = [("a1", "pbx"), ("a2", "pbx"), ("a3", "other")].map(|(id, hostname)| {
-            let time = format!("2020-01-0{}T02:00:00.5+01:00", &id[1..]);
-            let mark = format!("backup 2020-01-0{} 00:59:57", &id[1..]);
-            let json = serde_json::json!({
-                "id": id, "short_id": id, "hostname": hostname, "time": time, "tags": [mark]
-            });
-            serde_json::from_value(json).unwrap()
-        });
-        for (resource, at, expected) in [
-            (Some("pbx"), None, Some("a2")),
-            (Some("pbx"), Some("a3"), Some("a3")),
-            (Some("pbx"), Some("2020-01-02 01:00:00 UTC"), Some("a2")),
-            (Some("pbx"), Some("2020-01-02 00:59:59 UTC"), Some("a1")),
-            (Some("pbx"), Some("2019-01-01 10:00"), None),
-            (Some("pbx"), Some("backup 2020-01-02 00:59:57"), Some("a2")),
-            (Some("pbx"), Some("2020-01-02 00:59:57"), Some("a2")),
-            (Some("pbx"), Some("backup 2020-01-03 00:59:57"), None),
-            (Some("pbx"), Some("a9"), None),
-            (Some("new"), None, None),
-            (None, None, None),
-        ] {
-            assert_eq!(
-                choose(&all, resource, at).ok().map(|s| s.id.as_str()),
-                expected,
-                "{at:?}"
-            );
-        }
-    }
 }

@@ -19,7 +19,7 @@ use crate::nodes::send::send;
 use crate::nodes::survey;
 use crate::service::hosts::Others;
 use crate::service::relocate::orders::{StopStart, switch_service};
-use crate::system::programs::{UNLIMITED, output, replctl, within};
+use crate::system::programs::{UNLIMITED, output, replctl, wait_until, within};
 use crate::system::systemd::{self, SYSTEMCTL};
 use crate::system::tree::cannot;
 use crate::system::watched::Watched;
@@ -32,6 +32,7 @@ use crate::volume::undo::{local, mark};
 pub(super) const OLD_CONFIG: &str = "config.toml";
 /// The start of the name of each restore's mark.
 const MARK_PREFIX: &str = "before restore ";
+const COMPLETE: &str = "The restore is complete. replctl check names any steps that are left.";
 /// How long the service may take to stop or to start, and a mark to become a point.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -87,7 +88,15 @@ pub(super) fn restore(job: &mut Job<'_>, work: &Rc<Work>) -> Result<Actions, Fai
     }
     add(
         "detach the volumes, and delete the download".to_owned(),
-        |job, work| release(job).and_then(|()| remove_download(&work.download)),
+        |job, work| {
+            release(job)?;
+            remove_download(&work.download)?;
+            if work.installs {
+                Ok(())
+            } else {
+                hand_over(job)
+            }
+        },
     );
     if work.installs {
         add(
@@ -106,19 +115,41 @@ pub(super) fn restore(job: &mut Job<'_>, work: &Rc<Work>) -> Result<Actions, Fai
             );
         }
         add(job.configure_text(), configure);
-        add(
-            format!("enable {}, and wait for the service", job.failover_unit),
-            |job, _| {
-                job.failover(&["enable", "--now"])?;
-                first::await_service(job)
-            },
-        );
-    } else if has_service {
-        add("start the service".to_owned(), |job, _| {
+    }
+    add_start(&mut actions, job, work.installs);
+    Ok(actions)
+}
+
+/// Records that no later run may stop the service or detach its volumes.
+fn hand_over(job: &mut Job<'_>) -> Result<(), Failure> {
+    progress(job).is_handed_over = true;
+    job.save()
+}
+
+/// Adds the last steps. They do not disturb a service that runs or is starting.
+fn add_start(actions: &mut Actions, job: &Job<'_>, installs: bool) {
+    if installs {
+        let text = format!("enable {}, and wait for the service", job.failover_unit);
+        actions.add(text, |job| {
+            let is_starting = || job.report().is_some_and(|r| r.phase == Phase::Starting);
+            wait_until(TIMEOUT, || !is_starting() || job.check_interrupt().is_err());
+            job.check_interrupt()?;
+            // A new supervisor does not report the failure of the last attempt.
+            if job.report().is_some_and(|r| {
+                matches!(r.phase, Phase::Stopping | Phase::Stopped) && r.failure.is_some()
+            }) {
+                job.failover(&["stop"])?;
+            }
+            job.failover(&["enable", "--now"])?;
+            first::await_service(job)
+        });
+    } else if !job.service.mounts.is_empty() {
+        actions.add("start the service", |job| {
+            job.check_interrupt()?;
             order(job, StopStart::Start)
         });
     }
-    add("record the end of the restore".to_owned(), |job, _| {
+    actions.add("record the end of the restore", |job| {
         let Progress {
             mark,
             volumes,
@@ -131,7 +162,6 @@ pub(super) fn restore(job: &mut Job<'_>, work: &Rc<Work>) -> Result<Actions, Fai
         }
         end(job)
     });
-    Ok(actions)
 }
 
 /// Downloads the backup, and only then records the restore.
@@ -304,19 +334,22 @@ fn configure(job: &mut Job<'_>, work: &Work) -> Result<(), Failure> {
         durable::write(&path, text.as_bytes(), 0o600, true).map_err(cannot("write", &path))?;
     }
     job.write_section(&job.record.section)?;
-    job.reload_repld()
+    job.reload_repld()?;
+    hand_over(job)
 }
 
 /// Deletes the download and the progress.
 fn end(job: &mut Job<'_>) -> Result<(), Failure> {
     let ended = progress(job).clone();
     remove_download(&download_dir(job, &ended.request))?;
-    job.record.restore = None;
+    // `finish` waits for `repld`. After a kill there, the repeated command must not restore again.
+    progress(job).ended_ms = (ended.state == State::Written).then(|| Clock::system().now().0);
     match ended.step_before == Step::Protected || ended.installs && job.report().is_some() {
         true => job.finish(),
         false => job.reach(ended.step_before),
-    }
-    .inspect_err(|_| job.record.restore = Some(ended))
+    }?;
+    job.record.restore = None;
+    job.save().inspect_err(|_| job.record.restore = Some(ended))
 }
 
 /// Ends a restore whose volumes have their old files, and starts the service if that ran before.
@@ -367,12 +400,32 @@ fn short_plan(summary: String, effect: &str, actions: Actions, outcome: &str) ->
     }
 }
 
-/// Returns the plan for an interrupted restore whose service runs again on `host`.
-pub(super) fn tidy(job: &mut Job<'_>, host: &str) -> Plan {
+/// Returns the plan for an interrupted restore whose volumes the service may be using.
+pub(super) fn start_only(job: &mut Job<'_>) -> Plan {
+    let (mut actions, found) = (Actions::default(), progress(job).clone());
+    add_start(&mut actions, job, found.installs);
+    let summary = "A restore was interrupted here after it had written all data.".to_owned();
+    let effect = "the interrupted restore is finished, and no data changes";
+    let outcome = found.outcome.as_deref().unwrap_or(COMPLETE);
+    Plan {
+        recover,
+        ..short_plan(summary, effect, actions, outcome)
+    }
+}
+
+/// Returns the plan for an interrupted restore whose service runs again on `host`. Unless that
+/// restore `is_meant`, the operator has asked for another one.
+pub(super) fn tidy(job: &mut Job<'_>, host: &str, is_meant: bool) -> Plan {
     let mut actions = Actions::default();
     actions.add("record the end of the restore", end);
-    let outcome = match progress(job).state {
-        State::Written => "The restore is complete. replctl check names any steps that are left.",
+    let is_here = host == job.node.name;
+    let found = progress(job);
+    let outcome = match found.state {
+        State::Written if is_meant => found
+            .outcome
+            .as_deref()
+            .filter(|_| is_here)
+            .unwrap_or(COMPLETE),
         _ => "This run has restored nothing. If you still need the backup, repeat the command.",
     };
     let summary = format!("A restore was interrupted here, but the service runs on {host} by now.");

@@ -1,0 +1,271 @@
+#!/bin/bash
+# Tests the built-in backup on storage that is damaged, full, shared, local or append-only.
+#
+#   repository.sh            all cases
+#   repository.sh CASE...    only these; each gets a new cluster and empty storage
+# shellcheck disable=SC2154,SC2016,SC2034
+. "$(dirname "$0")/../lib.sh"
+. "$here/restore/commands.sh"
+. "$here/restore/programs.sh"
+
+use() { printf 'export %s\n' "RESTIC_REPOSITORY=$1" "RESTIC_PASSWORD=test" "${@:2}" > "$T/restic.env"; }
+count_is() { [ "$(find "$repo/snapshots" -type f | wc -l)" = "$1" ] || die "the repository does not have $1 backups"; }
+shows() { ctl "$1" status > "$T/said.log" 2>&1; grep -q -- "$2" "$T/said.log"; }
+lacks() { ! shows "$@"; }
+configure() { printf '%s\n' "$@" >> "$config" && a adjust; }
+keep_little() { configure 'keep = "1d"' 'keep_months = 0'; }
+noise() { head -c "$2" /dev/urandom > "$T/live/$1"; }
+last_id() { sed -n 's/.*snapshot \([0-9a-f]*\) saved.*/\1/p' "$T/said.log"; }
+back_up_on() { with_program restic '[ $1 != backup ] || set -- "$@" --time "'"$1"' 02:00:00"; exec restic "$@"' a backup; }
+large_pack() { find "$repo/data" -type f -size +1000k; }
+change() { printf rot | dd of="$1" bs=1 seek=$(($(stat -c %s "$1") / 2)) conv=notrunc status=none; }
+restores() {
+    rm -rf "$T/trial"
+    a restore --to "$T/trial" "$@"
+    diff -r --no-dereference "$T/live" "$T/trial/data" || die "the backup differs from the volume"
+}
+
+mount_volume() {
+    a attach data "$T/device"
+    blkid -p "$T/device" > /dev/null || mkfs.ext4 -q "$T/device"
+    mount -o X-mount.mkdir "$T/device" "$T/live" || die "cannot mount the volume"
+}
+unmount_volume() { umount "$T/live" && a detach "$T/device"; }
+# new_cluster NODE...: replaces the cluster by another one with the same name
+new_cluster() {
+    local n
+    ! mountpoint -q "$T/live" || unmount_volume
+    for n in "${!node_pid[@]}"; do kill9 "$n"; done
+    rm -rf "$T"/pbx-?
+    names=("$@")
+    MORE_CONFIG=$'lease_ms = 4500\n[undo]\nsize = "128MiB"' cluster 16MiB data=64MiB
+    promote pbx-a
+}
+begin() { new_cluster pbx-a; mount_volume; a backup --enable; }
+
+released() {
+    tar -xzf "$here/restore/made-by-0.3.0.tar.gz" -C "$T/storage" || die "cannot unpack the repository"
+    new_cluster pbx-a
+    a restore --yes
+    mount_volume
+    [ "$(cat "$T/live/etc/pjsip.conf" "$T/live/link" "$T/live/"$'caf\xe9' | xargs)" = "third third menu" ] || die "wrong files"
+    a backup --enable
+    says "adopt unknown"
+    grep -qx 'keep = "1d"' "$config" || die "the old retention is lost"
+    a backup
+    count_is 4
+    refused "nothing was changed" backup --adopt unknown
+    a backup --adopt unknown <<< pbx
+    a backup
+    count_is 3
+}
+
+rot() {
+    local name=$'greeting\e[2J\xe9' first
+    begin
+    noise "$name" 3M
+    a backup
+    first=$(last_id)
+    change "$(large_pack)"
+    echo accounts > "$T/live/pjsip.conf"
+    refused "is damaged.*--repair" backup
+    wait_for 10 "the alert" shows pbx-a backup-damaged
+    refused "cannot be restored" restore --to "$T/trial"
+    says '^  data/greeting\\u{1b}'
+    ! grep -q $'\e' "$T/said.log" || die "a file's name controls the terminal"
+    cmp "$T"/{live,trial/data}/pjsip.conf && [ ! -e "$T/trial/data/$name" ] || die "the trial has the wrong files"
+    a backup --repair
+    wait_for 10 "the end of the alert" lacks pbx-a backup-damaged
+    rm "$T/live/pjsip.conf"
+    restores --at "$first"
+}
+
+# The lost data is no longer on the volume, so its backup stays damaged.
+loss() {
+    local first
+    begin
+    echo accounts > "$T/live/pjsip.conf"
+    noise $'old [1]\xe9' 3M
+    a backup
+    first=$(last_id)
+    # With a share to read, restic 0.14 would retry the missing file for minutes.
+    configure "read_percent = 0" "hour = $(date -d '12 hours' +%-H)"
+    rm "$(large_pack)" "$T/live"/old*
+    refused "is damaged" backup
+    a backup --if-due
+    says "skipped.*--repair"
+    refused "stay damaged.*$first" backup --repair
+    count_is 3
+    refused "cannot be restored" restore --to "$T/trial" --at "$first"
+    says '^  data/old \[1\]'
+    cmp "$T"/{live,trial/data}/pjsip.conf || die "an undamaged file is not saved"
+    a backup --repair --yes
+    says "deleted the damaged backups.*$first"
+    restores
+}
+
+metadata() {
+    local kind
+    begin
+    a backup
+    for kind in index snapshots; do
+        change "$(find "$repo/$kind" -type f | head -n 1)"
+        rm -r "$T/cache"/*
+        refused "is damaged" backup
+        a backup --repair
+        restores
+    done
+}
+
+shares() {
+    begin
+    configure "read_percent = 50"
+    noise greeting 3M
+    a backup
+    says "part 1 of 2"
+    a backup
+    says "part 2 of 2"
+    change "$(large_pack)"
+    ! ctl pbx-a backup > "$T/said.log" 2>&1 || refused "is damaged" backup
+    sed -i 's/^read_percent.*/read_percent = 0/' "$config" && a adjust
+    refused "is damaged" backup
+}
+
+clusters() {
+    local first
+    begin
+    echo first > "$T/live/office"
+    back_up_on 2020-01-01
+    first=$(last_id)
+    back_up_on 2020-03-01
+    begin
+    says "another cluster"
+    keep_little
+    echo second > "$T/live/office"
+    for day in 1 2 3; do back_up_on 2020-02-0$day; done
+    count_is 4
+    restores
+    new_cluster pbx-a
+    refused "several clusters" restore --yes
+    a restore --list
+    a restore --yes --at "$first"
+    mount_volume
+    grep -qx first "$T/live/office" || die "the id has not chosen the backup"
+}
+
+# The cluster keeps its backups through a forced promotion, and a wrong clock does not reorder them.
+identity() {
+    new_cluster pbx-a pbx-b
+    mount_volume
+    a backup --enable
+    back_up_on 2999-01-01
+    unmount_volume
+    a demote
+    kill9 pbx-b
+    a promote --force <<< pbx
+    mount_volume
+    echo later > "$T/live/file"
+    a backup
+    restores
+    says "a clock was wrong"
+    a restore --list
+    [ "$(grep -c '(this one)' "$T/said.log")" = 2 ] || die "the cluster has lost a backup"
+}
+
+# Backups of 0.3.0 do not name their cluster.
+strangers() {
+    tar -xzf "$here/restore/made-by-0.3.0.tar.gz" -C "$T/storage" || die "cannot unpack the repository"
+    begin
+    back_up_on 2019-01-01
+    unmount_volume
+    refused "several clusters" restore --yes
+}
+
+elsewhere() {
+    new_cluster pbx-a pbx-b
+    mount_volume
+    use "$T/local"
+    a backup --enable
+    says "warning.*own disk"
+    a backup
+    wait_for 10 "the finding" shows pbx-a "own disk.*backup-storage"
+    ctl pbx-b backup --enable 2> "$T/said.log" || die "no backups on pbx-b"
+    use "$repo"
+    a backup --enable
+    wait_for 20 "the comparison" shows pbx-a "but pbx-b to.*backup-storage"
+    ctl pbx-a check > "$T/said.log" 2>&1
+    says "but pbx-b to"
+    ctl pbx-b backup --if-due 2> "$T/said.log" || die "the timer fails on pbx-b"
+    wait_for 20 "the end of the finding" lacks pbx-a backup-storage
+}
+
+full() {
+    local good
+    begin
+    for day in 1 2 3; do noise recording 4M && back_up_on 2020-01-0$day; done
+    good=$(last_id)
+    noise recording 2M
+    # Not even a lock fits.
+    cat /dev/zero > "$T/storage/filler" 2> /dev/null
+    refused "storage is full.*keep" backup
+    count_is 3
+    keep_little
+    a backup
+    restores
+    ls "$repo/snapshots/$good"* > /dev/null || die "the last good backup is gone"
+}
+
+append_only() {
+    local port
+    need_rclone
+    new_cluster pbx-a
+    mount_volume
+    port=$(free_ports 1)
+    rclone serve restic --config "" --append-only --addr "127.0.0.1:$port" "$repo" > "$T/rclone.log" 2>&1 &
+    node_pid["rclone"]=$!
+    wait_for 20 "the server listens" grep -q Serving "$T/rclone.log"
+    use "rest:http://127.0.0.1:$port/"
+    a backup --enable
+    keep_little
+    for day in 1 2 3; do back_up_on 2020-01-0$day; done
+    says "warning: expired backups were not removed"
+    wait_for 10 "the notice" shows pbx-a "were not removed"
+    count_is 3
+    restores
+}
+
+variables() {
+    echo "$repo" > "$T/place"
+    echo test > "$T/password"
+    printf '%s\n' "RESTIC_REPOSITORY_FILE=$T/place" "RESTIC_PASSWORD_FILE=$T/password" RESTIC_HOST=other RESTIC_PROGRESS_FPS=60 > "$T/restic.env"
+    begin
+    says "$T/place"
+    says "$T/password"
+    ln -s $'caf\xe9' "$T/live/link"
+    a backup
+    if grep -q "not UTF-8" "$T/said.log"; then rm "$T/live/link" && a backup; fi
+    restores
+    sed -i "s|$T/password|password|" "$T/restic.env"
+    refused "absolute path" backup
+}
+
+cases=(released rot loss metadata shares clusters identity strangers elsewhere full append_only variables)
+check_names "${cases[*]}" "$@"
+[ $# != 0 ] || set -- "${cases[@]}"
+need_root
+need_restic
+need rsync nbdfuse mkfs.ext4
+[ -c /dev/fuse ] && [ -c /dev/loop-control ] || skip "no /dev/fuse or no loop devices"
+scratch
+exec < /dev/null
+export RESTIC_CACHE_DIR=$T/cache
+repo=$T/storage/restic
+mount -t tmpfs -o size=32M,X-mount.mkdir storage "$T/storage" || skip "no tmpfs"
+at_end "umount -l $T/storage $T/live $T/pbx-a/run/restore/data; for d in $T/device $T/pbx-a/run/data.0.dev; do ctl pbx-a detach --force \$d; done"
+for case in "$@"; do
+    say "$case"
+    rm -rf "$T/storage"/* "$T/trial"
+    use "$repo"
+    "$case" || die "$case"
+done
+say "all cases have passed"

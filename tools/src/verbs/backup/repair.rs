@@ -1,0 +1,86 @@
+//! `replctl backup --repair`: the steps before and after the backup that heals a repository.
+//!
+//! restic never sends data again that its index lists. So the damaged data leaves the index first.
+//! The backup then stores all of it that is still on the volumes, which also heals older backups.
+
+use nbd_server::internal::backup::Run;
+
+use super::processes::say;
+use super::room;
+use crate::Failure;
+use crate::service::backups::damage::Share;
+use crate::service::backups::restic::Repository;
+use crate::service::backups::snapshot::{Origin, Snapshot};
+use crate::system::watched::Stop;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Repair {
+    /// Whether the operator gives up the backups that stay damaged.
+    pub(super) may_delete: bool,
+}
+
+/// Reads all data, and takes the damaged files out of use.
+pub(super) fn remove_damaged_files(
+    repository: &Repository,
+    record: &mut Run,
+    stop: Stop<'_>,
+) -> Result<(), Failure> {
+    say("rebuilding the index, and reading all data");
+    repository.unlock(stop);
+    room::with_reserve(repository, || {
+        repository.rebuild_index(stop)?;
+        let Some(damage) = repository.check(Share::All, stop)? else {
+            return Ok(());
+        };
+        record.damaged = true;
+        repository.remove_unreadable(stop)?;
+        repository.remove_packs(&damage.changed_packs(), stop)
+    })
+}
+
+/// Deletes this cluster's backups that the `new` one has not healed, also from the list `all`.
+pub(super) fn remove_incomplete(
+    repository: &Repository,
+    origin: &Origin,
+    (all, new): (&mut Vec<Snapshot>, &Snapshot),
+    repair: Repair,
+    stop: Stop<'_>,
+) -> Result<(), Failure> {
+    if repository.check(Share::Nothing, stop)?.is_none() || !repository.is_complete(new, stop)? {
+        return Ok(());
+    }
+    let mut incomplete = Vec::new();
+    for snapshot in all.iter().filter(|s| s.id != new.id) {
+        if !repository.is_complete(snapshot, stop)? {
+            incomplete.push(snapshot);
+        }
+    }
+    let (own, others): (Vec<_>, Vec<_>) = incomplete.into_iter().partition(|s| origin.owns(s));
+    let ids = |some: &[&Snapshot]| Vec::from_iter(some.iter().map(|s| &*s.short_id)).join(" ");
+    if !own.is_empty() {
+        if !repair.may_delete {
+            return Err(Failure::Failed(format!(
+                "the new backup is complete, but older ones stay damaged. replctl restore --to DIR \
+                 --at ID saves their other files, and replctl backup --repair --yes deletes them: {}",
+                ids(&own)
+            )));
+        }
+        // Old backups are given up only for a new one that is sound.
+        let damage = repository.check(Share::All, stop)?;
+        if damage.is_some_and(|found| !found.changed_packs().is_empty()) {
+            return Ok(());
+        }
+        repository.forget(&own, stop)?;
+        say(&format!("deleted the damaged backups {}", ids(&own)));
+    }
+    if !others.is_empty() {
+        return Err(Failure::Failed(format!(
+            "the new backup is complete, but backups of another or an unknown cluster stay damaged. \
+             Run replctl backup --repair in that cluster, or delete them with restic forget, and \
+             back up again: {}",
+            ids(&others)
+        )));
+    }
+    *all = repository.snapshots(stop)?;
+    Ok(())
+}
