@@ -61,23 +61,22 @@ released() {
 }
 
 rot() {
-    local name=$'greeting\e[2J\xe9' first
+    local name=$'greeting\e[2J\xe9' damaged
     begin
     noise "$name" 3M
     a backup
-    first=$(last_id)
     change "$(large_pack)"
     echo accounts > "$T/live/pjsip.conf"
     refused "is damaged.*--repair" backup
+    damaged=$(last_id)
     wait_for 10 "the alert" shows pbx-a backup-damaged
     refused "cannot be restored" restore --to "$T/trial"
     says '^  data/greeting\\u{1b}'
     ! grep -q $'\e' "$T/said.log" || die "a file's name controls the terminal"
     cmp "$T"/{live,trial/data}/pjsip.conf && [ ! -e "$T/trial/data/$name" ] || die "the trial has the wrong files"
-    a backup --repair
+    a backup --repair --yes
     wait_for 10 "the end of the alert" lacks pbx-a backup-damaged
-    rm "$T/live/pjsip.conf"
-    restores --at "$first"
+    restores --at "$damaged"
 }
 
 # The lost data is no longer on the volume, so its backup stays damaged.

@@ -328,10 +328,13 @@ impl Repository {
         self.restic(PATIENCE, &["prune"]).run(stop).map(drop)
     }
 
-    /// Deletes only wholly unused files. That needs room for a lock and a new index.
-    pub(crate) fn prune_whole_files(&self, stop: Stop<'_>) -> Result<(), Failure> {
-        self.restic(PATIENCE, &["prune", "--max-repack-size=0"])
-            .run(stop)
-            .map(drop)
+    /// Like [`Self::prune`], but copies at most `bytes`. It also needs room for a lock and an index.
+    pub(crate) fn prune_within(&self, bytes: u64, stop: Stop<'_>) -> Result<(), Failure> {
+        let words = [
+            "prune",
+            "--max-unused=0",
+            &format!("--max-repack-size={bytes}"),
+        ];
+        self.restic(PATIENCE, &words).run(stop).map(drop)
     }
 }

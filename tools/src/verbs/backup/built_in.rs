@@ -155,9 +155,7 @@ impl BuiltIn<'_> {
             return why;
         }
         // The data of the failed attempt would keep the storage full for its other users.
-        let _ = room::with_reserve(self.repository, || {
-            self.repository.prune_whole_files(self.stop)
-        });
+        let _ = room::clean_up(self.repository, self.stop);
         Failure::Failed(format!(
             "the storage is full: enlarge it, or lower keep and keep_months under [backup] and run \
              replctl adjust. replctl backup then prunes this cluster's expired backups, but never \
