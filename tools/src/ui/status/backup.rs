@@ -19,6 +19,11 @@ pub(super) fn line<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String 
         Some((run, seconds)) => format!("last good backup {} ago, on {}", age(seconds), run.node),
         None => "no good backup yet".to_owned(),
     }];
+    let ended = all.iter().filter_map(|(_, b)| b.results.last.as_ref());
+    let last = ended.max_by_key(|run| run.order);
+    if last.is_some_and(|run| run.damaged) {
+        facts.push("the repository is damaged".to_owned());
+    }
     let running = all.iter().filter(|(_, backup)| backup.running);
     facts.extend(running.map(|(node, _)| format!("a backup is running on {node}")));
     format!("  {}\n", facts.join("; "))
