@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Request;
@@ -26,6 +26,8 @@ use crate::system::{programs, systemd};
 use crate::volume::undo::local;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A current restic retries for minutes if the bucket does not exist yet.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     let stop: Stop<'_> = &|| Ok(());
@@ -52,23 +54,10 @@ pub(super) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             "restic is too old: install 0.14 or later".to_owned(),
         ));
     }
-    let place = repository.place();
-    match repository.open(stop) {
-        Ok(_) => say(&format!("opened the repository {place}")),
-        Err(why) => {
-            repository
-                .create(stop)
-                .map_err(|second| match second.line().contains("already") {
-                    true => why,
-                    false => Failure::Failed(format!(
-                        "cannot create {place}: {second}; check {}",
-                        file.display()
-                    )),
-                })?;
-            say(&format!("created the repository {place}"));
-        }
-    }
+    let is_new = create_if_missing(&repository, &file)?;
     storage::open(config, node, &file, stop)?;
+    let verb = if is_new { "created" } else { "opened" };
+    say(&format!("{verb} the repository {}", repository.place()));
     let reader = Reader {
         resource: Some(&config.resource),
         origin: Origin::of(node).ok(),
@@ -113,6 +102,27 @@ pub(super) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
          TLS certificates, firewall rules, your own units and scripts, and container images",
     );
     Ok(())
+}
+
+/// Returns whether the repository is new. restic refuses to replace one that was only slow.
+fn create_if_missing(repository: &Repository, file: &Path) -> Result<bool, Failure> {
+    let began = Instant::now();
+    let stop = || match began.elapsed() < FIRST_ANSWER_TIMEOUT {
+        true => Ok(()),
+        false => Err(Failure::Failed("no answer".to_owned())),
+    };
+    if repository.open(&stop).is_ok() {
+        return Ok(false);
+    }
+    match repository.create(&|| Ok(())) {
+        Ok(()) => Ok(true),
+        Err(why) if why.line().contains("already") => Ok(false),
+        Err(why) => Err(Failure::Failed(format!(
+            "cannot create {}: {why}; check {}",
+            repository.place(),
+            file.display()
+        ))),
+    }
 }
 
 /// Returns `[backup]` as the last backup has it. With the default retention, a new host could
