@@ -116,23 +116,24 @@ stop_all() {
 }
 
 # Waits for the end of a part, and sets $name and $code. "wait -n" can miss a part that has ended
-# before the call.
+# before the call. The loop starts no process, so it can wait for no other child than an ended part.
 await_part() {
     while :; do
         for name in "${!running[@]}"; do
-            [ ! -d "/proc/${running[$name]}" ] || continue
+            ! kill -0 "${running[$name]}" 2> /dev/null || continue
             wait "${running[$name]}"
             code=$?
             unset "running[$name]"
             return
         done
-        sleep 0.2
+        read -rt 0.2 <> "$target/test-pause"
     done
 }
 
 run_wanted() {
     local name code
     trap stop_all INT TERM
+    [ -p "$target/test-pause" ] || mkfifo "$target/test-pause" || exit
     while begin_what_fits; [ ${#running[@]} != 0 ]; do
         await_part
         ended "$name" $((SECONDS - begun[$name])) "$code"
