@@ -16,12 +16,22 @@ make_fifo() { rm -f "$run/$1.go" && mkfifo -m 600 "$run/$1.go" && chown "$1" "$r
 # it, and the program continues when the job closes it.
 let_go() { (: > "$run/$1.go") & }
 
+# Root writes to $run, so Kamailio gets only a directory in it. Earlier versions gave it all of $run.
+prepare_run_dir() {
+    [ -O "$run" ] && [ -L "$run/kamailio" ] && return
+    chown root "$run" && chmod 755 "$run" && chmod 600 "/proc/self/fd/$lock" &&
+        find "$run" -mindepth 1 -maxdepth 1 ! -user root ! -type p -exec rm -rf {} + &&
+        install -d -o kamailio "$run/sip" && ln -sfT sip/control "$run/kamailio"
+}
+# ask_kamailio COMMAND...
+ask_kamailio() { (as kamailio kamcmd -s "unix:$run/kamailio" "$@"); }
+
 # The last line of Kamailio's generated config includes its FIFO.
 start_kamailio() {
     local protocol own
     read -r _ _ _ own _ < <(ip -4 -o address show dev "$INTERFACE" primary)
     own=${own%/*}
-    make_fifo kamailio || return
+    prepare_run_dir && make_fifo kamailio || return
     {
         echo '#!KAMAILIO'
         for protocol in udp tcp; do
@@ -32,7 +42,7 @@ start_kamailio() {
         done
         printf 'include_file "%s"\n' "$KAMAILIO_CONFIG" "$run/kamailio.go"
     } > "$run/kamailio.cfg" || return
-    (PGHOST=$database as kamailio kamailio -DD -E -m 64 -M 8 -Y "$run" -f "$run/kamailio.cfg" -A "DOMAIN=\"$DOMAIN\"" -A "ADDRESS=\"$address\"" -A "CONTROL=\"unix:$run/kamailio\"") &
+    (PGHOST=$database as kamailio kamailio -DD -E -m 64 -M 8 -Y "$run/sip" -f "$run/kamailio.cfg" -A "DOMAIN=\"$DOMAIN\"" -A "ADDRESS=\"$address\"" -A "CONTROL=\"unix:$run/sip/control\"") &
     pid[kamailio]=$!
 }
 
@@ -41,18 +51,20 @@ start_kamailio() {
 start_rtpengine() {
     make_fifo rtpengine || return
     # rtpengine needs these directories at startup. The volume is mounted over them later.
-    install -d -o rtpengine -g rtpengine "$RECORDINGS"/{pcaps,tmp,metadata} || return
+    # Its account may have made them links, which chown must not follow.
+    mkdir -p "$RECORDINGS"/{pcaps,tmp,metadata} && chown -h rtpengine: "$RECORDINGS"/{pcaps,tmp,metadata} || return
     (as rtpengine env OPENSSL_CONF="$run/rtpengine.go" rtpengine --foreground --log-stderr --log-level=4 --table=-1 \
         --interface="$address${PUBLIC_ADDRESS:+!$PUBLIC_ADDRESS}" --port-min=30000 --port-max=39999 --listen-ng=127.0.0.1:2223 \
         --redis=127.0.0.1:6379/0 --recording-dir="$RECORDINGS" --recording-method=pcap) &
     pid[rtpengine]=$!
 }
 
-# The script that starts the programs holds this lock, and the programs inherit it.
-mkdir -p "$run" && exec {lock}> "$run/lock" || fail "cannot open $run/lock; run this as root"
+# The script that starts the programs holds this lock, and the programs inherit it. Any account
+# that can read the file could hold it too.
+mkdir -p "$run" && [ ! -L "$run/lock" ] && umask 077 && exec {lock}>> "$run/lock" && umask 022 || fail "cannot open $run/lock; run this as root"
 
 start_waiting() {
-    mkdir -p "$DATA" "$RECORDINGS" && chown kamailio "$run" || return
+    mkdir -p "$DATA" "$RECORDINGS" || return
     # The programs bind to the virtual address before this host has it.
     local nonlocal=/proc/sys/net/ipv4/ip_nonlocal_bind
     # In a container the setting may be read-only and correct.

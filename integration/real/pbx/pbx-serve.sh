@@ -67,7 +67,12 @@ start_early() {
 }
 
 say "the database opens with the promotion"
+# An earlier version has left /run/pbx to Kamailio, and both accounts have put links in root's way.
+echo untouched > marker && install -d -o kamailio /run/pbx && : > /run/pbx/lock && mkdir of-root && rmdir recordings/metadata
+setpriv --reuid kamailio ln -s "$T/marker" /run/pbx/kamailio.cfg && ln -s "$T/of-root" recordings/metadata || die "no links"
 start_early
+[ "$(< marker) $(stat -c %U of-root)" = "untouched root" ] || die "root has followed a link"
+[ "$(stat -c %U:%a /run/pbx /run/pbx/lock | xargs)" = "root:755 root:600" ] || die "another account can use root's files"
 logged "Kamailio is listening" || die "Kamailio was not started early"
 echo primary >&3
 wait_for 10 "the address is added" logged "virtual address added"
