@@ -1,6 +1,7 @@
 //! The operating system: files, mounts, block devices, locks, sockets, programs and the clock.
 //! Nothing here knows the config.
 
+pub(crate) mod account;
 pub mod atomic_file;
 pub(crate) mod child;
 pub(crate) mod clock;
@@ -10,6 +11,7 @@ pub mod early_start;
 pub(crate) mod file_id;
 pub mod inspect;
 pub mod lock;
+pub(crate) mod lock_file;
 pub mod loops;
 pub mod lossy;
 pub(crate) mod mount_table;
@@ -17,6 +19,7 @@ pub(crate) mod mounts;
 pub(crate) mod net;
 pub mod program;
 pub(crate) mod send_queues;
+pub(crate) mod settings;
 pub mod shell;
 pub mod unix;
 pub(crate) mod waiting;

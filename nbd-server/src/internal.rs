@@ -81,6 +81,10 @@ pub mod holder {
 pub mod host {
     pub use crate::host::name;
 
+    pub mod account {
+        pub use crate::host::account::*;
+    }
+
     pub mod bpf {
         pub use crate::reactor::bpf::*;
     }
@@ -95,6 +99,14 @@ pub mod host {
 
     pub mod durable {
         pub use crate::host::durable::*;
+    }
+
+    pub mod lock_file {
+        pub use crate::host::lock_file::*;
+    }
+
+    pub mod settings {
+        pub use crate::host::settings::*;
     }
 
     pub mod mount_table {

@@ -43,11 +43,16 @@ impl Claim {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let mut file = File::create_new(&path)?;
-        // repld may run as another user.
-        file.set_permissions(fs::Permissions::from_mode(0o644))?;
+        let mut options = File::options();
+        let mut file = options
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)?;
         write!(file, "{since_ms}")?;
         fcntl(&file, FcntlArg::F_SETLK(&whole_file(libc::F_WRLCK)))?;
+        // repld may run as another user. Before the lock, any reader could have taken it.
+        file.set_permissions(fs::Permissions::from_mode(0o644))?;
         Ok(Self(file))
     }
 }

@@ -277,7 +277,7 @@ fn serve(dir: &Path, listen: Option<SocketAddr>) -> Result<(), String> {
 fn lock(dir: &Path) -> Result<File, String> {
     let shown = dir.display();
     let created = durable::create_dirs(dir, 0o700);
-    let file = created.and_then(|()| File::create(dir.join("lock")));
+    let file = created.and_then(|()| crate::host::lock_file::open(&dir.join("lock")));
     let file = file.map_err(|error| {
         format!("cannot write to {shown}: {error}; give it to this user, or name another --dir")
     })?;

@@ -2,16 +2,17 @@
 //!
 //! The lists are fixed, so that a query cannot make this host run a program or read another file.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use sha2::{Digest, Sha256};
 
 use crate::admin::inventory::{Kind, Query, Traits};
-use crate::host::child;
+use crate::host::{account, child, settings};
 
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -136,13 +137,9 @@ pub(super) fn read(query: &Query) -> Traits {
                 .extend(digest(&lines.join("\n")).map(|sum| (format!("{dir}/"), sum)));
         }
     }
-    for file in settings.iter().filter(|file| file.is_file()) {
-        let mut bytes = Vec::new();
-        if File::open(file)
-            .and_then(|f| f.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-            .is_ok()
-        {
-            let sum = digest(&String::from_utf8_lossy(&bytes));
+    for file in settings {
+        if let Ok(text) = settings::read(&file, FILE_BYTES_MAX) {
+            let sum = digest(&text);
             traits
                 .files
                 .extend(sum.map(|sum| (file.display().to_string(), sum)));
@@ -182,7 +179,7 @@ fn digest(text: &str) -> Option<String> {
 }
 
 fn version(program: &str, option: &str) -> Option<String> {
-    let mut command = Command::new(program);
+    let mut command = account::command(program);
     command
         .arg(option)
         .env_remove("NOTIFY_SOCKET")
@@ -193,7 +190,11 @@ fn version(program: &str, option: &str) -> Option<String> {
         .spawn()
         .ok()?;
     child::finish(&mut running, VERSION_TIMEOUT, || false).ok()?;
-    let output = String::from_utf8(running.wait_with_output().ok()?.stdout).ok()?;
+    // A child of the program may keep the pipe open.
+    let (mut pipe, mut bytes) = (running.stdout?, [0; 1024]);
+    fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).ok()?;
+    let length = pipe.read(&mut bytes).ok()?;
+    let output = String::from_utf8_lossy(&bytes[..length]);
     let mut words = output.split_whitespace();
     words
         .find(|word| word.contains(|c: char| c.is_ascii_digit()))
