@@ -72,9 +72,6 @@ impl Failure {
 
     /// Returns the message as a single line, with each run of whitespace collapsed.
     pub fn line(&self) -> String {
-        self.to_string()
-            .split_whitespace()
-            .collect::<Vec<_>>()
-            .join(" ")
+        crate::text::line(Vec::from_iter(self.to_string().split_whitespace()).join(" "))
     }
 }

@@ -4,7 +4,8 @@
 mod imports;
 
 /// The floors, from the ground up. The two programs stand beside each other.
-const FLOORS: [&[&str]; 9] = [
+const FLOORS: [&[&str]; 10] = [
+    &["text"],
     &["failure", "Failure"],
     &["ui"],
     &["procedure"],

@@ -1,5 +1,11 @@
 //! The implementation of `replctl` and `repl-fence`. `floors.rs` has the order of the modules.
 
+/// Replaces the standard macro in this crate, so that no message can act on a terminal.
+macro_rules! eprintln {
+    () => { std::eprintln!() };
+    ($($words:tt)+) => { std::eprintln!("{}", $crate::text::lines(&format!($($words)+))) };
+}
+
 pub mod cli;
 mod failure;
 pub mod fence;
@@ -11,6 +17,7 @@ mod service;
 mod system;
 #[cfg(test)]
 mod testing;
+mod text;
 mod ui;
 mod verbs;
 mod volume;

@@ -27,6 +27,21 @@ stop_phone() {
     run "$active" "asterisk -rx 'channel request hangup all'"
 }
 
+both() { run pbx-a "$1" && run pbx-b "$1"; }
+# as HOST USER COMMAND
+as() { run "$1" "cd / && setpriv --reuid $2 --regid \$(id -g $2) --clear-groups bash -e" <<< "$3"; }
+move_service() { run "$standby" "replctl move $standby" && find_roles; }
+# reports HOST TEXT: waits until that host's status has the text
+reports() { wait_for 30 "$1 reports '$2'" on "$1" "(replctl status || :) | grep -- '$2' > /dev/null"; }
+# add_directories DIRECTORY...: the steps of the manual. The active host's output goes to /root/plan.
+add_directories() {
+    run "$active" "sed -i '/^directories = \[/a $(printf '"%s",' "$@")' /etc/replicator/pbx.toml"
+    run "$standby" "systemctl stop replicator-failover@pbx"
+    run "$active" "replctl protect --yes | tee plan"
+    run "$standby" "replctl protect --yes"
+    find_roles
+}
+
 # fails HOST TEXT COMMAND: the command must fail, and print the text
 fails() {
     ! on "$1" "$3" > "$T/fails.log" 2>&1 || die "accepted on $1: $3"

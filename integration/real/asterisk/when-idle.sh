@@ -47,7 +47,7 @@ set_up() {
 [ "$2" != 'core show channels' ] || { date +%s.%N >> /counts; [ ! -e /hang ] || sleep 600; }
 exec /usr/sbin/asterisk "$@"
 END
-    for n in pbx-a pbx-b; do put $n /usr/local/sbin "$T/asterisk"; done
+    for n in pbx-a pbx-b; do put $n /usr/local/sbin "$T/asterisk" && run $n "install -o asterisk /dev/null /counts"; done
 }
 
 run_situations "$@"

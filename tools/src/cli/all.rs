@@ -17,7 +17,7 @@ use super::requests::{Screen, StatusWithCodes, without_clock_values};
 use crate::Failure;
 use crate::nodes::survey::{Reply, ask_all, ask_each, connect, judge, status_of};
 use crate::service::hosts::differing_service_keys;
-use crate::ui::output::{Reader, print};
+use crate::ui::output::{Reader, print_styled};
 use crate::ui::status::Asked;
 use crate::ui::{explain, status};
 
@@ -61,7 +61,7 @@ pub(super) fn show_all(
         }
         // If no node answers, the advice is part of the error.
         if answered.is_ok() || json {
-            print(&text)?;
+            print_styled(&text)?;
         } else {
             eprint!("{text}");
         }

@@ -15,7 +15,7 @@ use crate::Failure;
 use crate::nodes::send::{delay, report_in, send_with_bar};
 use crate::nodes::survey::{has_current_disks, report_within};
 use crate::ui::bar::{Waiting, Watcher};
-use crate::ui::output::{Reader, print, readable, to_json};
+use crate::ui::output::{Reader, print, print_styled, readable, to_json};
 use crate::ui::{explain, status};
 
 /// Fails if the `repld` at this node's admin socket belongs to another node.
@@ -183,7 +183,7 @@ impl Screen {
     pub(super) fn redraw(&self, text: &str) -> Result<Reader, Failure> {
         match (self.json, self.terminal) {
             (true, _) => print(text),
-            (false, true) => print(&format!("\x1b[H\x1b[2J{text}")),
+            (false, true) => print_styled(&format!("\x1b[H\x1b[2J{text}")),
             (false, false) => print(&format!("{text}\n")),
         }
     }
@@ -221,7 +221,7 @@ pub(super) fn show_status(
     };
     let (mut client, status) = first_status(node, named)?;
     if !watch {
-        return print(&text(&status)?).map(drop);
+        return print_styled(&text(&status)?).map(drop);
     }
     client.submit(&Request::Watch)?;
     let mut last = None;

@@ -345,7 +345,7 @@ fn renumber(
     );
     vec![
         format!("{noun}mod --{id} {new} {name}"),
-        format!("find {places} -xdev -{id} {old} -exec {program} -h {new} {{}} +"),
+        format!("find {places} -xdev -{id} {old} -execdir {program} -h {new} {{}} +"),
     ]
 }
 
@@ -396,7 +396,7 @@ mod tests {
         );
         assert_eq!(remedy.problems.is_empty(), remedy.commands.is_empty());
         let short = |line: &str| match line.split_once("-xdev ") {
-            Some((_, rest)) => rest.replace(" -exec chown -h", "").replace(" {} +", ""),
+            Some((_, rest)) => rest.replace(" -execdir chown -h", "").replace(" {} +", ""),
             None => line.trim().replace("usermod --uid ", ""),
         };
         remedy.text(&[]).lines().map(short).collect()

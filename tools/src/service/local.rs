@@ -131,7 +131,7 @@ impl Local {
         let lines = self
             .paths
             .iter()
-            .map(|(path, why)| format!("  {path:width$}  {why}\n"));
+            .map(|(path, why)| crate::text::line(format!("  {path:width$}  {why}")) + "\n");
         format!(
             "\nThese stay local, so make each later change on all hosts:\n{}  the packages, the accounts and the firewall\n",
             String::from_iter(lines)

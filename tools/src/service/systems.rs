@@ -74,13 +74,12 @@ pub(crate) fn installed(
         is_in_use
     })?;
     for system in &mut systems {
-        let named = system
-            .ask
-            .iter()
-            .flat_map(|program| program.directories(&system.units));
-        system
-            .directories
-            .extend(named.filter(|dir| places::may_move(dir)));
+        if let Some(program) = system.ask {
+            let named = program.directories(&system.units).into_iter();
+            system
+                .directories
+                .extend(named.filter(|dir| program.may_name(dir)));
+        }
     }
     Ok(systems)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use crate::system::paths::paths_in;
+use crate::system::paths::{paths_in, settings_text};
 
 /// The most files that are read. This also ends a circle of `#include` lines.
 const FILES_MAX: usize = 1000;
@@ -40,7 +40,7 @@ impl Reader {
         if self.files > FILES_MAX {
             return;
         }
-        let text = nbd_server::lossy::read(file).unwrap_or_default();
+        let text = settings_text(file);
         let mut is_comment = false;
         for line in text.trim_start_matches('\u{feff}').lines() {
             let (code, comment) = line.split_once(';').unwrap_or((line, ""));
@@ -124,7 +124,7 @@ fn read(dir: &Path) -> Vec<Transport> {
             place: format!(
                 "the transport [{}] in {}",
                 section.name,
-                section.file.display()
+                crate::text::line(section.file.display())
             ),
             is_udp,
             external: EXTERNAL_KEYS.map(|name| key(name).map(str::to_owned)),

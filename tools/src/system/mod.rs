@@ -1,9 +1,12 @@
 //! This host's programs, systemd, processes and files. Knows nothing of the cluster's state.
 
+pub(crate) mod anchor;
 pub(crate) mod blkid;
+pub(crate) mod confined;
 pub(crate) mod descendants;
 pub(crate) mod drbd;
 pub(crate) mod host;
+pub(crate) mod mounts;
 pub(crate) mod mutex;
 pub(crate) mod netlink;
 pub(crate) mod owner;

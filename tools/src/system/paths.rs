@@ -5,6 +5,16 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use nbd_server::internal::host::settings;
+
+/// The most of another program's settings file that is read. That holds about 20,000 phones.
+const SETTINGS_BYTES_MAX: u64 = 32 << 20;
+
+/// Returns the text of another program's settings. It is empty unless they are a readable file.
+pub(crate) fn settings_text(file: impl AsRef<Path>) -> String {
+    settings::read(file.as_ref(), SETTINGS_BYTES_MAX).unwrap_or_default()
+}
+
 /// Resolves the symbolic links in `path`. Returns a path that cannot be resolved unchanged.
 pub(crate) fn real(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())

@@ -41,7 +41,14 @@ pub(crate) fn mount_id(pid: impl Display, fd: i32) -> Option<u64> {
 }
 
 pub(crate) fn name(pid: i32) -> Option<String> {
-    Some(read(pid, "comm").ok()?.trim().to_owned())
+    Some(crate::text::line(read(pid, "comm").ok()?.trim()))
+}
+
+/// Returns the account that has started a process. Unlike its name, a process cannot choose that.
+pub(crate) fn account(pid: i32) -> Option<u32> {
+    let status = read(pid, "status").ok()?;
+    let ids = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
+    ids.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns a path of this program that still works after an upgrade has replaced its file.

@@ -33,7 +33,7 @@ impl Ended {
         if self.code == Some(0) {
             return Ok(self.output);
         }
-        let line = Vec::from_iter(self.output.split_whitespace()).join(" ");
+        let line = crate::text::line(Vec::from_iter(self.output.split_whitespace()).join(" "));
         Err(match (line.trim_start_matches("replctl: "), self.code) {
             ("", Some(code)) => format!("exit code {code}"),
             ("", None) => "it was killed".to_owned(),

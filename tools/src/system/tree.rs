@@ -1,9 +1,9 @@
-//! Measures and copies directory trees.
+//! Measures, copies and removes directory trees, which may belong to other accounts.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -11,7 +11,11 @@ use nbd_server::config::size;
 use nbd_server::internal::host::durable;
 use nbd_server::internal::protection::Kind;
 use nix::sys::statvfs::statvfs;
+use rustix::fs::ResolveFlags;
+use rustix::io::Errno;
 
+use super::anchor::{self, Anchor, Entry, open_plain, path_of};
+use super::{confined, mounts};
 use crate::Failure;
 
 /// The exit code of rsync if files were deleted while it ran.
@@ -33,32 +37,41 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Opens a lock file, which is private if it is new. Does not lock it.
-pub(crate) fn open_lock(path: &Path) -> io::Result<File> {
-    let mut options = File::options();
-    options.append(true).create(true).mode(0o600).open(path)
-}
-
 /// Like [`Path::exists`], but an I/O error does not count as a missing file.
 pub(crate) fn exists(path: &Path) -> Result<bool, Failure> {
-    Ok(if_present(fs::symlink_metadata(path))
+    Ok(if_present(Entry::of(path).and_then(fs::symlink_metadata))
         .map_err(cannot("read", path))?
         .is_some())
 }
 
-/// Visits `root` and all below it. Follows no symbolic link.
+/// Visits `root` and all below it. Follows no symbolic link, and enters no mounted directory. The
+/// paths are only names: a visitor that opens or changes a file needs an [`Anchor`] or an [`Entry`].
 pub(crate) fn walk(
     root: &Path,
     mut visit: impl FnMut(&Path, &Metadata) -> io::Result<()>,
 ) -> Result<(), Failure> {
-    let mut open = vec![root.to_owned()];
-    while let Some(path) = open.pop() {
+    let top = if_present(Anchor::open(root).and_then(|top| top.reader()));
+    let Some(top) = top.map_err(cannot("access", root))? else {
+        return Ok(());
+    };
+    let mut open = vec![PathBuf::from(".")];
+    while let Some(name) = open.pop() {
+        let path = PathBuf::from_iter(root.join(&name).components());
         let mut step = || {
-            let file = fs::symlink_metadata(&path)?;
-            visit(&path, &file)?;
-            if file.is_dir() {
-                for entry in fs::read_dir(&path)? {
-                    open.push(entry?.path());
+            let dir = match open_plain(&top, &name, ResolveFlags::NO_XDEV) {
+                Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::XDEV | Errno::LOOP)) => {
+                    return Ok(());
+                }
+                opened => opened?,
+            };
+            visit(&path, &dir.metadata()?)?;
+            for entry in fs::read_dir(path_of(&dir))? {
+                let entry = entry?;
+                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                    open.push(name.join(entry.file_name()));
+                } else {
+                    let file = path.join(entry.file_name());
+                    if_present(entry.metadata().and_then(|facts| visit(&file, &facts)))?;
                 }
             }
             Ok(())
@@ -161,7 +174,7 @@ pub(crate) fn drop_changed(
         if let (true, Ok(name)) = (file.is_file(), path.strip_prefix(copy))
             && fs::symlink_metadata(original.join(name))?.ctime() >= since_seconds
         {
-            fs::remove_file(path)?;
+            fs::remove_file(Entry::of(path)?)?;
         }
         Ok(())
     })
@@ -169,6 +182,12 @@ pub(crate) fn drop_changed(
 
 /// Returns an rsync command that makes an exact copy.
 pub(crate) fn rsync() -> Command {
+    let mut rsync = rsync_without_deleting();
+    rsync.arg("--delete");
+    rsync
+}
+
+pub(crate) fn rsync_without_deleting() -> Command {
     let mut rsync = Command::new("rsync");
     rsync.args([
         "--archive",
@@ -179,12 +198,22 @@ pub(crate) fn rsync() -> Command {
         "--numeric-ids",
     ]);
     // A negative window compares nanoseconds.
-    rsync.args(["--delete", "--modify-window=-1"]);
+    rsync.arg("--modify-window=-1");
     rsync
 }
 
-/// Runs rsync. It inherits `lock`, so that no new run begins beside the rsync of a killed one.
-pub(crate) fn copy(rsync: &mut Command, lock: &File, is_live: bool) -> Result<(), Failure> {
+/// Runs rsync [`confined`] to `paths`. It inherits `lock`, so that no new run begins beside the
+/// rsync of a killed one.
+pub(crate) fn copy(
+    rsync: &mut Command,
+    paths: &[PathBuf],
+    lock: &File,
+    is_live: bool,
+) -> Result<(), Failure> {
+    confined::run(paths, || run_rsync(rsync, lock, is_live))
+}
+
+fn run_rsync(rsync: &mut Command, lock: &File, is_live: bool) -> Result<(), Failure> {
     let ended = lock.try_clone().and_then(|lock| rsync.stdin(lock).output());
     let ended = ended.map_err(cannot("run", "rsync".as_ref()))?;
     if ended.status.success() || is_live && ended.status.code() == Some(RSYNC_VANISHED) {
@@ -200,36 +229,49 @@ pub(crate) fn copy(rsync: &mut Command, lock: &File, is_live: bool) -> Result<()
 
 /// Makes all writes to the file system of `path` durable.
 pub(crate) fn sync(path: &Path) -> Result<(), Failure> {
-    let synced = File::open(path).and_then(|dir| Ok(nix::unistd::syncfs(dir)?));
-    synced.map_err(cannot("sync", path))
+    sync_file_system(path).map_err(cannot("sync", path))
 }
 
+pub(crate) fn sync_file_system(path: &Path) -> io::Result<()> {
+    Ok(nix::unistd::syncfs(Anchor::open(path)?.reader()?)?)
+}
+
+/// Removes a file, a link or a whole directory. Refuses one that has a mount in it.
 pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
-    if_present(fs::remove_dir_all(path))
+    let remove = || {
+        let entry = Entry::of(path)?;
+        if !fs::symlink_metadata(&entry)?.is_dir() {
+            return fs::remove_file(&entry);
+        }
+        let real = entry.dir.real().join(path.file_name().unwrap_or_default());
+        match mounts::table().iter().find(|m| m.point.starts_with(&real)) {
+            Some(mount) => Err(io::Error::other(format!(
+                "a file system is mounted on {:?}: unmount it",
+                mount.point
+            ))),
+            // This function works with descriptors too.
+            None => fs::remove_dir_all(&entry),
+        }
+    };
+    if_present(remove())
         .map(drop)
         .map_err(cannot("remove", path))
 }
 
-/// Renames a directory, and creates the parents of its new place. The caller syncs.
+/// Renames a directory durably, and creates the parents of its new place.
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let parent = Anchor::create(to.parent().unwrap_or(to), 0o755)?;
+    fs::rename(Entry::of(from)?, Entry::of(to)?)?;
+    parent.sync()
+}
+
 pub(crate) fn relocate(from: &Path, to: &Path) -> Result<(), Failure> {
-    let made = durable::create_dirs(to.parent().unwrap_or(to), 0o755);
-    made.and_then(|()| fs::rename(from, to))
-        .map_err(cannot("rename", from))
+    rename(from, to).map_err(cannot("rename", from))
 }
 
 /// Returns an unused name beside `dir`, under which its present contents can be kept.
 pub(crate) fn aside(dir: &Path) -> PathBuf {
-    let mut names = (1..).map(|number| {
-        let mut name = dir.as_os_str().to_owned();
-        name.push(".before-protect");
-        if number > 1 {
-            name.push(format!("-{number}"));
-        }
-        PathBuf::from(name)
-    });
-    names
-        .find(|name| fs::symlink_metadata(name).is_err())
-        .expect("the numbers do not end")
+    anchor::unused_name(dir, ".before-protect")
 }
 
 /// Replaces the contents of a file durably, and keeps its owner and mode.

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use crate::Failure;
+use crate::{Failure, text};
 
 /// Whether stdout still has a reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,8 +11,17 @@ pub(crate) enum Reader {
     Closed,
 }
 
-/// Writes `text` and flushes it.
+/// Writes `text` with its control characters escaped, and flushes it.
 pub(crate) fn print(text: &str) -> Result<Reader, Failure> {
+    write(&text::lines(text))
+}
+
+/// Like [`print`], for a status with colours. `repld` has cleaned the texts in its reports.
+pub(crate) fn print_styled(text: &str) -> Result<Reader, Failure> {
+    write(&text::escaped_except(text, &['\n', '\t', '\x1b']))
+}
+
+fn write(text: &str) -> Result<Reader, Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(Reader::Open),

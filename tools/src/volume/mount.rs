@@ -6,10 +6,12 @@ use std::path::Path;
 use std::process::Command;
 
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::host::mount_table;
 
 use crate::Failure;
+use crate::system::anchor::Anchor;
+use crate::system::mounts::{self, Mounted};
 use crate::system::programs::{CHANGE, UNLIMITED, output, replctl};
+use crate::system::tree::cannot;
 
 /// Runs `replctl attach ARGS...`, which has its own time-out.
 pub(crate) fn attach(
@@ -35,11 +37,36 @@ pub(crate) fn mount(options: &[&str], paths: &[&Path]) -> Result<(), Failure> {
     output(&mut command(options, paths), CHANGE).map(drop)
 }
 
-pub(crate) fn unmount(options: &[&str], point: impl AsRef<OsStr>) -> Result<(), Failure> {
-    output(Command::new("umount").args(options).arg(point), CHANGE).map(drop)
+/// Returns the command that mounts a device, or the path of another anchor, on a directory.
+pub(crate) fn command_on(options: &[&str], source: &Path, point: &Anchor) -> Command {
+    command(
+        &[&["--no-canonicalize"], options].concat(),
+        &[source, &point.path()],
+    )
 }
 
-/// Returns the mounts of this process, or none if the table cannot be read.
-pub(crate) fn table() -> Vec<mount_table::Mount> {
-    mount_table::parse(&mount_table::read().unwrap_or_default())
+/// Mounts a device, or binds a directory, on a directory that other accounts may be able to reach.
+pub(crate) fn mount_on(options: &[&str], source: &Path, point: &Path) -> Result<(), Failure> {
+    let source = Anchor::open(source).map_err(cannot("open", source))?;
+    let point = Anchor::create(point, 0o755).map_err(cannot("mount on", point))?;
+    // The mount table shows this name, by which the device's mounts are found.
+    let name = match source.facts().is_dir() {
+        true => source.path(),
+        false => source.real().to_owned(),
+    };
+    output(&mut command_on(options, &name, &point), CHANGE).map(drop)
+}
+
+/// Unmounts the topmost mount on `point`, which is a path from the mount table.
+pub(crate) fn unmount(options: &[&str], point: impl AsRef<Path>) -> Result<(), Failure> {
+    let (point, table) = (point.as_ref(), mounts::table());
+    let top = mounts::holding(&table, point).filter(|mount| mount.point == point);
+    let mounted = top.and_then(Mounted::find).ok_or_else(|| {
+        Failure::Failed(format!(
+            "cannot unmount {point:?}: the path leads to no mount"
+        ))
+    })?;
+    let mut umount = Command::new("umount");
+    umount.args(options).args(mounted.unmount_options());
+    output(umount.arg(mounted.path()), CHANGE).map(drop)
 }

@@ -31,7 +31,10 @@ pub(crate) fn explain(node: &Node) -> Option<Sender<()>> {
             };
             if let Some(text) = cause.as_ref().filter(|_| cause != shown) {
                 // The escape sequence clears the spinner's line.
-                eprintln!("\r\x1b[2Kreplctl: still waiting: {text}");
+                std::eprintln!(
+                    "\r\x1b[2Kreplctl: still waiting: {}",
+                    crate::text::line(text)
+                );
             }
             shown = cause;
         }

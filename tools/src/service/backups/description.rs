@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::restic::{Entry, Repository};
 use super::snapshot::Snapshot;
 use crate::Failure;
+use crate::system::anchor::Anchor;
 use crate::system::tree::{self, cannot};
 use crate::system::watched::Stop;
 
@@ -83,14 +84,16 @@ pub(crate) struct Setting {
 
 impl Setting {
     pub(crate) fn read(path: &Path) -> io::Result<Self> {
-        let file = path.metadata()?;
+        let (found, mut bytes) = (Anchor::open(path)?, Vec::new());
+        io::Read::read_to_end(&mut found.reader()?, &mut bytes)?;
+        let file = found.facts();
         let (mode, uid, gid) = (file.mode() & 0o777, file.uid(), file.gid());
         Ok(Self {
             path: path.to_owned(),
             mode,
             uid,
             gid,
-            bytes: fs::read(path)?,
+            bytes,
         })
     }
 

@@ -36,6 +36,16 @@ pub(super) fn check(config: &Config, node: &Node) -> Option<Finding> {
     judge(config, node, &stacks, &swaps)
 }
 
+/// Whether `dir` is encrypted, but its copy on a volume would reach an unencrypted disk here.
+pub(crate) fn loses_encryption(config: &Config, node: &Node, dir: &Path) -> bool {
+    let stacks = Stacks {
+        sys: "/sys".into(),
+        mounts: mount_table::read().unwrap_or_default(),
+    };
+    stacks.media(dir).contains(&Medium::Encrypted)
+        && names(&own_files(config, node, &stacks), Medium::Plain).is_some()
+}
+
 fn judge(config: &Config, node: &Node, stacks: &Stacks, swaps: &str) -> Option<Finding> {
     let mut places = own_files(config, node, stacks);
     names(&places, Medium::Encrypted)?;

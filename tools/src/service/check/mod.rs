@@ -31,6 +31,7 @@ use crate::ui::explain::{self, Code};
 use crate::ui::output::{counted, print, readable};
 
 pub(crate) use backing_files::free_bytes;
+pub(crate) use encryption::loses_encryption;
 
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +64,12 @@ impl fmt::Display for Finding {
             Verdict::Warning => "WARN",
             Verdict::Fail => "FAIL",
         };
-        write!(f, "{verdict:<5} {:<9} {}", self.what, self.text)?;
+        write!(
+            f,
+            "{verdict:<5} {:<9} {}",
+            self.what,
+            crate::text::line(&self.text)
+        )?;
         match self.code {
             Some(code) => write!(f, " [{}]", code.name()),
             None => Ok(()),

@@ -99,7 +99,7 @@ pub(crate) fn run(config: &Config, node: &Node, offer: Option<&str>) -> Result<(
 }
 
 fn say(text: &str) {
-    eprintln!("replctl: {text}");
+    eprintln!("replctl: {}", crate::text::line(text));
 }
 
 #[cfg(test)]

@@ -5,15 +5,17 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use nbd_server::lossy;
+use nbd_server::internal::host::account;
 use serde::Deserialize;
 
-use crate::system::paths::paths_in;
-use crate::system::programs::ask;
+use crate::system::anchor::Anchor;
+use crate::system::paths::{paths_in, settings_text};
+use crate::system::step;
 use crate::system::systemd::SYSTEMCTL;
 
-const ANSWER_TIMEOUT: &str = "15s";
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The host needs these directories for itself, even if a program keeps data directly in one.
 const SHARED: [&str; 14] = [
     "/",
@@ -91,12 +93,27 @@ impl Program {
         }
     }
 
+    /// Whether the program's word is enough to replicate `dir`. Its account writes the settings, and
+    /// must not get a directory such as `/root/.ssh` covered on every host.
+    pub(crate) fn may_name(self, dir: &Path) -> bool {
+        let account = account::of(match self {
+            Self::Asterisk => "asterisk",
+            Self::Mariadb => "mariadb",
+            Self::Postgresql => "psql",
+        });
+        may_move(dir)
+            && (account.is_none_or(|uid| uid.is_root())
+                || Anchor::open(dir).is_ok_and(|dir| !dir.is_closed()))
+    }
+
     /// Returns the existing directories that the program uses in these units, without links.
     pub(crate) fn directories(self, units: &[String]) -> BTreeSet<PathBuf> {
         let named = match self {
             Self::Asterisk => asterisk(answer(&["asterisk", "-rx", "core show settings"])),
             Self::Mariadb => mariadb(&answer(&[
                 "mariadb",
+                // Without this, the client would take the name of the login session.
+                "--user=mysql",
                 "--protocol=socket",
                 "--host=localhost",
                 "-NBe",
@@ -123,15 +140,9 @@ pub(crate) fn is_packaged(path: &Path) -> bool {
 }
 
 fn answer(command: &[&str]) -> String {
-    ask(
-        "timeout",
-        &[&["--signal=KILL", "--foreground", ANSWER_TIMEOUT], command].concat(),
-    )
-    .unwrap_or_default()
-}
-
-fn text_of(file: impl AsRef<Path>) -> String {
-    lossy::read(file.as_ref()).unwrap_or_default()
+    let mut program = account::command(command[0]);
+    let ended = step::run(program.args(&command[1..]), ANSWER_TIMEOUT, &|| false);
+    ended.result().unwrap_or_default()
 }
 
 fn without_comments(text: &str) -> impl Iterator<Item = &str> {
@@ -162,8 +173,8 @@ fn paths<'a>(
 fn asterisk(running: String) -> Vec<PathBuf> {
     let texts = [
         running,
-        text_of("/etc/asterisk/asterisk.conf"),
-        text_of("/etc/amportal.conf"),
+        settings_text("/etc/asterisk/asterisk.conf"),
+        settings_text("/etc/amportal.conf"),
     ];
     paths(
         without_comments(&texts.join("\n")),
@@ -216,7 +227,7 @@ pub(crate) fn mentioned(dir: &Path) -> Vec<(PathBuf, PathBuf)> {
     let mut found = Vec::new();
     for file in paths_in(dir).filter(|f| f.extension().is_some_and(|e| e == "conf") && f.is_file())
     {
-        let text = text_of(&file);
+        let text = settings_text(&file);
         let ends_word = |c: char| c.is_whitespace() || "=>(),\"'&|".contains(c);
         let words = without_comments(&text).flat_map(|line| line.split(ends_word));
         for word in words.map(Path::new).filter(|word| word.is_absolute()) {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use nbd_server::config::Node;
 use nbd_server::internal::backup::lock_path;
 use nbd_server::internal::host::child::{self, Waited};
+use nbd_server::internal::host::lock_file;
 use nbd_server::internal::host::mount_table;
 use nbd_server::nbd::client::Uri;
 use nix::unistd::Pid;
@@ -25,7 +26,6 @@ use crate::service::backups::description::{Contents, FileSystem, IMAGE, Volume};
 use crate::service::failover::manifest::refuse_half_restored;
 use crate::system::blkid;
 use crate::system::paths::create_private_dirs;
-use crate::system::tree::open_lock;
 use crate::volume::attach::point::{FILE_NAME, hide_from_udev};
 use crate::volume::mount;
 use crate::volume::undo::mounting;
@@ -59,7 +59,7 @@ impl Workspace {
         // The mount table has no symbolic links.
         let run_dir = node.run_dir.canonicalize().map_err(at(&node.run_dir))?;
         let path = lock_path(node);
-        let lock = open_lock(&path).map_err(at(&path))?;
+        let lock = lock_file::open(&path).map_err(at(&path))?;
         // `repld` tests the lock, and may run as another user.
         let _ = fchown(&lock, run_dir.metadata().ok().map(|dir| dir.uid()), None);
         let began = Instant::now();

@@ -9,6 +9,7 @@ use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::SilenceKind;
 use nbd_server::internal::host::durable;
+use nbd_server::internal::host::lock_file;
 use nbd_server::internal::migration::Step;
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
@@ -52,12 +53,14 @@ impl<'a> Migration<'a> {
         crate::volume::create::refuse_unmounted(config, node)?;
         let path = node.data_dir.join("drbd.lock");
         let made = durable::create_dirs(&node.data_dir, 0o700);
-        let lock = made.and_then(|()| File::create(&path)).map_err(|error| {
-            unchanged(format!(
-                "cannot write {}: {error}; run this as root",
-                path.display()
-            ))
-        })?;
+        let lock = made
+            .and_then(|()| lock_file::open(&path))
+            .map_err(|error| {
+                unchanged(format!(
+                    "cannot write {}: {error}; run this as root",
+                    path.display()
+                ))
+            })?;
         lock.try_lock().map_err(|_| {
             unchanged("another replctl drbd is running on this host; wait until it has ended")
         })?;

@@ -375,14 +375,14 @@ fn mount(migration: &Migration<'_>, side: Side, mount: &Mount) -> Result<(), Fai
     if let Some(source) = whole {
         let is_read_only = mount.options.split(',').any(|option| option == "ro");
         let options = ["-o", if is_read_only { "bind,ro" } else { "bind" }];
-        return mount::mount(&options, &[&source, target]);
+        return mount::mount_on(&options, &source, target);
     }
     let devices = BTreeMap::from_iter(devices(migration, side));
     let options = mount.options.split(',').filter(|o| *o != "_netdev");
     let netdev = (side == Side::Replicator).then_some("_netdev");
     let options = Vec::from_iter(options.chain(netdev)).join(",");
     let device = Path::new(&devices[&mount.volume]);
-    mount::mount(&["-t", &mount.fstype, "-o", &options], &[device, target])
+    mount::mount_on(&["-t", &mount.fstype, "-o", &options], device, target)
 }
 
 /// Refuses a mount that could not be repeated: a bind mount whose file system is mounted nowhere

@@ -1,22 +1,19 @@
 //! The checks of this host that come before the first change.
 
-use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::size;
 use nbd_server::internal::config::full_unit_name;
-use nbd_server::internal::host::mount_table;
 
 use super::job::Job;
 use super::{units, volume};
 use crate::Failure;
 use crate::nodes::survey;
 use crate::service::failover::watchers;
-use crate::service::systems;
 use crate::service::transports;
-use crate::system::programs;
-use crate::system::tree::{Survey, cannot};
+use crate::service::{shares, systems};
+use crate::system::tree::Survey;
+use crate::system::{anchor, mounts, programs};
 
 /// The most symbolic links that get a warning.
 const LINKS_MAX: usize = 5;
@@ -48,23 +45,26 @@ pub(super) fn orders(job: &Job<'_>) -> Result<(), Failure> {
 
 /// Refuses directories that a bind mount cannot replace.
 pub(super) fn directories(job: &Job<'_>) -> Result<(), Failure> {
-    let table = mount_table::read().map_err(cannot("read", "/proc/self/mountinfo".as_ref()))?;
-    let mounts = mount_table::parse(&table);
+    let table = mounts::table();
+    let mut inside = shares::inside(&table, &job.service).into_iter();
+    if let Some(inner) = inside.find(|mount| !shares::stays(mount, &job.service)) {
+        return Err(Failure::Failed(format!(
+            "the volume would hide the file system at {:?}: {}",
+            inner.point,
+            shares::remedy(inner)
+        )));
+    }
+    if let Some(path) = systems::roots(&job.service).find_map(|dir| anchor::obstacle(dir)) {
+        return Err(Failure::Failed(format!(
+            "{path:?} is a link or a file that another account can change: put a directory there"
+        )));
+    }
     for dir in job.directories() {
-        let inner = mounts
-            .iter()
-            .find(|mount| mount.point != dir && mount.point.starts_with(&dir));
-        let problem = match (dir.canonicalize(), inner) {
-            (Ok(real), _) if real != dir => {
-                format!(
-                    "leads to {real:?} on this host: name that path in [service], or replace the link"
-                )
-            }
-            (Ok(real), _) if !real.is_dir() => "is not a directory: leave it out".to_owned(),
-            (_, Some(inner)) => format!(
-                "would hide the file system at {:?}: mount that elsewhere, and link to it",
-                inner.point
+        let problem = match dir.canonicalize() {
+            Ok(real) if real != dir => format!(
+                "leads to {real:?} on this host: name that path in [service], or replace the link"
             ),
+            Ok(real) if !real.is_dir() => "is not a directory: leave it out".to_owned(),
             _ => continue,
         };
         return Err(Failure::Failed(format!("{dir:?} {problem}")));
@@ -95,32 +95,6 @@ pub(super) fn volumes(job: &Job<'_>) -> Result<(), Failure> {
         return Err(Failure::Failed(problem));
     }
     Ok(())
-}
-
-/// Refuses unless the local file systems have room for the directories of the mounted volumes.
-pub(super) fn local_room(job: &Job<'_>) -> Result<(), Failure> {
-    let mut by_device = BTreeMap::<u64, (&Path, Vec<PathBuf>)>::new();
-    for mount in &job.service.mounts {
-        for dir in &mount.directories {
-            let mut parents = dir.ancestors().skip(1);
-            if let Some((device, parent)) =
-                parents.find_map(|p| Some((p.metadata().ok()?.dev(), p)))
-            {
-                by_device
-                    .entry(device)
-                    .or_insert((parent, Vec::new()))
-                    .1
-                    .push(mount.source_of(dir));
-            }
-        }
-    }
-    by_device.into_values().try_for_each(|(place, sources)| {
-        Survey::of(sources)?.check_room(
-            place,
-            &Survey::default(),
-            "free some space or inodes there",
-        )
-    })
 }
 
 /// Returns the settings and the files that would not follow the service to another host.

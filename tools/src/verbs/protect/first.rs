@@ -100,6 +100,7 @@ pub(super) fn plan(
         ),
         warnings: [
             checks::warnings(job, &survey),
+            super::ground::warnings(job)?,
             running::warnings(job),
             network::warnings(&job.service),
             local.warnings,

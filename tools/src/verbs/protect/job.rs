@@ -14,6 +14,7 @@ use nbd_server::config::{Config, ConfigError, Node};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::config::{Declared, VolumeMount, full_unit_name};
 use nbd_server::internal::host::durable;
+use nbd_server::internal::host::lock_file;
 use nbd_server::internal::protection::{Step, awaits_protect, lock_path, read_parts};
 use nbd_server::tls::identity::replctl;
 
@@ -107,7 +108,7 @@ impl<'a> Job<'a> {
     pub(super) fn open_anywhere(config: &'a Config, node: &'a Node) -> Result<Self, Failure> {
         let unit = systemd::repld_unit(config).unwrap_or(format!("repld@{}", config.resource));
         let path = lock_path(node);
-        let lock = File::create(&path).map_err(cannot("write", &path))?;
+        let lock = lock_file::open(&path).map_err(cannot("write", &path))?;
         let busy = "another replctl protect or restore, or its rsync, is running on this host: wait for it";
         within(LOCK_WAIT, || {
             lock.try_lock().map_err(|_| Failure::Failed(busy.into()))

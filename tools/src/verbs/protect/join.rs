@@ -78,6 +78,7 @@ pub(super) fn plan(
         return Ok(None);
     }
     let mut warnings = dropped_directories(job);
+    warnings.extend(super::ground::warnings(job)?);
     warnings.extend(policy::choose(job, others, Some(model))?);
     warnings.extend(super::undo_file::choose(job, args.undo_size, Some(model))?);
     let summary = format!(

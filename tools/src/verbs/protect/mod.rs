@@ -9,6 +9,7 @@ mod args;
 mod checks;
 mod containers;
 mod first;
+mod ground;
 mod job;
 mod join;
 mod kept;

@@ -12,6 +12,7 @@ use super::{containers, provider};
 use crate::Failure;
 use crate::service::systems::{System, bound_directories};
 use crate::service::transports;
+use crate::system::anchor::{self, Anchor};
 use crate::system::paths::real;
 
 /// The value of `--address` and `--probe` that leaves the key out.
@@ -61,18 +62,26 @@ fn omit(systems: &mut Vec<System>, names: &[String]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Resolves the links of a directory. Refuses another account's link to a directory of root.
+fn target(dir: &Path) -> Result<PathBuf, Failure> {
+    let target = real(dir);
+    match anchor::obstacle(dir) {
+        Some(link) if Anchor::open(&target).is_ok_and(|target| target.is_closed()) => {
+            Err(Failure::Failed(format!(
+                "another account can change {link:?}, which leads to root's {target:?}: remove \
+                 that link, or name its target"
+            )))
+        }
+        _ => Ok(target),
+    }
+}
+
 /// Links are resolved, because a bind mount follows them.
 fn directories(options: &Options, systems: &[System]) -> Result<Vec<PathBuf>, Failure> {
     let mut all = Vec::new();
     for system in systems {
         let before = all.len();
-        all.extend(
-            system
-                .directories
-                .iter()
-                .filter(|dir| dir.is_dir())
-                .map(|dir| real(dir)),
-        );
+        all.extend(system.directories.iter().filter(|dir| dir.is_dir()));
         if all.len() == before && options.directory.is_empty() {
             return Err(Failure::Usage(format!(
                 "{} has none of its usual directories: name them with --directory, or add --omit {}",
@@ -80,9 +89,10 @@ fn directories(options: &Options, systems: &[System]) -> Result<Vec<PathBuf>, Fa
             )));
         }
     }
-    all.extend(options.directory.iter().map(|dir| real(dir)));
+    all.extend(&options.directory);
     let mut outer: Vec<PathBuf> = Vec::new();
     for dir in all {
+        let dir = target(dir)?;
         if !outer.iter().any(|other| dir.starts_with(other)) {
             outer.retain(|other| !other.starts_with(&dir));
             outer.push(dir);
@@ -200,7 +210,7 @@ pub(super) fn compose(
         .mount
         .clone()
         .unwrap_or_else(|| real("/srv".as_ref()).join(&config.resource));
-    let mount = toml::Table::from_iter([(volume.unwrap_or_default(), text_of(&real(&point))?)]);
+    let mount = toml::Table::from_iter([(volume.unwrap_or_default(), text_of(&target(&point)?)?)]);
 
     let mut text = "[service]\n".to_owned();
     match Vec::from_iter(addresses.iter().map(ToString::to_string)) {

@@ -5,17 +5,20 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::host::durable;
 
 use super::args::Keep;
+use super::ground::Return;
 use super::job::{Job, say};
 use crate::Failure;
 use crate::service::failover::manifest;
+use crate::system::anchor::{Anchor, Entry};
 use crate::system::paths::below;
 use crate::system::tree::{self, Survey, cannot};
+use crate::system::{confined, mounts};
 
 /// The draft directory, in the root of a volume.
 const DRAFTS: &str = ".protect";
@@ -24,6 +27,19 @@ const CLOCK_SLACK_SECONDS: i64 = 2;
 
 fn draft_of(mount: &VolumeMount, dir: &Path) -> PathBuf {
     below(&mount.point.join(DRAFTS), dir)
+}
+
+/// Creates the draft directory, which lacks the protection of each original's parents. Returns its
+/// path without links.
+fn private_drafts(mount: &VolumeMount) -> Result<PathBuf, Failure> {
+    let dir = mount.point.join(DRAFTS);
+    let drafts = Anchor::claim(&dir, 0o700, &say).map_err(cannot("create", &dir))?;
+    Ok(drafts.real().to_owned())
+}
+
+/// Returns an argument for `rsync --relative`, which recreates the part of the path after the dot.
+fn relative(root: &Path, dir: &Path) -> PathBuf {
+    below(&confined::path(root).join("."), dir)
 }
 
 /// Returns the directories that the volumes have, each with its mount.
@@ -52,6 +68,7 @@ fn is_untouched(job: &Job<'_>, mount: &VolumeMount, dir: &Path) -> Result<bool, 
 
 /// Turns a directory on the volume into a draft, on which no service can start.
 fn withdraw(mount: &VolumeMount, dir: &Path) -> Result<(), Failure> {
+    private_drafts(mount)?;
     tree::remove(&draft_of(mount, dir))?;
     tree::relocate(&mount.source_of(dir), &draft_of(mount, dir))?;
     tree::sync(&mount.point)
@@ -114,10 +131,8 @@ pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failur
     for mount in &mut job.pending {
         if keep != Some(Keep::Volume) {
             // The list of an earlier service would bring its directories back.
-            let list = manifest::path(mount);
-            if tree::exists(&list)? {
-                durable::remove(&list).map_err(cannot("remove", &list))?;
-            }
+            tree::remove(&manifest::path(mount))?;
+            tree::sync(&mount.point)?;
         }
         mount.directories.retain(|dir| !kept.contains(&dir));
         if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
@@ -154,12 +169,18 @@ pub(super) fn pass(job: &mut Job<'_>, is_live: bool) -> Result<(), Failure> {
                 tree::drop_changed(dir, &draft_of(mount, dir), since)?;
             }
         }
+        let drafts = private_drafts(mount)?;
         // One rsync for all directories keeps the hard links between them.
-        rsync
-            .arg("--relative")
-            .args(&mount.directories)
-            .arg(drafts.join(""));
-        tree::copy(&mut rsync, &job.lock, is_live)?;
+        rsync.arg("--relative");
+        rsync.args(
+            mount
+                .directories
+                .iter()
+                .map(|dir| relative("/".as_ref(), dir)),
+        );
+        rsync.arg(confined::path(&drafts).join(""));
+        let paths = [&mount.directories[..], &[drafts]].concat();
+        tree::copy(&mut rsync, &paths, &job.lock, is_live)?;
         tree::sync(&mount.point)?;
     }
     job.copied_seconds = Some(began - CLOCK_SLACK_SECONDS);
@@ -192,7 +213,7 @@ pub(super) fn publish(job: &mut Job<'_>) -> Result<(), Failure> {
 fn create_parents(mount: &VolumeMount, dir: &Path) -> std::io::Result<()> {
     for parent in Vec::from_iter(dir.ancestors().skip(1)).into_iter().rev() {
         let mode = std::os::unix::fs::MetadataExt::mode(&parent.metadata()?);
-        durable::create_dirs(&mount.source_of(parent), mode & 0o755)?;
+        Anchor::create(&mount.source_of(parent), mode & 0o755)?;
     }
     Ok(())
 }
@@ -204,16 +225,22 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
         for (_, dir) in present(std::slice::from_ref(&mount))? {
             directories.extend((!is_untouched(job, &mount, dir)?).then_some(dir));
         }
-        let mut rsync = tree::rsync();
-        rsync.args(["--checksum", "--relative", "--no-implied-dirs"]);
-        for dir in &directories {
+        let (table, mut own) = (mounts::table(), Vec::new());
+        for &dir in &directories {
             job.check_interrupt()?;
-            keep_original(job, dir)?;
-            // rsync recreates the part of the path after the dot.
-            rsync.arg(below(&mount.point.join("."), dir));
+            let aside = job.record.asides.entry(dir.clone());
+            let aside = aside.or_insert_with(|| tree::aside(dir)).clone();
+            job.save()?;
+            match Return::of(&table, dir) {
+                Return::Merge => merge(job, &mount, dir, &aside)?,
+                way => {
+                    keep_original(job, dir, &aside, way)?;
+                    own.push(dir.clone());
+                }
+            }
         }
-        if !directories.is_empty() {
-            tree::copy(rsync.arg("/"), &job.lock, false)?;
+        if !own.is_empty() {
+            copy_back(job, tree::rsync(), &mount, own)?;
         }
         directories
             .into_iter()
@@ -222,37 +249,59 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes sure that the original contents of `dir` exist durably under another name.
-fn keep_original(job: &mut Job<'_>, dir: &Path) -> Result<(), Failure> {
-    let aside = job.record.asides.entry(dir.to_owned());
-    let aside = aside.or_insert_with(|| tree::aside(dir)).clone();
-    job.save()?;
-    if !tree::exists(&aside)? {
-        match std::fs::rename(dir, &aside) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            // A mount point cannot be renamed.
-            Err(e)
-                if matches!(
-                    e.kind(),
-                    ErrorKind::ResourceBusy | ErrorKind::CrossesDevices
-                ) =>
-            {
-                let part = aside.with_extension("before-protect-part");
-                let mut rsync = tree::rsync();
-                tree::copy(
-                    rsync.arg("--checksum").arg(dir.join("")).arg(&part),
-                    &job.lock,
-                    false,
-                )?;
-                tree::sync(&part)?;
-                tree::relocate(&part, &aside)?;
+fn copy_back(
+    job: &Job<'_>,
+    mut rsync: Command,
+    mount: &VolumeMount,
+    mut dirs: Vec<PathBuf>,
+) -> Result<(), Failure> {
+    let volume = Anchor::open(&mount.point).map_err(cannot("open", &mount.point))?;
+    rsync.args(["--checksum", "--relative", "--no-implied-dirs"]);
+    rsync.args(dirs.iter().map(|dir| relative(volume.real(), dir)));
+    rsync.arg(confined::path("/".as_ref()));
+    dirs.push(volume.real().to_owned());
+    tree::copy(&mut rsync, &dirs, &job.lock, false)
+}
+
+/// Adds the service's files to a directory on a share. Keeps each replaced file below `aside`.
+fn merge(job: &Job<'_>, mount: &VolumeMount, dir: &Path, aside: &Path) -> Result<(), Failure> {
+    Anchor::create(aside, 0o700).map_err(cannot("create", aside))?;
+    let mut rsync = tree::rsync_without_deleting();
+    rsync
+        .args(["--update", "--backup", "--backup-dir"])
+        .arg(confined::path(aside));
+    copy_back(job, rsync, mount, vec![dir.to_owned()])?;
+    tree::sync(aside)
+}
+
+/// Makes sure that the original contents of `dir` exist durably as `aside`.
+fn keep_original(job: &Job<'_>, dir: &Path, aside: &Path, way: Return) -> Result<(), Failure> {
+    if !tree::exists(aside)? {
+        match (way == Return::Rename).then(|| tree::rename(dir, aside)) {
+            Some(Err(error)) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            // overlayfs cannot rename a directory of a lower layer.
+            Some(Err(error)) if error.kind() == ErrorKind::CrossesDevices => {
+                copy_aside(job, dir, aside)?
             }
-            renamed => renamed.map_err(cannot("rename", dir))?,
+            Some(renamed) => renamed.map_err(cannot("rename", dir))?,
+            None => copy_aside(job, dir, aside)?,
         }
     }
     say(&format!(
         "      the original is kept as {}",
         aside.display()
     ));
-    durable::sync_name(&aside).map_err(cannot("sync", &aside))
+    let synced = Entry::of(aside).and_then(|entry| entry.dir.sync());
+    synced.map_err(cannot("sync", aside))
+}
+
+fn copy_aside(job: &Job<'_>, dir: &Path, aside: &Path) -> Result<(), Failure> {
+    let (mut rsync, part) = (tree::rsync(), aside.with_extension("before-protect-part"));
+    rsync
+        .arg("--checksum")
+        .arg(confined::path(dir).join(""))
+        .arg(confined::path(&part));
+    tree::copy(&mut rsync, &[dir.to_owned()], &job.lock, false)?;
+    tree::sync(&part)?;
+    tree::relocate(&part, aside)
 }

@@ -36,6 +36,7 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
         Step::Joining | Step::Leaving if !has_section => return Ok(Some(leave(job))),
         _ if declaring.is_empty() => {
             check_return(job, others)?;
+            warnings.extend(super::ground::check_return(job)?);
             warnings.extend(job.service.addresses.iter().map(|address| {
                 format!("nothing manages {address} afterwards. If the phones use it, add it to the network settings of {me}.")
             }));
@@ -52,7 +53,10 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
         _ => return Ok(Some(leave(job))),
     };
     Ok(Some(Plan {
-        summary: format!("The service returns to local directories on {me}, with its newest data."),
+        summary: format!(
+            "The service returns to local directories on {me}, with its newest data.\nEach original stays as DIRECTORY.before-protect. The volumes keep their files in .protect, \
+ until the next replctl protect deletes them."
+        ),
         warnings,
         effect: "the service is stopped for the copy, and is no longer replicated".to_owned(),
         step,
@@ -74,9 +78,6 @@ fn check_return(job: &mut Job<'_>, others: &Others<'_>) -> Result<(), Failure> {
     checks::programs(job, &["rsync", "blkid"])?;
     checks::orders(job)?;
     checks::directories(job)?;
-    if volume::is_all_bound(job) && job.record.asides.is_empty() {
-        checks::local_room(job)?;
-    }
     if !matches!(
         job.record.step,
         Step::Copying | Step::Starting | Step::Returning

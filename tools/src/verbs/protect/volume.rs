@@ -11,7 +11,6 @@ use std::time::Duration;
 use nbd_server::admin::client::Client;
 use nbd_server::internal::admin::hold;
 use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::host::durable;
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::unistd::{Whence, lseek};
@@ -19,6 +18,7 @@ use nix::unistd::{Whence, lseek};
 use super::job::{Job, say};
 use crate::Failure;
 use crate::system::blkid;
+use crate::system::paths::real;
 use crate::system::programs::{UNLIMITED, output, within};
 use crate::system::tree::cannot;
 use crate::volume::{attach, mount};
@@ -83,8 +83,7 @@ pub(super) fn mount(
     {
         job.save()?;
     }
-    durable::create_dirs(&mount.point, 0o755).map_err(cannot("create", &mount.point))?;
-    mount::mount(&["-o", "_netdev"], &[&device, &mount.point])?;
+    mount::mount_on(&["-o", "_netdev"], &real(&device), &mount.point)?;
     crate::service::failover::manifest::refuse_half_restored(&mount.volume, &mount.point)
         .map_err(Failure::Failed)?;
     Ok(true)

@@ -9,13 +9,13 @@ use nbd_server::admin::lease::Lease;
 use nbd_server::admin::{AdminError, ExitCode, Report};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::host::lock_file;
 use nbd_server::internal::rewind::Names;
 use nbd_server::nbd::client::claim::{self, OpenError};
 
 use crate::Failure;
 use crate::nodes::send::send;
 use crate::system::programs::poll;
-use crate::system::tree::open_lock;
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
 
@@ -37,7 +37,7 @@ impl<'a> Site<'a> {
     ) -> Result<Self, Failure> {
         let path = node.data_dir.join("rewind.lock");
         let failed = |error| Failure::Failed(format!("cannot lock {}: {error}", path.display()));
-        let lock = open_lock(&path).map_err(failed)?;
+        let lock = lock_file::open(&path).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::Error(error) => failed(error),
             TryLockError::WouldBlock => {

@@ -16,9 +16,9 @@ use super::probe::{self, Answer};
 use super::state::State;
 use super::{AttachRequest, Detached, PAUSE, bytes, is_usable, run, user};
 use crate::Failure;
+use crate::system::mounts;
 use crate::system::processes;
 use crate::system::programs::poll;
-use crate::volume::mount;
 
 /// How long nbdfuse may take to exit after it is unmounted.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
@@ -189,7 +189,7 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
         )));
     }
     let mount = state.mount();
-    if mount::table().iter().any(|m| m.point == mount) {
+    if mounts::table().iter().any(|m| m.point == mount) {
         let unmount = |options: &[&str]| {
             let mut args = Vec::from_iter(options.iter().map(std::ffi::OsStr::new));
             args.push(mount.as_os_str());

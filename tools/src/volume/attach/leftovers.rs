@@ -7,9 +7,6 @@
 mod tree;
 
 use std::ffi::OsStr;
-use std::fs::File;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -21,9 +18,9 @@ use super::detach::{DetachArgs, detach};
 use super::state::{Mark, State};
 use super::{Method, PAUSE, fuse, run, user};
 use crate::Failure;
+use crate::system::mounts::Mounted;
 use crate::system::owner::Owner;
 use crate::system::paths::{entries_in, real};
-use crate::system::processes;
 
 /// How long the file systems may take to write their cache. Their devices are failed afterwards.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -170,12 +167,10 @@ fn unmount(blocks: &[PathBuf], say: &dyn Fn(&str)) {
     let table = mount_table::read().unwrap_or_default();
     let mounts = tree::dependent(&table, is_own);
     let on = |mount: &Mount, program: &str, options: &[&str]| {
-        // Another mount may cover this one, and the path would then name the wrong mount.
-        if mount_id_at(&mount.point) != Some(mount.id) {
-            return None;
-        }
+        let mounted = Mounted::find(mount)?;
+        let path = mounted.path();
         let options = options.iter().map(OsStr::new);
-        let args: Vec<_> = options.chain([mount.point.as_os_str()]).collect();
+        let args: Vec<_> = options.chain([path.as_os_str()]).collect();
         Some(run(program, &args))
     };
     // After `mount --rbind /dev`, an unmount below the copy would also unmount below /dev.
@@ -196,14 +191,6 @@ fn unmount(blocks: &[PathBuf], say: &dyn Fn(&str)) {
             None => {}
         }
     }
-}
-
-/// Returns the id of the mount to which a path leads. Reads nothing from that file system.
-fn mount_id_at(path: &Path) -> Option<u64> {
-    let flags = nix::libc::O_PATH | nix::libc::O_NOFOLLOW;
-    let file = File::options().read(true).custom_flags(flags).open(path);
-    let file = file.ok()?;
-    processes::mount_id("self", file.as_raw_fd())
 }
 
 /// Removes the LUKS and LVM mappings among these devices, from the top down.

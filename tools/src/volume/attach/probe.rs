@@ -4,14 +4,13 @@
 //! on a device cannot be killed, and `replctl` must not hang with it.
 
 use std::io::Read;
-use std::os::fd::OwnedFd;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use nbd_server::internal::host::child;
+
+use super::lock::Byte;
 
 /// How long a device may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,19 +35,15 @@ pub(super) enum Answer {
 
 /// Probes a device of `bytes` bytes, or the backing file of a loop device.
 pub(super) fn test_reads(path: &Path, bytes: u64) -> Answer {
-    // Each `dd` inherits this socket. While an earlier read hangs, the bind fails, so blocked
-    // processes do not pile up.
-    let name = format!("replctl-probe:{}", path.display());
-    let held = SocketAddr::from_abstract_name(name)
-        .and_then(|name| UnixListener::bind_addr(&name))
-        .map(OwnedFd::from);
-    let Ok(held) = held else {
+    // Each `dd` inherits this lock, so blocked processes do not pile up while a read hangs.
+    let Some(Byte(held)) = Byte::try_take(&format!("replctl-probe:{}", path.display())) else {
         return Answer::TimedOut;
     };
     let blocks = bytes / BYTES as u64;
     let reads: Vec<Child> = (0..OFFSETS)
         .filter_map(|index| {
-            let input = held.try_clone().map_or_else(|_| Stdio::null(), Stdio::from);
+            let input = held.as_ref().and_then(|lock| lock.try_clone().ok());
+            let input = input.map_or_else(Stdio::null, Stdio::from);
             let mut dd = read(path, blocks * index / OFFSETS);
             dd.stdin(input).stdout(Stdio::null()).spawn().ok()
         })

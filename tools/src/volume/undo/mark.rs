@@ -1,6 +1,5 @@
 //! `replctl mark`: gives the present state of all volumes a name, on every node (U9).
 
-use std::fs::File;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +16,7 @@ use replicator::internal::undo::{BOOKMARK_LEVEL, Bookmark, Point};
 use super::local;
 use crate::Failure;
 use crate::nodes::send::send;
+use crate::system::tree;
 use crate::ui::help::seconds;
 use crate::ui::output::print;
 use crate::ui::when::{Clock, When};
@@ -182,7 +182,7 @@ fn sync_volumes(node: &Node, timeout: Duration) -> Result<(), Failure> {
     for mount_point in mount_points(node) {
         // Without a quorum the call blocks, and cannot be interrupted.
         let ((done, result), path) = (mpsc::channel(), mount_point.clone());
-        let sync = move || done.send(File::open(path).and_then(|d| Ok(nix::unistd::syncfs(d)?)));
+        let sync = move || done.send(tree::sync_file_system(&path));
         let synced = std::thread::Builder::new().spawn(sync).and_then(|_| {
             let late = |_| Err(std::io::ErrorKind::TimedOut.into());
             result.recv_timeout(timeout).unwrap_or_else(late)

@@ -5,7 +5,7 @@ use std::path::Path;
 use nbd_server::shell::quoted;
 
 use crate::system::blkid;
-use crate::volume::mount;
+use crate::system::mounts;
 
 /// Returns the mount options that a point needs. A read-only device cannot replay a journal.
 pub(crate) fn options(kind: &str, is_read_only_device: bool) -> Vec<&'static str> {
@@ -21,7 +21,7 @@ pub(crate) fn options(kind: &str, is_read_only_device: bool) -> Vec<&'static str
 
 /// Returns the lines that tell an operator how to reach the files on `device`.
 pub(super) fn advice(volume: &str, device: &Path, read_only: bool) -> String {
-    let mounts = mount::table();
+    let mounts = mounts::table();
     let is_free = |name: &String| {
         mounts
             .iter()

@@ -252,6 +252,8 @@ impl Scene {
             paths::required(self),
             paths::configured(self),
             paths::escaping(self),
+            paths::covered(self),
+            paths::obstructed(self),
         ]
         .concat()
     }

@@ -1,10 +1,10 @@
 //! Asks the service once for its number of calls.
 
-use std::process::Command;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use nbd_server::internal::config::Counter;
+use nbd_server::internal::host::account;
 
 use crate::system::step;
 
@@ -19,7 +19,11 @@ pub(crate) fn count_calls(counter: &Counter) -> Count {
         Counter::Freeswitch => ["fs_cli", "-x", "show calls count"],
         Counter::Command(line) => ["/bin/sh", "-c", line],
     };
-    let ended = step::run(Command::new(program).args([flag, line]), TIMEOUT, &|| false);
+    let ended = step::run(
+        account::command(program).args([flag, line]),
+        TIMEOUT,
+        &|| false,
+    );
     // The line may hold a password, so it stays out of the messages.
     let output = ended
         .result()

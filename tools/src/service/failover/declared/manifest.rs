@@ -4,16 +4,16 @@
 //! binds the directories of both lists, and records the result.
 
 use std::fs;
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::host::durable;
 
 use crate::service::failover::say;
+use crate::system::anchor::{Anchor, Entry, ForeignLink};
 use crate::system::step::{self, Cancel};
 
 /// One path on each line. Later versions must be able to read it.
@@ -22,6 +22,7 @@ const HEADER: &str =
     "# Every host binds these directories. To remove one, delete it here and in each [service].\n";
 /// The directory, in the root of a volume, that has all files until a restore is complete.
 pub(crate) const RESTORE_DRAFT: &str = ".restoring";
+const BYTES_MAX: u64 = 1 << 20;
 const CANCEL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Returns the reason why no program may use the file system that is mounted on `point`.
@@ -39,22 +40,25 @@ pub(crate) fn path(mount: &VolumeMount) -> PathBuf {
 }
 
 fn read(file: &Path) -> io::Result<String> {
-    let found = match file.symlink_metadata() {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(String::new()),
-        other => other?,
-    };
+    let mut bytes = Vec::new();
     // The service's user may own the volume's root, and must not choose the places of mounts.
-    if !found.is_file()
-        || found.uid() != nix::unistd::geteuid().as_raw()
-        || found.mode() & 0o022 != 0
-    {
-        say(&format!(
-            "warning: {} is ignored, because not only root can change it",
-            file.display()
-        ));
-        return Ok(String::new());
+    match Anchor::open(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(String::new()),
+        Err(error) if ForeignLink::of(&error).is_none() => return Err(error),
+        Ok(found) if found.facts().is_file() && found.is_closed() => {
+            found.reader()?.take(BYTES_MAX).read_to_end(&mut bytes)?;
+            // The root's owner could also give this name to another file of root, such as a log.
+            if found.is_fixed() || bytes.starts_with(HEADER.trim_end().as_bytes()) {
+                return Ok(String::from_utf8_lossy(&bytes).into_owned());
+            }
+        }
+        _ => {}
     }
-    Ok(String::from_utf8_lossy(&fs::read(file)?).into_owned())
+    say(&format!(
+        "warning: {} is ignored, because not only root can change it",
+        file.display()
+    ));
+    Ok(String::new())
 }
 
 /// Returns the mounted volume with the recorded directories that it still has. `all` has the
@@ -100,7 +104,7 @@ fn write(mount: &VolumeMount) -> io::Result<()> {
         return Ok(());
     }
     // A link at either name must not redirect the write.
-    let draft = file.with_extension("new");
+    let draft = Entry::of(&file.with_extension("new"))?;
     let _ = fs::remove_file(&draft);
     let mut new = fs::File::options()
         .write(true)
@@ -109,8 +113,8 @@ fn write(mount: &VolumeMount) -> io::Result<()> {
         .open(&draft)?;
     new.write_all(text.as_bytes())?;
     new.sync_all()?;
-    fs::rename(draft, &file)?;
-    durable::sync_name(&file)
+    fs::rename(&draft, Entry::of(&file)?)?;
+    draft.dir.sync()
 }
 
 /// Like [`complete`], and records the result. A volume without a quorum blocks only a thread.
@@ -166,6 +170,9 @@ mod tests {
             assert_eq!(start(older), ["/a", "/b"].map(Path::new));
         }
         fs::set_permissions(root.path().join(FILE), fs::Permissions::from_mode(0o666)).unwrap();
+        assert_eq!(start(&["/a"]), [Path::new("/a")]);
+        fs::write(root.path().join(FILE), "a log of root\n/b\n").unwrap();
+        fs::set_permissions(root.path(), fs::Permissions::from_mode(0o777)).unwrap();
         assert_eq!(start(&["/a"]), [Path::new("/a")]);
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod containers;
 mod counter;
 mod exchange;
 mod gate;
+mod inner_mounts;
 pub(crate) mod manifest;
 mod network;
 mod probe;

@@ -15,7 +15,7 @@ use procfs::{Current, Uptime};
 
 use super::network::groups;
 use crate::system::paths::entries_in;
-use crate::system::processes::with_stats;
+use crate::system::processes::{account, with_stats};
 
 /// The programs that run the scripts of packages, with names as the kernel shortens them.
 const PACKAGE_MANAGERS: [&str; 7] = [
@@ -121,9 +121,12 @@ pub(super) fn started_at(stat: &Stat) -> Duration {
     Duration::from_millis(stat.starttime * 1000 / procfs::ticks_per_second())
 }
 
+/// An upgrade excuses a stopped unit, so a process of another account must not pass for one.
 pub(super) fn has_package_manager() -> bool {
     is_locked(APT_LOCK)
-        || with_stats().any(|(_, stat)| PACKAGE_MANAGERS.contains(&stat.comm.as_str()))
+        || with_stats().any(|(_, stat)| {
+            PACKAGE_MANAGERS.contains(&stat.comm.as_str()) && account(stat.pid) == Some(0)
+        })
 }
 
 fn is_locked(path: &str) -> bool {

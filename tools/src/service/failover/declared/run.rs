@@ -9,6 +9,7 @@ use supervisor::Probe;
 use super::audit::watch::{Watch, sweep};
 use super::checks::Checks;
 use super::exchange::{Exchange, Order, Shared};
+use super::inner_mounts::InnerMounts;
 use super::record::Record;
 use super::{gate, processes, step, storage, units, watchers};
 use crate::service::failover::{Clock, Moment, say};
@@ -163,11 +164,14 @@ impl Run {
         self.exchange.tell(|shared| shared.needs_addresses = false);
         // Held writes must not keep the service from moving for ever.
         let deadline = Moment::now().after(timeout.max(KILLED_TIMEOUT));
+        let shares = InnerMounts::copy(&self.record);
+        shares.leave_volumes(&self.record);
         storage::unmount(&self.record, &|| {
             is_discarded() || Moment::now() >= deadline
         });
         fail_devices_if_discarded();
         storage::detach(&self.node, &self.record);
+        drop(shares);
         // A process that waits for a device ends only now.
         if !have_stopped && !units::kill(units, KILLED_TIMEOUT, &|| false) {
             say("the units have not stopped, but have neither the volumes nor the network");

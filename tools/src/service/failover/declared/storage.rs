@@ -1,6 +1,6 @@
 //! Attaches, checks and mounts the service's volumes, binds its directories, and undoes all that.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,13 +12,16 @@ use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::host::mount_table;
 use supervisor::Claim;
 
+use super::inner_mounts::InnerMounts;
 use super::manifest;
 use super::record::{Point, Record};
 use crate::service::failover::say;
+use crate::system::anchor::{Anchor, ForeignLink};
+use crate::system::mounts::{self, Mounted};
 use crate::system::mutex::lock;
-use crate::system::programs::UNLIMITED;
+use crate::system::programs::{UNLIMITED, poll};
 use crate::system::step::{self, Cancel};
-use crate::system::{blkid, processes, systemd};
+use crate::system::{blkid, processes, systemd, tree};
 use crate::volume::{attach, mount};
 
 /// The interval at which the file systems write their cache. Phone servers do not sync voicemails
@@ -26,6 +29,8 @@ use crate::volume::{attach, mount};
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
 /// A sync that takes this long shows that the service waits for its disk too.
 const SYNC_SLOW: Duration = Duration::from_secs(2);
+const CLOSE_PAUSE: Duration = Duration::from_millis(1);
+
 /// Sets up all volumes and directories. A volume that an operator has already attached or mounted
 /// becomes the service's.
 pub(super) fn set_up(
@@ -34,6 +39,7 @@ pub(super) fn set_up(
     record: &mut Record,
     cancel: Cancel<'_>,
 ) -> Result<(), String> {
+    let _shares = InnerMounts::copy(record);
     let configured = record.declared.mounts.clone();
     for (index, mount) in configured.iter().enumerate() {
         let device = attach::device_for(node, &mount.volume);
@@ -43,12 +49,15 @@ pub(super) fn set_up(
             .map_err(|why| format!("volume {} cannot be attached: {why}", mount.volume))?;
         let block = resolved(&device)?;
         let mut place = |option: &str, source: &Path, path: &Path| {
+            // A link in the way must neither redirect the mount nor stop a failover.
+            let dir = Anchor::claim(path, 0o755, &say)
+                .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
             let point = Point {
-                path: directory(path)?,
+                path: dir.real().to_owned(),
                 device: block.clone(),
             };
-            let mut command = mount::command(&[option], &[source, &point.path]);
-            let is_there = mount_at(&mount::table(), &point).is_some();
+            let mut command = mount::command_on(&[option], source, &dir);
+            let is_there = mount_at(&mounts::table(), &point).is_some();
             record.points.push(point);
             record.save(&node.run_dir)?;
             if is_there {
@@ -59,14 +68,14 @@ pub(super) fn set_up(
                 .map(drop)
                 .map_err(|why| format!("{} cannot be mounted: {why}", path.display()))
         };
-        if mount::table().iter().all(|mount| mount.source != block) {
+        if mounts::table().iter().all(|mount| mount.source != block) {
             check_file_system(&mount.volume, &block, cancel)?;
         }
         // With `_netdev`, a shutdown would unmount the volume while the units are still stopping.
         place("-onoatime", &block, &mount.point)?;
         let mount = manifest::update(mount, &configured, cancel)?;
         for directory in &mount.directories {
-            place("--bind", &source(&mount, directory)?, directory)?;
+            place("--bind", &source(&mount, directory)?.path(), directory)?;
         }
         record.declared.mounts[index] = mount;
     }
@@ -124,19 +133,13 @@ fn resolved(path: &Path) -> Result<PathBuf, String> {
     fs::canonicalize(path).map_err(|error| format!("cannot open {}: {error}", path.display()))
 }
 
-/// Creates a mount point if it is missing, and returns its path as the mount table has it.
-fn directory(path: &Path) -> Result<PathBuf, String> {
-    fs::create_dir_all(path)
-        .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
-    resolved(path)
-}
-
 /// Returns the directory's place on the volume. An empty stand-in would let a database start
 /// without its data, so a missing directory is an error.
-fn source(mount: &VolumeMount, directory: &Path) -> Result<PathBuf, String> {
-    let source = mount.source_of(directory);
-    if source.is_dir() {
-        return Ok(source);
+fn source(mount: &VolumeMount, directory: &Path) -> Result<Anchor, String> {
+    match Anchor::open(&mount.source_of(directory)) {
+        Ok(source) if source.facts().is_dir() => return Ok(source),
+        Err(error) if ForeignLink::of(&error).is_some() => return Err(error.to_string()),
+        _ => {}
     }
     Err(format!(
         "volume {} has no copy of {}: run replctl protect on the host that has those files",
@@ -189,7 +192,7 @@ pub(super) fn fault(record: &Record) -> Option<String> {
     if let Some(device) = record.devices.iter().find(|device| !attach::works(device)) {
         return Some(format!("the device {} has failed", device.display()));
     }
-    mount_fault(&mount::table(), &record.points)
+    mount_fault(&mounts::table(), &record.points)
 }
 
 fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String> {
@@ -207,20 +210,25 @@ fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String>
 /// Unmounts the file systems and writes their cache, until `cancel` holds.
 pub(super) fn unmount(record: &Record, cancel: Cancel<'_>) {
     for point in record.points.iter().rev() {
-        if mount_at(&mount::table(), point).is_none() {
+        let Some(mounted) = mount_at(&mounts::table(), point).and_then(Mounted::find) else {
             continue;
-        }
-        let run = |program, option| {
-            step::run(
-                Command::new(program).arg(option).arg(&point.path),
-                UNLIMITED,
-                cancel,
-            )
-            .result()
+        };
+        let run = |program, options: &[&str]| {
+            let mut command = Command::new(program);
+            step::run(command.args(options).arg(mounted.path()), UNLIMITED, cancel)
         };
         // A file system that was frozen for a backup would keep its device.
-        let _ = run("fsfreeze", "--unfreeze");
-        let _ = run("umount", "--no-canonicalize");
+        run("fsfreeze", &["--unfreeze"]);
+        run("umount", mounted.unmount_options());
+        // The last descriptor of a file system waits for its writes, and so for a quorum.
+        if let Ok(closing) = step::spawn("unmount", move || drop(mounted)) {
+            poll(
+                UNLIMITED,
+                CLOSE_PAUSE,
+                || closing.is_finished() || cancel(),
+                |over| *over,
+            );
+        }
     }
     // A container or a shell may still use a file system. It loses the device, but not its writes.
     for device in &record.devices {
@@ -255,7 +263,7 @@ impl Syncer {
             let wanted = Arc::downgrade(&failure);
             let sync = move || {
                 while wanted.strong_count() > 0 {
-                    let synced = File::open(&point).and_then(|root| Ok(nix::unistd::syncfs(root)?));
+                    let synced = tree::sync_file_system(&point);
                     if synced.is_err_and(|error| error.raw_os_error() == Some(nix::libc::EIO))
                         && let Some(failure) = wanted.upgrade()
                     {

@@ -1,9 +1,9 @@
 //! Fits a backup to this host: its accounts, its versions and its local settings.
 
 use std::collections::BTreeMap;
-use std::fs::{self, Permissions};
-use std::io;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::fs::Permissions;
+use std::io::{self, Write};
+use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::full_unit_name;
@@ -14,6 +14,7 @@ use nbd_server::shell::quoted;
 use crate::Failure;
 use crate::service::backups::description::{Description, Setting};
 use crate::service::hosts::noun;
+use crate::system::anchor::{Anchor, Entry};
 use crate::system::tree::{Survey, cannot};
 
 /// The differences between a backup and this host.
@@ -155,14 +156,23 @@ impl Fit {
     /// Writes the settings, and keeps the first original of each below `aside`.
     pub(super) fn install_settings(&self, aside: &Path) -> Result<(), Failure> {
         let install = |setting: &Setting| -> io::Result<()> {
-            let (path, kept) = (&setting.path, setting.below(aside));
-            if path.exists() && !kept.exists() {
-                durable::write(&kept, &fs::read(path)?, 0o600, false)?;
+            let (mut path, kept) = (setting.path.clone(), setting.below(aside));
+            // A link of root stays, and its target is replaced. Any other link is replaced itself.
+            if let Ok(old) = Anchor::open(&path) {
+                if !kept.exists() {
+                    durable::write(&kept, &Setting::read(&path)?.bytes, 0o600, false)?;
+                }
+                path = old.real().to_owned();
             }
-            durable::write(path, &setting.bytes, 0o600, true)?;
-            chown(path, Some(setting.uid), Some(setting.gid))?;
-            fs::set_permissions(path, Permissions::from_mode(setting.mode))?;
-            fs::File::open(path)?.sync_all()
+            let dir = Anchor::create(path.parent().unwrap_or(&path), 0o755)?;
+            let mut new = tempfile::NamedTempFile::new_in(dir.path())?;
+            new.write_all(&setting.bytes)?;
+            fchown(&new, Some(setting.uid), Some(setting.gid))?;
+            new.as_file()
+                .set_permissions(Permissions::from_mode(setting.mode))?;
+            new.as_file().sync_all()?;
+            new.persist(Entry::of(&path)?)?;
+            dir.sync()
         };
         self.settings
             .iter()

@@ -9,6 +9,7 @@ use toml::{Table, Value};
 
 use super::args::Network;
 use crate::Failure;
+use crate::system::anchor::Anchor;
 use crate::system::tree::{self, cannot};
 use crate::verbs::protect::job::say;
 
@@ -127,9 +128,11 @@ pub(super) fn rebind_asterisk(copy: &Path, shown: &Path, moves: &Moves) -> Resul
         Ok(())
     })?;
     for path in files {
-        let old = std::fs::read(&path).map_err(cannot("read", &path))?;
+        let file = Anchor::open(&path).map_err(cannot("read", &path))?;
+        let old = std::fs::read(file.path()).map_err(cannot("read", &path))?;
         let mut new = Vec::<u8>::new();
         let name = shown.join(path.strip_prefix(copy).unwrap_or(&path));
+        let name = crate::text::line(name.display());
         for (number, line) in (1..).zip(old.split_inclusive(|byte| *byte == b'\n')) {
             let (code, comment) =
                 line.split_at(line.iter().position(|b| *b == b';').unwrap_or(line.len()));
@@ -141,20 +144,20 @@ pub(super) fn rebind_asterisk(copy: &Path, shown: &Path, moves: &Moves) -> Resul
             } else if key == "bind" || key.ends_with("bindaddr") {
                 say(&format!(
                     "      {}:{number} now has {}",
-                    name.display(),
+                    name,
                     changed.trim()
                 ));
                 new.extend([changed.as_bytes(), comment].concat());
             } else {
                 say(&format!(
                     "      warning: {}:{number} still names the old address",
-                    name.display()
+                    name
                 ));
                 new.extend(line);
             }
         }
         if new != old {
-            std::fs::write(&path, new).map_err(cannot("write", &path))?;
+            std::fs::write(file.path(), new).map_err(cannot("write", &path))?;
         }
     }
     Ok(())

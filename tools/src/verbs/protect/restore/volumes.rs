@@ -21,10 +21,11 @@ use crate::Failure;
 use crate::service::backups::description::{FileSystem, IMAGE, Volume};
 use crate::service::failover::manifest::RESTORE_DRAFT as DRAFT;
 use crate::service::systems;
-use crate::system::blkid;
+use crate::system::anchor::{Anchor, Entry};
 use crate::system::paths::below;
 use crate::system::tree::{self, cannot};
 use crate::system::watched::Watched;
+use crate::system::{blkid, confined};
 use crate::ui::bar;
 use crate::verbs::protect::job::{Job, say};
 use crate::verbs::protect::volume;
@@ -109,6 +110,7 @@ impl<'a> Target<'a> {
         if volume.file_system.is_none() {
             return Ok(target);
         }
+        // The parent keeps other accounts away from the volume, so its paths cannot change.
         durable::create_dirs(&target.point, 0o700).map_err(cannot("create", &target.point))?;
         let (checker, options) = match blkid::kind(&target.device)?.as_deref() {
             None => return Ok(target),
@@ -197,9 +199,8 @@ impl<'a> Target<'a> {
             Some(_) => {}
         }
         let draft = self.point.join(DRAFT);
-        let moved =
-            durable::create_dirs(&draft, 0o700).and_then(|()| move_entries(&self.point, &draft));
-        moved.map_err(cannot("move the files to", &draft))?;
+        Anchor::claim(&draft, 0o700, &say).map_err(cannot("create", &draft))?;
+        move_entries(&self.point, &draft).map_err(cannot("move the files to", &draft))?;
         self.sync()
     }
 
@@ -246,7 +247,7 @@ impl<'a> Target<'a> {
                 if is_kept {
                     Ok(())
                 } else {
-                    fs::remove_file(path)
+                    fs::remove_file(Entry::of(path)?)
                 }
             })?;
             copy.run(&|| job.check_interrupt())?;
@@ -255,13 +256,14 @@ impl<'a> Target<'a> {
             .iter()
             .filter(|dir| work.installs || !below(&draft, dir).exists())
         {
-            let mut local = rsync()?;
+            let (mut local, place) = (rsync()?, below(&draft, dir));
+            let place = Anchor::claim(&place, 0o755, &say).map_err(cannot("create", &place))?;
+            let source = Anchor::open(dir).map_err(cannot("read", dir))?;
+            let paths = [&source, &place].map(|dir| dir.real().to_owned());
             local
                 .command
-                .args(["--relative", "--no-implied-dirs"])
-                .arg(dir)
-                .arg(&draft);
-            local.run(&|| job.check_interrupt())?;
+                .args(paths.iter().map(|dir| confined::path(dir).join("")));
+            confined::run(&paths, || local.run(&|| job.check_interrupt()))?;
         }
         let systems = systems::of_units(&job.service.units);
         for dir in systems

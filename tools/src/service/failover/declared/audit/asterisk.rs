@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::account;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, poll};
 use procfs::net;
@@ -134,8 +135,15 @@ pub(in super::super) fn is_restarting(declared: &Declared) -> bool {
         stat.flags & StatFlags::PF_FORKNOEXEC.bits() == 0
             && uptime() < started_at(stat) + CONSOLE_PATIENCE
     };
+    // Any account can give a process that name, and would delay the repair of a dead Asterisk.
+    let may_restart = |stat: &Stat| {
+        let starter = crate::system::processes::account(stat.pid);
+        starter.is_some_and(|uid| uid == 0 || account::of("asterisk") == Some(uid.into()))
+    };
     has_unit(declared, FREEPBX_UNIT)
-        && launches(declared).any(|(launch, _, stat)| launch == Launch::Console && is_recent(&stat))
+        && launches(declared).any(|(launch, _, stat)| {
+            launch == Launch::Console && is_recent(&stat) && may_restart(&stat)
+        })
 }
 
 /// Catches each start while `is_wanted` holds.
@@ -187,7 +195,7 @@ fn catch(declared: &Declared, run_dir: &Path) {
     let found = Vec::from_iter(launches(declared));
     for (launch, process, stat) in found {
         let (unit, _) = processes::owners(stat.pid, &root);
-        let label = format!("process {} ({})", stat.pid, stat.comm);
+        let label = format!("process {} ({})", stat.pid, crate::text::line(&stat.comm));
         if unit == FREEPBX_UNIT || (unit == "asterisk.service" && has_unit(declared, &unit)) {
             continue;
         }

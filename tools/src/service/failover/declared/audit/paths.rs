@@ -3,11 +3,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 
+use nbd_server::internal::host::mount_table::Mount;
+
 use super::pace::Pace;
-use super::places::{Side, Table, is_scratch};
+use super::places::{Place, Side, Table, is_scratch};
 use super::{Finding, Scene, Stance};
-use crate::service::systems::{bound_directories, configured_directories, own_file_directories};
+use crate::service::shares;
+use crate::service::systems::{
+    bound_directories, configured_directories, own_file_directories, roots,
+};
 use crate::system::paths::entries_in;
+use crate::system::{anchor, mounts};
 
 /// The most entries of each directory that are searched for links, from the top down.
 const ENTRIES_MAX: usize = 3000;
@@ -18,7 +24,7 @@ const PACKAGE_DIRS: [&str; 3] = ["/usr/share", "/usr/lib", "/etc"];
 
 fn finding(text: String, remedy: String) -> Finding {
     Finding {
-        text,
+        text: crate::text::line(text),
         remedy,
         command: None,
     }
@@ -202,6 +208,50 @@ pub(super) fn escaping(scene: &Scene) -> Vec<Finding> {
         }));
     }
     findings
+}
+
+/// Finds the mounts inside the directories that a volume hides, or will hide at the next start.
+pub(super) fn covered(scene: &Scene) -> Vec<Finding> {
+    let (table, declared) = (&scene.layout.table, &scene.subject.declared);
+    let is_volume = |place: Place| scene.layout.side(&place) == Side::Volume;
+    let judge = |mount: &Mount| {
+        let is_hidden = is_volume(table.resolve(&mount.point)?);
+        let (verb, remedy) = match (scene.subject.stance, shares::stays(mount, declared)) {
+            _ if is_volume(Place::new(mount, &mount.point)?) => return None,
+            (Stance::Active, true) if is_hidden => (
+                "hides",
+                "mount it there again; or, to remove it, move the service and unmount it",
+            ),
+            // `escaping` reports a local disk on the active host.
+            (Stance::Active, false) if is_hidden || mounts::is_on_disk(mount) => return None,
+            (Stance::Active | Stance::Standby, false) => ("will hide", shares::remedy(mount)),
+            _ => return None,
+        };
+        let point = mount.point.display();
+        let text = format!("the volume {verb} the file system on {point}");
+        Some(finding(text, remedy.to_owned()))
+    };
+    let inside = shares::inside(&table.0, declared);
+    inside.into_iter().filter_map(judge).collect()
+}
+
+/// Finds the links and files that another account has put in the place of a standby's directories.
+pub(super) fn obstructed(scene: &Scene) -> Vec<Finding> {
+    let table = &scene.layout.table;
+    let dirs = roots(&scene.subject.declared)
+        .filter(|dir| scene.subject.stance == Stance::Standby && !table.may_hang(&table.real(dir)));
+    let describe = |path: PathBuf| {
+        finding(
+            format!(
+                "{} is a link or a file that another account can change, so the next start renames it",
+                path.display()
+            ),
+            "find out who has made it, and put a directory there".to_owned(),
+        )
+    };
+    dirs.filter_map(|dir| anchor::obstacle(dir))
+        .map(describe)
+        .collect()
 }
 
 /// Whether the path is of a directory that can have the service's data.

@@ -10,21 +10,8 @@ use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::mount_table::{self, Mount};
 
 use crate::service::systems::roots;
-use crate::system::processes;
+use crate::system::{anchor, mounts, processes};
 
-/// The file systems that keep their data on one host. The others are in memory or on the network.
-const LOCAL_KINDS: [&str; 10] = [
-    "ext2",
-    "ext3",
-    "ext4",
-    "xfs",
-    "btrfs",
-    "zfs",
-    "f2fs",
-    "bcachefs",
-    "overlay",
-    "fuse.fuse-overlayfs",
-];
 /// The service can lose the files in these directories.
 const SCRATCH_DIRS: [&str; 16] = [
     "/dev",
@@ -45,10 +32,6 @@ const SCRATCH_DIRS: [&str; 16] = [
     "/var/spool/postfix",
 ];
 const SCRATCH_EXTENSIONS: [&str; 4] = ["log", "pid", "lock", "tmp"];
-/// The starts of the names of file systems that wait for a server.
-const REMOTE_KINDS: [&str; 8] = [
-    "nfs", "cifs", "smb", "ceph", "fuse", "autofs", "9p", "virtiofs",
-];
 /// The most links in one path, as in Linux.
 const LINKS_MAX: u8 = 40;
 
@@ -78,9 +61,8 @@ impl Place {
         Some(Self {
             device: mount.device.clone(),
             path: rebase(path, &mount.point, &mount.root)?,
-            is_on_disk: LOCAL_KINDS.contains(&mount.kind.as_str()),
-            may_hang: mount.point.parent().is_some()
-                && REMOTE_KINDS.iter().any(|kind| mount.kind.starts_with(kind)),
+            is_on_disk: mounts::is_on_disk(mount),
+            may_hang: mount.point.parent().is_some() && mounts::has_server(mount),
         })
     }
 
@@ -132,16 +114,7 @@ impl Table {
 
     /// Returns the place to which a path without symbolic links leads.
     pub(super) fn resolve(&self, path: &Path) -> Option<Place> {
-        let around = || self.0.iter().filter(|mount| path.starts_with(&mount.point));
-        let depth = |mount: &&Mount| mount.point.as_os_str().len();
-        // Of two mounts on the same parent, the outer one hides the inner one.
-        let child = |parent: &&Mount| {
-            around()
-                .filter(|mount| mount.parent == parent.id && mount.id != parent.id)
-                .min_by_key(depth)
-        };
-        let way = std::iter::successors(around().min_by_key(depth), child);
-        Place::new(way.take(self.0.len()).last()?, path)
+        Place::new(mounts::holding(&self.0, path)?, path)
     }
 }
 
@@ -180,7 +153,16 @@ impl Layout {
         let mut own = table.clone();
         own.0.retain(|mount| !volumes.contains(&mount.device));
         let copies = roots(declared)
-            .map(|path| table.real(path))
+            .map(|path| match table.real(path) {
+                // A start does not follow such a link, so its target is no copy.
+                real if real != *path
+                    && !table.may_hang(&real)
+                    && anchor::obstacle(path).is_some() =>
+                {
+                    path.clone()
+                }
+                real => real,
+            })
             .filter_map(|path| Some((path.clone(), own.resolve(&path)?)));
         Self {
             copies: copies.collect(),

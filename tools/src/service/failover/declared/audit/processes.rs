@@ -144,7 +144,7 @@ pub(super) fn all(port: Option<&Port>, pace: &Pace) -> Vec<Process> {
             arguments: words.get(1..).unwrap_or_default().join(" "),
             handle,
             launch,
-            name: stat.comm,
+            name: crate::text::line(stat.comm),
             program: process.exe().unwrap_or_default(),
             unit,
             container,

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Probe;
+use nbd_server::shell::quoted;
 
 use super::super::containers::{Container, DOCKER_UNIT, Engine};
 use super::asterisk::{self, Launch};
 use super::places::{Place, Side, is_scratch};
 use super::processes::{OpenFile, Process};
 use super::{Finding, Scene, Stance, Stray};
+use crate::text;
 
 /// The starts of the names of programs that hold files or ports for others, and run on every host.
 const INFRASTRUCTURE: [&str; 7] = [
@@ -216,7 +218,7 @@ impl Scene {
         let fault = match (copy, tie) {
             (Some(path), _) => format!(
                 "uses this host's own copy of {}, which is not replicated",
-                path.display()
+                text::line(path.display())
             ),
             _ if stance == Stance::Standby && self.is_stray(process) => {
                 "runs although the service does not run on this host".to_owned()
@@ -341,7 +343,7 @@ impl Scene {
             text: format!(
                 "{} writes to {}, which is not replicated",
                 self.label(process),
-                file.display()
+                text::line(file.display())
             ),
             remedy: match process.container {
                 Some(_) => format!(
@@ -357,7 +359,9 @@ impl Scene {
     pub(super) fn remedy_for(&self, dir: &Path) -> String {
         match self.subject.stance {
             Stance::Unprotected => {
-                format!("add --directory {dir:?}, or --local {dir:?} if each host may have its own")
+                // The operator pastes this into a shell, and the service has chosen the name.
+                let dir = quoted(&text::line(dir.display()));
+                format!("add --directory {dir}, or --local {dir} if each host may have its own")
             }
             _ => format!(
                 "add {dir:?} to directories under [service] and run replctl protect, which restarts the \

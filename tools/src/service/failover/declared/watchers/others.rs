@@ -7,13 +7,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Declared;
-use nbd_server::lossy;
 use nbd_server::shell::quoted;
 use nix::sys::stat::makedev;
 
 use super::super::network::groups;
 use super::{DAEMONS, FAIL2BAN, roots};
-use crate::system::paths::paths_in;
+use crate::system::paths::{paths_in, settings_text};
 use crate::system::processes;
 
 /// The most files that are compared with the watches, from the top of the directories down.
@@ -157,9 +156,7 @@ pub(super) fn cron_jobs(service: &Declared) -> Option<String> {
             .flat_map(paths_in)
             .chain(["/etc/crontab".into()]),
     );
-    tables.retain(|file| {
-        file.is_file() && has_unguarded_job(&lossy::read(file).unwrap_or_default(), service)
-    });
+    tables.retain(|file| has_unguarded_job(&settings_text(file), service));
     tables.sort();
     let names = Vec::from_iter(tables.iter().map(|file| format!("{file:?}"))).join(", ");
     let point = service.mounts.first()?.point.to_string_lossy();
