@@ -1,23 +1,31 @@
 //! The rules for other file systems at, above or inside the service's directories.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::mount_table::Mount;
 
 use crate::system::mounts;
+use crate::system::paths::below;
 
 /// Returns the mounts inside the directories and the mount points, also the hidden ones. A mount
 /// inside another of them goes with that one, and is left out.
 pub(crate) fn inside<'a>(table: &'a [Mount], service: &Declared) -> Vec<&'a Mount> {
-    let is_inside = |mount: &&Mount| {
-        let is_below = |root: &PathBuf| mount.point.starts_with(root) && mount.point != *root;
-        service.mounts.iter().any(|volume| {
-            let dirs = || volume.directories.iter();
-            // The kernel repeats a mount in a bound directory at that directory's source.
-            let is_repeated = dirs().any(|dir| mount.point.starts_with(volume.source_of(dir)));
-            dirs().any(is_below) || is_below(&volume.point) && !is_repeated
-        })
+    let (mut roots, mut sources) = (Vec::new(), Vec::new());
+    for volume in &service.mounts {
+        let point = mounts::point_for(table, &volume.point);
+        for dir in &volume.directories {
+            roots.push(mounts::point_for(table, dir));
+            sources.push(below(&point, dir));
+        }
+        roots.push(point);
+    }
+    // The kernel repeats a mount in a bound directory at that directory's source.
+    let is_inside = |Mount { point, .. }: &&Mount| {
+        roots
+            .iter()
+            .any(|root| point.starts_with(root) && point != root)
+            && !sources.iter().any(|source| point.starts_with(source))
     };
     let all = Vec::from_iter(table.iter().filter(is_inside));
     let is_outer = |mount: &&Mount| {

@@ -16,7 +16,7 @@ use nix::unistd::{getegid, geteuid};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, getxattr, openat2};
 
 /// The most links in one path, as in Linux.
-const LINKS_MAX: u8 = 40;
+pub(super) const LINKS_MAX: u8 = 40;
 
 /// Opens a path that has no links, only as a place. A link at its end is opened itself.
 pub(super) fn open_plain(dir: impl AsFd, path: &Path, more: ResolveFlags) -> io::Result<File> {

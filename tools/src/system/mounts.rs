@@ -1,16 +1,20 @@
 //! The kinds of file systems, and the operations on an existing mount.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 use nbd_server::internal::host::mount_table::{self, Mount};
-use rustix::fs::{CWD, ResolveFlags};
+use rustix::fs::{AtFlags, CWD, FileType, ResolveFlags, StatxFlags, statx};
 use rustix::mount::{self, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags};
 
-use super::anchor::{Anchor, open_plain, path_of};
+use super::anchor::{self, Anchor, LINKS_MAX, open_plain, path_of};
 use super::processes;
+use super::step::{self, Cancel};
 
 /// The file systems that keep their data on one host. The others are in memory or on the network.
 const LOCAL_KINDS: [&str; 10] = [
@@ -57,40 +61,96 @@ pub(crate) fn holding<'a>(table: &'a [Mount], path: &Path) -> Option<&'a Mount> 
     way.take(table.len()).last()
 }
 
+/// Whether a look at this path, which has no links, could wait for a server.
+pub(crate) fn may_hang(table: &[Mount], path: &Path) -> bool {
+    holding(table, path).is_some_and(|mount| mount.point.parent().is_some() && has_server(mount))
+}
+
+/// Resolves the symbolic links of a path, except those on a file system that may hang. The target
+/// may be missing, because a start creates its mount points.
+pub(crate) fn real(table: &[Mount], path: &Path) -> PathBuf {
+    let (mut done, mut links_left) = (PathBuf::new(), LINKS_MAX);
+    let mut parts = Vec::from_iter(path.iter().rev().map(OsString::from));
+    while let Some(part) = parts.pop() {
+        let next = done.join(&part);
+        if part == ".." {
+            done.pop();
+        } else if links_left > 0
+            && !may_hang(table, &next)
+            && let Ok(target) = next.read_link()
+        {
+            links_left -= 1;
+            parts.extend(target.iter().rev().map(OsString::from));
+        } else if part != "." {
+            done = next;
+        }
+    }
+    done
+}
+
+/// Returns the place at which a mount on `path` appears. It follows no link of another account.
+pub(crate) fn point_for(table: &[Mount], path: &Path) -> PathBuf {
+    let real = real(table, path);
+    match real != path && !may_hang(table, &real) && anchor::obstacle(path).is_some() {
+        true => path.to_owned(),
+        false => real,
+    }
+}
+
 /// A mount that no other one covers.
-pub(crate) enum Mounted {
-    /// No other account can make this mount point lead elsewhere.
-    At(PathBuf),
-    /// The descriptor keeps the mount busy, so an unmount must be lazy. The file system then writes
-    /// its cache when this value is dropped.
-    Open(File),
+pub(crate) struct Mounted {
+    point: PathBuf,
+    /// The directory above the mount point, and the mount. `None` if no other account can make the
+    /// path lead elsewhere. An open mount is busy.
+    open: Option<(File, File)>,
 }
 
 impl Mounted {
     /// Reads nothing from that file system, which may have failed.
-    pub(crate) fn find(mount: &Mount) -> Option<Self> {
-        let file = open_plain(CWD, &mount.point, ResolveFlags::empty()).ok()?;
-        processes::mount_id("self", file.as_raw_fd()).filter(|id| *id == mount.id)?;
-        Some(match Anchor::open(mount.point.parent()?) {
-            Ok(dir) if dir.is_fixed() && dir.is_closed() => Self::At(mount.point.clone()),
-            _ => Self::Open(file),
-        })
+    pub(crate) fn find(mount: &Mount) -> io::Result<Self> {
+        let covered = || io::Error::other("the path leads to another mount");
+        let (point, table) = (mount.point.clone(), table());
+        let (above, name) = point.parent().zip(point.file_name()).ok_or_else(covered)?;
+        let dir = open_plain(CWD, above, ResolveFlags::empty())?;
+        let file = open_plain(&dir, name.as_ref(), ResolveFlags::empty())?;
+        if processes::mount_id("self", file.as_raw_fd()) != Some(mount.id) {
+            return Err(covered());
+        }
+        let is_fixed = !above.ancestors().any(|dir| may_hang(&table, dir))
+            && Anchor::open(above).is_ok_and(|dir| dir.is_fixed() && dir.is_closed());
+        let open = (!is_fixed).then_some((dir, file));
+        Ok(Self { point, open })
+    }
+
+    /// Finds the topmost mount on `point`, which is a path from the mount table.
+    pub(crate) fn at(point: &Path) -> io::Result<Self> {
+        let table = table();
+        let top = holding(&table, point).filter(|mount| mount.point == point);
+        Self::find(top.ok_or_else(|| io::Error::other("not mounted"))?)
     }
 
     /// Returns a path that leads to the mount. `mount` and `umount` need `--no-canonicalize`.
     pub(crate) fn path(&self) -> PathBuf {
-        match self {
-            Self::At(point) => point.clone(),
-            Self::Open(file) => path_of(file),
+        match &self.open {
+            Some((_, file)) => path_of(file),
+            None => self.point.clone(),
         }
     }
 
-    /// Returns the options for `umount`.
-    pub(crate) fn unmount_options(&self) -> &'static [&'static str] {
-        match self {
-            Self::At(_) => &["--no-canonicalize"],
-            Self::Open(_) => &["--no-canonicalize", "--lazy"],
-        }
+    /// Unmounts, unless the mount is busy.
+    pub(crate) fn unmount(self, limit: Duration, cancel: Cancel<'_>) -> Result<(), String> {
+        let Some((dir, file)) = self.open else {
+            // The program also removes options such as `_netdev` from its own records.
+            let mut umount = Command::new("umount");
+            umount.arg("--no-canonicalize").arg(self.point);
+            return step::run(&mut umount, limit, cancel).result().map(drop);
+        };
+        drop(file);
+        let unmount = move || {
+            let entry = path_of(&dir).join(self.point.file_name().unwrap_or_default());
+            Ok(mount::unmount(entry, UnmountFlags::NOFOLLOW)?)
+        };
+        step::call(limit, cancel, unmount).map_err(|error| error.to_string())
     }
 
     /// Returns a copy of the mount and of those inside it.
@@ -113,8 +173,15 @@ impl Mounted {
 pub(crate) struct Unplaced(OwnedFd);
 
 impl Unplaced {
+    /// Whether this is the mount of a directory, and not of one file. Asks no server.
+    pub(crate) fn is_dir(&self) -> bool {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        !statx(&self.0, "", flags, StatxFlags::TYPE)
+            .is_ok_and(|file| FileType::from_raw_mode(file.stx_mode.into()) != FileType::Directory)
+    }
+
     pub(crate) fn place(self, dir: &Anchor) -> io::Result<()> {
-        let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
+        let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
         Ok(mount::move_mount(self.0, "", CWD, dir.path(), flags)?)
     }
 }

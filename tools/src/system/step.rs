@@ -3,8 +3,9 @@
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nbd_server::internal::host::child::{self, Waited};
 use nbd_server::internal::host::priority;
@@ -16,6 +17,8 @@ use super::programs;
 const OUTPUT_BYTES_MAX: u64 = 8 << 20;
 /// The most of that output that goes into a message.
 const MESSAGE_CHARS_MAX: usize = 300;
+const CANCEL_PERIOD: Duration = Duration::from_millis(20);
+
 /// Tells a step that its result is no longer needed.
 pub(crate) type Cancel<'a> = &'a dyn Fn() -> bool;
 
@@ -51,6 +54,24 @@ pub(crate) fn spawn<T: Send + 'static>(
     thread
         .spawn(work)
         .map_err(|error| format!("cannot start a thread: {error}"))
+}
+
+/// Runs system calls that can hang, on a thread. Abandons it after `limit`, or once `cancel` holds.
+pub(crate) fn call<T: Send + 'static>(
+    limit: Duration,
+    cancel: Cancel<'_>,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let ((sender, result), began) = (channel(), Instant::now());
+    spawn("call", move || drop(sender.send(work()))).map_err(io::Error::other)?;
+    loop {
+        match result.recv_timeout(CANCEL_PERIOD) {
+            Ok(result) => return result,
+            Err(_) if began.elapsed() >= limit => return Err(io::ErrorKind::TimedOut.into()),
+            Err(RecvTimeoutError::Timeout) if !cancel() => {}
+            Err(_) => return Err(io::Error::other("cancelled")),
+        }
+    }
 }
 
 /// Runs the command. Kills its process group after `limit`, or once `cancel` holds.

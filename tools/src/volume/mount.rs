@@ -2,6 +2,7 @@
 //! as steps that it can cancel.
 
 use std::ffi::OsStr;
+use std::io;
 use std::path::Path;
 use std::process::Command;
 
@@ -9,7 +10,7 @@ use nbd_server::config::{Config, Node};
 
 use crate::Failure;
 use crate::system::anchor::Anchor;
-use crate::system::mounts::{self, Mounted};
+use crate::system::mounts::Mounted;
 use crate::system::programs::{CHANGE, UNLIMITED, output, replctl};
 use crate::system::tree::cannot;
 
@@ -58,15 +59,10 @@ pub(crate) fn mount_on(options: &[&str], source: &Path, point: &Path) -> Result<
 }
 
 /// Unmounts the topmost mount on `point`, which is a path from the mount table.
-pub(crate) fn unmount(options: &[&str], point: impl AsRef<Path>) -> Result<(), Failure> {
-    let (point, table) = (point.as_ref(), mounts::table());
-    let top = mounts::holding(&table, point).filter(|mount| mount.point == point);
-    let mounted = top.and_then(Mounted::find).ok_or_else(|| {
-        Failure::Failed(format!(
-            "cannot unmount {point:?}: the path leads to no mount"
-        ))
-    })?;
-    let mut umount = Command::new("umount");
-    umount.args(options).args(mounted.unmount_options());
-    output(umount.arg(mounted.path()), CHANGE).map(drop)
+pub(crate) fn unmount(point: impl AsRef<Path>) -> Result<(), Failure> {
+    let point = point.as_ref();
+    let unmount = |top: Mounted| top.unmount(CHANGE, &|| false).map_err(io::Error::other);
+    Mounted::at(point)
+        .and_then(unmount)
+        .map_err(cannot("unmount", point))
 }

@@ -1,9 +1,15 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # A move needs no lock that another account can hold, and keeps a share inside a directory.
-share=/var/spool/asterisk/monitor
-has_share() { both "grep -x \$(hostname) $share/host"; }
+share=/var/spool/asterisk/monitor file=/etc/asterisk/udptl.conf dead=/var/spool/asterisk/dead
+has_share() { both "grep -x \$(hostname) $share/host && [ -e $share/more/file ] && grep -x mounted $file"; }
 # A tmpfs stands in for NFS.
 both "mount -t tmpfs -o X-mount.mkdir share $share && hostname > $share/host"
+both "mount -t tmpfs -o X-mount.mkdir more $share/more && touch $share/more/file"
+both "echo mounted > /run/file && mount --bind /run/file $file"
+# Nobody reads the requests of this file system, so each look at it hangs.
+run "$standby" "mkdir $dead && systemd-run -u dead sh -c 'exec 3<> /dev/fuse &&
+    mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 dead $dead && exec sleep infinity'"
+wait_for 10 "the dead file system is mounted" on "$standby" "grep -q $dead /proc/mounts"
 device=$(on "$active" "find /run/replicator -name 'data.*.dev' | grep .") || die "the device has another name"
 device=${device//$active/$standby}
 run "$standby" "cat > /tmp/hold.pl" << 'END'
@@ -18,18 +24,13 @@ sleep;
 END
 run "$standby" "systemd-run -u holder -p User=nobody perl /tmp/hold.pl $device ${device%/*}/nbd.sock:data"
 wait_for 10 "nobody has both names" on "$standby" "[ \$(grep -c @replctl-attach /proc/net/unix) = 2 ]"
-move_service
-run "$active" "systemctl stop holder"
+run "$standby" "replctl move $standby && systemctl stop holder"
 has_share
-run "$active" "umount $share"
-reports "$active" "the volume hides the file system on $share"
-run "$standby" "replctl move $standby"
-find_roles
-has_share
+reports "$standby" "the volume hides the file system on $dead"
+run "$active" "umount -R $share $file && replctl move $active"
+run "$standby" "systemctl stop dead && umount -cl $dead && [ -e $share/more/file ] && umount -R $share $file"
+both "! grep -e $share -e $file /proc/mounts && ! journalctl -b -u replicator-failover@pbx | grep 'had left'"
 
-run "$standby" "umount $share && mount --bind /opt $share"
+run "$standby" "mount --bind /opt $share"
 reports "$standby" "the volume will hide the file system on $share"
 run "$standby" "umount $share"
-find_roles
-move_service
-run "$standby" "umount $share && ! grep $share /proc/mounts"

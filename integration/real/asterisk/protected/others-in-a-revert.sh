@@ -21,7 +21,7 @@ run "$standby" "replctl protect --revert --yes"
 run "$active" "mount -o remount,ro /nas"
 fails "$active" "nothing was changed.*read-only" "replctl protect --revert --yes"
 run "$active" "mount -o remount,rw /nas && replctl protect --revert --yes | tee plan && grep 'nothing is deleted there' plan"
-run "$active" "[ \$(cat /nas/{ours,added,theirs,of-another-site} | grep -c new) = 4 ] && grep -r old /mnt/calls.before-protect"
+run "$active" "[ \$(cat /nas/{ours,added,theirs,of-another-site} | grep -c new) = 4 ] && grep old /mnt/calls.before-protect/ours"
 run "$active" "[ -e $inner/kept -a -e $own/hello ] && systemctl is-active asterisk"
 
 # Neither a setting nor a link of that account brings a directory of root into a plan.

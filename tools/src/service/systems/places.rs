@@ -4,13 +4,15 @@
 //! both count. A program that does not answer adds nothing.
 
 use std::collections::BTreeSet;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbd_server::internal::host::account;
+use nix::unistd::{Uid, User};
 use serde::Deserialize;
 
-use crate::system::anchor::Anchor;
 use crate::system::paths::{paths_in, settings_text};
 use crate::system::step;
 use crate::system::systemd::SYSTEMCTL;
@@ -101,9 +103,7 @@ impl Program {
             Self::Mariadb => "mariadb",
             Self::Postgresql => "psql",
         });
-        may_move(dir)
-            && (account.is_none_or(|uid| uid.is_root())
-                || Anchor::open(dir).is_ok_and(|dir| !dir.is_closed()))
+        may_move(dir) && account.is_none_or(|uid| uid.is_root() || keeps_data_in(uid, dir))
     }
 
     /// Returns the existing directories that the program uses in these units, without links.
@@ -124,6 +124,22 @@ impl Program {
         let real = named.iter().filter_map(|path| path.canonicalize().ok());
         real.filter(|path| path.is_dir()).collect()
     }
+}
+
+/// Whether the account can write to `dir`, or owns a directory in it.
+fn keeps_data_in(uid: Uid, dir: &Path) -> bool {
+    let group = User::from_uid(uid).ok().flatten().map(|user| user.gid);
+    let is_own = |found: &Metadata| found.is_dir() && found.uid() == uid.as_raw();
+    let is_writable = |found: Metadata| {
+        let bits = if group == Some(found.gid().into()) {
+            0o020
+        } else {
+            0o002
+        };
+        is_own(&found) || found.mode() & bits != 0
+    };
+    dir.metadata().is_ok_and(is_writable)
+        || paths_in(dir).any(|inner| inner.symlink_metadata().is_ok_and(|found| is_own(&found)))
 }
 
 fn is_below(path: &Path, roots: &[&str]) -> bool {

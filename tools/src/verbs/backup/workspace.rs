@@ -26,6 +26,7 @@ use crate::service::backups::description::{Contents, FileSystem, IMAGE, Volume};
 use crate::service::failover::manifest::refuse_half_restored;
 use crate::system::blkid;
 use crate::system::paths::create_private_dirs;
+use crate::system::programs;
 use crate::volume::attach::point::{FILE_NAME, hide_from_udev};
 use crate::volume::mount;
 use crate::volume::undo::mounting;
@@ -104,7 +105,11 @@ impl Workspace {
             let Some(mount) = mounts.iter().rfind(|m| m.point.starts_with(&self.dir)) else {
                 break;
             };
-            mount::unmount(&["--lazy", "--no-canonicalize"], &mount.point)?;
+            let mut umount = Command::new("umount");
+            umount
+                .args(["--lazy", "--no-canonicalize"])
+                .arg(&mount.point);
+            programs::output(&mut umount, programs::CHANGE)?;
         }
         match fs::remove_dir_all(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -299,7 +299,7 @@ pub(super) fn stop(actions: &mut Actions, migration: &Migration<'_>, side: Side)
             let mut mounts = self::mounts(m, side)?.into_iter().rev();
             // Unmounting one may have unmounted another, if their parent is shared.
             mounts.try_for_each(|mount| match is_mounted(m, side, &mount.target)? {
-                true => mount::unmount(&[], &mount.target),
+                true => mount::unmount(&mount.target),
                 false => Ok(()),
             })
         });

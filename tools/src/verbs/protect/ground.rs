@@ -50,9 +50,9 @@ fn uncovered<T: Send>(
     bound.retain(|point| job.directories().contains(point));
     confined::with_own_mounts(|| {
         for dir in &bound {
-            if let Some(top) = mounts::holding(&mounts::table(), dir).and_then(Mounted::find) {
-                top.detach().map_err(cannot("look below", dir))?;
-            }
+            Mounted::at(dir)
+                .and_then(Mounted::detach)
+                .map_err(cannot("look below", dir))?;
         }
         look(&mounts::table())
     })
@@ -152,7 +152,7 @@ pub(super) fn check_return(job: &Job<'_>) -> Result<Vec<String>, Failure> {
                      stay. Files that the service has deleted appear again. Replaced files go to \
                      {:?}.",
                     name(share),
-                    job.record.asides.get(&dir).unwrap_or(&tree::aside(&dir))
+                    tree::aside(&dir)
                 )
             }));
         }

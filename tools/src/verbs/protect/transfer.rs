@@ -3,9 +3,10 @@
 //! A copy grows in a draft directory on its volume, and is renamed when it is complete and durable.
 //! So `auto-failover` never finds half a copy, and rsync never writes to protected data.
 
+use std::fs;
 use std::io::ErrorKind;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 use nbd_server::internal::config::VolumeMount;
@@ -33,8 +34,14 @@ fn draft_of(mount: &VolumeMount, dir: &Path) -> PathBuf {
 /// path without links.
 fn private_drafts(mount: &VolumeMount) -> Result<PathBuf, Failure> {
     let dir = mount.point.join(DRAFTS);
-    let drafts = Anchor::claim(&dir, 0o700, &say).map_err(cannot("create", &dir))?;
-    Ok(drafts.real().to_owned())
+    let close = |drafts: Anchor| {
+        chown(drafts.path(), Some(0), Some(0))?;
+        fs::set_permissions(drafts.path(), PermissionsExt::from_mode(0o700))?;
+        Ok(drafts.real().to_owned())
+    };
+    Anchor::claim(&dir, 0o700, &say)
+        .and_then(close)
+        .map_err(cannot("create", &dir))
 }
 
 /// Returns an argument for `rsync --relative`, which recreates the part of the path after the dot.
@@ -228,19 +235,16 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
         let (table, mut own) = (mounts::table(), Vec::new());
         for &dir in &directories {
             job.check_interrupt()?;
-            let aside = job.record.asides.entry(dir.clone());
-            let aside = aside.or_insert_with(|| tree::aside(dir)).clone();
-            job.save()?;
             match Return::of(&table, dir) {
-                Return::Merge => merge(job, &mount, dir, &aside)?,
+                Return::Merge => merge(job, &mount, dir)?,
                 way => {
-                    keep_original(job, dir, &aside, way)?;
+                    keep_original(job, dir, way)?;
                     own.push(dir.clone());
                 }
             }
         }
         if !own.is_empty() {
-            copy_back(job, tree::rsync(), &mount, own)?;
+            copy_back(job, &mount, own)?;
         }
         directories
             .into_iter()
@@ -249,13 +253,9 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn copy_back(
-    job: &Job<'_>,
-    mut rsync: Command,
-    mount: &VolumeMount,
-    mut dirs: Vec<PathBuf>,
-) -> Result<(), Failure> {
+fn copy_back(job: &Job<'_>, mount: &VolumeMount, mut dirs: Vec<PathBuf>) -> Result<(), Failure> {
     let volume = Anchor::open(&mount.point).map_err(cannot("open", &mount.point))?;
+    let mut rsync = tree::rsync();
     rsync.args(["--checksum", "--relative", "--no-implied-dirs"]);
     rsync.args(dirs.iter().map(|dir| relative(volume.real(), dir)));
     rsync.arg(confined::path("/".as_ref()));
@@ -263,19 +263,29 @@ fn copy_back(
     tree::copy(&mut rsync, &dirs, &job.lock, false)
 }
 
-/// Adds the service's files to a directory on a share. Keeps each replaced file below `aside`.
-fn merge(job: &Job<'_>, mount: &VolumeMount, dir: &Path, aside: &Path) -> Result<(), Failure> {
-    Anchor::create(aside, 0o700).map_err(cannot("create", aside))?;
+/// Adds the service's files to a directory on a share, and keeps each replaced file beside it.
+fn merge(job: &Job<'_>, mount: &VolumeMount, dir: &Path) -> Result<(), Failure> {
+    // Each attempt needs a new name, or it would overwrite the originals that an earlier one kept.
+    let (source, aside) = (mount.source_of(dir), tree::aside(dir));
+    let source = Anchor::open(&source).map_err(cannot("open", &source))?;
+    Anchor::create(&aside, 0o700).map_err(cannot("create", &aside))?;
+    let paths = [&aside, source.real(), dir].map(Path::to_owned);
     let mut rsync = tree::rsync_without_deleting();
-    rsync
-        .args(["--update", "--backup", "--backup-dir"])
-        .arg(confined::path(aside));
-    copy_back(job, rsync, mount, vec![dir.to_owned()])?;
-    tree::sync(aside)
+    rsync.args(["--checksum", "--update", "--backup", "--backup-dir"]);
+    rsync.args(paths.iter().map(|path| confined::path(path).join("")));
+    tree::copy(&mut rsync, &paths, &job.lock, false)?;
+    say(&format!(
+        "      replaced files are kept in {}",
+        aside.display()
+    ));
+    tree::sync(&aside)
 }
 
-/// Makes sure that the original contents of `dir` exist durably as `aside`.
-fn keep_original(job: &Job<'_>, dir: &Path, aside: &Path, way: Return) -> Result<(), Failure> {
+/// Makes sure that the original contents of `dir` exist durably under another name.
+fn keep_original(job: &mut Job<'_>, dir: &Path, way: Return) -> Result<(), Failure> {
+    let aside = job.record.asides.entry(dir.to_owned());
+    let aside = &aside.or_insert_with(|| tree::aside(dir)).clone();
+    job.save()?;
     if !tree::exists(aside)? {
         match (way == Return::Rename).then(|| tree::rename(dir, aside)) {
             Some(Err(error)) if error.kind() == ErrorKind::NotFound => return Ok(()),

@@ -54,8 +54,9 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
     };
     Ok(Some(Plan {
         summary: format!(
-            "The service returns to local directories on {me}, with its newest data.\nEach original stays as DIRECTORY.before-protect. The volumes keep their files in .protect, \
- until the next replctl protect deletes them."
+            "The service returns to local directories on {me}, with its newest data.\n\
+             Replaced files stay in DIRECTORY.before-protect. The volumes keep their files in \
+             .protect, until the next replctl protect deletes them."
         ),
         warnings,
         effect: "the service is stopped for the copy, and is no longer replicated".to_owned(),

@@ -117,7 +117,7 @@ pub(super) fn release(job: &Job<'_>, mount: &VolumeMount) -> Result<(), Failure>
         return Ok(());
     };
     for point in found.mounted.iter().rev() {
-        within(UNMOUNT_WAIT, || mount::unmount(&[], point))?;
+        within(UNMOUNT_WAIT, || mount::unmount(point))?;
     }
     mount::detach(job.config, job.node, &found.device)
 }

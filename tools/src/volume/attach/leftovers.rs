@@ -167,7 +167,7 @@ fn unmount(blocks: &[PathBuf], say: &dyn Fn(&str)) {
     let table = mount_table::read().unwrap_or_default();
     let mounts = tree::dependent(&table, is_own);
     let on = |mount: &Mount, program: &str, options: &[&str]| {
-        let mounted = Mounted::find(mount)?;
+        let mounted = Mounted::find(mount).ok()?;
         let path = mounted.path();
         let options = options.iter().map(OsStr::new);
         let args: Vec<_> = options.chain([path.as_os_str()]).collect();

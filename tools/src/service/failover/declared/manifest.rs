@@ -7,13 +7,12 @@ use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::Duration;
 
 use nbd_server::internal::config::VolumeMount;
 
 use crate::service::failover::say;
 use crate::system::anchor::{Anchor, Entry, ForeignLink};
+use crate::system::programs::UNLIMITED;
 use crate::system::step::{self, Cancel};
 
 /// One path on each line. Later versions must be able to read it.
@@ -23,7 +22,6 @@ const HEADER: &str =
 /// The directory, in the root of a volume, that has all files until a restore is complete.
 pub(crate) const RESTORE_DRAFT: &str = ".restoring";
 const BYTES_MAX: u64 = 1 << 20;
-const CANCEL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Returns the reason why no program may use the file system that is mounted on `point`.
 pub(crate) fn refuse_half_restored(name: &str, point: &Path) -> Result<(), String> {
@@ -123,8 +121,8 @@ pub(super) fn update(
     all: &[VolumeMount],
     cancel: Cancel<'_>,
 ) -> Result<VolumeMount, String> {
-    let (mount, all, (sender, result)) = (mount.clone(), all.to_vec(), channel());
-    step::spawn("manifest", move || {
+    let (mount, all) = (mount.clone(), all.to_vec());
+    let work = move || {
         let completed =
             refuse_half_restored(&mount.volume, &mount.point).and_then(|()| complete(&mount, &all));
         // A full volume must not keep the service from starting.
@@ -134,14 +132,9 @@ pub(super) fn update(
                 path(&mount).display()
             ));
         }
-        let _ = sender.send(completed);
-    })?;
-    loop {
-        match result.recv_timeout(CANCEL_PERIOD) {
-            Err(RecvTimeoutError::Timeout) if !cancel() => {}
-            other => return other.unwrap_or_else(|_| Err("cancelled".to_owned())),
-        }
-    }
+        Ok(completed)
+    };
+    step::call(UNLIMITED, cancel, work).map_err(|error| error.to_string())?
 }
 
 #[cfg(test)]

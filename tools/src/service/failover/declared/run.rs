@@ -164,8 +164,7 @@ impl Run {
         self.exchange.tell(|shared| shared.needs_addresses = false);
         // Held writes must not keep the service from moving for ever.
         let deadline = Moment::now().after(timeout.max(KILLED_TIMEOUT));
-        let shares = InnerMounts::copy(&self.record);
-        shares.leave_volumes(&self.record);
+        let shares = InnerMounts::before_stop(&self.record);
         storage::unmount(&self.record, &|| {
             is_discarded() || Moment::now() >= deadline
         });

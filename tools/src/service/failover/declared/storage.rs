@@ -19,7 +19,7 @@ use crate::service::failover::say;
 use crate::system::anchor::{Anchor, ForeignLink};
 use crate::system::mounts::{self, Mounted};
 use crate::system::mutex::lock;
-use crate::system::programs::{UNLIMITED, poll};
+use crate::system::programs::UNLIMITED;
 use crate::system::step::{self, Cancel};
 use crate::system::{blkid, processes, systemd, tree};
 use crate::volume::{attach, mount};
@@ -29,7 +29,6 @@ use crate::volume::{attach, mount};
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
 /// A sync that takes this long shows that the service waits for its disk too.
 const SYNC_SLOW: Duration = Duration::from_secs(2);
-const CLOSE_PAUSE: Duration = Duration::from_millis(1);
 
 /// Sets up all volumes and directories. A volume that an operator has already attached or mounted
 /// becomes the service's.
@@ -39,7 +38,7 @@ pub(super) fn set_up(
     record: &mut Record,
     cancel: Cancel<'_>,
 ) -> Result<(), String> {
-    let _shares = InnerMounts::copy(record);
+    let _shares = InnerMounts::before_start(record);
     let configured = record.declared.mounts.clone();
     for (index, mount) in configured.iter().enumerate() {
         let device = attach::device_for(node, &mount.volume);
@@ -210,25 +209,23 @@ fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String>
 /// Unmounts the file systems and writes their cache, until `cancel` holds.
 pub(super) fn unmount(record: &Record, cancel: Cancel<'_>) {
     for point in record.points.iter().rev() {
-        let Some(mounted) = mount_at(&mounts::table(), point).and_then(Mounted::find) else {
+        let Some(mount) = mount_at(&mounts::table(), point)
+            .cloned()
+            .filter(|_| !cancel())
+        else {
             continue;
         };
-        let run = |program, options: &[&str]| {
-            let mut command = Command::new(program);
-            step::run(command.args(options).arg(mounted.path()), UNLIMITED, cancel)
+        let Ok(mounted) = step::call(UNLIMITED, cancel, move || Mounted::find(&mount)) else {
+            continue;
         };
         // A file system that was frozen for a backup would keep its device.
-        run("fsfreeze", &["--unfreeze"]);
-        run("umount", mounted.unmount_options());
-        // The last descriptor of a file system waits for its writes, and so for a quorum.
-        if let Ok(closing) = step::spawn("unmount", move || drop(mounted)) {
-            poll(
-                UNLIMITED,
-                CLOSE_PAUSE,
-                || closing.is_finished() || cancel(),
-                |over| *over,
-            );
-        }
+        let mut thaw = Command::new("fsfreeze");
+        step::run(
+            thaw.arg("--unfreeze").arg(mounted.path()),
+            UNLIMITED,
+            cancel,
+        );
+        let _ = mounted.unmount(UNLIMITED, cancel);
     }
     // A container or a shell may still use a file system. It loses the device, but not its writes.
     for device in &record.devices {

@@ -353,6 +353,7 @@ fn prepare_service(
     others.compare(&job.service, &work.fit.survey(), None)?;
     let mut warnings = Vec::from_iter(policy::choose(job, others, None)?);
     warnings.extend(network::warnings(&job.service));
+    warnings.extend(crate::verbs::protect::ground::warnings(job)?);
     warnings.extend(undo_file::choose(job, None, None)?);
     warnings.extend(work.moves.iter().map(|(old, new)| {
         format!(

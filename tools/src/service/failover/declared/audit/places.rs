@@ -3,14 +3,13 @@
 //! That is the same in every mount namespace, and also below a mount that covers the file. It needs
 //! only the mount tables, while `stat` would wait for a hung file system.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::mount_table::{self, Mount};
 
 use crate::service::systems::roots;
-use crate::system::{anchor, mounts, processes};
+use crate::system::{mounts, processes};
 
 /// The service can lose the files in these directories.
 const SCRATCH_DIRS: [&str; 16] = [
@@ -32,8 +31,6 @@ const SCRATCH_DIRS: [&str; 16] = [
     "/var/spool/postfix",
 ];
 const SCRATCH_EXTENSIONS: [&str; 4] = ["log", "pid", "lock", "tmp"];
-/// The most links in one path, as in Linux.
-const LINKS_MAX: u8 = 40;
 
 /// Whether the path is of a log, a cache or a temporary file.
 pub(super) fn is_scratch(path: &Path) -> bool {
@@ -52,7 +49,6 @@ pub(super) struct Place {
     device: String,
     path: PathBuf,
     pub(super) is_on_disk: bool,
-    may_hang: bool,
 }
 
 impl Place {
@@ -62,7 +58,6 @@ impl Place {
             device: mount.device.clone(),
             path: rebase(path, &mount.point, &mount.root)?,
             is_on_disk: mounts::is_on_disk(mount),
-            may_hang: mount.point.parent().is_some() && mounts::has_server(mount),
         })
     }
 
@@ -85,31 +80,12 @@ impl Table {
         Self(mount_table::parse(&text))
     }
 
-    /// Whether a look at this path, which has no links, could wait for a server.
     pub(super) fn may_hang(&self, path: &Path) -> bool {
-        self.resolve(path).is_some_and(|place| place.may_hang)
+        mounts::may_hang(&self.0, path)
     }
 
-    /// Resolves the symbolic links of this host's path, except those on a file system that may hang.
-    /// The target may be missing, because a start creates its mount points.
     pub(super) fn real(&self, path: &Path) -> PathBuf {
-        let (mut done, mut links_left) = (PathBuf::new(), LINKS_MAX);
-        let mut parts = Vec::from_iter(path.iter().rev().map(OsString::from));
-        while let Some(part) = parts.pop() {
-            let next = done.join(&part);
-            if part == ".." {
-                done.pop();
-            } else if links_left > 0
-                && !self.may_hang(&next)
-                && let Ok(target) = next.read_link()
-            {
-                links_left -= 1;
-                parts.extend(target.iter().rev().map(OsString::from));
-            } else if part != "." {
-                done = next;
-            }
-        }
-        done
+        mounts::real(&self.0, path)
     }
 
     /// Returns the place to which a path without symbolic links leads.
@@ -153,16 +129,7 @@ impl Layout {
         let mut own = table.clone();
         own.0.retain(|mount| !volumes.contains(&mount.device));
         let copies = roots(declared)
-            .map(|path| match table.real(path) {
-                // A start does not follow such a link, so its target is no copy.
-                real if real != *path
-                    && !table.may_hang(&real)
-                    && anchor::obstacle(path).is_some() =>
-                {
-                    path.clone()
-                }
-                real => real,
-            })
+            .map(|path| mounts::point_for(&table.0, path))
             .filter_map(|path| Some((path.clone(), own.resolve(&path)?)));
         Self {
             copies: copies.collect(),
