@@ -60,6 +60,27 @@ released() {
     count_is 3
 }
 
+# No other account can redirect a download, and a second trial deletes nothing on a share.
+destinations() {
+    begin
+    echo accounts > "$T/live/pjsip.conf" && echo untouched > "$T/marker" && install -d -o nobody "$T/home"
+    a backup
+    setpriv --reuid nobody sh -ec 'cd $0; mkdir own; ln -s ../../marker own/.downloaded; ln -s .. link' "$T/home" || die "no links"
+    refused "another account can write" restore --to "$T/home/own"
+    refused "another account can change" restore --to "$T/home/link/new"
+    mkdir "$T/of-root"
+    with_program restic "[[ \$* != *--include=/data* ]] || { mv $T/home/{trial,moved}; ln -s ../of-root $T/home/trial; }
+        exec restic \"\$@\"" a restore --to "$T/home/trial"
+    rmdir "$T/of-root" && grep -q accounts "$T/home/moved/data/pjsip.conf" || die "the download has followed a link"
+    restores
+    mount --bind "$T/home" "$T/trial/data/lost+found"
+    at_end "umount $T/trial/data/lost+found"
+    refused "a file system is mounted" restore --to "$T/trial"
+    umount "$T/trial/data/lost+found" && unmount_volume
+    refused "nothing was changed.*another account" restore --yes --scratch "$T/home"
+    [ "$(< "$T/marker")" = untouched ] && [ -e "$T/home/moved" ] && [ ! -e "$T/new" ] || die "other files have changed"
+}
+
 rot() {
     local name=$'greeting\e[2J\xe9' damaged
     begin
@@ -71,7 +92,7 @@ rot() {
     damaged=$(last_id)
     wait_for 10 "the alert" shows pbx-a backup-damaged
     refused "cannot be restored" restore --to "$T/trial"
-    says '^  data/greeting\\u{1b}'
+    says '^  data/greeting\\u001b'
     ! grep -q $'\e' "$T/said.log" || die "a file's name controls the terminal"
     cmp "$T"/{live,trial/data}/pjsip.conf && [ ! -e "$T/trial/data/$name" ] || die "the trial has the wrong files"
     a backup --repair --yes
@@ -248,7 +269,7 @@ variables() {
     refused "absolute path" backup
 }
 
-cases=(released rot loss metadata shares clusters identity strangers elsewhere full append_only variables)
+cases=(released destinations rot loss metadata shares clusters identity strangers elsewhere full append_only variables)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"
 need_root

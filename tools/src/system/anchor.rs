@@ -130,10 +130,8 @@ impl Anchor {
             (opened, _) => opened?,
         };
         let facts = file.metadata()?;
-        // In a directory such as /tmp, only the owner of an entry can rename it.
-        let is_sticky = is_trusted(&self.facts) && self.facts.mode() & libc::S_ISVTX != 0;
         Ok(Self {
-            is_fixed: self.is_fixed && (self.is_closed() || is_sticky && is_trusted(&facts)),
+            is_fixed: self.is_fixed && (self.is_closed() || self.is_sticky() && is_trusted(&facts)),
             real: self.real.join(name),
             file,
             facts,
@@ -156,6 +154,11 @@ impl Anchor {
         is_trusted(&self.facts)
             && !allows(libc::S_IWOTH)
             && (!allows(libc::S_IWGRP) || is_own_group())
+    }
+
+    /// Whether only the owner of an entry can rename it, as in `/tmp`.
+    pub(crate) fn is_sticky(&self) -> bool {
+        is_trusted(&self.facts) && self.facts.mode() & libc::S_ISVTX != 0
     }
 
     pub(crate) fn facts(&self) -> &Metadata {

@@ -10,7 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use nix::sched::{CloneFlags, setns, unshare};
-use rustix::mount::{MountFlags, MountPropagationFlags, mount_bind, mount_change, mount_remount};
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, mount_bind, mount_bind_recursive, mount_change,
+    mount_remount,
+};
 
 use super::anchor::Anchor;
 use super::mounts;
@@ -63,6 +66,22 @@ pub(crate) fn run<T: Send>(
     with_own_mounts(|| {
         build(paths).map_err(failed)?;
         work().map_err(|why| Failure::Failed(why.to_string().replace(ROOT, "")))
+    })
+}
+
+/// Runs `work` with a path that leads to the present `dir`, also if another account renames that.
+pub(crate) fn pinned<T: Send>(
+    dir: &Path,
+    work: impl FnOnce(&Path) -> Result<T, Failure> + Send,
+) -> Result<T, Failure> {
+    let pin = || {
+        create_private_dirs(ROOT.as_ref())?;
+        Ok(mount_bind_recursive(Anchor::open(dir)?.path(), ROOT)?)
+    };
+    let shown = |why: Failure| why.to_string().replace(ROOT, &dir.to_string_lossy());
+    with_own_mounts(|| {
+        pin().map_err(failed)?;
+        work(ROOT.as_ref()).map_err(|why| Failure::Failed(shown(why)))
     })
 }
 

@@ -1,7 +1,6 @@
 //! The calls of restic that find damage in a repository, remove it, or read around it.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -9,7 +8,8 @@ use serde::Deserialize;
 use super::restic::{PATIENCE, Repository, parse};
 use super::snapshot::Snapshot;
 use crate::Failure;
-use crate::system::tree::cannot;
+use crate::system::paths::real;
+use crate::system::tree::{self, cannot};
 use crate::system::watched::{Stop, Watched};
 
 /// The directory of a repository that takes its damaged files. restic ignores it.
@@ -154,10 +154,11 @@ impl Repository {
                     files.join(", ")
                 ))
             })?;
-            let (from, aside) = (dir.join(file), dir.join(ASIDE));
-            fs::create_dir_all(&aside)
-                .and_then(|()| fs::rename(&from, aside.join(file.replace('/', "-"))))
-                .map_err(cannot("move", &from))
+            let dir = real(dir);
+            tree::relocate(
+                &dir.join(file),
+                &dir.join(ASIDE).join(file.replace('/', "-")),
+            )
         })
     }
 

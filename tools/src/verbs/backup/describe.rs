@@ -7,11 +7,13 @@ use nbd_server::config::Config;
 use nbd_server::internal::protection::{Kind, Query, read_parts, traits_of};
 use toml::{Table, Value};
 
+use super::processes::say;
 use crate::Failure;
 use crate::service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
 use crate::service::failover::containers;
 use crate::service::hosts::accounts_of;
 use crate::service::local::is_replicated;
+use crate::system::anchor::ForeignLink;
 use crate::system::paths::below;
 use crate::system::tree::cannot;
 
@@ -68,7 +70,14 @@ pub(super) fn describe(
         .map(Path::new)
         .filter(|path| path.is_file())
     {
-        let setting = Setting::read(path).map_err(cannot("read", path))?;
+        let setting = match Setting::read(path) {
+            // A foreign link must neither bring a secret of root into the backup, nor stop it.
+            Err(error) if ForeignLink::of(&error).is_some() => {
+                say(&format!("warning: {path:?} is left out, because {error}"));
+                continue;
+            }
+            read => read.map_err(cannot("read", path))?,
+        };
         owners.extend([(Kind::User, setting.uid), (Kind::Group, setting.gid)]);
         settings.push(setting);
     }

@@ -29,7 +29,7 @@ const WORKER_GRACE: Duration = Duration::from_secs(60);
 
 /// Prints to stderr, because stdout belongs to the command. A closed terminal is no error.
 pub(super) fn say(text: &str) {
-    let _ = writeln!(io::stderr(), "replctl: {text}");
+    let _ = writeln!(io::stderr(), "replctl: {}", crate::text::lines(text));
 }
 
 pub(super) fn failed(error: impl Into<io::Error>) -> Failure {

@@ -5,6 +5,7 @@
 //! checks, [`steps`] the order of the work, and [`volumes`] keeps a half-restored service stopped.
 
 mod args;
+mod destination;
 mod host;
 mod plan;
 mod salvage;
@@ -140,7 +141,7 @@ pub(crate) fn run_locally(
     if let Some(dir) = &args.to {
         let dir = std::path::absolute(dir).map_err(cannot("use", dir))?;
         source.check_room(&dir, 0, "choose another place")?;
-        source.download(&dir, &|| Ok(()))?;
+        destination::with_trial(&dir, |dir| source.download(dir, &|| Ok(())))?;
         let totals = match source.snapshot.is_described() {
             true => ", and no file of the volumes is missing",
             false => ". A script has made this backup, so missing files would not show",

@@ -54,6 +54,14 @@ pub(super) struct Work {
 }
 
 impl Work {
+    /// The owner of `data_dir` has all data anyway, so only another place is checked.
+    pub(super) fn check_scratch(&self) -> Result<(), Failure> {
+        match self.start.request.scratch {
+            Some(_) => super::destination::check_scratch(&self.download),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the service's directories on a volume that the download lacks.
     pub(super) fn missing_directories(&self, job: &Job<'_>, volume: &str) -> Vec<PathBuf> {
         let root = self.download.join(volume);
@@ -536,6 +544,7 @@ fn check_volumes(job: &Job<'_>, work: &Work) -> Result<(), Failure> {
             }
         }
     }
+    work.check_scratch()?;
     match work.start.state {
         State::Written => Ok(()),
         _ => work.source.check_room(

@@ -7,7 +7,8 @@ use std::path::Path;
 
 use super::source::Source;
 use crate::Failure;
-use crate::system::tree::{self, cannot};
+use crate::system::anchor::Entry;
+use crate::system::tree;
 use crate::verbs::protect::job::say;
 
 /// The words before each path that restic could not restore. A colon and the cause follow the path.
@@ -43,7 +44,7 @@ pub(super) fn run(
     for path in &lost {
         say(&format!(
             "  {}",
-            path.trim_start_matches('/').escape_debug()
+            crate::text::line(path.trim_start_matches('/'))
         ));
     }
     Ok(Some(format!(
@@ -87,8 +88,8 @@ fn rename_incomplete(dir: &Path, errors: &str) -> Result<BTreeSet<String>, Failu
         let mut renamed = path.clone().into_os_string();
         renamed.push(SUFFIX);
         // If the new name is taken or too long, the partial file is only deleted.
-        let _ = fs::hard_link(path, renamed);
-        fs::remove_file(path).map_err(cannot("remove", path))?;
+        let _ = Entry::of(renamed.as_ref()).and_then(|to| fs::hard_link(Entry::of(path)?, to));
+        tree::remove(path)?;
         lost.insert(name.clone());
     }
     Ok(lost)

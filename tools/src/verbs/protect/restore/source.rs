@@ -4,20 +4,20 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::size;
-use nbd_server::internal::host::durable;
+use nbd_server::internal::host::lock_file;
 
+use super::destination::{self, RECEIPT};
 use super::salvage;
 use crate::Failure;
 use crate::service::backups::choice::{Reader, Refusal, doubt};
 use crate::service::backups::description::{self, Contents, Description, Volume};
 use crate::service::backups::restic::Repository;
 use crate::service::backups::snapshot::Snapshot;
+use crate::system::anchor::Anchor;
 use crate::system::tree::{self, Survey, cannot};
 use crate::system::watched::Stop;
 use crate::ui::when::Clock;
 
-/// Marks a directory as a download. It names the backup once that is complete and checked.
-const RECEIPT: &str = ".downloaded";
 const OTHER_BACKUP: &str =
     "--at chooses another backup, and replctl backup --repair repairs the repository";
 
@@ -223,25 +223,16 @@ impl Source {
             && self.check_totals(dir).is_ok()
     }
 
-    /// Downloads the backup durably, and checks every byte. `dir` must be empty, or a download.
+    /// Downloads the backup durably, and checks every byte. `dir` is from [`destination`].
     pub(super) fn download(&self, dir: &Path, stop: Stop<'_>) -> Result<(), Failure> {
         let receipt = dir.join(RECEIPT);
-        if !receipt.exists()
-            && dir
-                .read_dir()
-                .is_ok_and(|mut all| all.any(|e| e.is_ok_and(|e| e.file_name() != "lost+found")))
-        {
-            return Err(Failure::Failed(format!(
-                "{} is not empty: name a new directory",
-                dir.display()
-            )));
-        }
-        let created = durable::create_dirs(dir, 0o700).and_then(|()| File::create(&receipt));
-        let lock = created
-            .and_then(|file| file.sync_all().map(|()| file))
-            .map_err(cannot("write to", dir))?;
+        destination::refuse_other_files(dir)?;
+        let lock = lock_file::open(&receipt).map_err(cannot("write to", dir))?;
         lock.try_lock()
             .map_err(|_| Failure::Failed(format!("another restore writes to {}", dir.display())))?;
+        lock.set_len(0)
+            .and_then(|()| lock.sync_all())
+            .map_err(cannot("write to", dir))?;
         self.places(dir)
             .iter()
             .try_for_each(|old| tree::remove(old))?;
@@ -290,11 +281,11 @@ impl Source {
 
 /// Deletes `dir` if it is a download. The emptied receipt goes last, so that this can be repeated.
 pub(super) fn remove_download(dir: &Path) -> Result<(), Failure> {
-    let receipt = dir.join(RECEIPT);
-    if !tree::exists(&receipt)? {
+    let own = Anchor::open(dir).ok().filter(Anchor::is_closed);
+    let Some(own) = own.filter(|own| own.path().join(RECEIPT).exists()) else {
         return Ok(());
-    }
-    let entries = File::create(receipt)
+    };
+    let entries = File::create(own.path().join(RECEIPT))
         .and_then(|file| file.sync_all())
         .and_then(|()| dir.read_dir());
     for entry in entries.map_err(cannot("remove", dir))?.flatten() {

@@ -175,6 +175,8 @@ fn begin(job: &mut Job<'_>, work: &Work) -> Result<(), Failure> {
         .iter()
         .filter(|dir| **dir != work.download)
         .try_for_each(|dir| remove_download(dir))?;
+    super::destination::open(&work.download)?;
+    work.check_scratch()?;
     if !work.source.is_in(&work.download) {
         let downloaded = work
             .source
