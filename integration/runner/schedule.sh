@@ -126,14 +126,14 @@ await_part() {
             unset "running[$name]"
             return
         done
-        read -rt 0.2 <> "$target/test-pause"
+        read -rt 0.2 <> "$logs/.pause"
     done
 }
 
 run_wanted() {
     local name code
     trap stop_all INT TERM
-    [ -p "$target/test-pause" ] || mkfifo "$target/test-pause" || exit
+    [ -p "$logs/.pause" ] || mkfifo "$logs/.pause" || exit
     while begin_what_fits; [ ${#running[@]} != 0 ]; do
         await_part
         ended "$name" $((SECONDS - begun[$name])) "$code"
