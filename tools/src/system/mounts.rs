@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nbd_server::internal::host::mount_table::{self, Mount};
-use rustix::fs::{AtFlags, CWD, FileType, ResolveFlags, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, FileType, ResolveFlags, StatxFlags, statat, statx};
 use rustix::mount::{self, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags};
 
 use super::anchor::{self, Anchor, LINKS_MAX, open_plain, path_of};
@@ -116,8 +116,17 @@ impl Mounted {
         if processes::mount_id("self", file.as_raw_fd()) != Some(mount.id) {
             return Err(covered());
         }
+        // A copy of the directory has no mounts in it, so it shows the mount point's own owner.
+        let is_point_of_root = || {
+            let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+            mount::open_tree(&dir, ".", flags)
+                .and_then(|bare| statat(bare, name, AtFlags::SYMLINK_NOFOLLOW))
+                .is_ok_and(|covered| covered.st_uid == 0)
+        };
         let is_fixed = !above.ancestors().any(|dir| may_hang(&table, dir))
-            && Anchor::open(above).is_ok_and(|dir| dir.is_fixed() && dir.is_closed());
+            && Anchor::open(above).is_ok_and(|dir| {
+                dir.is_fixed() && (dir.is_closed() || dir.is_sticky() && is_point_of_root())
+            });
         let open = (!is_fixed).then_some((dir, file));
         Ok(Self { point, open })
     }
