@@ -100,6 +100,30 @@ rot() {
     restores --at "$damaged"
 }
 
+# Until the operator gives a backup up, a repair keeps its files that lie beside the damage.
+neighbours() {
+    local first n
+    begin
+    for n in {1..20}; do noise "$n.wav" 100k; done
+    a backup
+    first=$(last_id)
+    rm "$T/live"/*.wav
+    change "$(large_pack)"
+    refused "stay damaged.*$first" backup --repair
+    refused "cannot be restored" restore --to "$T/trial" --at "$first"
+    [ "$(find "$T/trial" -name '*.wav' | wc -l)" -ge 18 ] || die "the repair has lost sound files"
+    a backup --repair --yes
+    restores
+}
+
+reverted() {
+    begin
+    mkdir "$T/live/.protect" && touch "$T/live"/{.directories,.protect/old}
+    refused "only old copies" backup
+    touch "$T/live/other"
+    a backup
+}
+
 # The lost data is no longer on the volume, so its backup stays damaged.
 loss() {
     local first
@@ -269,7 +293,7 @@ variables() {
     refused "absolute path" backup
 }
 
-cases=(released destinations rot loss metadata shares clusters identity strangers elsewhere full append_only variables)
+cases=(released destinations rot neighbours reverted loss metadata shares clusters identity strangers elsewhere full append_only variables)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"
 need_root

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::restic::{PATIENCE, Repository, parse};
 use super::snapshot::Snapshot;
 use crate::Failure;
-use crate::system::paths::real;
+use crate::system::paths::{entries_in, real};
 use crate::system::tree::{self, cannot};
 use crate::system::watched::{Stop, Watched};
 
@@ -34,10 +34,13 @@ impl Damage {
     /// Returns the start of restic's first complaint.
     pub(crate) fn summary(&self) -> String {
         let line = self.0.trim().lines().next().unwrap_or_default();
-        format!(
-            "{:.120}",
-            line.trim_end_matches(':').replace(char::is_control, " ")
-        )
+        let line = crate::text::line(line.trim_end_matches(':'));
+        let rest = if line.chars().count() > 120 {
+            "..."
+        } else {
+            ""
+        };
+        format!("{line:.120}{rest}")
     }
 
     /// Returns the data files that were read to their end, and have a wrong checksum.
@@ -134,13 +137,28 @@ impl Repository {
         restic.run(stop).map(drop)
     }
 
-    /// Takes the snapshots out of use whose own file is damaged.
-    pub(crate) fn remove_unreadable(&self, stop: Stop<'_>) -> Result<(), Failure> {
+    /// Takes the snapshots out of use whose own file is damaged, and returns their ids.
+    pub(crate) fn remove_unreadable(&self, stop: Stop<'_>) -> Result<Vec<String>, Failure> {
         let (mut ids, readable) = (self.ids(stop)?, self.snapshots(stop)?);
         ids.retain(|id| readable.iter().all(|s| s.id != *id));
         self.set_aside(&Vec::from_iter(
             ids.iter().map(|id| format!("snapshots/{id}")),
-        ))
+        ))?;
+        Ok(ids)
+    }
+
+    /// Returns the data files that were moved away. Their sound pieces can then be restored again.
+    pub(crate) fn put_packs_back(&self, stop: Stop<'_>) -> Result<(), Failure> {
+        let Some(dir) = self.directory().map(real) else {
+            return Ok(());
+        };
+        for file in entries_in(dir.join(ASIDE)) {
+            let name = file.file_name().to_string_lossy().into_owned();
+            if let Some(id) = ids(&name).next().filter(|_| name.starts_with("data-")) {
+                tree::relocate(&file.path(), &dir.join(format!("data/{id:.2}/{id}")))?;
+            }
+        }
+        self.rebuild_index(stop)
     }
 
     /// Moves away files of the repository that restic has no command for.
@@ -148,7 +166,8 @@ impl Repository {
         files.iter().try_for_each(|file| {
             let dir = self.directory().ok_or_else(|| {
                 Failure::Failed(format!(
-                    "this restic cannot remove damaged files: move them out of {} with the \
+                    "this restic cannot remove damaged files: first save the old files that you need \
+                     with replctl restore --to. Then move the damaged ones out of {} with the \
                      storage's own tools, and repeat the command. They are {}",
                     self.place(),
                     files.join(", ")

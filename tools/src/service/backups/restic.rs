@@ -195,8 +195,8 @@ impl Repository {
             .find(|id| readable.iter().all(|s| s.id != *id));
         unreadable.map_or(Ok(()), |id| {
             Err(Failure::Failed(format!(
-                "backup {id:.8} is damaged or has just been added, and may be the newest one: run \
-                 replctl restore --list, and choose one with --at ID"
+                "backup {id:.8} is damaged or has just been added, and may be the newest one: choose \
+                 one with --at ID, from those that replctl restore --list prints"
             )))
         })
     }

@@ -79,6 +79,8 @@ pub(super) fn run(
     )?;
     repository.unlock(stop);
     room::with_reserve(&repository, || repository.retag(&chosen, &origin, stop))?;
-    say("these backups now belong to this cluster");
+    say(
+        "these backups now belong to this cluster; restic has given them new ids, and --at also takes the old ones",
+    );
     Ok(())
 }

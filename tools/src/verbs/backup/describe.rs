@@ -10,12 +10,32 @@ use toml::{Table, Value};
 use super::processes::say;
 use crate::Failure;
 use crate::service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
-use crate::service::failover::containers;
+use crate::service::failover::{containers, manifest};
 use crate::service::hosts::accounts_of;
 use crate::service::local::is_replicated;
 use crate::system::anchor::ForeignLink;
 use crate::system::paths::below;
 use crate::system::tree::cannot;
+
+/// A backup of the files that `protect --revert` has left would push out the real ones.
+fn refuse_only_drafts(root: &Path, volumes: &[Volume]) -> Result<(), Failure> {
+    let mut has_drafts = false;
+    for volume in volumes {
+        let drafts = Contents::of(&root.join(&volume.name).join(manifest::PROTECT_DRAFTS));
+        let drafts = drafts.map_or(0, |(contents, _)| contents.files);
+        // The list of directories stays beside the drafts.
+        if volume.contents.files > drafts + u64::from(drafts > 0) {
+            return Ok(());
+        }
+        has_drafts |= drafts > 0;
+    }
+    let text = "the volumes have only old copies of the service's files: run replctl protect, or \
+                remove [backup] on each host and run replctl adjust";
+    match has_drafts {
+        true => Err(Failure::Failed(text.to_owned())),
+        false => Ok(()),
+    }
+}
 
 pub(super) fn describe(
     config: &Config,
@@ -41,6 +61,7 @@ pub(super) fn describe(
         volume.contents = contents;
         owners.extend(found);
     }
+    refuse_only_drafts(root, &volumes)?;
     // The ids of a container come from its image, whatever names this host has for them.
     if containers::are_among(&service.units) {
         owners.clear();

@@ -33,7 +33,11 @@ pub(super) fn remove_damaged_files(
             return Ok(());
         };
         record.damaged = true;
-        repository.remove_unreadable(stop)?;
+        for id in repository.remove_unreadable(stop)? {
+            say(&format!(
+                "warning: backup {id:.8} is lost, because its own file is damaged"
+            ));
+        }
         repository.remove_packs(&damage.changed_packs(), stop)
     })
 }
@@ -57,11 +61,23 @@ pub(super) fn remove_incomplete(
     }
     let (own, others): (Vec<_>, Vec<_>) = incomplete.into_iter().partition(|s| origin.owns(s));
     let ids = |some: &[&Snapshot]| Vec::from_iter(some.iter().map(|s| &*s.short_id)).join(" ");
+    // A backup that stays must keep the sound files that share a data file with the damage.
+    if !others.is_empty() || !own.is_empty() && !repair.may_delete {
+        repository.put_packs_back(stop)?;
+    }
+    if !others.is_empty() {
+        return Err(Failure::Failed(format!(
+            "backups of another or an unknown cluster stay damaged. Run replctl backup --repair in \
+             that cluster. If they stay damaged, delete them with restic forget. Then repeat this \
+             command. They are: {}",
+            ids(&others)
+        )));
+    }
     if !own.is_empty() {
         if !repair.may_delete {
             return Err(Failure::Failed(format!(
-                "the new backup is complete, but older ones stay damaged. replctl restore --to DIR \
-                 --at ID saves their other files, and replctl backup --repair --yes deletes them: {}",
+                "older backups stay damaged. replctl restore --to DIR --at ID saves their other \
+                 files. replctl backup --repair --yes then completes the repair, and deletes them: {}",
                 ids(&own)
             )));
         }
@@ -72,14 +88,6 @@ pub(super) fn remove_incomplete(
         }
         repository.forget(&own, stop)?;
         say(&format!("deleted the damaged backups {}", ids(&own)));
-    }
-    if !others.is_empty() {
-        return Err(Failure::Failed(format!(
-            "the new backup is complete, but backups of another or an unknown cluster stay damaged. \
-             Run replctl backup --repair in that cluster, or delete them with restic forget, and \
-             back up again: {}",
-            ids(&others)
-        )));
     }
     *all = repository.snapshots(stop)?;
     Ok(())

@@ -15,14 +15,12 @@ use super::args::Keep;
 use super::ground::Return;
 use super::job::{Job, say};
 use crate::Failure;
-use crate::service::failover::manifest;
+use crate::service::failover::manifest::{self, PROTECT_DRAFTS as DRAFTS};
 use crate::system::anchor::{Anchor, Entry};
 use crate::system::paths::below;
 use crate::system::tree::{self, Survey, cannot};
 use crate::system::{confined, mounts};
 
-/// The draft directory, in the root of a volume.
-const DRAFTS: &str = ".protect";
 /// File times come from a coarse clock, and some file systems round them.
 const CLOCK_SLACK_SECONDS: i64 = 2;
 

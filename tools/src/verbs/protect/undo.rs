@@ -40,6 +40,11 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
             warnings.extend(job.service.addresses.iter().map(|address| {
                 format!("nothing manages {address} afterwards. If the phones use it, add it to the network settings of {me}.")
             }));
+            warnings.extend(job.node.backup().map(|_| {
+                "replctl backup no longer covers the service afterwards. Back it up in another way, \
+                 and remove [backup] on each host."
+                    .to_owned()
+            }));
             let silent = others.silent.iter();
             warnings.extend(silent.map(|why| format!("{why}. Run this command there later.")));
             return_data(job)?

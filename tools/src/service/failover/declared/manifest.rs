@@ -21,6 +21,8 @@ const HEADER: &str =
     "# Every host binds these directories. To remove one, delete it here and in each [service].\n";
 /// The directory, in the root of a volume, that has all files until a restore is complete.
 pub(crate) const RESTORE_DRAFT: &str = ".restoring";
+/// The directory, in the root of a volume, with the copies that no service uses yet, or any more.
+pub(crate) const PROTECT_DRAFTS: &str = ".protect";
 const BYTES_MAX: u64 = 1 << 20;
 
 /// Returns the reason why no program may use the file system that is mounted on `point`.

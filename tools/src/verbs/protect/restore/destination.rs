@@ -20,7 +20,7 @@ pub(super) fn open(dir: &Path) -> Result<Anchor, Failure> {
     match found.is_closed() {
         true => Ok(found),
         false => Err(Failure::Failed(format!(
-            "another account can write to {:?}: remove that directory, or name a new one",
+            "another account can write to {:?}: name a directory that does not exist yet",
             found.real()
         ))),
     }

@@ -122,7 +122,13 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
             .as_ref()
             .is_some_and(|p| p.state != State::Untouched || host != job.node.name)
     {
-        return Ok(Some(steps::tidy(job, host, is_repeated || args.abandon)));
+        let mut plan = steps::tidy(job, host, is_repeated || args.abandon);
+        if args.abandon && earlier.is_some_and(|p| p.state == State::Written) {
+            let text = "it is too late to abandon the restore, because the service has run since. \
+                        Only replctl rewind returns to the former data, and loses all later changes.";
+            plan.warnings.push(text.to_owned());
+        }
+        return Ok(Some(plan));
     } else if args.abandon {
         return steps::abandon(job, args.dry_run);
     }

@@ -150,18 +150,20 @@ fn add_start(actions: &mut Actions, job: &Job<'_>, installs: bool) {
         });
     }
     actions.add("record the end of the restore", |job| {
-        let Progress {
-            mark,
-            volumes,
-            installs,
-            ..
-        } = progress(job).clone();
-        if let Some(mark) = mark.filter(|_| !installs) {
-            let rewind = job.command(&format!("rewind --to {mark} {}", volumes.join(" ")));
-            say(&format!("      to undo it: {rewind}"));
-        }
+        show_way_back(job);
         end(job)
     });
+}
+
+fn show_way_back(job: &mut Job<'_>) {
+    let found = progress(job).clone();
+    if let Some(mark) = found
+        .mark
+        .filter(|_| !found.installs && found.state == State::Written)
+    {
+        let rewind = job.command(&format!("rewind --to {mark} {}", found.volumes.join(" ")));
+        say(&format!("      to undo it: {rewind}"));
+    }
 }
 
 /// Downloads the backup, and only then records the restore.
@@ -419,7 +421,10 @@ pub(super) fn start_only(job: &mut Job<'_>) -> Plan {
 /// restore `is_meant`, the operator has asked for another one.
 pub(super) fn tidy(job: &mut Job<'_>, host: &str, is_meant: bool) -> Plan {
     let mut actions = Actions::default();
-    actions.add("record the end of the restore", end);
+    actions.add("record the end of the restore", |job| {
+        show_way_back(job);
+        end(job)
+    });
     let is_here = host == job.node.name;
     let found = progress(job);
     let outcome = match found.state {
