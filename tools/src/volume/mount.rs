@@ -41,7 +41,7 @@ pub(crate) fn mount(options: &[&str], paths: &[&Path]) -> Result<(), Failure> {
 /// Returns the command that mounts a device, or the path of another anchor, on a directory.
 pub(crate) fn command_on(options: &[&str], source: &Path, point: &Anchor) -> Command {
     command(
-        &[&["--no-canonicalize"], options].concat(),
+        &[options, &["--no-canonicalize"]].concat(),
         &[source, &point.path()],
     )
 }
