@@ -23,7 +23,7 @@ pub(super) struct Checks<'a> {
 
 impl<'a> Checks<'a> {
     pub(super) fn start(record: &'a Record, exchange: &'a Exchange) -> Result<Self, String> {
-        let syncer = Syncer::start(&record.declared.mounts)?;
+        let syncer = Syncer::start(&record.points)?;
         Ok(Self {
             record,
             exchange,

@@ -243,6 +243,12 @@ pub(super) fn detach(node: &Node, record: &Record) {
     attach::leftovers::remove_devices(&node.nbd_socket(), volumes.zip(&record.devices), &say);
 }
 
+/// Returns the mount point of each volume. Its directories follow it in the list.
+fn volume_roots(points: &[Point]) -> Vec<PathBuf> {
+    let volumes = points.chunk_by(|a, b| a.device == b.device);
+    volumes.map(|points| points[0].path.clone()).collect()
+}
+
 /// Has the file systems write their cache periodically, until this value is dropped.
 pub(super) struct Syncer {
     failure: Arc<OnceLock<String>>,
@@ -251,11 +257,14 @@ pub(super) struct Syncer {
 }
 
 impl Syncer {
-    pub(super) fn start(mounts: &[VolumeMount]) -> Result<Self, String> {
+    /// Takes the recorded points. In a run of an older version, a configured path may have a link
+    /// that this version does not follow.
+    pub(super) fn start(points: &[Point]) -> Result<Self, String> {
+        let roots = volume_roots(points);
         let failure = Arc::new(OnceLock::new());
-        let synced_at = Arc::new(Mutex::new(vec![Instant::now(); mounts.len()]));
+        let synced_at = Arc::new(Mutex::new(vec![Instant::now(); roots.len()]));
         // A sync waits for the quorum, and for a large copy. So each volume has a thread.
-        for (index, point) in mounts.iter().map(|mount| mount.point.clone()).enumerate() {
+        for (index, point) in roots.into_iter().enumerate() {
             let synced_at = Arc::clone(&synced_at);
             let wanted = Arc::downgrade(&failure);
             let sync = move || {
@@ -294,6 +303,16 @@ impl Syncer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_volume_is_synced_once_at_its_recorded_point() {
+        let points =
+            [("/a", "nbd0"), ("/etc/x", "nbd0"), ("/b", "nbd1")].map(|(path, device)| Point {
+                path: path.into(),
+                device: device.into(),
+            });
+        assert_eq!(volume_roots(&points), ["/a", "/b"].map(Path::new));
+    }
 
     #[test]
     fn a_directory_works_only_with_its_own_writable_file_system_on_top() {
