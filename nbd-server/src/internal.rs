@@ -117,6 +117,10 @@ pub mod host {
         pub use crate::host::net::*;
     }
 
+    pub mod path_watch {
+        pub use crate::host::path_watch::*;
+    }
+
     pub mod priority {
         pub use crate::reactor::priority::*;
     }

@@ -86,6 +86,9 @@ fn main() -> ExitCode {
     if is_standby {
         return exit_code(stand_by(&args));
     }
+    if host::priority::is_unit() {
+        host::priority::enable();
+    }
     lock_code();
     // A blocked stderr must not stall the data path, so this writer drops lines instead.
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
@@ -263,6 +266,8 @@ fn run_node(
     })
     .map_err(Failure::failed)?;
     let ready = || {
+        // This thread confirms the lease to `auto-failover`, and reconnects the peers.
+        host::priority::raise_thread();
         tracing::info!("ready: {name} of resource {}", config.resource);
         // Errors are ignored, because `repld` also runs without systemd.
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
@@ -276,6 +281,7 @@ fn run_node(
         control_end,
         ready,
     );
+    host::priority::lower_thread();
     // systemd must not notice a restart in place, or it would stop the units that are bound to
     // this.
     if !matches!(result, Ok(Some(_))) {

@@ -18,9 +18,10 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 use nix::sys::statvfs::{FsFlags, fstatvfs};
 
+use crate::host::ticks::tick;
 use crate::host::worker::Worker;
 
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const LOOK_PERIOD: Duration = Duration::from_secs(2);
 const WRITE_PERIOD: Duration = Duration::from_secs(45);
 /// The pause between two writes to a disk that fails.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
@@ -90,7 +91,7 @@ pub(crate) async fn watch(
         if let Ok(fault) = result {
             report(fault);
         }
-        tokio::time::sleep(LOOK_PERIOD).await;
+        tick(LOOK_PERIOD).await;
     }
 }
 

@@ -34,6 +34,7 @@ use super::holes::{Mapped, Mapper};
 use super::link::Link;
 use super::peer::{Peer, PeerError};
 use super::pool::{Pool, PoolBuffer};
+use super::precedence::Precedence;
 use super::publisher::{Publisher, State};
 use super::queues;
 use super::record::{Event, Recorder};
@@ -228,9 +229,18 @@ impl<C: Core> Server<C> {
     fn work(&mut self) -> Result<(), RingError> {
         self.engine.ring.poll_readable(Tag::Bell, &self.bell);
         self.turn();
+        let mut precedence = Precedence::claim();
         loop {
             let wait = self.wait();
-            self.engine.ring.enter(Some(wait))?;
+            if let Some(precedence) = &mut precedence
+                && precedence.must_lower(self.publisher.view(), self.engine.now)
+            {
+                // The heartbeats must leave before the thread can lose the processor.
+                self.engine.ring.enter(Some(Duration::ZERO))?;
+                precedence.lower();
+            } else {
+                self.engine.ring.enter(Some(wait))?;
+            }
             self.turn();
             let now = self.engine.now;
             if let Some(stop) = self.stop

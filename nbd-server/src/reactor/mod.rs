@@ -41,6 +41,7 @@ pub mod link;
 pub mod peer;
 pub(crate) mod point_reads;
 pub mod pool;
+mod precedence;
 pub(crate) mod priority;
 pub(crate) mod publisher;
 pub mod queues;

@@ -15,8 +15,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::pool::Pool;
 use crate::channel::{Queues, Snapshot, ToControl, Trouble};
 
-/// The maximum age of the snapshot while the data thread is running.
-pub const HEARTBEAT_NANOS: u64 = 200_000_000;
+/// The maximum age of the snapshot while the data thread is running. The heartbeats of the default
+/// lease are more frequent, so the snapshot needs no wake-up of its own.
+pub const HEARTBEAT_NANOS: u64 = 250_000_000;
 
 /// The maximum age of the snapshot on a busy node when only counters have changed.
 const COUNTERS_NANOS: u64 = 20_000_000;
@@ -76,6 +77,11 @@ impl Publisher {
             viewed_at: None,
             is_behind: false,
         }
+    }
+
+    /// Returns the view of the last snapshot.
+    pub(crate) fn view(&self) -> &View {
+        &self.last.view
     }
 
     /// Returns the time at which the next snapshot is due, even if nothing happens.

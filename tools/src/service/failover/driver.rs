@@ -9,6 +9,7 @@ use nbd_server::admin::service::ServiceView;
 use nbd_server::config::{Config, Failover, Node, Service};
 use nbd_server::internal::admin::Request;
 use nbd_server::internal::admin::placement::Orders;
+use nbd_server::internal::host::priority;
 use supervisor::{Action, Cleanup, Kind, Observation, Run, Settings, Supervisor};
 
 use super::control::Control;
@@ -83,7 +84,11 @@ impl<'a> Driver<'a> {
             node.name, config.resource
         ));
         if config.service.is_some() {
-            super::declared::resist_starvation();
+            priority::protect_memory();
+        }
+        if config.service.is_some() || priority::is_unit() {
+            priority::enable();
+            priority::raise_thread();
         }
         let news = News::start(node)?;
         let (passed, memory) = State::inherited()?

@@ -1,17 +1,18 @@
 //! The generic netlink interface of the kernel's NBD client (`linux/nbd-netlink.h`).
 
-#![allow(
-    clippy::host_endian_bytes,
-    reason = "netlink uses the byte order of the host"
-)]
-
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
+use netlink_packet_core::{DecodeError, DefaultNla, Emitable, NLA_F_NESTED, ParseableParametrized};
+use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
+use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
+use netlink_packet_generic::{GenlFamily, GenlHeader, GenlMessage};
+use netlink_sys::Socket;
+use netlink_sys::protocols::NETLINK_GENERIC;
 use nix::libc;
-use nix::sys::socket::SockProtocol;
+use zerocopy::IntoBytes;
 
-use crate::system::netlink::{self, NESTED, attribute, find, u16_at};
+use crate::system::netlink;
 
 const CONNECT: u8 = 1;
 const DISCONNECT: u8 = 2;
@@ -57,16 +58,19 @@ impl Nbd {
     /// Opens the interface for `/dev/nbdINDEX`. Fails with [`io::ErrorKind::NotFound`] if the
     /// kernel has none in this network namespace.
     pub(super) fn open(index: u32, identifier: Option<String>) -> io::Result<Self> {
-        let socket = netlink::open(SockProtocol::NetlinkGeneric)?;
-        let answer = call(
-            &socket,
-            libc::GENL_ID_CTRL as u16,
-            libc::CTRL_CMD_GETFAMILY as u8,
-            &attribute(libc::CTRL_ATTR_FAMILY_NAME as u16, b"nbd\0"),
-        )?;
-        let family = find(&answer, libc::CTRL_ATTR_FAMILY_ID as u16).and_then(|id| u16_at(id, 0));
+        let socket = Socket::new(NETLINK_GENERIC)?;
+        let question = GenlMessage::from_payload(GenlCtrl {
+            cmd: GenlCtrlCmd::GetFamily,
+            nlas: vec![GenlCtrlAttrs::FamilyName(Request::family_name().to_owned())],
+        });
+        let answers: Vec<GenlMessage<GenlCtrl>> = netlink::exchange(&socket, question, 0)?;
+        let mut attributes = answers.iter().flat_map(|answer| &answer.payload.nlas);
+        let family = attributes.find_map(|attribute| match attribute {
+            GenlCtrlAttrs::FamilyId(id) => Some(*id),
+            _ => None,
+        });
         Ok(Self {
-            socket,
+            socket: socket.as_fd().try_clone_to_owned()?,
             family: family.ok_or(io::ErrorKind::InvalidData)?,
             index,
             identifier,
@@ -84,14 +88,14 @@ impl Nbd {
             number(DEAD_CONN_TIMEOUT, WAIT_SECONDS),
             sockets(&[connection.as_raw_fd()]),
         ];
-        self.send(CONNECT, &attributes.concat())
+        self.send(CONNECT, &attributes)
     }
 
     /// Offers a new connection. Returns false if the kernel still uses the old one.
     pub(super) fn reconnect(&self, connection: BorrowedFd<'_>) -> io::Result<bool> {
         // The kernel reports success at the first socket that it has no use for. So it reaches the
         // invalid descriptor only after it has taken the real one.
-        match self.send(RECONFIGURE, &sockets(&[connection.as_raw_fd(), -1])) {
+        match self.send(RECONFIGURE, &[sockets(&[connection.as_raw_fd(), -1])]) {
             Ok(()) => Ok(false),
             Err(error) if error.raw_os_error() == Some(libc::EBADF) => Ok(true),
             Err(error) => Err(error),
@@ -102,13 +106,13 @@ impl Nbd {
     /// with [`io::ErrorKind::InvalidInput`] if the device was disconnected.
     pub(super) fn set_waiting(&self, waits: bool) -> io::Result<()> {
         let seconds = if waits { WAIT_SECONDS } else { 0 };
-        self.send(RECONFIGURE, &number(DEAD_CONN_TIMEOUT, seconds))
+        self.send(RECONFIGURE, &[number(DEAD_CONN_TIMEOUT, seconds)])
     }
 
     /// Sets the size. Newer kernels first wait for all requests, and accept no other netlink command
     /// meanwhile. So the connection must be one that cannot end.
     pub(super) fn set_size(&self, bytes: u64) -> io::Result<()> {
-        self.send(RECONFIGURE, &number(SIZE_BYTES, bytes))
+        self.send(RECONFIGURE, &[number(SIZE_BYTES, bytes)])
     }
 
     /// Sets the size of a device that never reconnects. If its connection ends meanwhile, a request
@@ -116,12 +120,12 @@ impl Nbd {
     pub(super) fn set_size_or_fail(&self, bytes: u64) -> io::Result<()> {
         /// The kernel's own default, which the requests in flight already have.
         const SECONDS: u64 = 30;
-        self.send(RECONFIGURE, &number(TIMEOUT, SECONDS))?;
+        self.send(RECONFIGURE, &[number(TIMEOUT, SECONDS)])?;
         // The kernel applies the size first, and the time-out only after a success.
         let no_timeout = number(TIMEOUT, 0);
-        let both = [number(SIZE_BYTES, bytes), no_timeout.clone()].concat();
+        let both = [number(SIZE_BYTES, bytes), no_timeout.clone()];
         self.send(RECONFIGURE, &both).inspect_err(|_| {
-            let _ = self.send(RECONFIGURE, &no_timeout);
+            let _ = self.send(RECONFIGURE, &[no_timeout]);
         })
     }
 
@@ -129,7 +133,7 @@ impl Nbd {
     /// [`io::ErrorKind::InvalidInput`] if the device was disconnected.
     pub(super) fn set_disconnect_on_close(&self, is_on: bool) -> io::Result<()> {
         let flags = if is_on { DISCONNECT_ON_CLOSE } else { 0 };
-        self.send(RECONFIGURE, &number(CLIENT_FLAGS, flags))
+        self.send(RECONFIGURE, &[number(CLIENT_FLAGS, flags)])
     }
 
     /// Disconnects the device, which fails all its requests. Blocks while the connection is open
@@ -138,34 +142,77 @@ impl Nbd {
         self.send(DISCONNECT, &[])
     }
 
-    fn send(&self, command: u8, attributes: &[u8]) -> io::Result<()> {
-        let mut all = attribute(INDEX, &self.index.to_ne_bytes());
+    fn send(&self, command: u8, settings: &[DefaultNla]) -> io::Result<()> {
+        let mut attributes = vec![DefaultNla::new(INDEX, self.index.as_bytes().into())];
         if let Some(identifier) = &self.identifier {
-            let text = [identifier.as_bytes(), b"\0"].concat();
-            all.extend(attribute(BACKEND_IDENTIFIER, &text));
+            attributes.push(DefaultNla::new(
+                BACKEND_IDENTIFIER,
+                format!("{identifier}\0").into(),
+            ));
         }
-        all.extend(attributes);
-        call(&self.socket, self.family, command, &all).map(drop)
+        attributes.extend_from_slice(settings);
+        let mut message = GenlMessage::from_payload(Request {
+            command,
+            attributes,
+        });
+        message.set_resolved_family_id(self.family);
+        netlink::exchange::<GenlMessage<Answer>>(&self.socket, message, 0).map(drop)
     }
 }
 
-fn call(socket: &OwnedFd, family: u16, command: u8, attributes: &[u8]) -> io::Result<Vec<u8>> {
-    netlink::exchange(socket, &message(family, command, attributes))
+#[derive(Debug)]
+struct Request {
+    command: u8,
+    attributes: Vec<DefaultNla>,
 }
 
-fn message(family: u16, command: u8, attributes: &[u8]) -> Vec<u8> {
-    const VERSION: u8 = 1;
-    netlink::request(family, 0, &[&[command, VERSION, 0, 0], attributes].concat())
+impl GenlFamily for Request {
+    fn family_name() -> &'static str {
+        "nbd"
+    }
+
+    fn command(&self) -> u8 {
+        self.command
+    }
+
+    fn version(&self) -> u8 {
+        1
+    }
 }
 
-fn number(kind: u16, value: u64) -> Vec<u8> {
-    attribute(kind, &value.to_ne_bytes())
+impl Emitable for Request {
+    fn buffer_len(&self) -> usize {
+        self.attributes.as_slice().buffer_len()
+    }
+
+    fn emit(&self, buffer: &mut [u8]) {
+        self.attributes.as_slice().emit(buffer);
+    }
 }
 
-fn sockets(descriptors: &[RawFd]) -> Vec<u8> {
-    let item = |fd: &RawFd| attribute(SOCK_ITEM | NESTED, &attribute(SOCK_FD, &fd.to_ne_bytes()));
-    let items: Vec<u8> = descriptors.iter().flat_map(item).collect();
-    attribute(SOCKETS | NESTED, &items)
+/// The answer to [`CONNECT`], which only repeats the index.
+#[derive(Debug)]
+struct Answer;
+
+impl ParseableParametrized<[u8], GenlHeader> for Answer {
+    fn parse_with_param(_: &[u8], _: GenlHeader) -> Result<Self, DecodeError> {
+        Ok(Self)
+    }
+}
+
+fn number(kind: u16, value: u64) -> DefaultNla {
+    DefaultNla::new(kind, value.as_bytes().into())
+}
+
+fn nested(kind: u16, attributes: &[DefaultNla]) -> DefaultNla {
+    let mut value = vec![0; attributes.buffer_len()];
+    attributes.emit(&mut value);
+    DefaultNla::new(kind | NLA_F_NESTED, value)
+}
+
+fn sockets(descriptors: &[RawFd]) -> DefaultNla {
+    let item = |fd: &RawFd| nested(SOCK_ITEM, &[DefaultNla::new(SOCK_FD, fd.as_bytes().into())]);
+    nested(SOCKETS, &Vec::from_iter(descriptors.iter().map(item)))
 }
 
 #[cfg(test)]

@@ -41,7 +41,6 @@ use audit::watch::Watch;
 pub(crate) use counter::count_calls;
 use exchange::{Exchange, Order};
 pub(crate) use gate::install as update_drop_ins;
-pub(super) use network::resist_starvation;
 use network::{Network, Seen};
 pub(crate) use network::{announce, interfaces, source};
 use readiness::Readiness;

@@ -3,9 +3,11 @@
 //! The main loop only writes a deadline into the [`filter`] and sends it to the [`guard`]. The
 //! [`worker`] thread makes the calls that can wait for a lock of the kernel: it attaches the filter
 //! to the control [`groups`] of the units and their [`members`], and keeps the [`addresses`].
+//! It sleeps until the goal changes, or the kernel reports [`changes`].
 
 mod addresses;
 pub(crate) mod announce;
+mod changes;
 pub(super) mod filter;
 pub(super) mod groups;
 mod guard;
@@ -22,14 +24,13 @@ use std::time::Duration;
 
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::config::Declared;
-use nbd_server::internal::host::priority;
 
 use super::step;
 use crate::service::failover::{Clock, Moment, say};
 use crate::system::mutex::lock;
+use changes::Changes;
 use filter::Filter;
 use guard::{Guard, Order, Stage};
-use interfaces::Changes;
 use worker::Worker;
 
 /// The most lines that wait for a blocked log.
@@ -137,16 +138,15 @@ pub(super) struct Network {
     shared: Arc<Mutex<Shared>>,
     /// `None` only during the drop.
     worker: Option<JoinHandle<()>>,
-    changes: Changes,
     guard: Guard,
 }
 
 impl Network {
     /// Changes nothing that an earlier process has left. The calling thread is unparked whenever
-    /// [`Self::follow`] has a new result.
+    /// [`Self::follow`] has a new result, or the guard needs an order.
     pub(super) fn new(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
         let changes =
-            Changes::watch().map_err(|error| format!("cannot watch the interfaces: {error}"))?;
+            Changes::open().map_err(|error| format!("cannot watch the interfaces: {error}"))?;
         let shared = Arc::new(Mutex::new(Shared {
             goal: Goal {
                 declared: Arc::new(declared.clone()),
@@ -166,16 +166,20 @@ impl Network {
             filter: Filter::find(&node.run_dir).map(Arc::new),
             members: Vec::new(),
         }));
-        let worker = Worker::new(node, Arc::clone(&shared));
+        let (guard, watched) = (Guard::new(node)?, Arc::downgrade(&changes));
+        let worker = Worker::new(node, Arc::clone(&shared), changes);
+        let worker = step::spawn("network", move || worker.run())?;
+        let thread = worker.thread().clone();
+        step::spawn("links", move || Changes::listen(&watched, &thread))?;
         Ok(Self {
-            guard: Guard::new(node)?,
-            worker: Some(step::spawn("network", move || worker.run())?),
+            guard,
+            worker: Some(worker),
             shared,
-            changes,
         })
     }
 
-    /// Applies `exposure` to the service. Call this on each tick. It never blocks.
+    /// Applies `exposure` to the service. Call this in each turn, and about once a second or more
+    /// often while the service runs. It never blocks.
     pub(super) fn follow(
         &mut self,
         declared: &Declared,
@@ -218,7 +222,7 @@ impl Network {
         };
         let was_guarded = std::mem::replace(&mut shared.goal.is_guarded, guarded.is_ok());
         drop(shared);
-        if (self.changes.take() || is_new || was_guarded != guarded.is_ok())
+        if (is_new || was_guarded != guarded.is_ok())
             && let Some(worker) = &self.worker
         {
             worker.thread().unpark();
@@ -254,12 +258,6 @@ impl Drop for Network {
 /// Runs the guard if this process was started as one, and returns its exit code.
 pub(super) fn run_guard_if_asked() -> Option<u8> {
     guard::run_if_asked()
-}
-
-/// Protects this process from a lack of processor time or memory. The programs that [`step::run`]
-/// starts do not inherit that.
-pub(in crate::service::failover) fn resist_starvation() {
-    priority::raise();
 }
 
 /// Logs a line from another thread, because a full log must not delay the silence.

@@ -1,33 +1,12 @@
 use super::*;
-use crate::system::netlink::{HEADER_BYTES, read_answer};
+
+fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
+    let length = 16 + body.len() as u32;
+    [length.as_bytes(), [kind, flags].as_bytes(), &[0; 8], body].concat()
+}
 
 fn acknowledgement(code: i32) -> Vec<u8> {
-    let mut bytes = message(libc::NLMSG_ERROR as u16, 0, &[]);
-    bytes[HEADER_BYTES..].copy_from_slice(&code.to_ne_bytes());
-    bytes
-}
-
-#[test]
-fn an_answer_ends_with_its_acknowledgement_or_its_error() {
-    let attributes = [attribute(2, b"nbd\0x"), number(1, 7)].concat();
-    let mut answer = Vec::new();
-    assert!(!read_answer(&message(40, 1, &attributes), &mut answer).unwrap());
-    assert!(read_answer(&acknowledgement(0), &mut answer).unwrap());
-    assert_eq!(find(&answer, 1), Some(&7u64.to_ne_bytes()[..]));
-    assert_eq!(find(&answer, 2), Some(&b"nbd\0x"[..]));
-    assert_eq!(find(&answer, 3), None);
-    let error = read_answer(&acknowledgement(-libc::EBUSY), &mut answer).unwrap_err();
-    assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
-}
-
-#[test]
-fn truncated_answers_and_empty_lengths_are_errors() {
-    let whole = message(40, 1, &number(1, 7));
-    for length in 1..whole.len() {
-        assert!(read_answer(&whole[..length], &mut Vec::new()).is_err());
-    }
-    assert!(read_answer(&[0; 32], &mut Vec::new()).is_err());
-    assert_eq!(find(&[0; 32], 1), None);
+    message(2, 0, [code, 0, 0, 0, 0].as_bytes())
 }
 
 /// Runs `call` against a kernel that answers with `codes`. Returns the result and the requests.
@@ -56,9 +35,16 @@ fn with_kernel<T>(codes: &[i32], call: impl FnOnce(&Nbd) -> T) -> (T, Vec<Vec<u8
 }
 
 /// Returns a request for that device. The tests take their numbers from `linux/nbd-netlink.h`.
-fn request(command: u8, attributes: &[Vec<u8>]) -> Vec<u8> {
-    let device = [attribute(1, &7u32.to_ne_bytes()), attribute(10, b"id\0")];
-    message(40, command, &[&device, attributes].concat().concat())
+fn request(command: u8, attributes: &[DefaultNla]) -> Vec<u8> {
+    let mut settings = vec![0; attributes.buffer_len()];
+    attributes.emit(&mut settings);
+    let index = [[8_u16, 1].as_bytes(), 7_u32.as_bytes()].concat();
+    let identifier = [[7_u16, 10].as_bytes(), b"id\0\0"].concat();
+    message(
+        40,
+        5,
+        &[vec![command, 1, 0, 0], index, identifier, settings].concat(),
+    )
 }
 
 #[test]
@@ -69,17 +55,19 @@ fn a_new_device_has_its_geometry_one_socket_and_no_request_time_out() {
         block_bytes: 512,
         flags: 33,
     };
-    let (result, sent) = with_kernel(&[0], |nbd| {
-        nbd.connect(std::os::fd::AsFd::as_fd(&file), geometry)
-    });
+    let (result, sent) = with_kernel(&[0], |nbd| nbd.connect(file.as_fd(), geometry));
     result.unwrap();
-    let item = attribute(1 | NESTED, &attribute(1, &file.as_raw_fd().to_ne_bytes()));
+    let item = [
+        [12_u16, 0x8001, 8, 1].as_bytes(),
+        file.as_raw_fd().as_bytes(),
+    ]
+    .concat();
     let expected = [
         number(2, 1 << 40),
         number(3, 512),
         number(5, 33),
         number(8, u32::MAX.into()),
-        attribute(7 | NESTED, &item),
+        DefaultNla::new(0x8007, item),
     ];
     assert_eq!(sent, [request(1, &expected)]);
 }
@@ -92,9 +80,7 @@ fn a_connection_is_taken_only_if_the_kernel_reaches_the_invalid_socket_after_it(
         (-libc::EBADF, Some(true)),
         (-libc::EINVAL, None),
     ] {
-        let (result, sent) = with_kernel(&[code], |nbd| {
-            nbd.reconnect(std::os::fd::AsFd::as_fd(&file))
-        });
+        let (result, sent) = with_kernel(&[code], |nbd| nbd.reconnect(file.as_fd()));
         assert_eq!(result.ok(), expected);
         assert_eq!(sent, [request(3, &[sockets(&[file.as_raw_fd(), -1])])]);
     }
@@ -133,21 +119,19 @@ fn the_time_out_of_a_size_change_ends_with_it_also_after_a_refusal() {
 }
 
 #[test]
-fn lengths_leave_the_padding_out_and_a_datagram_may_have_several_messages() {
-    let odd = attribute(2 | NESTED, b"x");
+fn a_datagram_may_have_several_messages_but_no_truncated_one() {
+    let (ours, kernel) = std::os::unix::net::UnixDatagram::pair().unwrap();
+    let count = |datagram: &[u8]| {
+        kernel.send(datagram).unwrap();
+        netlink::receive::<GenlMessage<Answer>>(&ours)
+            .ok()
+            .map(|all| all.len())
+    };
+    let odd = message(40, 0, &[1; 5]);
     assert_eq!(
-        (odd.len(), u16_at(&odd, 0), find(&odd, 2)),
-        (8, Some(5), Some(&b"x"[..]))
+        count(&[&odd[..], &[0; 3], &acknowledgement(0)].concat()),
+        Some(2)
     );
-    let first = message(40, 1, &odd[..5]);
-    assert_eq!((u16_at(&first, 4), u16_at(&first, 6)), (Some(40), Some(5)));
-    let mut answer = Vec::new();
-    assert!(
-        read_answer(
-            &[first, vec![0; 3], acknowledgement(0)].concat(),
-            &mut answer
-        )
-        .unwrap()
-    );
-    assert_eq!(answer, odd[..5]);
+    assert!((1..odd.len()).all(|length| count(&odd[..length]).is_none()));
+    assert_eq!(count(&[0; 32]), None);
 }

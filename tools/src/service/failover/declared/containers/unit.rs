@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use nbd_server::internal::host::path_watch::PathWatch;
+
 use super::super::network::{filter, groups};
 use super::super::processes;
 use super::super::record::Record;
@@ -61,6 +63,15 @@ pub(in super::super) fn running_groups(engine: Engine) -> Vec<PathBuf> {
         );
     }
     found
+}
+
+/// Makes `watch` report the changes of [`groups()`] and [`running_groups`].
+pub(in super::super) fn watch_groups(watch: &PathWatch) {
+    let root = groups::root().unwrap_or_default();
+    watch.add_listing(GROUPS_DIR.as_ref());
+    for (parent, ..) in Engine::ALL.into_iter().flat_map(default_groups) {
+        watch.add_listing(&root.join(parent));
+    }
 }
 
 /// Returns the parent, prefix and suffix of a container's group, for the drivers `systemd` and

@@ -10,11 +10,11 @@ use std::time::Duration;
 use nbd_server::internal::config::{Declared, VirtualAddress};
 
 use super::announce::Announcer;
+use super::interfaces::Assignment;
 use super::{Goal, Permit, interfaces, log, not_added};
-use crate::service::failover::{Clock, Moment};
 
-/// The least time between two renewals of an address's lifetime.
-const RENEWAL: Duration = Duration::from_millis(900);
+/// The time between two renewals of an address's lifetime.
+pub(super) const RENEWAL: Duration = Duration::from_millis(1500);
 /// An address lives for this much longer than a lease, so that a late renewal does not end it.
 const LIFETIME_MARGIN: Duration = Duration::from_secs(3);
 
@@ -22,8 +22,9 @@ const LIFETIME_MARGIN: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(super) struct Addresses(BTreeMap<IpAddr, Held>);
 
+#[derive(Default)]
 struct Held {
-    renew_at: Moment,
+    assignment: Option<Assignment>,
     /// `None` without a carrier, so that the announcements begin anew when it returns.
     announcer: Option<Announcer>,
 }
@@ -44,11 +45,9 @@ impl Addresses {
         goal: &Goal,
         permit: &Permit,
     ) -> Result<(), String> {
-        let (present, now) = (interfaces::listed()?, Moment::now());
-        let held = self.0.entry(address.ip).or_insert(Held {
-            renew_at: now,
-            announcer: None,
-        });
+        let present = interfaces::listed()?;
+        let held = self.0.entry(address.ip).or_default();
+        held.assignment = None;
         let mut announcer = held.announcer.take();
         let own = interfaces::own(&present, &goal.declared);
         let interface = interfaces::place(address, &goal.declared, &present)?;
@@ -57,26 +56,22 @@ impl Addresses {
                 return not_added();
             }
             remove(&[address.ip])?;
-            held.renew_at = now;
         }
-        if now >= held.renew_at {
-            // The route to a part of the host's network would have this address as its source.
-            let has_route = own.iter().any(|(name, own)| {
-                let is_wider = own.prefix_bits < address.prefix_bits;
-                *name == interface.name && is_wider && interfaces::contains(*own, address.ip)
-            });
-            let is_new = interfaces::add(
-                address,
-                &interface,
-                goal.lease + LIFETIME_MARGIN,
-                !has_route,
-            )
-            .map_err(|error| format!("cannot add {address} to {}: {error}", interface.name))?;
-            held.renew_at = now.after(RENEWAL);
-            if is_new {
-                log(format!("added {address} to {}", interface.name));
-                announcer = None;
-            }
+        // The route to a part of the host's network would have this address as its source.
+        let has_route = own.iter().any(|(name, own)| {
+            let is_wider = own.prefix_bits < address.prefix_bits;
+            *name == interface.name && is_wider && interfaces::contains(*own, address.ip)
+        });
+        let assignment = Assignment::new(
+            address,
+            &interface,
+            goal.lease + LIFETIME_MARGIN,
+            !has_route,
+        );
+        let added = held.assignment.insert(assignment).add();
+        if added.map_err(|error| format!("cannot add {address} to {}: {error}", interface.name))? {
+            log(format!("added {address} to {}", interface.name));
+            announcer = None;
         }
         if interfaces::has_carrier(&interface) {
             held.announcer = announcer.or_else(|| {
@@ -86,6 +81,19 @@ impl Addresses {
             });
         }
         Ok(())
+    }
+
+    /// Renews the addresses where they are. Returns `false` if that is not enough.
+    pub(super) fn renew(&mut self, permit: &Permit) -> bool {
+        self.0.values_mut().all(|held| {
+            let assignment = held
+                .assignment
+                .as_ref()
+                .filter(|_| permit.exposure().has_addresses());
+            let is_renewed = matches!(assignment.map(Assignment::add), Some(Ok(false)));
+            held.announcer.take_if(|_| !is_renewed);
+            is_renewed
+        })
     }
 
     /// Ends the announcements, and removes the addresses.

@@ -45,8 +45,14 @@ pub(super) fn own() -> Option<PathBuf> {
 
 /// Returns the groups of all units.
 pub(super) fn all() -> Result<Vec<PathBuf>, String> {
+    walk(|_| ())
+}
+
+/// Like [`all`], and calls `enter` before it reads a slice.
+pub(super) fn walk(enter: impl Fn(&Path)) -> Result<Vec<PathBuf>, String> {
     let (mut slices, mut units) = (vec![root()?], Vec::new());
     while let Some(slice) = slices.pop() {
+        enter(&slice);
         let entries = match fs::read_dir(&slice) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             other => other.map_err(|error| format!("cannot read {}: {error}", slice.display()))?,

@@ -4,19 +4,25 @@
 //! it has an order itself. So a replacement has no gap, whatever the version of the old guard. Each
 //! guard answers with the token of the program that has started it. A guard without the right answer
 //! is dead, frozen or older than an update, and is replaced.
+//!
+//! The main loop sleeps between two renewals of the lease. A guard that needs an order sooner writes
+//! a byte to its standard output, which wakes that loop. So does the guard's exit.
 
 mod process;
 
-use std::io;
+use std::io::{self, Read};
 use std::net::IpAddr;
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixDatagram;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nbd_server::config::Node;
+use nbd_server::internal::host::priority::{self, is_unit};
 use nix::sys::socket::{UnixAddr, bind};
 use rustix::process::{WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
@@ -33,12 +39,17 @@ const ADMIN_SOCKET: &str = "REPLICATOR_GUARD_ADMIN_SOCKET";
 const TOKEN: &str = "REPLICATOR_GUARD_TOKEN";
 /// The guard's socket in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.
 const SOCKET: &str = "guard.sock";
-/// A renewal can arrive an eighth of a lease before the old deadline, so orders must be more frequent.
-const ORDERS_PER_LEASE: u32 = 16;
-const ORDER_PERIOD_MAX: Duration = Duration::from_millis(100);
-/// A guard that leaves this many orders unanswered is frozen. A time limit would also expire while
-/// the whole host is frozen.
-const UNANSWERED_MAX: u32 = 20;
+/// Each status moves the deadline by a millisecond or so. A move by less than this share of the
+/// lease needs no order.
+const JITTER_SHARE: u32 = 64;
+const JITTER_MAX: Duration = Duration::from_millis(25);
+/// An unchanged order is repeated in the first turn after this time, to test the guard.
+const REPEAT_TIME: Duration = Duration::from_millis(700);
+/// A guard that answers no order for this long is frozen. One order counts for at most
+/// [`REPEAT_TIME`], because the whole host may have been frozen.
+const UNANSWERED_MAX: Duration = Duration::from_secs(2);
+/// The most answers that are read at once.
+const ANSWERS_MAX: usize = 20;
 /// How long a new guard may take to answer. Each further attempt gets as much more.
 const LAUNCH_TIME: Duration = Duration::from_secs(3);
 
@@ -82,6 +93,12 @@ impl Order {
         }
     }
 
+    fn is_like(&self, other: &Self, lease: Duration) -> bool {
+        self.until.0.abs_diff(other.until.0) < JITTER_MAX.min(lease / JITTER_SHARE)
+            && (self.stage, self.filter) == (other.stage, other.filter)
+            && (&self.units, &self.addresses) == (&other.units, &other.addresses)
+    }
+
     fn release() -> Self {
         Self {
             addresses: Vec::new(),
@@ -95,10 +112,6 @@ impl Order {
     }
 }
 
-fn is_unit() -> bool {
-    std::env::var("SYSTEMD_EXEC_PID") == Ok(std::process::id().to_string())
-}
-
 /// The side of `auto-failover`.
 pub(super) struct Guard {
     admin_socket: PathBuf,
@@ -107,6 +120,8 @@ pub(super) struct Guard {
     /// The last order and its time, if it was delivered.
     sent: Option<(Moment, Order)>,
     state: State,
+    /// Whether the guard has asked for an order, or has exited.
+    is_asked: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +134,7 @@ enum State {
         retry_at: Moment,
     },
     Running {
-        unanswered: u32,
+        unanswered: Duration,
     },
 }
 
@@ -139,35 +154,36 @@ impl Guard {
             socket: None,
             sent: None,
             state: State::Inherited,
+            is_asked: Arc::default(),
         })
     }
 
     /// Sends the order if it is due, and replaces a guard that does not answer. Never blocks.
     pub(super) fn order(&mut self, order: Order, lease: Duration) -> Result<(), String> {
         let now = Moment::now();
-        let period = ORDER_PERIOD_MAX.min(lease / ORDERS_PER_LEASE);
-        if self.sent.as_ref().is_some_and(|(at, last)| {
-            // Each status moves the deadline by a millisecond or so, in either direction.
-            let is_urgent = order.until.after(period / 4) < last.until
-                || (order.stage == Some(Stage::Open)
-                    && last.until < order.until.min(now.after(2 * period)));
-            now < at.after(period)
-                && !is_urgent
-                && (last.stage, last.filter) == (order.stage, order.filter)
-        }) {
+        let is_asked = self.is_asked.swap(false, Ordering::Relaxed);
+        let waited = self
+            .sent
+            .as_ref()
+            .map_or(Duration::ZERO, |(at, _)| now.0.saturating_sub(at.0));
+        let is_known = self
+            .sent
+            .as_ref()
+            .is_some_and(|(_, last)| last.is_like(&order, lease));
+        if is_known && !is_asked && waited < REPEAT_TIME {
             return Ok(());
         }
         if self.has_answered() {
-            self.state = State::Running { unanswered: 0 };
+            self.state = State::Running {
+                unanswered: Duration::ZERO,
+            };
+        } else if let State::Running { unanswered } = &mut self.state {
+            *unanswered += waited.min(REPEAT_TIME);
         }
         let sent = self.send(&order);
         self.sent = sent.is_ok().then_some((now, order));
         match self.state {
-            State::Running { unanswered } if sent.is_ok() && unanswered < UNANSWERED_MAX => {
-                self.state = State::Running {
-                    unanswered: unanswered + 1,
-                };
-            }
+            State::Running { unanswered } if sent.is_ok() && unanswered < UNANSWERED_MAX => {}
             State::Running { .. } => {
                 log("the guard does not answer: starting another".to_owned());
                 self.launch(1, now);
@@ -198,11 +214,7 @@ impl Guard {
             let length = self.socket.as_ref()?.recv(&mut bytes).ok()?;
             Some(bytes[..length] == *self.token.as_bytes())
         });
-        answers
-            .take(UNANSWERED_MAX as usize)
-            .filter(|is_ours| *is_ours)
-            .count()
-            > 0
+        answers.take(ANSWERS_MAX).filter(|is_ours| *is_ours).count() > 0
     }
 
     fn send(&mut self, order: &Order) -> io::Result<()> {
@@ -222,7 +234,13 @@ impl Guard {
         let (admin_socket, token) = (self.admin_socket.clone(), self.token.clone());
         // If systemd hangs, a guard without a scope is better than none.
         let has_scope = is_unit() && attempts <= 2;
-        if let Err(why) = step::spawn("guard", move || run(&admin_socket, &token, has_scope)) {
+        let (is_asked, main_loop) = (Arc::clone(&self.is_asked), std::thread::current());
+        let ask = move || {
+            is_asked.store(true, Ordering::Relaxed);
+            main_loop.unpark();
+        };
+        if let Err(why) = step::spawn("guard", move || run(&admin_socket, &token, has_scope, &ask))
+        {
             log(why);
         }
     }
@@ -238,21 +256,33 @@ fn open_socket() -> io::Result<UnixDatagram> {
 
 /// Runs the guard's process to its end. In a scope of its own, it survives a kill or freeze of the
 /// whole unit of `auto-failover`.
-fn run(admin_socket: &Path, token: &str, has_scope: bool) {
+fn run(admin_socket: &Path, token: &str, has_scope: bool, ask: &dyn Fn()) {
+    priority::raise_thread();
     let program = processes::own_program();
     let has_run = |command: &mut Command| {
         command.env(ADMIN_SOCKET, admin_socket).env(TOKEN, token);
         command.current_dir("/").process_group(0);
-        let status = command.stdin(Stdio::null()).stdout(Stdio::null()).status();
+        let status = relay_requests(command.stdin(Stdio::null()), ask);
+        ask();
         status.is_ok_and(|status| status.code().is_none_or(|code| code == 0))
     };
     let mut scope = systemd::scope();
-    scope.args([
-        "--property=CPUWeight=10000",
-        "--description=Guard of the replicated service",
-        &program,
-    ]);
+    scope.args(["--description=Guard of the replicated service", &program]);
     if !(has_scope && has_run(&mut scope)) {
         has_run(&mut Command::new(&program));
     }
+}
+
+/// Runs the command to its end, and calls `ask` whenever it writes to its standard output.
+fn relay_requests(command: &mut Command, ask: &dyn Fn()) -> io::Result<ExitStatus> {
+    let (mut requests, output) = UnixStream::pair()?;
+    // A frozen `auto-failover` must not block the guard.
+    output.set_nonblocking(true)?;
+    let mut guard = command.stdout(OwnedFd::from(output)).spawn()?;
+    // This closes the command's own copy of the descriptor.
+    command.stdout(Stdio::null());
+    while requests.read_exact(&mut [0]).is_ok() {
+        ask();
+    }
+    guard.wait()
 }

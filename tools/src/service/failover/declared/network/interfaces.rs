@@ -1,58 +1,28 @@
 //! Adds and removes addresses through rtnetlink(7). Running `ip` could take longer than the rest of
 //! a lease.
 
-#![allow(
-    clippy::host_endian_bytes,
-    reason = "netlink uses the byte order of the host"
-)]
-
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use nbd_server::internal::config::{Declared, VirtualAddress};
-use nix::errno::Errno;
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::RouteNetlinkMessage::{DelAddress, NewAddress};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, CacheInfo,
+};
 use nix::ifaddrs::getifaddrs;
-use nix::libc;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
-use nix::sys::socket::{MsgFlags, NetlinkAddr, SockProtocol, SockaddrStorage, bind, recv};
+use nix::sys::socket::SockaddrStorage;
 
-use crate::system::netlink::{self, attribute};
-
-const IFA_FLAGS: u16 = 8;
-const IFA_F_NOPREFIXROUTE: u32 = 0x200;
+use crate::system::netlink;
 
 /// A network interface.
 #[derive(Debug, Clone)]
 pub(crate) struct Interface {
     pub(super) name: String,
     pub(super) index: u32,
-}
-
-/// The kernel's notifications about links and addresses.
-pub(super) struct Changes(OwnedFd);
-
-impl Changes {
-    /// The most notifications that one call reads.
-    const BATCH: usize = 64;
-
-    pub(super) fn watch() -> io::Result<Self> {
-        let socket = netlink::open(SockProtocol::NetlinkRoute)?;
-        let groups = libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR;
-        bind(socket.as_raw_fd(), &NetlinkAddr::new(0, groups as u32))?;
-        Ok(Self(socket))
-    }
-
-    /// Returns whether anything has changed since the last call. Never blocks.
-    pub(super) fn take(&self) -> bool {
-        let next = || recv(self.0.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT);
-        let results = std::iter::repeat_with(next).take(Self::BATCH);
-        results
-            .take_while(|result| *result != Err(Errno::EAGAIN))
-            .count()
-            > 0
-    }
 }
 
 /// Returns the interface of an IPv4 address, which can have a label such as `eth0:1`.
@@ -186,34 +156,42 @@ pub(crate) fn nearest(present: &[(String, VirtualAddress)], ip: IpAddr) -> Optio
     best.map(|(name, _)| name.as_str())
 }
 
-/// Adds the address, or renews it. The kernel removes it after `lifetime`. Returns whether it is new.
-pub(super) fn add(
-    address: VirtualAddress,
-    interface: &Interface,
-    lifetime: Duration,
-    needs_route: bool,
-) -> io::Result<bool> {
-    let valid_s = u32::try_from(lifetime.as_secs()).map_err(io::Error::other)?;
-    // IPv6 would choose a preferred address as the source of replication connections.
-    let preferred_s = if address.ip.is_ipv4() { valid_s } else { 0 };
-    let times = [preferred_s, valid_s, 0, 0].map(u32::to_ne_bytes).concat();
-    let mut body = [
-        describe(address, interface),
-        attribute(libc::IFA_CACHEINFO, &times),
-    ]
-    .concat();
-    if address.ip.is_ipv4() && !needs_route {
-        body.extend(attribute(IFA_FLAGS, &IFA_F_NOPREFIXROUTE.to_ne_bytes()));
-    }
-    match call(
-        libc::RTM_NEWADDR,
-        libc::NLM_F_CREATE | libc::NLM_F_EXCL,
-        &body,
-    ) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            call(libc::RTM_NEWADDR, libc::NLM_F_REPLACE, &body).map(|()| false)
+/// An address on an interface, which the kernel removes unless it is renewed.
+pub(super) struct Assignment(AddressMessage);
+
+impl Assignment {
+    pub(super) fn new(
+        address: VirtualAddress,
+        interface: &Interface,
+        lifetime: Duration,
+        needs_route: bool,
+    ) -> Self {
+        let mut times = CacheInfo::default();
+        times.ifa_valid = u32::try_from(lifetime.as_secs()).expect("the config limits the lease");
+        // IPv6 would choose a preferred address as the source of replication connections.
+        times.ifa_preferred = if address.ip.is_ipv4() {
+            times.ifa_valid
+        } else {
+            0
+        };
+        let mut message = describe(address, interface);
+        message.attributes.push(AddressAttribute::CacheInfo(times));
+        if address.ip.is_ipv4() && !needs_route {
+            message
+                .attributes
+                .push(AddressAttribute::Flags(AddressFlags::Noprefixroute));
         }
-        result => result.map(|()| true),
+        Self(message)
+    }
+
+    /// Adds the address, or renews it. Returns whether it is new.
+    pub(super) fn add(&self) -> io::Result<bool> {
+        match netlink::route(NewAddress(self.0.clone()), NLM_F_CREATE | NLM_F_EXCL) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                netlink::route(NewAddress(self.0.clone()), NLM_F_REPLACE).map(|_| false)
+            }
+            result => result.map(|_| true),
+        }
     }
 }
 
@@ -233,34 +211,25 @@ pub(super) fn remove(ip: IpAddr) -> io::Result<bool> {
             );
             let _ = std::fs::write(setting, "1");
         }
-        match call(libc::RTM_DELADDR, 0, &describe(address, &interface)) {
+        match netlink::route(DelAddress(describe(address, &interface)), 0) {
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {}
-            result => was_there = result.map(|()| true)?,
+            result => was_there = result.map(|_| true)?,
         }
     }
     Ok(was_there)
 }
 
-/// Returns a `struct ifaddrmsg` and the address.
-fn describe(address: VirtualAddress, interface: &Interface) -> Vec<u8> {
+fn describe(address: VirtualAddress, interface: &Interface) -> AddressMessage {
+    let mut message = AddressMessage::default();
+    let header = &mut message.header;
     // The lease already ensures that the address is unique. IPv6's own test would take a second.
-    let (family, flags) = match address.ip {
-        IpAddr::V4(_) => (libc::AF_INET, 0),
-        IpAddr::V6(_) => (libc::AF_INET6, libc::IFA_F_NODAD),
+    (header.family, header.flags) = match address.ip {
+        IpAddr::V4(_) => (AddressFamily::Inet, AddressHeaderFlags::empty()),
+        IpAddr::V6(_) => (AddressFamily::Inet6, AddressHeaderFlags::Nodad),
     };
-    let header = [
-        family as u8,
-        address.prefix_bits,
-        flags as u8,
-        libc::RT_SCOPE_UNIVERSE,
-    ];
-    let local = attribute(libc::IFA_LOCAL, &octets(address.ip));
-    [&header[..], &interface.index.to_ne_bytes(), &local].concat()
-}
-
-pub(super) fn call(kind: u16, flags: i32, body: &[u8]) -> io::Result<()> {
-    let socket = netlink::open(SockProtocol::NetlinkRoute)?;
-    netlink::exchange(&socket, &netlink::request(kind, flags, body)).map(drop)
+    (header.prefix_len, header.index) = (address.prefix_bits, interface.index);
+    message.attributes.push(AddressAttribute::Local(address.ip));
+    message
 }
 
 #[cfg(test)]

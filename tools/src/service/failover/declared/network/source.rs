@@ -73,6 +73,10 @@ impl Source {
         })
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     fn mirror(&self, declared: &Declared, mark: u32) -> io::Result<()> {
         let placed = placed(declared, interfaces::present()?);
         let mut result = Ok(());

@@ -1,24 +1,32 @@
 //! The thread that brings the addresses and the filter's attachments in line with the goal.
+//!
+//! It makes a full pass when its inputs or the host have changed, and otherwise only renews the
+//! addresses.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::thread::{Thread, park_timeout};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nbd_server::config::Node;
+use nbd_server::internal::host::priority;
 
 use super::addresses::{self, Addresses};
+use super::changes::Changes;
 use super::filter::{self, Filter};
 use super::members::Members;
 use super::source::{self, Source};
 use super::strays::Strays;
 use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log, not_added};
 
-/// The pause between two passes, unless the goal or an interface changes.
-const PERIOD: Duration = Duration::from_millis(500);
+/// The pause between two passes while nothing changes. A lost event delays a pass this long.
+const IDLE_PAUSE: Duration = Duration::from_secs(30);
+/// The pause after a pass that has found a fault.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Worker {
     shared: Arc<Mutex<Shared>>,
+    changes: Arc<Changes>,
     main_loop: Thread,
     run_dir: PathBuf,
     ended_runs: u64,
@@ -35,10 +43,21 @@ struct Run {
     addresses: Addresses,
 }
 
+/// The values of other threads that a pass depends on.
+#[derive(PartialEq)]
+struct Inputs {
+    version: u64,
+    lease: Duration,
+    is_guarded: bool,
+    members: Option<Vec<String>>,
+    conflict: Option<String>,
+}
+
 impl Worker {
     /// Call this from the main loop.
-    pub(super) fn new(node: &Node, shared: Arc<Mutex<Shared>>) -> Self {
+    pub(super) fn new(node: &Node, shared: Arc<Mutex<Shared>>, changes: Arc<Changes>) -> Self {
         Self {
+            changes,
             shared,
             main_loop: std::thread::current(),
             run_dir: node.run_dir.clone(),
@@ -51,20 +70,60 @@ impl Worker {
     }
 
     pub(super) fn run(mut self) {
+        priority::raise_thread();
+        let (mut last_inputs, mut pass_at) = (None, Instant::now());
         loop {
             let (goal, is_ending) = {
                 let shared = lock(&self.shared);
                 (shared.goal.clone(), shared.is_ending)
             };
-            if goal.version > 0 {
-                let seen = self.pursue(&goal);
-                self.publish(&goal, seen);
+            let inputs = Some(self.inputs(&goal));
+            let is_due = self.changes.take() || inputs != last_inputs || Instant::now() >= pass_at;
+            if is_due || is_ending || !self.renew() {
+                (last_inputs, pass_at) = (inputs, self.pass(&goal));
             }
             if is_ending {
                 return;
             }
-            park_timeout(PERIOD);
+            let pause = pass_at.saturating_duration_since(Instant::now());
+            park_timeout(if self.run.is_some() {
+                pause.min(addresses::RENEWAL)
+            } else {
+                pause
+            });
         }
+    }
+
+    fn inputs(&self, goal: &Goal) -> Inputs {
+        Inputs {
+            version: goal.version,
+            lease: goal.lease,
+            is_guarded: goal.is_guarded,
+            members: self.run.as_ref().map(|run| run.members.current()),
+            conflict: self.run.as_ref().and_then(|run| run.addresses.conflict()),
+        }
+    }
+
+    fn renew(&mut self) -> bool {
+        let permit = Permit(Arc::clone(&self.shared));
+        self.run
+            .as_mut()
+            .is_none_or(|run| run.addresses.renew(&permit))
+    }
+
+    /// Returns the time of the next pass.
+    fn pass(&mut self, goal: &Goal) -> Instant {
+        let mut has_fault = false;
+        if goal.version > 0 {
+            let seen = self.pursue(goal);
+            has_fault = seen.silence.is_err()
+                || seen.link.is_err()
+                || seen.impairment.is_some()
+                || (goal.exposure.has_addresses()
+                    && (seen.addresses.is_err() || self.source.has_failed()));
+            self.publish(goal, seen);
+        }
+        Instant::now() + if has_fault { RETRY_PAUSE } else { IDLE_PAUSE }
     }
 
     fn publish(&self, goal: &Goal, seen: Seen) {
@@ -78,6 +137,7 @@ impl Worker {
             log(format!("warning: {why}"));
         }
         shared.seen = seen;
+        drop(shared);
         self.main_loop.unpark();
     }
 
@@ -131,7 +191,14 @@ impl Worker {
         });
         let members = run.members.current();
         let units = [&goal.declared.units[..], &members].concat();
-        lock(&self.shared).members = members;
+        if std::mem::replace(&mut lock(&self.shared).members, members.clone()) != members {
+            // The guard needs the new list.
+            self.main_loop.unpark();
+        }
+        self.changes.add_groups(&units);
+        if goal.declared.sends_from_address {
+            self.changes.add_routes();
+        }
         let covered = filter::cover(filter.as_deref().map_err(String::as_str), &units);
         // The calls above may have taken long, so the deadline is read again.
         let permit = Permit(Arc::clone(&self.shared));
@@ -167,6 +234,7 @@ impl Worker {
             // A running service must lose no packet, so the filter opens before it is attached.
             shared.filter = Some(Arc::clone(&filter));
             shared.set_filter()?;
+            self.main_loop.unpark();
         }
         Ok(filter)
     }

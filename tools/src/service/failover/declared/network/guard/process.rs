@@ -14,22 +14,26 @@ use std::time::Duration;
 use nbd_server::admin::Role;
 use nbd_server::admin::client::Client;
 use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::host::priority;
 use nbd_server::restart;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal};
 
 use super::super::filter::{self, Filter};
-use super::super::{addresses, groups, log, resist_starvation};
-use super::{ADMIN_SOCKET, ORDER_PERIOD_MAX, Order, SOCKET, Stage, TOKEN};
+use super::super::{addresses, groups, log};
+use super::{ADMIN_SOCKET, Order, SOCKET, Stage, TOKEN};
 use crate::service::failover::{Clock, Moment, say};
 use crate::system::processes;
 
 /// The process name differs from `replctl`, so that `pkill replctl` spares the guard.
 const NAME: &std::ffi::CStr = c"repl-guard";
-/// The longest sleep. A silence is repeated at this interval, because a hung `auto-failover` may
-/// still complete one step.
+/// How often the guard asks for an order while it has no valid one. A silence is repeated as often,
+/// because a hung `auto-failover` may still complete one step.
 const PERIOD: Duration = Duration::from_millis(100);
+/// A working `auto-failover` sends the next order within this time, if it is asked.
+const ANSWER_TIME: Duration = Duration::from_millis(300);
 /// `auto-failover` hangs if it sends no order for this long after its deadline.
 const HANG_TIME: Duration = Duration::from_secs(3);
 /// How long a guard without an `auto-failover` waits for one.
@@ -46,7 +50,9 @@ pub(in super::super) fn run_if_asked() -> Option<u8> {
 
 fn serve(admin_socket: &Path) -> io::Result<()> {
     nix::sys::prctl::set_name(NAME)?;
-    resist_starvation();
+    priority::protect_memory();
+    priority::enable();
+    priority::raise_thread();
     let run_dir = admin_socket.parent().unwrap_or(admin_socket);
     let mut inbox = Inbox::open(admin_socket)?;
     let mut duty: Option<Duty> = None;
@@ -56,7 +62,12 @@ fn serve(admin_socket: &Path) -> io::Result<()> {
         let left = duty
             .as_ref()
             .and_then(|duty| duty.order.until.0.checked_sub(before.0));
-        inbox.wait(left.unwrap_or(PERIOD).min(PERIOD));
+        let wake_at = match duty.as_ref().filter(|duty| before < duty.silence_at) {
+            Some(duty) if duty.silence_at == duty.order.until => duty.silence_at,
+            Some(duty) => inbox.ask_for_order(before).min(duty.silence_at),
+            None => inbox.ask_for_order(before),
+        };
+        inbox.wait(wake_at)?;
         let now = Moment::now();
         if left.is_none() {
             // A much longer sleep means that the whole host was frozen.
@@ -108,7 +119,7 @@ impl Duty {
         // The sender may not have seen the demotion yet, or this process the next promotion. So such
         // an order holds only as long as further ones follow.
         let limit = if is_demoted {
-            now.after(3 * ORDER_PERIOD_MAX)
+            now.after(ANSWER_TIME)
         } else {
             order.until
         };
@@ -123,8 +134,7 @@ impl Duty {
     /// `overdue` is the time for which this process has run since the deadline and the last order.
     fn carry_out(&mut self, run_dir: &Path, now: Moment, overdue: Duration) {
         // While the sender keeps confirming the silence, acting here could only undo its reopening.
-        let is_confirmed =
-            self.order.stage == Some(Stage::Silent) && overdue < 3 * ORDER_PERIOD_MAX;
+        let is_confirmed = self.order.stage == Some(Stage::Silent) && overdue < ANSWER_TIME;
         if now >= self.silence_at && !is_confirmed {
             let result = silence(&self.order, run_dir);
             if !std::mem::replace(&mut self.is_logged, true) {
@@ -179,6 +189,9 @@ struct Inbox {
     token: String,
     demotions: UnixDatagram,
     buffer: Vec<u8>,
+    /// Unlike the time-out of `poll`, this timer also runs while the host is suspended.
+    timer: TimerFd,
+    ask_at: Moment,
 }
 
 impl Inbox {
@@ -199,6 +212,8 @@ impl Inbox {
             inode,
             token: std::env::var(TOKEN).unwrap_or_default(),
             demotions,
+            timer: TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?,
+            ask_at: Moment::now(),
             buffer: vec![0; ORDER_BYTES_MAX],
         })
     }
@@ -208,11 +223,28 @@ impl Inbox {
         fs::metadata(admin_socket.with_file_name(SOCKET)).is_ok_and(|file| file.ino() == self.inode)
     }
 
-    fn wait(&self, limit: Duration) {
-        let sockets = [self.orders.as_fd(), self.demotions.as_fd()];
-        let mut polled = sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN));
-        let limit_ms = u16::try_from(limit.as_micros().div_ceil(1000)).unwrap_or(u16::MAX);
-        let _ = poll(&mut polled, limit_ms);
+    /// Wakes the main loop of `auto-failover`, if that is due. Returns when it is next due.
+    fn ask_for_order(&mut self, now: Moment) -> Moment {
+        if now >= self.ask_at {
+            // The reader may be dead, frozen, or replaced by an update.
+            let _ = nix::unistd::write(io::stdout(), b"?");
+            self.ask_at = now.after(PERIOD);
+        }
+        self.ask_at
+    }
+
+    fn wait(&self, until: Moment) -> io::Result<()> {
+        let expiration = Expiration::OneShot(until.0.into());
+        self.timer
+            .set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
+        let sources = [
+            self.orders.as_fd(),
+            self.demotions.as_fd(),
+            self.timer.as_fd(),
+        ];
+        let mut polled = sources.map(|source| PollFd::new(source, PollFlags::POLLIN));
+        let _ = poll(&mut polled, PollTimeout::NONE);
+        Ok(())
     }
 
     /// Answers all waiting orders. After a freeze, only the last one is current.
@@ -236,6 +268,7 @@ impl Inbox {
 
 /// Sends 1 at the end of a term, except during a restart in place, and 0 at the start of one.
 fn watch_role(admin_socket: &Path, demotions: &UnixDatagram) {
+    priority::raise_thread();
     let run_dir = admin_socket.parent().unwrap_or(admin_socket);
     let mut was_primary = true;
     let mut note = |is_primary: bool| {

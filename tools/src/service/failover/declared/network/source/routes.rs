@@ -1,48 +1,36 @@
 //! Reads and writes routing tables and their rules through rtnetlink(7).
 
-#![allow(
-    clippy::host_endian_bytes,
-    reason = "netlink uses the byte order of the host"
-)]
-
 use std::io;
 use std::net::IpAddr;
 
 use nbd_server::internal::config::VirtualAddress;
-use nix::libc;
-use nix::sys::socket::SockProtocol;
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE};
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::RouteNetlinkMessage::{DelRoute, DelRule, GetRoute, NewRoute, NewRule};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
+    RouteType,
+};
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
-use super::interfaces::{call, octets};
-use crate::system::netlink::{self, attribute, find, u16_at};
+use crate::system::netlink;
 
-/// The most routes of a host that are read. The thread must stay free to remove the addresses.
-const ROUTES_MAX: usize = 4096;
-/// The size of `struct rtmsg`, and of `struct fib_rule_hdr`.
-const HEADER_BYTES: usize = 12;
-/// The size of `struct rtnexthop`.
-const HOP_BYTES: usize = 8;
 /// The last place before the main table's rule, so that the host's own rules stay in force.
 const RULE_PRIORITY: u32 = 32765;
 
-const RTA_VIA: u16 = 18;
-const RTNH_F_ONLINK: u32 = 4;
-const FRA_PRIORITY: u16 = 6;
-const FRA_FWMARK: u16 = 10;
-const FRA_TABLE: u16 = 15;
-const FR_ACT_TO_TBL: u8 = 1;
-/// The attributes that a copy of a route keeps.
-const COPIED: [u16; 5] = [
-    libc::RTA_OIF,
-    libc::RTA_GATEWAY,
-    RTA_VIA,
-    libc::RTA_MULTIPATH,
-    libc::RTA_METRICS,
-];
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Family {
-    V4 = libc::AF_INET as isize,
-    V6 = libc::AF_INET6 as isize,
+    V4,
+    V6,
+}
+
+impl From<Family> for AddressFamily {
+    fn from(family: Family) -> Self {
+        match family {
+            Family::V4 => Self::Inet,
+            Family::V6 => Self::Inet6,
+        }
+    }
 }
 
 impl Family {
@@ -66,39 +54,37 @@ pub(super) struct Route {
     pub(super) source: Option<IpAddr>,
     /// Empty for a route that forwards nothing. Such a route is written as `throw`.
     pub(super) hops: Vec<Hop>,
-    pub(super) scope: u8,
-    pub(super) flags: u32,
-    /// The attributes in [`COPIED`].
-    pub(super) attributes: Vec<u8>,
+    pub(super) scope: RouteScope,
+    pub(super) flags: RouteFlags,
+    /// The hops and the metrics, as a copy of the route keeps them.
+    pub(super) attributes: Vec<RouteAttribute>,
 }
 
-fn number(bytes: &[u8]) -> Option<u32> {
-    Some(u32::from_ne_bytes(*bytes.first_chunk()?))
-}
-
-fn address(attributes: &[u8], kind: u16) -> Option<IpAddr> {
-    let bytes = find(attributes, kind)?;
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
-}
-
-fn hops(attributes: &[u8]) -> Option<Vec<Hop>> {
-    let hop = |interface, attributes| {
-        Some(Hop {
-            interface: number(interface)?,
-            gateway: address(attributes, libc::RTA_GATEWAY),
-        })
-    };
-    let Some(mut list) = find(attributes, libc::RTA_MULTIPATH) else {
-        return Some(vec![hop(find(attributes, libc::RTA_OIF)?, attributes)?]);
-    };
-    let mut hops = Vec::new();
-    while !list.is_empty() {
-        let (first, rest) = list.split_at_checked(u16_at(list, 0)?.into())?;
-        hops.push(hop(first.get(4..)?, first.get(HOP_BYTES..)?)?);
-        list = rest;
+fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
+    match *address {
+        RouteAddress::Inet(ip) => Some(ip.into()),
+        RouteAddress::Inet6(ip) => Some(ip.into()),
+        _ => None,
     }
-    Some(hops)
+}
+
+fn hops(attributes: &[RouteAttribute]) -> Vec<Hop> {
+    let hop = |interface, attributes: &[RouteAttribute]| Hop {
+        interface,
+        gateway: attributes.iter().find_map(|attribute| match attribute {
+            RouteAttribute::Gateway(address) => ip_of(address),
+            _ => None,
+        }),
+    };
+    let hops = attributes.iter().flat_map(|attribute| match attribute {
+        RouteAttribute::Oif(interface) => vec![hop(*interface, attributes)],
+        RouteAttribute::MultiPath(all) => Vec::from_iter(
+            all.iter()
+                .map(|next| hop(next.interface_index, &next.attributes)),
+        ),
+        _ => Vec::new(),
+    });
+    hops.collect()
 }
 
 impl Route {
@@ -109,8 +95,8 @@ impl Route {
             metric,
             source: None,
             hops: Vec::new(),
-            scope: libc::RT_SCOPE_UNIVERSE,
-            flags: 0,
+            scope: RouteScope::Universe,
+            flags: RouteFlags::empty(),
             attributes: Vec::new(),
         }
     }
@@ -121,72 +107,73 @@ impl Route {
     }
 
     /// Skips cached routes, and those for only one source or type of service.
-    fn parse(message: &[u8], family: Family, table: Table) -> Option<Self> {
-        let (header, attributes) = message.split_first_chunk::<HEADER_BYTES>()?;
-        let [found, prefix_bits, 0, 0, _, _, scope, kind, ref flags @ ..] = *header else {
-            return None;
-        };
-        let (flags, value) = (number(flags)?, |kind| {
-            find(attributes, kind).and_then(number)
-        });
-        if found != family as u8
-            || value(libc::RTA_TABLE)? != table.0
-            || flags & libc::RTM_F_CLONED != 0
+    fn parse(message: RouteMessage, family: Family, table: Table) -> Option<Self> {
+        let RouteMessage {
+            header, attributes, ..
+        } = message;
+        if header.address_family != family.into()
+            || (header.source_prefix_length, header.tos) != (0, 0)
+            || header.flags.contains(RouteFlags::Cloned)
+            || !attributes.contains(&RouteAttribute::Table(table.0))
         {
             return None;
         }
-        let ip = address(attributes, libc::RTA_DST).unwrap_or(match family {
+        let ip = match family {
             Family::V4 => [0_u8; 4].into(),
             Family::V6 => [0_u8; 16].into(),
-        });
-        let to = VirtualAddress { ip, prefix_bits };
-        let metric = value(libc::RTA_PRIORITY).unwrap_or(0);
-        let Some(hops) = hops(attributes).filter(|_| kind == libc::RTN_UNICAST) else {
-            return Some(Self::to_main(to, metric));
         };
-        let copied = COPIED
-            .iter()
-            .filter_map(|&kind| Some(attribute(kind, find(attributes, kind)?)));
-        Some(Self {
-            to,
-            metric,
-            hops,
-            scope,
-            source: address(attributes, libc::RTA_PREFSRC),
-            flags: flags & RTNH_F_ONLINK,
-            attributes: copied.flatten().collect(),
+        let prefix_bits = header.destination_prefix_length;
+        let mut route = Self {
+            hops: hops(&attributes),
+            scope: header.scope,
+            flags: header.flags & RouteFlags::Onlink,
+            ..Self::to_main(VirtualAddress { ip, prefix_bits }, 0)
+        };
+        for attribute in attributes {
+            match &attribute {
+                RouteAttribute::Destination(address) => route.to.ip = ip_of(address)?,
+                RouteAttribute::Priority(metric) => route.metric = *metric,
+                RouteAttribute::PrefSource(address) => route.source = ip_of(address),
+                RouteAttribute::Oif(_)
+                | RouteAttribute::Gateway(_)
+                | RouteAttribute::Via(_)
+                | RouteAttribute::MultiPath(_)
+                | RouteAttribute::Metrics(_) => route.attributes.push(attribute),
+                _ => {}
+            }
+        }
+        let forwards = header.kind == RouteType::Unicast && !route.hops.is_empty();
+        Some(if forwards {
+            route
+        } else {
+            Self::to_main(route.to, route.metric)
         })
     }
 
-    fn message(&self, table: Table) -> Vec<u8> {
-        let kind = if self.hops.is_empty() {
-            libc::RTN_THROW
-        } else {
-            libc::RTN_UNICAST
+    fn message(&self, table: Table) -> RouteMessage {
+        let mut message = RouteMessage::default();
+        message.header = RouteHeader {
+            address_family: Family::of(self.to.ip).into(),
+            destination_prefix_length: self.to.prefix_bits,
+            protocol: RouteProtocol::Static,
+            scope: self.scope,
+            kind: if self.hops.is_empty() {
+                RouteType::Throw
+            } else {
+                RouteType::Unicast
+            },
+            flags: self.flags,
+            ..RouteHeader::default()
         };
-        let family = Family::of(self.to.ip) as u8;
-        let header = [
-            family,
-            self.to.prefix_bits,
-            0,
-            0,
-            0,
-            libc::RTPROT_STATIC,
-            self.scope,
-            kind,
+        message.attributes = vec![
+            RouteAttribute::Table(table.0),
+            RouteAttribute::Destination(self.to.ip.into()),
+            RouteAttribute::Priority(self.metric),
         ];
-        [
-            &header[..],
-            &self.flags.to_ne_bytes(),
-            &attribute(libc::RTA_TABLE, &table.0.to_ne_bytes()),
-            &attribute(libc::RTA_DST, &octets(self.to.ip)),
-            &attribute(libc::RTA_PRIORITY, &self.metric.to_ne_bytes()),
-            &self
-                .source
-                .map_or(Vec::new(), |ip| attribute(libc::RTA_PREFSRC, &octets(ip))),
-            &self.attributes,
-        ]
-        .concat()
+        let source = self.source.map(|ip| RouteAttribute::PrefSource(ip.into()));
+        message.attributes.extend(source);
+        message.attributes.extend_from_slice(&self.attributes);
+        message
     }
 }
 
@@ -195,18 +182,17 @@ impl Route {
 pub(super) struct Table(pub(super) u32);
 
 impl Table {
-    pub(super) const MAIN: Self = Self(libc::RT_TABLE_MAIN as u32);
+    pub(super) const MAIN: Self = Self(RouteHeader::RT_TABLE_MAIN as u32);
 
     pub(super) fn routes(self, family: Family) -> io::Result<Vec<Route>> {
-        let mut header = [0; HEADER_BYTES];
-        header[0] = family as u8;
-        let socket = netlink::open(SockProtocol::NetlinkRoute)?;
-        let messages = netlink::dump(&socket, libc::RTM_GETROUTE, &header, ROUTES_MAX)?;
-        Ok(Vec::from_iter(
-            messages
-                .iter()
-                .filter_map(|message| Route::parse(message, family, self)),
-        ))
+        let mut request = RouteMessage::default();
+        request.header.address_family = family.into();
+        let answers = netlink::route(GetRoute(request), NLM_F_DUMP)?;
+        let routes = answers.into_iter().filter_map(|answer| match answer {
+            NewRoute(message) => Route::parse(message, family, self),
+            _ => None,
+        });
+        Ok(routes.collect())
     }
 
     /// Makes these the table's only routes. One failure does not keep the other routes out.
@@ -220,48 +206,40 @@ impl Table {
         // A wide route must not take the packets of a narrower one that is still missing.
         wanted.sort_by_key(|route| std::cmp::Reverse(route.to.prefix_bits));
         for route in wanted.iter().filter(|route| !present.contains(route)) {
-            let flags = libc::NLM_F_CREATE | libc::NLM_F_REPLACE;
-            result = result.and(call(libc::RTM_NEWROUTE, flags, &route.message(self)));
+            let flags = NLM_F_CREATE | NLM_F_REPLACE;
+            result = result.and(netlink::route(NewRoute(route.message(self)), flags).map(drop));
         }
         for route in present
             .iter()
             .filter(|old| !wanted.iter().any(|new| new.has_key_of(old)))
         {
-            result = result.and(call(libc::RTM_DELROUTE, 0, &route.message(self)));
+            result = result.and(netlink::route(DelRoute(route.message(self)), 0).map(drop));
         }
         result
     }
 
-    fn rule(self, family: Family) -> Vec<u8> {
-        let header: [u8; HEADER_BYTES] =
-            [family as u8, 0, 0, 0, 0, 0, 0, FR_ACT_TO_TBL, 0, 0, 0, 0];
-        [
-            &header[..],
-            &attribute(FRA_PRIORITY, &RULE_PRIORITY.to_ne_bytes()),
-            &attribute(FRA_TABLE, &self.0.to_ne_bytes()),
-        ]
-        .concat()
+    fn rule(self, family: Family) -> RuleMessage {
+        let mut rule = RuleMessage::default();
+        (rule.header.family, rule.header.action) = (family.into(), RuleAction::ToTable);
+        rule.attributes = vec![
+            RuleAttribute::Priority(RULE_PRIORITY),
+            RuleAttribute::Table(self.0),
+        ];
+        rule
     }
 
     /// Routes the packets with this mark by this table, unless such a rule exists.
     pub(super) fn add_rule(self, family: Family, mark: u32) -> io::Result<()> {
-        let rule = [
-            self.rule(family),
-            attribute(FRA_FWMARK, &mark.to_ne_bytes()),
-        ]
-        .concat();
-        match call(
-            libc::RTM_NEWRULE,
-            libc::NLM_F_CREATE | libc::NLM_F_EXCL,
-            &rule,
-        ) {
+        let mut rule = self.rule(family);
+        rule.attributes.push(RuleAttribute::FwMark(mark));
+        match netlink::route(NewRule(rule), NLM_F_CREATE | NLM_F_EXCL) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            other => other,
+            other => other.map(drop),
         }
     }
 
     /// Removes one rule of this table. Fails if there is none.
     pub(super) fn remove_rule(self, family: Family) -> io::Result<()> {
-        call(libc::RTM_DELRULE, 0, &self.rule(family))
+        netlink::route(DelRule(self.rule(family)), 0).map(drop)
     }
 }

@@ -1,0 +1,64 @@
+#!/bin/bash
+# Runs a real-time Asterisk beside all our units, on a guest with one CPU and CONFIG_RT_GROUP_SCHED.
+# Asterisk must keep its priority, only the threads for the lease may run ahead of it, and a busy
+# CPU must not cost the lease.
+. "$(dirname "$0")/../lib.sh"
+. "$here/asterisk/site.sh"
+
+need_site
+keep_in_memory
+make_site real-time pbx-a pbx-b pbx-w
+give_own_kernel pbx-a
+volume_size=320MiB boot_site
+
+run pbx-a "bash -e" << 'END'
+printf '[web]\nlisten = "127.0.0.1:8443"\n[web.passwords]\n' >> /etc/replicator/pbx.toml
+echo "a long password" | replctl web --hash-password anna | grep '^"anna"' >> /etc/replicator/pbx.toml
+systemctl restart replicator-web@pbx
+systemctl start replicator-{verify,backup}@pbx.timer
+for unit in repld replicator-{failover,guard,web}; do systemctl is-active $unit@pbx; done
+END
+run pbx-a "! grep -w cpu /sys/fs/cgroup/cgroup.subtree_control"
+run pbx-a "! grep -rE '^((Startup)?CPU(Weight|Shares|Quota)|Delegate)' /{usr/lib,etc,run}/systemd --include '*repl*' --include 'run-*.scope'"
+run pbx-a 'ps -o cls=,rtprio= -p $(systemctl show -P MainPID asterisk) | grep "RR *10"'
+say "Asterisk has real-time priority, and no unit turns on the cpu controller"
+
+# Prints the names of the threads with any priority, apart from the kernel's and Asterisk's.
+raised() {
+    on pbx-a "ps -L -N --ppid 2 -C asterisk,astcanary -o cls=,ni=,comm=" |
+        awk '$1 != "TS" || $2 < 0 { print $3 }' | LC_ALL=C sort -u | xargs | tee "$T/raised.log"
+}
+for_lease="guard network news precedence repl-guard replctl repld"
+are_raised() { [ "$(raised)" = "$1" ]; }
+wait_for 20 "only the threads for the lease and the I/O are raised" are_raised "data $for_lease"
+
+start_held_call
+mark=$(call_mark)
+silences() { grep -cE "silenc|removed $address" "$T/pbx-a/share/journal"; }
+before=$(silences)
+# Takes the whole CPU for several leases, with Asterisk's priority.
+be_busy() {
+    run pbx-a "chrt --rr 10 bash -c 'while ((SECONDS < 8)); do :; done'"
+    wait_for 30 "the call has audio" has_audio_since "$(call_mark)"
+    [ "$(silences)" = "$before" ] || die "a busy CPU has cost the lease $1"
+    say "a busy CPU does not cost the lease $1"
+}
+be_busy "of an idle volume"
+
+run pbx-a "systemd-run replctl verify --rate 2MiB"
+wait_for 20 "a verification is not raised" are_raised "$for_lease"
+be_busy "during a verification"
+run pbx-a "replctl verify --stop"
+wait_for 20 "the I/O is raised again" are_raised "data $for_lease"
+
+# The standby's copy is overwritten, so that the resync sends the whole volume.
+run pbx-b "systemctl stop replicator-failover@pbx && shred -n 1 /var/lib/replicator/pbx/data.img"
+run pbx-b "systemd-run sh -c 'echo pbx | replctl invalidate'"
+resyncs() { [[ $(on pbx-b "replctl status --json") == *SyncTarget* ]]; }
+wait_for 30 "the resync begins" resyncs
+wait_for 20 "a resync is not raised" are_raised "$for_lease"
+be_busy "during a resync"
+
+read -r ended silence < <(call_since "$mark")
+[ "$ended" = 0 ] || die "the call has ended"
+say "the call has lasted; its longest silence was $silence s"
