@@ -5,6 +5,7 @@
 //! and `replctl protect` run the audit once, and `auto-failover` keeps a [`watch`].
 
 pub(super) mod asterisk;
+mod glance;
 mod pace;
 mod paths;
 mod places;
@@ -247,8 +248,11 @@ impl Scene {
                 .process_findings();
             findings.retain(|finding| later.contains(finding));
         }
+        [findings, self.path_findings()].concat()
+    }
+
+    fn path_findings(&self) -> Vec<Finding> {
         [
-            findings,
             paths::required(self),
             paths::configured(self),
             paths::escaping(self),

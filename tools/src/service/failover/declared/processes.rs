@@ -31,6 +31,7 @@ const PACKAGE_MANAGERS: [&str; 7] = [
 const APT_LOCK: &str = "/var/lib/dpkg/lock-frontend";
 
 /// The inodes of the sockets that receive the probe's requests.
+#[derive(PartialEq, Eq)]
 pub(super) struct Port(Vec<u64>);
 
 /// The processes of one unit that have the port open.

@@ -9,18 +9,17 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::account;
+use nbd_server::internal::host::path_watch::PathWatch;
+use nbd_server::internal::service_run;
 use nix::libc;
-use nix::poll::{PollFd, PollFlags, poll};
-use procfs::net;
 use procfs::process::{FDTarget, Process, Stat, StatFlags};
-use rustix::fs::inotify;
+use procfs::{Current, LoadAverage, net};
 use rustix::process::Signal;
 
 use super::super::network::{filter, groups};
@@ -34,8 +33,13 @@ pub(in super::super) const FREEPBX_UNIT: &str = "freepbx.service";
 const PROGRAMS: [&str; 2] = ["/usr/sbin/asterisk", "/usr/local/sbin/asterisk"];
 const CONFIG: &str = "/etc/asterisk/asterisk.conf";
 /// The pauses before each search after a start. A process gets its name after the event.
-const SEARCH_PAUSES_MS: [u16; 5] = [5, 15, 40, 100, 300];
-const IDLE_PAUSE_MS: u16 = 2000;
+const SEARCH_PAUSES_MS: [u64; 5] = [5, 15, 40, 100, 300];
+/// How often the newest process id is read. pm2 and a self-built Asterisk have no known path.
+const FORK_PERIOD: Duration = Duration::from_secs(2);
+/// How long the searches continue after a new process id. pm2 renames itself when it has loaded.
+const NAMING_TIME: Duration = Duration::from_secs(5);
+/// The pause between two searches while no process starts.
+const IDLE_PAUSE: Duration = Duration::from_secs(30);
 /// How long `fwconsole` may keep Asterisk stopped. It sets the owner of every recording.
 const CONSOLE_PATIENCE: Duration = Duration::from_secs(600);
 
@@ -148,48 +152,56 @@ pub(in super::super) fn is_restarting(declared: &Declared) -> bool {
 
 /// Catches each start while `is_wanted` holds.
 pub(super) fn watch(declared: &Declared, run_dir: &Path, is_wanted: &dyn Fn() -> bool) {
-    let events = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK).ok();
-    let mut searches = 0_usize;
+    let (starts, mut forks) = (PathWatch::default(), Forks::default());
+    let mut pauses_ms = SEARCH_PAUSES_MS.iter();
     while is_wanted() {
+        starts.add_file(&service_run::path(run_dir));
+        // On the active host only FreePBX adopts processes.
+        if Record::load(run_dir).is_some_and(|run| !has_unit(&run.declared, FREEPBX_UNIT)) {
+            starts.wait(IDLE_PAUSE, None);
+            continue;
+        }
+        PROGRAMS
+            .iter()
+            .for_each(|program| starts.add_opens(program.as_ref()));
         catch(declared, run_dir);
-        let pause_ms = SEARCH_PAUSES_MS
-            .get(searches)
-            .copied()
-            .unwrap_or(IDLE_PAUSE_MS);
-        searches = if awaits_start(events.as_ref(), pause_ms) {
-            0
-        } else {
-            searches.saturating_add(1)
+        let has_started = match pauses_ms.next() {
+            Some(pause_ms) => starts.wait(Duration::from_millis(*pause_ms), None),
+            None => awaits_start(&starts, &mut forks),
         };
+        if has_started {
+            pauses_ms = SEARCH_PAUSES_MS.iter();
+        }
     }
 }
 
-/// Returns whether the program was opened within the time.
-fn awaits_start(events: Option<&OwnedFd>, limit_ms: u16) -> bool {
-    let Some(events) = events else {
-        std::thread::sleep(Duration::from_millis(limit_ms.into()));
-        return false;
-    };
-    for program in PROGRAMS {
-        // An upgrade replaces the file, and a host has only one of the paths.
-        let _ = inotify::add_watch(
-            events,
-            program,
-            inotify::WatchFlags::OPEN | inotify::WatchFlags::ATTRIB,
-        );
+/// The newest process id, and when it was first seen.
+#[derive(Default)]
+struct Forks(Option<(u32, Instant)>);
+
+impl Forks {
+    fn are_recent(&mut self) -> bool {
+        let Ok(load) = LoadAverage::current() else {
+            return true;
+        };
+        self.0.take_if(|(pid, _)| *pid != load.latest_pid);
+        let (_, since) = self.0.get_or_insert((load.latest_pid, Instant::now()));
+        since.elapsed() < NAMING_TIME
     }
-    let _ = poll(
-        &mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)],
-        limit_ms,
-    );
-    nix::unistd::read(events, &mut [0; 4096]).is_ok()
+}
+
+/// Waits until the next search is due. Returns whether `starts` has reported a change.
+fn awaits_start(starts: &PathWatch, forks: &mut Forks) -> bool {
+    let began = Instant::now();
+    while !starts.wait(FORK_PERIOD, None) {
+        if forks.are_recent() || began.elapsed() >= IDLE_PAUSE {
+            return false;
+        }
+    }
+    true
 }
 
 fn catch(declared: &Declared, run_dir: &Path) {
-    // On the active host only FreePBX adopts processes, and each count of calls causes searches.
-    if Record::load(run_dir).is_some_and(|run| !has_unit(&run.declared, FREEPBX_UNIT)) {
-        return;
-    }
     let Ok(root) = groups::root() else { return };
     // A child of pm2 is known by its parent, so the search must end before the first kill.
     let found = Vec::from_iter(launches(declared));

@@ -1,7 +1,7 @@
 //! Spreads a routine audit over time.
 //!
-//! The control group of `auto-failover` outweighs the service's, whatever a thread's niceness is. On
-//! a busy processor the calls would wait for the whole audit.
+//! A phone server without real-time priority shares the processor with the audit. Its calls would
+//! wait for a whole time slice.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

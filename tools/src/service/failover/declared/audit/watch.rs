@@ -1,18 +1,26 @@
 //! The audits of `auto-failover`: periodically on every host, and around each run.
+//!
+//! Reading the processes is most of the work. After an audit without findings, that step is repeated
+//! only if the kernel reports a change or a [`Glance`] shows one, and after [`REUSE_TIME`].
 
 use std::collections::BTreeMap;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
-use std::thread::{Thread, park_timeout, sleep};
+use std::thread::{Thread, sleep};
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::path_watch::PathWatch;
+use nbd_server::internal::service_run;
+use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use super::super::containers::{self, Container, Engine};
 use super::super::record::Record;
 use super::super::step::{self, Cancel};
+use super::glance::Glance;
 use super::pace::Pace;
 use super::places::is_mounted_by_hand;
 use super::{Finding, Scene, Scope, Stance, Subject, asterisk, evict, paths};
@@ -22,8 +30,8 @@ use crate::system::mutex::lock;
 /// The pause between two audits. After a change it is short, and then doubles.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// The pause between two looks for a change.
-const TICK: Duration = Duration::from_millis(500);
+/// The longest time for which the processes are not read again.
+const REUSE_TIME: Duration = Duration::from_secs(120);
 /// How long the report of a start waits for the first audit. The service already takes calls.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3);
 /// An audit without a result is reported after this time. A stalled disk has its own message.
@@ -63,10 +71,12 @@ struct Latest {
 #[derive(Clone)]
 pub(in super::super) struct Watch {
     latest: Arc<Mutex<Latest>>,
-    thread: Thread,
+    /// Wakes the thread.
+    bell: Arc<EventFd>,
 }
 
 impl Watch {
+    /// The calling thread is unparked when the result changes.
     pub(in super::super) fn start(
         config: &Config,
         node: &Node,
@@ -79,11 +89,13 @@ impl Watch {
             run_dir: node.run_dir.clone(),
             declared: declared.clone(),
             leaks: BTreeMap::new(),
+            main_loop: std::thread::current(),
         };
         let (auditor, catcher) = (watcher(), watcher());
-        let thread = step::spawn("audits", move || auditor.run())?
-            .thread()
-            .clone();
+        let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
+        let bell = Arc::new(bell.map_err(|error| format!("cannot start the audit: {error}"))?);
+        let rung = Arc::clone(&bell);
+        step::spawn("audits", move || auditor.run(&rung))?;
         if asterisk::is_declared(declared) {
             step::spawn("launches", move || {
                 asterisk::watch(&catcher.declared, &catcher.run_dir, &|| {
@@ -91,14 +103,14 @@ impl Watch {
                 })
             })?;
         }
-        Ok(Self { latest, thread })
+        Ok(Self { latest, bell })
     }
 
     /// Waits for an audit of the service that has just started, so that no `ok` comes before it.
     pub(in super::super) fn await_first(&self, cancel: Cancel<'_>) {
         let began = Instant::now();
         lock(&self.latest).result = None;
-        self.thread.unpark();
+        let _ = self.bell.write(1);
         while !matches!(lock(&self.latest).result, Some((Stance::Active, _)))
             && began.elapsed() < FIRST_TIMEOUT
             && !cancel()
@@ -121,7 +133,16 @@ impl Watch {
     }
 }
 
+/// An audit that had no findings.
+struct Clean {
+    at: Instant,
+    /// Taken before the scene, so that no change falls between the two.
+    glance: Glance,
+    scene: Scene,
+}
+
 struct Watcher {
+    main_loop: Thread,
     latest: Weak<Mutex<Latest>>,
     file: PathBuf,
     run_dir: PathBuf,
@@ -132,15 +153,24 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn run(mut self) {
+    fn run(mut self, bell: &EventFd) {
+        let (changes, mut clean) = (PathWatch::with_mounts(), None);
         let (mut seen, mut due, mut pause) = (None, Instant::now(), PAUSE_MIN);
         let has_containers = containers::are_among(&self.declared.units);
         while let Some(latest) = self.latest.upgrade() {
+            changes.add_file(&service_run::path(&self.run_dir));
+            if has_containers {
+                containers::unit::watch_groups(&changes);
+            }
+            changes.add_file(&self.file);
             let stance = self.stance();
             let running = has_containers.then(|| Engine::ALL.map(containers::unit::running_groups));
-            lock(&latest)
+            let outdated = lock(&latest)
                 .result
                 .take_if(|(audited, _)| Some(*audited) != stance);
+            if outdated.is_some() {
+                self.main_loop.unpark();
+            }
             let has_changed =
                 std::mem::replace(&mut seen, running) != seen || lock(&latest).result.is_none();
             if stance.is_some() && (has_changed || Instant::now() >= due) {
@@ -150,15 +180,22 @@ impl Watcher {
                     Some(Stance::Active) if !has_changed => Pace::beside_calls(),
                     _ => Pace::default(),
                 };
-                let is_new = publish(&latest, self.audit(pace));
+                // Only its engine shows the settings of a container.
+                clean.take_if(|_| has_changed || has_containers);
+                let is_new = publish(&latest, self.audit(pace, &mut clean));
                 pause = if has_changed || is_new {
+                    self.main_loop.unpark();
                     PAUSE_MIN
                 } else {
                     PAUSE_MAX.min(2 * pause)
                 };
                 due = Instant::now() + pause;
             }
-            park_timeout(TICK);
+            let limit = stance.map_or(PAUSE_MAX, |_| due.saturating_duration_since(Instant::now()));
+            if changes.wait(limit, Some(bell.as_fd())) {
+                clean = None;
+            }
+            let _ = bell.read();
         }
     }
 
@@ -167,9 +204,15 @@ impl Watcher {
     }
 
     /// Returns `None` if the service starts or stops meanwhile.
-    fn audit(&mut self, pace: Pace) -> Option<(Stance, Vec<Finding>)> {
-        // The threads that watch the lease come first.
-        let _ = rustix::process::setpriority_process(None, 0);
+    fn audit(&mut self, pace: Pace, clean: &mut Option<Clean>) -> Option<(Stance, Vec<Finding>)> {
+        let (at, glance) = (Instant::now(), Glance::take(&self.declared, &pace));
+        clean.take_if(|last| at >= last.at + REUSE_TIME || glance.adds_to(&last.glance));
+        if let Some(Clean { scene, .. }) = clean {
+            scene.pace = pace.clone();
+            if scene.path_findings().is_empty() {
+                return Some((scene.subject.stance, Vec::new()));
+            }
+        }
         if let Some(edited) = Config::load(&self.file)
             .ok()
             .and_then(|config| config.service)
@@ -183,8 +226,10 @@ impl Watcher {
             .for_each(|container| self.restrain(container));
         let mut findings = scene.confirmed_findings();
         self.add_earlier_leaks(&scene, &mut findings);
+        let audited = scene.subject.stance;
+        *clean = findings.is_empty().then_some(Clean { at, glance, scene });
         self.stance()
-            .filter(|now| *now == scene.subject.stance)
+            .filter(|now| *now == audited)
             .map(|now| (now, findings))
     }
 
