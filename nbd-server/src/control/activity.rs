@@ -16,6 +16,7 @@ use crate::admin::file_system::FileSystem;
 use crate::channel::meters::{DiskFile, DiskKind, Histogram, RequestKind, Work};
 use crate::config::NodeRole;
 use crate::control::common::{Context, LinkState};
+use crate::host::ticks::tick;
 use crate::host::{clock, send_queues};
 use hour::Hour;
 use slowness::{LINK_DELAY, Slowness};
@@ -100,10 +101,10 @@ impl Activity {
     ) {
         self.cx.await_first_snapshot().await;
         let (mut before, mut slowness) = (self.counters(), Slowness::default());
-        let mut pause = tokio::time::sleep(TICK);
+        let mut pause = tick(TICK);
         while self.cx.node().role == NodeRole::Data && !self.cx.is_stopping() {
             pause.await;
-            pause = tokio::time::sleep(TICK);
+            pause = tick(TICK);
             let (now, report) = (self.counters(), report());
             let interval = now.since(&before);
             before = now;

@@ -15,7 +15,12 @@ use crate::control::common::{Context, Probes};
 
 /// Starts all checks. No client may have been served yet.
 pub(super) fn start(cx: &Rc<Context>, probes: &Probes) {
-    probes.start("devices", devices::PERIOD, devices::watcher());
+    probes.follow(
+        "devices",
+        devices::PERIOD,
+        devices::paths,
+        devices::watcher(),
+    );
     if cx.node().role == NodeRole::Data {
         protection::watch(probes);
         stores::watch(probes);

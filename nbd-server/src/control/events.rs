@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::admin::{Event, EventKind, Report, Status, changes, timestamp};
 use crate::control::common::{Context, resource_event};
+use crate::host::ticks::tick;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Report) {
         before = Some(status);
         tokio::select! {
             _ = changed.changed() => {}
-            () = tokio::time::sleep(TICK) => {}
+            () = tick(TICK) => {}
         }
     }
 }

@@ -25,7 +25,7 @@ use replicator::view::{ConnectionState, DiskState, Membership, Role, Suspended, 
 use crate::config::{Config, FencePeer};
 use crate::control::common::{Context, LinkState, programs};
 
-/// How often to check whether the peer is lost.
+/// How often to check whether a peer without a connection is lost.
 const TICK: Duration = Duration::from_millis(200);
 /// A node that is being promoted waits this many lease times for the peer before it runs the
 /// handler.
@@ -139,7 +139,7 @@ impl Fencing {
             }
             tokio::select! {
                 _ = changed.changed() => {}
-                () = tokio::time::sleep(TICK) => {}
+                () = tokio::time::sleep(TICK), if connection != Some(ConnectionState::Connected) => {}
             }
         }
     }

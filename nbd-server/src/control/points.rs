@@ -111,7 +111,15 @@ impl Points {
     /// Keeps the answers of [`Self::can_finish`] up to date.
     pub(super) async fn follow_rewinds(self: Rc<Self>) {
         let (mut earlier, mut pause) = (self.cx.snapshot(), REWIND_PAUSE);
+        let mut changed = self.cx.changes.subscribe();
         while !self.cx.is_stopping() {
+            let mut leases = self.cx.snapshot().write_leases.into_iter().flatten();
+            if !leases.any(|lease| lease.is_rewinding) {
+                self.rewinds.take();
+                let _ = changed.changed().await;
+                earlier = self.cx.snapshot();
+                continue;
+            }
             tokio::time::sleep(pause).await;
             let (view, began) = (self.cx.snapshot().view, Instant::now());
             // The rewind's mark may be among the records that have no points yet.

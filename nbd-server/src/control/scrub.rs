@@ -28,6 +28,7 @@ use crate::channel::Snapshot;
 use crate::config::{Config, NodeRole};
 use crate::control::common::{Context, percent};
 use crate::host::atomic_file;
+use crate::host::ticks::tick;
 
 /// How often to check whether a verification is due.
 const TICK: Duration = Duration::from_secs(1);
@@ -350,7 +351,7 @@ impl Scrub {
             }
             tokio::select! {
                 _ = changed.changed() => {}
-                () = tokio::time::sleep(TICK) => {}
+                () = tick(TICK) => {}
             }
         }
     }

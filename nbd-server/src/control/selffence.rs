@@ -20,7 +20,7 @@ use crate::config;
 use crate::control::common::Context;
 use crate::host::clock::now as boottime;
 
-/// How often to check the lease.
+/// How often to check a node that cannot serve.
 const TICK: Duration = Duration::from_millis(100);
 /// How often a watchdog is fed.
 pub(super) const FEED: Duration = Duration::from_secs(1);
@@ -172,7 +172,20 @@ impl SelfFence {
                 dropped_at = now;
                 order(Order::Disconnect);
             }
-            tokio::time::sleep(TICK).await;
+            let fed_at = self
+                .watchdog
+                .borrow()
+                .as_ref()
+                .and_then(|watchdog| watchdog.fed_at);
+            let feed_in = FEED.saturating_sub(fed_at.map(|at| at.elapsed()).unwrap_or_default());
+            let pause = match snapshot.view.role {
+                _ if unhealthy_since.is_some() => TICK,
+                Role::Primary => {
+                    feed_in.min(Duration::from_nanos(snapshot.view.lease_until.since(now)))
+                }
+                _ => feed_in,
+            };
+            let _ = tokio::time::timeout(pause, changed.changed()).await;
         }
     }
 }

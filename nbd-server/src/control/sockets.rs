@@ -12,6 +12,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -21,9 +22,13 @@ use crate::channel::Stream;
 use crate::config::{MetricsListen, Node};
 use crate::control::common::Context;
 use crate::control::runtime::{self, Task};
+use crate::host::clock;
+use crate::host::cpu_budget::{self, CpuBudget};
 use crate::node::listen::{self, ListenError, Listener, Listeners};
+use crate::reactor::priority;
 
-/// How often the files are checked. `replctl` waits several periods for a missing socket.
+/// How often the files are checked after a change. `replctl` waits several periods for a missing
+/// socket.
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// The pause after a failed accept, which usually means that file descriptors have run out.
@@ -60,7 +65,7 @@ impl Directory {
     async fn restore(&mut self, sockets: &Sockets) -> Result<(), ListenError> {
         for (door, bound) in &mut self.sockets {
             let path = door.path(&self.node);
-            let found = read_file_id(&path).await;
+            let found = read_file_id(&sockets.cx, &path).await;
             if found.is_some() && found == bound.as_ref().and_then(|bound| bound.file) {
                 continue;
             }
@@ -85,9 +90,14 @@ impl Directory {
 }
 
 /// Reads a file's identity on another thread, so that a hanging file system does not block status.
-async fn read_file_id(path: &Path) -> Option<FileId> {
-    let path = path.to_owned();
-    runtime::unblocked(move || file_id(&path)).await.flatten()
+/// Also watches the file.
+async fn read_file_id(cx: &Context, path: &Path) -> Option<FileId> {
+    let (path, watch) = (path.to_owned(), Arc::clone(&cx.host.paths));
+    let read = move || {
+        watch.add_file(&path);
+        file_id(&path)
+    };
+    cx.worker.run(read).await.ok().flatten()
 }
 
 /// The kind of socket on which a connection has arrived.
@@ -260,8 +270,9 @@ impl Sockets {
     async fn maintain(self: Rc<Self>, mut run_dir: Directory) {
         // Spare sockets stay until `repld` ends, because programs may have remembered their paths.
         let mut spare: Option<Directory> = None;
+        let (mut looks, mut has_fault) = (self.cx.looks(PERIOD), false);
         loop {
-            tokio::time::sleep(PERIOD).await;
+            looks.next(has_fault).await;
             let mut errors = Vec::new();
             if let Err(error) = run_dir.restore(&self).await {
                 errors.push(error);
@@ -278,6 +289,7 @@ impl Sockets {
                 }
             }
             errors.extend(self.restore_metrics().await.err());
+            has_fault = !errors.is_empty();
             let Node { resource, name, .. } = &run_dir.node;
             let findings = errors
                 .iter()
@@ -292,7 +304,7 @@ impl Sockets {
         let Some(MetricsListen::Unix(path)) = &listen else {
             return Ok(());
         };
-        if read_file_id(path).await.is_none() && self.cx.node().metrics_listen == listen {
+        if read_file_id(&self.cx, path).await.is_none() && self.cx.node().metrics_listen == listen {
             let task = self.accept(Door::Metrics, Listener::Unix(listen::open_to_all(path)?));
             self.metrics
                 .replace(Some(task.map_err(unusable(path, listen::METRICS))?));
@@ -310,7 +322,12 @@ async fn accept(
     next: impl AsyncFn() -> io::Result<Stream>,
     accepted: mpsc::Sender<(Door, Stream)>,
 ) {
+    let mut budget = CpuBudget::default();
     loop {
+        // A flood of connections must not keep this raised thread ahead of the phone server.
+        if door != Door::Admin && priority::is_enabled() && budget.is_spent(clock::now()) {
+            tokio::time::sleep(cpu_budget::REST).await;
+        }
         match next().await {
             // The receiver ends only with the runtime.
             Ok(stream) => drop(accepted.send((door, stream)).await),

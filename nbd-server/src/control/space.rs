@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::admin::file_system::FileSystem;
 use crate::admin::{Role, Severity, load};
 use crate::control::common::{Probes, Subject};
-use crate::node::attached::space::measure;
+use crate::node::attached::space::Meter;
 
 /// How often the file systems are measured.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ impl Space {
     /// Starts the periodic measurement.
     pub(super) fn watch(&self, probes: &Probes) {
         let latest = Arc::clone(&self.0);
-        let mut warned = BTreeMap::new();
+        let (mut meter, mut warned) = (Meter::new(), BTreeMap::new());
         probes.start(
             "volume-use",
             PERIOD,
@@ -41,7 +41,7 @@ impl Space {
                       node,
                       status,
                   }| {
-                let measured = measure(node, status.volumes.first().map_or("", |v| &v.name));
+                let measured = meter.measure(node, status.volumes.first().map_or("", |v| &v.name));
                 let (before, mut findings) = (std::mem::take(&mut warned), Vec::new());
                 for (mounted, used) in measured.iter().filter(|(m, _)| m.is_writable()) {
                     let last = before.get(&used.mount_point).copied();

@@ -22,6 +22,7 @@ use crate::control::common::limits::{
 };
 use crate::control::common::{Context, LinkState, percent};
 use crate::host::clock::now as boottime;
+use crate::host::ticks::tick;
 use crate::tls::files::Expiry;
 
 /// How often the progress of resyncs is sampled while nothing else changes.
@@ -123,7 +124,7 @@ impl StatusBuilder {
                     rate.sample(snapshot.at, peer.sync);
                 }
             }
-            let _ = tokio::time::timeout(TICK, changed.changed()).await;
+            let _ = tokio::time::timeout_at(tick(TICK).deadline(), changed.changed()).await;
         }
     }
 

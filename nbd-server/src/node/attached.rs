@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use crate::admin::{Finding, Status, faults};
 use crate::config::{Config, Node};
 pub use crate::host::clock::now_ms;
+use crate::host::path_watch::PathWatch;
 use crate::host::shell::quoted;
 use crate::host::{lossy, mount_table};
 use crate::tls::identity::replctl;
@@ -87,6 +88,21 @@ pub fn devices_without_holder(node: &Node) -> Vec<PathBuf> {
     let devices = used_devices(node).into_iter();
     let exposed = devices.filter(|device| device.holder == Holder::Absent);
     exposed.map(|device| device.path).collect()
+}
+
+/// Makes `watch` report a new or removed device, and a change or the exit of a holder.
+pub(crate) fn watch_records(watch: &PathWatch) {
+    watch.add_listing(ROOT.as_ref());
+    for record in records(Path::new("/")) {
+        for file in [
+            HOLDER_FILE,
+            FAILED_FILE,
+            holder::LOCK_FILE,
+            holder::REPORT_FILE,
+        ] {
+            watch.add_file(&record.join(file));
+        }
+    }
 }
 
 fn used_devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {

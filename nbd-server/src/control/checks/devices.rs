@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use crate::admin::Finding;
 use crate::control::common::Subject;
 use crate::host::clock::now_ms;
+use crate::host::path_watch::PathWatch;
 use crate::node::attached::waiting::held_devices;
-use crate::node::attached::{UsedDevice, used_devices};
+use crate::node::attached::{UsedDevice, used_devices, watch_records};
 
 /// How often the devices are checked.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
@@ -16,6 +17,10 @@ pub(super) const PERIOD: Duration = Duration::from_secs(1);
 /// How long a device may wait, or lack a holder, before it is reported. A failover and a restart of
 /// the holder take less.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+pub(super) fn paths(_: &Subject, watch: &PathWatch) {
+    watch_records(watch);
+}
 
 /// Returns the periodic check. No client may have been served before this is called.
 pub(super) fn watcher() -> impl FnMut(&Subject) -> Vec<Finding> + Send {

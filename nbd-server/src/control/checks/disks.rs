@@ -11,17 +11,21 @@ use crate::control::common::{Context, Probes, Subject};
 use crate::control::runtime;
 use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT};
 
-/// How often the Primary asks a healthy `repl-witness`. Each query costs that a TLS handshake.
-const WITNESS_PERIOD: Duration = Duration::from_secs(30);
-/// How often it asks one whose disk fails.
+/// The least time between two queries of a healthy `repl-witness`, which makes them 30 s apart on an
+/// idle Primary. Each query costs the witness a TLS handshake.
+const WITNESS_PERIOD: Duration = Duration::from_secs(21);
+/// How often the Primary asks a witness whose disk fails.
 const FAULT_PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) fn watch(cx: &Rc<Context>, probes: &Probes) {
     runtime::spawn(watch_own(Rc::clone(cx)));
     let mut last = None;
-    probes.start("witness-disk", FAULT_PERIOD, move |s| {
-        of_witness(s, &mut last)
-    });
+    probes.follow(
+        "witness-disk",
+        FAULT_PERIOD,
+        |_, _| (),
+        move |s| of_witness(s, &mut last),
+    );
 }
 
 async fn watch_own(cx: Rc<Context>) {

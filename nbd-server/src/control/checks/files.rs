@@ -14,9 +14,11 @@ use crate::admin::{Finding, Severity, faults};
 use crate::config::{Config, Volume};
 use crate::control::common::{Probes, Subject};
 use crate::host::file_id::FileId;
+use crate::host::path_watch::PathWatch;
 use crate::tls::identity::Identity;
 
 const DATA_PERIOD: Duration = Duration::from_secs(1);
+const SPACE_PERIOD: Duration = Duration::from_secs(2);
 const START_PERIOD: Duration = Duration::from_secs(5);
 
 /// A file system is nearly full with less than a twentieth free, but never with this much.
@@ -25,11 +27,43 @@ const ENOUGH_BYTES: u64 = 1 << 30;
 /// Starts the periodic checks. They are separate, so that one hung disk does not hide other faults.
 pub(super) fn watch(probes: &Probes) {
     let mut open = OpenFiles::default();
-    probes.start("data-files", DATA_PERIOD, move |s| open.check(s));
+    probes.follow("data-files", DATA_PERIOD, watch_data, move |s| {
+        open.check(s)
+    });
     let mut full = BTreeSet::new();
-    probes.start("space", DATA_PERIOD, move |s| space(s, &mut full));
+    probes.start("space", SPACE_PERIOD, move |s| space(s, &mut full));
     let mut start = StartFiles::default();
-    probes.start("start-files", START_PERIOD, move |s| start.check(s));
+    probes.follow("start-files", START_PERIOD, watch_config, move |s| {
+        start.check(s)
+    });
+}
+
+/// Returns the node's files, each with its least size.
+fn data_files(subject: &Subject) -> Vec<(PathBuf, u64)> {
+    let node = &subject.node;
+    let mut data = vec![
+        (node.meta_path(), 1),
+        (node.journal_path(), 1),
+        (node.sums_path(), 1),
+    ];
+    data.push((node.stage_path(), 0));
+    let volumes = subject.status.volumes.iter();
+    data.extend(volumes.map(|v| (node.store_path(&Volume::named(&v.name, v.size)), v.size)));
+    data
+}
+
+fn watch_data(subject: &Subject, watch: &PathWatch) {
+    watch.add_file(&subject.node.lock_path());
+    data_files(subject)
+        .iter()
+        .for_each(|(path, _)| watch.add_file(path));
+}
+
+/// The secret and the certificates are usually beside the config file.
+fn watch_config(subject: &Subject, watch: &PathWatch) {
+    if let Some(dir) = subject.config.file.parent() {
+        watch.add_entries(dir);
+    }
 }
 
 /// Returns whether this process has the file open.
@@ -53,14 +87,7 @@ struct OpenFiles {
 impl OpenFiles {
     fn check(&mut self, subject: &Subject) -> Vec<Finding> {
         let node = &subject.node;
-        let mut data = vec![
-            (node.meta_path(), 1),
-            (node.journal_path(), 1),
-            (node.sums_path(), 1),
-        ];
-        data.push((node.stage_path(), 0));
-        let volumes = subject.status.volumes.iter();
-        data.extend(volumes.map(|v| (node.store_path(&Volume::named(&v.name, v.size)), v.size)));
+        let data = data_files(subject);
         let lock = node.lock_path();
         let is_used = |path: &PathBuf| *path == lock || data.iter().any(|(used, _)| used == path);
         self.known.retain(|path, _| is_used(path));

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::admin::{Finding, faults};
 use crate::config::{NodeRole, programs};
 use crate::control::common::{Probes, Subject};
+use crate::host::path_watch::PathWatch;
 use crate::host::program;
 use crate::node::migration::{self, Progress};
 use crate::node::sandbox;
@@ -18,8 +19,16 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Starts the probes.
 pub(super) fn watch(probes: &Probes) {
     probes.start("address", PERIOD, |s| Vec::from_iter(address(s)));
-    probes.start("programs", PERIOD, missing_programs);
-    probes.start("drbd", PERIOD, |s| Vec::from_iter(drbd_move(s)));
+    probes.follow("programs", PERIOD, program_files, missing_programs);
+    probes.follow("drbd", PERIOD, drbd_file, |s| Vec::from_iter(drbd_move(s)));
+}
+
+fn program_files(subject: &Subject, watch: &PathWatch) {
+    programs::in_config(&subject.config).for_each(|(_, path)| watch.add_file(path));
+}
+
+fn drbd_file(subject: &Subject, watch: &PathWatch) {
+    watch.add_file(&migration::record_path(&subject.node));
 }
 
 /// Reports an unfinished move from DRBD. Its end is noted, so that a node that is dropped years

@@ -1,11 +1,13 @@
 //! Guards the stores of a running node against loop mounts.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::admin::{Finding, faults};
 use crate::config::Volume;
 use crate::control::common::{Probes, Subject};
 use crate::host::loops::writable_loop;
+use crate::host::path_watch::PathWatch;
 
 /// How often the loop devices are listed.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -13,7 +15,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Reports each store that has a writable loop device on top of it.
 pub(super) fn watch(probes: &Probes) {
     let mut unverified = None;
-    probes.start("loop devices", PERIOD, move |s| {
+    probes.follow("loop devices", PERIOD, opens, move |s| {
         with_reminder(s, &mut unverified)
     });
 }
@@ -31,11 +33,19 @@ fn with_reminder(subject: &Subject, unverified: &mut Option<Option<String>>) -> 
     unverified.iter().map(|_| reminder()).collect()
 }
 
-fn mounted_stores(subject: &Subject) -> Vec<Finding> {
-    let (node, name) = (&subject.node, &subject.node.name);
+fn stores(subject: &Subject) -> impl Iterator<Item = PathBuf> {
     let volumes = subject.status.volumes.iter();
-    let stores = volumes.map(|v| node.store_path(&Volume::named(&v.name, v.size)));
-    let loops = stores.filter_map(|store| writable_loop(&store));
+    volumes.map(|v| subject.node.store_path(&Volume::named(&v.name, v.size)))
+}
+
+/// A program opens the store before it can put a loop device on top of it.
+fn opens(subject: &Subject, watch: &PathWatch) {
+    stores(subject).for_each(|store| watch.add_opens(&store));
+}
+
+fn mounted_stores(subject: &Subject) -> Vec<Finding> {
+    let name = &subject.node.name;
+    let loops = stores(subject).filter_map(|store| writable_loop(&store));
     loops
         .map(|found| {
             faults::store_mounted(&subject.config, name, &found, &found.device, found.remedy())

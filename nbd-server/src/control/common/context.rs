@@ -13,6 +13,7 @@ use super::changes::Changes;
 use super::deadlines::{deadline_mut, time_until};
 use super::findings::Findings;
 use super::history::History;
+use super::looks::{HostWatch, Looks};
 use super::readiness::{BRIEF, Delay, POLL, WORK_MIN, delay};
 use super::undo::UndoOrders;
 use crate::admin::undo::UndoStatus;
@@ -37,6 +38,7 @@ pub(crate) struct Context {
     pub(crate) changes: Changes,
     pub(crate) findings: Findings,
     pub(crate) history: History,
+    pub(crate) host: HostWatch,
     pub(crate) worker: Worker,
     pub(crate) undo: UndoOrders,
     is_stopping: Cell<bool>,
@@ -57,6 +59,7 @@ impl Context {
             findings: Findings::new(changes.clone()),
             changes,
             history: History::new(&config.resource, events),
+            host: HostWatch::start(),
             worker: Worker::default(),
             undo: UndoOrders::default(),
             is_stopping: Cell::new(false),
@@ -72,6 +75,11 @@ impl Context {
     /// Replaces the active config. Only a reload does that.
     pub(crate) fn set_config(&self, config: Arc<Config>) {
         self.config.replace(config);
+    }
+
+    /// Returns the schedule for a check of the status and of the paths in [`Self::host`].
+    pub(crate) fn looks(&self, period: Duration) -> Looks {
+        self.host.looks(&self.changes, period)
     }
 
     pub(crate) fn node(&self) -> Node {

@@ -8,6 +8,8 @@ use super::context::Context;
 use crate::admin::{Finding, Report, Status};
 use crate::config::{Config, Node};
 use crate::control::runtime;
+use crate::host::path_watch::PathWatch;
+use crate::host::ticks::tick;
 
 /// How often a probe checks whether the data thread has started.
 const START_PAUSE: Duration = Duration::from_millis(20);
@@ -49,6 +51,36 @@ impl Probes {
         period: Duration,
         check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
     ) {
+        self.run(name, async move |_| tick(period).await, check);
+    }
+
+    /// Like [`Self::start`], but `period` applies only while `check` has findings, and after a change
+    /// of the status, of the mounts, or of the paths that `watch` adds. Otherwise it runs rarely.
+    pub(crate) fn follow(
+        &self,
+        name: &'static str,
+        period: Duration,
+        watch: fn(&Subject, &PathWatch),
+        mut check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
+    ) {
+        let (mut looks, paths) = (self.cx.looks(period), Arc::clone(&self.cx.host.paths));
+        self.run(
+            name,
+            async move |has_findings| looks.next(has_findings).await,
+            move |subject| {
+                watch(subject, &paths);
+                check(subject)
+            },
+        );
+    }
+
+    /// `pause` is told whether the check has findings.
+    fn run(
+        &self,
+        name: &'static str,
+        mut pause: impl AsyncFnMut(bool) + 'static,
+        check: impl FnMut(&Subject) -> Vec<Finding> + Send + 'static,
+    ) {
         let (cx, report) = (Rc::clone(&self.cx), Rc::clone(&self.report));
         let check = Arc::new(Mutex::new(check));
         runtime::spawn(async move {
@@ -65,7 +97,9 @@ impl Probes {
                 };
                 let check = Arc::clone(&check);
                 let job = move || check.lock().unwrap_or_else(PoisonError::into_inner)(&subject);
-                match cx.worker.run(job).await {
+                let result = cx.worker.run(job).await;
+                let has_findings = !result.as_ref().is_ok_and(Vec::is_empty);
+                match result {
                     Ok(findings) => cx.findings.set(name, findings),
                     Err(_) if has_warned => {}
                     Err(error) => {
@@ -75,7 +109,7 @@ impl Probes {
                         );
                     }
                 }
-                tokio::time::sleep(period).await;
+                pause(has_findings).await;
             }
         });
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::context::Context;
 use crate::config::{Config, NodeRole};
 use crate::control::runtime::Socket;
+use crate::host::ticks::tick;
 use crate::host::unix::is_hung_up;
 use crate::tls::identity::{Identity, Presented};
 
@@ -126,7 +127,7 @@ impl Trust {
     /// Releases the duplicates of closed connections, so that the kernel can free their sockets.
     pub(crate) async fn run(self: Rc<Self>) {
         loop {
-            tokio::time::sleep(PRUNE_PERIOD).await;
+            tick(PRUNE_PERIOD).await;
             self.prune();
         }
     }

@@ -10,9 +10,12 @@ use super::connect::attempt;
 use super::pace::URGENT_PAUSE;
 use super::queries::probe_on;
 use super::*;
+use crate::host::ticks::tick;
 use crate::reactor::tcp_info::TcpInfo;
 
-/// How often the connection is examined.
+/// How often a working connection is examined. The kernel has no event for a retransmission.
+const IDLE_TICK: Duration = Duration::from_millis(500);
+/// How often a connection with late or lost packets is examined.
 const TICK: Duration = Duration::from_millis(200);
 /// The longest silence of a working connection on a local network. Peers ping every 500 ms.
 const SILENCE_MAX: Duration = Duration::from_millis(750);
@@ -33,13 +36,12 @@ fn is_stuck(info: &TcpInfo) -> bool {
 
 /// Watches the connection to a peer that this node dials. Never returns.
 pub(super) async fn revive(peers: &Peers, peer: usize) {
-    let stuck = || {
-        let socket = peers.links[peer].dialled.borrow();
-        TcpInfo::of(socket.as_ref()?).ok().filter(is_stuck)
-    };
+    let info = || TcpInfo::of(peers.links[peer].dialled.borrow().as_ref()?).ok();
+    let stuck = || info().filter(is_stuck);
     let until = async |is_stuck: bool| {
         while stuck().is_some() != is_stuck {
-            sleep(TICK).await;
+            let is_late = info().is_some_and(|info| info.timeouts > 0 || info.silence > IDLE_TICK);
+            tick(if is_late { TICK } else { IDLE_TICK }).await;
         }
     };
     let mut rest = REST_MIN;

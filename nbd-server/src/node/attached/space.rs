@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use nix::sys::statvfs::statvfs;
 
@@ -13,6 +14,7 @@ use crate::admin::file_system::FileSystem;
 use crate::config::Node;
 use crate::host::lossy;
 use crate::host::mount_table::{self, Mount};
+use crate::host::path_watch::PathWatch;
 
 /// The file systems whose `statfs` does no I/O. FAT may scan its table, and FUSE asks a process.
 const KINDS: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
@@ -20,9 +22,11 @@ const KINDS: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
 const MOUNTS_MAX: usize = 24;
 /// A longer mount point is cut in the report.
 const POINT_CHARS_MAX: usize = 128;
+/// How long the list of file systems is kept while the mount table does not change.
+const LIST_LIFETIME: Duration = Duration::from_secs(30);
 
 /// A file system on a volume.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Mounted {
     /// The export's name. The empty name refers to the only volume.
     export: String,
@@ -38,39 +42,61 @@ impl Mounted {
     }
 }
 
-/// Returns the node's mounted file systems with their use. `only_volume` names the default export.
-pub(crate) fn measure(node: &Node, only_volume: &str) -> Vec<(Mounted, FileSystem)> {
-    let measure = |mounted: Mounted| {
-        let found = statvfs(&mounted.mount.point).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-        let point = mounted
-            .mount
-            .point
-            .to_string_lossy()
-            .replace(char::is_control, " ");
-        let volume = if mounted.export.is_empty() {
-            only_volume
-        } else {
-            &mounted.export
-        };
-        let file_system = FileSystem {
-            volume: volume.to_owned(),
-            mount_point: point.chars().take(POINT_CHARS_MAX).collect(),
-            used_bytes: bytes(found.blocks().saturating_sub(found.blocks_free())),
-            available_bytes: bytes(found.blocks_available()),
-            used_inodes: found.files().saturating_sub(found.files_free()),
-            available_inodes: found.files_free(),
-        };
-        Some((mounted, file_system))
-    };
-    let root = Path::new("/");
-    let mut measured = Vec::from_iter(mounted_under(root, node).into_iter().filter_map(measure));
-    if !measured.is_empty() {
-        // After an unmount, the path has led to the file system below the mount point.
-        let still = mounted_under(root, node);
-        measured.retain(|(before, _)| still.iter().any(|now| now.mount.id == before.mount.id));
+/// Measures repeatedly. Finding the file systems costs far more than that, so their list is kept.
+pub(crate) struct Meter {
+    mounts: PathWatch,
+    listed: Option<(Instant, Vec<Mounted>)>,
+}
+
+impl Meter {
+    pub(crate) fn new() -> Self {
+        Self {
+            mounts: PathWatch::of_mounts(),
+            listed: None,
+        }
     }
-    measured
+
+    fn mounted(&mut self, node: &Node) -> &[Mounted] {
+        let has_changed = self.mounts.wait(Duration::ZERO, None);
+        self.listed
+            .take_if(|(at, _)| has_changed || at.elapsed() >= LIST_LIFETIME);
+        let list = || (Instant::now(), mounted_under(Path::new("/"), node));
+        &self.listed.get_or_insert_with(list).1
+    }
+
+    /// Returns the node's mounted file systems with their use. `only_volume` names the default export.
+    pub(crate) fn measure(&mut self, node: &Node, only_volume: &str) -> Vec<(Mounted, FileSystem)> {
+        let measure = |mounted: Mounted| {
+            let found = statvfs(&mounted.mount.point).ok()?;
+            let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
+            let point = mounted
+                .mount
+                .point
+                .to_string_lossy()
+                .replace(char::is_control, " ");
+            let volume = if mounted.export.is_empty() {
+                only_volume
+            } else {
+                &mounted.export
+            };
+            let file_system = FileSystem {
+                volume: volume.to_owned(),
+                mount_point: point.chars().take(POINT_CHARS_MAX).collect(),
+                used_bytes: bytes(found.blocks().saturating_sub(found.blocks_free())),
+                available_bytes: bytes(found.blocks_available()),
+                used_inodes: found.files().saturating_sub(found.files_free()),
+                available_inodes: found.files_free(),
+            };
+            Some((mounted, file_system))
+        };
+        let mut measured = Vec::from_iter(self.mounted(node).iter().cloned().filter_map(measure));
+        if !measured.is_empty() {
+            // After an unmount, the path has led to the file system below the mount point.
+            let still = self.mounted(node);
+            measured.retain(|(before, _)| still.iter().any(|now| now.mount.id == before.mount.id));
+        }
+        measured
+    }
 }
 
 pub(super) fn mounted_under(root: &Path, node: &Node) -> Vec<Mounted> {
