@@ -15,6 +15,17 @@ pub mod admin {
         pub use crate::admin::activity::*;
     }
 
+    pub mod facts {
+        pub use crate::admin::facts::Facts;
+        pub use crate::admin::verdict::rules::local::compare_traits;
+        pub use crate::admin::verdict::rules::{Difference, Host, compare};
+        pub use crate::node::observers::observe;
+    }
+
+    pub mod feed {
+        pub use crate::admin::feed::*;
+    }
+
     pub mod fitness {
         pub use crate::admin::verdict::fitness::*;
     }
@@ -60,6 +71,7 @@ pub mod channel {
 }
 
 pub mod config {
+    pub use crate::config::compare::changed_sections;
     pub use crate::config::limits::UNDO_BYTES_MIN;
     pub use crate::config::provider::Provider;
     pub use crate::config::service::*;

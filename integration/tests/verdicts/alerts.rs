@@ -5,6 +5,7 @@ use std::io::Write;
 
 use integration::BOUND;
 
+use crate::faults::Fault;
 use crate::init::Unit;
 use crate::machine::Machine;
 use crate::plan::{Node, Step};
@@ -47,7 +48,8 @@ fn open_alert(site: &Site, host: Node) -> Option<String> {
 
 /// Each `repld` must raise an alert, unless the verdict on its host becomes `ok` by itself.
 pub(crate) fn expect_raised(site: &Site) -> Outcome {
-    for host in site.consoles() {
+    let can_notify = |host: &Node| !site.faults.contains(&Fault::NoNotify(host));
+    for host in site.consoles().into_iter().filter(can_notify) {
         let is_ok = || verdict::read(site, host).is_ok_and(|v| v.health == Health::Ok);
         let is_done =
             || open_alert(site, host).is_some() || !site.init(host).runs(Unit::Repld) || is_ok();

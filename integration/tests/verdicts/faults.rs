@@ -32,6 +32,10 @@ pub(crate) enum Fault {
     NoCarrier(Node),
     /// The node has another config file than the rest. The right one is beside it.
     WrongConfig(Node),
+    /// The host has its own `odbc.ini`.
+    OtherFile(Node),
+    /// The host's config lacks `[notify]`.
+    NoNotify(Node),
     /// This host reaches a copy of the witness.
     WitnessCopy(Node),
     /// Copies of both hosts reach the witness.
@@ -45,6 +49,7 @@ impl Fault {
             Self::Off(at) | Self::KeptOff(at) | Self::Frozen(at) => at == node,
             Self::BadDisk(at) | Self::NoUndoDir(at) | Self::WrongConfig(at) => at == node,
             Self::BrokenWeb(at) | Self::NoCarrier(at) => at == node,
+            Self::OtherFile(at) | Self::NoNotify(at) => at == node,
             Self::OneWay(one, other) | Self::Cut(one, other) => one == node || other == node,
             Self::WitnessCopy(_) | Self::Lab => true,
         }
@@ -66,9 +71,10 @@ impl Site {
             Fault::Frozen(node) => self.init(node).freeze(),
             Fault::BadDisk(node) => self.init(node).set_bad_disk(true),
             Fault::NoUndoDir(node) => self.machine(node).must(&format!("rm -rf {UNDO_DIR}")),
-            Fault::WrongConfig(node) => {
-                let path = self.machine(node).path(CONFIG);
-                fs::copy(&path, path.with_extension("right")).expect("a config");
+            Fault::OtherFile(host) => self.machine(host).must("touch /etc/odbc.ini; echo [own] > /run/odbc.ini; mount --bind /run/odbc.ini /etc/odbc.ini"),
+Fault::WrongConfig(node) | Fault::NoNotify(node) => {
+ let path = self.machine(node).path(CONFIG);
+ fs::copy(&path, path.with_extension("right")).expect("a config");
             }
             Fault::BrokenWeb(host) => self.init(host).set_broken_web(true),
             Fault::NoCarrier(host) => self.machine(host).must("ip link set switch down"),
@@ -88,7 +94,8 @@ impl Site {
             Fault::Frozen(node) => self.init(node).thaw(),
             Fault::BadDisk(node) => self.init(node).set_bad_disk(false),
             Fault::NoUndoDir(node) => self.machine(node).must(&format!("mkdir -p {UNDO_DIR}")),
-            Fault::WrongConfig(node) => {
+            Fault::OtherFile(host) => self.machine(host).must("umount -l /etc/odbc.ini"),
+            Fault::WrongConfig(node) | Fault::NoNotify(node) => {
                 let path = self.machine(node).path(CONFIG);
                 fs::rename(path.with_extension("right"), &path).expect("the right config");
             }

@@ -8,7 +8,7 @@
 //!   be `ok` once the injected faults are repaired.
 //!
 //! Before that, [`guards`] compares the verdicts and refusals of all hosts. [`alerts`] checks that
-//! each fault, its end, and each failover is notified.
+//! each fault, its end, and each failover is notified, and [`outputs`] that all outputs agree.
 //!
 //! Throughout, the [`ledger`] checks P1 and P4: no two hosts commit, and no acknowledged write is
 //! lost unless a command named that loss first.
@@ -26,6 +26,7 @@ mod init;
 mod ledger;
 mod machine;
 mod operator;
+mod outputs;
 mod plan;
 mod site;
 mod stand_ins;
@@ -45,8 +46,9 @@ use plan::Plan;
 use site::Site;
 
 /// The seeds of a default run. They cover each layout with and without `auto-failover`,
-/// maintenance, undo, and `[service]`.
-const SAMPLE: &str = "20013,20577,256,25,122,139,52,53,6,7,1003,10003,10004";
+/// maintenance, undo, `[service]`, and outages beside a second fault.
+const SAMPLE: &str =
+    "30000,30005,30018,30029,30035,20013,20577,256,25,122,139,52,53,6,7,1003,10003,10004";
 /// States mostly wait, so many more of them than processors can run at a time.
 const JOBS: usize = 10;
 /// The first argument of the process that runs one state in namespaces of its own.

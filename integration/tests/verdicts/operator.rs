@@ -13,7 +13,7 @@ use crate::faults::Fault;
 use crate::plan::{Layout, Node, Plan, pick};
 use crate::site::{LEASE_MS, NO_SSH, Site};
 use crate::verdict::{self, Advice, Cause, Health, NOTICE, PAUSE, Verdict};
-use crate::{Outcome, alerts, guards, trace, wait_for};
+use crate::{Outcome, alerts, guards, outputs, trace, wait_for};
 
 /// How long a verdict has to stand before the operator acts on it.
 const STEADY: Duration = Duration::from_millis(LEASE_MS);
@@ -45,7 +45,11 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
         commands: 0,
     };
     operator.ask_everywhere(plan)?;
+    if plan.is_revived() {
+        operator.revive()?;
+    }
     let healthy = operator.heal()?;
+    outputs::compare(operator.site, operator.console)?;
     alerts::expect_ended(operator.site, &plan.steps)?;
     operator.site.await_writes("although the verdict is ok")?;
     if !operator.take_a_node_away(&healthy)? && plan.layout != Layout::TwoAlone {
@@ -79,7 +83,9 @@ impl Operator<'_> {
         }
         let verdict = self.steady_verdict()?;
         alerts::expect_raised(self.site)?;
+        outputs::compare(self.site, self.console)?;
         if let Some(host) = guards::check(self.site)?.pop()
+            && !plan.is_revived()
             && plan.seed.is_multiple_of(3)
             && guards::has_plain_faults(self.site)
             && self.still_stands(&verdict)?
@@ -97,6 +103,20 @@ impl Operator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Runs the first command of the advice, which must bring the service back without any repair.
+    fn revive(&mut self) -> Outcome {
+        let verdict = self.steady_verdict()?;
+        let first = verdict.advice().find(|step| step.command.is_some());
+        let Some(first) = first.filter(|step| self.site.init(step.host).is_on() && !step.can_lose)
+        else {
+            return Err(format!("the first command is of no use: {}", verdict.text));
+        };
+        self.obey(first, &verdict)?;
+        self.site
+            .await_writes(&format!("after the first command of: {}", verdict.text))
+            .map(drop)
     }
 
     /// Follows the advice until every host says `ok`. The first time that a node may go while

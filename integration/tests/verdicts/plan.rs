@@ -10,6 +10,8 @@ const FIRST_WITH_ORDERS: u64 = 1000;
 const FIRST_WITH_UNDO: u64 = 10_000;
 /// From this seed on, the hosts run a `[service]` instead, which gets one fault of its own.
 const FIRST_DECLARED: u64 = 20_000;
+/// From this seed on, that service has an outage that one command ends, beside another fault.
+const FIRST_REVIVED: u64 = 30_000;
 
 /// A node's name.
 pub(crate) type Node = &'static str;
@@ -86,6 +88,8 @@ pub(crate) enum Step {
     KillPhones,
     WebFails(Node),
     LoseCarrier(Node),
+    EditFile(Node),
+    RemoveNotify(Node),
     // The remaining steps are histories that begin with a healthy cluster.
     ForceAndReturn {
         forced: Node,
@@ -129,6 +133,10 @@ impl Plan {
             primary: pick(&mut rng, layout.hosts()),
             steps: Vec::new(),
         };
+        if plan.is_revived() {
+            plan.steps = plan.outage();
+            return plan;
+        }
         let count = 1 + rng.below(3) as usize;
         if rng.in_eight(if layout == ReplWitness { 4 } else { 2 }) {
             plan.steps.push(plan.history(&mut rng));
@@ -175,6 +183,52 @@ impl Plan {
 
     pub(crate) fn is_declared(&self) -> bool {
         self.seed >= FIRST_DECLARED
+    }
+
+    pub(crate) fn is_revived(&self) -> bool {
+        self.seed >= FIRST_REVIVED
+    }
+
+    /// Any 40 seeds in a row cover each of these outages in each layout.
+    fn outage(&self) -> Vec<Step> {
+        use Step::*;
+        let active = self.primary;
+        let others = Vec::from_iter(
+            self.layout
+                .nodes()
+                .iter()
+                .copied()
+                .filter(|node| *node != active),
+        );
+        let (standby, last) = (others[0], others[others.len() - 1]);
+        // Of three hosts both standbys need the fault, or the other one takes over.
+        let on_standbys = |step: fn(Node) -> Step, then| {
+            let hosts = others
+                .iter()
+                .copied()
+                .filter(|node| self.layout.hosts().contains(node));
+            Vec::from_iter(hosts.map(step).chain([then]))
+        };
+        let mut all = vec![
+            vec![EditFile(standby), StopService(active)],
+            vec![RemoveNotify(standby), Maintenance(active), KillPhones],
+            vec![LoseCarrier(standby), StopService(active)],
+        ];
+        if self.layout == Layout::TwoAlone {
+            // Only a command that can lose data goes on without the other host.
+            all.push(vec![WebFails(active), StopDaemon(standby)]);
+        } else {
+            all.extend([
+                vec![ShutDown(standby), StopService(active)],
+                vec![ShutDown(last), Maintenance(active), KillPhones],
+                vec![Maintenance(active), PowerOff(active)],
+                vec![StopDaemon(last), PowerOff(active)],
+                on_standbys(StopFailover, PowerOff(active)),
+                on_standbys(Fence, PowerOff(active)),
+                vec![Disconnect(standby, last), PowerOff(active)],
+            ]);
+        }
+        all.swap_remove(((self.seed - FIRST_REVIVED) / 4) as usize % all.len())
     }
 
     fn history(&self, rng: &mut Rng) -> Step {

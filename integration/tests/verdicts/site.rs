@@ -127,6 +127,7 @@ impl Site {
             };
         }
         text += alerts::SECTION;
+        text += crate::outputs::SECTION;
         if self.is_declared {
             text += declared::SECTION;
         } else if self.has_failover {

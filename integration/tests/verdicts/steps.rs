@@ -98,6 +98,12 @@ impl Site {
             Step::KillPhones => self.kill_phones()?,
             Step::WebFails(host) => self.inject(Fault::BrokenWeb(host)),
             Step::LoseCarrier(host) => self.inject(Fault::NoCarrier(host)),
+            Step::EditFile(host) => self.inject(Fault::OtherFile(host)),
+            Step::RemoveNotify(host) => {
+                self.inject(Fault::NoNotify(host));
+                self.edit_config(host, |text| text.replace(alerts::SECTION, ""));
+                self.try_on(host, "replctl adjust");
+            }
             Step::RemoveFromWitness => self.try_on(
                 "pbx-w",
                 "repl-witness remove $(repl-witness list | grep -o 'pbx-[0-9a-f]\\{16\\}' | head -n 1)",

@@ -116,6 +116,7 @@ codes! {
     Held "held",
     NoAnswer "no-answer",
     OtherSettings "other-settings",
+    NotCompared "not-compared",
     RiskySetting "risky-setting",
     RiskyHost "risky-host",
     NoTls "no-tls",

@@ -410,6 +410,9 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         Request::Status
         | Request::Watch
         | Request::Events
+        | Request::Facts { .. }
+        | Request::Follow { .. }
+        | Request::FollowService
         | Request::Counters
         | Request::LastHour
         | Request::Points

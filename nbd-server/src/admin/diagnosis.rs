@@ -17,6 +17,8 @@ pub struct Diagnosis {
     outsiders: BTreeMap<String, String>,
     /// Whether `confirm-stopped` is enough to promote this one of two nodes.
     pub(crate) can_succeed_alone: bool,
+    /// Whether the node has the requests `facts` and `follow`.
+    pub(crate) can_push: bool,
     pub(crate) last_host: Option<LastHost>,
     /// On `repl-witness`, the name by which its commands know the cluster.
     pub(crate) witness_cluster: Option<String>,
@@ -37,6 +39,7 @@ impl Diagnosis {
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,
             last_host: Some(LastHost::new(core.last_host)),
+            can_push: false,
             witness_cluster: None,
             wrong_address: None,
         }

@@ -10,6 +10,7 @@ use std::ops::Deref;
 use serde::{Deserialize, Serialize};
 
 use super::backup::BackupStatus;
+use super::facts::Facts;
 use super::file_system::FileSystem;
 use super::line::bounded_line;
 use super::placement::{Reach, Route};
@@ -206,6 +207,10 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(default)]
     pub majority_contact_ms: Option<u64>,
+    /// The facts of the node's host, if they were asked for. They travel in a message of their own.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub facts: Option<Facts>,
 }
 
 impl Report {
@@ -257,6 +262,13 @@ impl Report {
         self.write_leases.iter().filter(|lease| lease.rewinding)
     }
 
+    /// Whether the node's version pushes its facts and the state of its service.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_push(&self) -> bool {
+        self.diagnosis.as_ref().is_some_and(|codes| codes.can_push)
+    }
+
     /// Whether there is a finding with this code.
     #[must_use]
     pub fn has(&self, code: Code) -> bool {
@@ -283,6 +295,7 @@ impl From<Status> for Report {
             votes: Votes::default(),
             diagnosis: None,
             majority_contact_ms: None,
+            facts: None,
         }
     }
 }

@@ -16,6 +16,8 @@ pub mod client;
 mod client_error;
 pub(crate) mod diagnosis;
 mod event;
+pub(crate) mod facts;
+pub(crate) mod feed;
 pub(crate) mod file_system;
 pub(crate) mod finding;
 pub(crate) mod hello;

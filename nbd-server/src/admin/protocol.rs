@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::activity::{Counters, Minute};
+use super::facts::Facts;
 use super::inventory::{Inventory, Query};
 use super::points::{Closest, Offer, Wanted};
 use super::votes::Decision;
@@ -25,6 +26,18 @@ pub enum Request {
     Watch,
     /// Streams [`Response::Event`]: the present state as `exists` events, then every change.
     Events,
+    /// Returns [`Response::Facts`].
+    Facts {
+        /// Whether the observers run first.
+        anew: bool,
+    },
+    /// Like [`Request::Watch`], with [`Response::Facts`] before the first status and after a change.
+    Follow {
+        /// The longest pause between two statuses while the node is `ok`, in milliseconds.
+        period_ms: u64,
+    },
+    /// Streams [`Response::Service`] for the `auto-failover` of a peer, also while nothing changes.
+    FollowService,
     /// Returns [`Response::Counters`].
     Counters,
     /// Returns [`Response::LastHour`].
@@ -308,6 +321,9 @@ impl Request {
             Self::Status
             | Self::Watch
             | Self::Events
+            | Self::Facts { .. }
+            | Self::Follow { .. }
+            | Self::FollowService
             | Self::Counters
             | Self::LastHour
             | Self::Points
@@ -370,6 +386,8 @@ pub enum Response {
     Status(Box<Report>),
     /// The answer to `events`.
     Event(Event),
+    /// The facts of the node's host.
+    Facts(Facts),
     /// The counters of the node's I/O since `repld` started.
     Counters(Counters),
     /// The node's I/O by minute, the current minute first.

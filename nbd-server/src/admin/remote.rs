@@ -3,8 +3,8 @@
 //!
 //! The client opens with a [`Query`]. A node that supports remote status answers with a normal
 //! hello. The connection then carries the admin protocol, limited to `status`, `watch`, the I/O
-//! counters, the undo points and the state of the service; a data node may also move the service.
-//! An older node refuses and closes the connection.
+//! counters, the undo points and the state of the service; a node with `repld` may also read the
+//! host's facts, and a data node may move the service. An older node refuses and closes the connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -21,7 +21,7 @@ use super::{Silence, SilenceKind};
 use crate::config::{Config, Node, NodeRole};
 use crate::tls::Stream;
 use crate::tls::agreement::after_answer;
-use crate::tls::explain::explain_dialling;
+use crate::tls::explain::{explain_dialling, is_other_secret};
 use crate::tls::identity::Identity;
 
 /// The time-out for connecting and for each answer. It allows for one retransmission, which TCP
@@ -108,7 +108,7 @@ pub fn greet(
 ) -> Result<(Stream<TcpStream>, Hello), GreetError> {
     exchange_hellos(config, from, to, hello, timeout).map_err(|failure| match failure {
         Failure::Socket(error) => GreetError::Socket(error),
-        Failure::Refused(why) => GreetError::Refused(why),
+        Failure::Refused(why) | Failure::OtherSecret(why) => GreetError::Refused(why),
         Failure::WrongAddress(wrong) => GreetError::Refused(wrong.to_string()),
     })
 }
@@ -120,6 +120,8 @@ enum Failure {
     Socket(#[from] io::Error),
     #[error("{0}")]
     Refused(String),
+    #[error("{0}")]
+    OtherSecret(String),
     #[error(transparent)]
     WrongAddress(#[from] WrongAddress),
 }
@@ -157,6 +159,7 @@ fn exchange_hellos(
     };
     let secured = stream.secure(handshake);
     secured.map_err(|error| match explain_dialling(&error, to) {
+        Some(why) if is_other_secret(&error) => Failure::OtherSecret(why),
         Some(why) => Failure::Refused(why),
         None => Failure::Socket(error),
     })?;
@@ -192,6 +195,11 @@ fn send_hello(
             failed(to, unreachable(&error, to, timeout)),
         ),
         Failure::Refused(why) => refused(why),
+        Failure::OtherSecret(why) => {
+            let mut unanswered = refused(why);
+            unanswered.silence.has_other_secret = true;
+            unanswered
+        }
         Failure::WrongAddress(wrong) => {
             let mut unanswered = refused(wrong.to_string());
             let cause = failed(to, wrong.cause).to_string();

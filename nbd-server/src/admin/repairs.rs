@@ -233,6 +233,25 @@ pub(super) fn force(config: &Config, survivor: &super::Report, condition: &str) 
     Advice::replctl(config, &survivor.node, text, "promote --force").confirmed_with(&answers)
 }
 
+/// Gives `joiner` the secret of `keeper`. The operator may have locked a stolen host out.
+pub(super) fn share_secret(config: &Config, keeper: &str, joiner: &str) -> Vec<Advice> {
+    if config.tls.files(joiner).is_some() {
+        let text =
+            format!("install the authority of {keeper}, and a certificate that it has signed");
+        return vec![Advice::manual(joiner, text), adjust(config, joiner)];
+    }
+    let show =
+        format!("if {keeper} has the current secret, and {joiner} is to rejoin, print that secret");
+    let join = format!(
+        "run replctl certs join --force{}, and paste the secret",
+        config_option(config)
+    );
+    vec![
+        Advice::replctl(config, keeper, show, "certs new"),
+        Advice::manual(joiner, join),
+    ]
+}
+
 pub(super) fn enrol(config: &Config, host: &str, witness: &Node) -> Advice {
     let (option, ip) = (config_option(config), witness.host());
     let command = format!("replctl certs witness{option} | ssh {ip} repl-witness add");

@@ -206,6 +206,16 @@ pub enum Remedy {
 }
 
 impl ServiceReport {
+    /// Returns the parts on which the `auto-failover` of another host acts.
+    pub(crate) fn for_peers(self) -> Self {
+        Self {
+            calls: None,
+            audit: Vec::new(),
+            outages: Vec::new(),
+            ..self
+        }
+    }
+
     /// Returns the place of the provider's address, if there is one.
     #[doc(hidden)]
     #[must_use]
@@ -241,4 +251,7 @@ pub struct ServiceView {
     /// Whether that copy is durable.
     #[doc(hidden)]
     pub storage: Storage,
+    /// How much this host differs from the last active one, for the order of promotion.
+    #[doc(hidden)]
+    pub handicap: u8,
 }

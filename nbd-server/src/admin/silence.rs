@@ -41,6 +41,8 @@ pub struct Silence {
     pub why: String,
     /// Set if the kind is [`SilenceKind::Refused`] because another node has answered.
     pub wrong_address: Option<WrongAddress>,
+    /// Whether the kind is [`SilenceKind::Refused`] because the hosts trust different authorities.
+    pub has_other_secret: bool,
     /// The node whose host could not open a connection. `None` after any other failure.
     pub asked_by: Option<String>,
 }
@@ -51,6 +53,7 @@ impl Silence {
             kind,
             why,
             wrong_address: None,
+            has_other_secret: false,
             asked_by: None,
         }
     }

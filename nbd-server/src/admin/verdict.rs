@@ -4,6 +4,7 @@
 //!
 //! - [`survey`] holds the nodes' replies, and finds the Primary.
 //! - [`quorum`] predicts what the loss of a node does.
+//! - [`rules`] compares the hosts' facts, and [`harm`] has the findings that each verb accepts.
 //! - [`fitness`] decides whether a node could run the service, and [`moving`] whether it may get it.
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
@@ -11,10 +12,12 @@
 
 mod causes;
 pub(crate) mod fitness;
+mod harm;
 mod moving;
 mod older;
 mod outage;
 mod quorum;
+pub(crate) mod rules;
 mod stopping;
 mod summary;
 mod survey;
@@ -24,9 +27,11 @@ mod words;
 
 use serde::Serialize;
 
-use super::{AdminError, Advice, Code, Health, Report, Silence};
+use super::{AdminError, Advice, Code, Finding, Health, Report, Silence};
 use crate::config::Config;
+use harm::{Answer, Harm};
 use quorum::Quorum;
+use rules::Difference;
 pub use stopping::Stopping;
 use survey::{Service, Survey};
 
@@ -47,6 +52,8 @@ pub struct Cause {
     pub advice: Vec<Advice>,
     #[serde(skip)]
     urgency: Urgency,
+    #[serde(skip)]
+    harm: Harm,
 }
 
 /// The order of the causes.
@@ -54,6 +61,12 @@ pub struct Cause {
 enum Urgency {
     /// Data is being lost, or one command brings the service back.
     First,
+    /// The phones are down, and the cause's command gives them a host.
+    Revives,
+    /// The phones are down, and an operator's order keeps them so.
+    Order,
+    /// The phones are down because of this fault.
+    Outage,
     /// A node is away or cannot work.
     Absence,
     /// Any other fault.
@@ -74,7 +87,27 @@ impl Cause {
             text: text.into(),
             advice: Vec::new(),
             urgency,
+            harm: Harm::HostFault,
         }
+    }
+
+    fn of_finding(node: &str, finding: &Finding, urgency: Urgency, harm: Harm) -> Self {
+        let in_words = finding.advice.is_empty() && !finding.remedy.is_empty();
+        let remedy = in_words.then(|| Advice::manual(node, &finding.remedy));
+        Self {
+            code: finding.code.clone(),
+            node: Some(node.to_owned()),
+            text: finding.text.clone(),
+            advice: finding.advice.iter().cloned().chain(remedy).collect(),
+            urgency,
+            harm,
+        }
+    }
+
+    /// Whether a drill fails if the host that runs the service has this cause.
+    #[must_use]
+    pub fn fails_drill(&self) -> bool {
+        self.harm.answers().drill == Answer::Refuses
     }
 
     fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
@@ -93,8 +126,8 @@ impl Cause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Judgement {
-    /// `down` if no node serves or the service does not answer, `degraded` with any other fault,
-    /// otherwise `ok`.
+    /// `down` if no node serves or the service does not answer, `degraded` with any other fault
+    /// or on a host that is locked out, otherwise `ok`.
     pub health: Health,
     /// The node that serves; null if none does.
     pub serves: Option<String>,
@@ -112,6 +145,15 @@ pub struct Judgement {
     /// The part of the summary that follows the statement of who serves.
     #[serde(skip)]
     pub outlook: String,
+    /// The results of comparing the hosts. Each is also a cause.
+    #[serde(skip)]
+    pub differences: Vec<Difference>,
+    /// Whether a data node refuses the asking host, so that it is unknown whether it serves.
+    #[serde(skip)]
+    pub is_locked_out: bool,
+    /// Whether the differences include those from the active host.
+    #[serde(skip)]
+    has_model: bool,
     #[serde(skip)]
     stops: Vec<(String, Stopping)>,
     #[serde(skip)]
@@ -145,6 +187,7 @@ impl Judgement {
         let has_fault = causes.iter().any(|c| c.urgency != Urgency::Notice);
         Self {
             health: match serves {
+                None if survey.is_locked_out() => Health::Degraded,
                 None => Health::Down,
                 Some(name) if survey.is_service_down(name) => Health::Down,
                 Some(_) if has_fault => Health::Degraded,
@@ -163,6 +206,12 @@ impl Judgement {
                 .trim_start_matches(", but")
                 .trim_start_matches([';', ':', ',', ' '])
                 .to_owned(),
+            differences: survey.differences.clone(),
+            is_locked_out: survey.is_locked_out(),
+            has_model: service
+                .primary()
+                .and_then(|name| survey.report(name))
+                .is_some_and(|report| report.facts.is_some()),
             stops,
             needed: survey
                 .names()
@@ -203,8 +252,22 @@ impl Judgement {
         found.map_or_else(|| moving::unknown(to), |(_, result)| result.clone())
     }
 
+    /// The differences of which a move to `to` only warns.
+    pub fn warnings_of_move(&self, to: &str) -> impl Iterator<Item = &Finding> {
+        let warns =
+            move |d: &&Difference| d.host == to && d.harm.answers().moving != Answer::Accepts;
+        self.differences.iter().filter(warns).map(|d| &d.finding)
+    }
+
+    /// The place of a host among those with equal logs. `None` without the active host's facts.
+    pub(crate) fn handicap_of(&self, node: &str) -> Option<u8> {
+        let own = self.differences.iter().filter(|d| d.host == node);
+        let worst = own.map(|d| d.harm.answers().handicap).max();
+        self.has_model.then_some(worst.unwrap_or(0))
+    }
+
     /// The causes that lower the health.
-    pub(crate) fn faults(&self) -> impl Iterator<Item = &Cause> {
+    pub fn faults(&self) -> impl Iterator<Item = &Cause> {
         self.causes.iter().filter(|c| c.urgency != Urgency::Notice)
     }
 

@@ -556,7 +556,7 @@ pub(super) const SERVICE: Section = Section {
         },
         Key {
             name: "local",
-            about: "Paths of which each host may have its own copy. The audit does not report them.",
+            about: "Paths of which each host may have its own copy. They are neither audited nor compared.",
             values: Values::Described("a list of absolute paths"),
             unset: Unset::Described("none"),
         },

@@ -6,6 +6,7 @@
 
 mod adjust;
 pub(crate) mod backup;
+pub(crate) mod compare;
 mod error;
 mod failover;
 mod fencing;
@@ -493,6 +494,16 @@ impl Volume {
 }
 
 impl Node {
+    /// Returns the node's address as scp and rsync take it. A node's name need not resolve.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copy_target(&self) -> String {
+        match self.host() {
+            ip if ip.contains(':') => format!("[{ip}]"),
+            host => host,
+        }
+    }
+
     /// Whether the node is a witness that `repl-witness` runs. Such a node never dials, has no
     /// config file, and has no directories or sockets that other programs could use.
     pub fn runs_repl_witness(&self) -> bool {

@@ -1,6 +1,8 @@
 //! Serves admin connections: their lines, their limits, and who may ask for what. A [`Handler`]
 //! carries out the requests.
 
+mod push;
+
 use std::io;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
@@ -9,8 +11,9 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::geteuid;
 
+use crate::admin::facts::Facts;
 use crate::admin::protocol::{Request, Response};
-use crate::admin::service::ServiceRequest;
+use crate::admin::service::{ServiceRequest, ServiceView};
 use crate::admin::{AdminError, ExitCode, LineBuffer, Report, Status, changes, timestamp, to_line};
 use crate::channel::Stream;
 use crate::control::common::Context;
@@ -34,6 +37,9 @@ pub(super) enum Origin {
     Host,
     /// The replication address. Such a client may only read.
     Network,
+    /// The replication address, from a witness with `repld`. It may also read the host's facts, whose
+    /// checksums would let the owner of a `repl-witness` test guessed passwords.
+    OwnWitness,
     /// The replication address, from the host of a data node. It may also move the service.
     DataNode,
 }
@@ -42,6 +48,10 @@ pub(super) enum Origin {
 pub(super) trait Handler {
     /// Returns the node's current status.
     fn report(&self) -> Report;
+    /// Returns the latest facts of the node's host.
+    fn facts(&self) -> Facts;
+    /// Returns the state of the service.
+    fn service(&self) -> ServiceView;
     /// Carries out a request that has a single answer. `caller` is its connection.
     async fn answer(
         &self,
@@ -115,7 +125,7 @@ impl Admin {
     ) -> io::Result<()> {
         let slots = match origin {
             Origin::Host => &self.local,
-            Origin::Network | Origin::DataNode => &self.remote,
+            Origin::Network | Origin::OwnWitness | Origin::DataNode => &self.remote,
         };
         let mut lines = LineBuffer::default();
         let mut timeout = FIRST_REQUEST_TIMEOUT;
@@ -156,6 +166,13 @@ impl Admin {
                 Ok(Request::Status) => Response::Status(handler.report().into()),
                 Ok(Request::Watch) => return self.stream(handler, socket, false).await,
                 Ok(Request::Events) => return self.stream(handler, socket, true).await,
+                Ok(Request::Follow { period_ms }) => {
+                    let period = Duration::from_millis(period_ms);
+                    return push::reports(&self.cx, handler, socket, period).await;
+                }
+                Ok(Request::FollowService) => {
+                    return push::service(&self.cx, handler, socket).await;
+                }
                 Ok(request) => {
                     if let Request::Service {
                         request: ServiceRequest::Report(_),
@@ -198,13 +215,8 @@ impl Admin {
         socket: &Socket,
         events: bool,
     ) -> io::Result<()> {
-        let mut changed = self.cx.changes.subscribe();
         let mut before: Option<Status> = None;
-        let hung_up = socket.read(1);
-        tokio::pin!(hung_up);
-        loop {
-            // Any change after this line wakes the wait below.
-            changed.mark_unchanged();
+        let send = async || {
             if events {
                 let status = handler.report().status;
                 let time = timestamp(SystemTime::now());
@@ -215,12 +227,9 @@ impl Admin {
             } else {
                 send_line(socket, &Response::Status(handler.report().into())).await?;
             }
-            tokio::select! {
-                read = &mut hung_up => return read.map(drop),
-                _ = changed.changed() => {}
-                () = tokio::time::sleep(TICK) => {}
-            }
-        }
+            Ok(TICK)
+        };
+        push::repeat(&self.cx, socket, send).await
     }
 }
 
@@ -265,6 +274,7 @@ async fn send_line(socket: &Socket, response: &Response) -> io::Result<()> {
 
 impl Origin {
     fn is_allowed(self, request: &Request) -> bool {
+        let has_data = matches!(self, Self::Host | Self::DataNode);
         match request {
             Request::Status | Request::Watch | Request::Counters | Request::LastHour => true,
             Request::Points | Request::HasPoint { .. } | Request::ClosestPoint { .. } => true,
@@ -275,11 +285,13 @@ impl Origin {
                 | ServiceRequest::Begin(_)
                 | ServiceRequest::Cancel(_)
                 | ServiceRequest::AwaitCount
-                | ServiceRequest::Order(_) => self != Self::Network,
+                | ServiceRequest::Order(_) => has_data,
             },
             // A device that has followed the Primary is detached on another host.
-            Request::ReleaseLease { .. } => self != Self::Network,
-            Request::Inventory { .. } => self != Self::Network,
+            Request::ReleaseLease { .. } => has_data,
+            Request::Inventory { .. } => has_data,
+            Request::Facts { .. } | Request::Follow { .. } => self != Self::Network,
+            Request::FollowService => true,
             _ => self == Self::Host,
         }
     }
@@ -312,6 +324,8 @@ mod tests {
                 },
                 [true, true, false],
             ),
+            (Request::Facts { anew: false }, [true, true, false]),
+            (Request::Follow { period_ms: 0 }, [true, true, false]),
             (take, [true, false, false]),
             (Request::Events, [true, false, false]),
             (Request::AwaitRestart, [true, false, false]),

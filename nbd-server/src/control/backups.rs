@@ -6,21 +6,16 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::admin::backup::{BackupStatus, Results, Storage};
-use crate::admin::client::{Client, ClientError};
-use crate::admin::protocol::{Request, Response};
-use crate::admin::remote::OLDER_PAUSE;
-use crate::admin::{Connection, Finding, Role, Severity, Status, backups};
+use crate::admin::{Finding, Role, Severity, Status, backups};
 use crate::config::backup::Method;
 use crate::control::common::Context;
 use crate::node::backups::{ResultFile, observe};
 
 /// How often this host's result is read.
 const TICK: Duration = Duration::from_millis(500);
-/// How often each peer is queried.
-const PEER_PERIOD: Duration = Duration::from_secs(5);
 /// A backup is overdue after this many periods. The second one leaves time for the copy.
 const OVERDUE_PERIODS: u64 = 2;
 
@@ -95,48 +90,11 @@ impl Backups {
         Ok(())
     }
 
-    /// Copies the results of the connected data nodes.
-    pub(super) async fn follow_peers(self: Rc<Self>) {
-        let mut not_before = BTreeMap::new();
-        while !self.cx.is_stopping() {
-            for peer in self.peers_to_query() {
-                if not_before.get(&peer).is_none_or(|at| Instant::now() >= *at) {
-                    let pause = self.query(peer).await;
-                    not_before.insert(peer, Instant::now() + pause);
-                }
-            }
-            tokio::time::sleep(TICK).await;
+    /// Copies the results of another data node.
+    pub(super) fn take_report(&self, peer: String, backup: Option<BackupStatus>) {
+        if self.period().is_none() || !self.cx.is_data_node(&peer) {
+            return;
         }
-    }
-
-    fn peers_to_query(&self) -> Vec<usize> {
-        let peers = self.period().map(|_| self.cx.snapshot().view.peers);
-        peers
-            .iter()
-            .flatten()
-            .filter(|peer| peer.connection == Connection::Connected && peer.role != Role::Witness)
-            .map(|peer| usize::from(peer.node.0))
-            .collect()
-    }
-
-    /// Merges one peer's results, and returns the pause before its next query.
-    async fn query(&self, peer: usize) -> Duration {
-        let (config, me) = (self.cx.config(), self.cx.me);
-        let job = move || {
-            let peer = config.nodes.get(peer).ok_or(ClientError::Closed)?;
-            Client::connect_remote(&config, &config.nodes[me], peer)?.request(&Request::Status)
-        };
-        match self.cx.worker.run(job).await {
-            Ok(Ok(Response::Status(report))) => {
-                self.take_report(report.node.clone(), report.backup);
-                PEER_PERIOD
-            }
-            Ok(Err(ClientError::Older { .. })) => OLDER_PAUSE,
-            _ => PEER_PERIOD,
-        }
-    }
-
-    fn take_report(&self, peer: String, backup: Option<BackupStatus>) {
         let mut without = self.peers_without.borrow_mut();
         let mut storages = self.peer_storages.borrow_mut();
         storages.remove(&peer);

@@ -27,6 +27,6 @@ pub(super) fn start(cx: &Rc<Context>, probes: &Probes) {
         super::runtime::spawn(undo::watch(Rc::clone(cx)));
     }
     files::watch(probes);
-    disks::watch(cx, probes);
+    super::runtime::spawn(disks::watch(Rc::clone(cx)));
     host::watch(probes);
 }

@@ -1,144 +1,143 @@
-//! Judges the whole cluster for `[notify]` and the metrics, as `replctl status --all` does.
+//! This node's view of the cluster: the latest reply of each peer, and the verdict on all nodes.
 //!
-//! Some faults show only when the reports of several nodes are compared, or when a new connection
-//! is opened. The result never enters this node's report, so the verdicts cannot feed each other.
+//! The verdict never enters this node's report, so the verdicts cannot feed each other. The lease
+//! does not depend on anything here.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+mod feeds;
+mod repeated;
+mod siblings;
+
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::admin::client::Client;
-use crate::admin::protocol::{Request, Response};
-use crate::admin::remote::OLDER_PAUSE;
-use crate::admin::{Judgement, Report, Silence, SilenceKind};
-use crate::config::Config;
+use crate::admin::{Judgement, Report, Status};
 use crate::control::common::Context;
 use crate::control::common::news::Sample;
+use feeds::Feeds;
 
-/// The pause between two queries grows by this much while nothing changes.
-const TICK: Duration = Duration::from_secs(1);
-/// The longest pause between two queries. Each costs one handshake with every node.
-const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// The pause before a node that has refused a query gets the next one. It may log each refusal.
-const REFUSED_PAUSE: Duration = Duration::from_secs(60);
+/// The longest pause between two verdicts. Not every change of this node's report is announced.
+const FULL_LOOK: Duration = Duration::from_secs(5);
+/// The shortest pause, which lets a burst of changes pass.
+const REST: Duration = Duration::from_millis(100);
 
-/// The refusals that stand in for a query, by node index, each with its expiry.
-type Refusals = BTreeMap<usize, (Instant, Silence)>;
-
-/// The latest verdict.
 #[derive(Debug)]
 pub(super) struct Cluster {
     cx: Rc<Context>,
-    latest: RefCell<Option<Sample>>,
+    feeds: Feeds,
+    /// The latest verdict, and since when it has had its present faults.
+    latest: RefCell<Option<(Sample, Instant)>>,
+    handicap: Cell<u8>,
 }
 
 impl Cluster {
     pub(super) fn new(cx: &Rc<Context>) -> Self {
         Self {
             cx: Rc::clone(cx),
+            feeds: Feeds::default(),
             latest: RefCell::default(),
+            handicap: Cell::default(),
         }
     }
 
+    /// Returns the verdict, once all nodes have been asked.
     pub(super) fn latest(&self) -> Option<Sample> {
-        self.latest.borrow().clone()
+        Some(self.latest.borrow().as_ref()?.0.clone())
     }
 
-    /// Keeps the verdict current while the config has a reader for it.
-    pub(super) async fn run(self: Rc<Self>, report: impl Fn() -> Report) {
-        let mut changed = self.cx.changes.subscribe();
-        let (mut pause, mut refusals) = (Duration::ZERO, Refusals::new());
+    /// Returns how much this host differed from the last active one, which may be dead by now.
+    pub(super) fn handicap(&self) -> u8 {
+        self.handicap.get()
+    }
+
+    /// Adds the Primary's entries for the other Secondaries to this node's status.
+    pub(super) fn complete(&self, own: &mut Status) {
+        for (_, reply) in self.feeds.replies().values() {
+            if let Ok(report) = &**reply {
+                siblings::complete(own, report);
+            }
+        }
+    }
+
+    /// Keeps the view current. `report` returns this node's report with its facts, and `on_peer`
+    /// gets those of the peers.
+    pub(super) async fn run(
+        self: Rc<Self>,
+        report: impl Fn() -> Report,
+        on_peer: impl Fn(&Report),
+    ) {
+        let (mut changed, mut outlines) = (self.cx.changes.subscribe(), Vec::new());
         while !self.cx.is_stopping() {
-            if self.cx.config().notify.is_none() && self.cx.node().metrics_listen.is_none() {
-                self.latest.take();
-                let _ = changed.changed().await;
-                continue;
+            changed.mark_unchanged();
+            let (config, own) = (self.cx.config(), report());
+            self.feeds.follow(&config, self.cx.me, &own);
+            let replies = self.feeds.replies();
+            let peers = Vec::from_iter(
+                replies
+                    .values()
+                    .filter_map(|(_, reply)| (**reply).as_ref().ok()),
+            );
+            peers.iter().copied().for_each(&on_peer);
+            let new = Vec::from_iter(peers.iter().copied().chain([&own]).map(outline));
+            if new != outlines {
+                self.feeds.hurry();
             }
-            let own = report();
-            let state = outline(&own);
-            let sample = self.query(own, &mut refusals).await;
-            let is_same = self
-                .latest()
-                .is_some_and(|last| agree(&last.verdict, &sample.verdict));
-            self.latest.replace(Some(sample));
-            pause = if is_same {
-                PAUSE_MAX.min(pause + TICK)
-            } else {
-                TICK
-            };
-            let due = Instant::now() + pause;
-            while Instant::now() < due {
-                tokio::time::sleep(TICK).await;
-                if outline(&report()) != state {
-                    refusals.clear();
-                    pause = Duration::ZERO;
-                    break;
-                }
+            outlines = new;
+            self.cx
+                .findings
+                .set("cluster", repeated::findings(&config, &own, &peers));
+            self.judge(&own, &replies);
+            tokio::time::sleep(REST).await;
+            tokio::select! {
+                _ = changed.changed() => {}
+                () = self.feeds.changed() => {}
+                () = tokio::time::sleep(FULL_LOOK) => {}
             }
         }
     }
 
-    async fn query(&self, own: Report, refusals: &mut Refusals) -> Sample {
-        let (at, config, me) = (Instant::now(), self.cx.config(), self.cx.me);
-        refusals.retain(|_, (until, _)| at < *until);
-        let mut replies = vec![None; config.nodes.len()];
-        let mut queries = tokio::task::JoinSet::new();
-        for peer in config.peers_of(me) {
-            replies[peer] = refusals.get(&peer).map(|(_, why)| Err(why.clone()));
-            if replies[peer].is_none() {
-                let (cx, config) = (Rc::clone(&self.cx), Arc::clone(&config));
-                let job = move || (peer, ask(&config, me, peer));
-                queries.spawn_local(async move { cx.worker.run(job).await });
-            }
+    fn judge(&self, own: &Report, replies: &feeds::Replies) {
+        let (config, now) = (self.cx.config(), Instant::now());
+        let reply = |index| match index == self.cx.me {
+            true => Some(Ok(own)),
+            false => replies.get(&index).map(|(_, reply)| (**reply).as_ref()),
+        };
+        let verdict = Judgement::new(&config, &Vec::from_iter((0..config.nodes.len()).map(reply)));
+        if let Some(handicap) = verdict.handicap_of(&own.node)
+            && self.handicap.replace(handicap) != handicap
+        {
+            self.cx.changes.announce();
         }
-        // A node counts as not asked if its query got no thread.
-        for (peer, reply) in queries.join_all().await.into_iter().flatten() {
-            if let Err(why) = &reply
-                && let Some(pause) = pause_after(why.kind)
-            {
-                refusals.insert(peer, (at + pause, why.clone()));
-            }
-            replies[peer] = Some(reply);
-        }
-        let is_alone = replies.iter().flatten().all(Result::is_err);
-        replies[me] = Some(Ok(own));
-        let replies = replies
-            .iter()
-            .map(|reply| reply.as_ref().map(Result::as_ref));
-        let verdict = Judgement::new(&config, &Vec::from_iter(replies));
-        let is_blind = is_alone && verdict.serves.is_none();
-        Sample {
-            at,
-            verdict,
-            is_blind,
+        let last = self
+            .latest
+            .take()
+            .filter(|(last, _)| agree(&last.verdict, &verdict));
+        if replies.len() == config.peers_of(self.cx.me).len() {
+            let since = last.map_or(now, |(_, since)| since);
+            let oldest = replies.values().map(|(at, _)| *at).min().unwrap_or(now);
+            let is_blind =
+                verdict.serves.is_none() && replies.values().all(|(_, reply)| reply.is_err());
+            self.latest.replace(Some((
+                Sample {
+                    at: oldest.max(since),
+                    verdict,
+                    is_blind,
+                },
+                since,
+            )));
         }
     }
 }
 
-fn pause_after(kind: SilenceKind) -> Option<Duration> {
-    match kind {
-        SilenceKind::Older => Some(OLDER_PAUSE),
-        SilenceKind::Refused => Some(REFUSED_PAUSE),
-        _ => None,
-    }
-}
-
-/// Queries a peer. This blocks.
-fn ask(config: &Config, me: usize, peer: usize) -> Result<Report, Silence> {
-    let mut client = Client::query_remote(config, &config.nodes[me], &config.nodes[peer])?;
-    match client.request(&Request::Status)? {
-        Response::Status(report) => Ok(*report),
-        Response::Error(error) => Err(error.message.into()),
-        _ => Err("the answer is not a status".to_owned().into()),
-    }
-}
-
-/// The parts of this node's report whose change calls for a new verdict.
-fn outline(own: &Report) -> impl PartialEq + use<> {
-    let links = Vec::from_iter(own.peers.iter().map(|peer| peer.connection));
-    (own.health, own.primary.clone(), own.findings.len(), links)
+/// The parts of a report whose change may have changed the other nodes too.
+fn outline(report: &Report) -> impl PartialEq + use<> {
+    let links = Vec::from_iter(report.peers.iter().map(|peer| peer.connection));
+    (
+        report.health,
+        report.primary.clone(),
+        report.findings.len(),
+        links,
+    )
 }
 
 fn agree(one: &Judgement, other: &Judgement) -> bool {

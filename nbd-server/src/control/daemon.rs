@@ -24,6 +24,7 @@ use super::common::{Context, Probes, Trust};
 use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
+use super::observers::Observers;
 use super::outages::Outages;
 use super::peers::Peers;
 use super::points::Points;
@@ -31,11 +32,11 @@ use super::restart::Restarts;
 use super::scrub::Scrub;
 use super::selffence::{Order, SelfFence, Watchdog};
 use super::service::Service;
-use super::siblings::Siblings;
 use super::sockets::{Door, Sockets};
 use super::space::Space;
 use super::status::StatusBuilder;
 use super::{Listeners, checks, events, notify, runtime};
+use crate::admin::Report;
 use crate::admin::protocol::Request;
 use crate::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
 use crate::config::Config;
@@ -140,6 +141,7 @@ struct Daemon {
     fencing: Rc<Fencing>,
     holds: Rc<Holds>,
     metrics: Metrics,
+    observers: Rc<Observers>,
     outages: Rc<Outages>,
     peers: Rc<Peers>,
     points: Rc<Points>,
@@ -147,7 +149,6 @@ struct Daemon {
     scrub: Rc<Scrub>,
     self_fence: Rc<SelfFence>,
     service: Service,
-    siblings: Rc<Siblings>,
     sockets: Rc<Sockets>,
     space: Space,
     status: Rc<StatusBuilder>,
@@ -184,6 +185,7 @@ impl Daemon {
             fencing: Rc::new(Fencing::new(&cx)),
             holds: Rc::new(Holds::load(&cx)),
             metrics: Metrics::new(),
+            observers: Rc::new(Observers::new(&cx)),
             outages: Rc::new(Outages::load(&cx)),
             peers: Rc::new(Peers::new(&cx, &trust)),
             points: Rc::new(Points::new(&cx)),
@@ -191,7 +193,6 @@ impl Daemon {
             scrub: Rc::new(Scrub::load(&cx)),
             self_fence: Rc::new(SelfFence::new(&cx, watchdog)),
             service: Service::new(&cx),
-            siblings: Rc::new(Siblings::new(&cx)),
             sockets: Rc::new(Sockets::new(&cx, accepted)),
             space: Space::default(),
             status: Rc::new(StatusBuilder::new(&cx)),
@@ -230,10 +231,10 @@ impl Daemon {
         let Some(reader) = self.peers.accept(stream).await else {
             return;
         };
-        let origin = if reader.is_data_node {
-            Origin::DataNode
-        } else {
-            Origin::Network
+        let origin = match self.cx.config().node(&reader.from) {
+            Ok(_) if self.cx.is_data_node(&reader.from) => Origin::DataNode,
+            Ok((_, node)) if !node.runs_repl_witness() => Origin::OwnWitness,
+            _ => Origin::Network,
         };
         if let Err(error) = self
             .admin
@@ -256,16 +257,22 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.trust).run());
         runtime::spawn(Rc::clone(&self.scrub).run());
         runtime::spawn(Rc::clone(&self.backups).follow_host());
-        runtime::spawn(Rc::clone(&self.backups).follow_peers());
         runtime::spawn(Rc::clone(&self.points).follow_rewinds());
         runtime::spawn(Rc::clone(&self.status).run());
         runtime::spawn(Rc::clone(&self.holds).run());
-        runtime::spawn(Rc::clone(&self.siblings).run());
+        self.observers.start();
         runtime::spawn(events::run(Rc::clone(&self.cx), report.clone()));
         let peers = Rc::clone(&self.peers);
         let link = move |peer| peers.state(peer);
         runtime::spawn(Rc::clone(&self.activity).run(report.clone(), link.clone()));
-        runtime::spawn(Rc::clone(&self.cluster).run(report.clone()));
+        let (daemon, backups) = (Rc::clone(self), Rc::clone(&self.backups));
+        runtime::spawn(Rc::clone(&self.cluster).run(
+            move || Report {
+                facts: Some(daemon.facts()),
+                ..daemon.report()
+            },
+            move |peer| backups.take_report(peer.node.clone(), peer.backup.clone()),
+        ));
         let (cluster, outages) = (Rc::clone(&self.cluster), Rc::clone(&self.outages));
         runtime::spawn(notify::run(
             Rc::clone(&self.cx),

@@ -24,8 +24,9 @@
 //! | `selffence` | disconnects clients and starves the watchdog without a lease |
 //! | `service` | the `[failover]` service and planned moves |
 //! | `outages` | records each outage of that service once |
-//! | `cluster` | the verdict on all nodes, for metrics and alerts |
-//! | `status`, `siblings` | build the status |
+//! | `observers` | the facts of this host |
+//! | `cluster` | the peers' reports and facts, and the verdict on all nodes |
+//! | `status` | builds the status |
 //! | `activity`, `space` | I/O counters and slow writes; the use of mounted volumes |
 //! | `points` | lists the undo points |
 //! | `checks` | the periodic checks of the host |
@@ -49,6 +50,7 @@ mod fencing;
 mod holds;
 mod metrics;
 mod notify;
+mod observers;
 mod outages;
 pub mod packets;
 mod peers;
@@ -58,7 +60,6 @@ pub mod runtime;
 mod scrub;
 mod selffence;
 mod service;
-mod siblings;
 mod sockets;
 mod space;
 mod status;

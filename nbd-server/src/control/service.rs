@@ -247,9 +247,8 @@ impl Service {
         });
     }
 
-    /// Returns the checksum of the probe that `auto-failover` has loaded.
-    pub(super) fn probe_digest(&self) -> Option<u32> {
-        self.view(Instant::now()).report?.probe_digest
+    pub(super) fn current(&self) -> ServiceView {
+        self.view(Instant::now())
     }
 
     /// Withdraws the report when its connection has ended, so that `can-stop` on another host does

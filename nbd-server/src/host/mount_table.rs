@@ -30,6 +30,17 @@ pub struct Mount {
     pub options: String,
 }
 
+impl Mount {
+    /// Whether another machine or process serves the file system, so that any access can hang.
+    #[must_use]
+    pub fn has_server(&self) -> bool {
+        let kinds = [
+            "nfs", "cifs", "smb", "ceph", "fuse", "autofs", "9p", "virtiofs",
+        ];
+        kinds.iter().any(|kind| self.kind.starts_with(kind))
+    }
+}
+
 /// Returns the text of this process's table.
 ///
 /// # Errors

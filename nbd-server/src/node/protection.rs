@@ -1,16 +1,14 @@
 //! The part of `replctl protect` that `repld` shares: a host's inventory, the recorded step, and
 //! the findings that name the next command. Nothing here is an interface of this crate.
 
-mod traits;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use nix::unistd::{Group, User, getpid};
+use nix::unistd::{Group, User};
 use serde::Deserialize;
 
 use crate::admin::client::Client;
@@ -20,9 +18,9 @@ use crate::admin::inventory::{
 use crate::admin::protocol::{Request, Response};
 use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::section::Parts;
-use crate::config::{Config, Node};
+use crate::config::{Config, Node, compare};
 use crate::host::child;
-use crate::node::running;
+use crate::node::{running, software};
 
 /// Packages take system ids upwards from 100 or downwards from 999, so these are rarely used.
 const SPARE_IDS: Range<u32> = 600..664;
@@ -79,7 +77,7 @@ pub fn name_of(kind: Kind, id: u32) -> Option<String> {
 /// Returns this host's versions and local files for the units and accounts of the query.
 #[must_use]
 pub fn traits_of(query: &Query) -> Traits {
-    traits::read(query)
+    software::traits(query)
 }
 
 /// Returns the id of a user or group on this host.
@@ -144,14 +142,16 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
     let candidates = SPARE_IDS.filter(|_| !query.accounts.is_empty());
     let parts = read_parts(config)?;
     Ok(Inventory {
-        settings: checksums(&parts.text()),
-        not_loaded: None,
+        settings: compare::checksums(&parts.text()),
+        not_loaded: Config::load(&config.file)
+            .ok()
+            .map(|file| not_loaded(&file, &node.name)),
         unusable_units,
         accounts: query.accounts.iter().map(find).collect(),
         spare_ids: candidates.filter(is_spare).collect(),
         section: parts.section,
         traits: Some(if query.wants_traits {
-            traits::read(query)
+            software::traits(query)
         } else {
             Traits::default()
         }),
@@ -160,56 +160,11 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
     })
 }
 
-/// Names the sections in which `file` differs from the config that runs. Volumes are left out,
-/// because `resize` and `add-volume` change them before the file is edited.
-#[must_use]
-pub fn changed_sections(file: &Config, node: &Node, runs: &Config) -> Vec<&'static str> {
-    let parts = [
-        ("[[node]]", file.digest() != runs.digest()),
-        ("[policy]", file.policy != runs.policy),
-        ("[scrub]", file.scrub != runs.scrub),
-        (
-            "[backup]",
-            runs.node(&node.name)
-                .is_ok_and(|(_, n)| n.backup() != node.backup()),
-        ),
-        ("[fencing]", file.fence_peer != runs.fence_peer),
-        ("[notify]", file.notify != runs.notify),
-        ("[failover]", file.failover != runs.failover),
-        ("[service]", file.service != runs.service),
-        ("[tls]", file.tls != runs.tls),
-    ];
-    let changed = parts.iter().filter(|(_, is_changed)| *is_changed);
-    changed.map(|(part, _)| *part).collect()
-}
-
-/// Names the sections of the config file that this `repld` has not loaded. `probe_digest` is that of
-/// `auto-failover`, which keeps its old `[service]` if the new probe fails.
-pub(crate) fn not_loaded(
-    config: &Config,
-    name: &str,
-    probe_digest: Option<u32>,
-) -> Option<BTreeSet<String>> {
-    let file = Config::load(&config.file).ok()?;
-    let runs = running::published(getpid().as_raw(), &config.file, name)?;
-    let mut sections = changed_sections(&file, file.node(name).ok()?.1, &runs);
-    let probes = file.service.as_ref().zip(probe_digest);
-    if probes.is_some_and(|(service, digest)| service.probe_digest() != digest) {
-        sections.push("[service]");
-    }
-    Some(sections.into_iter().map(str::to_owned).collect())
-}
-
-/// Returns a checksum for each top-level key of a config. Comments and the order of keys do not count.
-#[must_use]
-pub fn checksums(text: &str) -> BTreeMap<String, u32> {
-    let checksum = |(key, value): (String, toml::Value)| {
-        let mut value = serde_json::to_value(value).unwrap_or_default();
-        value.sort_all_objects();
-        (key, crc32fast::hash(value.to_string().as_bytes()))
-    };
-    let table = text.parse::<toml::Table>().unwrap_or_default();
-    table.into_iter().map(checksum).collect()
+/// Names the sections of `file` that this `repld` has not loaded.
+pub(crate) fn not_loaded(file: &Config, name: &str) -> BTreeSet<String> {
+    let both = file.node(name).ok().zip(running::own(&file.file));
+    let changed = both.map(|((_, node), runs)| compare::changed_sections(file, node, &runs));
+    changed.into_iter().flatten().map(str::to_owned).collect()
 }
 
 /// Sends a query to another host.
@@ -262,30 +217,6 @@ fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding
     ];
     let remedy = format!("run replctl restore on {name}, or add --abandon");
     Finding::new(Code::Unprotected, Severity::Degraded, text, remedy).with_advice(advice)
-}
-
-/// The reason why `replctl protect` has yet to run on a data host.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Gap {
-    /// The host's config lacks the Primary's mounts and directories.
-    OtherSection,
-    /// The host has only a copy of the config, as after its replacement. Starting `auto-failover`
-    /// there would skip the comparison of the hosts.
-    NeverRan,
-}
-
-/// Reports a data host that is not set up for the Primary's service.
-pub(crate) fn not_joined(config: &Config, host: &str, gap: Gap) -> Finding {
-    let more = config.provider().map_or("", |_| " or no provider");
-    let why = match gap {
-        Gap::OtherSection => format!("its [service] is missing or has other directories{more}"),
-        Gap::NeverRan => "replctl protect has not run there".to_owned(),
-    };
-    let text = format!("{host} cannot take over the service, because {why}");
-    Finding {
-        spares_service: true,
-        ..next_command(config, host, &text, "set it up for the service", "protect")
-    }
 }
 
 fn next_command(config: &Config, host: &str, text: &str, what: &str, verb: &str) -> Finding {

@@ -7,6 +7,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -80,6 +81,18 @@ pub fn find(file: &Path, node: &str) -> Option<Running> {
 pub fn published(pid: i32, file: &Path, node: &str) -> Option<Config> {
     let copy = config_copy(pid).filter(|copy| copy.node == node)?;
     Config::parse(file, &copy.text).ok()
+}
+
+/// Returns the config that this process has published.
+pub(super) fn own(file: &Path) -> Option<Config> {
+    let copy = COPY.lock().unwrap_or_else(PoisonError::into_inner);
+    let bytes = std::fs::read(format!("/proc/self/fd/{}", copy.as_ref()?.as_raw_fd())).ok()?;
+    drop(copy);
+    Config::parse(
+        file,
+        &serde_json::from_slice::<ConfigCopy>(&bytes).ok()?.text,
+    )
+    .ok()
 }
 
 /// Whether process `pid` sees the same directory of `file` as this process. A `repld` in a

@@ -50,6 +50,16 @@ pub fn explain_io(error: &io::Error, peer: &str) -> Option<String> {
     Some(explain(tls, peer))
 }
 
+/// Whether a handshake has failed because the hosts have different secrets or authorities.
+pub(crate) fn is_other_secret(error: &io::Error) -> bool {
+    use AlertDescription::{AccessDenied, DecryptError, UnknownCA};
+    match error.get_ref().and_then(|error| error.downcast_ref()) {
+        Some(Error::InvalidCertificate(error)) => certificate(error, "").is_none(),
+        Some(Error::AlertReceived(UnknownCA | DecryptError | AccessDenied)) => true,
+        _ => false,
+    }
+}
+
 /// Like [`explain_io`], for a connection that this host has dialled.
 pub(crate) fn explain_dialling(error: &io::Error, to: &Node) -> Option<String> {
     let name = &to.name;

@@ -1,30 +1,31 @@
 //! `replctl status --all`: queries all nodes in parallel at their replication addresses, and
 //! combines the answers.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
-use nbd_server::internal::protection::{Inventory, Query};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Judgement;
+use nbd_server::internal::admin::feed::{self, Pace};
 use serde::Serialize;
 
 use super::requests::{Screen, StatusWithCodes, without_clock_values};
 use crate::Failure;
-use crate::nodes::survey::{Reply, ask_all, ask_each, connect, judge, status_of};
-use crate::service::hosts::differing_service_keys;
+use crate::nodes::survey::{Reply, ask_all, connect, judge};
 use crate::ui::output::{Reader, print_styled};
 use crate::ui::status::Asked;
 use crate::ui::{explain, status};
 
-/// How long a watched node may be silent. It normally sends a status every second.
-const SILENCE: Duration = Duration::from_secs(3);
-/// The delay before an unreachable node is queried again, and the wait for an inventory.
-const PAUSE: Duration = Duration::from_secs(1);
+const SECOND: Duration = Duration::from_secs(1);
+/// The pace of `--watch`.
+const WATCH: Pace = Pace {
+    push: Some(SECOND),
+    renewal: Duration::MAX,
+    pause_max: SECOND,
+    refused_pause: SECOND,
+};
 
 /// The JSON output.
 #[derive(Serialize)]
@@ -53,12 +54,7 @@ pub(super) fn show_all(
     if !watch {
         let replies = ask_all(config, node);
         let answered = require_an_answer(config, &replies);
-        let mut text = text(config, &replies, &screen, false)?;
-        if !json {
-            let hosts = inventories(config, node, &replies);
-            text += &differences(&hosts);
-            text.extend(hosts.iter().filter_map(not_loaded));
-        }
+        let text = text(config, &replies, &screen, false)?;
         // If no node answers, the advice is part of the error.
         if answered.is_ok() || json {
             print_styled(&text)?;
@@ -71,7 +67,15 @@ pub(super) fn show_all(
     let shared = Arc::new((config.clone(), node.clone()));
     for index in 0..config.nodes.len() {
         let (shared, sender) = (Arc::clone(&shared), sender.clone());
-        std::thread::spawn(move || follow(&shared.0, &shared.1, index, &sender));
+        std::thread::spawn(move || {
+            let (config, node) = &*shared;
+            feed::follow(
+                config,
+                WATCH,
+                || connect(config, node, &config.nodes[index]),
+                |reply| sender.send((index, reply)).is_ok(),
+            );
+        });
     }
     let mut replies = vec![None; config.nodes.len()];
     let mut last = None;
@@ -88,6 +92,7 @@ pub(super) fn show_all(
             .iter()
             .map(|s| s.as_ref().map(without_clock_values).map_err(Clone::clone))
             .collect();
+        let shown = (shown, judge(config, &replies).differences);
         if last.as_ref() == Some(&shown) {
             continue;
         }
@@ -100,87 +105,6 @@ pub(super) fn show_all(
         }
     }
     Ok(())
-}
-
-/// Returns the inventories of the data hosts that have answered, and answer again without delay.
-fn inventories<'a>(config: &'a Config, me: &Node, replies: &[Reply]) -> Vec<(&'a str, Inventory)> {
-    let hosts = config.nodes.iter().zip(replies);
-    let hosts = hosts.filter(|(host, reply)| host.role == NodeRole::Data && reply.is_ok());
-    let answers = ask_each(hosts, |(host, _)| {
-        let (mut client, query) = (connect(config, me, host).ok()?, Query::default());
-        client.submit(&Request::Inventory { query }).ok()?;
-        match client.receive(Some(PAUSE)) {
-            Ok(Response::Inventory(Ok(inventory))) => Some((host.name.as_str(), inventory)),
-            _ => None,
-        }
-    });
-    answers.into_iter().flatten().collect()
-}
-
-/// Returns a line for a host that runs with older settings than its file has.
-fn not_loaded((name, host): &(&str, Inventory)) -> Option<String> {
-    let sections = Vec::from_iter(host.not_loaded.clone()?).join(", ");
-    let line =
-        format!("{name} has not loaded its changes to {sections}. Run replctl adjust there.\n");
-    (!sections.is_empty()).then_some(line)
-}
-
-/// Returns a line for each host whose config file differs from that of the first host.
-fn differences(hosts: &[(&str, Inventory)]) -> String {
-    let mut hosts = hosts.iter().filter(|(_, host)| !host.settings.is_empty());
-    let Some((first, model)) = hosts.next() else {
-        return String::new();
-    };
-    let line = |(name, host): &(&str, Inventory)| {
-        let mut keys = BTreeSet::from_iter(model.settings.keys().chain(host.settings.keys()));
-        // `protect` sizes the undo file for each host's disk.
-        keys.retain(|key| *key != "undo" && model.settings.get(*key) != host.settings.get(*key));
-        let inner = Vec::from_iter(differing_service_keys(model, host)).join(", ");
-        let shown = |key: &String| match key == "service" && !inner.is_empty() {
-            true => format!("service ({inner})"),
-            false => key.clone(),
-        };
-        let keys = Vec::from_iter(keys.into_iter().map(shown)).join(", ");
-        // The verdict names a host on which `protect` has yet to run.
-        (!keys.is_empty() && model.section.is_empty() == host.section.is_empty()).then(|| {
-            format!(
-                "The config files of {first} and {name} differ in: {keys}. Make them equal, and \
-                 run replctl adjust.\n"
-            )
-        })
-    };
-    hosts.filter_map(line).collect()
-}
-
-/// Forwards each status of one node to `sender`, reconnecting as needed, until the receiver is
-/// dropped.
-fn follow(config: &Config, node: &Node, index: usize, sender: &Sender<(usize, Reply)>) {
-    let to = &config.nodes[index];
-    loop {
-        let connected = connect(config, node, to).and_then(|mut client| {
-            client.submit(&Request::Watch)?;
-            Ok(client)
-        });
-        let (error, pause) = match connected {
-            Ok(mut client) => loop {
-                let answer = client.receive(Some(SILENCE)).map_err(Silence::from);
-                match answer.and_then(status_of) {
-                    Ok(status) => {
-                        if sender.send((index, Ok(status))).is_err() {
-                            return;
-                        }
-                    }
-                    Err(error) => break (error, PAUSE),
-                }
-            },
-            Err(error) if error.kind == SilenceKind::Older => (error, OLDER_PAUSE),
-            Err(error) => (error, PAUSE),
-        };
-        if sender.send((index, Err(error))).is_err() {
-            return;
-        }
-        std::thread::sleep(pause);
-    }
 }
 
 /// Fails if no node answered.
@@ -243,7 +167,6 @@ fn text(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::assert_contains;
 
     #[test]
     fn one_answer_is_enough() {
@@ -252,30 +175,5 @@ mod tests {
         require_an_answer(&site.config, &[silent(), Ok(status::example().into())]).unwrap();
         let failure = require_an_answer(&site.config, &[silent(), silent()]).unwrap_err();
         assert_eq!(failure.exit_code(), ExitCode::Unreachable);
-    }
-
-    #[test]
-    fn hosts_are_named_with_the_settings_in_which_their_files_differ() {
-        let host = |name, text: &str| {
-            let settings = nbd_server::internal::protection::checksums(text);
-            (
-                name,
-                Inventory {
-                    settings,
-                    ..Inventory::default()
-                },
-            )
-        };
-        let mut hosts = [
-            host("older", ""),
-            host("a", "[policy]\nx = 1\ny = 2\n[undo]\nsize = 1"),
-            host("b", "# Same.\npolicy = { y = 2, x = 1 }"),
-            host("c", "[policy]\nx = 1\ny = 3\n[notify]"),
-        ];
-        let text = differences(&hosts);
-        assert_contains(&text, &["of a and c differ in: notify, policy."]);
-        assert_eq!(text.lines().count(), 1, "{text}");
-        hosts[3].1.section = "[service]".into();
-        assert_eq!(differences(&hosts), "");
     }
 }

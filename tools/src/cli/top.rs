@@ -9,13 +9,14 @@ use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::admin::{Report, timestamp};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::activity::Counters;
+use nbd_server::internal::admin::feed::{self, Look};
 use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
 use serde::Serialize;
 
 use super::all::require_an_answer;
 use super::requests::Screen;
 use crate::Failure;
-use crate::nodes::survey::{Reply, ask_each, connect, judge, status_of};
+use crate::nodes::survey::{Reply, ask_each, connect, judge};
 use crate::ui::output::Reader;
 use crate::ui::status;
 use crate::ui::top::{Measured, Top};
@@ -64,10 +65,10 @@ impl Source {
             return Err(why.clone());
         }
         // `repld` closes a connection that was idle for a long interval.
-        if let Some(Ok(reading)) = self.client.take().map(|client| self.ask(client)) {
+        if let Some(Ok(reading)) = self.client.take().map(|client| self.ask(config, client)) {
             return Ok(reading);
         }
-        let reading = connect(config, here, to).and_then(|client| self.ask(client));
+        let reading = connect(config, here, to).and_then(|client| self.ask(config, client));
         reading.inspect_err(|why| {
             let pause = if why.kind == SilenceKind::Older {
                 OLDER_PAUSE
@@ -78,8 +79,8 @@ impl Source {
         })
     }
 
-    fn ask(&mut self, mut client: Client) -> Reading {
-        let report = status_of(client.request(&Request::Status)?)?;
+    fn ask(&mut self, config: &Config, mut client: Client) -> Reading {
+        let report = feed::ask(config, &mut client, Look::Latest)?;
         let mut counters = None;
         if report.file_systems.is_some()
             && let Response::Counters(read) = client.request(&Request::Counters)?

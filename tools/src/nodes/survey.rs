@@ -7,13 +7,11 @@ use nbd_server::admin::client::Client;
 use nbd_server::admin::service::{ServiceRequest, ServiceView};
 use nbd_server::admin::{Connection, DiskState, Report, Status};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::feed::{self, Look};
 use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
 use nbd_server::startup;
 
-use crate::Failure;
-
-/// A node's report, or the reason why there is none.
-pub(crate) type Reply = Result<Report, Silence>;
+pub(crate) use feed::Reply;
 
 /// Runs `query` for all `nodes` at once, so that their time-outs do not add up. Keeps their order.
 pub(crate) fn ask_each<N: Send, T: Send>(
@@ -39,31 +37,23 @@ pub(crate) fn is_data_node(config: &Config, name: &str) -> bool {
     matches!(config.node(name), Ok((_, node)) if node.role == NodeRole::Data)
 }
 
-/// Queries every node for its status.
+/// Queries every node for its status and its facts.
 pub(crate) fn ask_all(config: &Config, node: &Node) -> Vec<Reply> {
     ask_each(&config.nodes, |to| {
-        status_of(connect(config, node, to)?.request(&Request::Status)?)
+        feed::ask(config, &mut connect(config, node, to)?, Look::Anew)
     })
 }
 
 /// Returns the report of the node `to`, if it answers at its replication address.
 pub(crate) fn remote_report(config: &Config, me: &Node, to: &Node) -> Option<Report> {
     let mut client = Client::connect_remote(config, me, to).ok()?;
-    status_of(client.request(&Request::Status).ok()?).ok()
+    feed::report_in(client.request(&Request::Status).ok()?).ok()
 }
 
 /// Returns the report of the client's node, if it answers within `limit`.
 pub(crate) fn report_within(client: &mut Client, limit: Duration) -> Option<Report> {
     client.submit(&Request::Status).ok()?;
-    status_of(client.receive(Some(limit)).ok()?).ok()
-}
-
-pub(crate) fn status_of(answer: Response) -> Reply {
-    match answer {
-        Response::Status(status) => Ok(*status),
-        Response::Error(error) => Err(error.message.into()),
-        _ => Err(Failure::UnexpectedAnswer.to_string().into()),
-    }
+    feed::report_in(client.receive(Some(limit)).ok()?).ok()
 }
 
 pub(crate) fn connect(config: &Config, node: &Node, to: &Node) -> Result<Client, Silence> {

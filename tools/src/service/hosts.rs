@@ -191,21 +191,6 @@ impl<'a> Others<'a> {
     }
 }
 
-/// Returns the keys of `[service]` whose values differ between the config files of two hosts.
-pub(crate) fn differing_service_keys(one: &Inventory, other: &Inventory) -> BTreeSet<String> {
-    let table = |host: &Inventory| {
-        let mut sections = host.section.parse::<toml::Table>().ok()?;
-        sections.remove("service")?.try_into::<toml::Table>().ok()
-    };
-    let Some((one, other)) = table(one).zip(table(other)) else {
-        return BTreeSet::new();
-    };
-    let keys = one.keys().chain(other.keys());
-    keys.filter(|key| one.get(*key) != other.get(*key))
-        .cloned()
-        .collect()
-}
-
 fn check_units(hosts: &[(&str, Inventory)]) -> Result<(), Failure> {
     let mut problems = Vec::new();
     for (host, inventory) in hosts {

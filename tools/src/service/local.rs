@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::facts::{Difference, compare_traits};
 use nbd_server::internal::config::{Declared, Provider};
-use nbd_server::internal::protection::{Kind, Query, Traits};
-use nbd_server::shell::quoted;
+use nbd_server::internal::protection::{Kind, Query};
 
 use super::hosts::{Others, accounts_of};
 use super::transports;
-use crate::nodes::survey::ask_each;
+use crate::nodes::survey::{ask_all, ask_each, judge};
 use crate::service::systems;
 use crate::service::systems::places::{self, Program};
-use crate::system::programs::copy_target;
 use crate::system::tree::Survey;
 
 pub(crate) fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
@@ -121,8 +120,11 @@ impl Local {
             self.paths
                 .insert(path.to_owned(), "compared between the hosts".to_owned());
         }
-        self.warnings
-            .extend(rest.iter().flat_map(|other| differences(first, other)));
+        self.warnings.extend(
+            rest.iter()
+                .flat_map(|(node, traits)| compare_traits((first.0, &first.1), (node, traits)))
+                .map(warning),
+        );
     }
 
     /// Returns the paragraph for the plan.
@@ -139,52 +141,39 @@ impl Local {
     }
 }
 
-/// Returns a warning for each way in which `host` differs from `model`.
-fn differences((model, right): &(&Node, Traits), (host, found): &(&Node, Traits)) -> Vec<String> {
-    let (model, target, host) = (&model.name, copy_target(host), &host.name);
-    let mut warnings = Vec::new();
-    for (program, version) in &right.versions {
-        let other = found.versions.get(program).map_or("none", String::as_str);
-        if other != version {
-            warnings.push(format!(
-                "{program} has version {version} on {model}, but {other} on {host}. An older version \
-                 may not read the files of a newer one: install the same on both."
-            ));
-        }
+/// Words a difference for the terminal, with its command on a line of its own.
+pub(crate) fn warning(found: Difference) -> String {
+    let mut steps = found.finding.advice.iter();
+    match steps.find_map(|step| Some((step, step.command.as_ref()?))) {
+        Some((step, command)) if step.loses.is_some() => format!(
+            "{}. On {}, {}:\n  {command}",
+            found.finding.text, step.host, step.text
+        ),
+        _ => format!("{}.", found.finding),
     }
-    let differing = right
-        .files
-        .iter()
-        .filter(|(path, sum)| found.files.get(*path) != Some(*sum));
-    let differing = Vec::from_iter(differing.map(|(path, _)| quoted(path))).join(" ");
-    if !differing.is_empty() {
-        // Without -c, rsync skips a file with the same size and time, such as a generated password.
-        warnings.push(format!(
-            "some local files of {model} differ on {host}, or are missing there. Unless that is \
-             intended, run this on {model}:\n  rsync -acR {differing} {target}:/"
-        ));
-    }
-    let extra = found
-        .files
-        .keys()
-        .filter(|path| !right.files.contains_key(*path));
-    let extra = Vec::from_iter(extra.map(|path| quoted(path))).join(", ");
-    if !extra.is_empty() {
-        warnings.push(format!("{host} has {extra}, but {model} does not. Unless that is intended, make the hosts equal."));
-    }
-    warnings
 }
 
-/// Returns a warning for each local part of the service that differs from the `active` host's,
-/// and for each setting that does not suit the provider's address.
+/// Returns a warning for each difference between the hosts, and then the [`setting_warnings`].
 pub(crate) fn warnings(config: &Config, node: &Node, active: &str) -> Vec<String> {
+    let differences = judge(config, &ask_all(config, node))
+        .differences
+        .into_iter();
+    differences
+        .map(warning)
+        .chain(setting_warnings(config, active == node.name))
+        .collect()
+}
+
+/// Returns a warning for each setting of this host's servers that names a local directory, or does
+/// not suit the provider's address.
+pub(crate) fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> {
     let Some(service) = &config.service else {
         return Vec::new();
     };
-    let survey = Survey::of_roots(systems::bound_directories(service));
-    let model = Some(active).filter(|name| *name != node.name);
-    let mut warnings = Local::of(&Others::ask(config, node), service, &survey, model).warnings;
-    if model.is_none() {
+    let mut local = Local::default();
+    local.ask_programs(service, !is_active);
+    let mut warnings = local.warnings;
+    if is_active {
         // Only the active host has the service's settings.
         warnings.extend(nat_warnings(service));
     }

@@ -36,7 +36,7 @@ pub(crate) fn inside<'a>(table: &'a [Mount], service: &Declared) -> Vec<&'a Moun
 }
 
 fn is_network(mount: &Mount) -> bool {
-    mounts::has_server(mount) && !mounts::is_on_disk(mount)
+    mount.has_server() && !mounts::is_on_disk(mount)
 }
 
 /// Whether a mount [`inside`] stays on top of the volume. A local disk would take data out of the

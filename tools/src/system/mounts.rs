@@ -29,17 +29,9 @@ const LOCAL_KINDS: [&str; 10] = [
     "overlay",
     "fuse.fuse-overlayfs",
 ];
-/// The starts of the names of file systems that wait for a server.
-const REMOTE_KINDS: [&str; 8] = [
-    "nfs", "cifs", "smb", "ceph", "fuse", "autofs", "9p", "virtiofs",
-];
 
 pub(crate) fn is_on_disk(mount: &Mount) -> bool {
     LOCAL_KINDS.contains(&mount.kind.as_str())
-}
-
-pub(crate) fn has_server(mount: &Mount) -> bool {
-    REMOTE_KINDS.iter().any(|kind| mount.kind.starts_with(kind))
 }
 
 /// Returns the mounts of this thread, or none if the table cannot be read.
@@ -63,7 +55,7 @@ pub(crate) fn holding<'a>(table: &'a [Mount], path: &Path) -> Option<&'a Mount> 
 
 /// Whether a look at this path, which has no links, could wait for a server.
 pub(crate) fn may_hang(table: &[Mount], path: &Path) -> bool {
-    holding(table, path).is_some_and(|mount| mount.point.parent().is_some() && has_server(mount))
+    holding(table, path).is_some_and(|mount| mount.point.parent().is_some() && mount.has_server())
 }
 
 /// Resolves the symbolic links of a path, except those on a file system that may hang. The target

@@ -104,14 +104,6 @@ pub(crate) fn replctl(config: &Config, node: &Node) -> Command {
     replctl
 }
 
-/// Returns the node's address as scp and rsync take it. A node's name need not resolve.
-pub(crate) fn copy_target(node: &Node) -> String {
-    match node.host() {
-        ip if ip.contains(':') => format!("[{ip}]"),
-        host => host,
-    }
-}
-
 /// Repeats `look` until its result `is_final`, or `limit` has passed. Returns the last result.
 pub(crate) fn poll<T>(
     limit: Duration,

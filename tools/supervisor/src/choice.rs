@@ -12,6 +12,7 @@ pub(crate) struct Choice<'a> {
     pub(crate) is_ready: bool,
     pub(crate) gateway: Reach,
     pub(crate) has_failed: bool,
+    pub(crate) handicap: u8,
 }
 
 impl<'a> Choice<'a> {
@@ -24,9 +25,15 @@ impl<'a> Choice<'a> {
     }
 
     /// Returns the sort key of a host among those with the same data. The smallest goes first.
-    fn rank(&self, name: &'a str, gateway: Reach, has_failed: bool) -> (bool, bool, bool, &'a str) {
+    fn rank(
+        &self,
+        name: &'a str,
+        gateway: Reach,
+        has_failed: bool,
+        handicap: u8,
+    ) -> (bool, bool, u8, bool, &'a str) {
         let is_other = self.settings.prefer.as_deref() != Some(name);
-        (gateway.is_cut_off(), has_failed, is_other, name)
+        (gateway.is_cut_off(), has_failed, handicap, is_other, name)
     }
 
     /// Returns the number of nodes that request promotion before this one. The longest log goes
@@ -43,9 +50,17 @@ impl<'a> Choice<'a> {
             };
             return self.node.peers.iter().map(is_better).sum();
         }
-        let own = (own, self.rank(me, self.gateway, self.has_failed));
+        let own = (
+            own,
+            self.rank(me, self.gateway, self.has_failed, self.handicap),
+        );
         let is_better = |(peer, report): (&'a Peer, &PeerReport)| {
-            let rank = self.rank(&peer.name, report.gateway, report.has_failed);
+            let rank = self.rank(
+                &peer.name,
+                report.gateway,
+                report.has_failed,
+                report.handicap,
+            );
             u32::from(!self.is_ready || (by_log(&peer.name, peer.durable_seq), rank) < own)
         };
         self.reports(|peer| peer.is_candidate).map(is_better).sum()
@@ -67,7 +82,8 @@ impl<'a> Choice<'a> {
                 && (report.gateway == Reach::Steady || planted!(MoveToEqualHost)))
                 || (!has_link && !report.gateway.is_cut_off())
         });
-        let best = heirs.min_by_key(|(peer, r)| self.rank(&peer.name, r.gateway, r.has_failed));
+        let best = heirs
+            .min_by_key(|(peer, r)| self.rank(&peer.name, r.gateway, r.has_failed, r.handicap));
         best.map(|(peer, _)| peer.name.as_str())
     }
 }

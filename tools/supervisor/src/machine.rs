@@ -341,6 +341,7 @@ impl Supervisor {
             is_ready: node.is_ready && is_able,
             gateway: self.seen.gateway,
             has_failed: self.permission.has_failed(),
+            handicap: self.seen.handicap,
         })
     }
 

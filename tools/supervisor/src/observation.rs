@@ -30,6 +30,8 @@ pub struct Observation {
     pub awaits_orders: bool,
     /// Whether a command waits for the number of calls.
     pub awaits_count: bool,
+    /// How much this host's files and settings differ from those of the last active host (A8).
+    pub handicap: u8,
     /// The latest planned move.
     pub planned: Option<Move>,
     /// This host's connection to the gateway.
@@ -137,6 +139,8 @@ pub struct PeerReport {
     pub failure: Option<String>,
     /// Whether that failure still speaks against the host.
     pub has_failed: bool,
+    /// See [`Observation::handicap`].
+    pub handicap: u8,
     /// Whether the host is a standby to which the provider routes the address.
     pub has_address: bool,
     /// The host's connection to the gateway.

@@ -3,11 +3,13 @@
 
 mod links;
 mod orders;
+mod revival;
 mod rewind;
 mod votes;
 
 use replicator::internal::Ailment;
 
+use super::harm::Harm;
 use super::quorum::{Quorum, Standing};
 use super::survey::{Service, Survey, ailment, followed, outsider};
 use super::{Cause, Urgency, outage};
@@ -63,6 +65,22 @@ pub(super) fn find(
         });
         causes.extend(unwell);
     }
+    for found in &survey.differences {
+        let urgency = match found.finding.severity {
+            Severity::Notice => Urgency::Notice,
+            _ => Urgency::Fault,
+        };
+        // The Primary repeats some of these as its own findings.
+        if causes.iter().all(|cause| cause.text != found.finding.text) {
+            causes.push(Cause::of_finding(
+                &found.host,
+                &found.finding,
+                urgency,
+                found.harm,
+            ));
+        }
+    }
+    revival::put_first(survey, primary, &mut causes);
     causes.sort_by_key(|cause| cause.urgency);
     causes
 }
@@ -116,15 +134,7 @@ fn of_findings(survey: &Survey<'_>, report: &Report) -> Vec<Cause> {
             (_, Severity::Down) => Urgency::Absence,
             (_, Severity::Degraded) => Urgency::Fault,
         };
-        let in_words = finding.advice.is_empty() && !finding.remedy.is_empty();
-        let remedy = in_words.then(|| Advice::manual(name, &finding.remedy));
-        Some(Cause {
-            code: finding.code.clone(),
-            node: Some(name.to_owned()),
-            text: finding.text.clone(),
-            advice: finding.advice.iter().cloned().chain(remedy).collect(),
-            urgency,
-        })
+        Some(Cause::of_finding(name, finding, urgency, Harm::of(finding)))
     };
     report.findings.iter().filter_map(cause).collect()
 }

@@ -1,49 +1,49 @@
 //! Decides whether a node could run the service. The verdict, `replctl move` and the placement of
 //! `auto-failover` all use these rules.
-//!
-//! The rules err on the safe side: a finding keeps a node from counting unless it is known to be
-//! harmless, so a new code needs no change here.
 
-use std::fmt;
-
-use super::survey::is_connected;
+use super::harm::Harm;
+use super::survey::{Survey, is_connected};
 use crate::admin::inventory::awaits_protect;
 use crate::admin::placement::Fitness;
 use crate::admin::{
     Code, Connection, DiskState, Finding, Health, Membership, PeerStatus, Replication, Report,
-    Severity, Status,
+    Status,
 };
 
-/// A reason why a node with a good copy would not run the service.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Flaw<'a> {
-    /// `replctl protect` has yet to run on the host.
-    Unprotected,
-    /// The gateway answers the Primary, but not this host.
-    NoGateway,
-    /// The node reports this fault.
-    Finding(&'a Finding),
-    /// The node votes only for this other node, which restarts.
-    Reserved(&'a str),
+/// Something that counts against a node with a good copy as the next host of the service.
+pub(super) struct Flaw {
+    pub(super) harm: Harm,
+    /// Whether the Primary has a finding with the same code.
+    pub(super) is_shared: bool,
+    /// A few words that follow "NODE is".
+    pub(super) state: String,
+    /// The cause and the remedy.
+    pub(super) text: String,
 }
 
-/// The words follow "NODE is".
-impl fmt::Display for Flaw<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unprotected => f.write_str("not set up for the service"),
-            Self::NoGateway => f.write_str("cut off from the phones' network"),
-            Self::Finding(finding) if finding.code() == Some(Code::NoAutoFailover) => {
-                f.write_str("not running auto-failover")
-            }
-            Self::Finding(finding) if finding.code() == Some(Code::NoProviderAccess) => f
-                .write_str(match finding.severity {
-                    Severity::Notice => "still testing its access to the provider",
-                    _ => "without access to the provider",
-                }),
-            Self::Finding(finding) => write!(f, "unfit to serve ({})", finding.code),
-            Self::Reserved(node) => write!(f, "waiting for a restart of {node}"),
+impl Flaw {
+    fn new(harm: Harm, state: impl Into<String>, text: String) -> Self {
+        Self {
+            harm,
+            is_shared: false,
+            state: state.into(),
+            text,
         }
+    }
+
+    fn of_finding(name: &str, finding: &Finding) -> Self {
+        let harm = Harm::of(finding);
+        let state = match harm {
+            Harm::Untested => "still testing its access to the provider".to_owned(),
+            Harm::NoCalls => {
+                return Self::new(harm, "without access to the provider", finding.to_string());
+            }
+            _ if finding.code() == Some(Code::NoAutoFailover) => {
+                "not running auto-failover".to_owned()
+            }
+            _ => format!("unfit to serve ({})", finding.code),
+        };
+        Self::new(harm, &state, format!("{name} is {state}: {finding}"))
     }
 }
 
@@ -53,33 +53,57 @@ pub(super) fn grave_findings(report: &Report) -> impl Iterator<Item = &Finding> 
     report
         .findings
         .iter()
-        .filter(|finding| match finding.code() {
-            // The grace period delays only the alert.
-            Some(Code::NoAutoFailover | Code::NoProviderAccess) => true,
-            Some(Code::CertificateEnds | Code::NotInConfig | Code::NoRestart) => false,
-            _ => finding.severity != Severity::Notice && !finding.spares_service,
-        })
+        .filter(|finding| Harm::of(finding).is_grave())
 }
 
 /// Returns a node's flaws. Some of them show only beside the report of the Primary.
-pub(super) fn flaws<'a>(
-    report: &'a Report,
+pub(super) fn flaws(
+    survey: &Survey<'_>,
+    report: &Report,
     primary: Option<&Report>,
-) -> impl Iterator<Item = Flaw<'a>> + use<'a> {
-    // A host without `[service]` cannot report that it lacks the section, so the Primary does.
-    let is_unprotected = primary.is_some_and(|primary| awaits_protect(primary, &report.node));
-    let lacks_gateway = |report: &Report| report.service.is_some_and(|s| s.gateway_lost);
-    let is_cut_off = lacks_gateway(report) && primary.is_some_and(|p| !lacks_gateway(p));
+) -> impl Iterator<Item = Flaw> + use<> {
+    const NOT_SET_UP: &str = "not set up for the service";
+    let (name, mut flaws) = (&report.node, Vec::new());
+    if let Some(primary) = primary {
+        let own = survey
+            .differences
+            .iter()
+            .filter(|found| found.host == *name);
+        flaws.extend(own.map(|found| Flaw::new(found.harm, NOT_SET_UP, found.finding.to_string())));
+        // The Primary repeats this result for callers that lack the facts.
+        if awaits_protect(primary, name) {
+            let text = format!("{name} is {NOT_SET_UP}; run replctl protect on {name}");
+            flaws.push(Flaw::new(Harm::NoStart, NOT_SET_UP, text));
+        }
+        if lacks_gateway(report) && !lacks_gateway(primary) {
+            let text = format!(
+                "the gateway does not answer {name}; repair its link to the phones' network first"
+            );
+            flaws.push(Flaw::new(
+                Harm::HostFault,
+                "cut off from the phones' network",
+                text,
+            ));
+        }
+    }
+    flaws.extend(report.findings.iter().map(|finding| Flaw {
+        is_shared: primary.is_some_and(|p| p.findings.iter().any(|own| own.code == finding.code)),
+        ..Flaw::of_finding(name, finding)
+    }));
     // A released reservation lasts for one more lease, which a failover waits for anyway.
-    let restart = report.restart.as_ref().filter(|restart| {
-        restart.node != report.node && restart.left_ms > 2 * u64::from(report.limits.lease_ms)
-    });
-    is_unprotected
-        .then_some(Flaw::Unprotected)
-        .into_iter()
-        .chain(is_cut_off.then_some(Flaw::NoGateway))
-        .chain(grave_findings(report).map(Flaw::Finding))
-        .chain(restart.map(|restart| Flaw::Reserved(&restart.node)))
+    if let Some(restart) = &report.restart
+        && restart.node != *name
+        && restart.left_ms > 2 * u64::from(report.limits.lease_ms)
+    {
+        let state = format!("waiting for a restart of {}", restart.node);
+        let text = format!("{name} is {state}; try again when that has ended");
+        flaws.push(Flaw::new(Harm::NoStart, state, text));
+    }
+    flaws.into_iter()
+}
+
+pub(super) fn lacks_gateway(report: &Report) -> bool {
+    report.service.is_some_and(|service| service.gateway_lost)
 }
 
 /// Whether a node could take over, judged only by states that the loss of the Primary leaves alone.
@@ -89,24 +113,16 @@ pub fn is_ready(report: &Report) -> bool {
     let is_broken = |state| matches!(state, DiskState::Failed | DiskState::Inconsistent);
     // The other findings repeat the state of `auto-failover`, or follow from a lost Primary.
     let is_about_host = |finding: &Finding| {
-        !matches!(
-            finding.code(),
-            Some(
-                Code::NoAutoFailover
-                    | Code::Maintenance
-                    | Code::ServiceDown
-                    | Code::ServiceFailed
-                    | Code::ServiceUnfit
-                    | Code::NoProviderAccess
-                    | Code::Unprotected
-                    | Code::MountWaits
+        Harm::of(finding) == Harm::HostFault
+            && !matches!(
+                finding.code(),
+                Some(Code::ServiceDown | Code::Unprotected | Code::MountWaits)
             )
-        )
     };
     report.quorum == Some(true)
         && report.health != Health::Down
         && !report.volumes.iter().any(|v| is_broken(v.disk_state))
-        && !grave_findings(report).any(is_about_host)
+        && !report.findings.iter().any(is_about_host)
 }
 
 /// Whether a peer is connected, and a majority would accept it as Primary.

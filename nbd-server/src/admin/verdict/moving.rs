@@ -3,11 +3,11 @@
 //! Unlike a failover, a move keeps the vote of the old Primary. So it also works with two nodes,
 //! and to a host that has lost the witness.
 
-use super::fitness::{Flaw, flaws, has_caught_up};
+use super::fitness::{Flaw, flaws, has_caught_up, lacks_gateway};
+use super::harm::Answer;
 use super::survey::{Survey, peer};
 use crate::admin::{
-    AdminError, Code, Connection, DiskState, ExitCode, Membership, Report, Severity, Status,
-    Suspended,
+    AdminError, Connection, DiskState, ExitCode, Membership, Report, Status, Suspended,
 };
 
 pub(super) fn judge(
@@ -26,19 +26,18 @@ pub(super) fn judge(
     if let Some(primary) = primary {
         can_hand_over(primary, to)?;
     }
-    let text = match flaws(target, primary).find(|flaw| bars_move(*flaw, primary)) {
-        None => return Ok(()),
-        Some(flaw @ Flaw::Unprotected) => format!("{to} is {flaw}; run replctl protect on {to}"),
-        Some(Flaw::NoGateway) => format!(
-            "the gateway does not answer {to}; repair its link to the phones' network first"
-        ),
-        Some(Flaw::Finding(finding)) if finding.code() == Some(Code::NoProviderAccess) => {
-            finding.to_string()
-        }
-        Some(flaw @ Flaw::Finding(finding)) => format!("{to} is {flaw}: {finding}"),
-        Some(flaw @ Flaw::Reserved(_)) => format!("{to} is {flaw}; try again when that has ended"),
+    // A gateway that is dead for both hosts says nothing about the phones.
+    let is_cut_off = |p: &Report| lacks_gateway(p) && !lacks_gateway(target);
+    let is_up =
+        primary.is_some_and(|p| !p.service.is_some_and(|service| service.down) && !is_cut_off(p));
+    let bars = |flaw: &Flaw| match flaw.harm.answers().moving {
+        Answer::Accepts | Answer::Warns => false,
+        Answer::RefusesIfNew => primary.is_some() && !flaw.is_shared,
+        Answer::RefusesIfUp => is_up,
+        Answer::Refuses => true,
     };
-    refuse(ExitCode::Failed, text)
+    let flaw = flaws(survey, target, primary).find(bars);
+    flaw.map_or(Ok(()), |flaw| refuse(ExitCode::Failed, flaw.text))
 }
 
 pub(super) fn unknown(to: &str) -> Result<(), AdminError> {
@@ -50,25 +49,6 @@ pub(super) fn unknown(to: &str) -> Result<(), AdminError> {
 
 fn refuse(code: ExitCode, text: String) -> Result<(), AdminError> {
     Err(AdminError::new(code, text))
-}
-
-fn bars_move(flaw: Flaw<'_>, primary: Option<&Report>) -> bool {
-    let Flaw::Finding(finding) = flaw else {
-        return true;
-    };
-    match finding.code() {
-        Some(Code::ServiceUnfit | Code::NoAutoFailover | Code::Maintenance) => true,
-        // The address would stay behind, even if the Primary lacks access too. A service that is
-        // down loses nothing, and an untested target accepts the move only after its test.
-        Some(Code::NoProviderAccess) => {
-            finding.severity != Severity::Notice
-                && primary.is_some_and(|p| !p.service.is_some_and(|service| service.down))
-        }
-        // A move is the operator's way to try a host again.
-        Some(Code::ServiceFailed) => false,
-        // The service loses nothing if it has the same fault now, or runs nowhere.
-        _ => primary.is_some_and(|p| p.findings.iter().all(|own| own.code != finding.code)),
-    }
 }
 
 /// Checks the target's own status for reasons why it cannot be promoted.

@@ -5,7 +5,7 @@ use replicator::internal::Ailment;
 use super::fitness::flaws;
 use super::quorum::reaches_majority_with;
 use super::survey::{Service, Survey, ailment, is_connected};
-use super::words::{after, are};
+use super::words::{after, are, list};
 use super::{Cause, Urgency, older};
 use crate::admin::last_host::LastHost;
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
@@ -78,7 +78,9 @@ pub(super) fn substitutes<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a R
 pub(super) fn heirs<'a>(survey: &Survey<'a>) -> impl Iterator<Item = &'a Report> {
     let is_automatic =
         survey.config.failover.is_some() && !is_new(survey) && !survey.in_maintenance();
-    candidates(survey).filter(move |report| is_automatic && flaws(report, None).next().is_none())
+    candidates(survey).filter(move |report| {
+        is_automatic && !flaws(survey, report, None).any(|flaw| flaw.harm.is_grave())
+    })
 }
 
 /// Returns the node with the longest log, and of several the first.
@@ -99,11 +101,13 @@ pub(super) fn unseen_last_host<'a>(survey: &Survey<'a>) -> Option<&'a str> {
 
 /// Returns the reason why nobody serves, in a few words.
 pub(super) fn why(survey: &Survey<'_>, service: Service<'_>, causes: &[Cause]) -> String {
-    let away: Vec<_> = survey.names().filter(|n| survey.is_away(n)).collect();
-    let down = match away.as_slice() {
-        [] => String::new(),
-        away => format!(": {} down", are(away)),
-    };
+    let away = survey.names().filter(|name| survey.is_away(name));
+    let down = after(
+        ": ",
+        &list(&Vec::from_iter(
+            away.map(|name| (name, survey.absence(name).to_owned())),
+        )),
+    );
     if let Service::Stalled(primary) = service {
         let (name, has_quorum) = (&primary.node, primary.quorum != Some(false));
         let own = causes.iter().find(|c| c.node.as_ref() == Some(name));
@@ -131,6 +135,9 @@ pub(super) fn why(survey: &Survey<'_>, service: Service<'_>, causes: &[Cause]) -
 /// Returns the cause for the missing Primary, given the causes of the single nodes.
 pub(super) fn cause(survey: &Survey<'_>, service: Service<'_>, known: &[Cause]) -> Option<Cause> {
     let config = survey.config;
+    if survey.is_locked_out() {
+        return None;
+    }
     if let Some(cause) = kept_history(survey, service) {
         return Some(cause);
     }
@@ -235,6 +242,9 @@ fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
         || substitutes(survey).next().is_some()
         || survey.reports().any(is_disputed)
         || known.iter().any(is_link)
+        || survey
+            .names()
+            .any(|name| survey.refuses(name) && !survey.is_witness(name))
     {
         return None;
     }

@@ -110,7 +110,7 @@ impl<'a> Standing<'a> {
         let is_silent = survey.silence(name).is_some() && !survey.is_out_of_sight(name);
         let fault = match (link.connection, link.membership, link.replication) {
             (Connection::StandAlone, ..) => Some("disconnected"),
-            (Connection::Connecting, ..) if survey.is_away(name) => Some("down"),
+            (Connection::Connecting, ..) if survey.is_away(name) => Some(survey.absence(name)),
             (Connection::Connecting, ..) => Some("not connected"),
             _ if is_silent => Some("not answering"),
             _ if hangs => Some("waiting for its disk"),
@@ -279,8 +279,10 @@ impl<'a> Quorum<'a> {
                 .silence(node.name)
                 .map(|_| "not reachable from this host".to_owned());
         };
-        if let Some(flaw) = flaws(report, self.survey.report(self.primary)).next() {
-            return Some(flaw.to_string());
+        if let Some(flaw) = flaws(self.survey, report, self.survey.report(self.primary))
+            .find(|flaw| flaw.harm.is_grave())
+        {
+            return Some(flaw.state);
         }
         let is_cut = |name: &str| peer(report, name).is_some_and(|view| !is_connected(view));
         let lost = self.others.iter().filter(|n| n.has_vote && is_cut(n.name));

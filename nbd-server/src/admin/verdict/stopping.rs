@@ -1,7 +1,9 @@
 //! Decides whether the service goes on if one host stops now.
 
+use super::harm::Answer;
 use super::outage;
 use super::quorum::{Quorum, reaches_majority_with};
+use super::rules::Difference;
 use super::survey::{Service, Survey};
 use super::words::list;
 use crate::admin::{Code, Report, Role};
@@ -85,6 +87,9 @@ fn judge_alone(
             "the silenced service on {node} can still continue with its calls"
         )),
         _ if survey.is_away(node) => unused(node),
+        _ if survey.is_locked_out() => Stopping::Degrades(format!(
+            "{node} is locked out and serves nothing; the state of the other nodes is unknown here"
+        )),
         _ => without_primary(survey, node),
     }
 }
@@ -109,7 +114,18 @@ fn with_primary(survey: &Survey<'_>, quorum: &Quorum<'_>, node: &str) -> Stoppin
             quorum.faults(),
         )
     };
+    let warns =
+        |found: &&Difference| found.host != node && found.harm.answers().stop == Answer::Warns;
     match (continues, list(&reasons).as_str()) {
+        (true, "")
+            if node == primary
+                && let Some(found) = survey.differences.iter().find(warns) =>
+        {
+            Stopping::Degrades(format!(
+                "another node takes over, but {}",
+                found.finding.text
+            ))
+        }
         (true, "") => Stopping::Safe(format!("the other nodes continue without {node}")),
         (true, reasons) => Stopping::Degrades(format!(
             "the others do not need {node} now, but {reasons}; stop no other host until that has passed"

@@ -2,7 +2,7 @@
 
 use super::quorum::Quorum;
 use super::survey::{Service, Survey};
-use super::words::{after, list};
+use super::words::{after, are, list};
 use super::{Cause, outage};
 use crate::admin::service::Phase;
 use crate::admin::{Code, Suspended};
@@ -45,6 +45,16 @@ pub(super) fn summary(
             (
                 format!("{primary} serves{what}"),
                 format!("{held}{stopped}; {}", outlook(quorum)),
+            )
+        }
+        _ if survey.is_locked_out() => {
+            let running = Vec::from_iter(survey.names().filter(|name| survey.refuses(name)));
+            (
+                "this host is locked out".to_owned(),
+                format!(
+                    ": {} running, but refusing it; run replctl status --all there to see who serves",
+                    are(&running)
+                ),
             )
         }
         (Service::Absent, _) if let Some(host) = outage::unseen_last_host(survey) => (

@@ -2,6 +2,7 @@
 
 use replicator::internal::Ailment;
 
+use super::rules::{self, Difference, Host};
 use super::{Reply, older};
 use crate::admin::{
     Code, Connection, Health, Membership, PeerStatus, Report, Role, Severity, Silence, SilenceKind,
@@ -42,6 +43,7 @@ impl<'a> Service<'a> {
 pub(super) struct Survey<'a> {
     pub(super) config: &'a Config,
     replies: Vec<(&'a Node, Reply<'a>)>,
+    pub(super) differences: Vec<Difference>,
 }
 
 pub(super) fn is_connected(peer: &PeerStatus) -> bool {
@@ -82,7 +84,16 @@ impl<'a> Survey<'a> {
     pub(super) fn new(config: &'a Config, replies: &[Reply<'a>]) -> Self {
         let replies = config.nodes.iter().zip(replies.iter().copied());
         let replies = replies.filter(|(node, _)| !node.gone).collect();
-        Self { config, replies }
+        let mut survey = Self {
+            config,
+            replies,
+            differences: Vec::new(),
+        };
+        let data = survey.nodes().filter(|node| node.role == NodeRole::Data);
+        let hosts = data.filter_map(|node| Host::of(config, survey.report(&node.name)?));
+        survey.differences =
+            rules::compare(config, &Vec::from_iter(hosts), survey.service().primary());
+        survey
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = &'a Node> + Clone {
@@ -161,6 +172,29 @@ impl<'a> Survey<'a> {
     /// Whether a node neither answers nor is connected to a node that does.
     pub(super) fn is_away(&self, name: &str) -> bool {
         self.silence(name).is_some() && !self.views(name).any(is_connected)
+    }
+
+    /// Whether a node runs, but it and the asking host do not accept each other.
+    pub(super) fn refuses(&self, name: &str) -> bool {
+        self.silence(name)
+            .is_some_and(|s| s.kind == SilenceKind::Refused && s.wrong_address.is_none())
+    }
+
+    /// Whether a data node that refuses the asking host may be serving.
+    pub(super) fn is_locked_out(&self) -> bool {
+        self.names()
+            .any(|name| self.refuses(name) && !self.is_witness(name))
+            && self.reports().all(|report| report.quorum != Some(true))
+            && self.service().serving().is_none()
+    }
+
+    /// The state of a node that [is away](Self::is_away), worded to follow "NODE is".
+    pub(super) fn absence(&self, name: &str) -> &'static str {
+        if self.refuses(name) {
+            "refusing connections"
+        } else {
+            "down"
+        }
     }
 
     /// Whether one of two nodes reports that it has no connection to the other.

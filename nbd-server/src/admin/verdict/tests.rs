@@ -1,8 +1,10 @@
 //! The verdict's predictions for each typical state of a cluster.
 
 mod advice;
+mod facts;
 mod last_host;
 mod placement;
+mod revival;
 pub(crate) mod scene;
 mod silent_primary;
 mod votes;

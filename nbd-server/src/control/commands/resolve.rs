@@ -106,6 +106,9 @@ impl Commands {
             | Request::Events
             | Request::Counters
             | Request::LastHour
+            | Request::Facts { .. }
+            | Request::Follow { .. }
+            | Request::FollowService
             | Request::Points
             | Request::HasPoint { .. }
             | Request::ClosestPoint { .. }

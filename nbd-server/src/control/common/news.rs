@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::admin::Judgement;
 
-/// The result of one query of all nodes.
+/// A verdict on all nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct Sample {
-    /// When the query began.
+    /// The time up to which the replies of all nodes confirm the verdict.
     pub(crate) at: Instant,
     pub(crate) verdict: Judgement,
     /// Whether no other node answered, and no Primary is known. The others may be serving.

@@ -11,9 +11,9 @@ use crate::host::clock;
 
 impl Daemon {
     pub(super) fn report_at(&self, snapshot: &Snapshot) -> Report {
-        let facts = self.facts(snapshot);
+        let facts = self.states(snapshot);
         let mut status = self.status.build(snapshot, &facts);
-        self.siblings.complete(&mut status);
+        self.cluster.complete(&mut status);
         let mut findings = self.scrub.findings(&status, snapshot);
         findings.extend(self.service.order_findings());
         let can_finish = |lease| self.points.can_finish(lease);
@@ -35,7 +35,7 @@ impl Daemon {
         }
     }
 
-    fn facts(&self, snapshot: &Snapshot) -> Facts {
+    fn states(&self, snapshot: &Snapshot) -> Facts {
         let (admin_connections, remote_connections) = self.admin.connections();
         let nodes = 0..self.cx.config().nodes.len();
         Facts {

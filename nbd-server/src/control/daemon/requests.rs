@@ -6,8 +6,9 @@ use std::time::Duration;
 use replicator::io::AdminCommand;
 
 use super::Daemon;
+use crate::admin::facts::Facts;
 use crate::admin::protocol::{Request, Response};
-use crate::admin::service::ServiceRequest;
+use crate::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{AdminError, Report};
 use crate::channel::Stream;
 use crate::config::{Config, Node};
@@ -26,6 +27,17 @@ const START_PAUSE: Duration = Duration::from_millis(20);
 impl Handler for Daemon {
     fn report(&self) -> Report {
         self.report_at(&self.cx.snapshot())
+    }
+
+    fn facts(&self) -> Facts {
+        self.observers.facts(self.service.current().report.as_ref())
+    }
+
+    fn service(&self) -> ServiceView {
+        ServiceView {
+            handicap: self.cluster.handicap(),
+            ..self.service.current()
+        }
     }
 
     async fn answer(
@@ -60,6 +72,7 @@ impl Parts for Daemon {
     }
 
     fn follow_config(&self, before: &Config) {
+        self.observers.wake();
         self.scrub.follow_config();
         self.peers.follow_config(before);
     }
@@ -101,8 +114,21 @@ impl Daemon {
                 if let ServiceRequest::Report(report) = &request {
                     self.outages.note(&report.outages);
                 }
-                let view = self.service.answer(request, || self.report().status);
-                view.map(Response::Service)
+                let before = self.service.current().report.map(ServiceReport::for_peers);
+                let view = self.service.answer(request, || self.report().status)?;
+                if view.report.clone().map(ServiceReport::for_peers) != before {
+                    self.cx.changes.announce();
+                }
+                Ok(Response::Service(ServiceView {
+                    handicap: self.cluster.handicap(),
+                    ..view
+                }))
+            }
+            Request::Facts { anew } => {
+                if anew {
+                    self.observers.look_anew().await;
+                }
+                Ok(Response::Facts(self.facts().bounded()))
             }
             Request::SetFindings {
                 source,
@@ -144,13 +170,7 @@ impl Daemon {
             }
             Request::Inventory { query } => {
                 let (config, node) = (self.cx.config(), self.cx.node());
-                let probe_digest = self.service.probe_digest();
-                let job = move || {
-                    let mut inventory = protection::inventory(&config, &node, &query)?;
-                    inventory.not_loaded =
-                        protection::not_loaded(&config, &node.name, probe_digest);
-                    Ok(inventory)
-                };
+                let job = move || protection::inventory(&config, &node, &query);
                 let answer = self.cx.worker.run(job).await;
                 Ok(Response::Inventory(
                     answer.unwrap_or_else(|error| Err(error.to_string())),

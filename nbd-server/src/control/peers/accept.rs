@@ -10,8 +10,8 @@ pub(crate) struct StatusReader {
     pub(crate) socket: Socket,
     /// The connection can be evicted until its first request.
     pub(crate) ticket: Ticket,
-    /// Whether the program runs on the host of a data node.
-    pub(crate) is_data_node: bool,
+    /// The name of the node on whose host the program runs.
+    pub(crate) from: String,
 }
 
 impl Peers {
@@ -66,11 +66,11 @@ impl Peers {
                 admitted.map_err(|why| self.log_refusal(why)).ok()?;
                 // `accept_hello` has checked the name against the certificate, as it does for a
                 // peer.
-                let is_data_node = self.cx.is_data_node(&hello.from);
+                let from = hello.from.to_string();
                 return Some(StatusReader {
                     socket,
                     ticket,
-                    is_data_node,
+                    from,
                 });
             }
             Ok((Some(peer), socket, hello)) => self.hand_over(peer, socket, &hello),

@@ -6,6 +6,7 @@
 
 mod backing_files;
 mod block_stack;
+mod cluster;
 mod contents;
 mod encryption;
 mod host;
@@ -151,7 +152,13 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     }
     findings.extend(running::check(config, node, &findings));
     findings.extend(patience::check_level(config, report.as_ref()));
-    findings.extend(peers::check(config, node, running));
+    // Both wait for each dead peer.
+    let replies = std::thread::scope(|scope| {
+        let replies = scope.spawn(|| crate::nodes::survey::ask_all(config, node));
+        findings.extend(peers::check(config, node, running));
+        replies.join().unwrap_or_default()
+    });
+    findings.extend(cluster::check(config, node, &replies, &findings));
 
     let mut text: String = findings
         .iter()
@@ -236,10 +243,9 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
     if let Some(declared) = config.service.as_ref().filter(|_| is_data_node(node)) {
         findings.extend(services::check_declared(declared));
         findings.extend(services::audit(declared, node));
-        findings.extend(services::check_boot(config));
         findings.extend(services::count(declared, node));
         findings.extend(patience::check(config));
-        findings.extend(services::compare_hosts(config, node));
+        findings.extend(services::check_settings(config, node));
         findings.extend(services::check_ways_back(config, node));
     }
     findings.extend(start::sandbox(config, node));

@@ -68,15 +68,6 @@ pub(super) fn check_declared(declared: &Declared) -> Vec<Finding> {
     obstacles.into_iter().map(warn).collect()
 }
 
-/// Warns if this host would stop being a standby at its next boot.
-pub(super) fn check_boot(config: &Config) -> Option<Finding> {
-    let repld = systemd::repld_unit(config)?;
-    let unit = repld.replace("repld@", "replicator-failover@");
-    let text = format!("{unit} does not start at boot: run systemctl enable {unit}");
-    (systemd::unit_is("is-enabled", &repld) && !systemd::unit_is("is-enabled", &unit))
-        .then(|| warning("failover", Code::NoAutoFailover, text))
-}
-
 /// Counts the calls once, if the service runs on this host.
 pub(super) fn count(declared: &Declared, node: &Node) -> Option<Finding> {
     let counter = declared
@@ -119,13 +110,13 @@ pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Finding> {
     }
 }
 
-/// Compares the service's versions and local files with those of the active host.
-pub(super) fn compare_hosts(config: &Config, node: &Node) -> Vec<Finding> {
+/// Checks the settings of the service's servers.
+pub(super) fn check_settings(config: &Config, node: &Node) -> Vec<Finding> {
     let status = nbd_server::admin::client::status_of(node).ok();
     let active = status.and_then(|status| status.primary);
     let differences = active
         .iter()
-        .flat_map(|active| crate::service::local::warnings(config, node, active));
+        .flat_map(|active| crate::service::local::setting_warnings(config, *active == node.name));
     let warn = |text: String| warning("hosts", Code::OtherSettings, text.replace("\n  ", " "));
     differences.map(warn).collect()
 }

@@ -3,7 +3,7 @@
 
 use nbd_server::admin::client::{Client, as_it_runs, status_of};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::protection;
+use nbd_server::internal::config::changed_sections;
 use nbd_server::running::{self, Running};
 use nbd_server::sandbox::Sandbox;
 use nbd_server::startup::{self, Daemon};
@@ -56,7 +56,7 @@ fn not_reloaded(file: &Config, node: &Node) -> Option<Finding> {
 
 /// Warns of changed settings that `repld` has not loaded.
 fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
-    let changed = protection::changed_sections(file, node, runs);
+    let changed = changed_sections(file, node, runs);
     (file.file == runs.file && !changed.is_empty()).then(|| {
         let text = format!(
             "repld has not loaded the changes to {} in {}: run replctl adjust on {}",

@@ -190,6 +190,7 @@ impl<'a> Driver<'a> {
             orders: self.orders.map(observe::orders),
             awaits_orders: answers.are_incomplete,
             awaits_count: view.awaits_count,
+            handicap: view.handicap,
             planned: observe::planned(view),
             gateway: observe::reach(self.gateway.reach()),
             service,

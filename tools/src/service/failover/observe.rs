@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::nodes::survey::{has_current_disks, is_data_node};
-use nbd_server::admin::service::{self, ServiceReport, ServiceView};
+use nbd_server::admin::service::{self, ServiceView};
 use nbd_server::admin::{Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{fitness, placement};
@@ -13,7 +13,7 @@ use supervisor::{
 };
 
 use super::news::Answer;
-use super::peers::Reports;
+use super::peers::{Received, Reports};
 use super::reporter::millis;
 use super::{Clock, Moment};
 
@@ -87,8 +87,10 @@ fn is_up_to_date(status: &Status) -> bool {
     !status.volumes.is_empty() && has_current_disks(status)
 }
 
-fn peer(status: &Status, peer: &PeerStatus, report: Option<&(Moment, ServiceReport)>) -> Peer {
-    let reported = report.map(|(_, report)| report.fitness).unwrap_or_default();
+fn peer(status: &Status, peer: &PeerStatus, report: Option<&Received>) -> Peer {
+    let reported = report
+        .map(|received| received.report.fitness)
+        .unwrap_or_default();
     Peer {
         name: peer.name.clone(),
         is_connected: peer.connection == Connection::Connected,
@@ -96,20 +98,27 @@ fn peer(status: &Status, peer: &PeerStatus, report: Option<&(Moment, ServiceRepo
         is_candidate: fitness::is_candidate(peer, reported),
         is_heir: fitness::is_heir(status, peer, reported),
         durable_seq: peer.durable_seq,
-        report: report.map(|(at, report)| PeerReport {
-            at: *at,
-            phase: match report.phase {
-                service::Phase::Stopped => Phase::Stopped,
-                service::Phase::Running => Phase::Running,
-                service::Phase::Stopping => Phase::Stopping,
-                _ => Phase::Starting,
+        report: report.map(
+            |Received {
+                 at,
+                 report,
+                 handicap,
+             }| PeerReport {
+                handicap: *handicap,
+                at: *at,
+                phase: match report.phase {
+                    service::Phase::Stopped => Phase::Stopped,
+                    service::Phase::Running => Phase::Running,
+                    service::Phase::Stopping => Phase::Stopping,
+                    _ => Phase::Starting,
+                },
+                trouble: report.trouble.clone(),
+                failure: report.failure.clone(),
+                has_failed: report.fitness.has_failed,
+                has_address: report.route() == Some(placement::Route::Stray),
+                gateway: reach(report.fitness.gateway),
             },
-            trouble: report.trouble.clone(),
-            failure: report.failure.clone(),
-            has_failed: report.fitness.has_failed,
-            has_address: report.route() == Some(placement::Route::Stray),
-            gateway: reach(report.fitness.gateway),
-        }),
+        ),
     }
 }
 

@@ -1,8 +1,9 @@
-//! Exchanges the orders with the connected data nodes, and fetches their reports. Each connection
+//! Exchanges the orders with the connected data nodes, and receives their reports. Each connection
 //! has a thread, so a dead host delays nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
+use std::thread::Thread;
 use std::time::Duration;
 
 use nbd_server::admin::Status;
@@ -17,7 +18,7 @@ use crate::nodes::survey::is_connected;
 use crate::system::mutex::lock;
 use crate::system::step;
 
-/// The pause between two requests to a peer.
+/// The pause between two requests to a released peer, which pushes nothing.
 const PERIOD: Duration = Duration::from_millis(250);
 /// The pause before a new connection.
 const RECONNECT: Duration = Duration::from_secs(1);
@@ -31,7 +32,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 struct Mailbox {
     /// The orders that the peer should have.
     orders: Orders,
-    /// The peer's latest answer, and when it was requested.
+    /// The peer's latest answer, and when it arrived.
     answer: Option<(Moment, ServiceView)>,
 }
 
@@ -41,8 +42,15 @@ struct Link {
     mailbox: Arc<Mutex<Mailbox>>,
 }
 
-/// The current report of each `auto-failover` and the time of its request, by node.
-pub(super) type Reports = BTreeMap<String, (Moment, ServiceReport)>;
+/// The current report of a peer's `auto-failover`.
+pub(super) struct Received {
+    pub(super) at: Moment,
+    pub(super) report: ServiceReport,
+    pub(super) handicap: u8,
+}
+
+/// The current reports, by node.
+pub(super) type Reports = BTreeMap<String, Received>;
 
 /// The answers of the connected peers.
 #[derive(Default)]
@@ -86,8 +94,15 @@ impl Peers {
                 },
             );
             let (config, me, peer) = (config.clone(), me.clone(), peer.clone());
+            let reader = std::thread::current();
             // Without the thread, the peer counts as one that does not answer.
-            let _ = step::spawn("peer", move || relay(&config, &me, &peer, &shared));
+            let _ = step::spawn("peer", move || {
+                relay(
+                    &|| Client::connect_remote(&config, &me, &peer),
+                    &shared,
+                    &reader,
+                )
+            });
         }
     }
 
@@ -106,47 +121,76 @@ impl Peers {
             };
             answers.orders = answers.orders.merged(view.orders.unwrap_or_default());
             if let Some(report) = view.report.as_ref().filter(|_| now < at.after(FRESH)) {
-                answers.reports.insert(name.clone(), (*at, report.clone()));
+                answers.reports.insert(
+                    name.clone(),
+                    Received {
+                        at: *at,
+                        report: report.clone(),
+                        handicap: view.handicap,
+                    },
+                );
             }
         }
         answers
     }
 }
 
-fn relay(config: &Config, me: &Node, peer: &Node, mailbox: &Weak<Mutex<Mailbox>>) {
+type Connect<'a> = &'a dyn Fn() -> Result<Client, ClientError>;
+
+fn relay(connect: Connect<'_>, mailbox: &Weak<Mutex<Mailbox>>, reader: &Thread) {
     while mailbox.strong_count() > 0 {
-        let client = Client::connect_remote(config, me, peer);
-        let result = client.and_then(|client| poll(client, mailbox));
         // An update ends the peer's connection, and this link with it.
-        if let (Err(ClientError::Older { .. }), Some(mailbox)) = (result, mailbox.upgrade()) {
-            lock(&mailbox).answer = Some((Moment::now(), ServiceView::default()));
-            return;
+        if let (Err(ClientError::Older { .. }), Some(mailbox)) =
+            (follow(connect, mailbox, reader), mailbox.upgrade())
+        {
+            return deliver(&mailbox, ServiceView::default(), reader);
         }
         std::thread::sleep(RECONNECT);
     }
 }
 
-/// Polls a peer until the link is dropped or a request is refused.
-fn poll(mut client: Client, mailbox: &Weak<Mutex<Mailbox>>) -> Result<(), ClientError> {
-    if let Response::Status(report) = client.request(&Request::Status)?
-        && report.is_version_0_1()
-    {
-        let node = report.status.node;
+/// Stores an answer, and wakes the `reader` unless it only confirms a current one.
+fn deliver(mailbox: &Mutex<Mailbox>, view: ServiceView, reader: &Thread) {
+    let now = Moment::now();
+    let before = lock(mailbox).answer.replace((now, view.clone()));
+    if before.is_none_or(|(at, before)| before != view || now >= at.after(FRESH)) {
+        reader.unpark();
+    }
+}
+
+/// Follows a peer until the link is dropped or a request is refused.
+fn follow(
+    connect: Connect<'_>,
+    mailbox: &Weak<Mutex<Mailbox>>,
+    reader: &Thread,
+) -> Result<(), ClientError> {
+    let mut client = connect()?;
+    let Response::Status(status) = client.request(&Request::Status)? else {
+        return Ok(());
+    };
+    if status.is_version_0_1() {
+        let node = status.status.node;
         return Err(ClientError::Older { node });
     }
-    let mut known: Option<Orders> = None;
-    while let Some(mailbox) = mailbox.upgrade() {
-        let (at, orders) = (Moment::now(), lock(&mailbox).orders);
-        let request = match known {
-            Some(known) if !known.includes(orders) => ServiceRequest::Order(orders),
-            _ => ServiceRequest::Show,
-        };
-        let Response::Service(view) = client.request(&Request::Service { request })? else {
-            break;
-        };
-        known = view.orders;
-        lock(&mailbox).answer = Some((at, view));
-        std::thread::sleep(PERIOD);
+    let service = |request| Request::Service { request };
+    let show = service(ServiceRequest::Show);
+    client.submit(if status.can_push() {
+        &Request::FollowService
+    } else {
+        &show
+    })?;
+    while let Response::Service(view) = client.receive(Some(FRESH))?
+        && let Some(mailbox) = mailbox.upgrade()
+    {
+        let (orders, known) = (lock(&mailbox).orders, view.orders);
+        deliver(&mailbox, view, reader);
+        if known.is_some_and(|known| !known.includes(orders)) {
+            connect()?.request(&service(ServiceRequest::Order(orders)))?;
+        }
+        if !status.can_push() {
+            std::thread::sleep(PERIOD);
+            client.submit(&show)?;
+        }
     }
     Ok(())
 }

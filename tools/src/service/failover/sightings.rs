@@ -1,7 +1,9 @@
 //! Asks the peers directly which node is Primary, and whether this node is fenced. This host's
-//! `repld` cannot tell that while it is down.
+//! `repld` cannot tell that while it is down. The lease depends on the answers, so they do not come
+//! from a view of the cluster. A witness would push them later than these requests get them.
 
 use std::sync::{Arc, Mutex, Weak};
+use std::thread::Thread;
 use std::time::Duration;
 
 use crate::system::step;
@@ -31,8 +33,11 @@ impl Sightings {
                 let latest = Arc::default();
                 let shared = Arc::downgrade(&latest);
                 self.0.push(latest);
+                let reader = std::thread::current();
                 // Without the thread, the peer counts as one that does not answer.
-                let _ = step::spawn("sighting", move || poll(&config, &node, &peer, &shared));
+                let _ = step::spawn("sighting", move || {
+                    poll(&config, &node, &peer, &shared, &reader)
+                });
             }
         }
     }
@@ -43,7 +48,7 @@ impl Sightings {
     }
 }
 
-fn poll(config: &Config, node: &Node, peer: &Node, latest: &Weak<Latest>) {
+fn poll(config: &Config, node: &Node, peer: &Node, latest: &Weak<Latest>, reader: &Thread) {
     let mut client = None;
     while let Some(latest) = latest.upgrade() {
         client = client.or_else(|| Client::connect_remote(config, node, peer).ok());
@@ -56,6 +61,7 @@ fn poll(config: &Config, node: &Node, peer: &Node, latest: &Weak<Latest>) {
                 primary: status.primary.clone(),
                 is_fenced: me.is_some_and(|me| me.fenced == Some(true)),
             });
+            reader.unpark();
         } else {
             client = None;
         }

@@ -1,14 +1,12 @@
 //! The reasons to refuse a move before anything is stopped.
 
-use nbd_server::admin::client::{Client, ClientError};
+use nbd_server::admin::client::ClientError;
 use nbd_server::admin::{AdminError, Connection, ExitCode};
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::protection::{self, Query};
 use nbd_server::pacemaker;
 
-use super::nodes::{NodeAnswer, Nodes, Survey};
+use super::nodes::{NodeAnswer, Survey};
 use crate::Failure;
-use crate::service::hosts::differing_service_keys;
 
 fn refuse<T>(code: ExitCode, text: impl Into<String>) -> Result<T, Failure> {
     Err(AdminError::new(code, text).into())
@@ -104,23 +102,6 @@ pub(super) fn cluster<'a>(
     }
     if let Some(source) = source {
         runs_auto_failover(config, source)?;
-        let has_provider = |node: &NodeAnswer| node.report().is_some_and(|r| r.routing.is_some());
-        if has_provider(source) && !has_provider(target) {
-            let text = format!(
-                "auto-failover on {to} has no provider, so the address would stay behind; copy that \
-                 key to its config, and run replctl restart there"
-            );
-            return refuse(ExitCode::Failed, text);
-        }
-        let storage = |node: &NodeAnswer| node.report().and_then(|report| report.storage_digest);
-        if storage(source).is_some_and(|digest| storage(target) != Some(digest)) {
-            let text = format!(
-                "{to} has other mounts or directories under [service], and would use old files; \
-                 run replctl protect on {to}. If the configs are equal, run replctl adjust on \
-                 both hosts"
-            );
-            return refuse(ExitCode::Failed, text);
-        }
     }
     survey.judge(config).move_to(to)?;
     for (name, answer) in &survey.0 {
@@ -133,36 +114,6 @@ pub(super) fn cluster<'a>(
         }
     }
     Ok(target)
-}
-
-/// Refuses to take a working service to a host whose file has another address or probe. The phones
-/// would get no answer there, or the probe would restart the service.
-pub(super) fn same_service(nodes: &Nodes<'_>, survey: &Survey, to: &str) -> Result<(), Failure> {
-    let works = |node: &&NodeAnswer| node.report().is_some_and(|report| report.works());
-    let Some(source) = survey.primary().filter(works).map(NodeAnswer::name) else {
-        return Ok(());
-    };
-    let inventory = |name| {
-        let node = nodes.config.node(name).ok()?.1;
-        let mut client = Client::connect_remote(nodes.config, nodes.here, node).ok()?;
-        protection::ask(&mut client, &Query::default()).ok()
-    };
-    // The inventory is missing from older versions, whose hosts must still be able to take over.
-    let Some((from, target)) = inventory(source).zip(inventory(to)) else {
-        return Ok(());
-    };
-    let keys = differing_service_keys(&from, &target);
-    let Some(key) = ["address", "probe"]
-        .into_iter()
-        .find(|key| keys.contains(*key))
-    else {
-        return Ok(());
-    };
-    let text = format!(
-        "{to} has another {key} under [service] than {source}, so the service would not work \
-         there as it does now; make the config files equal, and run replctl adjust on both hosts"
-    );
-    refuse(ExitCode::Failed, text)
 }
 
 fn unreachable<T>(name: &str, why: &Failure) -> Result<T, Failure> {

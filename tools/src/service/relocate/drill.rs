@@ -235,7 +235,7 @@ fn judge(nodes: &Nodes<'_>, host: &str, has_audit: bool) -> Result<(), Failure> 
         let causes = survey.judge(nodes.config).causes.into_iter();
         faults.extend(
             causes
-                .filter(|cause| cause.node.as_deref() == Some(host))
+                .filter(|cause| cause.node.as_deref() == Some(host) && cause.fails_drill())
                 .map(|cause| cause.text),
         );
     }

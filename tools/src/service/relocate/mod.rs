@@ -21,6 +21,7 @@ use clap::Args;
 use nbd_server::admin::AdminError;
 use nbd_server::admin::service::{Move, Phase, ServiceRequest};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::feed::Look;
 use nbd_server::internal::admin::placement::{Access, Route, Routing};
 
 use crate::Failure;
@@ -91,8 +92,11 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     }
     let survey = await_findings(&nodes, survey, to);
     let target = checks::cluster(config, &survey, to).map_err(unchanged)?;
-    if config.service.is_some() {
-        checks::same_service(&nodes, &survey, to).map_err(unchanged)?;
+    for finding in survey.judge(config).warnings_of_move(to) {
+        eprintln!(
+            "replctl: warning: {}; see replctl status --all",
+            finding.text
+        );
     }
     let source = survey.primary();
     let mut planned = Move::new(to, source.unwrap_or(target).status.epoch);
@@ -109,7 +113,7 @@ pub(crate) fn run(config: &Config, here: &Node, args: &MoveArgs) -> Result<(), F
     }
     let failures = target.report().map_or(0, |report| report.failures);
     let explain = |failure| await_service_failure(&nodes, to, failures).unwrap_or(failure);
-    while let Some(step) = next_step(&nodes.survey(), &planned, failures).map_err(explain)? {
+    while let Some(step) = next_step(&nodes.look(None), &planned, failures).map_err(explain)? {
         if awaits_rewind(config, nodes.here)
             && nodes.survey().primary().is_some_and(|p| p.name() == to)
         {
@@ -216,7 +220,12 @@ fn begin(
 }
 
 fn first_survey(nodes: &Nodes<'_>) -> Survey {
-    await_reports(nodes, |_| true)
+    let survey = nodes.look(Some(Look::Anew));
+    match nodes.config.failover.is_none() || survey.answering().all(|node| node.report().is_some())
+    {
+        true => survey,
+        false => await_reports(nodes, |_| true),
+    }
 }
 
 /// Repeats the survey for a moment while a needed node has no report, as during an `adjust`.

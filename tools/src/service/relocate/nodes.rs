@@ -4,6 +4,7 @@ use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::feed::{self, Look};
 use nbd_server::internal::admin::placement::Orders;
 use nbd_server::internal::admin::{Judgement, Request, Response};
 
@@ -86,16 +87,22 @@ pub(super) struct Nodes<'a> {
 }
 
 impl Nodes<'_> {
-    /// Queries all data nodes in parallel, because each dead node takes two seconds to time out.
     pub(super) fn survey(&self) -> Survey {
-        let nodes = self.config.nodes.iter();
-        let nodes = nodes.filter(|node| node.role == NodeRole::Data);
-        Survey(ask_each(nodes, |node| (node.name.clone(), self.ask(node))))
+        self.look(Some(Look::Latest))
     }
 
-    fn ask(&self, node: &Node) -> Result<NodeAnswer, Failure> {
+    /// Queries all data nodes in parallel, because each dead node takes two seconds to time out.
+    pub(super) fn look(&self, facts: Option<Look>) -> Survey {
+        let nodes = self.config.nodes.iter();
+        let nodes = nodes.filter(|node| node.role == NodeRole::Data);
+        Survey(ask_each(nodes, |node| {
+            (node.name.clone(), self.ask(node, facts))
+        }))
+    }
+
+    fn ask(&self, node: &Node, facts: Option<Look>) -> Result<NodeAnswer, Failure> {
         let mut client = Client::connect_remote(self.config, self.here, node)?;
-        let status = report_in(
+        let mut status = report_in(
             client
                 .request(&Request::Status)
                 .map_err(|e| named(node, &e))?,
@@ -103,6 +110,10 @@ impl Nodes<'_> {
         let service = (!status.is_version_0_1())
             .then(|| call(&mut client, node, ServiceRequest::Show))
             .transpose()?;
+        if let Some(look) = facts {
+            feed::add_facts(self.config, &mut client, &mut status, look)
+                .map_err(|e| named(node, &e))?;
+        }
         Ok(NodeAnswer { status, service })
     }
 

@@ -43,6 +43,8 @@ pub(crate) fn all(
     for answer in answers {
         let remarks = match answer.said {
             Ok(status) => remarks(status),
+            // The errors blame the other side, and the causes have the right steps.
+            Err(_) if verdict.is_locked_out => Vec::new(),
             Err(why) => unreachable_remarks(answer.node, why, answers),
         };
         // Print a remark only once, even if several nodes or a cause have it.

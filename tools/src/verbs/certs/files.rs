@@ -232,7 +232,7 @@ pub(super) fn nodes(
             continue;
         }
         let ip = node.host();
-        let host = crate::system::programs::copy_target(node);
+        let host = node.copy_target();
         let [key, certificate] = files.map(|file| quoted(&dir.join(file).display().to_string()));
         let ca = quoted(&dir.join("ca.pem").display().to_string());
         let dir_text = quoted(&dir.display().to_string());

@@ -110,7 +110,7 @@ pub(super) fn text(
         let secret = quoted(&config.secret_file(&me.name).display().to_string());
         let copy = |node: &Node| {
             let ip = node.host();
-            let host = crate::system::programs::copy_target(node);
+            let host = node.copy_target();
             [
                 format!("ssh {ip} mkdir -p {dir}"),
                 format!("scp -p {file} {secret} {host}:{dir}/"),

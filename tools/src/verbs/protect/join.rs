@@ -1,13 +1,12 @@
 //! The plan for each further host: takes the section from a protected host, and copies no data.
 
-use nbd_server::admin::client::Client;
-use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::protection::{Step, awaits_protect};
 
 use super::args::ProtectArgs;
 use super::job::{Actions, DAEMON_WAIT, Job, NOTICE_WAIT, Plan, advise_repeat, say};
 use super::{checks, network, policy, running, section};
 use crate::Failure;
+use crate::nodes::survey::ask_all;
 use crate::service::failover::watchers;
 use crate::service::hosts::{Host, Others};
 use crate::service::local::Local;
@@ -110,11 +109,11 @@ pub(super) fn plan(
         job.finish()?;
         // Otherwise the next `status` could still ask for this command.
         wait_until(NOTICE_WAIT, || {
-            let client = Client::connect_remote(job.config, job.node, &other);
-            match client.and_then(|mut client| client.request(&Request::Status)) {
-                Ok(Response::Status(report)) => !awaits_protect(&report, &job.node.name),
-                answer => answer.is_ok(),
-            }
+            let replies = ask_all(job.config, job.node);
+            let mut reports = replies.iter().flatten();
+            reports
+                .find(|report| report.node == other.name)
+                .is_some_and(|report| !awaits_protect(report, &job.node.name))
         });
         Ok(())
     });

@@ -8,13 +8,14 @@ use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::remote::OLDER_PAUSE;
 use nbd_server::config::Config;
 use nbd_server::internal::admin::activity::Minute;
+use nbd_server::internal::admin::feed::{self, Look};
 use nbd_server::internal::admin::{Request, Response, Silence, SilenceKind};
 
 use super::board::Board;
 
 /// The pause between status requests to a node.
 const EVERY: Duration = Duration::from_millis(500);
-/// The timeout of a status request, after which the node is shown as not answering.
+/// The timeout of a request, after which the node is shown as not answering.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The pause between requests for the last hour, which is much larger than a status.
 const HOUR_EVERY: Duration = Duration::from_secs(5);
@@ -65,7 +66,7 @@ fn ask(
     connection: Option<Connection>,
 ) -> Result<(Connection, Report), Silence> {
     if let Some(connection) = connection
-        && let Ok(answer) = connection.poll()
+        && let Ok(answer) = connection.poll(config)
     {
         return Ok(answer);
     }
@@ -74,7 +75,7 @@ fn ask(
         last_hour: Arc::default(),
         hour_due: Instant::now(),
     };
-    Ok(connection.poll()?)
+    connection.poll(config)
 }
 
 /// Connects to the local `repld` through its admin socket, or to a remote `repld` at its
@@ -93,10 +94,8 @@ impl Connection {
         self.client.receive(Some(PATIENCE))
     }
 
-    fn poll(mut self) -> Result<(Self, Report), ClientError> {
-        let Response::Status(report) = self.request(&Request::Status)? else {
-            return Err(ClientError::Closed);
-        };
+    fn poll(mut self, config: &Config) -> Result<(Self, Report), Silence> {
+        let report = feed::ask(config, &mut self.client, Look::Latest)?;
         // A node closes the connection after a request that it does not know.
         if report.file_systems.is_some()
             && Instant::now() >= self.hour_due
@@ -104,6 +103,6 @@ impl Connection {
         {
             (self.last_hour, self.hour_due) = (minutes.into(), Instant::now() + HOUR_EVERY);
         }
-        Ok((self, *report))
+        Ok((self, report))
     }
 }

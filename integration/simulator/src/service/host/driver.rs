@@ -246,6 +246,7 @@ impl Driver {
                 trouble: report.trouble.clone(),
                 failure: report.failure.clone(),
                 has_failed: report.has_failed,
+                handicap: 0,
                 has_address: matches!(report.routing, Some((Route::Stray, _))),
                 gateway: self.news.gateway(),
                 ..PeerReport::default()

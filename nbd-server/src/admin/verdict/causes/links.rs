@@ -66,6 +66,24 @@ fn isolated(survey: &Survey<'_>, report: &Report) -> Option<Cause> {
 fn away(survey: &Survey<'_>, primary: Option<&str>, node: &Node, silence: &Silence) -> Cause {
     let (config, name) = (survey.config, node.name.as_str());
     let cause = |code, text| Cause::new(code, Some(name), Urgency::Absence, text);
+    if silence.has_other_secret
+        && !node.runs_repl_witness()
+        && let Some(here) = &silence.asked_by
+    {
+        // Hosts with a majority have the secret to keep.
+        let (keeper, joiner) = if survey.is_locked_out() {
+            (name, &**here)
+        } else {
+            (&**here, name)
+        };
+        return cause(Code::Refused, silence.why.clone())
+            .with(repairs::share_secret(config, keeper, joiner));
+    }
+    if silence.kind == SilenceKind::Refused && node.runs_repl_witness() && survey.is_locked_out() {
+        // An enrolment from here would give the witness the old certificates.
+        let text = format!("{name} refuses this host too");
+        return Cause::new(Code::Refused, Some(name), Urgency::Passing, text);
+    }
     if silence.kind == SilenceKind::Refused {
         let host = survey.reports().find(|report| report.role != Role::Witness);
         let step = match host.filter(|_| node.runs_repl_witness()) {

@@ -20,7 +20,7 @@ impl Scene {
         Self::with(names, "[failover]\nunit = \"pbx.target\"\n")
     }
 
-    pub(super) fn with(names: &str, more: &str) -> Self {
+    pub(crate) fn with(names: &str, more: &str) -> Self {
         let mut text = String::from(
             "resource = \"pbx\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"64MiB\" }]\n",
         );
@@ -76,6 +76,16 @@ impl Scene {
             ..String::from("no answer").into()
         };
         self.replies[self.config.node(name).unwrap().0] = Err(silence);
+    }
+
+    /// Gives a node another secret than `asker` has.
+    pub(super) fn refuse(&mut self, name: &str, asker: &str) {
+        self.kill(name);
+        self.replies[self.config.node(name).unwrap().0] = Err(Silence {
+            has_other_secret: true,
+            asked_by: Some(asker.to_owned()),
+            ..Silence::new(SilenceKind::Refused, format!("{name} has another secret"))
+        });
     }
 
     /// Ends the connection between two nodes.

@@ -52,8 +52,14 @@ fn a_node_waits_five_more_leases_after_its_command_has_failed() {
 
 #[test]
 fn the_preferred_host_goes_first_only_if_nothing_speaks_against_it() {
-    let cases: [(Change, _); 7] = [
+    let cases: [(Change, _); 10] = [
         (|_| (), 1),
+        (|b| b.report_of(1).handicap = 1, 0),
+        (|b| (b.report_of(1).handicap, b.seen.handicap) = (1, 2), 1),
+        (
+            |b| (b.node().peers[1].durable_seq, b.seen.handicap) = (Some(8), 2),
+            0,
+        ),
         (|b| b.node().peers[1].is_candidate = false, 0),
         (|b| b.node().peers[1].durable_seq = Some(8), 0),
         (|b| b.report_of(1).gateway = Reach::Silent, 0),

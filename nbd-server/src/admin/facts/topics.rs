@@ -1,0 +1,101 @@
+//! The kinds of fact, and their values.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::Topic;
+use crate::admin::inventory::Step;
+use crate::admin::service::ServiceReport;
+use crate::config::Config;
+use crate::config::service::Declared;
+
+/// A checksum or a version for each path or program.
+pub(crate) type Entries = BTreeMap<String, String>;
+
+pub(crate) const CONFIG_FILE: Topic<ConfigFile> = Topic::new("config-file", "settings", 10);
+pub(crate) const LOADED: Topic<Loaded> = Topic::new("loaded", "settings", 0);
+/// `None` while `auto-failover` does not run.
+pub(crate) const SUPERVISOR: Topic<Option<Supervisor>> = Topic::new("supervisor", "settings", 0);
+/// The units that `repld` would lack after a boot.
+pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "enabled units", 30);
+/// The settings and crontabs that the service uses.
+pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);
+/// The settings that calls do not need, and in which hosts may differ for good reasons.
+pub(crate) const HOST_FILES: Topic<Entries> = Topic::new("host-files", "local files", 60);
+pub(crate) const MEDIA: Topic<Entries> = Topic::new("media", "sounds", 300);
+pub(crate) const VERSIONS: Topic<Entries> = Topic::new("versions", "versions", 60);
+/// The mount points of network file systems inside the service's directories.
+pub(crate) const SHARES: Topic<BTreeSet<String>> = Topic::new("shares", "shares", 30);
+
+/// The config file as it is on the disk, and the progress of `replctl protect`, which edits it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct ConfigFile {
+    /// A checksum for each top-level key. Empty if the host's version has none.
+    pub(crate) sections: BTreeMap<String, u32>,
+    /// A checksum for each key of `[service]`.
+    pub(crate) service_keys: BTreeMap<String, u32>,
+    /// The sections whose changes wait for `adjust`.
+    pub(crate) not_loaded: BTreeSet<String>,
+    pub(crate) storage_digest: Option<u32>,
+    pub(crate) step: Step,
+}
+
+/// The settings with which the host runs, as far as a failover depends on them.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Loaded {
+    /// `None` if the host's version does not tell.
+    pub(crate) has_notify: Option<bool>,
+    pub(crate) has_backup: bool,
+    pub(crate) service: Option<LoadedService>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct LoadedService {
+    pub(crate) addresses: BTreeSet<IpAddr>,
+    pub(crate) units: BTreeSet<String>,
+    pub(crate) sends_from_address: bool,
+    pub(crate) probe_digest: u32,
+    pub(crate) storage_digest: u32,
+}
+
+impl Loaded {
+    pub(crate) fn of(config: &Config) -> Self {
+        Self {
+            has_notify: Some(config.notify.is_some()),
+            has_backup: config.nodes.iter().any(|node| node.backup().is_some()),
+            service: config.service.as_ref().map(LoadedService::of),
+        }
+    }
+}
+
+impl LoadedService {
+    pub(crate) fn of(service: &Declared) -> Self {
+        Self {
+            addresses: service.addresses.iter().map(|address| address.ip).collect(),
+            units: service.units.iter().cloned().collect(),
+            sends_from_address: service.sends_from_address,
+            probe_digest: service.probe_digest(),
+            storage_digest: service.storage_digest(),
+        }
+    }
+}
+
+/// The settings of the running `auto-failover`, which can be older than those of `repld`.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Supervisor {
+    pub(crate) storage_digest: Option<u32>,
+    pub(crate) probe_digest: Option<u32>,
+    pub(crate) has_provider: bool,
+}
+
+impl Supervisor {
+    pub(crate) fn of(report: &ServiceReport) -> Self {
+        Self {
+            storage_digest: report.storage_digest,
+            probe_digest: report.probe_digest,
+            has_provider: report.routing.is_some(),
+        }
+    }
+}

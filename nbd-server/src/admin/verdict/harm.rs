@@ -1,0 +1,99 @@
+//! The one table of what each verb accepts. `docs/reference/service.md` has it in words.
+
+use crate::admin::{Code, Finding, Severity};
+
+/// What a finding means for the service, if its host has to run that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Harm {
+    /// The finding is a notice, such as a fact that cannot be compared.
+    Unknown,
+    /// The service would run without alerts or backups.
+    Unattended,
+    /// The service would start, but may work differently.
+    Drift,
+    /// The fault needs a repair, but does not keep the service from running.
+    Aside,
+    /// The host has yet to test its access to the provider. A move waits for that.
+    Untested,
+    /// The service has failed there. A move is the operator's way to try the host again.
+    FailedBefore,
+    /// The host's probe is not known to pass, and one that fails restarts the service.
+    OtherProbe,
+    /// The host has a fault such as a full disk.
+    HostFault,
+    /// The service would start, but the phones would not reach it.
+    NoCalls,
+    /// The service would not start, or would start on old files.
+    NoStart,
+}
+
+/// A verb's answer to a finding on the host that would get the service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Accepts,
+    Warns,
+    /// Refuses unless the service has the same fault now, or runs nowhere.
+    RefusesIfNew,
+    /// Refuses unless the service is down, and so has nothing to lose.
+    RefusesIfUp,
+    Refuses,
+}
+
+/// One row of the table.
+pub(crate) struct Answers {
+    /// `can-stop` and `restart`, and the verdict's promise that another host can take over.
+    pub(crate) stop: Answer,
+    /// `move`, and each move of `drill`.
+    pub(crate) moving: Answer,
+    /// `drill`, once the service runs on the host.
+    pub(crate) drill: Answer,
+    /// Among hosts with equal logs, the one with the smallest number is promoted first.
+    pub(crate) handicap: u8,
+}
+
+impl Harm {
+    pub(crate) const fn answers(self) -> Answers {
+        use Answer::{Accepts, Refuses, RefusesIfNew, RefusesIfUp, Warns};
+        #[rustfmt::skip]
+        let (stop, moving, drill, handicap) = match self {
+            Self::Unknown      => (Accepts, Accepts,      Warns,   0),
+            Self::Unattended   => (Accepts, Accepts,      Warns,   0),
+            Self::Drift        => (Warns,   Warns,        Warns,   1),
+            Self::Aside        => (Accepts, Accepts,      Refuses, 0),
+            Self::Untested     => (Refuses, Accepts,      Warns,   0),
+            Self::FailedBefore => (Refuses, Accepts,      Refuses, 1),
+            Self::OtherProbe   => (Warns,   RefusesIfUp,  Refuses, 1),
+            Self::HostFault    => (Refuses, RefusesIfNew, Refuses, 2),
+            Self::NoCalls      => (Refuses, RefusesIfUp,  Refuses, 2),
+            Self::NoStart      => (Refuses, Refuses,      Refuses, 2),
+        };
+        Answers {
+            stop,
+            moving,
+            drill,
+            handicap,
+        }
+    }
+
+    /// Whether the host cannot be counted on to take over.
+    pub(crate) fn is_grave(self) -> bool {
+        self.answers().stop == Answer::Refuses
+    }
+
+    /// Rates a finding that a node reports about itself. An unknown code counts as a fault of the
+    /// host unless it is marked as harmless, so a new code needs no change here.
+    pub(crate) fn of(finding: &Finding) -> Self {
+        match (finding.code(), finding.severity) {
+            // The grace period delays only the alert.
+            (Some(Code::NoAutoFailover), _) => Self::NoStart,
+            (Some(Code::NoProviderAccess), Severity::Notice) => Self::Untested,
+            (Some(Code::NoProviderAccess), _) => Self::NoCalls,
+            (_, Severity::Notice) => Self::Unknown,
+            _ if finding.spares_service => Self::Aside,
+            (Some(Code::CertificateEnds | Code::NotInConfig | Code::NoRestart), _) => Self::Aside,
+            (Some(Code::ServiceUnfit | Code::Maintenance), _) => Self::NoStart,
+            (Some(Code::ServiceFailed), _) => Self::FailedBefore,
+            _ => Self::HostFault,
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The rules for the parts of the service that stay on each host: files, programs and shares.
+
+use super::{Difference, Found, Pair, differing, listed};
+use crate::admin::facts::Topic;
+use crate::admin::facts::topics::{Entries, FILES, HOST_FILES, MEDIA, SHARES, VERSIONS};
+use crate::admin::inventory::Traits;
+use crate::admin::verdict::harm::Harm;
+use crate::admin::{Advice, Code};
+use crate::config::Node;
+use crate::host::shell::quoted;
+
+/// The most paths that a finding's text names.
+const NAMED_MAX: usize = 4;
+/// The most bytes of paths in one command. The next verdict has the remaining ones.
+const PATHS_BYTES_MAX: usize = 380;
+const OPT_OUT: &str = "add it to local under [service] on all hosts, and run replctl adjust";
+
+pub(super) fn files(pair: Pair<'_>) -> Found {
+    of_topic(pair, &FILES, Harm::Drift)
+}
+
+pub(super) fn host_files(pair: Pair<'_>) -> Found {
+    of_topic(pair, &HOST_FILES, Harm::Unknown)
+}
+
+pub(super) fn media(pair: Pair<'_>) -> Found {
+    of_topic(pair, &MEDIA, Harm::Drift)
+}
+
+fn of_topic(pair: Pair<'_>, topic: &Topic<Entries>, harm: Harm) -> Found {
+    let (ours, theirs) = pair.get(topic)?;
+    Ok(Vec::from_iter(other_files(
+        (pair.active.node, &ours),
+        (pair.standby.node, &theirs),
+        harm,
+    )))
+}
+
+/// After a failover the active host may be the one with the wrong files, so the operator chooses.
+fn other_files(
+    active: (&Node, &Entries),
+    standby: (&Node, &Entries),
+    harm: Harm,
+) -> Option<Difference> {
+    let (paths, one, other) = (
+        differing(active.1, standby.1),
+        &active.0.name,
+        &standby.0.name,
+    );
+    let copy = |(from, files): (&Node, &Entries), to: &Node| {
+        let own = paths
+            .iter()
+            .filter(|path| path.starts_with('/') && files.contains_key(**path));
+        let mut words = String::new();
+        for word in own.map(|path| quoted(path)) {
+            if words.len() + word.len() < PATHS_BYTES_MAX {
+                words += &format!("{word} ");
+            }
+        }
+        // Without -c, rsync skips a file with the same size and time, such as a generated password.
+        let command = format!("rsync -acR {words}{}:/", to.copy_target());
+        let text = format!(
+            "if the files of {} are the right ones, copy them",
+            from.name
+        );
+        let loss = format!("the present contents of these files on {}", to.name);
+        (!words.is_empty()).then(|| Advice::run(&from.name, text, command).losing(loss))
+    };
+    let copies = Vec::from_iter(
+        copy(active, standby.0)
+            .into_iter()
+            .chain(copy(standby, active.0)),
+    );
+    let shown = |path: &&str| match (active.1.contains_key(*path), standby.1.contains_key(*path)) {
+        (true, false) => format!("{} (empty or missing on {other})", quoted(path)),
+        (false, true) => format!("{} (empty or missing on {one})", quoted(path)),
+        _ => quoted(path).to_string(),
+    };
+    let more = (paths.len() > NAMED_MAX).then(|| format!("{} more", paths.len() - NAMED_MAX));
+    let names = listed(paths.iter().take(NAMED_MAX).map(shown).chain(more));
+    let effect = match harm {
+        Harm::Drift => ", so the service may not work on one of them",
+        _ => "",
+    };
+    let text = format!("{one} and {other} differ in {names}{effect}");
+    let remedy = match copies.first() {
+        Some(Advice {
+            host,
+            command: Some(command),
+            ..
+        }) => format!("if {host} is right, run there: {command}"),
+        _ => "make them equal".to_owned(),
+    };
+    let choose = Advice::manual(
+        other,
+        format!("make each path equal; if one is meant to differ, {OPT_OUT}"),
+    );
+    (!paths.is_empty()).then(|| {
+        Difference::new(other, Code::OtherSettings, harm, text, remedy)
+            .with([choose])
+            .with(copies)
+    })
+}
+
+pub(super) fn versions(pair: Pair<'_>) -> Found {
+    let ((ours, theirs), (active, standby)) = (pair.get(&VERSIONS)?, pair.names());
+    Ok(other_versions((active, &ours), (standby, &theirs)))
+}
+
+/// Returns the numbers of a version that an update within one release leaves alone.
+fn release<'a>(program: &str, version: &'a str) -> Vec<&'a str> {
+    let count = if matches!(program, "asterisk" | "psql") {
+        1
+    } else {
+        2
+    };
+    let numbers = version.split(|c: char| !c.is_ascii_digit());
+    numbers
+        .filter(|number| !number.is_empty())
+        .take(count)
+        .collect()
+}
+
+fn other_versions(
+    (active, ours): (&str, &Entries),
+    (standby, theirs): (&str, &Entries),
+) -> Vec<Difference> {
+    let found = |program: &str| {
+        let (one, other) = (ours.get(program)?, theirs.get(program));
+        // One host gets each update first, and a missing server is `service-unfit`.
+        let (harm, effect) =
+            match other.is_some_and(|other| release(program, one) != release(program, other)) {
+                true => (
+                    Harm::Drift,
+                    ", and one release may not read the files of the other",
+                ),
+                false => (Harm::Unknown, ""),
+            };
+        let other = other.map_or("none", String::as_str);
+        let text =
+            format!("{program} has version {one} on {active}, but {other} on {standby}{effect}");
+        let remedy = "install the same version on both hosts";
+        Some(Difference::new(
+            standby,
+            Code::OtherSettings,
+            harm,
+            text,
+            remedy,
+        ))
+    };
+    differing(ours, theirs)
+        .into_iter()
+        .filter_map(found)
+        .collect()
+}
+
+pub(super) fn shares(pair: Pair<'_>) -> Found {
+    let ((ours, theirs), (active, standby)) = (pair.get(&SHARES)?, pair.names());
+    let found = |point: &String| {
+        let (with, without) = if ours.contains(point) {
+            (active, standby)
+        } else {
+            (standby, active)
+        };
+        let text = format!(
+            "{with} has a share at {}, but {without} has none",
+            quoted(point)
+        );
+        let remedy =
+            format!("mount it on {without} too; if that path is meant to differ, {OPT_OUT}");
+        Difference::new(without, Code::OtherSettings, Harm::Drift, text, remedy)
+    };
+    Ok(ours.symmetric_difference(&theirs).map(found).collect())
+}
+
+/// Applies the rules for versions and files to two hosts whose configs have no `[service]` yet.
+#[must_use]
+pub fn compare_traits(
+    (model, ours): (&Node, &Traits),
+    (host, theirs): (&Node, &Traits),
+) -> Vec<Difference> {
+    let mut found = other_versions(
+        (&model.name, &ours.versions),
+        (&host.name, &theirs.versions),
+    );
+    found.extend(other_files(
+        (model, &ours.files),
+        (host, &theirs.files),
+        Harm::Unknown,
+    ));
+    found
+}

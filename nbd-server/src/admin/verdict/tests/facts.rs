@@ -1,0 +1,305 @@
+//! The comparison of the hosts, and each verb's answer to its results.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::*;
+use crate::admin::facts::topics::*;
+use crate::admin::facts::{Facts, Topic, encode};
+use crate::admin::inventory::Step;
+
+const SERVICE: &str =
+    "[notify]\ncommand = '/n'\n[service]\nmount = { db = '/srv/pbx' }\naddress = '192.0.2.10/24'\n";
+const ODBC: &str = "/etc/odbc.ini";
+
+/// Returns a protected service on equal hosts.
+fn equal(names: &str) -> Scene {
+    let (mut scene, mut facts) = (Scene::with(names, SERVICE), Facts::default());
+    let loaded = Loaded {
+        has_backup: true,
+        ..Loaded::of(&scene.config)
+    };
+    let storage_digest = loaded
+        .service
+        .as_ref()
+        .map(|service| service.storage_digest);
+    let sections = [("policy".to_owned(), 1)].into();
+    facts.set(&LOADED, Ok(loaded));
+    facts.set(
+        &CONFIG_FILE,
+        Ok(ConfigFile {
+            sections,
+            storage_digest,
+            step: Step::Protected,
+            ..ConfigFile::default()
+        }),
+    );
+    facts.set(
+        &SUPERVISOR,
+        Ok(Some(Supervisor {
+            storage_digest,
+            probe_digest: None,
+            has_provider: true,
+        })),
+    );
+    facts.set(&NOT_ENABLED, Ok(Vec::new()));
+    facts.set(&SHARES, Ok(["/spool/calls".to_owned()].into()));
+    facts.set(
+        &VERSIONS,
+        Ok([("mariadbd".to_owned(), "10.11.6-MariaDB".to_owned())].into()),
+    );
+    for topic in [FILES, HOST_FILES, MEDIA] {
+        facts.set(&topic, Ok([(ODBC.to_owned(), "1".to_owned())].into()));
+    }
+    for name in names.matches(['a', 'b', 'c']) {
+        scene.report(name).facts = Some(facts.clone());
+    }
+    scene
+}
+
+fn edit<T: Serialize + DeserializeOwned, R>(
+    facts: &mut Facts,
+    topic: Topic<T>,
+    change: impl FnOnce(&mut T) -> R,
+) {
+    let mut value = facts.get(&topic).unwrap();
+    change(&mut value);
+    facts.set(&topic, Ok(value));
+}
+
+fn put(facts: &mut Facts, topic: Topic<Entries>, key: &str, value: &str) {
+    edit(facts, topic, |entries| {
+        entries.insert(key.into(), value.into())
+    });
+}
+
+fn service(facts: &mut Facts, change: fn(&mut LoadedService)) {
+    edit(facts, LOADED, |loaded| loaded.service.as_mut().map(change));
+}
+
+fn facts_of<'a>(scene: &'a mut Scene, name: &str) -> &'a mut Facts {
+    scene.report(name).facts.as_mut().unwrap()
+}
+
+/// Returns the health, the answers of `can-stop`, `move` and `drill`, and the standby's handicap.
+fn answers(verdict: &Judgement) -> String {
+    let stop = match verdict.stop_of("a") {
+        Stopping::Safe(_) => "yes",
+        Stopping::Degrades(_) => "warns",
+        _ => "no",
+    };
+    assert_eq!(
+        stop == "no",
+        verdict.summary.contains("no other node can take over")
+    );
+    let moves = match (verdict.move_to("b"), verdict.warnings_of_move("b").next()) {
+        (Err(_), _) => "no",
+        (_, Some(_)) => "warns",
+        _ => "yes",
+    };
+    let drill = if verdict.causes.iter().any(Cause::fails_drill) {
+        "no"
+    } else {
+        "yes"
+    };
+    format!(
+        "{} {stop} {moves} {drill} {}",
+        verdict.health,
+        verdict.handicap_of("b").unwrap()
+    )
+}
+
+#[test]
+fn each_difference_has_one_cause_and_the_answers_of_its_row() {
+    type Change = fn(&mut Facts);
+    let (notice, unattended) = ("ok yes yes yes 0", "degraded yes yes yes 0");
+    let (drift, fails) = ("degraded warns warns yes 1", "degraded no no no 2");
+    let cases: &[(Change, &str, &str)] = &[
+        (
+            |f| put(f, FILES, ODBC, "2"),
+            drift,
+            "differ in /etc/odbc.ini,",
+        ),
+        (
+            |f| put(f, FILES, "/x", "2"),
+            drift,
+            "/x (empty or missing on a)",
+        ),
+        (|f| edit(f, MEDIA, Entries::clear), drift, "missing on b"),
+        (
+            |f| put(f, HOST_FILES, "/etc/crontab", "2"),
+            notice,
+            "/etc/crontab",
+        ),
+        (
+            |f| put(f, VERSIONS, "mariadbd", "10.11.9"),
+            notice,
+            "but 10.11.9 on b",
+        ),
+        (
+            |f| put(f, VERSIONS, "mariadbd", "10.5.6"),
+            drift,
+            "may not read",
+        ),
+        (
+            |f| edit(f, SHARES, |all| all.clear()),
+            drift,
+            "but b has none",
+        ),
+        (
+            |f| edit(f, LOADED, |l| l.has_notify = Some(false)),
+            unattended,
+            "b has no [notify]",
+        ),
+        (
+            |f| edit(f, LOADED, |l| l.has_backup = false),
+            unattended,
+            "b has no [backup]",
+        ),
+        (
+            |f| edit(f, NOT_ENABLED, |all| all.push("u".into())),
+            unattended,
+            "at boot",
+        ),
+        (
+            |f| edit(f, CONFIG_FILE, |c| c.sections.insert("web".into(), 1)),
+            notice,
+            "differ in: web",
+        ),
+        (
+            |f| edit(f, CONFIG_FILE, |c| c.not_loaded.insert("[tls]".into())),
+            notice,
+            "has not loaded",
+        ),
+        (
+            |f| edit(f, CONFIG_FILE, |c| c.storage_digest = None),
+            fails,
+            "cannot take over",
+        ),
+        (
+            |f| edit(f, SUPERVISOR, |s| s.as_mut().unwrap().storage_digest = None),
+            fails,
+            "old files",
+        ),
+        (
+            |f| edit(f, SUPERVISOR, |s| s.as_mut().unwrap().has_provider = false),
+            fails,
+            "no provider",
+        ),
+        (
+            |f| service(f, |s| s.addresses.clear()),
+            fails,
+            "another address",
+        ),
+        (
+            |f| {
+                service(f, |s| {
+                    s.addresses
+                        .extend(["::2".parse::<std::net::IpAddr>().unwrap()])
+                })
+            },
+            drift,
+            "another address",
+        ),
+        (
+            |f| service(f, |s| s.units.extend(["u".to_owned()])),
+            drift,
+            "other units",
+        ),
+        (
+            |f| service(f, |s| s.probe_digest ^= 1),
+            "degraded warns no no 1",
+            "another probe",
+        ),
+        (
+            |f| f.set(&FILES, Err("denied".into())),
+            notice,
+            "local files of b are not compared: denied",
+        ),
+        (
+            |f| f.insert(FILES.name, Duration::from_secs(100), encode(f.get(&FILES))),
+            notice,
+            "hangs",
+        ),
+        (
+            |f| *f = Facts::default(),
+            notice,
+            "not compared: its version",
+        ),
+    ];
+    assert_eq!(equal("abw").codes(), [""; 0]);
+    for (change, expected, words) in cases {
+        let mut scene = equal("abw");
+        change(facts_of(&mut scene, "b"));
+        let verdict = scene.verdict();
+        assert!(
+            verdict.causes.len() == 1 && verdict.text.contains(words),
+            "{words}: {}",
+            verdict.text
+        );
+        assert_eq!(answers(&verdict), *expected, "{words}");
+        assert!(verdict.stop_of("b").is_allowed());
+        // The last host tries in any case, and keeps its handicap.
+        scene.kill("a");
+        let verdict = scene.verdict();
+        assert!(verdict.move_to("b").is_ok() && fitness::is_ready(scene.report("b")));
+        assert_eq!(verdict.handicap_of("b"), None);
+    }
+}
+
+#[test]
+fn a_host_without_alerts_is_named_once_whatever_its_role() {
+    let mut scene = equal("abc");
+    edit(facts_of(&mut scene, "a"), LOADED, |loaded| {
+        loaded.has_notify = Some(false)
+    });
+    assert_eq!(scene.commands(), ["a# replctl adjust"]);
+}
+
+#[test]
+fn a_copy_of_files_names_its_loss_and_quotes_their_paths() {
+    let mut scene = equal("abw");
+    for path in [ODBC, "/a; b", "--delete"] {
+        put(facts_of(&mut scene, "b"), FILES, path, "2");
+    }
+    let expected = [
+        "!a# rsync -acR /etc/odbc.ini 127.0.0.1:/",
+        "!b# rsync -acR '/a; b' /etc/odbc.ini 127.0.0.1:/",
+    ];
+    assert_eq!(scene.commands(), expected);
+}
+
+#[test]
+fn a_host_with_another_secret_calls_nobody_down() {
+    for names in ["abx", "abw", "abc", "ab"] {
+        let mut scene = Scene::with(names, SERVICE);
+        names
+            .matches(|name| name != 'b')
+            .for_each(|name| scene.refuse(name, "b"));
+        scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+        let verdict = scene.verdict();
+        assert!(
+            verdict.summary.starts_with("this host is locked out")
+                && !verdict.text.contains("down")
+        );
+        assert_eq!((verdict.health, verdict.serves), (Health::Degraded, None));
+        assert_eq!(scene.commands()[0], "a# replctl certs new");
+        assert!(
+            scene
+                .commands()
+                .iter()
+                .all(|line| line.ends_with("certs new"))
+        );
+    }
+    let mut scene = Scene::with("abx", SERVICE);
+    scene.refuse("b", "a");
+    assert!(
+        scene
+            .verdict()
+            .summary
+            .ends_with("b is refusing connections")
+    );
+    assert_eq!(scene.commands(), ["a# replctl certs new"]);
+}

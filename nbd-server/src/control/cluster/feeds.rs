@@ -1,0 +1,244 @@
+//! Decides which peers this node follows, and runs a thread for each.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::Thread;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Notify;
+
+use crate::admin::client::Client;
+use crate::admin::feed::{self, Pace, Reply};
+use crate::admin::{Connection, Report, Role, SilenceKind};
+use crate::config::{Config, Node, NodeRole};
+
+/// The pace for alerts and metrics, which also report a node that accepts no new connection.
+const FOR_ALERTS: Pace = Pace {
+    push: Some(Duration::from_secs(5)),
+    renewal: Duration::from_secs(15),
+    pause_max: Duration::from_secs(15),
+    refused_pause: Duration::from_secs(60),
+};
+const QUIET: Pace = Pace {
+    renewal: Duration::MAX,
+    pause_max: Duration::from_secs(30),
+    ..FOR_ALERTS
+};
+
+/// A reply, and when it arrived.
+type Latest = (Instant, Arc<Reply>);
+/// The latest replies, by the index of the node.
+pub(super) type Replies = BTreeMap<usize, Latest>;
+
+/// One peer's thread, which ends after this is dropped.
+#[derive(Debug)]
+struct Feed {
+    config: Arc<Config>,
+    pace: Pace,
+    is_connected: bool,
+    latest: Arc<Mutex<Option<Latest>>>,
+    thread: Thread,
+}
+
+impl Feed {
+    fn latest(&self) -> Option<Latest> {
+        self.latest
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.latest = Arc::default();
+        self.thread.unpark();
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Feeds {
+    all: RefCell<BTreeMap<usize, Feed>>,
+    arrived: Arc<Notify>,
+}
+
+fn is_connected(own: &Report, name: &str) -> bool {
+    own.peers
+        .iter()
+        .any(|peer| peer.name == name && peer.connection == Connection::Connected)
+}
+
+/// Returns how to follow `peer`, unless no part of this node uses its replies.
+fn pace(config: &Config, me: &Node, own: &Report, peer: &Node) -> Option<Pace> {
+    let is_needed = if peer.runs_repl_witness() {
+        own.role == Role::Primary
+    } else {
+        let has_sibling = own
+            .peers
+            .iter()
+            .any(|other| other.name != peer.name && is_connected(own, &other.name));
+        let is_compared = config.service.is_some() || me.backup().is_some();
+        has_sibling && own.primary.as_ref() == Some(&peer.name)
+            || is_compared && [me.role, peer.role] == [NodeRole::Data; 2]
+    };
+    let pace = match config.notify.is_some() || me.metrics_listen.is_some() {
+        true => FOR_ALERTS,
+        false => (is_needed && is_connected(own, &peer.name)).then_some(QUIET)?,
+    };
+    // `repl-witness` serves many clusters, and each standing connection costs it memory.
+    Some(Pace {
+        push: pace.push.filter(|_| !peer.runs_repl_witness()),
+        ..pace
+    })
+}
+
+impl Feeds {
+    /// Starts and ends threads. A feed starts again when the replication link changes, because its
+    /// own connection may then be dead too.
+    pub(super) fn follow(&self, config: &Arc<Config>, me: usize, own: &Report) {
+        let mut before = self.all.take();
+        for index in config.peers_of(me) {
+            let peer = &config.nodes[index];
+            let Some(pace) = pace(config, &config.nodes[me], own, peer) else {
+                continue;
+            };
+            let is_connected = is_connected(own, &peer.name);
+            let feed = match before.remove(&index) {
+                Some(feed)
+                    if Arc::ptr_eq(&feed.config, config)
+                        && (feed.pace, feed.is_connected) == (pace, is_connected) =>
+                {
+                    Some(feed)
+                }
+                old => {
+                    let latest = Arc::new(Mutex::new(old.and_then(|feed| feed.latest())));
+                    // Without a thread the peer counts as not asked, until the next attempt.
+                    let thread = self.spawn(config, (me, index), pace, &latest);
+                    thread.map(|thread| Feed {
+                        config: Arc::clone(config),
+                        pace,
+                        is_connected,
+                        latest,
+                        thread,
+                    })
+                }
+            };
+            self.all.borrow_mut().extend(feed.map(|feed| (index, feed)));
+        }
+    }
+
+    fn spawn(
+        &self,
+        config: &Arc<Config>,
+        (me, peer): (usize, usize),
+        pace: Pace,
+        latest: &Arc<Mutex<Option<Latest>>>,
+    ) -> Option<Thread> {
+        let (config, latest, arrived) = (
+            Arc::clone(config),
+            Arc::downgrade(latest),
+            Arc::clone(&self.arrived),
+        );
+        let work = move || {
+            let connect = || match latest.strong_count() {
+                0 => Err("the feed has ended".to_owned().into()),
+                _ => Client::query_remote(&config, &config.nodes[me], &config.nodes[peer]),
+            };
+            feed::follow(&config, pace, connect, |mut reply| {
+                // A stranger's witness must not pass for a host.
+                if reply
+                    .as_ref()
+                    .is_ok_and(|report| report.node != config.nodes[peer].name)
+                {
+                    reply = Err("it sends the status of another node".to_owned().into());
+                }
+                let Some(latest) = latest.upgrade() else {
+                    return false;
+                };
+                *latest.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some((Instant::now(), Arc::new(reply)));
+                arrived.notify_one();
+                true
+            });
+        };
+        let spawned = std::thread::Builder::new().name("feed".into()).spawn(work);
+        Some(spawned.ok()?.thread().clone())
+    }
+
+    pub(super) fn replies(&self) -> Replies {
+        self.all
+            .borrow()
+            .iter()
+            .filter_map(|(index, feed)| Some((*index, feed.latest()?)))
+            .collect()
+    }
+
+    /// Ends the pauses between queries. A node without remote status may log each one.
+    pub(super) fn hurry(&self) {
+        let is_older =
+            |(_, reply): Latest| matches!(&*reply, Err(why) if why.kind == SilenceKind::Older);
+        for feed in self
+            .all
+            .borrow()
+            .values()
+            .filter(|feed| !feed.latest().is_some_and(is_older))
+        {
+            feed.thread.unpark();
+        }
+    }
+
+    /// Waits for a new reply.
+    pub(super) async fn changed(&self) {
+        self.arrived.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::verdict::tests::scene::Scene;
+    use crate::control::testing::{Bench, until};
+
+    #[test]
+    fn a_peer_is_followed_only_if_its_replies_are_used() {
+        for (more, me, lost, expected) in [
+            ("", "a", "", "x"),
+            ("", "b", "", "a"),
+            ("", "b", "x", ""),
+            ("[service]\nmount = { db = '/srv/pbx' }", "a", "x", "b"),
+            ("[notify]\ncommand = '/n'", "b", "x", "ax"),
+        ] {
+            let mut scene = Scene::with("abx", more);
+            if !lost.is_empty() {
+                scene.cut(me, lost);
+            }
+            let (config, own) = (&scene.config.clone(), scene.report(me));
+            let me = config.node(me).unwrap().1;
+            let peers = config
+                .nodes
+                .iter()
+                .filter(|peer| *peer != me && pace(config, me, own, peer).is_some());
+            assert_eq!(String::from_iter(peers.map(|peer| &*peer.name)), expected);
+        }
+    }
+
+    #[test]
+    fn a_peer_that_closes_the_connection_is_silent_until_it_is_no_longer_followed() {
+        let (mut scene, feeds) = (Scene::new("abc"), Feeds::default());
+        let primary = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        scene.config.nodes[0].address = primary.local_addr().unwrap();
+        std::thread::spawn(move || primary.incoming().for_each(drop));
+        let config = Arc::new(scene.config.clone());
+        feeds.follow(&config, 1, scene.report("b"));
+        Bench::new(1).run(until(|| {
+            feeds
+                .replies()
+                .get(&0)
+                .is_some_and(|(_, reply)| reply.is_err())
+        }));
+        scene.cut("a", "b");
+        feeds.follow(&config, 1, scene.report("b"));
+        assert!(feeds.replies().is_empty());
+    }
+}

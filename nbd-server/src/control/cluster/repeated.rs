@@ -1,0 +1,73 @@
+//! The findings that the Primary reports for nodes that cannot report them.
+
+use crate::admin::verdict::rules::{Host, Pair, settings};
+use crate::admin::{Code, Connection, Finding, Report, Role, faults};
+use crate::config::Config;
+
+pub(super) fn findings(config: &Config, own: &Report, peers: &[&Report]) -> Vec<Finding> {
+    let is_connected = |report: &&&Report| {
+        own.peers
+            .iter()
+            .any(|peer| peer.name == report.node && peer.connection == Connection::Connected)
+    };
+    let peers = peers
+        .iter()
+        .filter(is_connected)
+        .filter(|_| own.role == Role::Primary);
+    peers
+        .filter_map(|peer| witness_disk(config, peer).or_else(|| not_joined(config, own, peer)))
+        .collect()
+}
+
+/// `repl-witness` has neither metrics nor `[notify]`. It may be a stranger's, so it must neither call
+/// this node down, nor suggest commands for another host.
+fn witness_disk(config: &Config, peer: &Report) -> Option<Finding> {
+    let witness = config
+        .repl_witness()
+        .filter(|witness| witness.name == peer.node)?;
+    let finding = peer
+        .findings
+        .iter()
+        .find(|finding| finding.code() == Some(Code::WitnessDisk))?;
+    Some(faults::reported_witness_disk(&witness.name, &finding.text))
+}
+
+/// A host without `[service]` cannot tell that it lacks the section.
+fn not_joined(config: &Config, own: &Report, peer: &Report) -> Option<Finding> {
+    let (active, standby) = (Host::of(config, own)?, Host::of(config, peer)?);
+    let found = settings::not_joined(Pair {
+        config,
+        active,
+        standby,
+    })
+    .ok()??;
+    Some(Finding {
+        spares_service: true,
+        ..found.finding
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::verdict::tests::scene::Scene;
+    use crate::host::disk_probe::{Cause, Fault};
+
+    #[test]
+    fn only_a_primary_that_is_connected_to_the_witness_repeats_its_finding() {
+        let mut scene = Scene::new("abx");
+        let mut witness = scene.report("x").clone();
+        witness.findings.push(faults::witness_disk(
+            "x",
+            &Fault {
+                path: "/d".into(),
+                cause: Cause::ReadOnly,
+            },
+        ));
+        let config = scene.config.clone();
+        let count = |own: &Report| findings(&config, own, &[&witness]).len();
+        assert_eq!((count(scene.report("a")), count(scene.report("b"))), (1, 0));
+        scene.cut("a", "x");
+        assert_eq!(count(scene.report("a")), 0);
+    }
+}

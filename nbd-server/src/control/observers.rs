@@ -1,0 +1,161 @@
+//! Runs the observers of this host, and keeps their latest results.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use tokio::sync::watch;
+
+use crate::admin::facts::{Facts, Seen};
+use crate::admin::feed::OBSERVERS_WAIT;
+use crate::admin::service::ServiceReport;
+use crate::config::NodeRole;
+use crate::control::common::Context;
+use crate::control::runtime;
+use crate::node::observers::{self, NOT_YET, Observer};
+
+#[derive(Debug)]
+pub(super) struct Observers {
+    cx: Rc<Context>,
+    /// The latest result for each topic, and when that run began.
+    results: RefCell<BTreeMap<&'static str, (Instant, Seen)>>,
+    wanted: watch::Sender<()>,
+    finished: watch::Sender<()>,
+}
+
+impl Observers {
+    pub(super) fn new(cx: &Rc<Context>) -> Self {
+        Self {
+            cx: Rc::clone(cx),
+            results: RefCell::default(),
+            wanted: watch::Sender::new(()),
+            finished: watch::Sender::new(()),
+        }
+    }
+
+    pub(super) fn start(self: &Rc<Self>) {
+        if self.cx.node().role == NodeRole::Data {
+            observers::all()
+                .into_iter()
+                .for_each(|observer| self.add(observer));
+        }
+    }
+
+    /// Each observer has its own task, so one that hangs makes only its own fact old.
+    fn add(
+        self: &Rc<Self>,
+        Observer {
+            topic,
+            period,
+            look,
+        }: Observer,
+    ) {
+        self.results
+            .borrow_mut()
+            .insert(topic, (Instant::now(), Err(NOT_YET.to_owned())));
+        let (this, look) = (Rc::clone(self), Arc::new(Mutex::new(look)));
+        runtime::spawn(async move {
+            let mut wanted = this.wanted.subscribe();
+            while !this.cx.is_stopping() {
+                wanted.mark_unchanged();
+                let (began, config, me, look) = (
+                    Instant::now(),
+                    this.cx.config(),
+                    this.cx.me,
+                    Arc::clone(&look),
+                );
+                let job = move || {
+                    look.lock().unwrap_or_else(PoisonError::into_inner)(&config, &config.nodes[me])
+                };
+                let seen = this
+                    .cx
+                    .worker
+                    .run(job)
+                    .await
+                    .unwrap_or_else(|error| Err(error.to_string()));
+                let before = this
+                    .results
+                    .borrow_mut()
+                    .insert(topic, (began, seen.clone()));
+                if before.is_none_or(|(_, before)| before != seen) {
+                    this.cx.changes.announce();
+                }
+                this.finished.send_replace(());
+                let _ = tokio::time::timeout(period, wanted.changed()).await;
+            }
+        });
+    }
+
+    /// Makes all observers run again.
+    pub(super) fn wake(&self) {
+        self.wanted.send_replace(());
+    }
+
+    /// Makes all observers run again, and waits a moment for their results.
+    pub(super) async fn look_anew(&self) {
+        let (asked, mut finished) = (Instant::now(), self.finished.subscribe());
+        self.wake();
+        let are_new = |(): &()| {
+            self.results
+                .borrow()
+                .values()
+                .all(|(began, _)| *began >= asked)
+        };
+        let _ = tokio::time::timeout(OBSERVERS_WAIT, finished.wait_for(are_new)).await;
+    }
+
+    /// Returns this host's facts. `report` is that of the running `auto-failover`.
+    pub(super) fn facts(&self, report: Option<&ServiceReport>) -> Facts {
+        let mut facts = observers::in_memory(&self.cx.config(), report);
+        for (topic, (began, seen)) in &*self.results.borrow() {
+            facts.insert(topic, began.elapsed(), seen.clone());
+        }
+        facts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::admin::facts::encode;
+    use crate::admin::facts::topics::{NOT_ENABLED, SHARES};
+
+    #[test]
+    fn an_observer_that_hangs_leaves_its_fact_unknown_and_the_others_current() {
+        let bench = crate::control::testing::Bench::new(2);
+        let observers = Rc::new(Observers::new(&bench.cx));
+        let ((_release, hang), mut runs) = (std::sync::mpsc::channel(), Vec::new());
+        let period = Duration::from_secs(3600);
+        bench.run(async {
+            observers.add(Observer {
+                topic: SHARES.name,
+                period,
+                look: Box::new(move |_, _| hang.recv().map_err(|e| e.to_string())),
+            });
+            let look = Box::new(move |_: &_, _: &_| {
+                runs.push("run");
+                encode(Ok(&runs))
+            });
+            observers.add(Observer {
+                topic: NOT_ENABLED.name,
+                period,
+                look,
+            });
+            let count = || {
+                observers
+                    .facts(None)
+                    .get(&NOT_ENABLED)
+                    .map_or(0, |runs| runs.len())
+            };
+            for _ in (0..60).take_while(|_| count() < 2) {
+                observers.look_anew().await;
+            }
+            assert!(count() >= 2);
+            assert_eq!(observers.facts(None).get(&SHARES), Err(NOT_YET.to_owned()));
+        });
+    }
+}

@@ -1,0 +1,157 @@
+//! The observers of this host's facts. Each may block, and none touches a volume.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::protection;
+use super::software::{Kind, Scope, Versions};
+use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
+use crate::admin::facts::{Facts, Seen, Topic, encode};
+use crate::admin::service::ServiceReport;
+use crate::config::service::Declared;
+use crate::config::{Config, Node, compare};
+use crate::host::mount_table;
+
+/// The directory in which `systemctl enable` puts our units.
+const ENABLED_DIR: &str = "/etc/systemd/system/multi-user.target.wants";
+
+type Look = Box<dyn FnMut(&Config, &Node) -> Seen + Send>;
+
+pub(crate) struct Observer {
+    pub(crate) topic: &'static str,
+    pub(crate) period: Duration,
+    /// Gets the config with which the node runs.
+    pub(crate) look: Look,
+}
+
+pub(crate) fn all() -> Vec<Observer> {
+    let mut versions = Versions::default();
+    vec![
+        observer(&topics::CONFIG_FILE, config_file),
+        observer(&topics::NOT_ENABLED, |config, _| Ok(not_enabled(config))),
+        of_service(&topics::FILES, |service| {
+            Scope::of(service).files(Kind::Service)
+        }),
+        of_service(&topics::HOST_FILES, |service| {
+            Scope::of(service).files(Kind::Host)
+        }),
+        of_service(&topics::MEDIA, |service| Scope::of(service).media()),
+        of_service(&topics::VERSIONS, move |service| {
+            versions.read(&service.units)
+        }),
+        of_service(&topics::SHARES, shares),
+    ]
+}
+
+fn observer<T: Serialize>(
+    topic: &Topic<T>,
+    mut look: impl FnMut(&Config, &Node) -> Seen<T> + Send + 'static,
+) -> Observer {
+    Observer {
+        topic: topic.name,
+        period: topic.period,
+        look: Box::new(move |config, node| encode(look(config, node))),
+    }
+}
+
+fn of_service<T: Serialize>(
+    topic: &Topic<T>,
+    mut look: impl FnMut(&Declared) -> Seen<T> + Send + 'static,
+) -> Observer {
+    observer(topic, move |config, _| {
+        look(config.service.as_ref().ok_or(NOT_YET)?)
+    })
+}
+
+/// The reason for an unknown fact until its observer has run with the present config.
+pub(crate) const NOT_YET: &str = "they are still being read";
+
+/// Returns the facts that need no observer. `report` is that of the running `auto-failover`.
+pub(crate) fn in_memory(config: &Config, report: Option<&ServiceReport>) -> Facts {
+    let mut facts = Facts::default();
+    facts.set(&topics::LOADED, Ok(Loaded::of(config)));
+    facts.set(&topics::SUPERVISOR, Ok(report.map(Supervisor::of)));
+    facts
+}
+
+/// Runs all observers once, for a host whose `repld` is stopped.
+#[must_use]
+pub fn observe(config: &Config, node: &Node) -> Facts {
+    let mut facts = in_memory(config, None);
+    for mut observer in all() {
+        facts.insert(
+            observer.topic,
+            Duration::ZERO,
+            (observer.look)(config, node),
+        );
+    }
+    facts
+}
+
+fn config_file(runs: &Config, node: &Node) -> Seen<ConfigFile> {
+    // The node reports the details as `no-restart`.
+    const INVALID: &str = "its config file is missing or not valid";
+    let text = Config::read(&runs.file)
+        .ok()
+        .and_then(|bytes| Config::text(&bytes))
+        .ok_or(INVALID)?;
+    let file = Config::parse(&runs.file, &text).map_err(|_| INVALID)?;
+    Ok(ConfigFile {
+        sections: compare::checksums(&text),
+        service_keys: compare::service_checksums(&text),
+        not_loaded: protection::not_loaded(&file, &node.name),
+        storage_digest: file.service.as_ref().map(Declared::storage_digest),
+        step: protection::step(node)
+            .map_err(|error| format!("cannot read the record of protect: {error}"))?,
+    })
+}
+
+fn not_enabled(config: &Config) -> Vec<String> {
+    let unit = |name| format!("{name}@{}.service", config.resource);
+    let is_enabled = |name| Path::new(ENABLED_DIR).join(unit(name)).is_symlink();
+    let is_missing = is_enabled("repld") && !is_enabled("replicator-failover");
+    Vec::from_iter(is_missing.then(|| unit("replicator-failover")))
+}
+
+fn shares(service: &Declared) -> Seen<BTreeSet<String>> {
+    let table = mount_table::read().map_err(|error| format!("cannot read the mounts: {error}"))?;
+    Ok(shares_in(&table, service))
+}
+
+fn shares_in(table: &str, service: &Declared) -> BTreeSet<String> {
+    let is_compared = |point: &Path| {
+        let mut dirs = service.mounts.iter().flat_map(|mount| &mount.directories);
+        dirs.any(|dir| point.starts_with(dir) && point != dir)
+            && !service.local.iter().any(|dir| point.starts_with(dir))
+    };
+    let mounts = mount_table::parse(table).into_iter();
+    let shares = mounts.filter(|mount| mount.has_server() && is_compared(&mount.point));
+    shares
+        .map(|mount| mount.point.display().to_string())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_shares_inside_the_directories_are_facts() {
+        let section = "[service]\nmount = { db = '/srv/pbx' }\ndirectories = ['/spool']\nlocal = ['/spool/own']\n";
+        let config = crate::config::testing::Site::new("a").with(section);
+        let mounts = [
+            ("/spool/calls", "nfs4"),
+            ("/spool/tmp", "tmpfs"),
+            ("/spool/own", "cifs"),
+            ("/spool", "nfs"),
+            ("/home", "nfs"),
+        ];
+        let table =
+            mounts.map(|(point, kind)| format!("2 1 0:9 / {point} rw - {kind} nas:/x rw\n"));
+        let found = shares_in(&table.concat(), &config.service.unwrap());
+        assert_eq!(Vec::from_iter(found), ["/spool/calls"]);
+    }
+}

@@ -1,0 +1,436 @@
+//! Reads the versions and local files that must be equal on all hosts of a service.
+//!
+//! The lists are fixed, so that a query cannot make this host run a program or read another file.
+
+use std::fs;
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use sha2::{Digest, Sha256};
+
+use crate::admin::facts::Seen;
+use crate::admin::facts::topics::Entries;
+use crate::admin::inventory::{self, Query, Traits};
+use crate::config::service::Declared;
+use crate::host::{account, child, settings};
+
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long versions are kept while neither a program nor [`PACKAGE_LISTS`] has changed.
+const VERSION_LIFETIME: Duration = Duration::from_secs(3600);
+/// A program may be a wrapper, which stays the same when its package is updated.
+const PACKAGE_LISTS: [&str; 2] = ["/var/lib/dpkg/status", "/var/lib/rpm/rpmdb.sqlite"];
+const LINKS_MAX: usize = 40;
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The most files that are read below one path of [`Software::settings`].
+const SETTINGS_MAX: usize = 48;
+/// The most files that are listed below one path of [`Software::media`].
+const MEDIA_MAX: usize = 50_000;
+const CRONTABS: [&str; 2] = ["/var/spool/cron/crontabs", "/var/spool/cron"];
+
+struct Software {
+    /// The entry applies if a unit's name begins with one of these.
+    units: &'static [&'static str],
+    /// A program, and the option with which it prints its version.
+    program: Option<[&'static str; 2]>,
+    /// Text files, and directories of them, on which the service depends.
+    settings: &'static [&'static str],
+    /// Further such files, which calls do not need.
+    host_settings: &'static [&'static str],
+    /// The account whose crontab belongs to the service.
+    user: Option<&'static str>,
+    /// Directories of which only the names and sizes of the files count.
+    media: &'static [&'static str],
+}
+
+const ANY: Software = Software {
+    units: &[""],
+    program: None,
+    settings: &[],
+    host_settings: &[],
+    user: None,
+    media: &[],
+};
+
+const SOFTWARE: [Software; 7] = [
+    Software {
+        settings: &["/etc/odbc.ini", "/etc/odbcinst.ini"],
+        host_settings: &[
+            "/etc/crontab",
+            "/etc/cron.d",
+            "/etc/fail2ban/jail.local",
+            "/etc/fail2ban/jail.d",
+        ],
+        ..ANY
+    },
+    Software {
+        units: &["asterisk", "freepbx"],
+        program: Some(["asterisk", "-V"]),
+        settings: &[
+            "/etc/default/asterisk",
+            "/etc/sysconfig/asterisk",
+            "/etc/freepbx.conf",
+        ],
+        host_settings: &["/etc/logrotate.d/asterisk", "/etc/amportal.conf"],
+        user: Some("asterisk"),
+        media: &[
+            "/usr/share/asterisk/sounds",
+            "/usr/share/asterisk/moh",
+            "/usr/share/asterisk/keys",
+        ],
+    },
+    Software {
+        units: &["freepbx"],
+        program: Some(["php", "-v"]),
+        ..ANY
+    },
+    Software {
+        units: &["mariadb", "mysql"],
+        program: Some(["mariadbd", "--version"]),
+        settings: &[
+            "/etc/mysql/my.cnf",
+            "/etc/mysql/conf.d",
+            "/etc/mysql/mariadb.conf.d",
+            "/etc/my.cnf",
+            "/etc/my.cnf.d",
+        ],
+        ..ANY
+    },
+    Software {
+        units: &["postgresql"],
+        program: Some(["psql", "--version"]),
+        ..ANY
+    },
+    Software {
+        units: &["freeswitch"],
+        program: Some(["freeswitch", "-version"]),
+        user: Some("freeswitch"),
+        ..ANY
+    },
+    Software {
+        units: &["apache2", "httpd"],
+        settings: &[
+            "/etc/apache2/envvars",
+            "/etc/apache2/sites-enabled",
+            "/etc/httpd/conf.d",
+        ],
+        ..ANY
+    },
+];
+
+fn used_by(units: &[String]) -> impl Iterator<Item = &'static Software> {
+    let is_used = |start: &&str| units.iter().any(|unit| unit.starts_with(start));
+    SOFTWARE
+        .iter()
+        .filter(move |software| software.units.iter().any(is_used))
+}
+
+/// Returns this host's traits for the units and accounts of the query, as far as they can be read.
+pub(super) fn traits(query: &Query) -> Traits {
+    let scope = Scope {
+        units: &query.units,
+        skipped: Vec::new(),
+        noise: None,
+    };
+    let mut files = Entries::from_iter(
+        [
+            scope.files(Kind::Service),
+            scope.files(Kind::Host),
+            scope.media(),
+        ]
+        .into_iter()
+        .flatten()
+        .flatten(),
+    );
+    let users = || {
+        query
+            .accounts
+            .iter()
+            .filter(|a| a.kind == inventory::Kind::User)
+    };
+    files.retain(|path, _| {
+        crontab_user(path.as_ref()).is_none_or(|name| users().any(|user| user.name == name))
+    });
+    let found =
+        |[program, option]: [&str; 2]| Some((program.to_owned(), version(program, option).ok()??));
+    Traits {
+        files,
+        versions: used_by(&query.units)
+            .filter_map(|software| found(software.program?))
+            .collect(),
+    }
+}
+
+fn crontab_user(path: &Path) -> Option<&str> {
+    let is_crontab = CRONTABS
+        .iter()
+        .any(|dir| path.parent() == Some(dir.as_ref()));
+    path.file_name()?.to_str().filter(|_| is_crontab)
+}
+
+/// Selects [`Software::settings`] or [`Software::host_settings`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Service,
+    Host,
+}
+
+/// The files to read.
+pub(super) struct Scope<'a> {
+    units: &'a [String],
+    /// The paths that may differ, and those on a volume, where a read could wait or delay an unmount.
+    skipped: Vec<&'a PathBuf>,
+    /// The start of lines that do not count. Traits keep them, because released hosts do.
+    noise: Option<&'static str>,
+}
+
+/// Returns `None` for a path that is missing or has another type.
+fn if_present<T>(path: &Path, result: io::Result<T>) -> Seen<Option<T>> {
+    use io::ErrorKind::{NotADirectory, NotFound, Other};
+    match result {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | Other) => Ok(None),
+        result => result
+            .map(Some)
+            .map_err(|error| format!("cannot read {path:?}: {error}")),
+    }
+}
+
+impl<'a> Scope<'a> {
+    pub(super) fn of(service: &'a Declared) -> Self {
+        let roots = service
+            .mounts
+            .iter()
+            .flat_map(|mount| mount.directories.iter().chain([&mount.point]));
+        Self {
+            units: &service.units,
+            // Each installation of a driver raises this number in `odbcinst.ini`.
+            noise: Some("UsageCount"),
+            skipped: roots.chain(&service.links).chain(&service.local).collect(),
+        }
+    }
+
+    /// Whether `path` is skipped, or leads to such a path. Each link is checked before it is followed.
+    fn skips(&self, path: &Path) -> bool {
+        let (mut done, mut rest, mut links) = (PathBuf::new(), path.to_owned(), 0);
+        while let Some(name) = rest.iter().next().map(PathBuf::from) {
+            rest = rest.iter().skip(1).collect();
+            if name == Path::new("..") {
+                done.pop();
+                continue;
+            }
+            done.push(name);
+            if self.skipped.contains(&&done) || links > LINKS_MAX {
+                return true;
+            }
+            if let Ok(target) = done.read_link() {
+                done.pop();
+                (rest, links) = (target.join(rest), links + 1);
+            }
+        }
+        false
+    }
+
+    /// Returns the first paths at or below `root` that are no directories, with their sizes, in a
+    /// fixed order.
+    fn walk(&self, root: &Path, count_max: usize) -> Seen<Vec<(PathBuf, u64)>> {
+        let (mut open, mut found) = (
+            Vec::from_iter((!self.skips(root)).then(|| root.to_owned())),
+            Vec::new(),
+        );
+        while let Some(path) = open.pop().filter(|_| found.len() < count_max) {
+            match if_present(&path, path.symlink_metadata())? {
+                Some(file) if file.is_dir() => {
+                    let entries = if_present(&path, fs::read_dir(&path))?
+                        .into_iter()
+                        .flatten()
+                        .flatten();
+                    let mut inside = Vec::from_iter(entries.map(|entry| entry.path()));
+                    inside.retain(|path| !self.skipped.contains(&path));
+                    inside.sort_unstable_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
+                    open.extend(inside);
+                }
+                file => found.extend(file.map(|file| (path, file.len()))),
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns a checksum for each file of that kind that has any settings.
+    pub(super) fn files(&self, kind: Kind) -> Seen<Entries> {
+        let is_of_service =
+            |name: &str| used_by(self.units).any(|software| software.user == Some(name));
+        let is_wanted = |name: &str| is_of_service(name) == (kind == Kind::Service);
+        let mut found = self.checksums(&CRONTABS[1..])?;
+        found.retain(|path, _| crontab_user(path.as_ref()).is_some_and(is_wanted));
+        for software in used_by(self.units) {
+            found.extend(self.checksums(match kind {
+                Kind::Service => software.settings,
+                Kind::Host => software.host_settings,
+            })?);
+        }
+        Ok(found)
+    }
+
+    fn checksums(&self, roots: &[&str]) -> Seen<Entries> {
+        let mut found = Entries::new();
+        for root in roots {
+            for (file, _) in self.walk(root.as_ref(), SETTINGS_MAX)? {
+                if !is_leftover(&file)
+                    && !self.skips(&file)
+                    && let Some(text) = if_present(&file, settings::read(&file, FILE_BYTES_MAX))?
+                {
+                    let counts =
+                        |line: &&str| self.noise.is_none_or(|start| !line.starts_with(start));
+                    let text = Vec::from_iter(text.lines().filter(counts)).join("\n");
+                    found.extend(digest(&text).map(|sum| (file.display().to_string(), sum)));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns a checksum for each directory of media that has any files.
+    pub(super) fn media(&self) -> Seen<Entries> {
+        let mut found = Entries::new();
+        for dir in used_by(self.units).flat_map(|software| software.media) {
+            let files = self.walk(dir.as_ref(), MEDIA_MAX)?;
+            let lines = Vec::from_iter(
+                files
+                    .iter()
+                    .map(|(file, bytes)| format!("{file:?} {bytes}")),
+            );
+            found.extend(digest(&lines.join("\n")).map(|sum| (format!("{dir}/"), sum)));
+        }
+        Ok(found)
+    }
+}
+
+/// Whether an editor or a package manager has left this copy, which no server reads.
+fn is_leftover(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let ends = ["~", ".bak", ".orig", ".old", ".save", ".rpmnew", ".rpmsave"];
+    name.starts_with('.')
+        || name.contains(".dpkg-")
+        || name.contains(".ucf-")
+        || ends.iter().any(|end| name.ends_with(end))
+}
+
+/// Keeps the versions, so that an idle host starts no programs.
+#[derive(Default)]
+pub(super) struct Versions(Option<(Instant, Vec<Stamp>, Entries)>);
+
+/// A file's inode, and the time of its last change.
+type Stamp = (u64, i64, i64);
+
+impl Versions {
+    pub(super) fn read(&mut self, units: &[String]) -> Seen<Entries> {
+        let programs = Vec::from_iter(used_by(units).filter_map(|software| software.program));
+        let dirs = std::env::var_os("PATH").unwrap_or_default();
+        let files = std::env::split_paths(&dirs)
+            .flat_map(|dir| programs.iter().map(move |[name, _]| dir.join(name)));
+        let files = files
+            .chain(PACKAGE_LISTS.map(PathBuf::from))
+            .flat_map(fs::metadata);
+        let stamps =
+            Vec::from_iter(files.map(|file| (file.ino(), file.ctime(), file.ctime_nsec())));
+        if let Some((at, known, versions)) = &self.0
+            && *known == stamps
+            && at.elapsed() < VERSION_LIFETIME
+        {
+            return Ok(versions.clone());
+        }
+        let mut versions = Entries::new();
+        for [program, option] in programs {
+            let found = version(program, option)
+                .map_err(|error| format!("{program} {option} fails: {error}"))?;
+            versions.extend(found.map(|found| (program.to_owned(), found)));
+        }
+        self.0 = Some((Instant::now(), stamps, versions.clone()));
+        Ok(versions)
+    }
+}
+
+/// Returns a checksum of the lines that have an effect, if there are any. The comments of a crontab
+/// have its date.
+fn digest(text: &str) -> Option<String> {
+    let lines = text.lines().map(str::trim);
+    let lines =
+        Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with(['#', ';'])));
+    let sum = Sha256::digest(lines.join("\n"));
+    (!lines.is_empty()).then(|| sum[..8].iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// Returns `None` if the program is missing, or prints no version.
+fn version(program: &str, option: &str) -> io::Result<Option<String>> {
+    let mut command = account::command(program);
+    command
+        .arg(option)
+        .env_remove("NOTIFY_SOCKET")
+        .stdin(Stdio::null());
+    let mut running = match command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        running => running?,
+    };
+    child::finish(&mut running, VERSION_TIMEOUT, || false)?;
+    // A child of the program may keep the pipe open.
+    let (mut pipe, mut bytes) = (running.stdout.expect("the output is piped"), [0; 1024]);
+    fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+    let length = pipe.read(&mut bytes)?;
+    let output = String::from_utf8_lossy(&bytes[..length]);
+    let mut words = output.split_whitespace();
+    Ok(words
+        .find(|word| word.contains(|c: char| c.is_ascii_digit()))
+        .map(str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leftovers_and_files_on_a_volume_are_not_compared() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        for file in [
+            "etc/a.cnf",
+            "etc/a.cnf~",
+            "etc/a.cnf.dpkg-old",
+            "etc/own/b",
+            "volume/c",
+            "d",
+        ] {
+            fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+            fs::write(root.join(file), "a = 1").unwrap();
+        }
+        for (link, to) in [
+            ("etc/c", "../hop/c"),
+            ("hop", "volume"),
+            ("etc/d", "../d"),
+            ("etc/loop", "loop"),
+            ("etc/e", "gone"),
+        ] {
+            std::os::unix::fs::symlink(to, root.join(link)).unwrap();
+        }
+        let skipped = ["volume", "etc/own"].map(|dir| root.join(dir));
+        let scope = Scope {
+            units: &[],
+            noise: None,
+            skipped: skipped.iter().collect(),
+        };
+        let found = scope
+            .checksums(&[root.join("etc").to_str().unwrap()])
+            .unwrap();
+        let names = found.keys().map(|path| path.rsplit('/').next().unwrap());
+        assert_eq!(Vec::from_iter(names), ["a.cnf", "d"]);
+    }
+
+    #[test]
+    fn only_the_lines_with_an_effect_are_compared() {
+        assert_eq!(digest("# Monday\n\na = 1\r\n"), digest("; Friday\n a = 1"));
+        assert_ne!(digest("a = 1"), digest("a = 2"));
+        assert_eq!(digest("# nothing\n"), None);
+    }
+}
