@@ -168,8 +168,7 @@ set_up_site
 watchers_work "before protect"
 trunks_see $own_address
 install_packages
-set_it_up
-the_plan_names_the_local_parts
+set_it_up the_plan_names_the_local_parts
 watchers_work "after protect"
 trunks_see $address
 run pbx-a "nft list ruleset | grep -wF 192.0.2.101"

@@ -45,6 +45,8 @@ install_packages() {
     follow pbx-w witness-package
 }
 
+# set_it_up [COMMAND]: the command makes the hosts equal
+# shellcheck disable=SC2120
 set_it_up() {
     local n line commands began=$SECONDS
     commands=$(for n in package package witness-package witness init init enrol protect standby; do block sh $n; done | sed -E 's/&&|;/\n/g' | grep -c .)
@@ -58,6 +60,7 @@ set_it_up() {
     follow pbx-a protect
     follow pbx-b standby
     say "protected in $((SECONDS - began)) s"
+    "$@"
     settle
     capture
     serves_on pbx-a

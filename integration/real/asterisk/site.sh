@@ -55,9 +55,14 @@ make_disks() {
     done
 }
 
-# fit_into_guest HOST: keeps MariaDB from reserving 8 TiB of addresses, which a guest does not have
+# fit_into_guest HOST: keeps MariaDB from reserving 8 TiB of addresses, which a guest does not have.
+# The standby gets the setting too, because the verdict compares the hosts.
 fit_into_guest() {
-    printf '[mariadbd]\nloose_innodb_buffer_pool_size_max = 128M\n' | install -D -m644 /dev/stdin "$T/$1/changes/etc/mysql/conf.d/guest.cnf"
+    local dir
+    for dir in "$T/$1" "$T/pbx-b"; do
+        [ -d "$dir" ] || continue
+        printf '[mariadbd]\nloose_innodb_buffer_pool_size_max = 128M\n' | install -D -m644 /dev/stdin "$dir/changes/etc/mysql/conf.d/guest.cnf"
+    done
 }
 
 start_site() {

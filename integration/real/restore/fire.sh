@@ -51,12 +51,13 @@ set_up() {
     make_calls
     for n in pbx-a pbx-b; do
         install_restic $n
-        run $n "$(page=$guides/backup.md block sh enable) && ! replctl check | grep -e no-backup -e no-undo"
+        run $n "$(page=$guides/backup.md block sh enable)"
         # The timer would wait for the next full hour.
         printf '[Timer]\nOnActiveSec=1\nAccuracySec=1\n' > "$T/soon.conf"
         put $n /etc/systemd/system/replicator-backup@.timer.d -m644 "$T/soon.conf"
         run $n "systemctl daemon-reload && systemctl try-restart replicator-backup@pbx.timer"
     done
+    for n in pbx-a pbx-b; do run $n "! replctl check | grep -e no-backup -e no-undo"; done
     wait_for 60 "the timer has made a backup" shows pbx-b "last good backup"
 }
 

@@ -71,10 +71,12 @@ impl Site {
             Fault::Frozen(node) => self.init(node).freeze(),
             Fault::BadDisk(node) => self.init(node).set_bad_disk(true),
             Fault::NoUndoDir(node) => self.machine(node).must(&format!("rm -rf {UNDO_DIR}")),
-            Fault::OtherFile(host) => self.machine(host).must("touch /etc/odbc.ini; echo [own] > /run/odbc.ini; mount --bind /run/odbc.ini /etc/odbc.ini"),
-Fault::WrongConfig(node) | Fault::NoNotify(node) => {
- let path = self.machine(node).path(CONFIG);
- fs::copy(&path, path.with_extension("right")).expect("a config");
+            Fault::OtherFile(host) => self.machine(host).must(
+                "cd /etc; touch odbc.ini; echo [own] > /run/own; mount --bind /run/own odbc.ini",
+            ),
+            Fault::WrongConfig(node) | Fault::NoNotify(node) => {
+                let path = self.machine(node).path(CONFIG);
+                fs::copy(&path, path.with_extension("right")).expect("a config");
             }
             Fault::BrokenWeb(host) => self.init(host).set_broken_web(true),
             Fault::NoCarrier(host) => self.machine(host).must("ip link set switch down"),

@@ -7,6 +7,7 @@ use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use super::client::{Client, ClientError};
+use super::facts::Facts;
 use super::protocol::{Request, Response};
 use super::remote::OLDER_PAUSE;
 use super::{Report, Role, Silence, SilenceKind};
@@ -24,7 +25,7 @@ const RELEASED_RENEWAL: Duration = Duration::from_secs(5);
 /// A node's report, or the reason why there is none.
 pub type Reply = Result<Report, Silence>;
 
-/// The facts that a query asks for.
+/// The age of the facts in an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Look {
     /// The observers run first, so the answer shows a change that the operator has just made.
@@ -76,7 +77,7 @@ pub fn add_facts(
         match client.receive(Some(OBSERVERS_WAIT + LATE))? {
             Response::Facts(facts) => facts,
             // The node's config lacks the asking host.
-            _ => return Ok(()),
+            _ => Facts::default(),
         }
     } else {
         released::facts(config, client, report)
@@ -150,11 +151,10 @@ fn stream(
 ) -> bool {
     let (began, period) = (Instant::now(), pace.push.unwrap_or_default());
     let period_ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
-    let (request, renewal) =
-        match first.can_push() && (first.facts.is_some() || first.role == Role::Witness) {
-            true => (Request::Follow { period_ms }, pace.renewal),
-            false => (Request::Watch, RELEASED_RENEWAL),
-        };
+    let (request, renewal) = match first.can_push() && first.facts != Some(Facts::default()) {
+        true => (Request::Follow { period_ms }, pace.renewal),
+        false => (Request::Watch, RELEASED_RENEWAL),
+    };
     let (mut facts, is_open) = (first.facts, client.submit(&request).is_ok());
     while is_open && began.elapsed() < renewal {
         match client.receive(Some(period + LATE)) {

@@ -65,7 +65,9 @@ enum Urgency {
     Revives,
     /// The phones are down, and an operator's order keeps them so.
     Order,
-    /// The phones are down because of this fault.
+    /// The service does not work on its host, and this cause keeps it from moving.
+    Heir,
+    /// The phones are down, and their host has this fault.
     Outage,
     /// A node is away or cannot work.
     Absence,
@@ -126,8 +128,8 @@ impl Cause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Judgement {
-    /// `down` if no node serves or the service does not answer, `degraded` with any other fault
-    /// or on a host that is locked out, otherwise `ok`.
+    /// `down` if no node is known to serve or the service does not answer, `degraded` with any other
+    /// fault, otherwise `ok`.
     pub health: Health,
     /// The node that serves; null if none does.
     pub serves: Option<String>,
@@ -148,7 +150,7 @@ pub struct Judgement {
     /// The results of comparing the hosts. Each is also a cause.
     #[serde(skip)]
     pub differences: Vec<Difference>,
-    /// Whether a data node refuses the asking host, so that it is unknown whether it serves.
+    /// Whether a majority refuses the asking host, which therefore cannot tell who serves.
     #[serde(skip)]
     pub is_locked_out: bool,
     /// Whether the differences include those from the active host.
@@ -187,7 +189,6 @@ impl Judgement {
         let has_fault = causes.iter().any(|c| c.urgency != Urgency::Notice);
         Self {
             health: match serves {
-                None if survey.is_locked_out() => Health::Degraded,
                 None => Health::Down,
                 Some(name) if survey.is_service_down(name) => Health::Down,
                 Some(_) if has_fault => Health::Degraded,

@@ -77,6 +77,15 @@ impl Declared {
         self.probe.is_none() || self.essential.iter().any(|name| name == unit)
     }
 
+    /// Returns the paths that are on a volume, or of which each host may have its own copy.
+    pub(crate) fn uncompared_paths(&self) -> impl Iterator<Item = &PathBuf> {
+        let roots = self
+            .mounts
+            .iter()
+            .flat_map(|mount| mount.directories.iter().chain([&mount.point]));
+        roots.chain(&self.links).chain(&self.local)
+    }
+
     /// Returns a checksum of the mounts and directories, and of whether there is a provider. A host
     /// with another one would run the service on other files, or without its address.
     #[must_use]

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::admin::backup::{BackupStatus, Results, Storage};
@@ -14,7 +15,7 @@ use crate::config::backup::Method;
 use crate::control::common::Context;
 use crate::node::backups::{ResultFile, observe};
 
-/// How often this host's result is read.
+/// How often this host's result is read while a backup runs, and after a change.
 const TICK: Duration = Duration::from_millis(500);
 /// A backup is overdue after this many periods. The second one leaves time for the copy.
 const OVERDUE_PERIODS: u64 = 2;
@@ -56,6 +57,7 @@ impl Backups {
     /// Reads the results of this host's runs, and saves all results after a change.
     pub(super) async fn follow_host(self: Rc<Self>) {
         let (mut saved, mut has_warned) = (self.results.borrow().clone(), false);
+        let mut looks = self.cx.looks(TICK);
         while !self.cx.is_stopping() {
             if self.period().is_some() {
                 match self.refresh(&mut saved).await {
@@ -64,7 +66,7 @@ impl Backups {
                     Err(error) => tracing::warn!("cannot save the date of the backup: {error}"),
                 }
             }
-            tokio::time::sleep(TICK).await;
+            looks.next(self.is_running.get()).await;
         }
     }
 
@@ -73,7 +75,13 @@ impl Backups {
         let has_restic = node
             .backup()
             .is_some_and(|b| matches!(b.method, Method::Restic { .. }));
-        let read = move || (observe(&node), Storage::load(&node));
+        let paths = Arc::clone(&self.cx.host.paths);
+        let read = move || {
+            for file in [ResultFile::Run.path(&node), Storage::path(&node)] {
+                paths.add_file(&file);
+            }
+            (observe(&node), Storage::load(&node))
+        };
         let ((own, is_running), storage) = self.cx.worker.run(read).await?;
         self.storage.replace(storage.filter(|_| has_restic));
         self.is_running.set(is_running);
@@ -86,6 +94,7 @@ impl Backups {
         if results != *saved {
             let save = move || ResultFile::Cluster.save(&node, &results).map(|()| results);
             *saved = self.cx.worker.run(save).await??;
+            self.cx.changes.announce();
         }
         Ok(())
     }
@@ -101,7 +110,11 @@ impl Backups {
         if let Some(backup) = backup {
             without.remove(&peer);
             storages.extend(backup.storage.map(|storage| (peer, storage.bounded())));
+            let before = self.results.borrow().clone();
             self.results.borrow_mut().merge(backup.results);
+            if before != *self.results.borrow() {
+                self.cx.changes.announce();
+            }
         } else {
             without.insert(peer);
         }

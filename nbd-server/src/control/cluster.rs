@@ -11,13 +11,14 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::admin::{Judgement, Report, Status};
+use crate::admin::{Judgement, Report, Silence, SilenceKind, Status};
 use crate::control::common::Context;
 use crate::control::common::news::Sample;
+use crate::host::ticks::tick;
 use feeds::Feeds;
 
 /// The longest pause between two verdicts. Not every change of this node's report is announced.
-const FULL_LOOK: Duration = Duration::from_secs(5);
+const FULL_LOOK: Duration = Duration::from_secs(10);
 /// The shortest pause, which lets a burst of changes pass.
 const REST: Duration = Duration::from_millis(100);
 
@@ -91,7 +92,7 @@ impl Cluster {
             tokio::select! {
                 _ = changed.changed() => {}
                 () = self.feeds.changed() => {}
-                () = tokio::time::sleep(FULL_LOOK) => {}
+                () = tick(FULL_LOOK) => {}
             }
         }
     }
@@ -113,8 +114,17 @@ impl Cluster {
             .take()
             .filter(|(last, _)| agree(&last.verdict, &verdict));
         if replies.len() == config.peers_of(self.cx.me).len() {
+            if last.is_none() {
+                self.cx.changes.announce();
+            }
             let since = last.map_or(now, |(_, since)| since);
-            let oldest = replies.values().map(|(at, _)| *at).min().unwrap_or(now);
+            // A refusal stands until the next attempt, which can be minutes away.
+            let stands =
+                |why: &Silence| matches!(why.kind, SilenceKind::Refused | SilenceKind::Older);
+            let renewed = replies
+                .values()
+                .filter(|(_, reply)| !(**reply).as_ref().is_err_and(stands));
+            let oldest = renewed.map(|(at, _)| *at).min().unwrap_or(now);
             let is_blind =
                 verdict.serves.is_none() && replies.values().all(|(_, reply)| reply.is_err());
             self.latest.replace(Some((

@@ -24,6 +24,8 @@ use verdicts::Verdicts;
 
 /// How often to poll for changes that send no notification.
 const TICK: Duration = Duration::from_secs(1);
+/// How often to poll while the cluster is `ok`.
+const QUIET_TICK: Duration = Duration::from_secs(5);
 /// The most changes of one kind that wait for the command.
 const WAITING_MAX: usize = 4;
 
@@ -125,6 +127,13 @@ pub(super) async fn run(
         let causes = status.causes(&config);
         let pause =
             match watcher.observe(status.health, codes(&status), Instant::now(), notify.after) {
+                Decision::Unchanged
+                    if status.health == Health::Ok
+                        && sample().is_some_and(|s| s.verdict.health == Health::Ok)
+                        && !verdicts.is_pending() =>
+                {
+                    QUIET_TICK
+                }
                 Decision::Unchanged => TICK,
                 Decision::Wait(left) => left.min(TICK),
                 Decision::Deliver(before) => {

@@ -14,6 +14,7 @@ use crate::admin::service::ServiceReport;
 use crate::config::NodeRole;
 use crate::control::common::Context;
 use crate::control::runtime;
+use crate::host::ticks::tick;
 use crate::node::observers::{self, NOT_YET, Observer};
 
 #[derive(Debug)]
@@ -83,7 +84,10 @@ impl Observers {
                     this.cx.changes.announce();
                 }
                 this.finished.send_replace(());
-                let _ = tokio::time::timeout(period, wanted.changed()).await;
+                tokio::select! {
+                    _ = wanted.changed() => {}
+                    () = tick(period) => {}
+                }
             }
         });
     }

@@ -50,7 +50,7 @@ impl ResultFile {
 }
 
 impl Storage {
-    fn path(node: &Node) -> PathBuf {
+    pub(crate) fn path(node: &Node) -> PathBuf {
         node.data_dir.join("backup-storage.json")
     }
 

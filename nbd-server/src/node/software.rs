@@ -26,7 +26,7 @@ const PACKAGE_LISTS: [&str; 2] = ["/var/lib/dpkg/status", "/var/lib/rpm/rpmdb.sq
 const LINKS_MAX: usize = 40;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The most files that are read below one path of [`Software::settings`].
-const SETTINGS_MAX: usize = 48;
+const SETTINGS_MAX: usize = 200;
 /// The most files that are listed below one path of [`Software::media`].
 const MEDIA_MAX: usize = 50_000;
 const CRONTABS: [&str; 2] = ["/var/spool/cron/crontabs", "/var/spool/cron"];
@@ -200,15 +200,11 @@ fn if_present<T>(path: &Path, result: io::Result<T>) -> Seen<Option<T>> {
 
 impl<'a> Scope<'a> {
     pub(super) fn of(service: &'a Declared) -> Self {
-        let roots = service
-            .mounts
-            .iter()
-            .flat_map(|mount| mount.directories.iter().chain([&mount.point]));
         Self {
             units: &service.units,
             // Each installation of a driver raises this number in `odbcinst.ini`.
             noise: Some("UsageCount"),
-            skipped: roots.chain(&service.links).chain(&service.local).collect(),
+            skipped: service.uncompared_paths().collect(),
         }
     }
 
@@ -233,14 +229,17 @@ impl<'a> Scope<'a> {
         false
     }
 
-    /// Returns the first paths at or below `root` that are no directories, with their sizes, in a
+    /// Returns the paths at or below `root` that are no directories, with their sizes, in a
     /// fixed order.
     fn walk(&self, root: &Path, count_max: usize) -> Seen<Vec<(PathBuf, u64)>> {
         let (mut open, mut found) = (
             Vec::from_iter((!self.skips(root)).then(|| root.to_owned())),
             Vec::new(),
         );
-        while let Some(path) = open.pop().filter(|_| found.len() < count_max) {
+        while let Some(path) = open.pop() {
+            if found.len() == count_max {
+                return Err(format!("{root:?} has more than {count_max} files"));
+            }
             match if_present(&path, path.symlink_metadata())? {
                 Some(file) if file.is_dir() => {
                     let entries = if_present(&path, fs::read_dir(&path))?
@@ -374,7 +373,10 @@ fn version(program: &str, option: &str) -> io::Result<Option<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         running => running?,
     };
-    child::finish(&mut running, VERSION_TIMEOUT, || false)?;
+    let status = child::finish(&mut running, VERSION_TIMEOUT, || false)?;
+    if status.code().is_none() {
+        return Err(io::Error::other("it hangs or crashes"));
+    }
     // A child of the program may keep the pipe open.
     let (mut pipe, mut bytes) = (running.stdout.expect("the output is piped"), [0; 1024]);
     fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;

@@ -7,7 +7,7 @@ use nbd_server::admin::{
     VerifyRun, VerifyStatus, WriteLeaseStatus,
 };
 use nbd_server::config::size;
-use nbd_server::internal::admin::Cause;
+use nbd_server::internal::admin::{Cause, Judgement};
 
 use crate::ui::output::readable;
 
@@ -109,6 +109,20 @@ fn paragraphs(causes: &[Cause], colour: bool) -> String {
         }
     }
     out
+}
+
+/// Formats the first line of a verdict.
+fn headline(resource: &str, verdict: &Judgement, colour: bool) -> String {
+    let state = match verdict.health {
+        _ if verdict.is_locked_out => cell("unknown here", Colour::Bad),
+        state if verdict.is_split() => cell(state.as_str(), Colour::Bad),
+        state => health(state),
+    };
+    format!(
+        "{resource} is {}: {}\n",
+        paint(&state, 0, colour),
+        verdict.summary
+    )
 }
 
 fn health(health: Health) -> Cell {

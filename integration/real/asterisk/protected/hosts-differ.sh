@@ -20,7 +20,7 @@ find_roles
 # The standby misses a change of the secret.
 run "$active" "replctl certs roll > /dev/null"
 wait_for 30 "the secret is replaced" on "$active" "echo pbx | replctl certs roll --finish --force"
-has_verdict "$standby" "^pbx is degraded: this host is locked out.*replctl certs new"
+has_verdict "$standby" "^pbx is unknown here: this host is locked out.*replctl certs new"
 has_verdict "$active" "$standby is refusing connections"
 both "! replctl status --all | grep -E 'is down|start repld|promote --force|repl-witness add'"
 on "$active" "replctl certs new" | awk '/certs join/ { print $NF }' | run "$standby" "replctl certs join --force -"

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,7 @@ pub(crate) const SUPERVISOR: Topic<Option<Supervisor>> = Topic::new("supervisor"
 pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "enabled units", 30);
 /// The settings and crontabs that the service uses.
 pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);
-/// The settings that calls do not need, and in which hosts may differ for good reasons.
+/// Further settings. Hosts may have good reasons to differ in them.
 pub(crate) const HOST_FILES: Topic<Entries> = Topic::new("host-files", "local files", 60);
 pub(crate) const MEDIA: Topic<Entries> = Topic::new("media", "sounds", 300);
 pub(crate) const VERSIONS: Topic<Entries> = Topic::new("versions", "versions", 60);
@@ -55,6 +56,8 @@ pub(crate) struct Loaded {
 pub(crate) struct LoadedService {
     pub(crate) addresses: BTreeSet<IpAddr>,
     pub(crate) units: BTreeSet<String>,
+    /// The paths that the observers leave out.
+    pub(crate) skipped: BTreeSet<PathBuf>,
     pub(crate) sends_from_address: bool,
     pub(crate) probe_digest: u32,
     pub(crate) storage_digest: u32,
@@ -75,6 +78,7 @@ impl LoadedService {
         Self {
             addresses: service.addresses.iter().map(|address| address.ip).collect(),
             units: service.units.iter().cloned().collect(),
+            skipped: service.uncompared_paths().cloned().collect(),
             sends_from_address: service.sends_from_address,
             probe_digest: service.probe_digest(),
             storage_digest: service.storage_digest(),

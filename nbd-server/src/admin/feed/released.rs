@@ -1,6 +1,6 @@
 //! Derives facts from the answers of a node of version 0.3 or earlier. The others stay unknown.
 
-use super::OBSERVERS_WAIT;
+use super::{LATE, OBSERVERS_WAIT};
 use crate::admin::Report;
 use crate::admin::client::Client;
 use crate::admin::facts::Facts;
@@ -25,7 +25,7 @@ pub(super) fn facts(config: &Config, client: &mut Client, report: &Report) -> Fa
     let query = Query::default();
     if report.service.is_some()
         && client.submit(&Request::Inventory { query }).is_ok()
-        && let Ok(Response::Inventory(Ok(inventory))) = client.receive(Some(OBSERVERS_WAIT))
+        && let Ok(Response::Inventory(Ok(inventory))) = client.receive(Some(OBSERVERS_WAIT + LATE))
         && let Some(theirs) = with_section(config, &inventory)
     {
         let (service, sections) = (

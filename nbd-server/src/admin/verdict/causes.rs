@@ -80,7 +80,7 @@ pub(super) fn find(
             ));
         }
     }
-    revival::put_first(survey, primary, &mut causes);
+    revival::put_first(survey, service, &mut causes);
     causes.sort_by_key(|cause| cause.urgency);
     causes
 }

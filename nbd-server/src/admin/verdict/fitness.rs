@@ -35,7 +35,7 @@ impl Flaw {
         let harm = Harm::of(finding);
         let state = match harm {
             Harm::Untested => "still testing its access to the provider".to_owned(),
-            Harm::NoCalls => {
+            Harm::NoRoute => {
                 return Self::new(harm, "without access to the provider", finding.to_string());
             }
             _ if finding.code() == Some(Code::NoAutoFailover) => {

@@ -1,8 +1,8 @@
-//! The one table of what each verb accepts. `docs/reference/service.md` has it in words.
+//! The one table of the findings that each verb accepts. `docs/reference/service.md` has it in words.
 
 use crate::admin::{Code, Finding, Severity};
 
-/// What a finding means for the service, if its host has to run that.
+/// The effect of a finding on the service, if its host has to run that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Harm {
     /// The finding is a notice, such as a fact that cannot be compared.
@@ -17,12 +17,14 @@ pub(crate) enum Harm {
     Untested,
     /// The service has failed there. A move is the operator's way to try the host again.
     FailedBefore,
-    /// The host's probe is not known to pass, and one that fails restarts the service.
-    OtherProbe,
+    /// The host has a probe or an address that is not known to work. A wrong one ends the calls.
+    Unproven,
     /// The host has a fault such as a full disk.
     HostFault,
-    /// The service would start, but the phones would not reach it.
-    NoCalls,
+    /// The service would start without an address that the phones use now.
+    NoAddress,
+    /// The service would start, but the provider would not route its address there.
+    NoRoute,
     /// The service would not start, or would start on old files.
     NoStart,
 }
@@ -36,6 +38,8 @@ pub(crate) enum Answer {
     RefusesIfNew,
     /// Refuses unless the service is down, and so has nothing to lose.
     RefusesIfUp,
+    /// Refuses unless the service is down or stopped.
+    RefusesIfRuns,
     Refuses,
 }
 
@@ -53,19 +57,20 @@ pub(crate) struct Answers {
 
 impl Harm {
     pub(crate) const fn answers(self) -> Answers {
-        use Answer::{Accepts, Refuses, RefusesIfNew, RefusesIfUp, Warns};
+        use Answer::{Accepts, Refuses, RefusesIfNew, RefusesIfRuns, RefusesIfUp, Warns};
         #[rustfmt::skip]
         let (stop, moving, drill, handicap) = match self {
-            Self::Unknown      => (Accepts, Accepts,      Warns,   0),
-            Self::Unattended   => (Accepts, Accepts,      Warns,   0),
-            Self::Drift        => (Warns,   Warns,        Warns,   1),
-            Self::Aside        => (Accepts, Accepts,      Refuses, 0),
-            Self::Untested     => (Refuses, Accepts,      Warns,   0),
-            Self::FailedBefore => (Refuses, Accepts,      Refuses, 1),
-            Self::OtherProbe   => (Warns,   RefusesIfUp,  Refuses, 1),
-            Self::HostFault    => (Refuses, RefusesIfNew, Refuses, 2),
-            Self::NoCalls      => (Refuses, RefusesIfUp,  Refuses, 2),
-            Self::NoStart      => (Refuses, Refuses,      Refuses, 2),
+            Self::Unknown      => (Accepts, Accepts,       Warns,   0),
+            Self::Unattended   => (Accepts, Accepts,       Warns,   0),
+            Self::Drift        => (Warns,   Warns,         Warns,   1),
+            Self::Aside        => (Accepts, Accepts,       Refuses, 0),
+            Self::Untested     => (Refuses, Accepts,       Warns,   0),
+            Self::FailedBefore => (Refuses, Accepts,       Refuses, 1),
+            Self::Unproven     => (Warns,   RefusesIfRuns, Refuses, 1),
+            Self::HostFault    => (Refuses, RefusesIfNew,  Refuses, 2),
+            Self::NoAddress    => (Refuses, RefusesIfRuns, Refuses, 2),
+            Self::NoRoute      => (Refuses, RefusesIfUp,   Refuses, 2),
+            Self::NoStart      => (Refuses, Refuses,       Refuses, 2),
         };
         Answers {
             stop,
@@ -87,7 +92,7 @@ impl Harm {
             // The grace period delays only the alert.
             (Some(Code::NoAutoFailover), _) => Self::NoStart,
             (Some(Code::NoProviderAccess), Severity::Notice) => Self::Untested,
-            (Some(Code::NoProviderAccess), _) => Self::NoCalls,
+            (Some(Code::NoProviderAccess), _) => Self::NoRoute,
             (_, Severity::Notice) => Self::Unknown,
             _ if finding.spares_service => Self::Aside,
             (Some(Code::CertificateEnds | Code::NotInConfig | Code::NoRestart), _) => Self::Aside,

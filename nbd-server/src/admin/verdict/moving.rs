@@ -6,9 +6,8 @@
 use super::fitness::{Flaw, flaws, has_caught_up, lacks_gateway};
 use super::harm::Answer;
 use super::survey::{Survey, peer};
-use crate::admin::{
-    AdminError, Connection, DiskState, ExitCode, Membership, Report, Status, Suspended,
-};
+use crate::admin::service::Phase;
+use crate::admin::{AdminError, Connection, DiskState, ExitCode, Membership, Status, Suspended};
 
 pub(super) fn judge(
     survey: &Survey<'_>,
@@ -26,14 +25,16 @@ pub(super) fn judge(
     if let Some(primary) = primary {
         can_hand_over(primary, to)?;
     }
+    let service = primary.map(|primary| primary.service.unwrap_or_default());
+    let is_up = service.is_some_and(|service| !service.down);
     // A gateway that is dead for both hosts says nothing about the phones.
-    let is_cut_off = |p: &Report| lacks_gateway(p) && !lacks_gateway(target);
-    let is_up =
-        primary.is_some_and(|p| !p.service.is_some_and(|service| service.down) && !is_cut_off(p));
+    let is_cut_off = primary.is_some_and(lacks_gateway) && !lacks_gateway(target);
+    let runs = is_up && !is_cut_off && service.is_some_and(|s| s.phase == Some(Phase::Running));
     let bars = |flaw: &Flaw| match flaw.harm.answers().moving {
         Answer::Accepts | Answer::Warns => false,
         Answer::RefusesIfNew => primary.is_some() && !flaw.is_shared,
         Answer::RefusesIfUp => is_up,
+        Answer::RefusesIfRuns => runs,
         Answer::Refuses => true,
     };
     let flaw = flaws(survey, target, primary).find(bars);

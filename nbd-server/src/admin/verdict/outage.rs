@@ -242,9 +242,7 @@ fn last_resort(survey: &Survey<'_>, known: &[Cause]) -> Option<Advice> {
         || substitutes(survey).next().is_some()
         || survey.reports().any(is_disputed)
         || known.iter().any(is_link)
-        || survey
-            .names()
-            .any(|name| survey.refuses(name) && !survey.is_witness(name))
+        || survey.has_refusing_host()
     {
         return None;
     }

@@ -62,7 +62,12 @@ pub(super) fn summary(
             format!(": {host} may serve alone, if it is only cut off; run replctl status there"),
         ),
         _ => (
-            "nobody serves".to_owned(),
+            if survey.has_refusing_host() {
+                "no reachable node serves"
+            } else {
+                "nobody serves"
+            }
+            .to_owned(),
             format!(": {}", outage::why(survey, service, causes)),
         ),
     }

@@ -180,11 +180,23 @@ impl<'a> Survey<'a> {
             .is_some_and(|s| s.kind == SilenceKind::Refused && s.wrong_address.is_none())
     }
 
-    /// Whether a data node that refuses the asking host may be serving.
-    pub(super) fn is_locked_out(&self) -> bool {
+    /// Whether a data node refuses the asking host, and so may be serving unseen.
+    pub(super) fn has_refusing_host(&self) -> bool {
         self.names()
             .any(|name| self.refuses(name) && !self.is_witness(name))
-            && self.reports().all(|report| report.quorum != Some(true))
+    }
+
+    /// Whether the nodes that refuse the asking host are a majority.
+    pub(super) fn is_locked_out(&self) -> bool {
+        // A host that refuses itself cannot use its own certificates, and has not reached the others.
+        let refuses_itself = |name: &str| {
+            self.refuses(name)
+                && self
+                    .silence(name)
+                    .is_some_and(|s| s.asked_by.as_deref() == Some(name))
+        };
+        2 * self.names().filter(|name| self.refuses(name)).count() > self.names().count()
+            && !self.names().any(refuses_itself)
             && self.service().serving().is_none()
     }
 

@@ -9,13 +9,14 @@ use crate::admin::facts::Facts;
 use crate::admin::protocol::Response;
 use crate::control::common::Context;
 use crate::control::runtime::Socket;
+use crate::host::ticks::tick;
 
 /// How often unchanged facts are repeated, with their new ages.
 const FACTS_PERIOD: Duration = Duration::from_secs(30);
 /// How often the state of the service is repeated. A peer dates an outage from the last one.
 const SERVICE_PERIOD: Duration = Duration::from_millis(500);
 
-/// Calls `send` after each change, and after the pause that it returns, until the client disconnects
+/// Calls `send` after each change, and within the pause that it returns, until the client disconnects
 /// or sends anything.
 pub(super) async fn repeat(
     cx: &Context,
@@ -32,7 +33,7 @@ pub(super) async fn repeat(
         tokio::select! {
             read = &mut hung_up => return read.map(drop),
             _ = changed.changed() => {}
-            () = tokio::time::sleep(pause) => {}
+            () = tick(pause) => {}
         }
     }
 }

@@ -9,7 +9,10 @@ const PERIOD: Duration = Duration::from_secs(2);
 
 /// Starts the probe.
 pub(super) fn watch(probes: &Probes) {
-    probes.start("protect", PERIOD, |subject| {
-        Vec::from_iter(protection::unfinished(&subject.config, &subject.node))
-    });
+    probes.follow(
+        "protect",
+        PERIOD,
+        |subject, paths| paths.add_file(&protection::record_path(&subject.node)),
+        |subject| Vec::from_iter(protection::unfinished(&subject.config, &subject.node)),
+    );
 }

@@ -23,6 +23,11 @@ impl Verdicts {
         (self.is_node_down, self.covered) = (health == Health::Down, causes);
     }
 
+    /// Whether a change waits until it has lasted.
+    pub(super) fn is_pending(&self) -> bool {
+        self.watcher.since.is_some()
+    }
+
     /// Returns the message that is due. `own` are the current causes of this node's health.
     pub(super) fn observe(
         &mut self,
@@ -71,7 +76,9 @@ impl Verdicts {
 }
 
 fn key(cause: &Cause) -> String {
-    format!("{} {:?}", cause.code, cause.node)
+    // Many differences share this code, and one must not hide the next.
+    let detail = cause.is(Code::OtherSettings).then_some(&cause.text);
+    format!("{} {:?} {detail:?}", cause.code, cause.node)
 }
 
 fn covers(told: &Cause, cause: &Cause) -> bool {

@@ -152,7 +152,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     }
     findings.extend(running::check(config, node, &findings));
     findings.extend(patience::check_level(config, report.as_ref()));
-    // Both wait for each dead peer.
+    // The survey and the probes run at the same time, because each waits for dead peers.
     let replies = std::thread::scope(|scope| {
         let replies = scope.spawn(|| crate::nodes::survey::ask_all(config, node));
         findings.extend(peers::check(config, node, running));

@@ -7,8 +7,8 @@ use nbd_server::config::size;
 use nbd_server::internal::admin::{Cause, Judgement};
 
 use super::{
-    Cell, Colour, aligned, bytes, cell, disk, headings, health, integrity, paint, paragraphs,
-    plain, resync, role, verification,
+    Cell, Colour, aligned, bytes, cell, disk, headings, health, integrity, paragraphs, plain,
+    resync, role, verification,
 };
 
 /// A node, and its report or the reason why there is none.
@@ -24,12 +24,7 @@ pub(crate) fn all(
     answers: &[Asked<'_>],
     colour: bool,
 ) -> String {
-    let mut state = health(verdict.health);
-    if verdict.is_split() {
-        state.colour = Colour::Bad;
-    }
-    let state = paint(&state, 0, colour);
-    let mut out = format!("{resource} is {state}: {}\n", verdict.summary);
+    let mut out = super::headline(resource, verdict, colour);
     out.push_str(&paragraphs(&verdict.causes, colour));
     let mut nodes = headings("NODE,ROLE,HEALTH,DISK,BEHIND,NOT CONNECTED TO");
     nodes.extend(answers.iter().map(|answer| node(answer, answers)));

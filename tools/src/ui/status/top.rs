@@ -2,13 +2,12 @@
 
 use nbd_server::internal::admin::Judgement;
 
-use super::{Cell, aligned, bytes, headings, health, paint, plain};
+use super::{Cell, aligned, bytes, headings, plain};
 use crate::ui::top::{Part, Rate, Top};
 
 /// Formats one screen: the verdict, the volumes, the data nodes, and what writes wait for.
 pub(crate) fn top(resource: &str, verdict: &Judgement, top: &Top, colour: bool) -> String {
-    let state = paint(&health(verdict.health), 0, colour);
-    let mut out = format!("{resource} is {state}: {}\n", verdict.summary);
+    let mut out = super::headline(resource, verdict, colour);
     out.extend(
         verdict
             .causes

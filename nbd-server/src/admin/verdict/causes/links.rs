@@ -70,14 +70,18 @@ fn away(survey: &Survey<'_>, primary: Option<&str>, node: &Node, silence: &Silen
         && !node.runs_repl_witness()
         && let Some(here) = &silence.asked_by
     {
-        // Hosts with a majority have the secret to keep.
-        let (keeper, joiner) = if survey.is_locked_out() {
-            (name, &**here)
+        // Only a majority shows which secret is the one to keep.
+        let steps = if survey.is_locked_out() {
+            repairs::share_secret(config, name, here)
+        } else if survey.reports().any(|report| report.quorum == Some(true)) {
+            repairs::share_secret(config, here, name)
         } else {
-            (&**here, name)
+            vec![Advice::manual(
+                name,
+                "find out which host has the old secret, and run replctl certs join --force there",
+            )]
         };
-        return cause(Code::Refused, silence.why.clone())
-            .with(repairs::share_secret(config, keeper, joiner));
+        return cause(Code::Refused, silence.why.clone()).with(steps);
     }
     if silence.kind == SilenceKind::Refused && node.runs_repl_witness() && survey.is_locked_out() {
         // An enrolment from here would give the witness the old certificates.

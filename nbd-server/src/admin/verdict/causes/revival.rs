@@ -1,25 +1,31 @@
 //! While the phones are down, moves the causes whose commands bring them back to the top.
 
 use crate::admin::service::Phase;
-use crate::admin::verdict::survey::Survey;
+use crate::admin::verdict::survey::{Service, Survey};
 use crate::admin::verdict::{Cause, Urgency, outage};
 use crate::admin::{Advice, Code};
 
-/// `primary` is the node that serves the disk.
-pub(super) fn put_first(survey: &Survey<'_>, primary: Option<&str>, causes: &mut [Cause]) {
-    let is_stopped = |name| {
-        let service = survey.report(name).and_then(|report| report.service);
-        survey.config.failover.is_some() && service.is_some_and(|s| s.phase != Some(Phase::Running))
-    };
-    if primary.is_some_and(|name| !survey.is_service_down(name) && !is_stopped(name)) {
-        return;
-    }
+/// The faults that keep a node's copy or vote from counting.
+const OF_NODE: [Code; 4] = [
+    Code::NodeDown,
+    Code::Standalone,
+    Code::Refused,
+    Code::Fenced,
+];
+/// The faults that keep a host from starting the service.
+const OF_SUPERVISOR: [Code; 2] = [Code::NoAutoFailover, Code::Unprotected];
+const ORDERS: [Code; 2] = [Code::Maintenance, Code::ServiceStopped];
+
+pub(super) fn put_first(survey: &Survey<'_>, service: Service<'_>, causes: &mut [Cause]) {
     // The hosts that could run the service without any other repair.
-    let hosts = match primary {
-        Some(name) => vec![name],
-        None => Vec::from_iter(outage::candidates(survey).map(|report| &*report.node)),
+    let hosts = match service {
+        Service::Served(name) if !are_phones_down(survey, name) => return,
+        Service::Served(name) => vec![name],
+        Service::Stalled(report) if report.quorum == Some(true) => vec![&*report.node],
+        _ => Vec::from_iter(outage::candidates(survey).map(|report| &*report.node)),
     };
-    for cause in causes {
+    let ordinary = |cause: &&mut Cause| matches!(cause.urgency, Urgency::Absence | Urgency::Fault);
+    for cause in causes.iter_mut().filter(ordinary) {
         let Some(Advice {
             host,
             command: Some(_),
@@ -29,22 +35,28 @@ pub(super) fn put_first(survey: &Survey<'_>, primary: Option<&str>, causes: &mut
         else {
             continue;
         };
+        let is = |codes: &[Code]| codes.iter().any(|code| cause.is(*code));
+        let is_of_witness = cause
+            .node
+            .as_ref()
+            .is_some_and(|name| survey.is_witness(name));
         let is_there = hosts.contains(&&**host);
-        let urgency = match Code::named(&cause.code) {
-            Some(Code::NodeDown | Code::Standalone | Code::Refused | Code::Fenced)
-                if hosts.is_empty() =>
-            {
-                Urgency::Revives
-            }
-            Some(Code::NoAutoFailover | Code::Unprotected) if is_there => Urgency::Revives,
-            Some(Code::Maintenance | Code::ServiceStopped) => Urgency::Order,
-            Some(Code::ServiceFailed | Code::AddressNotRouted | Code::DeadMount) if is_there => {
-                Urgency::Outage
-            }
-            _ => continue,
+        cause.urgency = if is(&OF_NODE) && hosts.is_empty() || is(&OF_SUPERVISOR) && is_there {
+            Urgency::Revives
+        } else if is(&ORDERS) {
+            Urgency::Order
+        } else if (is(&OF_NODE) || is(&OF_SUPERVISOR)) && !is_of_witness {
+            Urgency::Heir
+        } else if is_there {
+            Urgency::Outage
+        } else {
+            cause.urgency
         };
-        if matches!(cause.urgency, Urgency::Absence | Urgency::Fault) {
-            cause.urgency = urgency;
-        }
     }
+}
+
+fn are_phones_down(survey: &Survey<'_>, primary: &str) -> bool {
+    let service = survey.report(primary).and_then(|report| report.service);
+    let has_fault = service.is_some_and(|s| s.phase != Some(Phase::Running) || s.gateway_lost);
+    survey.is_service_down(primary) || survey.config.failover.is_some() && has_fault
 }

@@ -1,8 +1,10 @@
 //! The rules for the parts of the service that stay on each host: files, programs and shares.
 
-use super::{Difference, Found, Pair, differing, listed};
+use std::path::Path;
+
+use super::{Difference, Found, Pair, Unknown, differing, listed};
 use crate::admin::facts::Topic;
-use crate::admin::facts::topics::{Entries, FILES, HOST_FILES, MEDIA, SHARES, VERSIONS};
+use crate::admin::facts::topics::{Entries, FILES, HOST_FILES, LOADED, MEDIA, SHARES, VERSIONS};
 use crate::admin::inventory::Traits;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code};
@@ -12,7 +14,9 @@ use crate::host::shell::quoted;
 /// The most paths that a finding's text names.
 const NAMED_MAX: usize = 4;
 /// The most bytes of paths in one command. The next verdict has the remaining ones.
-const PATHS_BYTES_MAX: usize = 380;
+const PATHS_BYTES_MAX: usize = 900;
+/// A longer command would be cut in a remedy.
+const REMEDY_COMMAND_BYTES_MAX: usize = 380;
 const OPT_OUT: &str = "add it to local under [service] on all hosts, and run replctl adjust";
 
 pub(super) fn files(pair: Pair<'_>) -> Found {
@@ -27,8 +31,22 @@ pub(super) fn media(pair: Pair<'_>) -> Found {
     of_topic(pair, &MEDIA, Harm::Drift)
 }
 
+/// Returns a test for the paths that both hosts observe in full. One host gets a new config first.
+fn compared(pair: Pair<'_>) -> Result<impl Fn(&str) -> bool, Unknown> {
+    let (ours, theirs) = pair.get(&LOADED)?;
+    let [ours, theirs] = [ours, theirs].map(|host| host.service.unwrap_or_default().skipped);
+    let one_sided = &ours ^ &theirs;
+    Ok(move |path: &str| {
+        !one_sided
+            .iter()
+            .any(|dir| dir.starts_with(path) || Path::new(path).starts_with(dir))
+    })
+}
+
 fn of_topic(pair: Pair<'_>, topic: &Topic<Entries>, harm: Harm) -> Found {
-    let (ours, theirs) = pair.get(topic)?;
+    let ((mut ours, mut theirs), is_compared) = (pair.get(topic)?, compared(pair)?);
+    ours.retain(|path, _| is_compared(path));
+    theirs.retain(|path, _| is_compared(path));
     Ok(Vec::from_iter(other_files(
         (pair.active.node, &ours),
         (pair.standby.node, &theirs),
@@ -88,8 +106,10 @@ fn other_files(
             host,
             command: Some(command),
             ..
-        }) => format!("if {host} is right, run there: {command}"),
-        _ => "make them equal".to_owned(),
+        }) if command.len() < REMEDY_COMMAND_BYTES_MAX => {
+            format!("if {host} is right, overwrite the other copy from there: {command}")
+        }
+        _ => "see replctl status --all".to_owned(),
     };
     let choose = Advice::manual(
         other,
@@ -170,7 +190,12 @@ pub(super) fn shares(pair: Pair<'_>) -> Found {
             format!("mount it on {without} too; if that path is meant to differ, {OPT_OUT}");
         Difference::new(without, Code::OtherSettings, Harm::Drift, text, remedy)
     };
-    Ok(ours.symmetric_difference(&theirs).map(found).collect())
+    let is_compared = compared(pair)?;
+    Ok(ours
+        .symmetric_difference(&theirs)
+        .filter(|point| is_compared(point))
+        .map(found)
+        .collect())
 }
 
 /// Applies the rules for versions and files to two hosts whose configs have no `[service]` yet.

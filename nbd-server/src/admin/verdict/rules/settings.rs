@@ -1,9 +1,7 @@
 //! The rules for the hosts' configs, and for the setup that `replctl protect` makes.
 
 use super::{Difference, Found, Host, Pair, Unknown, differing};
-use crate::admin::facts::topics::{
-    CONFIG_FILE, LOADED, LoadedService, NOT_ENABLED, SUPERVISOR, Supervisor,
-};
+use crate::admin::facts::topics::{CONFIG_FILE, LOADED, NOT_ENABLED, SUPERVISOR};
 use crate::admin::inventory::Step;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code, repairs};
@@ -208,26 +206,25 @@ pub(super) fn service(pair: Pair<'_>) -> Found {
     let (Some(ours), Some(theirs)) = (ours.service, theirs.service) else {
         return Ok(Vec::new());
     };
-    let running = pair.get(&SUPERVISOR)?;
-    let probe = |loaded: &LoadedService, runs: Option<Supervisor>| {
-        runs.and_then(|runs| runs.probe_digest)
-            .unwrap_or(loaded.probe_digest)
-    };
-    // A probe that the operator has given to both hosts may only pass after the next start.
-    let has_other_probe = ours.probe_digest != theirs.probe_digest
-        && probe(&ours, running.0) != probe(&theirs, running.1);
+    // A restart of `auto-failover` alone gives it the file, so both the files and `repld` count.
+    let files = pair.get(&CONFIG_FILE).unwrap_or_default();
+    let edited = differing(&files.0.service_keys, &files.1.service_keys);
     let lacks_address = !ours.addresses.is_subset(&theirs.addresses);
     let keys = [
         (
             "another address",
-            ours.addresses != theirs.addresses,
+            ours.addresses != theirs.addresses || edited.contains("address"),
             if lacks_address {
-                Harm::NoCalls
+                Harm::NoAddress
             } else {
-                Harm::Drift
+                Harm::Unproven
             },
         ),
-        ("another probe", has_other_probe, Harm::OtherProbe),
+        (
+            "another probe",
+            ours.probe_digest != theirs.probe_digest || edited.contains("probe"),
+            Harm::Unproven,
+        ),
         ("other units", ours.units != theirs.units, Harm::Drift),
         (
             "another send_from_address",

@@ -9,6 +9,7 @@ use super::*;
 use crate::admin::facts::topics::*;
 use crate::admin::facts::{Facts, Topic, encode};
 use crate::admin::inventory::Step;
+use crate::admin::service::Phase;
 
 const SERVICE: &str =
     "[notify]\ncommand = '/n'\n[service]\nmount = { db = '/srv/pbx' }\naddress = '192.0.2.10/24'\n";
@@ -56,6 +57,7 @@ fn equal(names: &str) -> Scene {
     for name in names.matches(['a', 'b', 'c']) {
         scene.report(name).facts = Some(facts.clone());
     }
+    scene.report("a").service.get_or_insert_default().phase = Some(Phase::Running);
     scene
 }
 
@@ -200,7 +202,7 @@ fn each_difference_has_one_cause_and_the_answers_of_its_row() {
                         .extend(["::2".parse::<std::net::IpAddr>().unwrap()])
                 })
             },
-            drift,
+            "degraded warns no no 1",
             "another address",
         ),
         (
@@ -273,7 +275,7 @@ fn a_copy_of_files_names_its_loss_and_quotes_their_paths() {
 
 #[test]
 fn a_host_with_another_secret_calls_nobody_down() {
-    for names in ["abx", "abw", "abc", "ab"] {
+    for names in ["abx", "abw", "abc"] {
         let mut scene = Scene::with(names, SERVICE);
         names
             .matches(|name| name != 'b')
@@ -284,7 +286,7 @@ fn a_host_with_another_secret_calls_nobody_down() {
             verdict.summary.starts_with("this host is locked out")
                 && !verdict.text.contains("down")
         );
-        assert_eq!((verdict.health, verdict.serves), (Health::Degraded, None));
+        assert_eq!((verdict.health, verdict.serves), (Health::Down, None));
         assert_eq!(scene.commands()[0], "a# replctl certs new");
         assert!(
             scene
@@ -302,4 +304,29 @@ fn a_host_with_another_secret_calls_nobody_down() {
             .ends_with("b is refusing connections")
     );
     assert_eq!(scene.commands(), ["a# replctl certs new"]);
+    // The other host may have the stolen secret.
+    scene.kill("x");
+    scene.ails("a", Health::Down, Ailment::NoMajority, "no majority");
+    assert_eq!(scene.commands(), ["x# systemctl start repl-witness"]);
+}
+
+#[test]
+fn a_path_that_only_one_host_skips_is_no_difference() {
+    let mut scene = equal("abw");
+    edit(facts_of(&mut scene, "a"), FILES, Entries::clear);
+    service(facts_of(&mut scene, "a"), |s| {
+        s.skipped.extend([ODBC.into()])
+    });
+    assert_eq!(scene.codes(), [""; 0]);
+}
+
+#[test]
+fn an_edited_address_bars_a_move_until_the_service_is_stopped() {
+    let mut scene = equal("abw");
+    edit(facts_of(&mut scene, "b"), CONFIG_FILE, |file| {
+        file.service_keys.insert("address".into(), 1)
+    });
+    assert!(scene.verdict().move_to("b").is_err());
+    scene.report("a").service.get_or_insert_default().phase = Some(Phase::Stopped);
+    assert!(scene.verdict().move_to("b").is_ok());
 }

@@ -113,6 +113,23 @@ fn with_a_primary() {
 }
 
 #[test]
+fn a_service_that_fails_on_its_host_needs_the_standby() {
+    let obstacles: [(Fault, _); 3] = [
+        (|s, _| s.kill("b"), "start repld"),
+        (|s, _| unsupervised(s, "b"), "restart replicator-failover"),
+        (|s, _| s.peer("a", "b").fenced = Some(true), "unfence b"),
+    ];
+    for (obstacle, words) in obstacles {
+        for (mut scene, last) in setups(&["abx", "abw"]) {
+            let failure = faults::service_retried(&scene.config, "a", "it hangs", 20);
+            stopped(&mut scene, "a", failure, Some(Phase::Stopped));
+            obstacle(&mut scene, last);
+            assert_first(&scene, words);
+        }
+    }
+}
+
+#[test]
 fn after_the_loss_of_the_active_host() {
     let obstacles: [(Fault, _); 3] = [
         (

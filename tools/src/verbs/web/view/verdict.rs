@@ -33,6 +33,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
                     @match &found.serves {
                         Some(_) if found.health == Health::Down => "The service is down",
                         Some(node) => { (name(node)) " serves" }
+                        None if found.is_locked_out => "This host is locked out",
                         None => "Nobody serves",
                     }
                 }
