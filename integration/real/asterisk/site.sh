@@ -87,10 +87,10 @@ boot_site() {
     ! is_cluster || protect_site
 }
 
-start_held_call() {
+start_held_call() { dial_held_call; settle_site; }
+dial_held_call() {
     : > "$T/call.log"
     (outside setsid "$here/asterisk/held_call.py" $address >> "$T/call.log" 2>&1 &)
-    settle_site
 }
 
 # Puts the data on the host's disk, and adds the address at each boot.

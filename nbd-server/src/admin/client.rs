@@ -402,6 +402,9 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::RemoveVolume { timeout_ms, .. } => {
             ANSWER_TIMEOUT.saturating_add(Duration::from_millis(*timeout_ms))
         }
+        Request::AwaitNews { limit_ms } => {
+            ANSWER_TIMEOUT + Duration::from_millis((*limit_ms).into())
+        }
         Request::Decide { .. } => ANSWER_TIMEOUT + DECISION_TIMEOUT,
         // These first commit and apply what is pending.
         Request::Demote { .. } | Request::Restart { .. } | Request::AwaitRestart => {

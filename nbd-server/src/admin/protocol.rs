@@ -24,6 +24,11 @@ pub enum Request {
     Status,
     /// Streams the node's status, after each change and at least once a second.
     Watch,
+    /// Returns [`Response::News`] when the node has changed since the last one on this connection.
+    AwaitNews {
+        /// The time after which the answer comes without a change.
+        limit_ms: u16,
+    },
     /// Streams [`Response::Event`]: the present state as `exists` events, then every change.
     Events,
     /// Returns [`Response::Facts`].
@@ -320,6 +325,7 @@ impl Request {
         Some(match self {
             Self::Status
             | Self::Watch
+            | Self::AwaitNews { .. }
             | Self::Events
             | Self::Facts { .. }
             | Self::Follow { .. }
@@ -384,6 +390,15 @@ impl Request {
 pub enum Response {
     /// The answer to `status` and `watch`.
     Status(Box<Report>),
+    /// The answer to `await-news`.
+    News {
+        /// The time from the request's arrival until just before the status was built.
+        waited_ms: u64,
+        /// The node's status.
+        status: Box<Report>,
+        /// The orders and the planned move, without the caller's own report.
+        view: service::ServiceView,
+    },
     /// The answer to `events`.
     Event(Event),
     /// The facts of the node's host.

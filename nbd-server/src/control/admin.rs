@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::unistd::geteuid;
+use tokio::sync::watch;
 
 use crate::admin::facts::Facts;
 use crate::admin::protocol::{Request, Response};
@@ -19,6 +20,7 @@ use crate::channel::Stream;
 use crate::control::common::Context;
 use crate::control::common::limits::{ADMIN_CONNECTIONS_MAX, REMOTE_CONNECTIONS_MAX, Slot, Slots};
 use crate::control::runtime::Socket;
+use crate::host::clock;
 use crate::host::waiting::{Ticket, WaitingRoom};
 
 /// How long a new connection may take to send its first request.
@@ -133,6 +135,8 @@ impl Admin {
         // own.
         let (mut waiting, mut slot) = (Some(ticket), None::<Slot>);
         let mut reporter = None;
+        let mut changed = self.cx.changes.subscribe();
+        changed.mark_changed();
         loop {
             let read = tokio::time::timeout(timeout, next_line(socket, &mut lines));
             let read = match &waiting {
@@ -165,6 +169,10 @@ impl Admin {
                 Err(error) => Response::Error(error),
                 Ok(Request::Status) => Response::Status(handler.report().into()),
                 Ok(Request::Watch) => return self.stream(handler, socket, false).await,
+                Ok(Request::AwaitNews { limit_ms }) => {
+                    let limit = Duration::from_millis(limit_ms.into());
+                    await_news(handler, &mut changed, limit).await
+                }
                 Ok(Request::Events) => return self.stream(handler, socket, true).await,
                 Ok(Request::Follow { period_ms }) => {
                     let period = Duration::from_millis(period_ms);
@@ -230,6 +238,25 @@ impl Admin {
             Ok(TICK)
         };
         push::repeat(&self.cx, socket, send).await
+    }
+}
+
+/// Returns the news after the next change, or after `limit`.
+async fn await_news(
+    handler: &impl Handler,
+    changed: &mut watch::Receiver<u64>,
+    limit: Duration,
+) -> Response {
+    let began = clock::now();
+    let _ = tokio::time::timeout(limit, changed.changed()).await;
+    Response::News {
+        // The clock is read first, so that a pause after it makes the lease look shorter.
+        waited_ms: clock::now().since(began) / 1_000_000,
+        status: handler.report().into(),
+        view: ServiceView {
+            report: None,
+            ..handler.service()
+        },
     }
 }
 
@@ -328,6 +355,7 @@ mod tests {
             (Request::Follow { period_ms: 0 }, [true, true, false]),
             (take, [true, false, false]),
             (Request::Events, [true, false, false]),
+            (Request::AwaitNews { limit_ms: 0 }, [true, false, false]),
             (Request::AwaitRestart, [true, false, false]),
         ] {
             let all = [Origin::Host, Origin::DataNode, Origin::Network];

@@ -253,7 +253,7 @@ impl Daemon {
         self.peers.start();
         checks::start(&self.cx, &probes);
         self.space.watch(&probes);
-        self.service.watch(&probes);
+        self.service.watch();
         runtime::spawn(Rc::clone(&self.trust).run());
         runtime::spawn(Rc::clone(&self.scrub).run());
         runtime::spawn(Rc::clone(&self.backups).follow_host());

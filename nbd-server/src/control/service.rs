@@ -2,6 +2,7 @@
 //! reports a failed service or a missing `replctl auto-failover` as findings. [`register`] stores
 //! the operator's orders.
 
+mod presence;
 mod register;
 mod served;
 
@@ -16,9 +17,8 @@ use crate::admin::{
     AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults, provider,
 };
 use crate::config::NodeRole;
-use crate::control::common::{Context, Probes};
+use crate::control::common::Context;
 use crate::control::runtime;
-use crate::node::pacemaker;
 use register::Register;
 use served::Served;
 
@@ -33,8 +33,6 @@ const RESTART_GRACE: Duration = Duration::from_secs(5);
 const SERVING_GRACE: Duration = Duration::from_millis(500);
 /// The grace period if it has never reported. An operator starts it after the first promotion.
 const FIRST_START_GRACE: Duration = Duration::from_secs(30);
-/// How often the absence is checked.
-const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// How long a move that has not begun excludes other moves. Its command may have been interrupted.
 const RESERVATION: Duration = Duration::from_secs(10);
 /// How long the calls are counted often after a request for that.
@@ -46,10 +44,9 @@ const MOVE_MARGIN: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub(super) struct Service {
     cx: Rc<Context>,
-    /// The periodic check reads the state from the worker thread.
     state: Arc<Mutex<State>>,
     register: Rc<Register>,
-    served: Arc<Served>,
+    served: Served,
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
@@ -125,7 +122,7 @@ impl Service {
             cx: Rc::clone(cx),
             state: Arc::default(),
             register: Rc::new(Register::load(cx)),
-            served: Arc::new(Served::load(&cx.node())),
+            served: Served::load(&cx.node()),
         }
     }
 
@@ -208,43 +205,12 @@ impl Service {
 
     /// Starts to store the orders, and to check that `replctl auto-failover` runs where it is
     /// configured.
-    pub(super) fn watch(&self, probes: &Probes) {
+    pub(super) fn watch(&self) {
         runtime::spawn(Rc::clone(&self.register).run());
-        let (state, served) = (Arc::clone(&self.state), Arc::clone(&self.served));
-        probes.start("last-served", CHECK_PERIOD, move |subject| {
-            let report = lock(&state).view(Instant::now()).report;
-            if subject.config.service.is_some() && report.is_some_and(|report| report.works()) {
-                served.note();
-            }
-            Vec::new()
-        });
-        let shared = Arc::clone(&self.state);
-        let mut absent_since = None;
-        probes.start(SOURCE, CHECK_PERIOD, move |subject| {
-            let now = Instant::now();
-            let (runs, has_run) = {
-                let mut state = lock(&shared);
-                (state.view(now).report.is_some(), state.report.is_some())
-            };
-            let expected = subject.config.failover.is_some()
-                && subject.node.role == NodeRole::Data
-                && subject.status.epoch > 0
-                && (has_run || !pacemaker::manages(&subject.node));
-            if runs || !expected {
-                absent_since = None;
-                return Vec::new();
-            }
-            let absent_for = now - *absent_since.get_or_insert(now);
-            let is_primary = subject.status.role == Role::Primary;
-            let serves = is_primary && subject.config.service.is_some();
-            let (severity, node) = (severity(has_run, serves, absent_for), &subject.node);
-            vec![faults::no_auto_failover(
-                severity,
-                &node.resource,
-                &node.name,
-                is_primary,
-            )]
-        });
+        runtime::spawn(presence::watch(
+            Rc::clone(&self.cx),
+            Arc::clone(&self.state),
+        ));
     }
 
     pub(super) fn current(&self) -> ServiceView {
@@ -275,12 +241,16 @@ impl Service {
     ) -> Result<ServiceView, AdminError> {
         let now = Instant::now();
         let refused = |why| AdminError::new(ExitCode::Failed, why);
+        let before = lock(&self.state).view(now);
         match request {
             ServiceRequest::Show => {}
             ServiceRequest::AwaitCount => {
                 lock(&self.state).count_awaited_until = Some(now + COUNT_AWAITED)
             }
             ServiceRequest::Report(report) => {
+                if self.cx.config().service.is_some() && report.works() {
+                    self.served.note(&self.cx);
+                }
                 let findings = self.report_findings(&report);
                 self.register.merge(report.orders.unwrap_or_default());
                 lock(&self.state).report = Some((now + REPORT_LIFETIME, report));
@@ -313,6 +283,9 @@ impl Service {
                     .record_command(format!("move {}", what.to), &Ok(()));
             }
             ServiceRequest::Cancel(what) => lock(&self.state).cancel(&what),
+        }
+        if before != lock(&self.state).view(now) {
+            self.cx.changes.announce();
         }
         Ok(self.view(now))
     }
@@ -500,10 +473,13 @@ mod tests {
     #[test]
     fn auto_failover_that_has_run_gets_the_shorter_grace_period() {
         assert_eq!(
-            severity(true, false, RESTART_GRACE - CHECK_PERIOD),
+            severity(true, false, RESTART_GRACE - presence::ABSENT_PERIOD),
             Severity::Notice
         );
         assert_eq!(severity(true, false, RESTART_GRACE), Severity::Degraded);
-        assert_eq!(severity(true, true, CHECK_PERIOD), Severity::Degraded);
+        assert_eq!(
+            severity(true, true, presence::ABSENT_PERIOD),
+            Severity::Degraded
+        );
     }
 }

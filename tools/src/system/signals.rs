@@ -14,14 +14,33 @@ use signal_hook::low_level::{emulate_default_handler, pipe};
 /// An ignored SIGHUP stays ignored, so a command started with `nohup` outlives its terminal.
 pub(crate) fn termination_flag() -> io::Result<Arc<AtomicBool>> {
     let flag = Arc::new(AtomicBool::new(false));
-    for signal in [SIGTERM, SIGINT] {
+    for signal in termination_signals()? {
         register(signal, Arc::clone(&flag))?;
     }
-    let status = super::processes::read("self", "status")?;
-    if !ignores(&status, SIGHUP) {
-        register(SIGHUP, Arc::clone(&flag))?;
-    }
     Ok(flag)
+}
+
+fn termination_signals() -> io::Result<impl Iterator<Item = i32>> {
+    let status = super::processes::read("self", "status")?;
+    let hang_up = (!ignores(&status, SIGHUP)).then_some(SIGHUP);
+    Ok([SIGTERM, SIGINT].into_iter().chain(hang_up))
+}
+
+/// Wakes the calling thread after a signal has set an earlier [`termination_flag`].
+pub(crate) fn unpark_at_termination() -> io::Result<()> {
+    let ((mut reader, writer), caller) = (UnixStream::pair()?, std::thread::current());
+    for signal in termination_signals()? {
+        pipe::register(signal, writer.try_clone()?)?;
+    }
+    let relay = move || {
+        while reader.read_exact(&mut [0]).is_ok() {
+            caller.unpark();
+        }
+    };
+    std::thread::Builder::new()
+        .name("signals".into())
+        .spawn(relay)
+        .map(drop)
 }
 
 type Cleanup = dyn Fn() + Send + Sync;

@@ -1,5 +1,8 @@
 //! The calls of `systemctl`, and the names of this product's units.
 
+pub(crate) mod bus;
+mod properties;
+
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -56,6 +59,25 @@ pub(crate) fn run(
         return Ok(String::new());
     }
     step::run(&mut command(words, units), limit, cancel).result()
+}
+
+/// Returns the output of `systemctl show` for properties with commas between them. Starts that
+/// program only without a connection to the [`bus`].
+pub(crate) fn show(
+    names: &str,
+    units: &[String],
+    limit: Duration,
+    cancel: Cancel<'_>,
+) -> Result<String, String> {
+    match bus::ask(async |connection| properties::show(connection, names, units).await) {
+        Some(shown) => Ok(shown),
+        None => run(
+            &["show", &format!("--property={names}"), "--"],
+            units,
+            limit,
+            cancel,
+        ),
+    }
 }
 
 /// Returns a command that runs its further arguments in a scope, which outlives the caller's unit.

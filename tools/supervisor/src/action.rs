@@ -28,7 +28,10 @@ pub enum Action {
     /// Has these units read their settings again, which ends no call.
     Reload(Vec<String>),
     /// Counts the calls once.
-    CountCalls,
+    CountCalls {
+        /// Whether the result may permit a stop.
+        is_awaited: bool,
+    },
     /// Stops the service, and flushes its file systems.
     Stop {
         /// The rule that demands the stop.
@@ -50,6 +53,16 @@ pub enum Action {
     Call(Call),
     /// Kills that program, and drops its reply.
     CancelCall,
+}
+
+impl Action {
+    /// Whether each step returns the action again, for as long as its reason lasts.
+    pub(crate) fn is_repeated(&self) -> bool {
+        matches!(
+            self,
+            Self::KillAt(_) | Self::FailWaitingDevices | Self::Kill
+        )
+    }
 }
 
 /// Why a service is ended. There are no other reasons (A5).
@@ -104,7 +117,7 @@ pub enum Phase {
 }
 
 /// The supervisor's report to `repld`, and through it to the peers.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
     /// The state of the service.
     pub phase: Phase,
@@ -135,7 +148,7 @@ pub struct Report {
 }
 
 /// The latest count of the calls.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallCount {
     /// The number, or why it is unknown.
     pub result: Result<u32, String>,

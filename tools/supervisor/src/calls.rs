@@ -1,11 +1,11 @@
-//! Counts the calls of a running service (A18). No other rule reads the result, so a count that
+//! Counts the calls of a running service (A18). No rule waits for the result, so a count that
 //! hangs or fails delays nothing.
 
 use std::time::Duration;
 
 use crate::{Action, CallCount, Moment, Observation};
 
-/// The pause between two counts. Asterisk logs each one.
+/// The pause between two counts.
 const PAUSE: Duration = Duration::from_secs(10);
 /// That pause while a command waits for the result.
 const AWAITED_PAUSE: Duration = Duration::from_millis(400);
@@ -14,12 +14,16 @@ const FRESH: Duration = Duration::from_millis(250);
 /// A count that has been open for this time makes the previous result void.
 const LATE: Duration = Duration::from_secs(5);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Calls {
     /// The start of the count in progress.
     open_since: Option<Moment>,
     /// Whether that count belongs to an earlier run.
     is_void: bool,
+    /// Whether a command has waited for that count.
+    is_awaited: bool,
+    /// Until this time the latest result may permit a stop.
+    fresh_until: Option<Moment>,
     /// The latest result of this run, and its time.
     latest: Option<(Moment, Result<u32, String>)>,
 }
@@ -29,25 +33,35 @@ impl Calls {
     pub(crate) fn step(&mut self, seen: &Observation, runs: bool) -> Option<Action> {
         if let Some(result) = seen.service.count.clone() {
             self.open_since = None;
+            self.fresh_until = self.is_awaited.then(|| seen.now.after(FRESH));
             self.latest = (!self.is_void).then_some((seen.now, result));
         }
         if !runs || !seen.service.can_count {
             (self.latest, self.is_void) = (None, true);
             return None;
         }
+        let is_due = self.next_at(seen).is_none_or(|at| seen.now >= at);
+        (is_due && self.open_since.is_none()).then(|| {
+            (self.open_since, self.is_void) = (Some(seen.now), false);
+            self.is_awaited = seen.awaits_count;
+            Action::CountCalls {
+                is_awaited: self.is_awaited,
+            }
+        })
+    }
+
+    fn next_at(&self, seen: &Observation) -> Option<Moment> {
         let pause = if seen.awaits_count {
             AWAITED_PAUSE
         } else {
             PAUSE
         };
-        let is_due = self
-            .latest
-            .as_ref()
-            .is_none_or(|(at, _)| seen.now.since(*at) >= pause);
-        (is_due && self.open_since.is_none()).then(|| {
-            (self.open_since, self.is_void) = (Some(seen.now), false);
-            Action::CountCalls
-        })
+        self.latest.as_ref().map(|(at, _)| at.after(pause))
+    }
+
+    pub(crate) fn timers(&self, seen: &Observation) -> [Option<Moment>; 3] {
+        let late_at = self.open_since.map(|at| at.after(LATE));
+        [self.next_at(seen), self.fresh_until, late_at]
     }
 
     pub(crate) fn report(&self, seen: &Observation) -> Option<CallCount> {
@@ -58,7 +72,7 @@ impl Calls {
                 || Err("the count has no result yet".to_owned()),
                 |(_, result)| result.clone(),
             ),
-            is_fresh: latest.is_some_and(|(at, _)| seen.now.since(*at) < FRESH),
+            is_fresh: latest.and(self.fresh_until).is_some_and(|at| seen.now < at),
         })
     }
 }
@@ -70,8 +84,8 @@ mod tests {
 
     fn counting() -> Bench {
         let mut bench = Bench::serving(Kind::Declared);
-        bench.seen.service.can_count = true;
-        assert_eq!(bench.pass(1), [Action::CountCalls]);
+        (bench.seen.service.can_count, bench.seen.awaits_count) = (true, true);
+        assert_eq!(bench.pass(1), [Action::CountCalls { is_awaited: true }]);
         bench
     }
 
@@ -85,16 +99,27 @@ mod tests {
         let mut bench = counting();
         bench.seen.service.count = Some(Ok(0));
         assert_eq!((bench.pass(1), reported(&bench)), (vec![], (Some(0), true)));
+        bench.seen.awaits_count = false;
         assert_eq!(
             (bench.pass(1000), reported(&bench)),
             (vec![], (Some(0), false))
         );
         bench.seen.awaits_count = true;
-        assert_eq!(bench.pass(1), [Action::CountCalls]);
+        assert_eq!(bench.pass(1), [Action::CountCalls { is_awaited: true }]);
         assert_eq!(
             (bench.pass(5000), reported(&bench)),
             (vec![], (None, false))
         );
+    }
+
+    #[test]
+    fn a_count_from_before_the_wait_permits_no_stop() {
+        let mut bench = Bench::serving(Kind::Declared);
+        bench.seen.service.can_count = true;
+        assert_eq!(bench.pass(1), [Action::CountCalls { is_awaited: false }]);
+        (bench.seen.service.count, bench.seen.awaits_count) = (Some(Ok(0)), true);
+        bench.pass(1);
+        assert_eq!(reported(&bench), (Some(0), false));
     }
 
     #[test]

@@ -77,6 +77,15 @@ impl Candidacy {
         }
     }
 
+    pub(crate) fn timers(&self) -> [Option<Moment>; 4] {
+        [
+            Some(self.not_before),
+            Some(self.promote_at),
+            Some(self.demote_at),
+            self.eligibility.timer(),
+        ]
+    }
+
     pub(crate) fn former(&self) -> Option<&str> {
         self.former.as_deref()
     }

@@ -22,7 +22,7 @@ pub(crate) enum Duty {
     Wait,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Handover {
     /// The move that was last observed.
     known: Option<Move>,
@@ -33,6 +33,10 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
+    pub(crate) fn timer(&self) -> Option<Moment> {
+        self.vacancy.timer()
+    }
+
     pub(crate) fn duty(
         &mut self,
         planned: Option<&Move>,

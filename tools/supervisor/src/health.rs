@@ -19,6 +19,8 @@ const SILENT_MAX: Duration = Duration::from_secs(120);
 const FROZEN_MAX: Duration = Duration::from_secs(15);
 /// How long a port may be closed, as while a server restarts itself.
 const REFUSED_MAX: Duration = Duration::from_secs(10);
+/// A probe that has not passed this long after a start may be wrong, so the calls are counted.
+const PROBE_DOUBTED: Duration = Duration::from_secs(30);
 /// A shorter silence does not show in the status.
 const SILENT_SHOWN: Duration = Duration::from_secs(4);
 /// The most that one check adds to a silence, so that a pause of the host does not count.
@@ -40,6 +42,8 @@ pub(crate) struct Context<'a> {
     pub(crate) has_better_host: bool,
     /// Whether an earlier run has failed on this host.
     pub(crate) has_failed: bool,
+    /// Whether the latest count has found a call.
+    pub(crate) has_calls: bool,
 }
 
 /// A consequence of a check.
@@ -69,7 +73,7 @@ enum Stage {
     Up,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Health {
     stage: Stage,
     units: Units,
@@ -84,6 +88,8 @@ pub(crate) struct Health {
     restarted: Option<(Vec<String>, Moment)>,
     /// Whether the last check has passed.
     passes: bool,
+    /// Whether the probe has been silent for long, and has not passed since the server's start.
+    doubts_probe: bool,
     trouble: Option<String>,
     impairment: Option<String>,
 }
@@ -99,6 +105,10 @@ impl Health {
 
     pub(crate) fn has_started(&self) -> bool {
         matches!(self.stage, Stage::Up | Stage::Returning)
+    }
+
+    pub(crate) fn doubts_probe(&self) -> bool {
+        self.doubts_probe
     }
 
     pub(crate) fn passes(&self) -> bool {
@@ -147,6 +157,12 @@ impl Health {
         let is_excused = context.is_excused || context.network_fault.is_some();
         self.follow_probe(check, is_excused, elapsed);
         self.describe(check, context);
+        self.doubts_probe =
+            !self.has_started() && (self.doubts_probe || self.silent_for >= PROBE_DOUBTED);
+        if self.doubts_probe && context.has_calls {
+            // The phones reach the server, so a restart would only end their calls.
+            (self.silent_for, self.sign) = (Duration::ZERO, None);
+        }
         if !is_excused || (planted!(RestartWithoutAddress) && !context.is_excused) {
             verdicts.extend(self.remedy(check, context, now));
         }

@@ -14,14 +14,38 @@ const KILL_SHARE: u32 = 8;
 /// The shortest time for which a status is valid.
 pub(crate) const FRESH: Duration = Duration::from_secs(1);
 
-/// Whether a status is still valid. A Primary's status lasts until its service has to stop, so that
-/// a long lease also covers a pause of `repld` or of its host.
-pub(crate) fn is_fresh(node: &NodeView, now: Moment) -> bool {
-    let left = node.lease_left.filter(|_| node.is_primary);
-    let validity = left
-        .unwrap_or_default()
-        .saturating_sub(node.lease / STOP_SHARE);
-    now.since(node.at) < validity.max(FRESH)
+/// A lease is renewed before only this much of it is left, because heartbeats are a fifth apart.
+const OVERDUE_PERCENT: u32 = 76;
+/// The pause between two statuses while a renewal is overdue.
+const OVERDUE_PAUSE: Duration = Duration::from_millis(50);
+
+impl NodeView {
+    /// Returns the end of the status's validity. A Primary's status lasts until its service has to
+    /// stop, so that a long lease also covers a pause of `repld` or of its host.
+    pub(crate) fn stale_at(&self) -> Moment {
+        let left = self.lease_left.filter(|_| self.is_primary);
+        let validity = left
+            .unwrap_or_default()
+            .saturating_sub(self.lease / STOP_SHARE);
+        self.at.after(validity.max(FRESH))
+    }
+
+    /// Returns the time at which the next status is needed, unless a change brings it earlier. That
+    /// is just after the next renewal, or at the end of a lease for which this node waits.
+    #[must_use]
+    pub fn refresh_at(&self) -> Moment {
+        let left = self.lease_left.unwrap_or_default().min(self.lease);
+        let until_overdue = left.saturating_sub(self.lease * OVERDUE_PERCENT / 100);
+        self.at.after(if self.is_primary {
+            until_overdue.clamp(OVERDUE_PAUSE, FRESH)
+        } else if left.is_zero() {
+            OVERDUE_PAUSE
+        } else if self.primary.is_none() {
+            OVERDUE_PAUSE.min(left)
+        } else {
+            until_overdue.clamp(OVERDUE_PAUSE, FRESH / 2).min(left)
+        })
+    }
 }
 
 /// The serialized names are part of [`crate::Memory`].
@@ -97,6 +121,12 @@ impl Lease {
             .map(|r| r.epoch)
             .filter(|epoch| self.overridden == Some(*epoch) || is_superseded(*epoch));
         read.is_some_and(|read| known.is_none_or(|known| known.epoch != read.epoch))
+    }
+
+    pub(crate) fn timers(&self) -> [Option<Moment>; 3] {
+        let reserved_until = self.reservation.map(|reservation| reservation.until);
+        let stop_at = reserved_until.map(|until| until.before(self.length / STOP_SHARE));
+        [self.stop_at(), stop_at, reserved_until]
     }
 
     pub(crate) fn length(&self) -> Duration {

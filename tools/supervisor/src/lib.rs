@@ -1,9 +1,10 @@
 //! The decisions of `replctl auto-failover`, as a state machine without I/O, clock or randomness.
 //! Only that program and the simulator use this crate. It is no interface.
 //!
-//! A driver passes an [`Observation`] to [`Supervisor::step`] many times a second. It then applies
-//! [`Supervisor::exposure`], carries out the returned [`Action`]s in order, and publishes
-//! [`Supervisor::report`]. The rules A1 to A18 are in `docs/internals/protocol.md`.
+//! A driver passes an [`Observation`] to [`Supervisor::step`] at each change, and at
+//! [`Supervisor::deadline`]. It then applies [`Supervisor::exposure`], carries out the returned
+//! [`Action`]s in order, and publishes [`Supervisor::report`]. The rules A1 to A19 are in
+//! `docs/internals/protocol.md`.
 //!
 //! | module | job |
 //! |---|---|

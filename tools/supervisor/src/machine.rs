@@ -2,7 +2,9 @@
 //!
 //! [`service`] has the transitions of a service that is on this host, [`role`] those that lead to
 //! and from the Primary's role, [`routing`] the calls of a provider, and [`report`] the results.
+//! [`deadline`] has the time of the next step.
 
+mod deadline;
 mod report;
 mod role;
 mod routing;
@@ -10,6 +12,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 
+use std::mem::discriminant;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -75,6 +78,16 @@ enum State {
     Ended,
 }
 
+impl State {
+    /// Whether the two differ at most in their epochs and times.
+    fn is_like(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Stopping(a, _), Self::Stopping(b, _)) => discriminant(&a) == discriminant(&b),
+            _ => discriminant(&self) == discriminant(&other),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Silenced {
     /// The last epoch in which the service's data was known to be current.
@@ -119,9 +132,13 @@ pub struct Memory {
     permission: Permission,
     #[serde(skip_serializing_if = "Option::is_none")]
     provider: Option<Provider>,
+    /// Whether the units were started, and the service has not passed a check since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_starting: bool,
 }
 
 /// The state machine of one host.
+#[derive(Clone)]
 pub struct Supervisor {
     settings: Settings,
     state: State,
@@ -148,6 +165,8 @@ pub struct Supervisor {
     seen: Observation,
     actions: Vec<Action>,
     report: Report,
+    /// Whether the last step has had no effect, so that another one would have none either.
+    is_at_rest: bool,
 }
 
 impl Supervisor {
@@ -160,6 +179,7 @@ impl Supervisor {
             track: Track::default(),
             permission: Permission::default(),
             provider: None,
+            is_starting: false,
         });
         Self {
             provider: if settings.has_provider {
@@ -174,7 +194,11 @@ impl Supervisor {
             handover: Handover::default(),
             calls: Calls::default(),
             permission: memory.permission,
-            health: Health::default(),
+            health: if memory.is_starting {
+                Health::default()
+            } else {
+                Health::adopted()
+            },
             track: memory.track,
             outages: Outages::default(),
             term: None,
@@ -185,6 +209,7 @@ impl Supervisor {
             seen: Observation::default(),
             actions: Vec::new(),
             report: Report::default(),
+            is_at_rest: false,
         }
     }
 
@@ -205,7 +230,8 @@ impl Supervisor {
     pub fn step(&mut self, mut seen: Observation) -> Vec<Action> {
         let now = seen.now;
         assert!(now >= self.seen.now, "the clock is monotonic");
-        seen.node.take_if(|node| !lease::is_fresh(node, now));
+        seen.node.take_if(|node| now >= node.stale_at());
+        let (state, report) = (self.state, self.report.clone());
         let before = std::mem::replace(&mut self.seen, seen);
         self.follow_cluster(&before);
         self.follow_driver();
@@ -232,6 +258,13 @@ impl Supervisor {
         self.call_provider();
         self.update_report();
         self.count_calls();
+        // The wait for the claims restarts with the step after a pause of the host.
+        let was_paused =
+            matches!(state, State::Silenced(_)) && now.since(before.now) > self.lease.margin();
+        self.is_at_rest = !was_paused
+            && state.is_like(self.state)
+            && report == self.report
+            && self.actions.iter().all(Action::is_repeated);
         std::mem::take(&mut self.actions)
     }
 

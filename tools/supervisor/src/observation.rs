@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Moment, Reply};
 
 /// Everything that a driver has observed. It must reflect the actions of the previous step.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observation {
     /// The current time.
     pub now: Moment,
@@ -45,9 +45,9 @@ pub struct Observation {
 }
 
 /// A status of this host's `repld`.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeView {
-    /// The time at which the status was requested.
+    /// A time just before `repld` built the status.
     pub at: Moment,
     /// The newest epoch that is known to have had a Primary.
     pub epoch: u64,
@@ -97,7 +97,7 @@ pub struct EarlyPhase {
 }
 
 /// A volume's write lease (W1).
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteLease {
     /// The volume's name.
     pub volume: String,
@@ -108,7 +108,7 @@ pub struct WriteLease {
 }
 
 /// Another data node.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Peer {
     /// The node's name.
     pub name: String,
@@ -127,7 +127,7 @@ pub struct Peer {
 }
 
 /// The parts of a peer's [`crate::Report`] that concern this host.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerReport {
     /// The time at which the report was requested.
     pub at: Moment,
@@ -154,7 +154,7 @@ impl PeerReport {
 }
 
 /// A reservation for a restart in place (R1).
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reservation {
     /// The epoch before the restart.
     pub epoch: u64,
@@ -163,7 +163,7 @@ pub struct Reservation {
 }
 
 /// One node's view of the current term.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sighting {
     /// The newest epoch that is known there to have had a Primary.
     pub epoch: u64,
@@ -231,7 +231,7 @@ impl Reach {
 }
 
 /// The service on this host. A `unit` and a `command` have only the first three fields.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceView {
     /// How far the driver has come.
     pub run: Run,
@@ -276,7 +276,7 @@ pub enum Run {
 }
 
 /// An end of the service that no action has caused.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct End {
     /// The description for the status.
     pub how: String,
@@ -299,7 +299,7 @@ pub enum Cleanup {
 }
 
 /// The write lease with which a device was attached.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// The volume's name.
     pub volume: String,
@@ -322,7 +322,7 @@ pub enum Silence {
 }
 
 /// One check of a `[service]`.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Check {
     /// The time at which the check began.
     pub at: Moment,
@@ -341,7 +341,7 @@ pub struct Check {
 }
 
 /// One unit of a `[service]`.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unit {
     /// The unit's name.
     pub name: String,
@@ -369,7 +369,7 @@ pub enum UnitState {
 }
 
 /// The result of the probe.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Probe {
     /// The server handles requests.
     Passes,

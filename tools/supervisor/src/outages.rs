@@ -7,7 +7,7 @@ use crate::{Moment, Observation, Outage, Phase, Remedy};
 /// The outages that a report keeps, in case `repld` misses some reports.
 const KEPT_MAX: usize = 8;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Outages {
     /// The last time at which the service was known to work.
     worked_at: Option<Moment>,

@@ -45,6 +45,14 @@ impl Permission {
         self.orders.unwrap_or_default()
     }
 
+    pub(crate) fn timers(&self) -> [Option<Moment>; 3] {
+        let stable_at = self
+            .pause
+            .and(self.running_since)
+            .map(|since| since.after(STABLE));
+        [self.restart_at, self.inactive_until, stable_at]
+    }
+
     pub(crate) fn has_orders(&self) -> bool {
         self.orders.is_some()
     }

@@ -214,7 +214,7 @@ impl Provider {
             };
         }
         if self.turn.open.is_none() {
-            let due = check.filter(|_| self.is_check_due(is_disputed, now));
+            let due = check.filter(|_| self.check_at(is_disputed).is_some_and(|at| now >= at));
             if let Some(call) = self.turn.next.take().or(due) {
                 (self.turn.open, self.turn.called_at) = (Some(call), now);
                 actions.push(Action::Call(call));
@@ -223,10 +223,12 @@ impl Provider {
         actions
     }
 
-    fn is_check_due(&self, is_disputed: bool, now: Moment) -> bool {
+    /// Returns the time of the next periodic call.
+    pub(crate) fn check_at(&self, is_disputed: bool) -> Option<Moment> {
         let turn = &self.turn;
-        if planted!(AccessTestedOnce) && turn.task == Task::StandBy {
-            return false;
+        let is_careless = planted!(AccessTestedOnce) && turn.task == Task::StandBy;
+        if turn.task == Task::Wait || turn.open.is_some() || is_careless {
+            return None;
         }
         let is_urgent = turn.task == Task::Prepare
             || turn.failed_checks > 0
@@ -236,10 +238,16 @@ impl Provider {
         } else if self.route() == Route::Unused && !self.lacks_access() {
             PERIOD_MAX
         } else {
-            (now.since(turn.changed_at) / PERIOD_SHARE).clamp(PERIOD_MIN, PERIOD_MAX)
+            // The period itself is the last share.
+            (turn.called_at.since(turn.changed_at) / (PERIOD_SHARE - 1))
+                .clamp(PERIOD_MIN, PERIOD_MAX)
         };
         let rest = turn.replied_at.since(turn.called_at).min(REST_MAX);
-        now.since(turn.called_at) >= period && now.since(turn.replied_at) >= rest
+        Some(
+            turn.called_at
+                .after(period)
+                .max(turn.replied_at.after(rest)),
+        )
     }
 
     pub(crate) fn access(&self) -> &Access {

@@ -145,7 +145,9 @@ impl Bench {
             }
             let seen = self.seen.clone();
             self.seen.service.count = None;
-            for action in self.machine.step(seen) {
+            let taken = self.machine.step(seen);
+            self.machine.assert_deadline(&taken);
+            for action in taken {
                 self.obey(&action);
                 if let Action::Log(line) = action {
                     self.log.push(line);

@@ -30,12 +30,20 @@ impl Moment {
 
 /// Measures how long a condition has held without a break.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Streak(Option<Moment>);
+pub(crate) struct Streak {
+    since: Option<Moment>,
+    needed: Duration,
+}
 
 impl Streak {
     /// Records the condition. Returns whether it has held for at least `time`.
     pub(crate) fn lasts(&mut self, holds: bool, time: Duration, now: Moment) -> bool {
-        self.0 = holds.then(|| self.0.unwrap_or(now));
-        self.0.is_some_and(|since| now.since(since) >= time)
+        (self.since, self.needed) = (holds.then(|| self.since.unwrap_or(now)), time);
+        self.timer().is_some_and(|at| now >= at)
+    }
+
+    /// Returns the time at which the condition will have held for long enough.
+    pub(crate) fn timer(self) -> Option<Moment> {
+        Some(self.since?.after(self.needed))
     }
 }

@@ -34,6 +34,14 @@ pub(crate) struct Track {
 }
 
 impl Track {
+    pub(crate) fn timers(&self) -> [Option<Moment>; 2] {
+        let failed = self.term.zip(self.failure.as_ref());
+        [
+            failed.map(|((_, since), (_, stable))| since.after(*stable)),
+            self.up_since.map(|since| since.after(SETTLE)),
+        ]
+    }
+
     /// Records that the service ended by itself or could not be started.
     pub(crate) fn fail(&mut self, how: &str, now: Moment) {
         let lasted = self.term.take();

@@ -34,6 +34,8 @@ pub(super) struct Setup {
     pub(super) has_probe: bool,
     pub(super) has_gateway: bool,
     pub(super) has_provider: bool,
+    /// The share of a supervisor's events that are lost or late.
+    pub(super) bad_events_percent: u64,
     continues_alone: bool,
     prefer: Option<usize>,
 }
@@ -53,6 +55,7 @@ impl Setup {
             has_provider: false,
             continues_alone: hosts == 2 && rng.chance(60),
             prefer: rng.chance(30).then(|| rng.index(hosts)),
+            bad_events_percent: rng.pick(&[0, 10, 50, 100]),
         }
     }
 
@@ -86,8 +89,7 @@ impl Setup {
         u64::from(self.lease_ms) * MS
     }
 
-    /// Returns the longest time between two steps of a host. The real loop has this share of the
-    /// default lease.
+    /// Returns the longest time between two steps of a host. A deadline can be that late.
     pub(super) fn tick_ns(self) -> u64 {
         self.lease_ns() / 40
     }

@@ -103,6 +103,7 @@ impl Commands {
             // The core has no command for these.
             Request::Status
             | Request::Watch
+            | Request::AwaitNews { .. }
             | Request::Events
             | Request::Counters
             | Request::LastHour

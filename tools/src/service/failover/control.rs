@@ -11,11 +11,12 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
+use std::thread::Thread;
 use std::time::Duration;
 
 use nbd_server::config::Node;
+use nbd_server::internal::host::path_watch::PathWatch;
 use nbd_server::unix;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,9 @@ use crate::system::{programs, step};
 /// The socket's name in `run_dir`. It is no longer than `admin.sock`, whose path the config checks.
 const SOCKET: &str = "auto.sock";
 /// The interval at which a missing socket is created. `repld` creates its directory.
-const BIND_PERIOD_MS: u16 = 200;
+const BIND_PERIOD: Duration = Duration::from_millis(200);
+/// The interval at which the socket is looked for, in case its removal was not announced.
+const LOOK_PERIOD: Duration = Duration::from_secs(10);
 /// How long a client may take to send its order.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a replacement waits for the end of a start, a stop or a promotion.
@@ -71,6 +74,7 @@ impl Control {
     pub(super) fn start(node: &Node, successor: Successor) -> Result<Self, Failure> {
         let pending = Pending::default();
         let server = Server {
+            main_loop: std::thread::current(),
             path: node.run_dir.join(SOCKET),
             successor,
             started: Moment::now(),
@@ -91,6 +95,7 @@ fn set(pending: &Pending, order: Option<Sender<String>>) -> Option<Sender<String
 }
 
 struct Server {
+    main_loop: Thread,
     path: PathBuf,
     successor: Successor,
     started: Moment,
@@ -99,17 +104,17 @@ struct Server {
 
 impl Server {
     fn run(&self) {
-        let mut listener = None;
+        let (changes, mut listener) = (PathWatch::default(), None);
         while Arc::strong_count(&self.pending) > 1 {
+            changes.add_file(&self.path);
             if listener.is_none() || !self.path.exists() {
                 listener = listen(&self.path).ok();
             }
-            let polled = listener.iter();
-            let polled = polled.map(|listener| PollFd::new(listener.as_fd(), PollFlags::POLLIN));
-            let mut polled: Vec<_> = polled.collect();
-            if poll(&mut polled, PollTimeout::from(BIND_PERIOD_MS)) == Ok(1)
-                && let Some(Ok((stream, _))) = listener.as_ref().map(UnixListener::accept)
-            {
+            match &listener {
+                Some(listener) => _ = changes.wait(LOOK_PERIOD, Some(listener.as_fd())),
+                None => std::thread::sleep(BIND_PERIOD),
+            }
+            if let Some(Ok((stream, _))) = listener.as_ref().map(UnixListener::accept) {
                 // A client that misbehaves or leaves gets no reply.
                 let _ = self.serve(&stream);
             }
@@ -139,6 +144,7 @@ impl Server {
     fn replace(&self) -> String {
         let (failed, why): (_, Receiver<String>) = channel();
         set(&self.pending, Some(failed));
+        self.main_loop.unpark();
         let early = why.recv_timeout(STEADY_TIMEOUT).ok();
         // If the main loop has taken the order just now, wait for its result.
         drop(set(&self.pending, None));
@@ -159,6 +165,7 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     let _ = fs::remove_file(path);
     let listener = UnixListener::bind(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
+    listener.set_nonblocking(true)?;
     Ok(listener)
 }
 

@@ -34,13 +34,20 @@ impl Devices {
     /// Begins the next attempt if one is due.
     pub(super) fn poll(&mut self, node: &Node, now: Moment) {
         self.attempt.take_if(|attempt| attempt.is_finished());
-        let wanted = self.until.is_some_and(|until| now < until);
-        if !wanted || self.attempt.is_some() || self.next_at.is_some_and(|at| now < at) {
+        self.until.take_if(|until| now >= *until);
+        if self.until.is_none() || self.next_at.is_some_and(|at| now < at) {
             return;
         }
         self.next_at = Some(now.after(PERIOD));
+        if self.attempt.is_some() {
+            return;
+        }
         let socket = node.nbd_socket();
         self.attempt = step::spawn("devices", move || attach::fail_waiting(&socket)).ok();
+    }
+
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        self.until.and(self.next_at)
     }
 
     /// Makes no further attempt, because the service starts again.

@@ -3,7 +3,7 @@
 use std::thread::{JoinHandle, park_timeout};
 use std::time::Duration;
 
-use crate::system::step;
+use crate::system::{step, systemd};
 use nbd_server::admin::Role;
 use nbd_server::admin::service::ServiceView;
 use nbd_server::config::{Config, Failover, Node, Service};
@@ -24,7 +24,7 @@ use super::replace::{State, Successor};
 use super::reporter::{self, Reporter};
 use super::sightings::Sightings;
 use super::term::{self, Term};
-use super::{Clock, Moment, TICK, observe, say};
+use super::{Clock, Moment, observe, say};
 use crate::Failure;
 use crate::service::relocate;
 
@@ -90,7 +90,10 @@ impl<'a> Driver<'a> {
             priority::enable();
             priority::raise_thread();
         }
-        let news = News::start(node)?;
+        let news = News::start(config, node)?;
+        if config.service.is_some() || matches!(failover.service, Service::Unit(_)) {
+            systemd::bus::keep_connected().map_err(Failure::Failed)?;
+        }
         let (passed, memory) = State::inherited()?
             .map(|state| (state.service, state.memory))
             .unzip();
@@ -100,7 +103,7 @@ impl<'a> Driver<'a> {
         let machine = Supervisor::new(settings(config, node, failover), memory);
         let until = machine.first_step_by(Moment::now());
         while news.newest().is_none() && !news.is_of_other_node() && Moment::now() < until {
-            park_timeout(TICK);
+            park_timeout(until.since(Moment::now()));
         }
         let gateway = Gateway::default();
         if let Some(service) = &config.service
@@ -135,8 +138,7 @@ impl<'a> Driver<'a> {
 
     /// Runs one iteration of the loop. Returns `true` once a requested shutdown is complete.
     pub(super) fn turn(&mut self, shuts_down: bool) -> bool {
-        let view = self.reporter.view();
-        let seen = self.observe(&view, shuts_down || self.news.is_of_other_node());
+        let (seen, view) = self.observe(shuts_down || self.news.is_of_other_node());
         let actions = self.machine.step(seen);
         // A full log blocks, so the network comes first.
         self.service
@@ -162,25 +164,39 @@ impl<'a> Driver<'a> {
         self.machine.has_ended()
     }
 
+    /// Returns the time of the next turn, unless an observer wakes the loop before it.
+    pub(super) fn deadline(&self) -> Moment {
+        let others = [
+            Some(self.reporter.deadline()),
+            self.service.deadline(),
+            self.devices.deadline(),
+        ];
+        others
+            .into_iter()
+            .flatten()
+            .fold(self.machine.deadline(), Moment::min)
+    }
+
     /// Fails if the loop has ended because this host's `repld` belongs to another node.
     pub(super) fn finish(self) -> Result<(), Failure> {
         Ok(self.news.other_node()?)
     }
 
-    fn observe(&mut self, view: &ServiceView, shuts_down: bool) -> Observation {
+    fn observe(&mut self, shuts_down: bool) -> (Observation, ServiceView) {
         let (is_promoting, is_demoting) = (self.promotion.is_open(), self.demotion.is_open());
         let mut service = self.service.observe();
         if service.run == Run::Stopped && service.cleanup == Cleanup::Done {
             service.cleanup = self.leftovers.remove();
         }
-        let answer = self.news.newest();
+        let (answer, view) = self.news.newest().unzip();
+        let view = view.unwrap_or_default();
         // A status from during a restart must not be combined with a reading from before it.
         let reservation = observe::reservation(self.node);
         if let Some(answer) = answer.as_ref().filter(|a| a.status.role == Role::Primary) {
             self.term = Term::of(answer);
         }
-        let answers = self.exchange_orders(view, answer.as_ref());
-        Observation {
+        let answers = self.exchange_orders(&view, answer.as_ref());
+        let seen = Observation {
             node: answer.map(|answer| observe::node(self.config, &answer, &answers.reports)),
             exited_epoch: self.term.as_ref().and_then(Term::exited_epoch),
             reservation,
@@ -191,14 +207,15 @@ impl<'a> Driver<'a> {
             awaits_orders: answers.are_incomplete,
             awaits_count: view.awaits_count,
             handicap: view.handicap,
-            planned: observe::planned(view),
+            planned: observe::planned(&view),
             gateway: observe::reach(self.gateway.reach()),
             service,
             reply: self.call.as_ref().and_then(OpenCall::reply),
             shuts_down,
             // The clock is read last, so that a pause before it makes the lease look shorter.
             now: Moment::now(),
-        }
+        };
+        (seen, view)
     }
 
     fn exchange_orders(&mut self, view: &ServiceView, answer: Option<&Answer>) -> Answers {
@@ -228,13 +245,12 @@ impl<'a> Driver<'a> {
                     timeout_ms: reporter::millis(timeout),
                     force: false,
                 };
-                self.promotion.ask(self.node, request, &self.news);
+                self.promotion.ask(self.node, request);
             }
             // With force, clients that the service has left attached cannot block the demotion.
-            Action::Demote => {
-                self.demotion
-                    .ask(self.node, Request::Demote { force: true }, &self.news)
-            }
+            Action::Demote => self
+                .demotion
+                .ask(self.node, Request::Demote { force: true }),
             Action::ReportExit(epoch) => term::report_exit(self.config, self.node, epoch),
             Action::MoveTo(to) => self.begin_move(to),
             Action::Call(call) => {

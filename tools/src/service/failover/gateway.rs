@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, UdpSocket};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::admin::placement::Reach;
@@ -11,7 +11,7 @@ use nix::sys::socket::{
 };
 use zerocopy::network_endian::{U16, U32};
 
-use crate::system::mutex::lock;
+use super::wake::Latest;
 use crate::system::step;
 
 /// The time from one ping to the next, and the time for its answer.
@@ -53,7 +53,7 @@ impl History {
 
 /// The latest result. The thread ends when this is dropped.
 #[derive(Default)]
-pub(super) struct Gateway(Arc<Mutex<Reach>>);
+pub(super) struct Gateway(Arc<Latest<Reach>>);
 
 impl Gateway {
     /// Starts to ping `address`, through `interface` if one is given.
@@ -74,7 +74,7 @@ impl Gateway {
                     Err(error) if error.kind() == ErrorKind::PermissionDenied => Reach::Forbidden,
                     Err(_) => history.record(false),
                 };
-                *lock(&shared) = reach;
+                shared.set(reach);
                 std::thread::sleep(deadline.saturating_duration_since(Instant::now()));
             }
         };
@@ -82,7 +82,7 @@ impl Gateway {
     }
 
     pub(super) fn reach(&self) -> Reach {
-        *lock(&self.0)
+        self.0.get()
     }
 }
 

@@ -4,13 +4,12 @@
 //! Both steps may block on a device, so they run on a thread.
 
 use std::path::{Path, PathBuf};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::system::step;
 use nbd_server::config::Node;
 use supervisor::Cleanup;
 
+use super::wake::Task;
 use super::{Clock, Moment, say};
 use crate::volume::attach::flush;
 use crate::volume::attach::leftovers::{self, FLUSH_TIMEOUT};
@@ -27,9 +26,9 @@ pub(super) struct Leftovers {
 enum Step {
     /// A service has started since the last removal, or an earlier `auto-failover` may have died.
     Due,
-    Flushing(JoinHandle<()>),
+    Flushing(Task),
     /// The removal runs since this time.
-    Removing(JoinHandle<()>, Moment),
+    Removing(Task, Moment),
     Done,
 }
 
@@ -71,8 +70,8 @@ impl Leftovers {
         }
     }
 
-    fn spawn(&self, work: impl FnOnce(&Path) + Send + 'static) -> Option<JoinHandle<()>> {
+    fn spawn(&self, work: impl FnOnce(&Path) + Send + 'static) -> Option<Task> {
         let socket = self.socket.clone();
-        step::spawn("leftovers", move || work(&socket)).ok()
+        Task::spawn("leftovers", move || work(&socket)).ok()
     }
 }

@@ -72,6 +72,14 @@ impl Managed {
         view
     }
 
+    /// Returns the time at which the service needs the main loop without an event.
+    pub(super) fn deadline(&self) -> Option<Moment> {
+        match &self.kind {
+            Kind::Scripted(service) => service.deadline(Moment::now()),
+            Kind::Declared(_) => None,
+        }
+    }
+
     pub(super) fn act(&mut self, action: Action) {
         let result = match &mut self.kind {
             Kind::Scripted(service) => act_scripted(service, &action),

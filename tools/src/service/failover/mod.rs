@@ -4,7 +4,7 @@
 //! One instance runs beside `repld` on every data node. It is a separate process, so that it can
 //! stop the service even if `repld` is killed or hangs. The crate [`supervisor`] makes all
 //! decisions. This module only observes and acts, and [`driver`] is the loop that connects the two.
-//! Everything that can block has a thread of its own.
+//! Everything that can block has a thread of its own, which can [`wake`] that loop.
 //!
 //! | job | modules |
 //! |---|---|
@@ -34,6 +34,7 @@ mod service;
 mod sightings;
 mod subreaper;
 mod term;
+mod wake;
 
 use std::sync::atomic::Ordering;
 use std::thread::park_timeout;
@@ -54,8 +55,10 @@ pub(crate) use declared::{
 use driver::Driver;
 pub(crate) use managed::run_helper_if_asked;
 
-/// The interval of the main loop when nothing wakes it earlier.
+/// The interval of the main loop while it awaits a step that sends no event.
 const TICK: Duration = Duration::from_millis(25);
+/// The loop has real-time priority, so a wrong deadline must not make it spin.
+const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 /// Reads the clock, which the crate of [`Moment`] must not do.
 trait Clock {
@@ -88,12 +91,13 @@ pub(crate) fn run(config: &Config, node: &Node, offer: Option<&str>) -> Result<(
         return replace::accept(offer, failover);
     }
     let ended = signals::termination_flag()
+        .and_then(|flag| signals::unpark_at_termination().map(|()| flag))
         .map_err(|error| Failure::Failed(format!("cannot install signal handlers: {error}")))?;
     let _ = replace::termination_signals().thread_unblock();
     let node = as_it_runs(node);
     let mut driver = Driver::new(config, &node, failover)?;
     while !driver.turn(ended.load(Ordering::Relaxed)) {
-        park_timeout(TICK);
+        park_timeout(driver.deadline().since(Moment::now()).max(SLEEP_MIN));
     }
     driver.finish()
 }

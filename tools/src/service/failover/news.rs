@@ -1,196 +1,209 @@
-//! Polls the status of `repld` and sends it requests. Both run on separate threads, so that a hung
+//! Receives the news of `repld` and sends it requests. Both run on separate threads, so that a hung
 //! or frozen `repld` cannot block the main loop.
+//!
+//! One request for news is always open. `repld` answers it at a change, or when the lease is due.
+//! Unlike a stream, this dates each status by the receiver's clock, and leaves no backlog after a pause.
 
 use std::sync::{Arc, Mutex};
-use std::thread::{JoinHandle, Thread, park_timeout, sleep};
+use std::thread::{Thread, sleep};
 use std::time::Duration;
 
+use nbd_server::admin::Report;
 use nbd_server::admin::client::{Client, ClientError};
-use nbd_server::admin::{Report, Role, Status};
-use nbd_server::config::Node;
+use nbd_server::admin::service::{ServiceRequest, ServiceView};
+use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::host::priority;
 
+use super::peers::Reports;
 use super::process::Process;
-use super::{Clock, Moment, say};
+use super::wake::Task;
+use super::{Clock, Moment, observe, say};
 use crate::Failure;
 use crate::system::mutex::lock;
 use crate::system::step;
 
-/// The normal interval between two status requests.
-const EVERY: Duration = Duration::from_millis(50);
+/// The longest pause between two requests to a `repld` that is too old to send news.
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 /// The pause before reconnecting.
 const ABSENT: Duration = Duration::from_millis(100);
 
 /// A status received from `repld`.
 #[derive(Debug, Clone)]
 pub(super) struct Answer {
-    /// The time at which the status was requested.
+    /// A time just before the status was built.
     pub(super) at: Moment,
     pub(super) status: Arc<Report>,
     /// The `repld` process that answered, if it could be identified.
     pub(super) process: Option<Arc<Process>>,
 }
 
-/// The latest status, or `None` while there is no connection.
-type Newest = Arc<Mutex<Option<Answer>>>;
-
-/// Returns the delay until the next status request. A node that waits for a lease to expire polls
-/// at the moment of expiry.
-fn pause(status: &Status) -> Duration {
-    let left = status
-        .lease_left_ms
-        .filter(|_| status.role != Role::Primary);
-    let left = left.filter(|ms| *ms > 0).map(Duration::from_millis);
-    left.map_or(EVERY, |left| left.min(EVERY))
-}
-
-/// The status poller, which holds the latest status from `repld`.
-pub(super) struct News {
-    newest: Newest,
-    /// The polling thread.
-    thread: Thread,
+#[derive(Default)]
+struct Inbox {
+    /// `None` while there is no connection.
+    newest: Option<(Answer, ServiceView)>,
     /// The error that was received if the local `repld` belongs to a different node.
-    other_node: Arc<Mutex<Option<ClientError>>>,
+    other_node: Option<ClientError>,
 }
+
+/// The latest news of `repld`.
+pub(super) struct News(Arc<Mutex<Inbox>>);
 
 impl News {
-    /// Starts polling. Each answer unparks the calling thread.
-    pub(super) fn start(node: &Node) -> Result<Self, Failure> {
-        let reader = std::thread::current();
-        let newest = Newest::default();
-        let other_node = Arc::default();
-        let watched = node.clone();
-        let (node, shared, other) = (node.clone(), Arc::clone(&newest), Arc::clone(&other_node));
-        let put = move |news| {
-            *lock(&shared) = news;
-            reader.unpark();
+    /// Each answer, the end of the connection and the exit of `repld` unpark the calling thread.
+    pub(super) fn start(config: &Config, node: &Node) -> Result<Self, Failure> {
+        let inbox = Arc::default();
+        let receiver = Receiver {
+            config: config.clone(),
+            node: node.clone(),
+            inbox: Arc::clone(&inbox),
+            reader: std::thread::current(),
+            process: None,
         };
-        let ask = move || {
-            loop {
-                if let Ok(mut client) = Client::connect_to(&node) {
-                    let process = Process::of(&client).ok().map(Arc::new);
-                    loop {
-                        let at = Moment::now();
-                        match client.request(&Request::Status) {
-                            Ok(Response::Status(report)) => {
-                                let pause = pause(&report);
-                                put(Some(Answer {
-                                    at,
-                                    status: report.into(),
-                                    process: process.clone(),
-                                }));
-                                park_timeout(pause);
-                            }
-                            // `repld` is alive but too busy to answer. Keep the previous status
-                            // until it expires.
-                            Ok(_) => break,
-                            Err(error) => {
-                                put(None);
-                                if matches!(error, ClientError::OtherNode { .. }) {
-                                    *lock(&other) = Some(error);
-                                }
-                                break;
-                            }
-                        }
-                    }
-                } else {
-                    put(None);
-                }
-                sleep(ABSENT);
-            }
-        };
-        let thread = step::spawn("news", ask).map_err(Failure::Failed)?;
-        let asker = thread.thread().clone();
-        step::spawn("watch", move || wake_at_changes(&watched, &asker)).map_err(Failure::Failed)?;
-        Ok(Self {
-            newest,
-            thread: thread.thread().clone(),
-            other_node,
-        })
+        step::spawn("news", move || receiver.run()).map_err(Failure::Failed)?;
+        Ok(Self(inbox))
     }
 
     /// Whether the `repld` on this host belongs to a different node.
     pub(super) fn is_of_other_node(&self) -> bool {
-        lock(&self.other_node).is_some()
+        lock(&self.0).other_node.is_some()
     }
 
     /// Takes and returns the error that names the other node, if `repld` belongs to one.
     pub(super) fn other_node(&self) -> Result<(), ClientError> {
-        lock(&self.other_node).take().map_or(Ok(()), Err)
+        lock(&self.0).other_node.take().map_or(Ok(()), Err)
     }
 
-    /// Returns the latest status, of any age.
-    pub(super) fn newest(&self) -> Option<Answer> {
-        lock(&self.newest).clone()
+    /// Returns the latest status, of any age, with the orders and the planned move.
+    pub(super) fn newest(&self) -> Option<(Answer, ServiceView)> {
+        lock(&self.0).newest.clone()
     }
 }
 
-/// Wakes the polling thread whenever `repld` reports a change or closes the connection.
-fn wake_at_changes(node: &Node, asker: &Thread) {
-    loop {
-        if let Ok(mut client) = Client::connect_to(node)
-            && client.submit(&Request::Watch).is_ok()
-        {
-            while matches!(client.receive(None), Ok(Response::Status(_))) {
-                asker.unpark();
+struct Receiver {
+    config: Config,
+    node: Node,
+    inbox: Arc<Mutex<Inbox>>,
+    reader: Thread,
+    /// The process of the last connection, until it has exited.
+    process: Option<Arc<Process>>,
+}
+
+impl Receiver {
+    fn run(mut self) {
+        priority::raise_thread();
+        while Arc::strong_count(&self.inbox) > 1 {
+            // After a refusal `repld` is alive, so its last status stays until it expires.
+            if let Err(error) = self.follow() {
+                let mut inbox = lock(&self.inbox);
+                let is_other = matches!(error, ClientError::OtherNode { .. });
+                if is_other {
+                    inbox.other_node = Some(error);
+                }
+                if inbox.newest.take().is_some() || is_other {
+                    self.reader.unpark();
+                }
             }
-            asker.unpark();
+            // A process closes its sockets some time before it has exited.
+            if self.process.is_none() {
+                sleep(ABSENT);
+            } else if self
+                .process
+                .take_if(|process| process.ends_within(ABSENT))
+                .is_some()
+            {
+                self.reader.unpark();
+            }
         }
-        sleep(ABSENT);
+    }
+
+    fn connect(&mut self) -> Result<Client, ClientError> {
+        let client = Client::connect_to(&self.node)?;
+        self.process = Process::of(&client).ok().map(Arc::new);
+        Ok(client)
+    }
+
+    /// Receives news until the connection fails or is refused.
+    fn follow(&mut self) -> Result<(), ClientError> {
+        let mut client = self.connect()?;
+        // A `repld` that admits the connection refuses the next request only if it is too old.
+        let Response::Status(_) = client.request(&Request::Status)? else {
+            return Ok(());
+        };
+        let mut due = Moment::default();
+        loop {
+            let asked_at = Moment::now();
+            let limit_ms = due.since(asked_at).as_micros().div_ceil(1000);
+            let limit_ms = u16::try_from(limit_ms).unwrap_or(u16::MAX);
+            let Response::News {
+                waited_ms,
+                status,
+                view,
+            } = client.request(&Request::AwaitNews { limit_ms })?
+            else {
+                return self.poll();
+            };
+            let at = asked_at.after(Duration::from_millis(waited_ms));
+            due = self.deliver(at.min(Moment::now()), status, view);
+        }
+    }
+
+    /// Asks an older `repld` until the connection fails or is refused.
+    fn poll(&mut self) -> Result<(), ClientError> {
+        let mut client = self.connect()?;
+        let show = Request::Service {
+            request: ServiceRequest::Show,
+        };
+        loop {
+            let at = Moment::now();
+            let Response::Status(status) = client.request(&Request::Status)? else {
+                return Ok(());
+            };
+            let shown = (!status.is_version_0_1()).then(|| client.request(&show));
+            let view = match shown.transpose()? {
+                Some(Response::Service(view)) => view,
+                _ => ServiceView::default(),
+            };
+            sleep(self.deliver(at, status, view).since(at).min(POLL_PERIOD));
+        }
+    }
+
+    /// Passes a status to the main loop, and returns the time at which the next one is due.
+    fn deliver(&self, at: Moment, status: Box<Report>, view: ServiceView) -> Moment {
+        let answer = Answer {
+            at,
+            status: status.into(),
+            process: self.process.clone(),
+        };
+        let due = observe::node(&self.config, &answer, &Reports::default()).refresh_at();
+        lock(&self.inbox).newest = Some((answer, view));
+        self.reader.unpark();
+        due
     }
 }
 
 /// A slow request to `repld` that runs in the background.
 #[derive(Default)]
-pub(super) struct Asked {
-    open: Option<JoinHandle<Result<(), Failure>>>,
-}
+pub(super) struct Asked(Option<Task>);
 
 impl Asked {
-    /// Sends a request without waiting for the response. The response triggers a status poll, so
-    /// the request's effect shows at once.
-    pub(super) fn ask(&mut self, node: &Node, request: Request, news: &News) {
-        let (node, news) = (node.clone(), news.thread.clone());
-        let work = move || {
-            let answer = Client::connect_to(&node)?.request(&request);
-            news.unpark();
-            match answer? {
-                Response::Error(error) => Err(error.into()),
-                _ => Ok(()),
-            }
+    /// Sends a request without waiting for the response. Logs a failure.
+    pub(super) fn ask(&mut self, node: &Node, request: Request) {
+        let node = node.clone();
+        let send = move || match Client::connect_to(&node)?.request(&request)? {
+            Response::Error(error) => Err(Failure::from(error)),
+            _ => Ok(()),
         };
-        match step::spawn("asked", work) {
-            Ok(thread) => self.open = Some(thread),
+        match Task::spawn("asked", move || {
+            send().unwrap_or_else(|failure| say(&failure.line()))
+        }) {
+            Ok(task) => self.0 = Some(task),
             Err(why) => say(&why),
         }
     }
 
-    /// Whether the request has not completed. Logs the failure of one that has.
-    pub(super) fn is_open(&mut self) -> bool {
-        if let Some(thread) = self.open.take_if(|thread| thread.is_finished())
-            && let Ok(Err(failure)) = thread.join()
-        {
-            say(&failure.line());
-        }
-        self.open.is_some()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_node_that_waits_for_a_lease_polls_at_its_end() {
-        let mut status = crate::ui::status::example();
-        for (role, left_ms, ms) in [
-            (Role::Secondary, 7, 7),
-            (Role::Secondary, 0, 50),
-            (Role::Secondary, 900, 50),
-            (Role::Primary, 7, 50),
-        ] {
-            (status.role, status.lease_left_ms) = (role, Some(left_ms));
-            assert_eq!(pause(&status).as_millis(), ms, "{role}, {left_ms}");
-        }
+    /// Whether the request has not completed.
+    pub(super) fn is_open(&self) -> bool {
+        self.0.as_ref().is_some_and(|task| !task.is_finished())
     }
 }

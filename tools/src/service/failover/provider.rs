@@ -9,6 +9,7 @@ use crate::system::mutex::lock;
 use nbd_server::internal::config::Provider;
 use supervisor::{Call, Exposure, Owner, Reply};
 
+use super::wake::Task;
 use super::{Clock, Moment};
 use crate::system::step::{self, Cancel};
 
@@ -83,7 +84,7 @@ impl OpenCall {
                 .is_none_or(|at| Moment::now() >= *lock(&at))
         };
         let work = move || drop(sender.send(run(&provider, call, &is_late)));
-        if let Err(why) = step::spawn("provider", work) {
+        if let Err(why) = Task::spawn("provider", work) {
             let _ = refusal.send(Reply::Failed(why));
         }
         Self {

@@ -1,4 +1,4 @@
-//! Sends the state of the service to `repld` and fetches the planned move, on a separate thread.
+//! Sends the state of the service to `repld` on a separate thread: at each change, and every second.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
@@ -13,61 +13,86 @@ use nbd_server::internal::admin::placement::{
     Access, Fitness, Orders, Reach, Route, Routing, Switch,
 };
 use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::host::priority;
 
+use super::{Clock, Moment};
 use crate::Failure;
 use crate::system::mutex::lock;
 use crate::system::step;
 
-/// The pause between two reports.
-const PERIOD: Duration = Duration::from_millis(100);
-/// The pause after a refusal. A `repld` of version 0.1 refuses every report.
-const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+/// The longest pause between two reports. Only the main loop repeats one, so they end if it hangs.
+const PERIOD: Duration = Duration::from_secs(1);
+/// A main loop that is awake anyway repeats the report this much earlier.
+const SLACK: Duration = Duration::from_millis(250);
+/// The pause after a failed connection.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The report that is not sent yet, and its time.
+type Outbox = Mutex<Option<(Moment, ServiceReport)>>;
 
 pub(super) struct Reporter {
-    reports: SyncSender<ServiceReport>,
-    view: Arc<Mutex<ServiceView>>,
+    outbox: Arc<Outbox>,
+    /// Wakes the thread, which ends when this is dropped.
+    signal: SyncSender<()>,
+    last: ServiceReport,
+    repeat_at: Moment,
 }
 
 impl Reporter {
     pub(super) fn start(node: &Node) -> Result<Self, Failure> {
-        // Without a buffer every report is current, and the reports end if the main loop hangs.
-        let (reports, received) = sync_channel(0);
-        let view = Arc::default();
-        let (node, shared) = (node.clone(), Arc::clone(&view));
-        step::spawn("reporter", move || relay(&node, &received, &shared))
+        let ((signal, signals), outbox) = (sync_channel(1), Arc::default());
+        let (node, shared) = (node.clone(), Arc::clone(&outbox));
+        step::spawn("reporter", move || relay(&node, &signals, &shared))
             .map_err(Failure::Failed)?;
-        Ok(Self { reports, view })
+        Ok(Self {
+            outbox,
+            signal,
+            last: ServiceReport::default(),
+            repeat_at: Moment::default(),
+        })
     }
 
-    /// Sends the report if one is due. Never blocks.
-    pub(super) fn offer(&self, report: ServiceReport) {
-        let _ = self.reports.try_send(report);
+    /// Sends the report if it is new or due. Never blocks.
+    pub(super) fn offer(&mut self, report: ServiceReport) {
+        let now = Moment::now();
+        if report != self.last || now.after(SLACK) >= self.repeat_at {
+            *lock(&self.outbox) = Some((now, report.clone()));
+            (self.last, self.repeat_at) = (report, now.after(PERIOD));
+            let _ = self.signal.try_send(());
+        }
     }
 
-    /// The latest answer of `repld`. It is empty while `repld` does not answer.
-    pub(super) fn view(&self) -> ServiceView {
-        lock(&self.view).clone()
+    pub(super) fn deadline(&self) -> Moment {
+        self.repeat_at
     }
 }
 
-fn relay(node: &Node, reports: &Receiver<ServiceReport>, view: &Mutex<ServiceView>) {
+fn relay(node: &Node, signals: &Receiver<()>, outbox: &Outbox) {
+    // Without reports, a busy host would look as if it had no `auto-failover`.
+    priority::raise_thread();
     let mut client = None;
-    for report in reports {
-        client = client.or_else(|| Client::connect_to(node).ok());
-        let request = ServiceRequest::Report(report);
-        let answer = client
-            .as_mut()
-            .map(|client| client.request(&Request::Service { request }));
-        let (new, pause) = match answer {
-            Some(Ok(Response::Service(new))) => (Some(new), PERIOD),
-            Some(Ok(_)) => (None, REFUSED_PAUSE),
-            Some(Err(_)) | None => (None, PERIOD),
-        };
-        if new.is_none() {
+    let next = || {
+        lock(outbox)
+            .take()
+            .filter(|(at, _)| Moment::now() < at.after(PERIOD))
+    };
+    for () in signals {
+        while let Some((at, report)) = next() {
+            client = client.or_else(|| Client::connect_to(node).ok());
+            let request = ServiceRequest::Report(report.clone());
+            let answer = client
+                .as_mut()
+                .map(|client| client.request(&Request::Service { request }));
+            let pause = match answer {
+                Some(Ok(Response::Service(_))) => continue,
+                // A `repld` of version 0.1 refuses every report.
+                Some(Ok(_)) => PERIOD,
+                Some(Err(_)) | None => RETRY_PAUSE,
+            };
             client = None;
+            lock(outbox).get_or_insert((at, report));
+            std::thread::sleep(pause);
         }
-        *lock(view) = new.unwrap_or_default();
-        std::thread::sleep(pause);
     }
 }
 

@@ -12,12 +12,16 @@ use nbd_server::program::start_error;
 use serde::{Deserialize, Serialize};
 
 use super::command::{Processes, Supervised};
-use super::{Clock, Moment};
+use super::{Clock, Moment, TICK};
 use crate::system::programs::ANSWER;
 use crate::system::systemd::SYSTEMCTL;
+use crate::system::systemd::bus::Stamp;
 
 /// The interval at which a unit's state is polled, or a failed stop is retried.
 const ASK: Duration = Duration::from_secs(1);
+
+/// The interval at which an active unit is polled while systemd announces no change.
+const ASK_UNCHANGED: Duration = Duration::from_secs(60);
 
 /// The exit code of `systemctl stop` for a unit that does not exist.
 const NOT_LOADED: i32 = 5;
@@ -35,6 +39,8 @@ pub(super) struct Service {
     killed: bool,
     /// Why the unit may never have been started.
     doubt: Option<Doubt>,
+    /// The start of the last periodic query, unless the unit was not active then.
+    asked: Option<Stamp>,
 }
 
 /// The state of the service, for the program that replaces this one.
@@ -156,6 +162,7 @@ impl Service {
             kill_at: None,
             killed: false,
             doubt: None,
+            asked: None,
         }
     }
 
@@ -216,7 +223,7 @@ impl Service {
                 Running::Unit(Some(told), Moment::now().after(ASK))
             }
         };
-        (self.kill_at, self.doubt) = (None, None);
+        (self.kill_at, self.doubt, self.asked) = (None, None, None);
         self.state = State::Runs(running);
         Ok(())
     }
@@ -262,6 +269,18 @@ impl Service {
         }
     }
 
+    /// Returns the time of the next [`Self::look`]. The end of a command wakes the caller earlier.
+    pub(super) fn deadline(&self, now: Moment) -> Option<Moment> {
+        match &self.state {
+            State::Stopped | State::Runs(Running::Program(_)) => None,
+            State::Runs(Running::Unit(None, ask_at)) => Some(*ask_at),
+            State::Runs(Running::Unit(Some(_), _)) | State::Stops(_) => {
+                let kill_at = self.kill_at.filter(|at| now < *at);
+                kill_at.into_iter().chain([now.after(TICK)]).min()
+            }
+        }
+    }
+
     /// Polls the service and advances its state. Returns a message if the service has ended without
     /// being asked to stop.
     pub(super) fn look(&mut self, now: Moment) -> Option<String> {
@@ -301,6 +320,7 @@ impl Service {
                         None
                     }
                     Answer::Ended(Word::Ask, status, _) => {
+                        self.asked.take_if(|_| is_active(status) != Some(true));
                         match (is_active(status), self.doubt.take()) {
                             (Some(true), _) | (None, None) => None,
                             (None, Some(_)) => {
@@ -321,8 +341,15 @@ impl Service {
                     _ => {
                         if now >= *ask_at {
                             *ask_at = now.after(ASK);
-                            // A failure to run `systemctl` is no reason to stop the service.
-                            *word = say(self.systemctl, Word::Ask, &[unit]).ok();
+                            if !self
+                                .asked
+                                .is_some_and(|asked| asked.is_current(ASK_UNCHANGED))
+                            {
+                                let stamp = Stamp::now();
+                                // A failure to run `systemctl` is no reason to stop the service.
+                                *word = say(self.systemctl, Word::Ask, &[unit]).ok();
+                                self.asked = word.is_some().then_some(stamp);
+                            }
                         }
                         None
                     }

@@ -15,10 +15,10 @@ const UPGRADE_PATIENCE: Duration = Duration::from_secs(1800);
 /// A unit that has needed no start for this long is started without a pause again.
 const STABLE: Duration = Duration::from_secs(600);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Units(BTreeMap<String, History>);
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct History {
     /// The invocation with which the unit was last seen active, and the time of that check.
     active: Option<(String, Moment)>,
@@ -35,7 +35,7 @@ struct History {
 pub(super) fn describe(unit: &Unit) -> String {
     let words = match unit.state {
         UnitState::Active => "runs",
-        UnitState::Restarting => "is being restarted",
+        UnitState::Restarting => "is being started",
         UnitState::Changing => "is starting or stopping",
         UnitState::Stopped => "has stopped",
         UnitState::Failed => "has failed",

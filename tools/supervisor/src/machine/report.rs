@@ -65,7 +65,9 @@ impl Supervisor {
         let now = self.seen.now;
         let is_steady = match (self.state, &self.seen.node) {
             (State::Serving(_), _) => {
-                self.lease.is_valid(now) && (!self.is_declared() || self.health.has_started())
+                // A corrected probe must get in, although the old one has never passed.
+                self.lease.is_valid(now)
+                    && (!self.is_declared() || self.seen.service.run == Run::Started)
             }
             (State::Idle, Some(node)) if node.is_primary => {
                 self.lease.is_valid(now) && !self.permission.allows_start(now)
@@ -79,6 +81,7 @@ impl Supervisor {
             track: self.track.clone(),
             permission: self.permission.clone(),
             provider: self.settings.has_provider.then(|| self.provider.memory()),
+            is_starting: self.is_declared() && self.phase() == Phase::Starting,
         })
     }
 
@@ -102,10 +105,12 @@ impl Supervisor {
     }
 
     pub(super) fn count_calls(&mut self) {
-        self.actions.extend(
-            self.calls
-                .step(&self.seen, self.report.phase == Phase::Running),
-        );
+        let runs = match self.report.phase {
+            Phase::Running => true,
+            Phase::Starting => self.health.doubts_probe(),
+            Phase::Stopped | Phase::Stopping => false,
+        };
+        self.actions.extend(self.calls.step(&self.seen, runs));
         self.report.calls = self.calls.report(&self.seen);
     }
 

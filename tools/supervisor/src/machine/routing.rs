@@ -53,7 +53,7 @@ impl Supervisor {
         }
     }
 
-    fn peer_with_address(&self) -> Option<&Peer> {
+    pub(super) fn peer_with_address(&self) -> Option<&Peer> {
         let mut peers = self.seen.node.iter().flat_map(|node| &node.peers);
         peers.find(|peer| {
             peer.report

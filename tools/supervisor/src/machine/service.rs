@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Kind, Manner, Silenced, State, Supervisor, Then};
 use crate::health::{Context, Health, Verdict};
 use crate::time::Streak;
-use crate::{Action, Cleanup, End, Reason, Remedy, Run, Silence, claims};
+use crate::{Action, Cleanup, End, Moment, Reason, Remedy, Run, Silence, claims};
 
 /// The time that a command gets to stop after a cancelled early start.
 const EARLY_STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ impl Supervisor {
         let epoch = service.start_epoch.unwrap_or(0);
         match (self.state, service.run) {
             (State::Idle, Run::Starting | Run::Started) => {
-                (self.state, self.health) = (State::Serving(epoch), Health::adopted());
+                self.state = State::Serving(epoch);
                 self.outages.on_working(now);
             }
             (State::Idle, Run::Stopping) => {
@@ -247,6 +247,11 @@ impl Supervisor {
                 .choice()
                 .is_some_and(|choice| choice.has_untried_host()),
             has_failed: self.permission.has_failed(),
+            has_calls: self
+                .report
+                .calls
+                .as_ref()
+                .is_some_and(|calls| matches!(calls.result, Ok(1..))),
         };
         let before = self.health.trouble().map(str::to_owned);
         let verdicts = self.health.judge(&check, &context, now);
@@ -404,6 +409,11 @@ impl Supervisor {
         self.state = State::Stopping(manner, then);
     }
 
+    /// Returns the time until which a stopping service waits for a lease to write its cache.
+    pub(super) fn flush_by(&self, silenced: Silenced) -> Moment {
+        silenced.since.after(FLUSH_LEASES * self.lease.length())
+    }
+
     pub(super) fn while_stopping(&mut self, manner: Manner, then: Then, pause: Duration) {
         let now = self.seen.now;
         let manner = match manner {
@@ -419,7 +429,7 @@ impl Supervisor {
                 }
             },
             Manner::Silenced(mut silenced) => {
-                let is_late = now.since(silenced.since) >= FLUSH_LEASES * self.lease.length();
+                let is_late = now >= self.flush_by(silenced);
                 let gives_up = (is_late && !self.lease.holds(now)).then_some(Reason::NoLease);
                 if let Some(reason) = self.doom(&mut silenced, pause).or(gives_up) {
                     return self.discard(reason, silenced, then);

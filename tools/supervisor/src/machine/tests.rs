@@ -1,6 +1,7 @@
 //! The rules, one at a time. The simulator tests them together.
 
 mod checks;
+mod deadline;
 mod lease;
 mod outages;
 mod placement;

@@ -12,6 +12,7 @@ use supervisor::{
 use super::instance::{Instance, Stage};
 use super::news::News;
 use super::repld::Published;
+use super::sleep::Sleep;
 use super::status::answers;
 use super::{Host, nanos};
 use crate::rng::Rng;
@@ -25,6 +26,7 @@ pub(crate) struct Driver {
     pub(crate) machine: Supervisor,
     pub(crate) began: u64,
     pub(crate) news: News,
+    sleep: Sleep,
     /// Until this time the first step waits for a status.
     first_step_by: Option<Moment>,
     has_orders: bool,
@@ -56,6 +58,7 @@ impl Host {
             machine,
             began: c.now,
             news: News::default(),
+            sleep: Sleep::default(),
             planned: None,
             promotion: None,
             demotion: None,
@@ -100,7 +103,7 @@ impl Host {
                 .is_some_and(|driver| driver.first_step_by.is_none())
     }
 
-    /// Lets the supervisor of host `me` take a step, and returns its actions.
+    /// Lets the supervisor of host `me` take a step if it wakes, and returns its actions.
     pub(crate) fn decide(hosts: &mut [Self], me: usize, c: &Cluster, rng: &mut Rng) -> Vec<Action> {
         let cx = hosts[me].cx;
         let Some(mut driver) = hosts[me]
@@ -119,14 +122,24 @@ impl Host {
             .take_if(|by| driver.news.status_at().is_some() || cx.moment(c) >= *by)
             .is_some();
         let (host, mut actions) = (&mut hosts[me], Vec::new());
-        if driver.first_step_by.is_none() {
-            let seen = host.observe(&mut driver, is_first, c, rng);
+        if driver.first_step_by.is_none()
+            && let seen = host.observe(&mut driver, is_first, c, rng)
+            && let Some(seen) = driver.sleep.wake(
+                seen,
+                host.needs_address(),
+                driver.machine.deadline(),
+                c.now,
+                &cx,
+                rng,
+            )
+        {
+            if let Some(Reply::Owner(owner)) = seen.reply {
+                driver.told_elsewhere = owner != Owner::Here;
+            }
             actions = driver.machine.step(seen);
+            driver.machine.assert_deadline(&actions);
             if cx.setup.is_declared() {
-                let needs_address = host
-                    .instance
-                    .as_ref()
-                    .is_some_and(|instance| instance.needs_address);
+                let needs_address = host.needs_address();
                 host.network
                     .expose(c, &cx, driver.machine.exposure(), needs_address);
             }
@@ -136,6 +149,12 @@ impl Host {
         }
         host.driver = Some(driver);
         actions
+    }
+
+    fn needs_address(&self) -> bool {
+        self.instance
+            .as_ref()
+            .is_some_and(|instance| instance.needs_address)
     }
 
     fn observe(
@@ -166,9 +185,7 @@ impl Host {
             .as_ref()
             .and_then(|program| program.reply(c.now));
         driver.program.take_if(|_| seen.reply.is_some());
-        if let Some(Reply::Owner(owner)) = seen.reply {
-            driver.told_elsewhere = owner != Owner::Here;
-        }
+
         let limit = seen.now.after(Duration::from_nanos(cx.setup.lease_ns()));
         seen.reservation = self.repld.reservation.map(|file| Reservation {
             until: file.until.min(limit),
@@ -199,7 +216,7 @@ impl Host {
             |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
         match *action {
             // Every count of the calls hangs, which must delay nothing (A18).
-            Action::Log(_) | Action::Reload(_) | Action::CountCalls => {}
+            Action::Log(_) | Action::Reload(_) | Action::CountCalls { .. } => {}
             Action::Call(call) => {
                 let open = driver.program.replace(Program::start(call, c.now));
                 assert!(open.is_none(), "A14: host {me} runs two calls");

@@ -6,6 +6,7 @@ pub(super) mod instance;
 pub(super) mod network;
 mod news;
 pub(super) mod repld;
+mod sleep;
 pub(super) mod status;
 pub(super) mod units;
 

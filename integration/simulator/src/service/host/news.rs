@@ -5,6 +5,7 @@ use std::time::Duration;
 use supervisor::{NodeView, Observation, Orders, Reach, Sighting};
 
 use super::repld::Published;
+use super::sleep::arrival;
 use super::status::{answers, sighting, status};
 use super::{Context, Host};
 use crate::rng::Rng;
@@ -38,6 +39,8 @@ struct Link {
 pub(crate) struct News {
     newest: Option<Answer>,
     in_transit: Option<Answer>,
+    /// The time at which `repld` announces a change since the newest status.
+    announced_at: Option<u64>,
     /// The last epoch in which the node was seen as Primary, and the boot of that process.
     term: Option<(u64, u64)>,
     links: [Option<Link>; 3],
@@ -54,18 +57,39 @@ impl News {
         self.newest.as_ref().map(|answer| answer.asked_at)
     }
 
+    /// Whether `repld` sends this status: after a change, or at the time that the supervisor has set.
+    fn is_due(&mut self, new: &NodeView, now: u64, cx: &Context, rng: &mut Rng) -> bool {
+        let Some(Answer { status: old, .. }) = &self.newest else {
+            return true;
+        };
+        let states = |n: &NodeView| (n.epoch, n.has_quorum, n.io_waits, n.is_up_to_date);
+        if states(old) != states(new)
+            || old.primary != new.primary
+            || old.write_leases != new.write_leases
+        {
+            self.announced_at
+                .get_or_insert_with(|| arrival(now, cx, rng));
+        }
+        new.at >= old.refresh_at() || self.announced_at.is_some_and(|at| now >= at)
+    }
+
     pub(super) fn poll_status(&mut self, c: &Cluster, cx: &Context, rng: &mut Rng) {
         let (now, boot) = (c.now, c.nodes[cx.me].boot);
         self.newest.take_if(|answer| answer.boot != boot);
         self.in_transit.take_if(|answer| answer.boot != boot);
-        if self.in_transit.is_none() && answers(c, cx.me, cx.me) {
+        if self.in_transit.is_none()
+            && answers(c, cx.me, cx.me)
+            && let status = status(c, cx)
+            && self.is_due(&status, now, cx, rng)
+        {
+            self.announced_at = None;
             let delay = if now < cx.troubles.slow_status {
                 rng.below(cx.setup.lease_ns() / 5)
             } else {
                 u64::from(rng.chance(30))
             };
             self.in_transit = Some(Answer {
-                status: status(c, cx),
+                status,
                 asked_at: now,
                 arrives_at: now + delay,
                 boot,

@@ -1,19 +1,32 @@
 //! Collects the facts of one check. The state machine judges them.
 
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
 use supervisor::{Check, Probe, Sign, Unit, UnitState};
 
 use super::audit::asterisk;
+use super::databases::Databases;
 use super::exchange::Exchange;
 use super::processes::{self, Port};
 use super::record::Record;
 use super::storage::{self, Syncer};
 use super::{probe, units};
 use crate::service::failover::{Clock, Moment};
+use crate::system::systemd::bus::Stamp;
+
+/// How long the units of a healthy service count as active while systemd announces no change.
+const UNITS_FULL_LOOK: Duration = Duration::from_secs(20);
 
 pub(super) struct Checks<'a> {
     record: &'a Record,
     exchange: &'a Exchange,
     syncer: Syncer,
+    databases: Databases,
+    /// The units' states, if the last check has found nothing wrong.
+    healthy: Option<(Stamp, Vec<units::Unit>)>,
+    /// The units whose server has answered before the end of their start, with that invocation.
+    unfinished: BTreeMap<String, String>,
     /// The unit that last had the probe's port open.
     server: Option<String>,
     /// Whether this host's tables showed the port when the probe began to pass. They do not show a
@@ -28,6 +41,9 @@ impl<'a> Checks<'a> {
             record,
             exchange,
             syncer,
+            databases: Databases::among(&record.declared.units),
+            healthy: None,
+            unfinished: BTreeMap::new(),
             server: None,
             is_port_visible: None,
         })
@@ -42,7 +58,7 @@ impl<'a> Checks<'a> {
         };
         if check.storage_fault.is_none() {
             let names = &self.record.declared.units;
-            let states = units::query(names, &|| self.exchange.is_cancelled());
+            let (stamp, states) = self.states();
             check.units = states.as_ref().map(|states| {
                 names
                     .iter()
@@ -56,11 +72,64 @@ impl<'a> Checks<'a> {
                 .flatten()
                 .any(|unit| unit.state != UnitState::Active);
             check.upgrades = lacks_unit && processes::has_package_manager();
-            check.probe = self.probe(&states.unwrap_or_default());
+            let states = states.unwrap_or_default();
+            check.probe = self.probe(&states);
             self.note_console(&mut check);
+            self.note_unfinished(&mut check, &states);
             (check.server, check.io_waits) = (self.server.clone(), self.syncer.waits());
+            self.databases.follow(&states);
+            self.publish(&check);
+            let passes = matches!(check.probe, None | Some(Probe::Passes));
+            self.healthy =
+                (passes && check.units.is_some() && !lacks_unit).then_some((stamp, states));
         }
         check
+    }
+
+    /// A signal can be late, so systemd is asked each time while anything is wrong.
+    fn states(&mut self) -> (Stamp, Option<Vec<units::Unit>>) {
+        let cancel = || self.exchange.is_cancelled();
+        match self.healthy.take() {
+            Some((stamp, states)) if stamp.is_current(UNITS_FULL_LOOK) => (stamp, Some(states)),
+            _ => (
+                Stamp::now(),
+                units::query(&self.record.declared.units, &cancel),
+            ),
+        }
+    }
+
+    /// Shows a starting unit as active once its server has answered. From then on the probe decides
+    /// about a restart, however long the start takes.
+    fn note_unfinished(&mut self, check: &mut Check, states: &[units::Unit]) {
+        for (unit, state) in check.units.iter_mut().flatten().zip(states) {
+            let may_serve = self
+                .server
+                .as_ref()
+                .map_or(!unit.is_essential, |name| *name == unit.name);
+            let has_answered = self.unfinished.remove(&unit.name).as_ref()
+                == Some(&unit.invocation)
+                || (may_serve && check.probe == Some(Probe::Passes));
+            if state.is_starting && has_answered {
+                unit.state = UnitState::Active;
+                self.unfinished
+                    .insert(unit.name.clone(), unit.invocation.clone());
+            }
+        }
+    }
+
+    /// Passes on the results that the state machine does not judge.
+    fn publish(&self, check: &Check) {
+        let unfinished = self
+            .unfinished
+            .keys()
+            .map(|unit| format!("{unit} has not finished its start: run systemctl status {unit}"));
+        // A volume that waits has its own message, and no restart of a database would help.
+        let databases = self.databases.faults().filter(|_| !check.io_waits);
+        let mut shared = self.exchange.lock();
+        shared.impairments = unfinished.chain(databases).collect();
+        if check.probe == Some(Probe::Passes) {
+            shared.answered_at = Some(Instant::now());
+        }
     }
 
     /// Shows `fwconsole restart` like the restart of a unit by its package, which it resembles.
@@ -80,7 +149,7 @@ impl<'a> Checks<'a> {
     fn unit(&self, name: &String, unit: &units::Unit) -> Unit {
         let mut shared = self.exchange.lock();
         let state = match unit.state {
-            _ if shared.restarting.contains(name) => UnitState::Restarting,
+            _ if shared.restarting.contains_key(name) => UnitState::Restarting,
             UnitState::Stopped if shared.unstarted.contains(name) => UnitState::Failed,
             state => state,
         };

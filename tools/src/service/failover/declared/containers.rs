@@ -4,6 +4,7 @@
 //! started, checked and kept off a standby like any other unit.
 
 mod fitness;
+mod survey;
 pub(super) mod unit;
 mod wrapper;
 
@@ -19,6 +20,7 @@ use serde::de::DeserializeOwned;
 use crate::system::programs::UNLIMITED;
 use crate::system::{processes, step};
 pub(crate) use fitness::obstacles;
+pub(super) use survey::Survey;
 pub(crate) use wrapper::wrappers;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

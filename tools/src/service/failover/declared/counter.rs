@@ -1,21 +1,28 @@
-//! Asks the service once for its number of calls.
+//! Asks the service for its number of calls.
+//!
+//! A count that may permit a stop always runs the server's own client. The periodic one avoids that.
 
-use std::sync::mpsc::Sender;
-use std::time::Duration;
+mod console;
+
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
 
 use nbd_server::internal::config::Counter;
 use nbd_server::internal::host::account;
 
 use crate::system::step;
+use console::Console;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the periodic count repeats a result of `fs_cli`.
+const FREESWITCH_PERIOD: Duration = Duration::from_secs(60);
 
 pub(super) type Count = Result<u32, String>;
 
 /// Returns the number of calls, including those that still ring.
 pub(crate) fn count_calls(counter: &Counter) -> Count {
     let [program, flag, line] = match counter {
-        Counter::Asterisk => ["asterisk", "-rx", "core show channels"],
+        Counter::Asterisk => ["asterisk", "-rx", console::COMMAND],
         Counter::Freeswitch => ["fs_cli", "-x", "show calls count"],
         Counter::Command(line) => ["/bin/sh", "-c", line],
     };
@@ -31,11 +38,46 @@ pub(crate) fn count_calls(counter: &Counter) -> Count {
     parse(counter, &output).ok_or_else(|| "the count does not print a number".to_owned())
 }
 
-/// Counts on a thread. Sends exactly one result.
-pub(super) fn begin(counter: Counter, results: &Sender<Count>) {
-    let own = results.clone();
-    if let Err(why) = step::spawn("count", move || drop(own.send(count_calls(&counter)))) {
-        let _ = results.send(Err(why));
+/// Counts on a thread, until this value is dropped. Each result unparks the creating thread.
+pub(super) struct Counting {
+    requests: Sender<bool>,
+    results: Receiver<Count>,
+}
+
+impl Counting {
+    pub(super) fn start(counter: Counter) -> Result<Self, String> {
+        let ((requests, requested), (sender, results)) = (channel::<bool>(), channel());
+        let reader = std::thread::current();
+        step::spawn("count", move || {
+            let (mut console, mut last) = (Console::default(), None::<(Instant, u32)>);
+            for is_awaited in requested {
+                let known = match counter {
+                    Counter::Asterisk if !is_awaited => console
+                        .show_channels()
+                        .and_then(|shown| parse(&counter, &shown)),
+                    Counter::Freeswitch if !is_awaited => last
+                        .filter(|(at, _)| at.elapsed() < FREESWITCH_PERIOD)
+                        .map(|(_, count)| count),
+                    _ => None,
+                };
+                let count = known.map_or_else(|| count_calls(&counter), Ok);
+                if known.is_none() {
+                    last = count.as_ref().ok().map(|count| (Instant::now(), *count));
+                }
+                let _ = sender.send(count);
+                reader.unpark();
+            }
+        })?;
+        Ok(Self { requests, results })
+    }
+
+    /// Begins a count, which gets exactly one result.
+    pub(super) fn begin(&self, is_awaited: bool) {
+        let _ = self.requests.send(is_awaited);
+    }
+
+    pub(super) fn result(&self) -> Option<Count> {
+        self.results.try_recv().ok()
     }
 }
 

@@ -1,9 +1,9 @@
 //! The state that the main loop shares with the threads of a run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::Thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::system::mutex::lock;
 use supervisor::{Check, Claim, Moment, Run};
@@ -38,8 +38,12 @@ pub(super) struct Shared {
     pub(super) failure: Option<String>,
     /// Why fail2ban may not see the service's logs.
     pub(super) watcher_fault: Option<String>,
-    /// The units that are being restarted.
-    pub(super) restarting: BTreeSet<String>,
+    /// The faults that the last check has found, and for which nothing is restarted.
+    pub(super) impairments: Vec<String>,
+    /// When the probe last passed.
+    pub(super) answered_at: Option<Instant>,
+    /// The units that a thread is starting, each with the value of `restarts` that names the thread.
+    pub(super) restarting: BTreeMap<String, u64>,
     /// Counts the changes of `restarting`. A check that overlaps one is dropped.
     pub(super) restarts: u64,
     /// The units whose last start has failed. systemd shows some of those as merely inactive.
@@ -81,7 +85,9 @@ impl Exchange {
             check: None,
             failure: None,
             watcher_fault: None,
-            restarting: BTreeSet::new(),
+            impairments: Vec::new(),
+            answered_at: None,
+            restarting: BTreeMap::new(),
             restarts: 0,
             unstarted: BTreeSet::new(),
         };

@@ -11,6 +11,7 @@ pub(crate) mod audit;
 mod checks;
 pub(crate) mod containers;
 mod counter;
+mod databases;
 mod exchange;
 mod gate;
 mod inner_mounts;
@@ -21,12 +22,11 @@ mod processes;
 mod readiness;
 mod record;
 mod run;
+mod starts;
 mod storage;
 mod units;
 pub(crate) mod watchers;
 
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nbd_server::admin::service::ServiceReport;
@@ -36,8 +36,10 @@ use supervisor::{Action, Cleanup, End, Exposure, ServiceView, Silence};
 
 use super::say;
 use super::service::Passed;
+use super::wake::Task;
 use crate::system::step;
 use audit::watch::Watch;
+use counter::Counting;
 pub(crate) use counter::count_calls;
 use exchange::{Exchange, Order};
 pub(crate) use gate::install as update_drop_ins;
@@ -55,7 +57,7 @@ pub(super) struct DeclaredService {
     declared: Declared,
     readiness: Readiness,
     audits: Watch,
-    counts: (Sender<counter::Count>, Receiver<counter::Count>),
+    counting: Option<Counting>,
     network: Network,
     /// The last exposure, and its result.
     exposed: Option<(Exposure, Seen)>,
@@ -67,7 +69,7 @@ struct Current {
     /// The service as it was started. The config file may have changed since.
     declared: Declared,
     start_epoch: Option<u64>,
-    thread: JoinHandle<()>,
+    thread: Task,
     exchange: Exchange,
 }
 
@@ -85,7 +87,7 @@ impl DeclaredService {
             readiness: Readiness::watch(declared)?,
             audits: Watch::start(config, node, declared)?,
             network: Network::new(config, node, declared)?,
-            counts: channel(),
+            counting: declared.calls.clone().map(Counting::start).transpose()?,
             exposed: None,
             current: None,
         };
@@ -115,7 +117,7 @@ impl DeclaredService {
             exchange: exchange.clone(),
             audits: self.audits.clone(),
         };
-        let thread = step::spawn("service", move || run.carry_out(progress))?;
+        let thread = Task::spawn("service", move || run.carry_out(progress))?;
         self.current = Some(Current {
             declared,
             start_epoch,
@@ -139,13 +141,14 @@ impl DeclaredService {
                     say(&why);
                 }
             }
-            (Action::CountCalls, _) => counter::begin(
-                self.declared.calls.clone().expect("the service can count"),
-                &self.counts.0,
-            ),
+            (Action::CountCalls { is_awaited }, _) => self
+                .counting
+                .as_ref()
+                .expect("the service can count")
+                .begin(is_awaited),
             (Action::Kill, _) => self.network.kill_units(),
             (Action::Restart(units), Some(current)) => {
-                run::restart(units, &current.exchange, current.thread.thread())
+                starts::restart(units, &current.exchange, current.thread.thread())
             }
             (
                 Action::Stop {
@@ -165,7 +168,7 @@ impl DeclaredService {
         let mut view = ServiceView {
             has_obstacle: self.readiness.first_obstacle().is_some(),
             can_count: self.declared.calls.is_some(),
-            count: self.counts.1.try_recv().ok(),
+            count: self.counting.as_ref().and_then(Counting::result),
             ..ServiceView::default()
         };
         if let Some((exposure, seen)) = &self.exposed {
@@ -220,6 +223,10 @@ impl DeclaredService {
                 current.thread.thread().unpark();
             }
         }
+        if self.exposed.as_ref().is_none_or(|(_, old)| *old != seen) {
+            // The state machine has yet to observe this result.
+            std::thread::current().unpark();
+        }
         self.exposed = Some((exposure, seen));
     }
 
@@ -245,12 +252,12 @@ impl DeclaredService {
             .take()
             .into_iter()
             .chain(seen.and_then(|seen| seen.impairment.clone()));
-        let watcher_fault = self
-            .current
-            .as_ref()
-            .and_then(|run| run.exchange.lock().watcher_fault.clone());
+        let of_run = self.current.iter().flat_map(|run| {
+            let shared = run.exchange.lock();
+            [&shared.impairments[..], shared.watcher_fault.as_slice()].concat()
+        });
         report.impairment = impairments
-            .chain(watcher_fault)
+            .chain(of_run)
             .reduce(|first, second| format!("{first}; {second}"));
     }
 }

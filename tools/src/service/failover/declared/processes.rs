@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbd_server::internal::config::Probe;
@@ -78,9 +78,8 @@ impl Port {
             .ok()?
             .join(group.strip_prefix('/').filter(|_| self.is_open())?);
         let holder = self.holder_among(members(&group))?;
-        let events = fs::read_to_string(group.join("cgroup.events")).unwrap_or_default();
         Some(Holder {
-            is_frozen: holder.is_frozen || events.contains("frozen 1"),
+            is_frozen: holder.is_frozen || is_group_frozen(&group),
         })
     }
 
@@ -98,6 +97,34 @@ impl Port {
         let is_frozen = states.iter().all(|state| matches!(state, 'T' | 't'));
         (!states.is_empty()).then_some(Holder { is_frozen })
     }
+}
+
+/// Returns the paths of the Unix sockets on which a control group listens, each with its process.
+pub(super) fn unix_listeners(group: &Path) -> Vec<(i32, PathBuf)> {
+    let mut sockets = net::unix().unwrap_or_default();
+    sockets.retain(|socket| socket.state == net::UnixState::UNCONNECTED);
+    let path_of = |target| {
+        let socket = sockets
+            .iter()
+            .find(|socket| matches!(target, FDTarget::Socket(inode) if inode == socket.inode))?;
+        socket.path.clone().filter(|path| path.is_absolute())
+    };
+    let mut found = Vec::new();
+    for process in members(group).into_iter().flat_map(Process::new) {
+        let files = process.fd().into_iter().flatten().flatten();
+        found.extend(files.filter_map(|file| Some((process.pid, path_of(file.target)?))));
+    }
+    found
+}
+
+/// Whether a process is stopped, or its control group is frozen.
+pub(super) fn is_frozen(pid: i32, group: &Path) -> bool {
+    let stat = crate::system::processes::stat(pid);
+    stat.is_some_and(|stat| matches!(stat.state, 'T' | 't')) || is_group_frozen(group)
+}
+
+fn is_group_frozen(group: &Path) -> bool {
+    fs::read_to_string(group.join("cgroup.events")).is_ok_and(|events| events.contains("frozen 1"))
 }
 
 /// Returns the processes of a control group, and of the groups below it.

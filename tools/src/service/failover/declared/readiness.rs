@@ -1,44 +1,64 @@
 //! Checks whether this host could start the service, so that a fault shows before the failover.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nbd_server::internal::config::Declared;
 
 use super::{containers, interfaces, units};
-use crate::system::mutex::lock;
+use crate::service::failover::wake::Latest;
+use crate::system::systemd::bus::Stamp;
 
+/// The longest pause between two checks.
 const PERIOD: Duration = Duration::from_secs(10);
+/// How long units count as usable without a signal. A standby's systemd loads them for each question.
+const UNITS_FULL_LOOK: Duration = Duration::from_secs(60);
 
 /// Returns why this host could not start the service, as far as that shows without the volumes.
 pub(crate) fn obstacles(declared: &Declared) -> Vec<String> {
+    [
+        unplaced(declared),
+        units::unusable(&declared.units),
+        containers::obstacles(&declared.units),
+    ]
+    .concat()
+}
+
+/// Describes each address that has no interface.
+fn unplaced(declared: &Declared) -> Vec<String> {
     let named = declared.interface.as_deref();
     let addresses = declared.addresses.iter();
-    let unplaced = addresses.filter_map(|address| interfaces::find(*address, named).err());
-    unplaced
-        .chain(units::unusable(&declared.units))
-        .chain(containers::obstacles(&declared.units))
+    addresses
+        .filter_map(|address| interfaces::find(*address, named).err())
         .collect()
 }
 
 /// Repeats the check on a thread, until this value is dropped.
-pub(super) struct Readiness(Arc<Mutex<Option<String>>>);
+pub(super) struct Readiness(Arc<Latest<Option<String>>>);
 
 impl Readiness {
     pub(super) fn watch(declared: &Declared) -> Result<Self, String> {
-        let first = Arc::new(Mutex::new(None));
+        let first = Arc::new(Latest::default());
         let (declared, wanted) = (declared.clone(), Arc::downgrade(&first));
         super::step::spawn("readiness", move || {
+            let mut usable = None::<Stamp>;
+            let mut engines = containers::Survey::default();
             while let Some(first) = wanted.upgrade() {
-                let found = obstacles(&declared).into_iter().next();
-                *lock(&first) = found;
-                std::thread::sleep(PERIOD);
+                let stamp = Stamp::now();
+                let mut found = unplaced(&declared);
+                if !usable.is_some_and(|usable| usable.is_current(UNITS_FULL_LOOK)) {
+                    found.extend(units::unusable(&declared.units));
+                    usable = found.is_empty().then_some(stamp);
+                }
+                let found = found.into_iter().next();
+                first.set(found.or_else(|| engines.first_obstacle(&declared.units)));
+                stamp.await_change(PERIOD);
             }
         })?;
         Ok(Self(first))
     }
 
     pub(super) fn first_obstacle(&self) -> Option<String> {
-        lock(&self.0).clone()
+        self.0.get()
     }
 }

@@ -1,6 +1,6 @@
 //! One run of the service, on a thread of its own: start, check, and stop.
 
-use std::thread::{Thread, park_timeout};
+use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
@@ -11,16 +11,16 @@ use super::checks::Checks;
 use super::exchange::{Exchange, Order, Shared};
 use super::inner_mounts::InnerMounts;
 use super::record::Record;
-use super::{gate, processes, step, storage, units, watchers};
+use super::units::FAILED_GRACE;
+use super::{gate, processes, starts, storage, units, watchers};
 use crate::service::failover::{Clock, Moment, say};
+use crate::system::systemd::bus;
 use crate::volume::attach;
 
 /// The pause between two checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
-/// The pause after a check that the probe or the storage has failed.
+/// The pause after a check that the probe or the storage has failed, or if systemd announces a change.
 const RECHECK_PERIOD: Duration = Duration::from_millis(500);
-/// How long each unit of a failed service may take to stop. A hung server never does.
-const FAILED_GRACE: Duration = Duration::from_secs(5);
 /// How long killed units may take to end once their devices have failed.
 const KILLED_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a start waits for the addresses. An interface can appear late at boot.
@@ -87,15 +87,10 @@ impl Run {
         self.await_addresses()?;
         self.record.is_ready = true;
         self.record.save(&self.node.run_dir)?;
-        for unit in &self.record.declared.units {
-            // A server that starts without its address stays deaf.
-            self.await_addresses()?;
-            match start_unit(unit, &self.exchange) {
-                Err(why) if cancel() || self.record.declared.is_essential(unit) => return Err(why),
-                Err(why) => say(&why),
-                Ok(()) => {}
-            }
-        }
+        // A server that starts without its address stays deaf.
+        starts::start_all(&self.record.declared, &self.exchange, || {
+            self.await_addresses()
+        })?;
         self.record.is_running = true;
         self.record.save(&self.node.run_dir)?;
         self.audits.await_first(&cancel);
@@ -108,11 +103,12 @@ impl Run {
     fn watch(&self) -> Result<(), String> {
         let watchers = watchers::Watchers::follow_start(&self.record.declared, &self.exchange);
         let mut checks = Checks::start(&self.record, &self.exchange)?;
+        let _subscription = bus::subscribe();
         // An adopted run has its addresses, but the main loop has yet to confirm that.
         self.pause(CHECK_PERIOD, |shared| shared.addresses.is_ok());
         while !self.exchange.is_cancelled() {
             let restarts = self.exchange.lock().restarts;
-            let check = checks.run();
+            let (stamp, check) = (bus::Stamp::now(), checks.run());
             let passes =
                 check.storage_fault.is_none() && matches!(check.probe, None | Some(Probe::Passes));
             if !passes {
@@ -120,9 +116,17 @@ impl Run {
             }
             self.exchange
                 .tell(|shared| shared.check = (shared.restarts == restarts).then_some(check));
+            let (checked, is_restarted) = (Instant::now(), |shared: &Shared| {
+                shared.restarts != restarts
+            });
+            if passes {
+                self.pause(CHECK_PERIOD, |shared| {
+                    is_restarted(shared) || stamp.is_outdated()
+                });
+            }
             self.pause(
-                if passes { CHECK_PERIOD } else { RECHECK_PERIOD },
-                |shared| shared.restarts != restarts,
+                RECHECK_PERIOD.saturating_sub(checked.elapsed()),
+                is_restarted,
             );
         }
         Ok(())
@@ -179,41 +183,5 @@ impl Run {
             watchers::follow_stop(&self.record.declared);
         }
         Record::remove(&self.node.run_dir);
-    }
-}
-
-fn start_unit(unit: &String, exchange: &Exchange) -> Result<(), String> {
-    let result = units::start(unit, &|| exchange.is_cancelled());
-    if result.is_err() {
-        exchange.lock().unstarted.insert(unit.clone());
-    }
-    result
-}
-
-/// Restarts units on a thread, so that a slow start delays no remedy for another unit. Wakes the
-/// thread of the `run` afterwards.
-pub(super) fn restart(names: Vec<String>, exchange: &Exchange, run: &Thread) {
-    // The new thread cannot finish before its units are listed, because it needs this lock.
-    let mut shared = exchange.lock();
-    let (units, exchange, run) = (names.clone(), exchange.clone(), run.clone());
-    let spawned = step::spawn("restart", move || {
-        units::stop(&units, FAILED_GRACE, &|| exchange.is_cancelled());
-        for why in units
-            .iter()
-            .filter_map(|unit| start_unit(unit, &exchange).err())
-        {
-            say(&why);
-        }
-        let mut shared = exchange.lock();
-        shared.restarting.retain(|unit| !units.contains(unit));
-        shared.restarts += 1;
-        run.unpark();
-    });
-    match spawned {
-        Ok(_) => {
-            shared.restarting.extend(names);
-            (shared.restarts, shared.check) = (shared.restarts + 1, None);
-        }
-        Err(why) => say(&why),
     }
 }

@@ -1,4 +1,4 @@
-//! Starts, stops and queries the service's units with `systemctl`.
+//! Starts, stops and queries the service's units.
 
 use std::process::Command;
 use std::slice::from_ref;
@@ -15,6 +15,8 @@ use crate::system::systemd;
 
 /// How long systemd may take to answer, or stay unreachable as during `daemon-reexec`.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long each unit of a failed service may take to stop. A hung server never does.
+pub(super) const FAILED_GRACE: Duration = Duration::from_secs(5);
 /// How long killed units may take to stop before they are killed again. A stop command that hangs
 /// is a new process.
 const KILL_PERIOD: Duration = Duration::from_millis(500);
@@ -28,8 +30,8 @@ pub(super) struct Unit {
     pub(super) group: String,
     /// Changes with each start.
     pub(super) invocation: String,
-    /// `loaded`, or the reason why systemd cannot use the unit.
-    load_state: String,
+    /// Whether a start command of the unit is running.
+    pub(super) is_starting: bool,
 }
 
 /// Makes systemd read changed drop-ins.
@@ -49,12 +51,7 @@ pub(super) fn reload_each(units: &[String]) {
 
 /// Returns these properties of the units, as `systemctl show` prints them.
 pub(super) fn show(properties: &str, units: &[String]) -> Result<String, String> {
-    systemd::run(
-        &["show", &format!("--property={properties}")],
-        units,
-        ANSWER_TIMEOUT,
-        &|| false,
-    )
+    systemd::show(properties, units, ANSWER_TIMEOUT, &|| false)
 }
 
 /// Returns the words of each command in the output of [`show`], which has lost their quotes.
@@ -70,11 +67,8 @@ pub(super) fn commands(shown: &str) -> impl Iterator<Item = Vec<String>> {
 
 /// Returns the state of each unit, or `None` if systemd does not answer.
 pub(super) fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
-    let words = [
-        "show",
-        "--property=LoadState,ActiveState,InvocationID,ControlGroup",
-    ];
-    let mut states = parse(&systemd::run(&words, units, ANSWER_TIMEOUT, cancel).ok()?);
+    let properties = "ActiveState,SubState,InvocationID,ControlGroup";
+    let mut states = parse(&systemd::show(properties, units, ANSWER_TIMEOUT, cancel).ok()?);
     for (name, state) in units.iter().zip(&mut states) {
         if containers::Name::of_unit(name).is_some()
             && let Some(group) = containers::unit::groups(from_ref(name)).pop()
@@ -99,7 +93,7 @@ fn parse(shown: &str) -> Vec<Unit> {
             },
             group: value("ControlGroup=").unwrap_or_default().to_owned(),
             invocation: value("InvocationID=").unwrap_or_default().to_owned(),
-            load_state: value("LoadState=")?.to_owned(),
+            is_starting: matches!(value("SubState="), Some("start" | "start-post")),
         })
     };
     shown.split("\n\n").filter_map(unit).collect()
@@ -107,10 +101,10 @@ fn parse(shown: &str) -> Vec<Unit> {
 
 /// Describes each unit that systemd could not start at all.
 pub(super) fn unusable(units: &[String]) -> Vec<String> {
-    let Some(states) = query(units, &|| false) else {
+    let Ok(shown) = show("LoadState", units) else {
         return vec!["systemd does not answer, and the units of [service] need it".to_owned()];
     };
-    let problem = |(name, unit): (&String, Unit)| match unit.load_state.as_str() {
+    let problem = |(name, state): (&String, &str)| match state {
         "loaded" => None,
         "not-found" => Some(format!(
             "{name} is not installed: install its package, or correct units under [service]"
@@ -118,6 +112,9 @@ pub(super) fn unusable(units: &[String]) -> Vec<String> {
         "masked" => Some(format!("{name} is masked: run systemctl unmask {name}")),
         _ => Some(format!("{name} has an error: run systemctl status {name}")),
     };
+    let states = shown
+        .lines()
+        .filter_map(|line| line.strip_prefix("LoadState="));
     units.iter().zip(states).filter_map(problem).collect()
 }
 
@@ -128,9 +125,12 @@ pub(super) fn start(name: &String, cancel: Cancel<'_>) -> Result<(), String> {
     let _ = systemd::run(&["reset-failed"], unit, ANSWER_TIMEOUT, cancel);
     say(&format!("starting {name}"));
     while let Err(why) = systemd::run(&["start"], unit, UNLIMITED, cancel) {
+        if cancel() {
+            return Err(why);
+        }
         // `systemctl` also fails if it loses systemd, and the unit may still be starting.
         let is_stopped = are_stopped(unit, cancel);
-        if is_stopped || cancel() || began.elapsed() > ANSWER_TIMEOUT {
+        if is_stopped || began.elapsed() > ANSWER_TIMEOUT {
             say(&why);
             let cause = is_stopped.then(|| unusable(unit).pop()).flatten();
             return Err(cause.unwrap_or_else(|| format!("{name} did not start")));

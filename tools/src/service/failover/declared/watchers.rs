@@ -66,7 +66,11 @@ impl Watchers {
             let mut result = refresh(&service);
             loop {
                 std::thread::sleep(PERIOD);
-                match failed_checks.try_recv() {
+                let failed_check = match result {
+                    Ok(()) => failed_checks.recv().map_err(TryRecvError::from),
+                    Err(_) => failed_checks.try_recv(),
+                };
+                match failed_check {
                     _ if exchange.is_cancelled() => return,
                     Err(TryRecvError::Disconnected) => return,
                     Ok(()) if has_fail2ban() => lift_bans_of_probe(),

@@ -92,3 +92,53 @@ fn only_a_service_that_does_not_work_gets_the_short_stop() {
         matches!(bench.pass(1)[..], [Action::Stop { is_sick: true, .. }])
     });
 }
+
+/// Returns a service whose probe has never passed.
+fn unproven() -> Bench {
+    let mut bench = Bench::standby(Kind::Declared);
+    bench.seen.service.can_count = true;
+    bench.begin_term("b");
+    bench.pass(2);
+    bench
+}
+
+/// Returns the seconds until a closed port restarts a server with these calls, up to 300.
+fn seconds_until_restart(bench: &mut Bench, calls: u32) -> Option<u32> {
+    (0..300).find(|_| {
+        bench.seen.service.check = Some(Check {
+            at: bench.seen.now,
+            units: Some(vec![Unit {
+                name: "server".to_owned(),
+                state: UnitState::Active,
+                invocation: String::new(),
+                is_essential: false,
+            }]),
+            probe: Some(Probe::Silent("no answer".to_owned(), Some(Sign::Refuses))),
+            ..Check::default()
+        });
+        let actions = bench.pass(1000);
+        let counts = actions.contains(&Action::CountCalls { is_awaited: false });
+        bench.seen.service.count = counts.then_some(Ok(calls));
+        actions
+            .iter()
+            .any(|action| matches!(action, Action::Restart(_)))
+    })
+}
+
+#[test]
+fn a_probe_that_has_never_passed_restarts_no_server_with_calls() {
+    let mut bench = unproven();
+    assert_eq!(seconds_until_restart(&mut bench, 1), None);
+    assert!(seconds_until_restart(&mut bench, 0) >= Some(119));
+    let mut proven = unproven();
+    proven.pass_check();
+    assert_eq!(seconds_until_restart(&mut proven, 1), Some(10));
+}
+
+#[test]
+fn an_update_in_place_needs_no_passed_probe_and_keeps_the_time_for_a_start() {
+    let mut bench = unproven();
+    let memory = bench.machine.memory().expect("the units have started");
+    bench.machine = Supervisor::new(settings(Kind::Declared), Some(memory));
+    assert_eq!(seconds_until_restart(&mut bench, 0), Some(120));
+}

@@ -45,7 +45,7 @@ fn a_long_lease_covers_a_pause_of_repld_but_the_status_of_a_secondary_expires() 
         [(true, 7000, 5000), (true, 0, 1000), (false, 7000, 1000)]
     {
         (node.is_primary, node.lease_left) = (is_primary, Some(ms(left_ms)));
-        let is_fresh = |age_ms| crate::lease::is_fresh(&node, Moment(ms(age_ms)));
+        let is_fresh = |age_ms| Moment(ms(age_ms)) < node.stale_at();
         assert!(is_fresh(valid_ms - 1) && !is_fresh(valid_ms));
     }
 }

@@ -15,6 +15,7 @@ use super::super::network::{filter, groups};
 use super::super::processes;
 use super::super::record::Record;
 use super::{Container, DOCKER_UNIT, Engine, Name, id_in};
+use crate::service::failover::process::Process;
 use crate::service::failover::say;
 use crate::system::paths::{self, entries_in};
 
@@ -28,7 +29,10 @@ const START_TIME: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two looks for the group of a starting container.
 const GROUP_PERIOD: Duration = Duration::from_millis(2);
-const WATCH_PERIOD: Duration = Duration::from_millis(200);
+/// A signal ends the wait for a container. This limit covers one that arrives just before the wait.
+const WATCH_PERIOD: Duration = Duration::from_secs(2);
+/// The time that the engine gets to notice the end of a container.
+const EXIT_PAUSE: Duration = Duration::from_millis(200);
 /// How long `docker restart` or `compose up` may take to replace the container's process.
 const RETURN_TIME: Duration = Duration::from_secs(3);
 /// The exit codes after a stop: a success, or SIGTERM.
@@ -192,20 +196,20 @@ fn report_ready() {
 
 /// Waits for the end of a running container. A restart of the engine does not affect that.
 fn follow(container: &Container, must_stop: &dyn Fn() -> bool) -> Result<(), String> {
-    let process = procfs::process::Process::new(container.state.pid);
+    let process = Process::open(container.state.pid);
     publish(container)?;
     report_ready();
     container.disable().unwrap_or_else(|why| say(&why));
-    loop {
-        sleep(WATCH_PERIOD);
-        if must_stop()
-            || !process
-                .as_ref()
-                .is_ok_and(procfs::process::Process::is_alive)
+    while !must_stop() {
+        if !process
+            .as_ref()
+            .is_ok_and(|process| !process.ends_within(WATCH_PERIOD))
         {
-            return Ok(());
+            sleep(EXIT_PAUSE);
+            break;
         }
     }
+    Ok(())
 }
 
 /// Writes the group that the container has, and those that it may get at its next start.

@@ -9,21 +9,23 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::{lock, log, step};
-use crate::system::systemd;
+use crate::system::systemd::{self, bus::Stamp};
 
-const PROPERTIES: &str = "--property=Id,ConsistsOf,BoundBy,PropagatesStopTo,Triggers,RequiredBy";
+const PROPERTIES: &str = "Id,ConsistsOf,BoundBy,PropagatesStopTo,Triggers,RequiredBy";
 /// The lease and the devices depend on these units, whatever their drop-ins say.
 const OWN_UNITS: [&str; 3] = ["repld@", "replicator-failover@", "replicator-attach@"];
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between two searches on a host without a bus, or after a failure.
 const PERIOD: Duration = Duration::from_secs(10);
+/// The pause between two searches while systemd announces no change.
+const FULL_LOOK: Duration = Duration::from_secs(60);
 
 /// Returns the members of `units`, and the real names of those that are aliases.
 pub(in super::super) fn find(units: &[String]) -> Result<Vec<String>, String> {
     let mut known = BTreeSet::from_iter(units.iter().cloned());
     let mut new = units.to_vec();
     while !new.is_empty() {
-        let words = ["show", PROPERTIES, "--"];
-        new = parse(&systemd::run(&words, &new, ANSWER_TIMEOUT, &|| false)?);
+        new = parse(&systemd::show(PROPERTIES, &new, ANSWER_TIMEOUT, &|| false)?);
         new.retain(|unit| known.insert(unit.clone()));
     }
     known.retain(|unit| !units.contains(unit));
@@ -48,7 +50,7 @@ fn parse(shown: &str) -> Vec<String> {
 pub(super) struct Members(Arc<Mutex<Vec<String>>>);
 
 impl Members {
-    /// The calling thread is unparked after each search.
+    /// The calling thread is unparked when the list changes.
     pub(super) fn watch(units: &[String]) -> Self {
         let list = Arc::new(Mutex::new(Vec::new()));
         let units = units.to_vec();
@@ -56,11 +58,15 @@ impl Members {
         let caller = std::thread::current();
         let search = move || {
             while let Some(list) = wanted.upgrade() {
-                if let Ok(found) = find(&units) {
+                let (stamp, found) = (Stamp::now(), find(&units));
+                let is_known = found.is_ok() && stamp.is_current(FULL_LOOK);
+                if let Ok(found) = found
+                    && *lock(&list) != found
+                {
                     *lock(&list) = found;
                     caller.unpark();
                 }
-                std::thread::sleep(PERIOD);
+                stamp.await_change(if is_known { FULL_LOOK } else { PERIOD });
             }
         };
         if let Err(why) = step::spawn("members", search) {

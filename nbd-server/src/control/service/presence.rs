@@ -1,0 +1,51 @@
+//! Reports a `replctl auto-failover` that is configured, and sends no reports.
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::{SOURCE, State, lock, severity};
+use crate::admin::{Role, faults};
+use crate::config::NodeRole;
+use crate::control::common::Context;
+use crate::node::pacemaker;
+
+/// How often an absence is checked.
+pub(super) const ABSENT_PERIOD: Duration = Duration::from_secs(1);
+/// The pause between two looks at a node that needs no `auto-failover`.
+const UNEXPECTED_PERIOD: Duration = Duration::from_secs(60);
+
+pub(super) async fn watch(cx: Rc<Context>, state: Arc<Mutex<State>>) {
+    let mut changed = cx.changes.subscribe();
+    let mut absent_since = None;
+    let expiry = || lock(&state).report.as_ref().map(|(expires, _)| *expires);
+    while !cx.is_stopping() {
+        let (config, node, view) = (cx.config(), cx.node(), cx.snapshot().view);
+        let is_expected =
+            config.failover.is_some() && node.role == NodeRole::Data && view.epoch.0 > 0;
+        let is_excused = is_expected && expiry().is_none() && has_pacemaker(&cx).await;
+        let now = Instant::now();
+        let valid_for = expiry().and_then(|at| at.checked_duration_since(now));
+        let is_absent = is_expected && !is_excused && valid_for.is_none();
+        absent_since = is_absent.then(|| absent_since.unwrap_or(now));
+        let finding = absent_since.map(|since| {
+            let is_primary = view.role == Role::Primary;
+            let serves = is_primary && config.service.is_some();
+            let severity = severity(expiry().is_some(), serves, now - since);
+            faults::no_auto_failover(severity, &node.resource, &node.name, is_primary)
+        });
+        cx.findings.set(SOURCE, Vec::from_iter(finding));
+        if is_absent || is_excused {
+            tokio::time::sleep(ABSENT_PERIOD).await;
+        } else {
+            let limit = valid_for.unwrap_or(UNEXPECTED_PERIOD);
+            let _ = tokio::time::timeout(limit, changed.changed()).await;
+        }
+    }
+}
+
+async fn has_pacemaker(cx: &Context) -> bool {
+    let node = cx.node();
+    let asked = cx.worker.run(move || pacemaker::manages(&node)).await;
+    asked.unwrap_or(false)
+}
