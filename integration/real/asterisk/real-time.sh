@@ -11,7 +11,12 @@ make_site real-time pbx-a pbx-b pbx-w
 give_own_kernel pbx-a
 volume_size=320MiB boot_site
 
+# A probe that starts a program makes auto-failover fork beside its raised threads.
+for n in pbx-b pbx-a; do
+    run $n "sed -i 's/^probe = .*/probe = \"command:true\"/' /etc/replicator/pbx.toml && systemctl reload replicator-failover@pbx"
+done
 run pbx-a "bash -e" << 'END'
+grep command:true /etc/replicator/pbx.toml
 printf '[web]\nlisten = "127.0.0.1:8443"\n[web.passwords]\n' >> /etc/replicator/pbx.toml
 echo "a long password" | replctl web --hash-password anna | grep '^"anna"' >> /etc/replicator/pbx.toml
 systemctl restart replicator-web@pbx
@@ -25,10 +30,10 @@ say "Asterisk has real-time priority, and no unit turns on the cpu controller"
 
 # Prints the names of the threads with any priority, apart from the kernel's and Asterisk's.
 raised() {
-    on pbx-a "ps -L -N --ppid 2 -C asterisk,astcanary -o cls=,ni=,comm=" |
+    on pbx-a "ps -L -N --ppid 2 -u asterisk -o cls=,ni=,comm=" |
         awk '$1 != "TS" || $2 < 0 { print $3 }' | LC_ALL=C sort -u | xargs | tee "$T/raised.log"
 }
-for_lease="guard network news precedence repl-guard replctl repld"
+for_lease="guard network news precedence repl-guard replctl repld reporter"
 are_raised() { [ "$(raised)" = "$1" ]; }
 wait_for 20 "only the threads for the lease and the I/O are raised" are_raised "data $for_lease"
 

@@ -33,7 +33,7 @@ insecure = true
 address = ["192.0.2.10/24", "2001:db8::10/64"]
 mount = { data = "/srv/pbx" }
 units = ["caller", "parts.target", "listener.socket"]
-probe = "command:echo $(nice) $(cat /proc/self/oom_score_adj) >> /probe"
+probe = "command:echo $(nice) $(cat /proc/self/oom_score_adj) $(cut -d ' ' -f 41 /proc/self/stat) >> /probe"
 END
 } > "$T/pbx.toml"
 mkdir "$T/units"
@@ -103,8 +103,9 @@ run pbx-a "systemctl start replicator-failover@pbx"
 talks pbx-a
 caller=$(pid_of caller) supervisor=$(pid_of replicator-failover@pbx)
 wait_for 20 "the probe runs" test -s "$T/pbx-a/changes/probe"
-run pbx-a "! grep -vx '0 0' /probe"
+run pbx-a "! grep -vx '0 0 0' /probe"
 for pid in "$supervisor" "$(guards)"; do run pbx-a "ps -o cls=,ni= $pid | grep -E 'RR|-20' && grep 'VmLck:.*[1-9]' /proc/$pid/status"; done
+! grep -E '^CPU(Weight|Shares|Quota)' "$here"/../../tools/systemd/* || die "a unit turns on the cpu controller"
 say "the supervisor and the guard have priority, and the probe has none"
 
 cut_cable pbx-a replication

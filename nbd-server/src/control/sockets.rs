@@ -326,7 +326,7 @@ async fn accept(
     loop {
         // A flood of connections must not keep this raised thread ahead of the phone server.
         if door != Door::Admin && priority::is_enabled() && budget.is_spent(clock::now()) {
-            tokio::time::sleep(cpu_budget::REST).await;
+            tokio::time::sleep(cpu_budget::PERIOD).await;
         }
         match next().await {
             // The receiver ends only with the runtime.

@@ -5,33 +5,37 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_gettime};
 use replicator::types::Time;
 
-/// The shortest time over which the use is measured.
-const WINDOW: Duration = Duration::from_millis(100);
+/// The least time between two measurements.
+pub(crate) const PERIOD: Duration = Duration::from_millis(20);
 /// A thread may use `1 / SHARE` of a processor.
 const SHARE: u32 = 4;
-/// The pause that makes up for a whole window of work.
-pub(crate) const REST: Duration = WINDOW.saturating_mul(SHARE - 1);
+/// The time that it may use beyond that share, as for the handshakes of a failover.
+const BURST: Duration = Duration::from_millis(40);
 
-/// The processor time of one thread.
+/// The processor time of one thread, as a leaky bucket.
 #[derive(Debug, Default)]
 pub(crate) struct CpuBudget {
     measured_at: Time,
     used: Duration,
-    is_spent: bool,
+    excess: Duration,
 }
 
 impl CpuBudget {
-    /// Whether the calling thread has exceeded its share in the last window.
+    /// Whether the calling thread has recently exceeded its share.
     pub(crate) fn is_spent(&mut self, now: Time) -> bool {
-        let window = Duration::from_nanos(now.since(self.measured_at));
-        if window >= WINDOW {
-            let used =
-                clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(self.used, Duration::from);
-            self.is_spent = used.saturating_sub(self.used) > window / SHARE;
+        let elapsed = Duration::from_nanos(now.since(self.measured_at));
+        if elapsed >= PERIOD {
+            let used = thread_time();
+            let excess = self.excess + used.saturating_sub(self.used);
+            self.excess = excess.saturating_sub(elapsed / SHARE).min(2 * BURST);
             (self.measured_at, self.used) = (now, used);
         }
-        self.is_spent
+        self.excess > BURST
     }
+}
+
+fn thread_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
 #[cfg(test)]
@@ -41,10 +45,8 @@ mod tests {
     #[test]
     fn work_spends_the_budget_and_rest_restores_it() {
         let mut budget = CpuBudget::default();
-        while Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).unwrap()) < WINDOW / 2
-        {
-        }
-        let spent = [100, 150, 60_000].map(|ms| budget.is_spent(Time(ms * 1_000_000)));
+        while thread_time() < 2 * BURST {}
+        let spent = [80, 120, 60_000].map(|ms| budget.is_spent(Time(ms * 1_000_000)));
         assert_eq!(spent, [true, true, false]);
     }
 }

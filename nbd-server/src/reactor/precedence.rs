@@ -1,6 +1,6 @@
 //! Decides when the data thread runs ahead of the phone server.
 //!
-//! That one thread renews the lease, serves the clients, resyncs and verifies. It is raised while its
+//! The data thread renews the lease, serves the clients, resyncs and verifies. It is raised while its
 //! work is light, and *yields* during bulk work. A thread that gets no processor cannot raise itself,
 //! so a second thread then lends it the priority for single turns.
 
@@ -17,7 +17,7 @@ use replicator::view::{Role, View};
 use super::priority;
 use crate::host::cpu_budget::CpuBudget;
 
-/// A yielding thread is raised if it completes no turn in this time.
+/// A yielding thread is raised if it has work, and completes no turn in this time.
 const PATIENCE: Duration = Duration::from_millis(25);
 /// A Primary does not yield with less of its lease left. Timely renewals leave 80 %.
 const LEASE_PERCENT_MIN: u64 = 65;
@@ -89,7 +89,7 @@ fn lend(shared: &Weak<Shared>, data: Pid) {
             .yields
             .load(SeqCst)
             .then(|| shared.turns.load(SeqCst));
-        if turns.is_some() && turns == before {
+        if turns.is_some() && turns == before && !is_asleep(data) {
             priority::raise(data);
             shared.is_lent.store(true, SeqCst);
         }
@@ -99,6 +99,11 @@ fn lend(shared: &Weak<Shared>, data: Pid) {
             None => thread::park(),
         }
     }
+}
+
+fn is_asleep(thread: Pid) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat"));
+    stat.is_ok_and(|stat| stat.contains(") S "))
 }
 
 /// Compares the rest of the lease with its length at recent renewals.

@@ -9,8 +9,9 @@
 
 use std::cell::Cell;
 use std::ffi::CStr;
+use std::io;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
@@ -22,6 +23,9 @@ use nix::sys::stat::Mode;
 use nix::unistd::{Pid, gettid};
 
 const OOM_SCORE: &CStr = c"/proc/self/oom_score_adj";
+/// New threads and processes inherit neither these policies nor a negative niceness.
+const REAL_TIME: libc::c_int = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
+const TIME_SHARING: libc::c_int = libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK;
 /// Above Asterisk's 10, and below the 50 of the kernel's interrupt threads.
 const REAL_TIME_PRIORITY: libc::c_int = 20;
 /// The substitute on a host that refuses real-time priority.
@@ -33,6 +37,7 @@ static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 static IS_PROTECTED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
+    static IS_RAISED: Cell<bool> = const { Cell::new(false) };
     /// Ends the retries for this thread when it is dropped.
     static RETRIES: Cell<Option<Sender<()>>> = const { Cell::new(None) };
 }
@@ -43,9 +48,17 @@ pub fn is_unit() -> bool {
     std::env::var("SYSTEMD_EXEC_PID") == Ok(std::process::id().to_string())
 }
 
-/// Makes [`raise_thread`] take effect in this process.
+/// Makes [`raise_thread`] take effect in this process. Call it before starting threads.
 pub fn enable() {
     IS_ENABLED.store(true, Ordering::Relaxed);
+    // On one processor glibc has eight arenas. A raised thread must not share its lock with a thread
+    // that gets no processor time.
+    #[cfg(target_env = "gnu")]
+    {
+        const ARENAS_MAX: libc::c_int = 64;
+        // SAFETY: this call takes integers only.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS_MAX) };
+    }
 }
 
 pub(crate) fn is_enabled() -> bool {
@@ -56,6 +69,7 @@ pub(crate) fn is_enabled() -> bool {
 /// lease or the silence of the service depends.
 pub fn raise_thread() {
     let thread = gettid();
+    IS_RAISED.set(true);
     if is_enabled() && !raise(thread) {
         let (owner, ended) = channel();
         RETRIES.set(Some(owner));
@@ -73,6 +87,7 @@ pub fn raise_thread() {
 /// Undoes [`raise_thread`], whose effect also outlasts an `exec`.
 pub fn lower_thread() {
     if is_enabled() {
+        IS_RAISED.set(false);
         RETRIES.take();
         lower(gettid());
     }
@@ -80,8 +95,8 @@ pub fn lower_thread() {
 
 /// Returns whether the thread has got real-time priority.
 pub(super) fn raise(thread: Pid) -> bool {
-    let is_real_time = set_policy(thread, libc::SCHED_RR, REAL_TIME_PRIORITY);
-    if !is_real_time && set_policy(thread, libc::SCHED_OTHER, 0) {
+    let is_real_time = set_policy(thread, REAL_TIME, REAL_TIME_PRIORITY);
+    if !is_real_time && set_policy(thread, TIME_SHARING, 0) {
         set_niceness(thread, NICENESS);
     }
     is_real_time
@@ -89,7 +104,8 @@ pub(super) fn raise(thread: Pid) -> bool {
 
 pub(super) fn lower(thread: Pid) {
     set_niceness(thread, 0);
-    set_policy(thread, libc::SCHED_OTHER, 0);
+    // Only a process with CAP_SYS_NICE may clear the flag of `TIME_SHARING`.
+    let _ = set_policy(thread, libc::SCHED_OTHER, 0) || set_policy(thread, TIME_SHARING, 0);
 }
 
 /// Exempts the process from the out-of-memory killer, and locks its memory. Skips each step that
@@ -109,21 +125,41 @@ pub fn lock_memory() {
     }
 }
 
-/// Keeps the command from inheriting the effects of [`protect_memory`].
-pub fn withhold_from(command: &mut Command) {
-    if IS_PROTECTED.load(Ordering::Relaxed) {
-        let reset = || {
-            set_oom_score(b"0");
-            Ok(())
-        };
-        // SAFETY: `reset` makes only system calls. It neither allocates nor takes a lock.
-        unsafe { command.pre_exec(reset) };
+/// Starts the command as an ordinary program, without the effects of [`protect_memory`].
+///
+/// The start itself is raised: `fork` holds all locks of the allocator, and the caller waits for the
+/// `exec`. On a busy processor either would stall a raised thread.
+///
+/// # Errors
+/// Fails if the program cannot be started.
+pub fn spawn(command: &mut Command) -> io::Result<Child> {
+    if !is_enabled() {
+        return command.spawn();
     }
+    let prepare = || {
+        if IS_PROTECTED.load(Ordering::Relaxed) {
+            set_oom_score(b"0");
+        }
+        // The caller gets the processor back at the `exec`, and lowers the child.
+        set_policy(gettid(), REAL_TIME, REAL_TIME_PRIORITY - 1);
+        Ok(())
+    };
+    // SAFETY: `prepare` makes only system calls. It neither allocates nor takes a lock.
+    unsafe { command.pre_exec(prepare) };
+    set_policy(gettid(), libc::SCHED_RR, REAL_TIME_PRIORITY);
+    let child = command.spawn();
+    if let Ok(child) = &child {
+        lower(Pid::from_raw(child.id().cast_signed()));
+    }
+    if IS_RAISED.get() {
+        raise(gettid());
+    } else {
+        lower(gettid());
+    }
+    child
 }
 
-/// New threads and processes inherit neither this policy nor a negative niceness.
 fn set_policy(thread: Pid, policy: libc::c_int, priority: libc::c_int) -> bool {
-    let policy = policy | libc::SCHED_RESET_ON_FORK;
     // SAFETY: the kernel's `struct sched_param` is one integer, which the call only reads. musl has
     // no working wrapper.
     unsafe {

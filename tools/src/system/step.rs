@@ -90,11 +90,7 @@ fn attempt(command: &mut Command, limit: Duration, cancel: Cancel<'_>) -> io::Re
     // A daemon that the program starts would keep a pipe open.
     let log = programs::log()?;
     command.stdin(Stdio::null()).process_group(0);
-    priority::withhold_from(command);
-    let mut program = command
-        .stdout(log.try_clone()?)
-        .stderr(log.try_clone()?)
-        .spawn()?;
+    let mut program = priority::spawn(command.stdout(log.try_clone()?).stderr(log.try_clone()?))?;
     let waited = child::wait(&program, limit, cancel);
     if !child::has_ended(&program) {
         child::signal_group(&program, Signal::SIGKILL);

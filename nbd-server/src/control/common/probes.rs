@@ -74,7 +74,7 @@ impl Probes {
         );
     }
 
-    /// `pause` is told whether the check has findings.
+    /// The argument of `pause` is whether the check has findings.
     fn run(
         &self,
         name: &'static str,

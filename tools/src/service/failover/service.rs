@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nbd_server::config;
 use nbd_server::internal::host::child;
+use nbd_server::internal::host::priority;
 use nbd_server::program::start_error;
 use serde::{Deserialize, Serialize};
 
@@ -424,6 +425,7 @@ fn say(systemctl: &str, word: Word, units: &[impl AsRef<OsStr>]) -> Result<(Word
     let child = match word {
         Word::Parts => call.stdout(Stdio::piped()).spawn(),
         Word::Kill => call.stderr(Stdio::null()).spawn(),
+        Word::Ask => priority::spawn(&mut call),
         _ => call.spawn(),
     };
     let child = child.map_err(|error| start_error(Path::new(systemctl), &error))?;

@@ -3,7 +3,7 @@
 //! The main loop only writes a deadline into the [`filter`] and sends it to the [`guard`]. The
 //! [`worker`] thread makes the calls that can wait for a lock of the kernel: it attaches the filter
 //! to the control [`groups`] of the units and their [`members`], and keeps the [`addresses`].
-//! It sleeps until the goal changes, or the kernel reports [`changes`].
+//! The worker sleeps until the goal changes, or the kernel reports [`changes`].
 
 mod addresses;
 pub(crate) mod announce;

@@ -1,6 +1,6 @@
 //! The thread that brings the addresses and the filter's attachments in line with the goal.
 //!
-//! It makes a full pass when its inputs or the host have changed, and otherwise only renews the
+//! A full pass follows each change of the inputs or the host. Otherwise the thread only renews the
 //! addresses.
 
 use std::path::PathBuf;

@@ -29,7 +29,7 @@ use crate::system::processes;
 
 /// The process name differs from `replctl`, so that `pkill replctl` spares the guard.
 const NAME: &std::ffi::CStr = c"repl-guard";
-/// How often the guard asks for an order while it has no valid one. A silence is repeated as often,
+/// The interval of the requests for an order, while none is valid. A silence is repeated as often,
 /// because a hung `auto-failover` may still complete one step.
 const PERIOD: Duration = Duration::from_millis(100);
 /// A working `auto-failover` sends the next order within this time, if it is asked.
@@ -39,6 +39,8 @@ const HANG_TIME: Duration = Duration::from_secs(3);
 /// How long a guard without an `auto-failover` waits for one.
 const ORPHAN_TIME: Duration = Duration::from_secs(10);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+/// The interval of the news while the node does not change.
+const NEWS_LIMIT_MS: u16 = 10_000;
 const ORDER_BYTES_MAX: usize = 64 << 10;
 
 /// Runs the guard if this process was started as one, and returns its exit code.
@@ -280,7 +282,9 @@ fn watch_role(admin_socket: &Path, demotions: &UnixDatagram) {
         }
     };
     loop {
-        if let Ok(mut client) = Client::connect(admin_socket)
+        // A `repld` that is too old for news sends its status every second.
+        if follow_news(admin_socket, &mut note).is_some()
+            && let Ok(mut client) = Client::connect(admin_socket)
             && client.submit(&Request::Watch).is_ok()
         {
             while let Ok(Response::Status(report)) = client.receive(None) {
@@ -289,6 +293,23 @@ fn watch_role(admin_socket: &Path, demotions: &UnixDatagram) {
         }
         note(false);
         std::thread::sleep(RECONNECT_PAUSE);
+    }
+}
+
+/// Passes on whether the node is Primary. Returns the answer with which `repld` refuses that, or
+/// `None` when the connection ends.
+fn follow_news(admin_socket: &Path, note: &mut impl FnMut(bool)) -> Option<Response> {
+    let mut client = Client::connect(admin_socket).ok()?;
+    loop {
+        client
+            .submit(&Request::AwaitNews {
+                limit_ms: NEWS_LIMIT_MS,
+            })
+            .ok()?;
+        match client.receive(None).ok()? {
+            Response::News { status, .. } => note(status.role == Role::Primary),
+            refusal => return Some(refusal),
+        }
     }
 }
 
