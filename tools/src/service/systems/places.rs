@@ -3,6 +3,8 @@
 //! A running program and its settings can disagree, and the next start follows the settings. So
 //! both count. A program that does not answer adds nothing.
 
+mod defaults;
+
 use std::collections::BTreeSet;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -200,7 +202,7 @@ fn asterisk(running: String) -> Vec<PathBuf> {
 }
 
 fn mariadb(running: &str) -> Vec<PathBuf> {
-    let settings = answer(&["my_print_defaults", "--mysqld"]);
+    let settings = defaults::of_mariadb();
     let settings = settings.lines().map(|line| line.trim_start_matches('-'));
     paths(
         running.lines().chain(settings),
