@@ -432,6 +432,39 @@ fn events_begin_with_the_current_state() {
 }
 
 #[test]
+fn news_come_at_once_then_at_a_change_or_at_the_limit() {
+    use crate::admin::protocol::{Request, Response};
+    use crate::admin::service::ServiceRequest;
+    let dir = TempDir::new().unwrap();
+    let daemon = Daemon::start(&config(&dir, 2), 0);
+    let mut client = daemon.client();
+    let mut next = |limit_ms| {
+        let began = std::time::Instant::now();
+        client.submit(&Request::AwaitNews { limit_ms }).unwrap();
+        let Response::News {
+            waited_ms,
+            status,
+            view,
+        } = client.receive(Some(WAIT)).unwrap()
+        else {
+            panic!()
+        };
+        assert!(u128::from(waited_ms) <= began.elapsed().as_millis());
+        (status.role, view.awaits_count, waited_ms)
+    };
+    next(u16::MAX);
+    assert!((0..100).any(|_| next(50).2 >= 50), "repld does not wait");
+    daemon.publish(|snapshot| snapshot.view.role = Role::Primary);
+    assert_eq!(next(u16::MAX).0, Role::Primary);
+    let request = ServiceRequest::AwaitCount;
+    daemon
+        .client()
+        .request(&Request::Service { request })
+        .unwrap();
+    assert!(next(u16::MAX).1);
+}
+
+#[test]
 fn a_second_daemon_does_not_take_the_sockets() {
     let dir = TempDir::new().unwrap();
     let config = config(&dir, 2);

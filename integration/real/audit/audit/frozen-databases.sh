@@ -3,7 +3,7 @@
 pid=$(asterisk_pid "$active")
 run "$active" "mariadb -e \"alter user root@localhost identified by 'test'\" && systemctl restart mariadb"
 refusals() { on "$active" "journalctl -b _PID=\$(pidof mariadbd) | grep -c 'Access denied.*root'"; }
-wait_for 30 "MariaDB refuses the login" refusals
+wait_for 30 "MariaDB refuses the login" refusals > /dev/null
 serves "$active"
 units="mariadb postgresql@15-main"
 run "$active" "systemctl kill -s STOP $units"
