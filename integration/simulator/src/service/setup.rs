@@ -34,7 +34,7 @@ pub(super) struct Setup {
     pub(super) has_probe: bool,
     pub(super) has_gateway: bool,
     pub(super) has_provider: bool,
-    /// The share of a supervisor's events that are lost or late.
+    /// The share of a supervisor's events that are lost or late. The site chooses it.
     pub(super) bad_events_percent: u64,
     continues_alone: bool,
     prefer: Option<usize>,
@@ -55,7 +55,7 @@ impl Setup {
             has_provider: false,
             continues_alone: hosts == 2 && rng.chance(60),
             prefer: rng.chance(30).then(|| rng.index(hosts)),
-            bad_events_percent: rng.pick(&[0, 10, 50, 100]),
+            bad_events_percent: 0,
         }
     }
 

@@ -30,7 +30,8 @@ pub(super) struct Site {
 
 impl Site {
     /// Returns a site whose service works.
-    pub(super) fn new(seed: u64, setup: Setup, trace: bool) -> Self {
+    pub(super) fn new(seed: u64, mut setup: Setup, trace: bool) -> Self {
+        setup.bad_events_percent = Rng::stream(seed, "events").pick(&[0, 10, 50, 100]);
         let mut rng = Rng::stream(seed, "hosts");
         let mut c = Cluster::new(seed, setup.options(&mut rng));
         c.tracing = trace;
