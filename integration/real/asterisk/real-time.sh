@@ -56,9 +56,11 @@ be_busy "during a verification"
 run pbx-a "replctl verify --stop"
 wait_for 20 "the I/O is raised again" are_raised "data $for_lease"
 
-# The standby's copy is overwritten, so that the resync sends the whole volume.
-run pbx-b "systemctl stop replicator-failover@pbx && shred -n 1 /var/lib/replicator/pbx/data.img"
-run pbx-b "systemd-run sh -c 'echo pbx | replctl invalidate'"
+# The standby misses some data, and its link is slow, so that the resync lasts.
+run pbx-b "systemctl stop replicator-failover@pbx repld@pbx"
+run pbx-a "dd if=/dev/urandom of=/srv/pbx/filler bs=1M count=48 oflag=direct"
+outside tc qdisc replace dev pbx-b-0 root tbf rate 8mbit burst 128kb latency 50ms || skip "no tbf"
+run pbx-b "systemctl start repld@pbx && systemd-run sh -c 'until echo pbx | replctl invalidate; do sleep 1; done'"
 resyncs() { [[ $(on pbx-b "replctl status --json") == *SyncTarget* ]]; }
 wait_for 30 "the resync begins" resyncs
 wait_for 20 "a resync is not raised" are_raised "$for_lease"

@@ -21,6 +21,8 @@ use crate::host::cpu_budget::CpuBudget;
 const PATIENCE: Duration = Duration::from_millis(25);
 /// A Primary does not yield with less of its lease left. Timely renewals leave 80 %.
 const LEASE_PERCENT_MIN: u64 = 65;
+/// Above any configured lease. The lease of the only member has no limit.
+const UNLIMITED_NANOS: u64 = 3600 * 1_000_000_000;
 
 /// The state that the two threads share.
 #[derive(Debug, Default)]
@@ -115,6 +117,9 @@ struct LeaseGauge {
 
 impl LeaseGauge {
     fn is_low(&mut self, until: Time, now: Time) -> bool {
+        if until.since(now) > UNLIMITED_NANOS {
+            return false;
+        }
         if std::mem::replace(&mut self.until, until) != until {
             // A late renewal looks short, so a lease that `adjust` has shortened is followed slowly.
             self.length_nanos = until
@@ -132,6 +137,7 @@ mod tests {
     #[test]
     fn the_lease_is_low_after_a_missed_or_late_renewal() {
         let mut gauge = LeaseGauge::default();
+        assert!(!gauge.is_low(Time(u64::MAX), Time(0)));
         let low = [
             (1000, 0),
             (1000, 200),
