@@ -103,6 +103,8 @@ impl Site {
                 self.inject(Fault::NoNotify(host));
                 self.edit_config(host, |text| text.replace(alerts::SECTION, ""));
                 self.try_on(host, "replctl adjust");
+                // The end of an open alert can no longer be sent.
+                alerts::note_start(self.machine(host));
             }
             Step::RemoveFromWitness => self.try_on(
                 "pbx-w",

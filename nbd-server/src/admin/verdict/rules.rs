@@ -20,7 +20,12 @@ const OF_HOST: [fn(&Config, Host<'_>) -> Found; 2] = [settings::not_loaded, sett
 /// The rules for two data hosts, whatever their roles.
 const OF_HOSTS: [Rule; 2] = [settings::files, settings::alerts];
 /// The rules for a standby beside the active host.
-const OF_STANDBY: [Rule; 3] = [settings::backups, settings::setup, settings::service];
+const OF_STANDBY: [Rule; 4] = [
+    settings::backups,
+    settings::failover,
+    settings::setup,
+    settings::service,
+];
 /// The further rules if both have a `[service]`.
 const OF_SERVICE: [Rule; 5] = [
     local::files,

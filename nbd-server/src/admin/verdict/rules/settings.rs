@@ -132,6 +132,21 @@ pub(super) fn backups(pair: Pair<'_>) -> Found {
     ))
 }
 
+/// A host without `[failover]` does not miss `auto-failover` itself.
+pub(super) fn failover(pair: Pair<'_>) -> Found {
+    let ((ours, theirs), (active, standby)) = (pair.get(&CONFIG_FILE)?, pair.names());
+    let is_missing = ours.storage_digest.is_none()
+        && ours.sections.contains_key("failover")
+        && !theirs.sections.is_empty()
+        && !theirs.sections.contains_key("failover")
+        && matches!(pair.get(&SUPERVISOR)?, (Some(_), None));
+    let text = format!("{standby} has no [failover], so it would not take over");
+    let remedy = format!("copy that section from {active}, and start auto-failover on {standby}");
+    Ok(Vec::from_iter(is_missing.then(|| {
+        Difference::new(standby, Code::NoAutoFailover, Harm::NoStart, text, remedy)
+    })))
+}
+
 /// Finds a standby that would run the service on other files, or without the provider's address.
 pub(super) fn setup(pair: Pair<'_>) -> Found {
     if let Ok(Some(found)) = not_joined(pair) {

@@ -261,6 +261,25 @@ fn a_host_without_alerts_is_named_once_whatever_its_role() {
 }
 
 #[test]
+fn a_standby_without_the_section_for_a_failover_is_no_successor() {
+    let mut scene = equal("abw");
+    for name in ["a", "b"] {
+        edit(facts_of(&mut scene, name), LOADED, |loaded| {
+            loaded.service = None
+        });
+        edit(facts_of(&mut scene, name), CONFIG_FILE, |file| {
+            file.storage_digest = None
+        });
+    }
+    facts_of(&mut scene, "b").set(&SUPERVISOR, Ok(None));
+    assert!(scene.verdict().stop_of("a").is_allowed());
+    edit(facts_of(&mut scene, "a"), CONFIG_FILE, |file| {
+        file.sections.insert("failover".into(), 1)
+    });
+    assert_eq!(answers(&scene.verdict()), "degraded no no no 2");
+}
+
+#[test]
 fn a_copy_of_files_names_its_loss_and_quotes_their_paths() {
     let mut scene = equal("abw");
     for path in [ODBC, "/a; b", "--delete"] {
