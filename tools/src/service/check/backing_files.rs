@@ -18,7 +18,7 @@ use replicator::meta::volumes::VolumeRecord;
 use replicator::recover::read_superblock;
 use replicator::store::sums;
 
-use super::{Finding, Problem, fail, is_data_node, pass, warning};
+use super::{Line, Problem, fail, is_data_node, pass, warning};
 use crate::nodes::on_disk;
 use crate::nodes::on_disk::Disk;
 use crate::system::host::probe_direct_io;
@@ -26,7 +26,7 @@ use crate::ui::explain::Code;
 use crate::ui::status::bytes;
 use crate::volume::create::{self, CreateError};
 
-pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     let mut findings = Vec::new();
     let created = match node.meta_path().try_exists() {
         Ok(created) => created,
@@ -125,7 +125,7 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding>
 
 /// Warns of file systems that cannot hold their stores once these are full. Before the node is
 /// created, [`data_dir`] covers the file system of that directory.
-fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
+fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Line> {
     let stores = on_disk::stores(config, node).into_iter();
     let stores = stores.filter(|(path, _)| created || !is_beside_meta(node, path));
     let shortages = space::shortages(stores).into_iter();
@@ -136,7 +136,7 @@ fn sparse_stores(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
 
 /// Warns if a resync of all volumes may not fit beside full stores. [`sparse_stores`] warns if not
 /// even those fit.
-fn room_for_resync(config: &Config, node: &Node) -> Option<Finding> {
+fn room_for_resync(config: &Config, node: &Node) -> Option<Line> {
     let mut files = on_disk::stores(config, node);
     let stage_bytes = files.iter().map(|(_, bytes)| bytes).sum();
     files.retain(|(path, _)| is_beside_meta(node, path));
@@ -153,7 +153,7 @@ fn room_for_resync(config: &Config, node: &Node) -> Option<Finding> {
     ))
 }
 
-fn no_room_for_resync(config: &Config, node: &Node, free_bytes: u64, needed_bytes: u64) -> Finding {
+fn no_room_for_resync(config: &Config, node: &Node, free_bytes: u64, needed_bytes: u64) -> Line {
     let effect = if config.policy.resync_without_room == WithoutRoom::Wait {
         "it waits if it runs out of space"
     } else {
@@ -191,7 +191,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Problem {
 }
 
 /// Warns of volumes that differ between the config file and the superblock.
-fn check_configured_volumes(config: &Config, node: &Node) -> Vec<Finding> {
+fn check_configured_volumes(config: &Config, node: &Node) -> Vec<Line> {
     let Some(known) = on_disk::superblock_volumes(node) else {
         return Vec::new();
     };
@@ -240,7 +240,7 @@ fn check_configured_volumes(config: &Config, node: &Node) -> Vec<Finding> {
 }
 
 /// Checks the checksum file and the stage.
-fn check_sums_and_stage(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
+fn check_sums_and_stage(config: &Config, node: &Node, created: bool) -> Vec<Line> {
     let known = on_disk::volumes(config, node);
     let volumes = || known.sizes();
     let files = [
@@ -263,7 +263,7 @@ fn check_sums_and_stage(config: &Config, node: &Node, created: bool) -> Vec<Find
     files.into_iter().filter_map(check).collect()
 }
 
-fn finding(what: &'static str, path: &Path, result: Result<String, Problem>) -> Finding {
+fn finding(what: &'static str, path: &Path, result: Result<String, Problem>) -> Line {
     match result {
         Ok(text) => pass(what, format!("{}: {text}", path.display())),
         Err((code, text)) => fail(what, code, text),
@@ -326,7 +326,7 @@ fn refused(setting: &str, dir: &Path, error: &io::Error) -> String {
     format!("{setting} {}: {why}; {remedy}", dir.display())
 }
 
-fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
+fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Line> {
     let dir = &node.data_dir;
     let base = nearest_existing(dir);
     if let Err(error) = probe_direct_io(&base) {
@@ -404,7 +404,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Finding> {
     findings
 }
 
-fn run_dir(node: &Node) -> Finding {
+fn run_dir(node: &Node) -> Line {
     let dir = &node.run_dir;
     let base = nearest_existing(dir);
     let probe = base.join(format!(".check{}", std::process::id()));
@@ -545,7 +545,7 @@ fn read_through(meta: &Path) -> io::Result<u64> {
 }
 
 /// Checks that the superblock is readable and intact, and belongs to this node.
-fn superblock(config: &Config, node: &Node) -> Finding {
+fn superblock(config: &Config, node: &Node) -> Line {
     let path = node.meta_path();
     let again = "run replctl dump for details";
     let chosen = Disk::open(&path)

@@ -4,7 +4,7 @@
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::facts::{self, Difference, Host};
 
-use super::{Finding, is_data_node, warning};
+use super::{Line, is_data_node, warning};
 use crate::nodes::survey::{Reply, judge};
 use crate::ui::explain::Code;
 
@@ -13,8 +13,8 @@ pub(super) fn check(
     config: &Config,
     node: &Node,
     replies: &[Reply],
-    earlier: &[Finding],
-) -> Vec<Finding> {
+    earlier: &[Line],
+) -> Vec<Line> {
     let (verdict, reports) = (judge(config, replies), || replies.iter().flatten());
     let own = reports().find(|report| report.node == node.name);
     let differences = if own.is_none() && is_data_node(node) {

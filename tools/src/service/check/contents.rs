@@ -7,12 +7,12 @@ use nbd_server::config::{Config, Node, Volume};
 use nbd_server::stores;
 use replicator::recover::{RecoverError, recover};
 
-use super::{Finding, fail, pass};
+use super::{Line, fail, pass};
 use crate::nodes::on_disk::Disk;
 use crate::ui::explain::Code;
 
 /// Runs the same checks as `repld` at its start. Other checks report files that cannot be read.
-pub(super) fn check(config: &Config, node: &Node) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
     let replica = config.node(&node.name).ok();
     let replica = replica.and_then(|(me, _)| config.replica(me).ok());
     let open = |path: &Path| Disk::open(path).ok();

@@ -7,7 +7,7 @@ use nbd_server::internal::host::mount_table;
 use nbd_server::{lossy, mounts};
 
 use super::block_stack::{Medium, Stacks};
-use super::{Finding, is_data_node, pass, warning};
+use super::{Line, is_data_node, pass, warning};
 use crate::nodes::on_disk;
 use crate::ui::explain::Code;
 
@@ -27,7 +27,7 @@ impl Place {
 }
 
 /// Returns no finding if none of the node's files is encrypted.
-pub(super) fn check(config: &Config, node: &Node) -> Option<Finding> {
+pub(super) fn check(config: &Config, node: &Node) -> Option<Line> {
     let stacks = Stacks {
         sys: "/sys".into(),
         mounts: mount_table::read().ok()?,
@@ -46,7 +46,7 @@ pub(crate) fn loses_encryption(config: &Config, node: &Node, dir: &Path) -> bool
         && names(&own_files(config, node, &stacks), Medium::Plain).is_some()
 }
 
-fn judge(config: &Config, node: &Node, stacks: &Stacks, swaps: &str) -> Option<Finding> {
+fn judge(config: &Config, node: &Node, stacks: &Stacks, swaps: &str) -> Option<Line> {
     let mut places = own_files(config, node, stacks);
     names(&places, Medium::Encrypted)?;
     let swaps = swaps.lines().skip(1);

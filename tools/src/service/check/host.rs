@@ -8,7 +8,7 @@ use nbd_server::startup;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
 use replicator::store::sums;
 
-use super::{Finding, fail, pass, warning};
+use super::{Line, fail, pass, warning};
 use crate::ui::explain::Code;
 use crate::ui::status::bytes;
 
@@ -18,14 +18,14 @@ const FILES_WANTED: u64 = 2048;
 /// An allowance for the program itself, its threads and its connections.
 const PROCESS_BYTES: u64 = 32 << 20;
 
-pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
+pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
     let mut findings = vec![ring()];
     findings.extend(memory(config, running));
     findings.push(files());
     findings
 }
 
-fn ring() -> Finding {
+fn ring() -> Line {
     let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
     let disabled = disabled
         .map(|text| text.trim().to_owned())
@@ -49,7 +49,7 @@ fn peak_bytes(pool_bytes: u64, volumes: impl Iterator<Item = u64> + Clone) -> u6
     pool_bytes + PROCESS_BYTES + sums::peak_memory_bytes(volumes)
 }
 
-fn memory(config: &Config, running: bool) -> Vec<Finding> {
+fn memory(config: &Config, running: bool) -> Vec<Line> {
     let pool = data_path_bytes(config.policy.memory_bytes);
     let needed = peak_bytes(pool, config.volumes.iter().map(|volume| volume.size_bytes));
     let text = bytes(needed);
@@ -96,7 +96,7 @@ fn memory(config: &Config, running: bool) -> Vec<Finding> {
     findings
 }
 
-fn files() -> Finding {
+fn files() -> Line {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((0, 0));
     let remedy = "set LimitNOFILE=65536 in the unit, or raise ulimit -n";
     if hard < FILES_MIN {

@@ -36,7 +36,7 @@ pub(crate) use encryption::loses_encryption;
 
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum Mark {
     /// The check passed.
     Pass,
     /// The node can run, but the operator should look at the finding.
@@ -47,8 +47,8 @@ enum Verdict {
 
 /// One line of the output.
 #[derive(Clone, Debug)]
-struct Finding {
-    verdict: Verdict,
+struct Line {
+    mark: Mark,
     what: &'static str,
     text: String,
     /// The code for `replctl explain`; `None` if the check passed.
@@ -58,16 +58,16 @@ struct Finding {
 /// The code and description of a problem.
 type Problem = (Code, String);
 
-impl fmt::Display for Finding {
+impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = match self.verdict {
-            Verdict::Pass => "ok",
-            Verdict::Warning => "WARN",
-            Verdict::Fail => "FAIL",
+        let mark = match self.mark {
+            Mark::Pass => "ok",
+            Mark::Warning => "WARN",
+            Mark::Fail => "FAIL",
         };
         write!(
             f,
-            "{verdict:<5} {:<9} {}",
+            "{mark:<5} {:<9} {}",
             self.what,
             crate::text::line(&self.text)
         )?;
@@ -78,27 +78,27 @@ impl fmt::Display for Finding {
     }
 }
 
-fn pass(what: &'static str, text: impl Into<String>) -> Finding {
-    Finding {
-        verdict: Verdict::Pass,
+fn pass(what: &'static str, text: impl Into<String>) -> Line {
+    Line {
+        mark: Mark::Pass,
         what,
         text: text.into(),
         code: None,
     }
 }
 
-fn warning(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
-    Finding {
-        verdict: Verdict::Warning,
+fn warning(what: &'static str, code: Code, text: impl Into<String>) -> Line {
+    Line {
+        mark: Mark::Warning,
         what,
         text: text.into(),
         code: Some(code),
     }
 }
 
-fn fail(what: &'static str, code: Code, text: impl Into<String>) -> Finding {
-    Finding {
-        verdict: Verdict::Fail,
+fn fail(what: &'static str, code: Code, text: impl Into<String>) -> Line {
+    Line {
+        mark: Mark::Fail,
         what,
         text: text.into(),
         code: Some(code),
@@ -169,7 +169,7 @@ pub(crate) fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         text += &explain::hint_for(&[], findings.iter().filter_map(|f| f.code));
     }
     print(&readable(text))?;
-    match texts(&findings, Verdict::Fail).as_slice() {
+    match texts(&findings, Mark::Fail).as_slice() {
         [] => Ok(()),
         [only] => Err(Failure::Failed(only.clone())),
         [first, more @ ..] => Err(Failure::Failed(format!(
@@ -196,15 +196,15 @@ pub(crate) fn before_writing(
     let (of_config, of_host): (Vec<_>, Vec<_>) = findings
         .into_iter()
         .partition(|finding| CONFIG_CHECKS.contains(&finding.what));
-    let failures = texts(&of_config, Verdict::Fail);
+    let failures = texts(&of_config, Mark::Fail);
     if !failures.is_empty() {
         let failures = failures.join("; also, ");
         return Err(Failure::Failed(format!("nothing was written: {failures}")));
     }
     let rest = [
-        texts(&of_host, Verdict::Fail),
-        texts(&of_host, Verdict::Warning),
-        texts(&of_config, Verdict::Warning),
+        texts(&of_host, Mark::Fail),
+        texts(&of_host, Mark::Warning),
+        texts(&of_config, Mark::Warning),
     ];
     Ok(rest.concat())
 }
@@ -215,19 +215,19 @@ pub(crate) fn before_taking_disks(config: &Config, node: &Node) -> Result<(), Fa
     findings.extend(services::check(config, false));
     findings.extend(start::sandbox(config, node));
     findings.extend(peers::own_addresses(node));
-    match texts(&findings, Verdict::Fail) {
+    match texts(&findings, Mark::Fail) {
         failures if failures.is_empty() => Ok(()),
         failures => Err(Failure::Failed(failures.join("; also, "))),
     }
 }
 
-fn texts(findings: &[Finding], verdict: Verdict) -> Vec<String> {
-    let such = findings.iter().filter(|f| f.verdict == verdict);
+fn texts(findings: &[Line], mark: Mark) -> Vec<String> {
+    let such = findings.iter().filter(|f| f.mark == mark);
     such.map(|finding| finding.text.clone()).collect()
 }
 
 /// Runs the checks that need neither another host nor the secret.
-fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
+fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     let mut findings = backing_files::check(config, node, running);
     if is_data_node(node) && !running {
         findings.extend(contents::check(config, node));
@@ -256,7 +256,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Finding> 
 }
 
 /// Warns of a world-writable data directory, in which any user could replace the node's files.
-fn open_data_dir(node: &Node) -> Option<Finding> {
+fn open_data_dir(node: &Node) -> Option<Line> {
     let mode = node.data_dir.metadata().ok()?.permissions().mode();
     let dir = node.data_dir.display().to_string();
     let word = nbd_server::shell::quoted(&dir);

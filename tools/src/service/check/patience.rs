@@ -5,7 +5,7 @@ use std::time::Duration;
 use nbd_server::admin::Report;
 use nbd_server::config::{Ack, Config, NodeRole, OnNoQuorum};
 
-use super::{Finding, pass, warning};
+use super::{Line, pass, warning};
 use crate::service::patience::{LEASE_MS, has_last_host, level_obstacle};
 use crate::ui::explain::Code;
 
@@ -14,7 +14,7 @@ const DISK_STALL_MS: u32 = 20_000;
 /// A database can need this long to stop.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
-pub(super) fn check(config: &Config) -> Vec<Finding> {
+pub(super) fn check(config: &Config) -> Vec<Line> {
     let risks = risks(config);
     if risks.is_empty() {
         return vec![pass("policy", "the settings tolerate short interruptions")];
@@ -24,7 +24,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
 }
 
 /// Warns if the running resource cannot use `continue_alone`.
-pub(super) fn check_level(config: &Config, report: Option<&Report>) -> Option<Finding> {
+pub(super) fn check_level(config: &Config, report: Option<&Report>) -> Option<Line> {
     let text = level_obstacle(report.filter(|_| config.continues_alone)?)?;
     Some(warning("policy", Code::RiskySetting, text))
 }

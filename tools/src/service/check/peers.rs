@@ -25,7 +25,7 @@ use nbd_server::internal::admin::hello::{self, Query};
 use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 
-use super::{Finding, Problem, fail, is_data_node, pass, warning};
+use super::{Line, Problem, fail, is_data_node, pass, warning};
 use crate::nodes::on_disk;
 use crate::nodes::survey::{ask_each, is_connected, remote_report};
 use crate::ui::explain::Code;
@@ -37,7 +37,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Common MTUs in bytes: Ethernet, Ethernet in a tunnel, and the minimum for IPv6.
 const USUAL_PACKETS: [u32; 3] = [1500, 1400, 1280];
 
-pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     let status = running.then(|| status_of(node).ok()).flatten();
     let is_linked = |name: &str| status.as_ref().is_some_and(|s| is_connected(s, name));
     let others = config.nodes.iter().filter(|other| other.name != node.name);
@@ -56,7 +56,7 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Finding>
 }
 
 /// Checks the addresses on which this node will listen. Call this only while `repld` is stopped.
-pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
+pub(super) fn own_addresses(node: &Node) -> Vec<Line> {
     let addresses = [
         Some(("address", node.address)),
         node.nbd_listen.map(|a| ("nbd_listen", a)),
@@ -70,7 +70,7 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Finding> {
 }
 
 /// Checks that an address belongs to this host and is free.
-fn own(key: &'static str, address: SocketAddr) -> Finding {
+fn own(key: &'static str, address: SocketAddr) -> Line {
     // This does not listen, so a `repld` that starts meanwhile can still bind to the address.
     match nbd_server::internal::host::net::bind(address) {
         Ok(_) => pass(

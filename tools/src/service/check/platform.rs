@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use super::{Finding, warning};
+use super::{Line, warning};
 use crate::ui::explain::Code;
 use crate::volume::attach;
 
 const LINUX_MIN: (u32, u32) = (6, 1);
 
 /// `has_service` tells whether this host can get the service of `[service]`.
-pub(super) fn check(has_service: bool) -> Vec<Finding> {
+pub(super) fn check(has_service: bool) -> Vec<Line> {
     let mut findings = of_kernel("/".as_ref());
     findings.extend(has_service.then(attach::why_fuse).flatten().map(|why| {
         let text = format!(
@@ -20,7 +20,7 @@ pub(super) fn check(has_service: bool) -> Vec<Finding> {
     findings
 }
 
-fn of_kernel(root: &Path) -> Vec<Finding> {
+fn of_kernel(root: &Path) -> Vec<Line> {
     let read = |path| {
         std::fs::read_to_string(root.join(path))
             .unwrap_or_default()

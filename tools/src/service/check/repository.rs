@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::backup::{Method, ResultFile};
 
-use super::{Finding, pass, warning};
+use super::{Line, pass, warning};
 use crate::Failure;
 use crate::service::backups::restic::Repository;
 use crate::service::backups::storage;
@@ -13,7 +13,7 @@ use crate::ui::explain::Code;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-pub(super) fn check(config: &Config, node: &Node) -> Option<Finding> {
+pub(super) fn check(config: &Config, node: &Node) -> Option<Line> {
     let Method::Restic { file, .. } = &node.backup()?.method else {
         return None;
     };

@@ -5,14 +5,14 @@ use nbd_server::admin::{Health, Report, Severity};
 use nbd_server::attached::{UsedDevice, used_devices};
 use nbd_server::config::{Config, Node};
 
-use super::{Finding, Verdict, fail, pass};
+use super::{Line, Mark, fail, pass};
 use crate::system::processes;
 use crate::ui::explain::Code;
 
 const WHAT: &str = "status";
 
 /// Returns the report of `repld`, or `None` if it is not running. `Err` means that it hangs.
-pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Finding> {
+pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Line> {
     let name = &node.name;
     let pid = nbd_server::running::find(&config.file, name).map(|daemon| daemon.pid);
     if let Some(pid) = pid.filter(|pid| is_stopped(*pid)) {
@@ -37,7 +37,7 @@ fn is_stopped(pid: i32) -> bool {
 }
 
 /// Returns the findings of the running `repld`. `earlier` are the findings of the other checks.
-pub(super) fn check(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, earlier: &[Line]) -> Vec<Line> {
     let mut lines = ask(config, node);
     lines.retain(|line| {
         !earlier
@@ -48,16 +48,16 @@ pub(super) fn check(config: &Config, node: &Node, earlier: &[Finding]) -> Vec<Fi
     for line in lines.iter_mut().filter(|line| line.code.is_some()) {
         if earlier
             .iter()
-            .any(|e| e.code == line.code && e.verdict == Verdict::Warning)
+            .any(|e| e.code == line.code && e.mark == Mark::Warning)
         {
-            line.verdict = Verdict::Warning;
+            line.mark = Mark::Warning;
         }
     }
     lines
 }
 
 /// Queries `repld`. Without an answer, returns only the faults that follow from its absence.
-fn ask(config: &Config, node: &Node) -> Vec<Finding> {
+fn ask(config: &Config, node: &Node) -> Vec<Line> {
     let dead = |device: &UsedDevice| {
         let text = device.finding(config, node, None).to_string();
         fail(WHAT, Code::DeadMount, text)
@@ -80,16 +80,16 @@ fn ask(config: &Config, node: &Node) -> Vec<Finding> {
 }
 
 /// Returns one line for each finding of the report, and one for the rest of `health_reason`.
-fn lines(config: &Config, report: &Report) -> Vec<Finding> {
+fn lines(config: &Config, report: &Report) -> Vec<Line> {
     if report.health == Health::Ok && report.findings.is_empty() {
         return vec![pass(WHAT, "repld runs, and reports no fault")];
     }
     let mut lines = Vec::new();
     for finding in &report.findings {
-        lines.push(Finding {
-            verdict: match finding.severity {
-                Severity::Notice => Verdict::Warning,
-                _ => Verdict::Fail,
+        lines.push(Line {
+            mark: match finding.severity {
+                Severity::Notice => Mark::Warning,
+                _ => Mark::Fail,
             },
             what: WHAT,
             text: finding.to_string(),
@@ -100,8 +100,8 @@ fn lines(config: &Config, report: &Report) -> Vec<Finding> {
     // its first promotion, and so does a node that is catching up.
     let rest = report.state_reason();
     if !rest.is_empty() {
-        lines.push(Finding {
-            verdict: Verdict::Warning,
+        lines.push(Line {
+            mark: Mark::Warning,
             what: WHAT,
             text: format!("{} is {}: {rest}", report.node, report.health),
             code: report
@@ -130,15 +130,15 @@ mod tests {
         });
         repld.change(|r| *r = Report::merge(r.status.clone(), findings.into()));
         let warning = |code| super::super::warning("space", code, "");
-        for (earlier, verdict) in [
-            (warning(Code::LittleSpace), Verdict::Warning),
-            (warning(Code::NoTls), Verdict::Fail),
-            (fail("space", Code::LittleSpace, ""), Verdict::Fail),
+        for (earlier, mark) in [
+            (warning(Code::LittleSpace), Mark::Warning),
+            (warning(Code::NoTls), Mark::Fail),
+            (fail("space", Code::LittleSpace, ""), Mark::Fail),
         ] {
             let lines = check(&site.config, site.node(), &[pass("config", ""), earlier]);
             assert_eq!(
-                Vec::from_iter(lines.iter().map(|line| line.verdict)),
-                [verdict, Verdict::Warning, Verdict::Warning]
+                Vec::from_iter(lines.iter().map(|line| line.mark)),
+                [mark, Mark::Warning, Mark::Warning]
             );
         }
     }

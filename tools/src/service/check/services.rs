@@ -11,12 +11,12 @@ use nbd_server::config::{Config, Node, Service};
 use nbd_server::internal::config::Declared;
 use nbd_server::startup;
 
-use super::{Finding, fail, pass, warning};
+use super::{Line, fail, pass, warning};
 use crate::service::failover::audit::Subject;
 use crate::system::systemd;
 use crate::ui::explain::Code;
 
-pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
+pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
     let mut findings = Vec::new();
     if let Some(fence_peer) = &config.fence_peer {
         findings.push(program("fencing", &fence_peer.handler, "[fencing] handler"));
@@ -56,7 +56,7 @@ pub(super) fn check(config: &Config, running: bool) -> Vec<Finding> {
 }
 
 /// Checks that a data node has the units and networks of `[service]`. `repld` runs without them.
-pub(super) fn check_declared(declared: &Declared) -> Vec<Finding> {
+pub(super) fn check_declared(declared: &Declared) -> Vec<Line> {
     let obstacles = crate::service::failover::obstacles(declared);
     if obstacles.is_empty() {
         return vec![pass(
@@ -69,7 +69,7 @@ pub(super) fn check_declared(declared: &Declared) -> Vec<Finding> {
 }
 
 /// Counts the calls once, if the service runs on this host.
-pub(super) fn count(declared: &Declared, node: &Node) -> Option<Finding> {
+pub(super) fn count(declared: &Declared, node: &Node) -> Option<Line> {
     let counter = declared
         .calls
         .as_ref()
@@ -92,7 +92,7 @@ pub(super) fn count(declared: &Declared, node: &Node) -> Option<Finding> {
 }
 
 /// Audits the service, unless it is starting or stopping.
-pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Finding> {
+pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Line> {
     let warn = |text: String| warning("audit", Code::NotReplicated, text);
     if !nix::unistd::geteuid().is_root() {
         return vec![warn(
@@ -111,7 +111,7 @@ pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Finding> {
 }
 
 /// Checks the settings of the service's servers.
-pub(super) fn check_settings(config: &Config, node: &Node) -> Vec<Finding> {
+pub(super) fn check_settings(config: &Config, node: &Node) -> Vec<Line> {
     let status = nbd_server::admin::client::status_of(node).ok();
     let active = status.and_then(|status| status.primary);
     let differences = active
@@ -122,7 +122,7 @@ pub(super) fn check_settings(config: &Config, node: &Node) -> Vec<Finding> {
 }
 
 /// Warns if a protected service has no undo or no backup on this host.
-pub(super) fn check_ways_back(config: &Config, node: &Node) -> Vec<Finding> {
+pub(super) fn check_ways_back(config: &Config, node: &Node) -> Vec<Line> {
     let mut findings = Vec::new();
     if config.undo_file(node).is_none() {
         let text = "the service has no undo, so a deleted file is gone at once: set size under \
@@ -144,7 +144,7 @@ pub(super) fn check_ways_back(config: &Config, node: &Node) -> Vec<Finding> {
 }
 
 /// Checks that `[backup]` would work if this node were Primary. `repld` runs without that.
-pub(super) fn check_backup(config: &Config, node: &Node) -> Option<Finding> {
+pub(super) fn check_backup(config: &Config, node: &Node) -> Option<Line> {
     let backup = node.backup()?;
     let runs = crate::service::backups::check_method(&backup.method);
     Some(match (runs, config.undo_file(node)) {
@@ -162,7 +162,7 @@ pub(super) fn check_backup(config: &Config, node: &Node) -> Option<Finding> {
 }
 
 /// Checks that a program exists and is executable.
-fn program(what: &'static str, path: &Path, key: &str) -> Finding {
+fn program(what: &'static str, path: &Path, key: &str) -> Line {
     match nbd_server::program::check(path) {
         Ok(()) => pass(what, format!("{} can be run", path.display())),
         Err(cause) => fail(what, Code::NoProgram, format!("{key} = {cause}")),
@@ -173,33 +173,33 @@ fn program(what: &'static str, path: &Path, key: &str) -> Finding {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use super::super::Verdict;
+    use super::super::Mark;
     use super::*;
 
     #[test]
     fn a_missing_program_or_watchdog_is_reported() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("program");
-        let verdict = |path: &Path| program("fencing", path, "[fencing] handler").verdict;
-        assert_eq!(verdict(&file), Verdict::Fail);
+        let mark = |path: &Path| program("fencing", path, "[fencing] handler").mark;
+        assert_eq!(mark(&file), Mark::Fail);
         std::fs::write(&file, "#!/bin/sh\n").expect("written");
-        assert_eq!(verdict(&file), Verdict::Fail);
+        assert_eq!(mark(&file), Mark::Fail);
         let mode = std::fs::Permissions::from_mode(0o755);
         std::fs::set_permissions(&file, mode).expect("a program");
-        assert_eq!(verdict(&file), Verdict::Pass);
-        assert_eq!(verdict(dir.path()), Verdict::Fail);
+        assert_eq!(mark(&file), Mark::Pass);
+        assert_eq!(mark(dir.path()), Mark::Fail);
 
         let text = "resource = \"r\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"64MiB\" }]\n\
             watchdog = { device = \"DEVICE\" }\n[[node]]\nname = \"a\"\naddress = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
-        for (device, verdict) in [
-            ("/dev/null".to_owned(), Verdict::Pass),
-            (file.display().to_string(), Verdict::Warning),
-            ("/dev".to_owned(), Verdict::Fail),
-            ("/dev/no-such-watchdog".to_owned(), Verdict::Fail),
+        for (device, mark) in [
+            ("/dev/null".to_owned(), Mark::Pass),
+            (file.display().to_string(), Mark::Warning),
+            ("/dev".to_owned(), Mark::Fail),
+            ("/dev/no-such-watchdog".to_owned(), Mark::Fail),
         ] {
             let text = text.replace("DEVICE", &device);
             let config = Config::parse(Path::new("r.toml"), &text).expect("a config");
-            assert_eq!(check(&config, false)[0].verdict, verdict, "{device}");
+            assert_eq!(check(&config, false)[0].mark, mark, "{device}");
         }
     }
 }

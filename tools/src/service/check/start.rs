@@ -8,7 +8,7 @@ use nbd_server::running::{self, Running};
 use nbd_server::sandbox::Sandbox;
 use nbd_server::startup::{self, Daemon};
 
-use super::{Finding, fail, is_data_node, pass, warning};
+use super::{Line, fail, is_data_node, pass, warning};
 use crate::nodes::on_disk;
 use crate::service::outdated::{self, Remedy};
 use crate::ui::explain::Code;
@@ -22,7 +22,7 @@ pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
 }
 
 /// Compares the config with the node's superblock and with the running daemon.
-pub(super) fn check(config: &Config, node: &Node, running: Option<&Running>) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, running: Option<&Running>) -> Vec<Line> {
     let superblock = startup::superblock(node);
     let created_as = || {
         startup::check_role(config, node)?;
@@ -43,7 +43,7 @@ pub(super) fn check(config: &Config, node: &Node, running: Option<&Running>) -> 
 }
 
 /// Warns of another program that lacks a change, as after a reload of `repld` alone.
-fn not_reloaded(file: &Config, node: &Node) -> Option<Finding> {
+fn not_reloaded(file: &Config, node: &Node) -> Option<Line> {
     let (program, remedy) = match outdated::supervisor(file, node) {
         Some((_, remedy)) => ("auto-failover", remedy),
         None if outdated::is_page_outdated(file, node) => ("the web page", Remedy::Reload),
@@ -55,7 +55,7 @@ fn not_reloaded(file: &Config, node: &Node) -> Option<Finding> {
 }
 
 /// Warns of changed settings that `repld` has not loaded.
-fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Finding> {
+fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Line> {
     let changed = changed_sections(file, node, runs);
     (file.file == runs.file && !changed.is_empty()).then(|| {
         let text = format!(
@@ -93,7 +93,7 @@ fn changes(config: &Config, node: &Node, running: &Running) -> Result<(), String
 }
 
 /// Compares the config with the sandbox of the unit that would run it.
-pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Finding> {
+pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Line> {
     let Some(sandbox) = Sandbox::of(config) else {
         return Vec::new();
     };

@@ -6,10 +6,10 @@ use std::time::SystemTime;
 use nbd_server::config::{Config, Node};
 use nbd_server::tls::identity::{Identity, IdentityError, replctl};
 
-use super::{Finding, fail, pass, warning};
+use super::{Line, fail, pass, warning};
 use crate::ui::explain::Code;
 
-pub(super) fn check(config: &Config, node: &Node) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
     let mut findings = Vec::new();
     let identity = match Identity::load(config, node) {
         Ok(identity) => identity,

@@ -7,7 +7,7 @@ use nbd_server::config::{Config, Node, size};
 use nbd_server::internal::config::UndoFile;
 use replicator::internal::undo::survivable_bytes;
 
-use super::{Finding, fail, pass, warning};
+use super::{Line, fail, pass, warning};
 use crate::nodes::on_disk;
 use crate::ui::explain::Code;
 use crate::ui::when::Clock;
@@ -17,7 +17,7 @@ use crate::volume::undo::sizing::size_to_survive;
 const WHAT: &str = "undo";
 
 /// `report` comes from the node's `repld`, if that runs.
-pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Vec<Finding> {
+pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Vec<Line> {
     let (wanted, running) = (config.undo_file(node), report.and_then(|r| r.undo.as_ref()));
     let loses_points = match running {
         Some(undo) => undo
@@ -58,7 +58,7 @@ pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Ve
     findings
 }
 
-fn reach(file: &UndoFile, data_bytes: u64) -> Finding {
+fn reach(file: &UndoFile, data_bytes: u64) -> Line {
     let survived_bytes = survivable_bytes(file.bytes);
     let (survived, data) = size::texts(survived_bytes, data_bytes);
     let subject = format!("{}: {}", file.path.display(), size::text(file.bytes));
