@@ -21,6 +21,8 @@ const FROZEN_MAX: Duration = Duration::from_secs(15);
 const REFUSED_MAX: Duration = Duration::from_secs(10);
 /// A probe that has not passed this long after a start may be wrong, so the calls are counted.
 const PROBE_DOUBTED: Duration = Duration::from_secs(30);
+/// A count that stays the same for this long may be left over from the previous host.
+const COUNT_BELIEVED: Duration = Duration::from_secs(1800);
 /// A shorter silence does not show in the status.
 const SILENT_SHOWN: Duration = Duration::from_secs(4);
 /// The most that one check adds to a silence, so that a pause of the host does not count.
@@ -42,8 +44,8 @@ pub(crate) struct Context<'a> {
     pub(crate) has_better_host: bool,
     /// Whether an earlier run has failed on this host.
     pub(crate) has_failed: bool,
-    /// Whether the latest count has found a call.
-    pub(crate) has_calls: bool,
+    /// The result of the latest count of calls.
+    pub(crate) calls: Option<u32>,
 }
 
 /// A consequence of a check.
@@ -88,8 +90,12 @@ pub(crate) struct Health {
     restarted: Option<(Vec<String>, Moment)>,
     /// Whether the last check has passed.
     passes: bool,
-    /// Whether the probe has been silent for long, and has not passed since the server's start.
+    /// Whether any check of this run has passed.
+    has_passed: bool,
+    /// Whether the probe has been silent for long, and has never passed in this run.
     doubts_probe: bool,
+    /// The number of calls while the probe is in doubt, and since when it has been the same.
+    calls: Option<(u32, Moment)>,
     trouble: Option<String>,
     impairment: Option<String>,
 }
@@ -157,9 +163,11 @@ impl Health {
         let is_excused = context.is_excused || context.network_fault.is_some();
         self.follow_probe(check, is_excused, elapsed);
         self.describe(check, context);
+        self.has_passed |= self.has_started();
         self.doubts_probe =
-            !self.has_started() && (self.doubts_probe || self.silent_for >= PROBE_DOUBTED);
-        if self.doubts_probe && context.has_calls {
+            !self.has_passed && (self.doubts_probe || self.silent_for >= PROBE_DOUBTED);
+        let is_frozen = matches!(self.sign, Some((Sign::Frozen, _)));
+        if self.doubts_probe && !is_frozen && self.has_calls(context.calls, now) {
             // The phones reach the server, so a restart would only end their calls.
             (self.silent_for, self.sign) = (Duration::ZERO, None);
         }
@@ -167,6 +175,15 @@ impl Health {
             verdicts.extend(self.remedy(check, context, now));
         }
         verdicts
+    }
+
+    fn has_calls(&mut self, count: Option<u32>, now: Moment) -> bool {
+        let Some(count) = count else {
+            return false;
+        };
+        self.calls.take_if(|(known, _)| *known != count);
+        let (_, since) = *self.calls.get_or_insert((count, now));
+        count > 0 && now.since(since) < COUNT_BELIEVED
     }
 
     /// Whether the supervisor has restarted this unit, and the service has not worked since.

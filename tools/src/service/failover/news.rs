@@ -195,6 +195,8 @@ impl Asked {
             _ => Ok(()),
         };
         match Task::spawn("asked", move || {
+            // After a crash of `repld`, a late request would lose the calls to another host.
+            priority::raise_thread();
             send().unwrap_or_else(|failure| say(&failure.line()))
         }) {
             Ok(task) => self.0 = Some(task),

@@ -10,6 +10,7 @@ use crate::system::step;
 use nbd_server::admin::client::Client;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::host::priority;
 use supervisor::Sighting;
 
 use crate::system::mutex::lock;
@@ -49,6 +50,7 @@ impl Sightings {
 }
 
 fn poll(config: &Config, node: &Node, peer: &Node, latest: &Weak<Latest>, reader: &Thread) {
+    priority::raise_thread();
     let mut client = None;
     while let Some(latest) = latest.upgrade() {
         client = client.or_else(|| Client::connect_remote(config, node, peer).ok());

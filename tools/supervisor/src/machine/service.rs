@@ -247,11 +247,11 @@ impl Supervisor {
                 .choice()
                 .is_some_and(|choice| choice.has_untried_host()),
             has_failed: self.permission.has_failed(),
-            has_calls: self
+            calls: self
                 .report
                 .calls
-                .as_ref()
-                .is_some_and(|calls| matches!(calls.result, Ok(1..))),
+                .clone()
+                .and_then(|count| count.result.ok()),
         };
         let before = self.health.trouble().map(str::to_owned);
         let verdicts = self.health.judge(&check, &context, now);

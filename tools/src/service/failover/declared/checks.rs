@@ -102,10 +102,12 @@ impl<'a> Checks<'a> {
     /// about a restart, however long the start takes.
     fn note_unfinished(&mut self, check: &mut Check, states: &[units::Unit]) {
         for (unit, state) in check.units.iter_mut().flatten().zip(states) {
+            // The later units are reloaded when a database is really up.
+            let is_plausible = !unit.is_essential && !self.databases.has(&unit.name);
             let may_serve = self
                 .server
                 .as_ref()
-                .map_or(!unit.is_essential, |name| *name == unit.name);
+                .map_or(is_plausible, |name| *name == unit.name);
             let has_answered = self.unfinished.remove(&unit.name).as_ref()
                 == Some(&unit.invocation)
                 || (may_serve && check.probe == Some(Probe::Passes));

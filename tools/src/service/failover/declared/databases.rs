@@ -53,6 +53,10 @@ impl Databases {
         Self(units.iter().enumerate().filter_map(database).collect())
     }
 
+    pub(super) fn has(&self, unit: &str) -> bool {
+        self.0.iter().any(|database| database.unit == unit)
+    }
+
     /// Keeps a thread for each database that runs. `states` is empty if systemd does not answer.
     pub(super) fn follow(&mut self, states: &[units::Unit]) {
         for database in &mut self.0 {
@@ -112,8 +116,12 @@ impl Asker {
     fn follow(&self, pid: i32, path: &Path) {
         let mut may_ask = true;
         while self.is_wanted() && crate::system::processes::stat(pid).is_some() {
-            if may_ask && let Some(stream) = connect(pid, path) {
-                may_ask = !matches!(self.converse(stream), Ok(Next::Never));
+            if may_ask && let Some(stream) = connect(path) {
+                // The database's account can replace the path. A server logs each connection that
+                // is dropped, so a wrong listener gets only one.
+                let is_own =
+                    getsockopt(&stream, PeerCredentials).is_ok_and(|peer| peer.pid() == pid);
+                may_ask = is_own && !matches!(self.converse(stream), Ok(Next::Never));
                 self.note(true);
                 sleep(self.dialect.period());
             } else {
@@ -147,12 +155,11 @@ impl Asker {
     }
 }
 
-/// The database's account can replace the path, so the listener must be the expected process.
-fn connect(pid: i32, path: &Path) -> Option<UnixStream> {
+fn connect(path: &Path) -> Option<UnixStream> {
     let stream = unix::connect(path, Some(WAIT)).ok()?;
     stream.set_read_timeout(Some(WAIT)).ok()?;
     stream.set_write_timeout(Some(WAIT)).ok()?;
-    (getsockopt(&stream, PeerCredentials).ok()?.pid() == pid).then_some(stream)
+    Some(stream)
 }
 
 /// A connection that counts its waits, and keeps waiting. New ones would fill the server's queue.

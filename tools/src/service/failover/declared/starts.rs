@@ -13,6 +13,7 @@ use supervisor::Probe;
 use super::exchange::Exchange;
 use super::{probe, units};
 use crate::service::failover::say;
+use crate::system::programs::wait_until;
 use crate::system::step::{self, Cancel};
 
 /// The pause between two probes during the first start.
@@ -126,6 +127,10 @@ impl Job {
     /// An answer to the probe counts if it is later than `since`.
     fn start_each(&self, since: Instant) {
         for unit in &self.units {
+            // A server that starts without its address stays deaf.
+            wait_until(ORDER_PATIENCE, || {
+                self.exchange.is_cancelled() || self.exchange.lock().addresses.is_ok()
+            });
             let began = Instant::now();
             let gives_up = || {
                 let shared = self.exchange.lock();
@@ -137,15 +142,24 @@ impl Job {
             {
                 say(&why);
             }
+            self.release(|name| name == unit);
         }
+    }
+
+    /// Gives units back to the checks, which then see their crashes.
+    fn release(&self, is_done: impl Fn(&String) -> bool) {
+        let mut shared = self.exchange.lock();
+        shared
+            .restarting
+            .retain(|unit, job| *job != self.number || !is_done(unit));
+        shared.restarts += 1;
+        drop(shared);
+        self.run.unpark();
     }
 }
 
 impl Drop for Job {
     fn drop(&mut self) {
-        let mut shared = self.exchange.lock();
-        shared.restarting.retain(|_, job| *job != self.number);
-        shared.restarts += 1;
-        self.run.unpark();
+        self.release(|_| true);
     }
 }

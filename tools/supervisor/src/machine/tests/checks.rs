@@ -133,6 +133,21 @@ fn a_probe_that_has_never_passed_restarts_no_server_with_calls() {
     let mut proven = unproven();
     proven.pass_check();
     assert_eq!(seconds_until_restart(&mut proven, 1), Some(10));
+    seconds_until_restart(&mut proven, 1);
+    assert!(
+        proven.machine.report().failures > 0,
+        "the restart has not helped"
+    );
+}
+
+#[test]
+fn a_count_that_never_changes_excuses_a_silent_probe_for_half_an_hour() {
+    for (modulus, round) in [(1, Some(6)), (2, None)] {
+        let mut bench = unproven();
+        let restarts =
+            |round: &u32| seconds_until_restart(&mut bench, 1 + round % modulus).is_some();
+        assert_eq!((0..10).find(restarts), round);
+    }
 }
 
 #[test]
