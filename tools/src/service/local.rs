@@ -10,7 +10,7 @@ use nbd_server::internal::protection::{Kind, Query};
 
 use super::hosts::{Others, accounts_of};
 use super::transports;
-use crate::nodes::survey::{ask_all, ask_each, judge};
+use crate::nodes::survey::{Reply, ask_all, ask_each, judge};
 use crate::service::systems;
 use crate::service::systems::places::{self, Program};
 use crate::system::tree::Survey;
@@ -143,10 +143,14 @@ impl Local {
 
 /// Words a difference for the terminal, with its command on a line of its own.
 pub(crate) fn warning(found: Difference) -> String {
-    let mut steps = found.finding.advice.iter();
+    let mut steps = found
+        .finding
+        .advice
+        .iter()
+        .filter(|step| step.loses.is_some());
     match steps.find_map(|step| Some((step, step.command.as_ref()?))) {
-        Some((step, command)) if step.loses.is_some() => format!(
-            "{}. On {}, {}:\n  {command}",
+        Some((step, command)) => format!(
+            "{}. On {}, {}. That overwrites the other copy:\n  {command}",
             found.finding.text, step.host, step.text
         ),
         _ => format!("{}.", found.finding),
@@ -155,13 +159,35 @@ pub(crate) fn warning(found: Difference) -> String {
 
 /// Returns a warning for each difference between the hosts, and then the [`setting_warnings`].
 pub(crate) fn warnings(config: &Config, node: &Node, active: &str) -> Vec<String> {
-    let differences = judge(config, &ask_all(config, node))
-        .differences
-        .into_iter();
+    let replies = ask_all(config, node);
+    let differences = judge(config, &replies).differences.into_iter();
     differences
         .map(warning)
+        .chain(beside_released(config, node, &replies, active))
         .chain(setting_warnings(config, active == node.name))
         .collect()
+}
+
+/// Compares the files and versions as `protect` does, if a host has no observers for them. That
+/// starts programs there, so the verdict leaves it out.
+pub(crate) fn beside_released(
+    config: &Config,
+    node: &Node,
+    replies: &[Reply],
+    active: &str,
+) -> Vec<String> {
+    let mut local = Local::default();
+    if let Some(service) = &config.service
+        && replies
+            .iter()
+            .flatten()
+            .any(|report| report.facts.is_some() && !report.can_push())
+    {
+        let survey = Survey::of_roots(systems::bound_directories(service));
+        let model = Some(active).filter(|name| *name != node.name);
+        local.compare(&Others::ask(config, node), service, &survey, model);
+    }
+    local.warnings
 }
 
 /// Returns a warning for each setting of this host's servers that names a local directory, or does

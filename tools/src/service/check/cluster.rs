@@ -34,6 +34,19 @@ pub(super) fn check(
             .filter(|_| !is_told(&finding.text))
     };
     let mut lines = Vec::from_iter(differences.iter().filter_map(line));
+    if let Some(active) = verdict.serves.as_ref().filter(|_| is_data_node(node)) {
+        let texts = crate::service::local::beside_released(config, node, replies, active);
+        lines.extend(
+            texts
+                .iter()
+                .map(|text| warning("hosts", Code::OtherSettings, text.replace("\n  ", " "))),
+        );
+    }
+    if verdict.is_locked_out {
+        let text =
+            "this host is locked out, so change nothing on the others: see replctl status --all";
+        lines.push(warning("cluster", Code::Refused, text));
+    }
     // A new cluster has to pass before its first promotion.
     for cause in verdict
         .faults()

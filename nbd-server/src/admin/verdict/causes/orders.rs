@@ -25,7 +25,8 @@ pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
     };
     let maintenance = cause(Code::Maintenance, faults::maintenance);
     let stopped = cause(Code::ServiceStopped, faults::service_stopped);
-    maintenance.into_iter().chain(stopped).collect()
+    // `service start` works in maintenance, but the end of maintenance starts no stopped service.
+    stopped.into_iter().chain(maintenance).collect()
 }
 
 /// Names the data nodes that act as if there were no order.

@@ -77,10 +77,14 @@ fn other_files(
         }
         // Without -c, rsync skips a file with the same size and time, such as a generated password.
         let command = format!("rsync -acR {words}{}:/", to.copy_target());
-        let text = format!(
+        let mut text = format!(
             "if the files of {} are the right ones, copy them",
             from.name
         );
+        if to.name == *one {
+            text +=
+                &format!(", and then reload the servers on {one}, which still use the old ones");
+        }
         let loss = format!("the present contents of these files on {}", to.name);
         (!words.is_empty()).then(|| Advice::run(&from.name, text, command).losing(loss))
     };
@@ -115,8 +119,19 @@ fn other_files(
         other,
         format!("make each path equal; if one is meant to differ, {OPT_OUT}"),
     );
+    // The checksum of a directory does not show which file differs.
+    let dirs = paths.iter().filter(|path| {
+        path.starts_with('/') && path.ends_with('/') && active.1.contains_key(**path)
+    });
+    let dirs = Vec::from_iter(dirs.map(|dir| quoted(dir))).join(" ");
+    let list = (!dirs.is_empty()).then(|| {
+        let text = format!("list the files that differ; \"deleting\" marks those that only {other} has, which a copy does not remove");
+        let target = standby.0.copy_target();
+        Advice::run(one, text, format!("rsync --dry-run -rliR --size-only --delete {dirs} {target}:/"))
+    });
     (!paths.is_empty()).then(|| {
         Difference::new(other, Code::OtherSettings, harm, text, remedy)
+            .with(list)
             .with([choose])
             .with(copies)
     })

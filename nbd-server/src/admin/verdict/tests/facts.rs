@@ -290,6 +290,13 @@ fn a_copy_of_files_names_its_loss_and_quotes_their_paths() {
         "!b# rsync -acR '/a; b' /etc/odbc.ini 127.0.0.1:/",
     ];
     assert_eq!(scene.commands(), expected);
+    assert!(
+        scene.verdict().causes[0].advice[2]
+            .text
+            .contains("reload the servers on a")
+    );
+    put(facts_of(&mut scene, "a"), MEDIA, "/sounds/", "1");
+    assert!(scene.commands()[2].starts_with("a# rsync --dry-run"));
 }
 
 #[test]

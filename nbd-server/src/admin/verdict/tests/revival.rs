@@ -59,7 +59,20 @@ fn assert_first(scene: &Scene, words: &str) {
 
 #[test]
 fn with_a_primary() {
-    let outages: [(Fault, _); 3] = [
+    let outages: [(Fault, _); 4] = [
+        (
+            |s, _| {
+                stopped(
+                    s,
+                    "a",
+                    faults::maintenance(&s.config, "a"),
+                    Some(Phase::Stopped),
+                );
+                let order = faults::service_stopped(&s.config, "a");
+                s.report("a").findings.push(order);
+            },
+            "service start",
+        ),
         (
             |s, _| {
                 stopped(
