@@ -28,10 +28,7 @@ pub enum Action {
     /// Has these units read their settings again, which ends no call.
     Reload(Vec<String>),
     /// Counts the calls once.
-    CountCalls {
-        /// Whether the result may permit a stop.
-        is_awaited: bool,
-    },
+    CountCalls,
     /// Stops the service, and flushes its file systems.
     Stop {
         /// The rule that demands the stop.

@@ -21,7 +21,7 @@ pub(crate) struct Calls {
     /// Whether that count belongs to an earlier run.
     is_void: bool,
     /// Whether a command has waited for that count.
-    is_awaited: bool,
+    pub(crate) is_awaited: bool,
     /// Until this time the latest result may permit a stop.
     fresh_until: Option<Moment>,
     /// The latest result of this run, and its time.
@@ -44,9 +44,7 @@ impl Calls {
         (is_due && self.open_since.is_none()).then(|| {
             (self.open_since, self.is_void) = (Some(seen.now), false);
             self.is_awaited = seen.awaits_count;
-            Action::CountCalls {
-                is_awaited: self.is_awaited,
-            }
+            Action::CountCalls
         })
     }
 
@@ -85,7 +83,8 @@ mod tests {
     fn counting() -> Bench {
         let mut bench = Bench::serving(Kind::Declared);
         (bench.seen.service.can_count, bench.seen.awaits_count) = (true, true);
-        assert_eq!(bench.pass(1), [Action::CountCalls { is_awaited: true }]);
+        assert_eq!(bench.pass(1), [Action::CountCalls]);
+        assert!(bench.machine.is_count_awaited());
         bench
     }
 
@@ -105,7 +104,7 @@ mod tests {
             (vec![], (Some(0), false))
         );
         bench.seen.awaits_count = true;
-        assert_eq!(bench.pass(1), [Action::CountCalls { is_awaited: true }]);
+        assert_eq!(bench.pass(1), [Action::CountCalls]);
         assert_eq!(
             (bench.pass(5000), reported(&bench)),
             (vec![], (None, false))
@@ -116,7 +115,7 @@ mod tests {
     fn a_count_from_before_the_wait_permits_no_stop() {
         let mut bench = Bench::serving(Kind::Declared);
         bench.seen.service.can_count = true;
-        assert_eq!(bench.pass(1), [Action::CountCalls { is_awaited: false }]);
+        assert_eq!(bench.pass(1), [Action::CountCalls]);
         (bench.seen.service.count, bench.seen.awaits_count) = (Some(Ok(0)), true);
         bench.pass(1);
         assert_eq!(reported(&bench), (Some(0), false));

@@ -378,6 +378,13 @@ impl Supervisor {
         })
     }
 
+    /// Whether the result of the latest [`Action::CountCalls`] may permit a stop.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_count_awaited(&self) -> bool {
+        self.calls.is_awaited
+    }
+
     fn log(&mut self, line: impl Into<String>) {
         self.actions.push(Action::Log(line.into()));
     }

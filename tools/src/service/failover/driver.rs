@@ -263,6 +263,7 @@ impl<'a> Driver<'a> {
                     call.interrupt();
                 }
             }
+            Action::CountCalls => self.service.count_calls(self.machine.is_count_awaited()),
             Action::FailWaitingDevices => self.devices.fail(Moment::now()),
             Action::Start(_) | Action::StartEarly(_) => {
                 self.devices.spare();

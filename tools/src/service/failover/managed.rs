@@ -90,6 +90,13 @@ impl Managed {
         }
     }
 
+    pub(super) fn count_calls(&self, is_awaited: bool) {
+        match &self.kind {
+            Kind::Declared(service) => service.count_calls(is_awaited),
+            Kind::Scripted(_) => unreachable!("only a [service] counts its calls"),
+        }
+    }
+
     pub(super) fn expose(&mut self, exposure: Exposure, lease: Duration) {
         if let Kind::Declared(service) = &mut self.kind {
             service.expose(exposure, lease);

@@ -216,7 +216,7 @@ impl Host {
             |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
         match *action {
             // Every count of the calls hangs, which must delay nothing (A18).
-            Action::Log(_) | Action::Reload(_) | Action::CountCalls { .. } => {}
+            Action::Log(_) | Action::Reload(_) | Action::CountCalls => {}
             Action::Call(call) => {
                 let open = driver.program.replace(Program::start(call, c.now));
                 assert!(open.is_none(), "A14: host {me} runs two calls");
@@ -263,7 +263,6 @@ impl Driver {
                 trouble: report.trouble.clone(),
                 failure: report.failure.clone(),
                 has_failed: report.has_failed,
-                handicap: 0,
                 has_address: matches!(report.routing, Some((Route::Stray, _))),
                 gateway: self.news.gateway(),
                 ..PeerReport::default()

@@ -127,6 +127,14 @@ impl DeclaredService {
         Ok(())
     }
 
+    /// Begins a count. One that `is_awaited` may permit a stop.
+    pub(super) fn count_calls(&self, is_awaited: bool) {
+        self.counting
+            .as_ref()
+            .expect("the service can count")
+            .begin(is_awaited);
+    }
+
     /// Carries out an action. Fails if a start cannot begin.
     pub(super) fn act(&mut self, action: Action) -> Result<(), String> {
         match (action, &self.current) {
@@ -141,11 +149,6 @@ impl DeclaredService {
                     say(&why);
                 }
             }
-            (Action::CountCalls { is_awaited }, _) => self
-                .counting
-                .as_ref()
-                .expect("the service can count")
-                .begin(is_awaited),
             (Action::Kill, _) => self.network.kill_units(),
             (Action::Restart(units), Some(current)) => {
                 starts::restart(units, &current.exchange, current.thread.thread())

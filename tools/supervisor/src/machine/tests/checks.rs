@@ -117,7 +117,7 @@ fn seconds_until_restart(bench: &mut Bench, calls: u32) -> Option<u32> {
             ..Check::default()
         });
         let actions = bench.pass(1000);
-        let counts = actions.contains(&Action::CountCalls { is_awaited: false });
+        let counts = actions.contains(&Action::CountCalls);
         bench.seen.service.count = counts.then_some(Ok(calls));
         actions
             .iter()
