@@ -14,6 +14,7 @@ pub(crate) mod paths;
 pub(crate) mod processes;
 pub(crate) mod programs;
 pub(crate) mod signals;
+pub(crate) mod socket;
 pub(crate) mod step;
 pub(crate) mod systemd;
 pub(crate) mod tree;

@@ -13,13 +13,12 @@ use std::sync::{Arc, Weak};
 use std::thread::sleep;
 use std::time::Duration;
 
-use nbd_server::unix;
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use supervisor::UnitState;
 
 use super::network::groups;
 use super::{processes, units};
-use crate::system::step;
+use crate::system::{socket, step};
 use dialect::{Dialect, Next};
 
 /// One wait for an answer, and the pause between two looks at the process.
@@ -116,7 +115,7 @@ impl Asker {
     fn follow(&self, pid: i32, path: &Path) {
         let mut may_ask = true;
         while self.is_wanted() && crate::system::processes::stat(pid).is_some() {
-            if may_ask && let Some(stream) = connect(path) {
+            if may_ask && let Ok(stream) = socket::connect(path, WAIT) {
                 // The database's account can replace the path. A server logs each connection that
                 // is dropped, so a wrong listener gets only one.
                 let is_own =
@@ -153,13 +152,6 @@ impl Asker {
             misses.store(count, Relaxed);
         }
     }
-}
-
-fn connect(path: &Path) -> Option<UnixStream> {
-    let stream = unix::connect(path, Some(WAIT)).ok()?;
-    stream.set_read_timeout(Some(WAIT)).ok()?;
-    stream.set_write_timeout(Some(WAIT)).ok()?;
-    Some(stream)
 }
 
 /// A connection that counts its waits, and keeps waiting. New ones would fill the server's queue.

@@ -1,13 +1,10 @@
 //! A lasting connection to Asterisk's console. Each new one costs Asterisk a thread and two log lines.
 
 use std::io::{Read, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use nbd_server::unix;
-use nix::fcntl::{OFlag, open};
-use nix::sys::stat::Mode;
+use crate::system::socket;
 
 pub(super) const COMMAND: &str = "core show channels";
 const SOCKET: &str = "/run/asterisk/asterisk.ctl";
@@ -30,13 +27,7 @@ impl Console {
 }
 
 fn connect(path: &str) -> Option<UnixStream> {
-    // Asterisk's account owns the directory, and a link must not lead root to another socket.
-    let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let file = open(path, flags, Mode::empty()).ok()?;
-    let pinned = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let stream = unix::connect(pinned.as_ref(), Some(TIMEOUT)).ok()?;
-    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-    stream.set_write_timeout(Some(TIMEOUT)).ok()?;
+    let stream = socket::connect(path.as_ref(), TIMEOUT).ok()?;
     // The greeting has the host's name, the process id and the version.
     read_until(&stream, "\n")?;
     Some(stream)
