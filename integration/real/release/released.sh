@@ -203,7 +203,7 @@ if is_early_build; then
     wait_for 30 "pbx-b says that pbx-c is too old" too_old pbx-c
     kill9 pbx-c
 else
-    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 6, .* this version .* $old_level" "$T/pbx-c.log"
+    wait_for 30 "the old repld refuses the upgraded disks" grep -q "feature level 7, .* this version .* $old_level" "$T/pbx-c.log"
     wait "${node_pid[pbx-c]}" && die "the old repld has exited without an error"
 fi
 by new start pbx-c

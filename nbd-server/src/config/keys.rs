@@ -555,6 +555,19 @@ pub(super) const SERVICE: Section = Section {
             unset: Unset::Described("none"),
         },
         Key {
+            name: "carry",
+            about: "Files and small directories that follow the service through the first volume. \
+                    `replctl files carry` adds them.",
+            values: Values::Described("a list of absolute paths"),
+            unset: Unset::Described("none"),
+        },
+        Key {
+            name: "compare",
+            about: "Further files and directories that must be equal on all hosts.",
+            values: Values::Described("a list of absolute paths"),
+            unset: Unset::Described("those that the service uses"),
+        },
+        Key {
             name: "local",
             about: "Paths of which each host may have its own copy. They are neither audited nor compared.",
             values: Values::Described("a list of absolute paths"),

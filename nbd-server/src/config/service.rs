@@ -54,6 +54,10 @@ pub struct Declared {
     pub links: Vec<PathBuf>,
     /// The paths that the audit accepts outside the volumes.
     pub local: Vec<PathBuf>,
+    /// The paths whose contents follow the service through the first volume.
+    pub carry: Vec<PathBuf>,
+    /// The paths that are compared between the hosts, even if the service is not seen to use them.
+    pub compare: Vec<PathBuf>,
     /// The full names of the units, in the order in which they start.
     pub units: Vec<String>,
     /// The units that calls need even while the probe passes.
@@ -202,6 +206,8 @@ pub(super) fn service(
         mounts,
         links: table.absolute_paths("links", "links = [\"/var/spool/asterisk\"]")?,
         local: table.absolute_paths("local", "local = [\"/var/lib/monitoring\"]")?,
+        carry: table.absolute_paths("carry", "carry = [\"/etc/odbc.ini\"]")?,
+        compare: table.absolute_paths("compare", "compare = [\"/etc/hosts\"]")?,
         calls: table.parsed("calls", "calls = \"asterisk\"", str::parse)?,
         essential: table.essential(&units)?,
         units,

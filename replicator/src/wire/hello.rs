@@ -21,8 +21,8 @@ pub const WIRE_VERSION: u16 = 3;
 /// Level 2 adds write leases and reservations. A node of level 3 can use a witness that only
 /// listens. Level 4 adds the messages about votes that must not count, and a claim may name a
 /// committed record. Level 5 adds bookmarks and rewinds. Level 6 lets the only member continue
-/// without votes.
-pub const FEATURE_LEVEL: u16 = 6;
+/// without votes. From level 7 on, commands may write config keys that older versions refuse.
+pub const FEATURE_LEVEL: u16 = 7;
 
 /// The size of a hello in bytes.
 pub const HELLO_BYTES: usize = 512;
