@@ -112,3 +112,39 @@ address_history() {
         before = now
     }' "$T/addresses"
 }
+
+# offer_package PACKAGE NAME...: puts Debian's newest version, and the dependencies that the machines'
+# root lacks, into /root/PACKAGE on those machines. The files are kept beside the root.
+offer_package() {
+    local root cache n
+    root=$(readlink "$T/debian")
+    cache=$root.packages/$1
+    local apt=(apt-get -qq -o Dir::Etc::sourcelist="$root/etc/apt/sources.list" -o Dir::Etc::sourceparts=-
+        -o Dir::State::lists="$root.packages/lists" -o Dir::State::status="$root/var/lib/dpkg/status" -o Dir::Cache="$cache"
+        -o Debug::NoLocking=1 -o APT::Sandbox::User=root)
+    (
+        flock 9
+        [ ! "$cache/complete" -nt "$root/complete" ] || exit 0
+        rm -rf "$cache" && mkdir -p {"$root.packages/lists","$cache/archives"}/partial && "${apt[@]}" update &&
+            "${apt[@]}" install -y --download-only --reinstall --no-install-recommends "$1" && touch "$cache/complete"
+    ) 9> "$root.packages.lock" > "$T/apt.log" 2>&1 || skip "cannot fetch $1: $(tail -n 1 "$T/apt.log")"
+    for n in "${@:2}"; do (cd "$cache/archives" && tar -c ./*.deb) | run "$n" "mkdir -p $1 && tar -xC $1" || exit; done
+}
+
+# set_up_ssh NAME...: lets root on each of these machines log in on the others, at 10.0.0.N. It
+# installs Debian's OpenSSH with keys that are made for this site. A second call does no harm.
+set_up_ssh() {
+    local n
+    for n in "$@"; do
+        ! on "$n" "test -e .ssh/id_ed25519" || continue
+        offer_package openssh-server "$n"
+        # The package would spend seconds on an RSA key.
+        run "$n" "mkdir -p /etc/ssh/sshd_config.d && touch /etc/ssh/ssh_host_rsa_key &&
+            echo HostKey /etc/ssh/ssh_host_ed25519_key > /etc/ssh/sshd_config.d/key.conf &&
+            DEBIAN_FRONTEND=noninteractive dpkg -i openssh-server/*.deb > /dev/null && systemctl start ssh &&
+            ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519" < /dev/null
+    done
+    for n in "$@"; do on "$n" "cat .ssh/id_ed25519.pub"; done > "$T/authorized_keys"
+    for n in "$@"; do echo "10.0.0.${number_of[$n]} $(on "$n" "cat /etc/ssh/ssh_host_ed25519_key.pub")"; done > "$T/known_hosts"
+    for n in "$@"; do tar -cC "$T" authorized_keys known_hosts | run "$n" "tar -xC .ssh" || exit; done
+}
