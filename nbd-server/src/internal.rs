@@ -20,6 +20,10 @@ pub mod admin {
         pub use crate::admin::verdict::rules::local::compare_traits;
         pub use crate::admin::verdict::rules::{Difference, Host, compare};
         pub use crate::node::observers::observe;
+
+        pub mod containers {
+            pub use crate::admin::facts::containers::*;
+        }
     }
 
     pub mod feed {

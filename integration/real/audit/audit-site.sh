@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# Two hosts and a witness for audit.sh and containers.sh. Source this file after lib.sh.
+# Two hosts and a witness for audit.sh, compose.sh and containers.sh. Source this file after lib.sh.
 . "$here/machines.sh"
 . "$here/asterisk/installed.sh"
 debian_name=containers
@@ -9,8 +9,8 @@ file=/etc/replicator/pbx.toml
 
 both() { run pbx-a "$1" && run pbx-b "$1"; }
 
-# set_up_site UNIT...: boots the machines with these units masked, and creates the replicated disk
-set_up_site() {
+# set_up_hosts UNIT...: boots the machines with these units masked, and creates the replicated disk
+set_up_hosts() {
     local n unit init="replctl init pbx --volume data=384MiB --start"
     init+=" --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
     need_root
@@ -34,6 +34,11 @@ set_up_site() {
         init=$(grep -m 1 'replctl init.* --secret' "$T/commands.log")
     done
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
+}
+
+# set_up_site UNIT...: like set_up_hosts, with a small Asterisk and a small MariaDB
+set_up_site() {
+    set_up_hosts "$@"
     both "(echo '[modules]'; printf 'load = res_%s.so\n' pjproject sorcery_{config,memory,astdb} pjsip) > /etc/asterisk/modules.conf"
     both "printf '[udp]\ntype=transport\nbind=0.0.0.0\n' > /etc/asterisk/pjsip.conf"
     both "rm /var/lib/mysql/ib_logfile0 && printf '[mysqld]\ninnodb_log_file_size=8M\n' > /etc/mysql/conf.d/small.cnf"

@@ -1,6 +1,7 @@
 //! The facts about one host that mean something only beside those of another, such as the checksum
 //! of `odbc.ini`. `node/observers` collects them, and `verdict/rules` compares them.
 
+pub(crate) mod containers;
 pub(crate) mod topics;
 
 use std::collections::BTreeMap;

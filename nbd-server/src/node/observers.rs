@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::protection;
 use super::software::{Kind, Scope, Versions};
+use crate::admin::facts::containers::{self, Containers};
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
 use crate::admin::facts::{Facts, Seen, Topic, encode};
 use crate::admin::service::ServiceReport;
@@ -32,6 +33,7 @@ pub(crate) fn all() -> Vec<Observer> {
     vec![
         observer(&topics::CONFIG_FILE, config_file),
         observer(&topics::NOT_ENABLED, |config, _| Ok(not_enabled(config))),
+        observer(&topics::CONTAINERS, containers),
         of_service(&topics::FILES, |service| {
             Scope::of(service).files(Kind::Service)
         }),
@@ -107,6 +109,15 @@ fn config_file(runs: &Config, node: &Node) -> Seen<ConfigFile> {
         step: protection::step(node)
             .map_err(|error| format!("cannot read the record of protect: {error}"))?,
     })
+}
+
+fn containers(config: &Config, node: &Node) -> Seen<Containers> {
+    let mut units = config.service.iter().flat_map(|service| &service.units);
+    if !units.any(|unit| containers::is_unit(unit)) {
+        return Err("its config lists none".to_owned());
+    }
+    let bytes = std::fs::read(containers::path(&node.run_dir)).unwrap_or_default();
+    serde_json::from_slice(&bytes).map_err(|_| "its auto-failover has not reported them")?
 }
 
 fn not_enabled(config: &Config) -> Vec<String> {

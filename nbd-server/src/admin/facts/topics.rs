@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::Topic;
+use super::containers::Containers;
 use crate::admin::inventory::Step;
 use crate::admin::service::ServiceReport;
 use crate::config::Config;
@@ -25,6 +26,7 @@ pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "en
 pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);
 /// Further settings. Hosts may have good reasons to differ in them.
 pub(crate) const HOST_FILES: Topic<Entries> = Topic::new("host-files", "local files", 60);
+pub(crate) const CONTAINERS: Topic<Containers> = Topic::new("containers", "containers", 30);
 pub(crate) const MEDIA: Topic<Entries> = Topic::new("media", "sounds", 300);
 pub(crate) const VERSIONS: Topic<Entries> = Topic::new("versions", "versions", 60);
 /// The mount points of network file systems inside the service's directories.

@@ -3,6 +3,7 @@
 //! A rule reads its facts with `?`. So a fact that is missing or old ends the rule, and becomes a
 //! notice.
 
+mod containers;
 pub(crate) mod local;
 pub(crate) mod settings;
 
@@ -27,7 +28,8 @@ const OF_STANDBY: [Rule; 4] = [
     settings::service,
 ];
 /// The further rules if both have a `[service]`.
-const OF_SERVICE: [Rule; 5] = [
+const OF_SERVICE: [Rule; 6] = [
+    containers::containers,
     local::files,
     local::host_files,
     local::media,

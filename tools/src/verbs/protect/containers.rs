@@ -8,7 +8,7 @@ use nbd_server::internal::config::Probe;
 use super::args::Options;
 use crate::Failure;
 use crate::service::failover::audit;
-use crate::service::failover::containers::{self, Container, Engine};
+use crate::service::failover::containers::{self, Container, Engine, in_start_order};
 
 const SIP_PORT: u16 = 5060;
 
@@ -32,7 +32,7 @@ pub(super) fn running() -> Vec<Container> {
             Err(why) => eprintln!("replctl: the containers of {engine} are left out: {why}"),
         }
     }
-    all.retain(|container| container.is_running() && container.compose("oneoff") != Some("True"));
+    all.retain(|container| container.is_running() && !container.is_one_off());
     all
 }
 
@@ -53,7 +53,7 @@ pub(super) fn has_part(container: &Container, name: &str) -> bool {
 /// Whether `units` has each running container that one of the names selects.
 pub(super) fn are_listed(names: &[String], units: &[String]) -> bool {
     let is_selected = |container: &&Container| is_among(container, names);
-    let is_listed = |container: &Container| units.contains(&container.name().unit());
+    let is_listed = |container: &Container| container.unit_among(units).is_some();
     names.is_empty() || running().iter().filter(is_selected).all(is_listed)
 }
 
@@ -165,27 +165,6 @@ fn related<'a>(
         }
         chosen = next;
     }
-}
-
-/// Puts each container after those of its `depends_on`. Compose 1 does not record that, but creates
-/// the containers in this order.
-fn in_start_order(mut left: Vec<&Container>) -> Vec<&Container> {
-    let mut ordered = Vec::new();
-    while !left.is_empty() {
-        let is_free = |container: &&Container| {
-            let mut needs = container
-                .compose("depends_on")
-                .into_iter()
-                .flat_map(|list| list.split(','));
-            !needs.any(|need| {
-                left.iter()
-                    .any(|other| other.compose("service") == need.split(':').next())
-            })
-        };
-        let next = left.iter().position(is_free).unwrap_or(0);
-        ordered.push(left.remove(next));
-    }
-    ordered
 }
 
 #[cfg(test)]

@@ -185,7 +185,7 @@ fn actions(job: &mut Job<'_>, keep: Option<Keep>) -> Result<Actions, Failure> {
     if !names.is_empty() {
         actions.add(
             format!("disable and stop {}", names.join(", ")),
-            move |job| running::retire(job, &names),
+            move |job| units::record_projects(&names).and_then(|()| running::retire(job, &names)),
         );
     }
     actions.add("copy the last changes, and unmount", |job| {

@@ -4,7 +4,7 @@ use nbd_server::internal::protection::load_state;
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use crate::service::failover::containers::Name;
+use crate::service::failover::containers::{Name, Project};
 use crate::system::systemd::{self, unit_is};
 
 /// Returns the unit if it is installed. For a pattern, returns the instances that systemd has.
@@ -30,6 +30,12 @@ pub(super) fn is_in_use(unit: &str) -> bool {
     unit_is("is-active", unit) || unit_is("is-enabled", unit)
 }
 
+/// Records the Compose projects that still run without their units.
+pub(super) fn record_projects(units: &[String]) -> Result<(), Failure> {
+    let mut running = Project::among(units).filter(Project::is_running);
+    running.try_for_each(|project| project.record().map_err(Failure::Failed))
+}
+
 /// Stops units in reverse order, and keeps them from starting at boot.
 pub(super) fn retire(units: &[String]) -> Result<(), Failure> {
     disable(units)?;
@@ -45,8 +51,11 @@ pub(super) fn retire(units: &[String]) -> Result<(), Failure> {
     })
 }
 
-/// Disables and stops the container of a unit. Until it is protected, it runs without that unit.
+/// Disables and stops the containers of a unit. Until they are protected, they run without that unit.
 fn retire_container(unit: &str) -> Result<(), String> {
+    if let Some(project) = Project::of_unit(unit) {
+        return project.stop();
+    }
     match Name::of_unit(unit).map_or(Ok(None), |name| name.find())? {
         Some(container) => container.disable().and_then(|()| container.name().stop()),
         None => Ok(()),
@@ -77,6 +86,7 @@ impl UnitState {
             is_enabled: unit_is("is-enabled", unit),
             restart_policy: container.as_ref().and_then(|found| found.restart_policy()),
             is_active: container.is_some_and(|found| found.is_running())
+                || Project::of_unit(unit).is_some_and(|project| project.is_running())
                 || unit_is("is-active", unit),
         }
     }
@@ -99,6 +109,9 @@ pub(super) fn restore(units: &[UnitState]) -> Result<(), Failure> {
     for unit in units.iter().filter(|unit| unit.is_active) {
         if let Some(name) = Name::of_unit(&unit.name) {
             result = result.and(unit.restore_container(&name).map_err(Failure::Failed));
+            continue;
+        } else if let Some(project) = Project::of_unit(&unit.name) {
+            result = result.and(project.release().map_err(Failure::Failed));
             continue;
         }
         // Failed starts may have reached the unit's start limit.

@@ -207,12 +207,8 @@ impl Scene {
         // An engine that is one of the units does not run on a standby.
         let may_be_down = self.units.iter().any(|unit| unit == DOCKER_UNIT);
         for engine in Engine::ALL {
-            let is_listed = scope == Scope::All
-                && self
-                    .units
-                    .iter()
-                    .filter_map(|unit| Name::of_unit(unit))
-                    .any(|name| name.engine == engine);
+            let is_listed =
+                scope == Scope::All && Engine::among(&self.units).any(|listed| listed == engine);
             match ((has_container || is_listed) && engine.is_up()).then(|| engine.containers()) {
                 Some(Ok(found)) => self.containers.extend(found),
                 Some(Err(why)) if is_listed => self.silent_engines.push((engine, why)),
@@ -237,7 +233,7 @@ impl Scene {
     fn listed_containers(&self) -> impl Iterator<Item = &Container> {
         self.containers
             .iter()
-            .filter(|container| self.units.contains(&container.name().unit()))
+            .filter(|container| container.unit_among(&self.units).is_some())
     }
 
     fn confirmed_findings(&self) -> Vec<Finding> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use supervisor::{Check, Probe, Sign, Unit, UnitState};
 
 use super::audit::asterisk;
+use super::containers::project::condition;
 use super::databases::Databases;
 use super::exchange::Exchange;
 use super::processes::{self, Port};
@@ -78,7 +79,8 @@ impl<'a> Checks<'a> {
             self.note_unfinished(&mut check, &states);
             (check.server, check.io_waits) = (self.server.clone(), self.syncer.waits());
             self.databases.follow(&states);
-            self.publish(&check);
+            let of_projects = condition::apply(&mut check);
+            self.publish(&check, of_projects);
             let passes = matches!(check.probe, None | Some(Probe::Passes));
             self.healthy =
                 (passes && check.units.is_some() && !lacks_unit).then_some((stamp, states));
@@ -120,7 +122,7 @@ impl<'a> Checks<'a> {
     }
 
     /// Passes on the results that the state machine does not judge.
-    fn publish(&self, check: &Check) {
+    fn publish(&self, check: &Check, of_projects: Vec<String>) {
         let unfinished = self
             .unfinished
             .keys()
@@ -128,7 +130,7 @@ impl<'a> Checks<'a> {
         // A volume that waits has its own message, and no restart of a database would help.
         let databases = self.databases.faults().filter(|_| !check.io_waits);
         let mut shared = self.exchange.lock();
-        shared.impairments = unfinished.chain(databases).collect();
+        shared.impairments = unfinished.chain(databases).chain(of_projects).collect();
         if check.probe == Some(Probe::Passes) {
             shared.answered_at = Some(Instant::now());
         }
@@ -180,7 +182,8 @@ impl<'a> Checks<'a> {
             return Some(result);
         };
         let mut holders = declared.units.iter().zip(states);
-        let holder = holders.find_map(|(name, unit)| Some((name, port.holder_in(&unit.group)?)));
+        let holder =
+            holders.find_map(|(name, unit)| Some((name, port.holder_in(name, &unit.group)?)));
         if let Some((name, _)) = &holder {
             self.server = Some((*name).clone());
         }

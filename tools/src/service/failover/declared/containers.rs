@@ -1,9 +1,14 @@
 //! Queries and controls the containers of Docker and Podman.
 //!
 //! `[service]` lists a container as a [`unit`], such as `replicator-docker@db.service`. So it is
-//! started, checked and kept off a standby like any other unit.
+//! started, checked and kept off a standby like any other unit. A Compose [`project`] has one unit
+//! for all its containers.
 
+mod api;
+pub(super) mod facts;
 mod fitness;
+mod images;
+pub(super) mod project;
 mod survey;
 pub(super) mod unit;
 mod wrapper;
@@ -14,12 +19,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use nbd_server::internal::config::Declared;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::system::programs::UNLIMITED;
 use crate::system::{processes, step};
 pub(crate) use fitness::obstacles;
+pub(crate) use project::files::project_files;
+pub(crate) use project::{Project, with_projects};
 pub(super) use survey::Survey;
 pub(crate) use wrapper::wrappers;
 
@@ -27,6 +36,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The length of a container's id, and of an anonymous volume's name.
 const ID_BYTES: usize = 64;
+/// The length of an id as the engines print it.
+const SHORT_ID_BYTES: usize = 12;
 /// Docker's containers end with this unit, so they are all part of a service that lists it.
 pub(super) const DOCKER_UNIT: &str = "docker.service";
 /// Starts Podman's containers with the restart policy `always` at boot.
@@ -57,9 +68,22 @@ impl Engine {
             .find(|known| known.to_string() == name)
     }
 
+    /// Returns the engines that these units need.
+    pub(super) fn among(units: &[String]) -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(|engine| {
+            units
+                .iter()
+                .any(|unit| Self::of_unit(unit) == Some(*engine))
+        })
+    }
+
+    fn of_unit(unit: &str) -> Option<Self> {
+        let of_project = Project::of_unit(unit).map(|_| Self::Docker);
+        of_project.or(Name::of_unit(unit).map(|name| name.engine))
+    }
+
     fn is_installed(self) -> bool {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        std::env::split_paths(&path).any(|dir| dir.join(self.to_string()).exists())
+        is_program(&self.to_string())
     }
 
     /// Whether the engine can be queried. A query would start a stopped Docker through its socket.
@@ -96,6 +120,11 @@ impl Engine {
     fn inspect<T: DeserializeOwned>(self, kind: &str, names: &[&str]) -> Result<Vec<T>, String> {
         if names.is_empty() {
             return Ok(Vec::new());
+        } else if self == Self::Docker {
+            return names
+                .iter()
+                .filter_map(|name| api::inspect(kind, name).transpose())
+                .collect();
         }
         let words = [&[kind, "inspect", "--"], names].concat();
         let ended = self.call(&words, ANSWER_TIMEOUT);
@@ -111,9 +140,19 @@ impl Engine {
 
     /// Returns all containers, the oldest first.
     pub(crate) fn containers(self) -> Result<Vec<Container>, String> {
-        let ids = self.run(&["ps", "--all", "--quiet", "--no-trunc"], ANSWER_TIMEOUT)?;
+        self.described(&match self {
+            Self::Docker => api::ids("/containers/json?all=1")?,
+            Self::Podman => {
+                let list = self.run(&["ps", "--all", "--quiet", "--no-trunc"], ANSWER_TIMEOUT)?;
+                list.lines().filter_map(id_in).map(str::to_owned).collect()
+            }
+        })
+    }
+
+    /// Returns these containers with their directories, the oldest first.
+    fn described(self, ids: &[String]) -> Result<Vec<Container>, String> {
         let mut all: Vec<Container> =
-            self.inspect("container", &Vec::from_iter(ids.lines().filter_map(id_in)))?;
+            self.inspect("container", &Vec::from_iter(ids.iter().map(String::as_str)))?;
         let names = all
             .iter()
             .flat_map(|container| &container.mounts)
@@ -138,9 +177,58 @@ pub(super) fn id_in(text: &str) -> Option<&str> {
         .find(|word| word.len() == ID_BYTES)
 }
 
-/// Whether one of the units stands for a container.
+fn short_id(id: &str) -> &str {
+    let id = id.trim_start_matches("sha256:");
+    id.get(..SHORT_ID_BYTES).unwrap_or(id)
+}
+
+fn is_program(name: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|dir| dir.join(name).exists())
+}
+
+/// Whether one of the units stands for a container or a project.
 pub(crate) fn are_among(units: &[String]) -> bool {
-    units.iter().any(|unit| Name::of_unit(unit).is_some())
+    Engine::among(units).next().is_some()
+}
+
+/// Returns all containers of the engines that these units need.
+fn of_engines(units: &[String]) -> Result<Vec<Container>, String> {
+    let mut all = Vec::new();
+    for engine in Engine::among(units) {
+        if !engine.is_up() {
+            return Err(format!("{engine} does not run"));
+        }
+        all.extend(engine.containers()?);
+    }
+    Ok(all)
+}
+
+/// Returns the name and the image of each container that the service has on this host.
+pub(crate) fn images(service: &Declared) -> Vec<(String, String)> {
+    let all = of_engines(&service.units).unwrap_or_default().into_iter();
+    all.filter(|container| {
+        container.unit_among(&service.units).is_some() && !container.is_one_off()
+    })
+    .map(|container| (container.name().name, container.config.image))
+    .collect()
+}
+
+/// Puts each container after those of its `depends_on`. Compose 1 does not record that, but creates
+/// the containers in this order.
+pub(crate) fn in_start_order(mut left: Vec<&Container>) -> Vec<&Container> {
+    let mut ordered = Vec::new();
+    while !left.is_empty() {
+        let is_left = |service| {
+            left.iter()
+                .any(|other| other.compose("service") == Some(service))
+        };
+        let next = left
+            .iter()
+            .position(|container| !container.needs().any(|(service, _)| is_left(service)));
+        ordered.push(left.remove(next.unwrap_or(0)));
+    }
+    ordered
 }
 
 /// Identifies a container on every host. Its id differs between them.
@@ -172,6 +260,8 @@ impl Name {
             return Ok(None);
         }
         let found = self.engine.inspect("container", &[&self.name])?.pop();
+        // An engine also takes a name such as `db` for the start of an id.
+        let found = found.filter(|found: &Container| found.name().name == self.name);
         Ok(found.map(|found| Container {
             engine: self.engine,
             ..found
@@ -231,12 +321,17 @@ struct State {
     running: bool,
     pid: i32,
     exit_code: i32,
+    status: String,
+    health: Value,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Settings {
     image: String,
+    env: Option<Vec<String>>,
+    cmd: Value,
+    entrypoint: Value,
     labels: Option<BTreeMap<String, String>>,
 }
 
@@ -263,6 +358,7 @@ struct Mount {
     r#type: String,
     name: String,
     source: PathBuf,
+    destination: String,
     #[serde(rename = "RW")]
     is_writable: bool,
 }
@@ -321,14 +417,49 @@ impl Container {
         self.host_config.auto_remove
     }
 
+    /// Whether nobody has tried to start the container.
+    fn is_untried(&self) -> bool {
+        self.state.status == "created" && self.state.exit_code == 0
+    }
+
+    fn label(&self, key: &str) -> Option<&str> {
+        Some(self.config.labels.as_ref()?.get(key)?)
+    }
+
     /// Returns a label of Compose, such as `project`.
     pub(crate) fn compose(&self, key: &str) -> Option<&str> {
-        Some(
-            self.config
-                .labels
-                .as_ref()?
-                .get(&format!("com.docker.compose.{key}"))?,
-        )
+        self.label(&format!("com.docker.compose.{key}"))
+    }
+
+    /// Whether `compose run` has created the container.
+    pub(crate) fn is_one_off(&self) -> bool {
+        self.compose("oneoff") == Some("True")
+    }
+
+    /// Returns each service under `depends_on`, with its condition.
+    fn needs(&self) -> impl Iterator<Item = (&str, &str)> {
+        let list = self
+            .compose("depends_on")
+            .unwrap_or_default()
+            .split_terminator(',');
+        list.filter_map(|need| {
+            let mut fields = need.split(':');
+            Some((fields.next()?, fields.next().unwrap_or_default()))
+        })
+    }
+
+    /// Returns the unit of the container or of its project, if that is one of these.
+    pub(crate) fn unit_among(&self, units: &[String]) -> Option<String> {
+        let of_project = Project::of(self).map(|project| project.unit());
+        of_project
+            .into_iter()
+            .chain([self.name().unit()])
+            .find(|unit| units.contains(unit))
+    }
+
+    /// Whether one of these units is that of the container's project.
+    pub(super) fn has_project_among(&self, units: &[String]) -> bool {
+        Project::of(self).is_some_and(|project| units.contains(&project.unit()))
     }
 
     pub(crate) fn publishes(&self, port: u16) -> bool {

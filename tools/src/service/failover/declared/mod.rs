@@ -84,7 +84,7 @@ impl DeclaredService {
             config: config.clone(),
             node: node.clone(),
             declared: declared.clone(),
-            readiness: Readiness::watch(declared)?,
+            readiness: Readiness::watch(declared, &node.run_dir)?,
             audits: Watch::start(config, node, declared)?,
             network: Network::new(config, node, declared)?,
             counting: declared.calls.clone().map(Counting::start).transpose()?,

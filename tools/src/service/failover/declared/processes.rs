@@ -13,6 +13,7 @@ use procfs::net::{self, TcpState};
 use procfs::process::{FDTarget, Process, Stat};
 use procfs::{Current, Uptime};
 
+use super::containers;
 use super::network::groups;
 use crate::system::paths::entries_in;
 use crate::system::processes::{account, with_stats};
@@ -72,14 +73,19 @@ impl Port {
         !self.0.is_empty()
     }
 
-    /// Looks for the port in a unit's control group. A unit without processes has an empty name.
-    pub(super) fn holder_in(&self, group: &str) -> Option<Holder> {
-        let group = groups::root()
+    /// Looks for the port in a unit's control group, and in its containers. A unit without processes
+    /// has an empty `group`.
+    pub(super) fn holder_in(&self, unit: &String, group: &str) -> Option<Holder> {
+        let own = groups::root()
             .ok()?
             .join(group.strip_prefix('/').filter(|_| self.is_open())?);
-        let holder = self.holder_among(members(&group))?;
-        Some(Holder {
-            is_frozen: holder.is_frozen || is_group_frozen(&group),
+        let unit = std::slice::from_ref(unit);
+        let of_containers = containers::are_among(unit).then(|| containers::unit::groups(unit));
+        of_containers.unwrap_or(vec![own]).iter().find_map(|group| {
+            let holder = self.holder_among(members(group))?;
+            Some(Holder {
+                is_frozen: holder.is_frozen || is_group_frozen(group),
+            })
         })
     }
 

@@ -1,5 +1,6 @@
 //! Checks whether this host could start the service, so that a fault shows before the failover.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,8 +38,10 @@ fn unplaced(declared: &Declared) -> Vec<String> {
 pub(super) struct Readiness(Arc<Latest<Option<String>>>);
 
 impl Readiness {
-    pub(super) fn watch(declared: &Declared) -> Result<Self, String> {
+    pub(super) fn watch(declared: &Declared, run_dir: &Path) -> Result<Self, String> {
         let first = Arc::new(Latest::default());
+        let owner = Arc::downgrade(&first);
+        containers::facts::watch(declared, run_dir, move || owner.strong_count() > 0)?;
         let (declared, wanted) = (declared.clone(), Arc::downgrade(&first));
         super::step::spawn("readiness", move || {
             let mut usable = None::<Stamp>;

@@ -26,7 +26,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Unit {
     pub(super) state: UnitState,
-    /// The control group of the unit or of its container, or an empty text.
+    /// The control group of the unit, or an empty text.
     pub(super) group: String,
     /// Changes with each start.
     pub(super) invocation: String,
@@ -68,16 +68,7 @@ pub(super) fn commands(shown: &str) -> impl Iterator<Item = Vec<String>> {
 /// Returns the state of each unit, or `None` if systemd does not answer.
 pub(super) fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
     let properties = "ActiveState,SubState,InvocationID,ControlGroup";
-    let mut states = parse(&systemd::show(properties, units, ANSWER_TIMEOUT, cancel).ok()?);
-    for (name, state) in units.iter().zip(&mut states) {
-        if containers::Name::of_unit(name).is_some()
-            && let Some(group) = containers::unit::groups(from_ref(name)).pop()
-            && let Ok(root) = groups::root()
-            && let Ok(group) = group.strip_prefix(root)
-        {
-            state.group = format!("/{}", group.display());
-        }
-    }
+    let states = parse(&systemd::show(properties, units, ANSWER_TIMEOUT, cancel).ok()?);
     (states.len() == units.len()).then_some(states)
 }
 

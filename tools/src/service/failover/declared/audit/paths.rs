@@ -71,6 +71,16 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
     }
     for container in scene.listed_containers() {
         let name = container.name().name;
+        let is_of_project = container.has_project_among(&scene.units);
+        // The next start replaces such a container, and `compose run` may mount anything for a backup.
+        if is_of_project && (!container.is_running() || container.is_one_off()) {
+            continue;
+        }
+        let other_way = if is_of_project {
+            ""
+        } else {
+            "create it with the same mounts on all hosts, or "
+        };
         let directories = container
             .directories
             .iter()
@@ -85,10 +95,7 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
                             "the container {name} has {} mounted, which is not replicated",
                             dir.display()
                         ),
-                        format!(
-                            "create it with the same mounts on all hosts, or {}",
-                            scene.remedy_for(&dir)
-                        ),
+                        format!("{other_way}{}", scene.remedy_for(&dir)),
                     )
                 }),
         );
@@ -105,11 +112,9 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
 fn without_mounts(scene: &Scene) -> Option<Finding> {
     let declared = &scene.subject.declared;
     let dir = bound_directories(declared).next()?;
-    let bare = Vec::from_iter(
-        scene
-            .listed_containers()
-            .filter(|container| !container.has_host_mount()),
-    );
+    let bare = Vec::from_iter(scene.listed_containers().filter(|container| {
+        !container.has_host_mount() && !container.has_project_among(&scene.units)
+    }));
     let name = bare
         .first()
         .filter(|_| bare.len() == declared.units.len())?

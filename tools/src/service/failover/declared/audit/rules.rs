@@ -233,9 +233,11 @@ impl Scene {
             _ => return None,
         };
         let container = self.container_of(process).map(Container::name);
-        let unit = container
-            .as_ref()
-            .map_or(process.unit.clone(), super::Name::unit);
+        let unit = self
+            .container_of(process)
+            .map_or(process.unit.clone(), |found| {
+                found.unit_among(&self.units).unwrap_or(found.name().unit())
+            });
         let stop = match &container {
             Some(name) => format!("{} stop {}", name.engine, name.name),
             None if tie == Tie::Member => format!("systemctl stop {unit}"),

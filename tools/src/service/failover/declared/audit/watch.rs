@@ -256,6 +256,12 @@ impl Watcher {
 
     /// Removes the restart policy, which Compose sets again, and stops the container on a standby.
     fn restrain(&self, container: &Container) {
+        // A project's unit must record the policy first.
+        if Record::load(&self.run_dir)
+            .is_some_and(|run| container.has_project_among(&run.declared.units))
+        {
+            return;
+        }
         container.disable().unwrap_or_else(|why| say(&why));
         let _stopping = lock(&STOPPING);
         if container.is_running()

@@ -1,10 +1,7 @@
 //! Finds the containers and images that this host lacks.
 
 use super::wrapper::{Wrapper, wrappers};
-use super::{ANSWER_TIMEOUT, Container, Engine, Name};
-
-/// The shortest start of an id that counts as the name of an image.
-const SHORT_ID_BYTES: usize = 12;
+use super::{ANSWER_TIMEOUT, Container, Engine, Name, SHORT_ID_BYTES};
 
 /// The ids, tagged names and digests of an engine's images.
 pub(super) struct Images(Vec<String>);
@@ -57,14 +54,12 @@ pub(crate) fn obstacles(units: &[String]) -> Vec<String> {
     };
     let listed = Vec::from_iter(units.iter().filter_map(|unit| Name::of_unit(unit)));
     let mut found = Vec::from_iter(wrappers.iter().filter_map(Wrapper::obstacle));
-    for engine in Engine::ALL {
+    for engine in Engine::among(units) {
         let names = listed.iter().filter(|name| name.engine == engine);
         let names = Vec::from_iter(names.map(|name| name.name.as_str()));
-        if names.is_empty() {
-            continue;
-        } else if !engine.is_installed() {
+        if !engine.is_installed() {
             found.push(format!("{engine} is not installed: install its package"));
-        } else if engine.is_up() {
+        } else if !names.is_empty() && engine.is_up() {
             // The audit reports an engine that does not answer.
             found.extend(missing(engine, &names, &wrappers).unwrap_or_default());
         }

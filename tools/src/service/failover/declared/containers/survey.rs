@@ -25,7 +25,7 @@ fn modified() -> Vec<SystemTime> {
 }
 
 /// Returns the directories that change when the engine adds or removes a container or an image.
-fn lists(engine: Engine) -> Vec<PathBuf> {
+pub(super) fn lists(engine: Engine) -> Vec<PathBuf> {
     match engine {
         Engine::Docker => paths_in("/var/lib/docker/image")
             .chain(["/var/lib/docker/containers".into()])

@@ -5,7 +5,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::slice::from_ref;
+use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use nbd_server::internal::host::path_watch::PathWatch;
 use super::super::network::{filter, groups};
 use super::super::processes;
 use super::super::record::Record;
-use super::{Container, DOCKER_UNIT, Engine, Name, id_in};
+use super::{Container, DOCKER_UNIT, Engine, Name, Project, id_in, project};
 use crate::service::failover::process::Process;
 use crate::service::failover::say;
 use crate::system::paths::{self, entries_in};
@@ -22,15 +23,15 @@ use crate::system::paths::{self, entries_in};
 /// The environment variable with the unit's name.
 const UNIT: &str = "REPLICATOR_CONTAINER_UNIT";
 /// Has a file for each unit, with one control group on each line.
-const GROUPS_DIR: &str = "/run/replicator-containers";
+pub(super) const GROUPS_DIR: &str = "/run/replicator-containers";
 /// How long a start is repeated. Many containers exit until their database is ready, and another
 /// unit may still be creating this one.
-const START_TIME: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const START_TIME: Duration = Duration::from_secs(30);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two looks for the group of a starting container.
 const GROUP_PERIOD: Duration = Duration::from_millis(2);
 /// A signal ends the wait for a container. This limit covers one that arrives just before the wait.
-const WATCH_PERIOD: Duration = Duration::from_secs(2);
+pub(super) const WATCH_PERIOD: Duration = Duration::from_secs(2);
 /// The time that the engine gets to notice the end of a container.
 const EXIT_PAUSE: Duration = Duration::from_millis(200);
 /// How long `docker restart` or `compose up` may take to replace the container's process.
@@ -41,7 +42,7 @@ const STOPPED: [i32; 2] = [0, 143];
 /// Returns the control groups of the containers that belong to these units.
 pub(in super::super) fn groups(units: &[String]) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for unit in units.iter().filter(|unit| Name::of_unit(unit).is_some()) {
+    for unit in units.iter().filter(|unit| Engine::of_unit(unit).is_some()) {
         let lines = fs::read_to_string(Path::new(GROUPS_DIR).join(unit)).unwrap_or_default();
         found.extend(lines.lines().map(PathBuf::from));
     }
@@ -90,20 +91,29 @@ fn default_groups(engine: Engine) -> [(&'static str, &'static str, &'static str)
     }
 }
 
-/// Runs a container if its unit has started this process, and returns the exit code.
+/// Runs a container or a project if its unit has started this process, and returns the exit code.
 pub(in super::super) fn run_if_asked() -> Option<u8> {
-    let name = Name::of_unit(&std::env::var(UNIT).ok()?)?;
+    let unit = std::env::var(UNIT).ok()?;
     let flag = crate::system::signals::termination_flag().map_err(|error| error.to_string());
-    let result = flag.and_then(|must_stop| run(&name, &must_stop));
+    let result = flag.and_then(|flag| {
+        let must_stop = || flag.load(Ordering::Relaxed);
+        match (Name::of_unit(&unit), Project::of_unit(&unit)) {
+            (Some(name), _) => run(&name, &must_stop),
+            (_, Some(project)) => project::unit::run(&project, &must_stop),
+            _ => Err(format!(
+                "{unit} names no container or project: correct units under [service]"
+            )),
+        }
+    });
     Some(result.inspect_err(|why| say(why)).is_err().into())
 }
 
-fn run(name: &Name, must_stop: &AtomicBool) -> Result<(), String> {
-    let must_stop = || must_stop.load(Ordering::Relaxed);
+fn run(name: &Name, must_stop: &dyn Fn() -> bool) -> Result<(), String> {
+    let unit = &name.unit();
     let (began, mut ended_at) = (Instant::now(), None::<Instant>);
     while !must_stop() {
         let outcome = match name.find() {
-            Ok(Some(container)) if predates_mounts(&container) => {
+            Ok(Some(container)) if predates_mounts(unit, &container) => {
                 say("stopping the container, which has started on this host's own files");
                 name.kill()
                     .and(Err("the container does not stop".to_owned()))
@@ -119,8 +129,8 @@ fn run(name: &Name, must_stop: &AtomicBool) -> Result<(), String> {
                 Ok(())
             }
             Ok(Some(container)) if began.elapsed() < START_TIME => {
-                publish(&container)?;
-                start(name)?;
+                publish(unit, from_ref(&container))?;
+                start(unit, name)?;
                 if name.find()?.is_some_and(|started| started.is_running()) {
                     continue;
                 }
@@ -153,12 +163,16 @@ fn run(name: &Name, must_stop: &AtomicBool) -> Result<(), String> {
 
 /// A container keeps the directories that it has started with. The audit before the start stops such
 /// a container, unless it runs out of time.
-fn predates_mounts(container: &Container) -> bool {
-    let run_dir = fs::read_to_string(node_file(&container.name().unit()));
-    let record = run_dir.ok().and_then(|dir| Record::load(dir.as_ref()));
-    record
+pub(super) fn predates_mounts(unit: &str, container: &Container) -> bool {
+    mounted_at(unit)
         .zip(crate::system::processes::stat(container.state.pid))
-        .is_some_and(|(record, stat)| processes::started_at(&stat) < record.mounted_at)
+        .is_some_and(|(mounted_at, stat)| processes::started_at(&stat) < mounted_at)
+}
+
+/// Returns the host's uptime at the mounts of the unit's service.
+pub(super) fn mounted_at(unit: &str) -> Option<Duration> {
+    let run_dir = fs::read_to_string(node_file(unit)).ok()?;
+    Some(Record::load(run_dir.as_ref())?.mounted_at)
 }
 
 fn node_file(unit: &str) -> PathBuf {
@@ -167,21 +181,21 @@ fn node_file(unit: &str) -> PathBuf {
 
 /// Tells a container's unit whose filter it gets. Without that, the filter only comes later.
 pub(in super::super) fn note_node(unit: &str, run_dir: &Path) {
-    if Name::of_unit(unit).is_some() && fs::create_dir_all(GROUPS_DIR).is_ok() {
+    if Engine::of_unit(unit).is_some() && fs::create_dir_all(GROUPS_DIR).is_ok() {
         let _ = fs::write(node_file(unit), run_dir.as_os_str().as_encoded_bytes());
     }
 }
 
 /// Starts the container, and attaches the filter while the engine is still setting it up. Only later
 /// sockets send from the virtual address.
-fn start(name: &Name) -> Result<(), String> {
-    let run_dir = fs::read_to_string(node_file(&name.unit()));
+pub(super) fn start(unit: &String, name: &Name) -> Result<(), String> {
+    let run_dir = fs::read_to_string(node_file(unit));
     std::thread::scope(|scope| {
         let starting = scope.spawn(|| name.start());
         while let Ok(run_dir) = &run_dir
             && !starting.is_finished()
         {
-            for group in groups(&[name.unit()]) {
+            for group in groups(from_ref(unit)) {
                 filter::prepare_group(&group, run_dir.as_ref());
             }
             sleep(GROUP_PERIOD);
@@ -190,14 +204,14 @@ fn start(name: &Name) -> Result<(), String> {
     })
 }
 
-fn report_ready() {
+pub(super) fn report_ready() {
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
 }
 
 /// Waits for the end of a running container. A restart of the engine does not affect that.
 fn follow(container: &Container, must_stop: &dyn Fn() -> bool) -> Result<(), String> {
     let process = Process::open(container.state.pid);
-    publish(container)?;
+    publish(&container.name().unit(), from_ref(container))?;
     report_ready();
     container.disable().unwrap_or_else(|why| say(&why));
     while !must_stop() {
@@ -212,9 +226,9 @@ fn follow(container: &Container, must_stop: &dyn Fn() -> bool) -> Result<(), Str
     Ok(())
 }
 
-/// Writes the group that the container has, and those that it may get at its next start.
-fn publish(container: &Container) -> Result<(), String> {
-    let (root, id) = (groups::root()?, container.id.as_str());
+/// Returns the group that the container has, and those that it may get at its next start.
+fn possible_groups(container: &Container, root: &Path) -> String {
+    let id = container.id.as_str();
     let usual = default_groups(container.engine)
         .map(|(parent, prefix, suffix)| root.join(format!("{parent}/{prefix}{id}{suffix}")));
     let current = groups::of_process(&container.state.pid.to_string()).unwrap_or_default();
@@ -224,8 +238,22 @@ fn publish(container: &Container) -> Result<(), String> {
         .filter(|group| group.to_string_lossy().contains(id))
         .last();
     let all = usual.iter().map(PathBuf::as_path).chain(current);
-    let text = Vec::from_iter(all.map(Path::to_string_lossy)).join("\n");
-    let file = Path::new(GROUPS_DIR).join(container.name().unit());
+    Vec::from_iter(all.map(Path::to_string_lossy)).join("\n")
+}
+
+/// Writes the groups of a unit's containers.
+pub(super) fn publish(unit: &str, containers: &[Container]) -> Result<(), String> {
+    let (root, file) = (groups::root()?, Path::new(GROUPS_DIR).join(unit));
+    let text = Vec::from_iter(
+        containers
+            .iter()
+            .map(|container| possible_groups(container, &root)),
+    )
+    .join("\n");
+    // Each write wakes the audit and the filter.
+    if fs::read_to_string(&file).is_ok_and(|old| old == text) {
+        return Ok(());
+    }
     let written = fs::create_dir_all(GROUPS_DIR).and_then(|()| paths::replace(&file, text));
     written.map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
