@@ -17,13 +17,14 @@ make_machines() {
     ln -s "$root" "$T/debian"
     make_switch
     at_end "T=$T remove_machines"
-    for n in "$@"; do
-        mkdir -p "$T/$n"/{changes/etc,work,root,disk}
-        echo "$n" > "$T/$n/changes/etc/hostname"
-        echo "127.0.0.1 localhost $n" > "$T/$n/changes/etc/hosts"
-        : > "$T/$n/changes/etc/resolv.conf"
-        tr -d - < /proc/sys/kernel/random/uuid > "$T/$n/changes/etc/machine-id"
-    done
+    for n in "$@"; do add_machine "$n"; done
+}
+add_machine() {
+    mkdir -p "$T/$1"/{changes/etc,work,root,disk}
+    echo "$1" > "$T/$1/changes/etc/hostname"
+    echo "127.0.0.1 localhost $1" > "$T/$1/changes/etc/hosts"
+    : > "$T/$1/changes/etc/resolv.conf"
+    tr -d - < /proc/sys/kernel/random/uuid > "$T/$1/changes/etc/machine-id"
 }
 
 remove_machines() {

@@ -136,3 +136,44 @@ fn the_pages_have_the_words_that_slow_scripts_read() {
     assert!(has("CHANGELOG.md", "add `lease_ms = "));
     assert!(has("README.md", "nine commands"));
 }
+
+/// After `protect`, an admin works on one host. Only packages are installed on each.
+#[test]
+fn the_manuals_path_repeats_only_packages_on_every_host() {
+    let readme = fs::read_to_string(root().join("README.md")).expect("the README");
+    let (_, manual) = readme.split_once("| page | contents |").expect("the path");
+    let table = manual.split("\n\n").next().expect("its table");
+    let pages = BTreeSet::from_iter(
+        table
+            .split(['(', ')', '#'])
+            .filter(|word| word.ends_with(".md")),
+    );
+    assert!(pages.len() >= 9, "{pages:?}");
+    let phrases = [
+        "on every",
+        "on each",
+        "on both",
+        "on all",
+        "to every host",
+        "on the other hosts",
+        "on the existing hosts",
+        "` everywhere",
+        "each host's config",
+    ];
+    let mut found = Vec::new();
+    for page in pages {
+        let text = fs::read_to_string(root().join(page)).expect("a page");
+        let text = text.replace("\n\n", ". ").replace('\n', " ").to_lowercase();
+        for sentence in text.split(". ").flat_map(|part| part.split('|')) {
+            let has = |phrase: &&str| {
+                sentence.match_indices(phrase).any(|(at, _)| {
+                    phrase.starts_with('`') || !sentence[..at].ends_with(char::is_alphabetic)
+                })
+            };
+            if phrases.iter().any(has) && !sentence.contains("package") {
+                found.push(format!("{page}: {sentence}"));
+            }
+        }
+    }
+    assert_eq!(found, [""; 0]);
+}

@@ -76,7 +76,9 @@ pub mod channel {
 
 pub mod config {
     pub use crate::config::compare::changed_sections;
+    pub use crate::config::history::{Digest, History};
     pub use crate::config::limits::UNDO_BYTES_MIN;
+    pub use crate::config::programs::in_config as programs;
     pub use crate::config::provider::Provider;
     pub use crate::config::service::*;
     pub use crate::config::undo::UndoFile;

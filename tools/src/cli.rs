@@ -157,7 +157,23 @@ fn run(cli: Cli) -> Result<(), Failure> {
     let named = cli.node.is_some();
     let name = cli.node.map_or_else(host_name, Ok)?;
     let config = match cli.verb {
-        Verb::Adjust { dry_run, timeout } => {
+        Verb::Adjust {
+            all: true,
+            yes,
+            dry_run,
+            timeout,
+        } => {
+            let options = crate::service::rollout::Options {
+                dry_run,
+                yes,
+                replaces_companions: true,
+                timeout_seconds: Some(timeout),
+            };
+            return adjust::adjust_all(&cli.config, &name, options);
+        }
+        Verb::Adjust {
+            dry_run, timeout, ..
+        } => {
             return adjust::adjust(&cli.config, &name, dry_run, timeout * 1000);
         }
         // These verbs work on the file or the disks, or start a service from the file.

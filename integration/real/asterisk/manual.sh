@@ -23,15 +23,13 @@ alerts=/var/lib/replicator/alerts
 # --- Typing the pages' commands.
 
 # type_on HOST COMMAND: runs a printed command with the replacements of `instead`, and answers a
-# question with the resource's name. The machines have no ssh, so a pipe stands in for ssh and scp.
+# question with the resource's name. The witness has no ssh, so a pipe stands in for it.
 type_on() {
     local line
     line=$(sed -f "$T/replacements" <<< "$2")
     echo "$1# $line" >> "$T/commands.log"
     if [[ $line =~ ^(.*)\ \|\ ssh\ 203.0.113.5\ (.*) ]]; then
         on "$1" "${BASH_REMATCH[1]}" | on pbx-w "${BASH_REMATCH[2]}"
-    elif [[ $line =~ ^scp\ -p\ 10.0.0.([12]):([^ ]*)\ (.*) ]]; then
-        on "${machines[BASH_REMATCH[1] - 1]}" "tar -cP --transform 's|.*/||' ${BASH_REMATCH[2]}" | on "$1" "tar -xC ${BASH_REMATCH[3]}"
     else
         on "$1" "$line" <<< pbx
     fi 2>&1 | tee -a "$T/commands.log"
@@ -42,7 +40,7 @@ share_type_on() {
     mkdir "$T/bin"
     {
         echo '#!/bin/bash'
-        declare -p T clean_env machines
+        declare -p T clean_env
         declare -f type_on on in_group has_own_kernel
         echo 'set -o pipefail; type_on "$@"'
     } | install /dev/stdin "$T/bin/on"
@@ -103,7 +101,7 @@ append() {
     [ -n "$1" ] || exit
     for n in "${@:2}"; do run "$n" "cat >> $config" <<< $'\n'"$1"; done
 }
-adjust_both() { run pbx-b "replctl adjust" && run pbx-a "replctl adjust"; }
+adjust_all() { run pbx-a "replctl adjust --all" < /dev/null; }
 is_past() { [ "$EPOCHSECONDS" -gt "$1" ]; }
 # Sets $moment to a time at which the volumes have all data so far, as `--at` takes it.
 note_the_moment() {
@@ -115,7 +113,7 @@ note_the_moment() {
 
 # buy MACHINE...: replaces the machines by new ones, with the phone system and the packages
 buy() {
-    local n page=$guides/asterisk.md
+    local n running=() page=$guides/asterisk.md
     for n in "$@"; do
         power_off "$n"
         rm -rf --one-file-system "${T:?}/$n" && cp -a "$T/$n.new" "$T/$n"
@@ -123,8 +121,10 @@ buy() {
     power_on "$@"
     for n in "$@"; do
         put "$n" /root "$T"/packages/repl{icator,-witness}_*.deb
-        if [ "$n" = pbx-w ]; then follow "$n" witness-package; else follow "$n" package && install_notify "$n"; fi
+        if [ "$n" = pbx-w ]; then follow "$n" witness-package; else follow "$n" package; fi
     done
+    for n in pbx-a pbx-b pbx-c; do ! has_power $n || running+=("$n"); done
+    set_up_ssh "${running[@]}"
 }
 install_notify() { run "$1" "install /dev/stdin /usr/local/sbin/notify" <<< $'#!/bin/sh\necho "$1" >> '$alerts; }
 install_restic() {
@@ -145,6 +145,7 @@ page_asterisk() {
     before_the_guide
     without_phone_system pbx-w.new
     install_packages
+    set_up_ssh pbx-a pbx-b
     set_it_up
     try_it
     move_to pbx-a
@@ -152,11 +153,10 @@ page_asterisk() {
 
 page_status() {
     steps "Which node serves?"
-    append "$(block toml)" pbx-a pbx-b
+    append "$(block toml)" pbx-a
     install_notify pbx-a
-    install_notify pbx-b
     steps "Get alerts"
-    run pbx-b "replctl adjust"
+    run pbx-b "test -x /usr/local/sbin/notify"
     power_off pbx-b
     steps "What do I do?"
     wait_for 20 "an alert names pbx-b" on pbx-a "grep -q 'degraded.*pbx-b' $alerts"
@@ -188,9 +188,8 @@ maintain() {
     works_on pbx-a
     typed pbx-a "replctl upgrade"
 
-    append $'[scrub]\nevery = "1d"' pbx-a pbx-b
-    plain_steps "Change the config while it runs"
-    run pbx-b "replctl adjust"
+    append $'[scrub]\nevery = "1d"' pbx-a
+    steps "Change the config while it runs"
 }
 
 change_volumes() {
@@ -198,7 +197,8 @@ change_volumes() {
     run pbx-a "! $(block sh grow | sed -f "$T/replacements") 2> refusal && grep 'nothing was resized' refusal"
     steps "Grow a volume"
     run pbx-a '[ $(df --output=size -m /srv/pbx | tail -n 1) -gt 1300 ]'
-    edit '/^name *= "data"/,/^size/s/1GiB/1536MiB/' pbx-a pbx-b
+    edit '/^name *= "data"/,/^size/s/1GiB/1536MiB/' pbx-a
+    adjust_all
 
     run pbx-a "mkdir /opt/prompts && echo hello > /opt/prompts/greeting"
     edit 's|^directories *= \[|&"/opt/prompts", |' pbx-a
@@ -206,7 +206,7 @@ change_volumes() {
     works_on pbx-a
 
     volume=$(first_block "Add a volume" toml) || exit
-    append "${volume/GiB/MiB}" pbx-a pbx-b
+    append "${volume/GiB/MiB}" pbx-a
     steps "Add a volume"
     edit "s|^mount *=.*|$(block toml mount)|" pbx-a
     steps "Add a directory"
@@ -216,17 +216,17 @@ change_volumes() {
     run pbx-b "grep hello /opt/prompts/greeting && mountpoint /srv/recordings && grep call /srv/recordings/first"
     move_to pbx-a
 
-    edit '/^mount *=/s/, recordings = "[^"]*"//' pbx-a pbx-b
+    edit '/^mount *=/s/, recordings = "[^"]*"//' pbx-a
     steps "Remove a volume"
-    edit '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }' pbx-a pbx-b
-    adjust_both
+    edit '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }' pbx-a
+    adjust_all
     works_on pbx-a
 }
 
 change_hosts() {
     buy pbx-c
     set_up_odbc pbx-c
-    append "$(block toml host)" pbx-a pbx-b
+    append "$(block toml host)" pbx-a
     steps "Add a host"
     settle
     run pbx-a "replctl move pbx-c"
@@ -236,8 +236,8 @@ change_hosts() {
     settle
     steps "Remove a host"
     power_off pbx-c
-    edit '/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; d } }' pbx-a pbx-b
-    adjust_both
+    edit '/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; d } }' pbx-a
+    adjust_all
     works_on pbx-a
 }
 
@@ -264,11 +264,10 @@ page_undo() {
 }
 
 page_backup() {
-    local n
-    for n in pbx-a pbx-b; do
-        install_restic $n
-        follow $n enable
-    done
+    install_restic pbx-a
+    put pbx-b /usr/local/bin "$(command -v restic)"
+    follow pbx-a enable
+    run pbx-b "systemctl is-enabled replicator-backup@pbx.timer && stat -c %a /etc/replicator/restic.env | grep -x 600"
     plain_steps "Set it up"
     run pbx-a "mv /etc/asterisk/extensions.conf ."
     steps "Restore one file"
@@ -290,6 +289,8 @@ page_restore() {
     buy pbx-a pbx-b pbx-w
     install_restic pbx-a
     install_restic pbx-b
+    install_notify pbx-a
+    install_notify pbx-b
     instead data=1GiB data=1536MiB
     text_steps fire
     works_on pbx-a
@@ -307,13 +308,9 @@ replace_machines() {
     steps "The Primary is lost"
     serves_on pbx-b
     buy pbx-a
-    steps "Replace a dead disk or host" 1
-    plain_steps "Replace a dead disk or host" 2
-    wait_for 10 "status asks for protect" shows pbx-b "replctl protect --yes"
-    ! shows pbx-b "start auto-failover" || die "status advises a start without protect"
     set_up_odbc pbx-a
-    steps "Replace a dead disk or host" 2
-    if on pbx-b "grep -qF '[backup]' $config"; then install_restic pbx-a && typed pbx-a "replctl backup --enable"; fi
+    put pbx-a /usr/local/bin "$(command -v restic)"
+    steps "Replace a dead disk or host" 1
     settle
     move_to pbx-a
     move_to pbx-b
@@ -393,7 +390,6 @@ page_security() {
     run pbx-a "! runuser -u asterisk -- ls /run/replicator/pbx/ && ! runuser -u asterisk -- cat /etc/replicator/pbx.secret"
     before=$(asterisk_pid pbx-a && on pbx-a "sha256sum /etc/replicator/pbx.secret")
     steps "Replace the secret" 1
-    run pbx-b "$(grep -o 'replctl certs roll [[:alnum:]][[:alnum:]-]\{15,\}' "$T/commands.log" | tail -n 1)"
     run pbx-b "grep 'still trusts the old secret' <(replctl check)"
     steps "Replace the secret" 2
     run pbx-b "! grep 'still trusts the old secret' <(replctl check)"

@@ -6,7 +6,7 @@
 . "$here/saved-site.sh"
 . "$here/situations.sh"
 
-build_protected_site() { boot_site; find_roles; }
+build_protected_site() { boot_site; set_up_ssh pbx-a pbx-b; find_roles; }
 start_protected_site() {
     need_site
     make_site "$site_label" pbx-a pbx-b pbx-w
@@ -33,7 +33,7 @@ as() { run "$1" "cd / && setpriv --reuid $2 --regid \$(id -g $2) --clear-groups 
 move_service() { run "$standby" "replctl move $standby" && find_roles; }
 # reports HOST TEXT: waits until that host's status has the text
 reports() { wait_for 30 "$1 reports '$2'" on "$1" "(replctl status || :) | grep -- '$2' > /dev/null"; }
-# add_directories DIRECTORY...: the steps of the manual. The active host's output goes to /root/plan.
+# add_directories DIRECTORY...: the steps without ssh. The active host's output goes to /root/plan.
 add_directories() {
     run "$active" "sed -i '/^directories = \[/a $(printf '"%s",' "$@")' /etc/replicator/pbx.toml"
     run "$standby" "systemctl stop replicator-failover@pbx"

@@ -45,8 +45,7 @@ follow clients "Detach"
 follow clients "Attach and mount a volume"
 
 edit_configs '$a[scrub]\nevery = "1d"'
-follow operate "Change the config while it runs"
-for n in pbx-b pbx-c; do on $n "replctl adjust"; done
+for n in "${names[@]}"; do on "$n" "replctl adjust | grep -F 'changed: [scrub]'"; done
 
 volume=$(printed operate "Add a volume" toml) || exit
 for n in "${names[@]}"; do echo "${volume/GiB/MiB}" >> "$T/$n/etc/replicator/pbx.toml"; done

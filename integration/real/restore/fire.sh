@@ -51,7 +51,7 @@ set_up() {
     make_calls
     for n in pbx-a pbx-b; do
         install_restic $n
-        run $n "$(page=$guides/backup.md block sh enable)"
+        run $n "$(page=$guides/backup.md block sh enable | grep -v adjust)"
         # The timer would wait for the next full hour.
         printf '[Timer]\nOnActiveSec=1\nAccuracySec=1\n' > "$T/soon.conf"
         put $n /etc/systemd/system/replicator-backup@.timer.d -m644 "$T/soon.conf"

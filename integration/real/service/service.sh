@@ -130,7 +130,7 @@ run pbx-c "replctl adjust | grep '^left to do: .*tpo.service is not installed'"
 run pbx-c "sed -i s/tpo/top/ /etc/replicator/pbx.toml && replctl adjust"
 for key in address probe; do
     run pbx-c "cp /etc/replicator/pbx.toml before && sed -i '/^$key = /{s/0.2.10/0.2.19/; s/hangs/hnags/}' /etc/replicator/pbx.toml && replctl adjust"
-    wait_for 5 "the status names the key" says pbx-a "differ in: service ($key)"
+    wait_for 5 "the status names the key" says pbx-a "pbx-c has another $key"
     run pbx-a "! replctl move pbx-c 2> refusal && grep 'pbx-c has another $key' refusal"
     run pbx-c "cp before /etc/replicator/pbx.toml && replctl adjust"
 done

@@ -79,6 +79,15 @@ pub(super) fn adjust(config: &Config, host: &str) -> Advice {
     Advice::replctl(config, host, "reload the config", "adjust")
 }
 
+pub(super) fn adjust_all(config: &Config, host: &str) -> Advice {
+    Advice::replctl(
+        config,
+        host,
+        "apply its config on all hosts",
+        "adjust --all",
+    )
+}
+
 pub(super) fn repair_blocks(config: &Config, host: &str) -> Advice {
     Advice::replctl(
         config,

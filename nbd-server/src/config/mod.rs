@@ -10,6 +10,7 @@ pub(crate) mod compare;
 mod error;
 mod failover;
 mod fencing;
+pub(crate) mod history;
 pub mod keys;
 pub(crate) mod limits;
 mod notify;

@@ -8,7 +8,7 @@ use super::{Config, Service};
 pub(crate) const FAILOVER_KEY: &str = "[failover] command";
 
 /// Returns the programs that a config names, each with its key.
-pub(crate) fn in_config(config: &Config) -> impl Iterator<Item = (&'static str, &Path)> {
+pub fn in_config(config: &Config) -> impl Iterator<Item = (&'static str, &Path)> {
     let service = config.failover.as_ref().and_then(|f| match &f.service {
         Service::Command(command) => Some(command),
         Service::Unit(_) => None,

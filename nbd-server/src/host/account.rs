@@ -35,7 +35,8 @@ pub fn of(program: &str) -> Option<Uid> {
         },
         "freeswitch" => owner(&["/etc/freeswitch"], program),
         "mariadb" | "mariadbd" | "my_print_defaults" => owner(&["/etc/mysql"], "mysql"),
-        "psql" | "pg_conftool" => owner(&["/etc/postgresql"], "postgres"),
+        "psql" | "postgres" | "pg_conftool" => owner(&["/etc/postgresql"], "postgres"),
+        _ if program.ends_with("/bin/postgres") => of("postgres"),
         _ => None,
     }
 }
@@ -49,7 +50,7 @@ pub fn command(program: &str) -> Command {
     }
 }
 
-fn command_as(uid: Uid, program: &str) -> Command {
+pub(crate) fn command_as(uid: Uid, program: &str) -> Command {
     const NO_GROUP: &str = "--regid=65534";
     // A program that shares root's terminal can type commands into it.
     let words: &[&str] = match File::open("/dev/tty") {

@@ -12,6 +12,7 @@ use crate::admin::facts::containers::{self, Containers};
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
 use crate::admin::facts::{Facts, Seen, Topic, encode};
 use crate::admin::service::ServiceReport;
+use crate::config::history::History;
 use crate::config::service::Declared;
 use crate::config::{Config, Node, compare};
 use crate::host::mount_table;
@@ -102,6 +103,7 @@ fn config_file(runs: &Config, node: &Node) -> Seen<ConfigFile> {
         .ok_or(INVALID)?;
     let file = Config::parse(&runs.file, &text).map_err(|_| INVALID)?;
     Ok(ConfigFile {
+        history: History::load(&runs.file),
         sections: compare::checksums(&text),
         service_keys: compare::service_checksums(&text),
         not_loaded: protection::not_loaded(&file, &node.name),

@@ -79,8 +79,14 @@ pub fn find(file: &Path, node: &str) -> Option<Running> {
 #[doc(hidden)]
 #[must_use]
 pub fn published(pid: i32, file: &Path, node: &str) -> Option<Config> {
-    let copy = config_copy(pid).filter(|copy| copy.node == node)?;
-    Config::parse(file, &copy.text).ok()
+    Config::parse(file, &published_text(pid, node)?).ok()
+}
+
+/// Returns the text of that config. This is no interface.
+#[doc(hidden)]
+#[must_use]
+pub fn published_text(pid: i32, node: &str) -> Option<String> {
+    Some(config_copy(pid).filter(|copy| copy.node == node)?.text)
 }
 
 /// Returns the config that this process has published.

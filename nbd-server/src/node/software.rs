@@ -2,27 +2,22 @@
 //!
 //! The lists are fixed, so that a query cannot make this host run a program or read another file.
 
-use std::fs;
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::{Duration, Instant};
+mod versions;
 
-use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
 use sha2::{Digest, Sha256};
 
 use crate::admin::facts::Seen;
 use crate::admin::facts::topics::Entries;
 use crate::admin::inventory::{self, Query, Traits};
 use crate::config::service::Declared;
-use crate::host::{account, child, settings};
+use crate::host::settings;
+pub(super) use versions::Versions;
+use versions::version;
 
-const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long versions are kept while neither a program nor [`PACKAGE_LISTS`] has changed.
-const VERSION_LIFETIME: Duration = Duration::from_secs(3600);
-/// A program may be a wrapper, which stays the same when its package is updated.
-const PACKAGE_LISTS: [&str; 2] = ["/var/lib/dpkg/status", "/var/lib/rpm/rpmdb.sqlite"];
 const LINKS_MAX: usize = 40;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The most files that are read below one path of [`Software::settings`].
@@ -317,41 +312,6 @@ fn is_leftover(file: &Path) -> bool {
         || ends.iter().any(|end| name.ends_with(end))
 }
 
-/// Keeps the versions, so that an idle host starts no programs.
-#[derive(Default)]
-pub(super) struct Versions(Option<(Instant, Vec<Stamp>, Entries)>);
-
-/// A file's inode, and the time of its last change.
-type Stamp = (u64, i64, i64);
-
-impl Versions {
-    pub(super) fn read(&mut self, units: &[String]) -> Seen<Entries> {
-        let programs = Vec::from_iter(used_by(units).filter_map(|software| software.program));
-        let dirs = std::env::var_os("PATH").unwrap_or_default();
-        let files = std::env::split_paths(&dirs)
-            .flat_map(|dir| programs.iter().map(move |[name, _]| dir.join(name)));
-        let files = files
-            .chain(PACKAGE_LISTS.map(PathBuf::from))
-            .flat_map(fs::metadata);
-        let stamps =
-            Vec::from_iter(files.map(|file| (file.ino(), file.ctime(), file.ctime_nsec())));
-        if let Some((at, known, versions)) = &self.0
-            && *known == stamps
-            && at.elapsed() < VERSION_LIFETIME
-        {
-            return Ok(versions.clone());
-        }
-        let mut versions = Entries::new();
-        for [program, option] in programs {
-            let found = version(program, option)
-                .map_err(|error| format!("{program} {option} fails: {error}"))?;
-            versions.extend(found.map(|found| (program.to_owned(), found)));
-        }
-        self.0 = Some((Instant::now(), stamps, versions.clone()));
-        Ok(versions)
-    }
-}
-
 /// Returns a checksum of the lines that have an effect, if there are any. The comments of a crontab
 /// have its date.
 fn digest(text: &str) -> Option<String> {
@@ -360,32 +320,6 @@ fn digest(text: &str) -> Option<String> {
         Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with(['#', ';'])));
     let sum = Sha256::digest(lines.join("\n"));
     (!lines.is_empty()).then(|| sum[..8].iter().map(|byte| format!("{byte:02x}")).collect())
-}
-
-/// Returns `None` if the program is missing, or prints no version.
-fn version(program: &str, option: &str) -> io::Result<Option<String>> {
-    let mut command = account::command(program);
-    command
-        .arg(option)
-        .env_remove("NOTIFY_SOCKET")
-        .stdin(Stdio::null());
-    let mut running = match command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        running => running?,
-    };
-    let status = child::finish(&mut running, VERSION_TIMEOUT, || false)?;
-    if status.code().is_none() {
-        return Err(io::Error::other("it hangs or crashes"));
-    }
-    // A child of the program may keep the pipe open.
-    let (mut pipe, mut bytes) = (running.stdout.expect("the output is piped"), [0; 1024]);
-    fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-    let length = pipe.read(&mut bytes)?;
-    let output = String::from_utf8_lossy(&bytes[..length]);
-    let mut words = output.split_whitespace();
-    Ok(words
-        .find(|word| word.contains(|c: char| c.is_ascii_digit()))
-        .map(str::to_owned))
 }
 
 #[cfg(test)]

@@ -12,11 +12,11 @@ use nbd_server::mounts::real;
 use nbd_server::running;
 use nbd_server::shell::quoted;
 
-use super::{lost_points, requests, storage};
+use super::{confirm, lost_points, requests, storage};
 use crate::Failure;
 use crate::nodes::in_use::{self, Renamed};
-use crate::service::failover;
-use crate::service::outdated::{self, Remedy};
+use crate::service::outdated::{self, CANNOT_START, Remedy};
+use crate::service::{failover, rollout};
 use crate::system::programs::within;
 use crate::system::systemd;
 use crate::ui::output::{print, readable};
@@ -50,19 +50,12 @@ pub(super) fn adjust(
         let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
         let before = pid.and_then(|pid| running::published(pid, file, name));
         return storage::growing(node, || {
-            let mut text = requests::adjust(node, dry_run, timeout_ms, discard_points)?;
-            let supervisor = adjust_supervisor(&wanted, node, dry_run);
-            let page = adjust_page(before.as_ref(), &wanted, node, dry_run);
-            for line in [supervisor, page, pending_start(&wanted, node)]
-                .into_iter()
-                .flatten()
-                .chain(obstacles(&wanted, node))
-            {
-                text = format!("{}{line}\n", text.trim_start_matches(UNCHANGED));
-            }
-            print(&readable(text)).map(drop)
+            let text = requests::adjust(node, dry_run, timeout_ms, discard_points)?;
+            adjust_others(text, before.as_ref(), &wanted, node, dry_run)
         });
     };
+    let before = pid.and_then(|pid| running::published(pid, &own, name));
+    let wanted = Config::from_bytes(&own, &bytes)?;
     let [new, own] = [file, &own].map(|path| quoted(&path.display().to_string()));
     let refuse = |text: String| Err(AdminError::new(ExitCode::Usage, text).into());
     let adjust = format!("replctl --config {own} --node {name} adjust");
@@ -77,7 +70,13 @@ pub(super) fn adjust(
     }
     let text = Config::text(&bytes).unwrap_or_default();
     match client.request(&Request::PreviewConfig { text })? {
-        Response::Done { notice } => print(&readable(notice.unwrap_or_default())).map(drop),
+        Response::Done { notice } => adjust_others(
+            notice.unwrap_or_default(),
+            before.as_ref(),
+            &wanted,
+            node,
+            true,
+        ),
         Response::Error(error) if error.code == ExitCode::Usage => Err(error.into()),
         // An older `repld` does not support the request.
         Response::Error(error) => refuse(format!(
@@ -85,6 +84,45 @@ pub(super) fn adjust(
         )),
         _ => Err(Failure::UnexpectedAnswer),
     }
+}
+
+/// Applies or previews `file` on all hosts. It replaces the file that `repld` reads.
+pub(super) fn adjust_all(
+    file: &Path,
+    name: &str,
+    options: rollout::Options,
+) -> Result<(), Failure> {
+    let bytes = Config::read(file)?;
+    let mut config = Config::from_bytes(file, &bytes)?;
+    let node = config.local_node(name)?.1.clone();
+    if let Some(text) = crate::system::host::denial(&node.admin_socket()) {
+        return Err(AdminError::new(ExitCode::Unreachable, text).into());
+    }
+    let pid = Client::connect_to(&node)
+        .ok()
+        .and_then(|client| client.process().ok());
+    config.file = pid.and_then(running::config_file).unwrap_or(config.file);
+    let (text, confirm) = (Config::text(&bytes).unwrap_or_default(), |loss: &str| {
+        confirm::loss(&config.resource, loss)
+    });
+    rollout::run(&config, &node, &text, options, &confirm)?.complete()
+}
+
+/// Adjusts the programs beside `repld`, and prints their lines after its answer `text`.
+fn adjust_others(
+    mut text: String,
+    before: Option<&Config>,
+    file: &Config,
+    node: &Node,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    let supervisor = adjust_supervisor(file, node, dry_run);
+    let page = adjust_page(before, file, node, dry_run);
+    let lines = [supervisor, page, pending_start(file, node)];
+    for line in lines.into_iter().flatten().chain(obstacles(file, node)) {
+        text = format!("{}{line}\n", text.trim_start_matches(UNCHANGED));
+    }
+    print(&readable(text)).map(drop)
 }
 
 fn adjust_supervisor(file: &Config, node: &Node, dry_run: bool) -> Option<String> {
@@ -134,7 +172,7 @@ fn pending_start(file: &Config, node: &Node) -> Option<String> {
 /// Names the faults with which the next start would fail, such as a mistyped unit.
 fn obstacles(file: &Config, node: &Node) -> impl Iterator<Item = String> {
     let service = file.service.iter().filter(|_| node.role == NodeRole::Data);
-    let line = |why| format!("left to do: the service cannot start here, because {why}");
+    let line = |why| format!("left to do: {CANNOT_START}, because {why}");
     service.flat_map(failover::obstacles).map(line)
 }
 

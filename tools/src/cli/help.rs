@@ -390,9 +390,10 @@ const VERBS: &[VerbHelp] = &[
         examples: &[
             (
                 "Preview the effect of an edited config file",
-                "replctl adjust --dry-run",
+                "replctl adjust --all --dry-run",
             ),
-            ("Apply it", "replctl adjust"),
+            ("Apply it on all hosts", "replctl adjust --all"),
+            ("Reload only this host's file", "replctl adjust"),
         ],
         related: &["check"],
         page: "guides/operate.md",

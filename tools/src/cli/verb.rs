@@ -174,7 +174,7 @@ pub(super) enum Verb {
     },
     /// Reload the config file without a restart
     ///
-    /// Copy the same file to every host, then run this on each. It lists the changes that it
+    /// Edit the file on one host, and run this there with --all. It lists the changes that it
     /// applied, those that need a restart of repld, and any remaining steps. If the file has an
     /// error, nothing changes.
     ///
@@ -186,7 +186,18 @@ pub(super) enum Verb {
     ///
     /// It also creates, replaces or removes this node's undo file, and retries one that has failed.
     /// If that destroys points, it names them, and asks for the resource's name on stdin.
+    ///
+    /// With --all, every host checks the file before any host gets it. That also copies the programs
+    /// that the file names, and sets up a new directory, a new host and the backups. It uses your
+    /// ssh, and prints the commands for a host that it cannot reach. Repeat it after an interruption.
     Adjust {
+        /// Check, install and apply this host's file on all hosts
+        #[arg(long)]
+        all: bool,
+        /// Do not ask before replacing a host's own edits, restarting the service, adding a host or
+        /// destroying points
+        #[arg(long, requires = "all")]
+        yes: bool,
         /// List the changes without applying them
         #[arg(long)]
         dry_run: bool,

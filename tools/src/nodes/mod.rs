@@ -6,4 +6,5 @@ pub(crate) mod in_use;
 pub(crate) mod on_disk;
 pub(crate) mod secret;
 pub(crate) mod send;
+pub(crate) mod ssh;
 pub(crate) mod survey;

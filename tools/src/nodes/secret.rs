@@ -156,6 +156,26 @@ pub(crate) fn roll(
     typed: Option<&str>,
     adjust: &dyn Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    let (newest, replctl) = (add(config, node, typed, adjust)?, replctl(config));
+    print(&format!(
+        "This host now accepts both the old and the new secret. On every other host, in any \
+         order, run as root:\n\n\
+         \x20 {replctl} certs roll {}\n\n\
+         Create new certificates for NBD clients with `{replctl} certs client NAME`. Then run on \
+         every host:\n\n\
+         \x20 {replctl} certs roll --finish\n",
+        newest.text()
+    ))
+    .map(drop)
+}
+
+/// Makes this host accept a second secret, unless it has one already. Returns that secret.
+pub(crate) fn add(
+    config: &Config,
+    node: &Node,
+    typed: Option<&str>,
+    adjust: &dyn Fn() -> Result<(), Failure>,
+) -> Result<Secret, Failure> {
     let replctl = replctl(config);
     let mut existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
     if existing.is_empty() {
@@ -186,16 +206,7 @@ pub(crate) fn roll(
     // Reload even if nothing was written, because an earlier run may have been interrupted.
     adjust()?;
     enrolment::renew(config, node);
-    print(&format!(
-        "This host now accepts both the old and the new secret. On every other host, in any \
-         order, run as root:\n\n\
-         \x20 {replctl} certs roll {}\n\n\
-         Create new certificates for NBD clients with `{replctl} certs client NAME`. Then run on \
-         every host:\n\n\
-         \x20 {replctl} certs roll --finish\n",
-        newest.text()
-    ))
-    .map(drop)
+    Ok(newest)
 }
 
 pub(crate) fn finish(

@@ -8,6 +8,7 @@ pub(crate) mod local;
 pub(crate) mod outdated;
 pub(crate) mod patience;
 pub(crate) mod relocate;
+pub(crate) mod rollout;
 pub(crate) mod shares;
 pub(crate) mod systems;
 pub(crate) mod transports;

@@ -9,6 +9,11 @@ use nbd_server::running;
 use super::failover;
 use crate::system::systemd;
 
+/// Words in the output of `adjust`, by which `adjust --all` reads the answer of any version.
+pub(crate) const NEW_DATA: &str = "[service] has a new mount or directory";
+pub(crate) const BAD_PROBE: &str = "the new probe would end the calls";
+pub(crate) const CANNOT_START: &str = "the service cannot start here";
+
 /// Lets other processes see the config of this one.
 pub(crate) fn publish_config(config: &Config, node: &Node) {
     if let Ok(bytes) = Config::read(&config.file) {
@@ -32,11 +37,11 @@ impl Remedy {
         let adjust = format!("run replctl adjust on {}", node.name);
         match self {
             Self::Reload => adjust,
-            Self::Protect => "[service] has a new mount or directory, so run replctl protect on \
-                              the active host, and then on the others"
-                .to_owned(),
+            Self::Protect => format!(
+                "{NEW_DATA}, so run replctl adjust --all; or run replctl protect on the active host, and then on the others"
+            ),
             Self::CorrectProbe(why) => {
-                format!("the new probe would end the calls ({why}), so correct it and {adjust}")
+                format!("{BAD_PROBE} ({why}), so correct it and run replctl adjust --all")
             }
         }
     }
@@ -60,16 +65,21 @@ fn remedy(runs: &Config, file: &Config, name: &str) -> Option<Remedy> {
     if run_dir(runs) != run_dir(file) || services.is_none() && runs.failover != file.failover {
         return None;
     }
-    let has_new_data = services.is_some_and(|(old, new)| {
+    if has_new_data(runs, file) {
+        return Some(Remedy::Protect);
+    }
+    (!has_same_cluster(runs, file) || runs.provider() != file.provider()).then_some(Remedy::Reload)
+}
+
+/// Whether `new` gives the service of `old` a further mount or directory.
+pub(crate) fn has_new_data(old: &Config, new: &Config) -> bool {
+    let services = old.service.as_ref().zip(new.service.as_ref());
+    services.is_some_and(|(old, new)| {
         new.mounts.iter().any(|new| {
             let old = old.mounts.iter().find(|old| old.volume == new.volume);
             old.is_none_or(|old| new.directories.iter().any(|d| !old.directories.contains(d)))
         })
-    });
-    if has_new_data {
-        return Some(Remedy::Protect);
-    }
-    (!has_same_cluster(runs, file) || runs.provider() != file.provider()).then_some(Remedy::Reload)
+    })
 }
 
 /// Whether both configs have the same service, and reach the same nodes in the same way.

@@ -29,8 +29,19 @@ pub(crate) fn finish(command: &mut Command, limit: Duration) -> io::Result<Outpu
     if limit == UNLIMITED {
         return command.stdin(Stdio::null()).output();
     }
+    collect(command.stdin(Stdio::null()), limit)
+}
+
+/// Like [`finish`], with `input` on the command's stdin.
+pub(crate) fn feed(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Output> {
+    let file = log()?;
+    std::os::unix::fs::FileExt::write_all_at(&file, input, 0)?;
+    collect(command.stdin(file), limit)
+}
+
+fn collect(command: &mut Command, limit: Duration) -> io::Result<Output> {
     let [stdout, stderr] = [log()?, log()?];
-    command.stdin(Stdio::null()).stdout(stdout.try_clone()?);
+    command.stdout(stdout.try_clone()?);
     let mut program = command.stderr(stderr.try_clone()?).spawn()?;
     if !child::exits_within(&program, limit) {
         program.kill()?;

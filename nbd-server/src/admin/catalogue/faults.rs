@@ -253,8 +253,12 @@ fn no_restart(node: &str, error: impl Display) -> String {
 /// The config file can no longer be loaded.
 pub(crate) fn bad_config(severity: Severity, node: &str, error: impl Display) -> Finding {
     let remedy = format!("correct the file, then run replctl check on {node}");
-    Finding::new(Code::NoRestart, severity, no_restart(node, error), remedy)
-        .with_advice([Advice::manual(node, "correct or restore that file")])
+    Finding::new(Code::NoRestart, severity, no_restart(node, error), remedy).with_advice([
+        Advice::manual(
+            node,
+            "correct or restore that file, or run replctl adjust --all on another host",
+        ),
+    ])
 }
 
 /// The TLS secret or certificates can no longer be loaded. `error` contains the first step.

@@ -11,6 +11,7 @@ use super::containers::Containers;
 use crate::admin::inventory::Step;
 use crate::admin::service::ServiceReport;
 use crate::config::Config;
+use crate::config::history::History;
 use crate::config::service::Declared;
 
 /// A checksum or a version for each path or program.
@@ -32,6 +33,11 @@ pub(crate) const VERSIONS: Topic<Entries> = Topic::new("versions", "versions", 6
 /// The mount points of network file systems inside the service's directories.
 pub(crate) const SHARES: Topic<BTreeSet<String>> = Topic::new("shares", "shares", 30);
 
+/// Follows a program's name in [`VERSIONS`], for a server that has not restarted since its upgrade.
+pub(crate) const STILL_RUNNING: &str = " (running)";
+/// The version of a server whose unit exists without it.
+pub(crate) const NOT_INSTALLED: &str = "none";
+
 /// The config file as it is on the disk, and the progress of `replctl protect`, which edits it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct ConfigFile {
@@ -43,6 +49,8 @@ pub(crate) struct ConfigFile {
     pub(crate) not_loaded: BTreeSet<String>,
     pub(crate) storage_digest: Option<u32>,
     pub(crate) step: Step,
+    #[serde(default)]
+    pub(crate) history: History,
 }
 
 /// The settings with which the host runs, as far as a failover depends on them.
@@ -94,6 +102,9 @@ pub(crate) struct Supervisor {
     pub(crate) storage_digest: Option<u32>,
     pub(crate) probe_digest: Option<u32>,
     pub(crate) has_provider: bool,
+    /// Whether the service, or one of its units, has failed.
+    #[serde(default)]
+    pub(crate) is_impaired: bool,
 }
 
 impl Supervisor {
@@ -102,6 +113,7 @@ impl Supervisor {
             storage_digest: report.storage_digest,
             probe_digest: report.probe_digest,
             has_provider: report.routing.is_some(),
+            is_impaired: report.impairment.is_some() || report.failure.is_some(),
         }
     }
 }

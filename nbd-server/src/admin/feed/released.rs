@@ -44,6 +44,7 @@ pub(super) fn facts(config: &Config, client: &mut Client, report: &Report) -> Fa
             not_loaded: inventory.not_loaded.unwrap_or_default(),
             storage_digest,
             step: inventory.step,
+            ..ConfigFile::default()
         };
         facts.set(&LOADED, Ok(loaded));
         facts.set(&CONFIG_FILE, Ok(file));

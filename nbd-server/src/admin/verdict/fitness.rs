@@ -69,7 +69,13 @@ pub(super) fn flaws(
             .differences
             .iter()
             .filter(|found| found.host == *name);
-        flaws.extend(own.map(|found| Flaw::new(found.harm, NOT_SET_UP, found.finding.to_string())));
+        let state = |harm| match harm {
+            Harm::OneWay | Harm::NoData => "on another release of the database",
+            _ => NOT_SET_UP,
+        };
+        flaws.extend(
+            own.map(|found| Flaw::new(found.harm, state(found.harm), found.finding.to_string())),
+        );
         // The Primary repeats this result for callers that lack the facts.
         if awaits_protect(primary, name) {
             let text = format!("{name} is {NOT_SET_UP}; run replctl protect on {name}");

@@ -21,6 +21,10 @@ pub(crate) enum Harm {
     Unproven,
     /// The host has a fault such as a full disk.
     HostFault,
+    /// The host's release of the database needs a clean stop, and the service could not move back.
+    OneWay,
+    /// The host's release of the database cannot open the files.
+    NoData,
     /// The service would start without an address that the phones use now.
     NoAddress,
     /// The service would start, but the provider would not route its address there.
@@ -68,6 +72,8 @@ impl Harm {
             Self::FailedBefore => (Refuses, Accepts,       Refuses, 1),
             Self::Unproven     => (Warns,   RefusesIfRuns, Refuses, 1),
             Self::HostFault    => (Refuses, RefusesIfNew,  Refuses, 2),
+            Self::OneWay       => (Refuses, Warns,         Refuses, 2),
+            Self::NoData       => (Refuses, RefusesIfRuns, Refuses, 2),
             Self::NoAddress    => (Refuses, RefusesIfRuns, Refuses, 2),
             Self::NoRoute      => (Refuses, RefusesIfUp,   Refuses, 2),
             Self::NoStart      => (Refuses, Refuses,       Refuses, 2),

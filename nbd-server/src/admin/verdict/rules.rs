@@ -6,6 +6,7 @@
 mod containers;
 pub(crate) mod local;
 pub(crate) mod settings;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use crate::config::{Config, Node, NodeRole};
 /// The rules for each data host by itself.
 const OF_HOST: [fn(&Config, Host<'_>) -> Found; 2] = [settings::not_loaded, settings::not_enabled];
 /// The rules for two data hosts, whatever their roles.
-const OF_HOSTS: [Rule; 2] = [settings::files, settings::alerts];
+const OF_HOSTS: [Rule; 1] = [settings::alerts];
 /// The rules for a standby beside the active host.
 const OF_STANDBY: [Rule; 4] = [
     settings::backups,
@@ -33,7 +34,7 @@ const OF_SERVICE: [Rule; 6] = [
     local::files,
     local::host_files,
     local::media,
-    local::versions,
+    versions::versions,
     local::shares,
 ];
 
@@ -103,6 +104,8 @@ pub struct Difference {
     /// The words and the advice.
     pub finding: Finding,
     pub(crate) harm: Harm,
+    /// The config keys whose difference this finding explains.
+    keys: &'static [&'static str],
 }
 
 impl Difference {
@@ -122,7 +125,18 @@ impl Difference {
             host: host.to_owned(),
             finding,
             harm,
+            keys: &[],
         }
+    }
+
+    fn explaining(self, keys: &'static [&'static str]) -> Self {
+        Self { keys, ..self }
+    }
+
+    /// Whether the service could not return after a move to the host.
+    #[must_use]
+    pub fn is_one_way(&self) -> bool {
+        self.harm == Harm::OneWay
     }
 
     fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
@@ -146,10 +160,14 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
         if pair.active.node.name == host.node.name {
             continue;
         }
+        let first = results.len();
         results.extend(OF_HOSTS.map(|rule| rule(pair)));
         if active.is_some() {
             results.extend(OF_STANDBY.map(|rule| rule(pair)));
         }
+        let rated = results[first..].iter().flatten().flatten();
+        let explained = Vec::from_iter(rated.flat_map(|found| found.keys).copied());
+        results.push(settings::files(pair, &explained));
         if active.is_some() && settings::have_service(pair) {
             results.extend(OF_SERVICE.map(|rule| rule(pair)));
         }

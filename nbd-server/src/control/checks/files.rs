@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 
-use crate::admin::{Finding, Severity, faults};
+use crate::admin::{Finding, Role, Severity, faults};
 use crate::config::{Config, Volume};
 use crate::control::common::{Probes, Subject};
 use crate::host::file_id::FileId;
@@ -20,6 +20,8 @@ use crate::tls::identity::Identity;
 const DATA_PERIOD: Duration = Duration::from_secs(1);
 const SPACE_PERIOD: Duration = Duration::from_secs(2);
 const START_PERIOD: Duration = Duration::from_secs(5);
+/// How long a mistake in the config file counts as an edit in progress.
+const EDIT_TIME: Duration = Duration::from_secs(600);
 
 /// A file system is nearly full with less than a twentieth free, but never with this much.
 const ENOUGH_BYTES: u64 = 1 << 30;
@@ -206,8 +208,11 @@ impl StartFiles {
         self.had_config |= config.file.exists();
         let in_file = Config::load(&config.file);
         if let Some(error) = in_file.as_ref().err().filter(|_| self.had_config) {
-            // A mistake in the file is usually an edit in progress. A missing file is not.
-            let severity = if config.file.exists() {
+            // A new mistake is usually an edit in progress. On a standby it would go unnoticed.
+            let is_standby = config.failover.is_some() && status.role != Role::Primary;
+            let changed = fs::metadata(&config.file).and_then(|file| file.modified());
+            let is_new = changed.is_ok_and(|at| at.elapsed().unwrap_or_default() < EDIT_TIME);
+            let severity = if is_new && !is_standby {
                 Severity::Notice
             } else {
                 Severity::Degraded

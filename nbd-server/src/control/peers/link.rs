@@ -90,7 +90,7 @@ impl Link {
     fn notice(&self, name: &str, config: &Config) -> Option<String> {
         let differs = self.differs_from(config).then(|| {
             format!(
-                "{name} runs with another config file: use the same file on all nodes, and run replctl adjust on each"
+                "{name} runs with another config file: run replctl adjust --all on the host with the right one"
             )
         });
         let bytes = self.lost_packets.get();

@@ -19,7 +19,7 @@ pub(super) const PASSWORDS: [&str; 3] = [
 ];
 
 /// The variables that name a file without which the repository does not open.
-const FILES: [&str; 7] = [
+pub(super) const FILES: [&str; 7] = [
     REPOSITORY_FILE,
     "RESTIC_PASSWORD_FILE",
     "RESTIC_CACERT",

@@ -32,6 +32,13 @@ pub(crate) fn default_file(config_file: &Path) -> PathBuf {
     config_file.with_file_name("restic.env")
 }
 
+/// Returns the `file` with the repository and its password, and the files that it names.
+pub(crate) fn access_files(file: &Path) -> Vec<PathBuf> {
+    let variables = access::read(file).unwrap_or_default();
+    let named = access::FILES.iter().filter_map(|name| variables.get(*name));
+    named.map(PathBuf::from).chain([file.to_owned()]).collect()
+}
+
 /// A file or directory of a snapshot.
 #[derive(Default, Deserialize)]
 #[serde(default)]

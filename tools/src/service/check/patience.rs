@@ -35,7 +35,7 @@ fn risks(config: &Config) -> Vec<String> {
     let (hosts, witnesses) = (count(NodeRole::Data), count(NodeRole::Witness));
     let mut name = |setting: &str, effect: &str, remedy: &str| {
         risks.push(format!(
-            "with {setting}, {effect}: on every host, {remedy}, and run replctl adjust"
+            "with {setting}, {effect}: {remedy}, and run replctl adjust --all"
         ));
     };
     let remove = "remove that key from [policy]";

@@ -198,7 +198,7 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     let differs = |key: &str, theirs: String, ours: String| {
         (theirs != ours).then(|| {
             let text = format!(
-                "it runs with {key} = {theirs}, but {} here has {ours}: use the same file on every host, and run replctl adjust on each",
+                "it runs with {key} = {theirs}, but {} here has {ours}: run replctl adjust --all on the host with the right file",
                 config.file.display()
             );
             (Code::OtherSettings, text)

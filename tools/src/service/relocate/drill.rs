@@ -141,7 +141,14 @@ fn route(nodes: &Nodes<'_>) -> Result<Vec<String>, Failure> {
     for host in &hosts {
         checks::cluster(nodes.config, &survey, host)?;
     }
-    Ok(hosts)
+    let differences = survey.judge(nodes.config).differences;
+    match differences.iter().find(|found| found.is_one_way()) {
+        Some(found) => refuse(&format!(
+            "the service could not move back: {}",
+            found.finding
+        )),
+        None => Ok(hosts),
+    }
 }
 
 /// Returns the outage of the latest move to `host`.

@@ -30,7 +30,7 @@ fn refuse_only_drafts(root: &Path, volumes: &[Volume]) -> Result<(), Failure> {
         has_drafts |= drafts > 0;
     }
     let text = "the volumes have only old copies of the service's files: run replctl protect, or \
-                remove [backup] on each host and run replctl adjust";
+                remove [backup] and run replctl adjust --all";
     match has_drafts {
         true => Err(Failure::Failed(text.to_owned())),
         false => Ok(()),

@@ -1,5 +1,6 @@
 //! `replctl certs`: manages the secret that encrypts connections, and issues certificate files.
 
+mod all;
 mod files;
 mod show;
 #[cfg(test)]
@@ -41,13 +42,17 @@ enum Verb {
     },
     /// Replace the secret while the service keeps running
     ///
-    /// Run it once on every host, then with --finish on every host. In between, each host trusts
+    /// Run it with --all, then with --finish --all; or run each step on every host. In
+    /// between, each host trusts
     /// both secrets, so the order does not matter. Give NBD clients new certificates before
     /// --finish: it closes all connections that used the old secret, and writes pause while the
     /// nodes reconnect.
     Roll {
         /// The new secret that the first host printed; - reads it from stdin [default: create one]
         secret: Option<String>,
+        /// Take this step on all hosts, over your ssh
+        #[arg(long)]
+        all: bool,
         /// Remove the old secret
         #[arg(long, conflicts_with = "secret")]
         finish: bool,
@@ -110,8 +115,23 @@ pub(crate) fn certs(
         Some(Verb::Roll {
             finish: true,
             force,
+            all,
             ..
-        }) => secret::finish(config, node, force, adjust, answers),
+        }) => {
+            secret::finish(config, node, force, adjust, answers)?;
+            if all {
+                all::finish(config, node, force)
+            } else {
+                Ok(())
+            }
+        }
+        Some(Verb::Roll {
+            secret, all: true, ..
+        }) => all::roll(
+            config,
+            node,
+            &secret::add(config, node, secret.as_deref(), adjust)?,
+        ),
         Some(Verb::Roll { secret, .. }) => secret::roll(config, node, secret.as_deref(), adjust),
         Some(Verb::Client { name, dir, days }) => files::client(config, node, &name, dir, days),
         Some(Verb::Witness) => enrolment::enrol(config, node),

@@ -197,7 +197,7 @@ fn hint(config: &Config, rows: &[Row]) -> String {
         .iter()
         .all(|node| config.undo_file(node).is_none())
     {
-        "\nTo turn undo on, add [undo] with a size to the config. Then run on each host:\n  replctl adjust\n".into()
+        "\nTo turn undo on, add [undo] with a size to the config. Then run:\n  replctl adjust --all\n".into()
     } else {
         String::new()
     }

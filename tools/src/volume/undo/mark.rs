@@ -55,7 +55,7 @@ pub(crate) fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), F
     if keepers.is_empty() {
         return Err(Failure::Failed(format!(
             "no node has an undo file, so none could keep the mark: set [undo] size in {}, and \
-             run replctl adjust on every host",
+             run replctl adjust --all",
             config.file.display()
         )));
     }

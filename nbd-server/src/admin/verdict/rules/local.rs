@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use super::versions::other_versions;
 use super::{Difference, Found, Pair, Unknown, differing, listed};
 use crate::admin::facts::Topic;
-use crate::admin::facts::topics::{Entries, FILES, HOST_FILES, LOADED, MEDIA, SHARES, VERSIONS};
+use crate::admin::facts::topics::{Entries, FILES, HOST_FILES, LOADED, MEDIA, SHARES};
 use crate::admin::inventory::Traits;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code};
@@ -17,7 +18,7 @@ const NAMED_MAX: usize = 4;
 const PATHS_BYTES_MAX: usize = 900;
 /// A longer command would be cut in a remedy.
 const REMEDY_COMMAND_BYTES_MAX: usize = 380;
-const OPT_OUT: &str = "add it to local under [service] on all hosts, and run replctl adjust";
+const OPT_OUT: &str = "add it to local under [service], and run replctl adjust --all";
 
 pub(super) fn files(pair: Pair<'_>) -> Found {
     of_topic(pair, &FILES, Harm::Drift)
@@ -135,58 +136,6 @@ fn other_files(
             .with([choose])
             .with(copies)
     })
-}
-
-pub(super) fn versions(pair: Pair<'_>) -> Found {
-    let ((ours, theirs), (active, standby)) = (pair.get(&VERSIONS)?, pair.names());
-    Ok(other_versions((active, &ours), (standby, &theirs)))
-}
-
-/// Returns the numbers of a version that an update within one release leaves alone.
-fn release<'a>(program: &str, version: &'a str) -> Vec<&'a str> {
-    let count = if matches!(program, "asterisk" | "psql") {
-        1
-    } else {
-        2
-    };
-    let numbers = version.split(|c: char| !c.is_ascii_digit());
-    numbers
-        .filter(|number| !number.is_empty())
-        .take(count)
-        .collect()
-}
-
-fn other_versions(
-    (active, ours): (&str, &Entries),
-    (standby, theirs): (&str, &Entries),
-) -> Vec<Difference> {
-    let found = |program: &str| {
-        let (one, other) = (ours.get(program)?, theirs.get(program));
-        // One host gets each update first, and a missing server is `service-unfit`.
-        let (harm, effect) =
-            match other.is_some_and(|other| release(program, one) != release(program, other)) {
-                true => (
-                    Harm::Drift,
-                    ", and one release may not read the files of the other",
-                ),
-                false => (Harm::Unknown, ""),
-            };
-        let other = other.map_or("none", String::as_str);
-        let text =
-            format!("{program} has version {one} on {active}, but {other} on {standby}{effect}");
-        let remedy = "install the same version on both hosts";
-        Some(Difference::new(
-            standby,
-            Code::OtherSettings,
-            harm,
-            text,
-            remedy,
-        ))
-    };
-    differing(ours, theirs)
-        .into_iter()
-        .filter_map(found)
-        .collect()
 }
 
 pub(super) fn shares(pair: Pair<'_>) -> Found {

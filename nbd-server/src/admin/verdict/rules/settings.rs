@@ -1,14 +1,63 @@
 //! The rules for the hosts' configs, and for the setup that `replctl protect` makes.
 
 use super::{Difference, Found, Host, Pair, Unknown, differing};
-use crate::admin::facts::topics::{CONFIG_FILE, LOADED, NOT_ENABLED, SUPERVISOR};
+use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile, LOADED, NOT_ENABLED, SUPERVISOR};
 use crate::admin::inventory::Step;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code, repairs};
 use crate::config::Config;
+use crate::config::history::Digest;
 use crate::host::shell::quoted;
 
-const MAKE_EQUAL: &str = "make the config files equal, and run replctl adjust on both hosts";
+/// Whether `replctl adjust --all` has installed `newer`, and has not reached the host with `older`.
+fn supersedes(newer: &ConfigFile, older: &ConfigFile) -> bool {
+    let [new, old] = [newer, older].map(|file| Digest::of_sections(&file.sections));
+    new != old && newer.history.newest() == Some(new) && newer.history.covers(&older.history, old)
+}
+
+/// Returns the host that has missed a change, and the host that has that change.
+fn missed_change(pair: Pair<'_>) -> Option<(&str, &str)> {
+    let ((one, other), (first, second)) = (pair.get(&CONFIG_FILE).ok()?, pair.names());
+    let is_second = supersedes(&one, &other).then_some((second, first));
+    is_second.or(supersedes(&other, &one).then_some((first, second)))
+}
+
+/// Returns a difference of `host` that `adjust --all` mends. `better` is the host with the right
+/// config, if the rule can tell. Otherwise the operator chooses.
+fn unequal(
+    pair: Pair<'_>,
+    host: &str,
+    (code, harm): (Code, Harm),
+    text: String,
+    better: Option<&str>,
+) -> Difference {
+    let source = missed_change(pair).map(|(_, newer)| newer).or(better);
+    let remedy = format!(
+        "run replctl adjust --all on {}",
+        source.unwrap_or("the host with the right config")
+    );
+    let (found, (first, second)) = (
+        Difference::new(host, code, harm, text, remedy),
+        pair.names(),
+    );
+    let choice = |(from, to)| {
+        let text = format!("if the config of {from} is the right one, apply it on all hosts");
+        Advice::replctl(pair.config, from, text, "adjust --all --yes")
+            .losing(format!("the edits in the config of {to}"))
+    };
+    let show = Advice::replctl(
+        pair.config,
+        first,
+        "show the differences",
+        "adjust --all --dry-run",
+    );
+    match source {
+        Some(source) => found.with([repairs::adjust_all(pair.config, source)]),
+        None => found
+            .with([show])
+            .with([(first, second), (second, first)].map(choice)),
+    }
+}
 
 /// Whether both hosts have a `[service]`. Where that is unknown, this host's config decides.
 pub(super) fn have_service(pair: Pair<'_>) -> bool {
@@ -30,10 +79,10 @@ pub(super) fn not_loaded(config: &Config, host: Host<'_>) -> Found {
     }
     let sections = Vec::from_iter(sections).join(", ");
     let text = format!("{name} has not loaded its changes to {sections}");
-    let remedy = format!("run replctl adjust on {name}");
+    let remedy = format!("run replctl adjust --all on {name}");
     let found = Difference::new(name, Code::OtherSettings, Harm::Unknown, text, remedy);
     Ok(Vec::from_iter(
-        (!sections.is_empty()).then(|| found.with([repairs::adjust(config, name)])),
+        (!sections.is_empty()).then(|| found.with([repairs::adjust_all(config, name)])),
     ))
 }
 
@@ -58,24 +107,54 @@ pub(super) fn not_enabled(config: &Config, host: Host<'_>) -> Found {
     Ok(host.get(&NOT_ENABLED)?.into_iter().map(found).collect())
 }
 
-/// Any difference between the files is a notice. The other rules rate those that matter.
-pub(super) fn files(pair: Pair<'_>) -> Found {
+/// Names the differences between the files that no other rule has `explained`. They are a notice,
+/// unless a host has missed a change.
+pub(super) fn files(pair: Pair<'_>, explained: &[&str]) -> Found {
     let ((one, other), (first, second)) = (pair.get(&CONFIG_FILE)?, pair.names());
     // `setup` names a host on which `protect` has yet to run.
     if one.storage_digest.is_some() != other.storage_digest.is_some() {
         return Ok(Vec::new());
     }
     let mut keys = differing(&one.sections, &other.sections);
-    // `protect` sizes the undo file for each host's disk.
-    keys.retain(|key| *key != "undo" && !one.sections.is_empty() && !other.sections.is_empty());
-    let inner = Vec::from_iter(differing(&one.service_keys, &other.service_keys)).join(", ");
+    let mut inner = differing(&one.service_keys, &other.service_keys);
+    inner.retain(|key| !explained.contains(key));
+    let (inner, missed) = (Vec::from_iter(inner).join(", "), missed_change(pair));
+    let not_loaded = &one.not_loaded | &other.not_loaded;
+    let is_named = |key: &str| match key {
+        "service" if inner.is_empty() => true,
+        _ if explained.contains(&key) => true,
+        _ if missed.is_some() => false,
+        // `protect` sizes the undo file for each host's disk.
+        "undo" => true,
+        _ => not_loaded
+            .iter()
+            .any(|name| name.trim_matches(['[', ']']) == key),
+    };
+    keys.retain(|key| !is_named(key) && !one.sections.is_empty() && !other.sections.is_empty());
     let shown = |key: &str| match key {
         "service" => format!("service ({inner})"),
         key => key.to_owned(),
     };
     let keys = Vec::from_iter(keys.into_iter().map(shown)).join(", ");
-    let text = format!("the config files of {first} and {second} differ in: {keys}");
-    let found = Difference::new(second, Code::OtherSettings, Harm::Unknown, text, MAKE_EQUAL);
+    let (host, harm, text) = match missed {
+        Some((host, _)) => (
+            host,
+            Harm::Drift,
+            format!("{host} has missed a change of the config"),
+        ),
+        None => (
+            second,
+            Harm::Unknown,
+            format!("the config files of {first} and {second} differ"),
+        ),
+    };
+    let found = unequal(
+        pair,
+        host,
+        (Code::OtherSettings, harm),
+        format!("{text} in: {keys}"),
+        None,
+    );
     Ok(Vec::from_iter((!keys.is_empty()).then_some(found)))
 }
 
@@ -93,40 +172,37 @@ pub(super) fn alerts(pair: Pair<'_>) -> Found {
             why,
         })
     };
-    let without = match (
+    let (with, without) = match (
         has_notify(first, one.has_notify)?,
         has_notify(second, other.has_notify)?,
     ) {
-        (true, false) => second,
-        (false, true) => first,
+        (true, false) => (first, second),
+        (false, true) => (second, first),
         _ => return Ok(Vec::new()),
     };
     let text = format!("{without} has no [notify], so it sends no alert when another host dies");
-    let copy = "copy [notify] and its program from the host that has them";
-    let remedy = format!("{copy}, and run replctl adjust on {without}");
-    let steps = [
-        Advice::manual(without, copy),
-        repairs::adjust(pair.config, without),
-    ];
-    Ok(vec![
-        Difference::new(without, Code::OtherSettings, Harm::Unattended, text, remedy).with(steps),
-    ])
+    let found = unequal(
+        pair,
+        without,
+        (Code::OtherSettings, Harm::Unattended),
+        text,
+        Some(with),
+    );
+    Ok(vec![found.explaining(&["notify"])])
 }
 
 /// The standbys report an active host without `[backup]` themselves.
 pub(super) fn backups(pair: Pair<'_>) -> Found {
     let ((ours, theirs), (active, standby)) = (pair.get(&LOADED)?, pair.names());
     let text = format!("{standby} has no [backup], so the backups would end with a failover");
-    let copy = format!("copy [backup] and the files that it names from {active}");
-    let remedy = format!("{copy}, and run replctl backup --enable on {standby}");
-    let enable = Advice::replctl(
-        pair.config,
+    let found = unequal(
+        pair,
         standby,
-        "enable the backups",
-        "backup --enable",
-    );
-    let found = Difference::new(standby, Code::NoBackup, Harm::Unattended, text, remedy)
-        .with([Advice::manual(standby, copy), enable]);
+        (Code::NoBackup, Harm::Unattended),
+        text,
+        Some(active),
+    )
+    .explaining(&["backup"]);
     Ok(Vec::from_iter(
         (ours.has_backup && !theirs.has_backup).then_some(found),
     ))
@@ -141,25 +217,28 @@ pub(super) fn failover(pair: Pair<'_>) -> Found {
         && !theirs.sections.contains_key("failover")
         && matches!(pair.get(&SUPERVISOR)?, (Some(_), None));
     let text = format!("{standby} has no [failover], so it would not take over");
-    let remedy = format!("copy that section from {active}, and start auto-failover on {standby}");
+    let remedy =
+        format!("run replctl adjust --all on {active}, and start auto-failover on {standby}");
     Ok(Vec::from_iter(is_missing.then(|| {
         Difference::new(standby, Code::NoAutoFailover, Harm::NoStart, text, remedy)
+            .explaining(&["failover"])
     })))
 }
 
 /// Finds a standby that would run the service on other files, or without the provider's address.
 pub(super) fn setup(pair: Pair<'_>) -> Found {
+    const STORAGE_KEYS: [&str; 3] = ["mount", "directories", "provider"];
     if let Ok(Some(found)) = not_joined(pair) {
-        return Ok(vec![found]);
+        return Ok(vec![found.explaining(&STORAGE_KEYS)]);
     }
-    let standby = pair.names().1;
+    let (active, standby) = pair.names();
     let (Some(ours), Some(theirs)) = pair.get(&SUPERVISOR)? else {
         return Ok(Vec::new());
     };
     let (text, remedy) = if ours.has_provider && !theirs.has_provider {
         (
             format!("auto-failover on {standby} has no provider, so the address would stay behind"),
-            "copy that key to its config, and run replctl restart there".to_owned(),
+            format!("run replctl adjust --all on {active}"),
         )
     } else if ours.storage_digest.is_some() && ours.storage_digest != theirs.storage_digest {
         (
@@ -167,19 +246,16 @@ pub(super) fn setup(pair: Pair<'_>) -> Found {
                 "{standby} has other mounts or directories under [service], and would use old files"
             ),
             format!(
-                "run replctl protect on {standby}. If the configs are equal, run replctl adjust on both hosts"
+                "run replctl protect on {standby}. If the configs are equal, run replctl adjust --all"
             ),
         )
     } else {
         return Ok(Vec::new());
     };
-    Ok(vec![Difference::new(
-        standby,
-        Code::OtherSettings,
-        Harm::NoStart,
-        text,
-        remedy,
-    )])
+    Ok(vec![
+        Difference::new(standby, Code::OtherSettings, Harm::NoStart, text, remedy)
+            .explaining(&STORAGE_KEYS),
+    ])
 }
 
 /// Finds a standby on which `replctl protect` has yet to run.
@@ -227,7 +303,7 @@ pub(super) fn service(pair: Pair<'_>) -> Found {
     let lacks_address = !ours.addresses.is_subset(&theirs.addresses);
     let keys = [
         (
-            "another address",
+            ("another", &["address"]),
             ours.addresses != theirs.addresses || edited.contains("address"),
             if lacks_address {
                 Harm::NoAddress
@@ -236,29 +312,31 @@ pub(super) fn service(pair: Pair<'_>) -> Found {
             },
         ),
         (
-            "another probe",
+            ("another", &["probe"]),
             ours.probe_digest != theirs.probe_digest || edited.contains("probe"),
             Harm::Unproven,
         ),
-        ("other units", ours.units != theirs.units, Harm::Drift),
         (
-            "another send_from_address",
+            ("other", &["units"]),
+            ours.units != theirs.units,
+            Harm::Drift,
+        ),
+        (
+            ("another", &["send_from_address"]),
             ours.sends_from_address != theirs.sends_from_address,
             Harm::Drift,
         ),
     ];
-    let found = |(what, _, harm)| {
+    let found = |((other, keys @ [key]), _, harm): (
+        (&str, &'static [&'static str; 1]),
+        bool,
+        Harm,
+    )| {
         let text = format!(
-            "{standby} has {what} under [service] than {active}, so the service would not work there \
+            "{standby} has {other} {key} under [service] than {active}, so the service would not work there \
              as it does now"
         );
-        let edit = Advice::manual(
-            standby,
-            "correct the config file, here or on the other host",
-        );
-        Difference::new(standby, Code::OtherSettings, harm, text, MAKE_EQUAL)
-            .with([edit])
-            .with([standby, active].map(|host| repairs::adjust(pair.config, host)))
+        unequal(pair, standby, (Code::OtherSettings, harm), text, None).explaining(keys)
     };
     Ok(keys
         .into_iter()

@@ -10,6 +10,7 @@ use crate::admin::facts::topics::*;
 use crate::admin::facts::{Facts, Topic, encode};
 use crate::admin::inventory::Step;
 use crate::admin::service::Phase;
+use crate::config::history::Digest;
 
 const SERVICE: &str =
     "[notify]\ncommand = '/n'\n[service]\nmount = { db = '/srv/pbx' }\naddress = '192.0.2.10/24'\n";
@@ -43,6 +44,7 @@ fn equal(names: &str) -> Scene {
             storage_digest,
             probe_digest: None,
             has_provider: true,
+            is_impaired: false,
         })),
     );
     facts.set(&NOT_ENABLED, Ok(Vec::new()));
@@ -142,8 +144,13 @@ fn each_difference_has_one_cause_and_the_answers_of_its_row() {
         ),
         (
             |f| put(f, VERSIONS, "mariadbd", "10.5.6"),
-            drift,
-            "may not read",
+            fails,
+            "cannot open the database",
+        ),
+        (
+            |f| put(f, VERSIONS, "mariadbd", "11.4.2"),
+            "degraded no warns no 2",
+            "upgrade MariaDB on a",
         ),
         (
             |f| edit(f, SHARES, |all| all.clear()),
@@ -257,7 +264,7 @@ fn a_host_without_alerts_is_named_once_whatever_its_role() {
     edit(facts_of(&mut scene, "a"), LOADED, |loaded| {
         loaded.has_notify = Some(false)
     });
-    assert_eq!(scene.commands(), ["a# replctl adjust"]);
+    assert_eq!(scene.commands(), ["b# replctl adjust --all"]);
 }
 
 #[test]
@@ -355,4 +362,97 @@ fn an_edited_address_bars_a_move_until_the_service_is_stopped() {
     assert!(scene.verdict().move_to("b").is_err());
     scene.report("a").service.get_or_insert_default().phase = Some(Phase::Stopped);
     assert!(scene.verdict().move_to("b").is_ok());
+}
+
+#[test]
+fn a_database_counts_with_the_release_that_runs() {
+    let mut scene = equal("abw");
+    put(
+        facts_of(&mut scene, "a"),
+        VERSIONS,
+        "mariadbd (running)",
+        "10.11.3",
+    );
+    assert_eq!(scene.codes(), [""; 0]);
+    put(
+        facts_of(&mut scene, "a"),
+        VERSIONS,
+        "mariadbd (running)",
+        "10.5.3",
+    );
+    assert_eq!(answers(&scene.verdict()), "degraded no warns no 2");
+    assert!(scene.verdict().text.contains("restart MariaDB on a"));
+}
+
+#[test]
+fn a_database_that_does_not_start_may_return_to_the_older_release() {
+    let mut scene = equal("abw");
+    put(facts_of(&mut scene, "b"), VERSIONS, "mariadbd", "10.5.3");
+    edit(facts_of(&mut scene, "a"), SUPERVISOR, |s| {
+        s.as_mut().unwrap().is_impaired = true
+    });
+    assert_eq!(scene.commands(), ["b# replctl move b"]);
+    assert!(scene.verdict().move_to("b").is_ok());
+}
+
+#[test]
+fn postgres_needs_the_release_of_its_server_and_any_client() {
+    let (fine, fails) = ("ok yes yes yes 0", "degraded no no no 2");
+    for (server, expected) in [
+        ("15.9", fine),
+        ("16.1", fails),
+        ("14.1", fails),
+        (NOT_INSTALLED, fails),
+    ] {
+        let mut scene = equal("abw");
+        for (host, server, client) in [("a", "15.8", "15.8"), ("b", server, "17.0")] {
+            put(facts_of(&mut scene, host), VERSIONS, "postgres", server);
+            put(facts_of(&mut scene, host), VERSIONS, "psql", client);
+        }
+        assert_eq!(answers(&scene.verdict()), expected, "{server}");
+    }
+}
+
+#[test]
+fn a_missed_change_comes_from_the_host_that_has_it_whatever_its_role() {
+    for (newer, older) in [("a", "b"), ("b", "a")] {
+        let mut scene = equal("abw");
+        edit(facts_of(&mut scene, newer), CONFIG_FILE, |file| {
+            file.history.push(Digest::of_sections(&file.sections));
+            file.sections.insert("web".into(), 1);
+            file.history.push(Digest::of_sections(&file.sections));
+        });
+        assert!(
+            scene
+                .verdict()
+                .text
+                .contains(&format!("{older} has missed"))
+        );
+        assert_eq!(scene.commands(), [format!("{newer}# replctl adjust --all")]);
+    }
+}
+
+#[test]
+fn a_key_that_differs_is_listed_once() {
+    let mut scene = equal("abw");
+    edit(facts_of(&mut scene, "b"), LOADED, |loaded| {
+        loaded.has_notify = Some(false)
+    });
+    edit(facts_of(&mut scene, "a"), CONFIG_FILE, |file| {
+        file.sections
+            .extend(["notify", "service", "scrub"].map(|key| (key.to_owned(), 1)));
+        file.service_keys.insert("probe".into(), 1);
+        file.not_loaded.insert("[scrub]".into());
+    });
+    assert_eq!(scene.codes().len(), 3);
+}
+
+#[test]
+fn a_host_with_only_a_copy_of_the_config_needs_protect() {
+    let mut scene = equal("abw");
+    edit(facts_of(&mut scene, "b"), CONFIG_FILE, |file| {
+        file.step = Step::Idle
+    });
+    facts_of(&mut scene, "b").set(&SUPERVISOR, Ok(None));
+    assert_eq!(scene.commands(), ["b# replctl protect --yes"]);
 }

@@ -1,0 +1,14 @@
+# shellcheck shell=bash disable=SC2154,SC2034
+# A refused directory leaves the standby running. An interrupted run is continued from the other host.
+run "$active" "cp $file before.toml && sed -i '/^directories = \[/a \"/opt/own prompts\",' $file && touch '/opt/own prompts'"
+fails "$active" "ends its calls" "replctl adjust --all"
+fails "$active" "to continue" "replctl adjust --all --yes"
+run "$standby" "systemctl is-active replicator-failover@pbx && ! grep prompts $file"
+run "$active" "cd /opt && rm 'own prompts' && mkdir 'own prompts' && echo hello > 'own prompts/one'"
+interrupt_at "systemctl stop"
+interrupt_at "$standby: changed"
+run "$standby" "replctl adjust --all"
+have_the_config "$active" "$standby"
+find_roles
+move_service
+run "$active" "grep hello '/opt/own prompts/one'"

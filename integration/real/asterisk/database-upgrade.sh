@@ -1,0 +1,43 @@
+#!/bin/bash
+# Follows "Upgrade the database" in docs/guides/operate.md, from MariaDB 10.5 to 10.11. It has a
+# Debian of its own.
+#
+#   database-upgrade.sh [--list | NAME...]   the situations in database-upgrade/, or only the named ones
+# shellcheck disable=SC2154,SC2034
+. "$(dirname "$0")/../lib.sh"
+. "$here/cluster-page.sh"
+. "$here/asterisk/protected-site.sh"
+
+page=$here/../../docs/guides/operate.md
+debian_name=old-database debian_packages=("${debian_packages[@]/mariadb-server/mariadb-server-10.5/bullseye}")
+# The machines reach no mirror.
+install_new="DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ./mariadb-server/*.deb"
+
+set_up() {
+    need_site
+    make_site "$site_label" pbx-a pbx-b pbx-w
+    boot_site
+    offer_package mariadb-server pbx-a pbx-b
+    find_roles
+    takes_calls old
+}
+
+has_verdict() { wait_for 30 "the verdict on $1 has '$2'" on "$1" "replctl status --all | tr '\n' ' ' | grep -E -- '$2' > /dev/null"; }
+
+# follow_guide LINES: runs those lines of the guide's block, such as 1,3
+follow_guide() {
+    local lines line
+    mapfile -t lines < <(block text database | sed -n "$1p")
+    [ ${#lines[@]} != 0 ] || die "the guide has no lines $1"
+    for line in "${lines[@]/apt-get install mariadb-server/$install_new}"; do run "${line%%#*}" "${line#*# }" <<< pbx; done
+}
+
+survives_a_power_cut() {
+    find_roles
+    takes_calls new
+    power_off pbx-a
+    active=pbx-b
+    wait_for 30 "pbx-b has both records" has_records ___ 2 2> /dev/null
+    run pbx-b "mariadb -e 'select version()' | grep -F 10.11"
+}
+run_situations "$@"

@@ -1,0 +1,196 @@
+//! Runs commands on the hosts of other nodes, over the admin's own ssh.
+//!
+//! The cluster's secret must not be enough to act as root, so no such command goes through `repld`.
+//! The destination is the node's replication address, and `~/.ssh/config` decides the rest.
+
+use std::io::IsTerminal;
+use std::process::{Command, Output, Stdio};
+
+use nbd_server::config::{Config, Node};
+use nbd_server::shell::quoted;
+use tempfile::TempDir;
+
+use crate::Failure;
+use crate::system::programs::{self, ANSWER, CHANGE};
+
+/// Returns the other nodes that have a config file.
+pub(crate) fn others<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = &'a Node> {
+    let has_file = |node: &&Node| node.name != me.name && !node.runs_repl_witness();
+    config.nodes.iter().filter(has_file)
+}
+
+/// Returns the command that runs `replctl ARGUMENTS` as root on the host of `node`. Its exit code
+/// is 255 if ssh fails.
+#[allow(dead_code)]
+pub(crate) fn replctl(config: &Config, node: &Node, arguments: &[&str]) -> Command {
+    let login = Login::new(config, node, is_here(node));
+    login.command(&login.replctl(arguments))
+}
+
+fn is_here(node: &Node) -> bool {
+    node.address.ip().to_canonical().is_loopback()
+}
+
+/// A shell on a node's host.
+pub(crate) struct Login<'a> {
+    config: &'a Config,
+    pub(crate) node: &'a Node,
+    is_local: bool,
+    /// Holds the socket of one connection for all commands, so that ssh asks for a password once.
+    sockets: Option<TempDir>,
+}
+
+impl<'a> Login<'a> {
+    fn new(config: &'a Config, node: &'a Node, is_local: bool) -> Self {
+        Self {
+            config,
+            node,
+            is_local,
+            sockets: None,
+        }
+    }
+
+    /// Logs in on the host of `node`, which may be `me`. Returns the reason if that fails.
+    pub(crate) fn open(config: &'a Config, me: &Node, node: &'a Node) -> Result<Self, String> {
+        let mut login = Self::new(config, node, node.name == me.name || is_here(node));
+        if login.is_local {
+            return Ok(login);
+        }
+        // A socket's path must be short, and ssh expands some characters in it.
+        login.sockets = tempfile::tempdir_in("/tmp").ok();
+        match programs::finish(&mut login.command(":"), ANSWER) {
+            Ok(output) if output.status.success() => Ok(login),
+            Ok(output) => Err(reason(&output)),
+            Err(error) => Err(format!("cannot run ssh: {error}")),
+        }
+    }
+
+    fn ssh(&self, options: &[&str]) -> Command {
+        let mut ssh = Command::new("ssh");
+        ssh.args([
+            "-T",
+            "-oConnectTimeout=10",
+            "-oServerAliveInterval=10",
+            "-oLogLevel=ERROR",
+        ]);
+        if !std::io::stdin().is_terminal() {
+            ssh.arg("-oBatchMode=yes");
+        }
+        if let Some(dir) = &self.sockets {
+            ssh.args(["-oControlMaster=auto", "-oControlPersist=120", "-S"])
+                .arg(dir.path().join("ssh"));
+        }
+        ssh.args(options).arg("--").arg(self.node.host());
+        ssh
+    }
+
+    fn command(&self, script: &str) -> Command {
+        let script = format!("set -e; PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin; {script}");
+        let mut command = Command::new("sh");
+        if self.is_local {
+            command.args(["-c", &script]);
+        } else {
+            let script = quoted(&script);
+            command = self.ssh(&[]);
+            command.arg(format!(
+                "$([ $(id -u) = 0 ] || echo sudo -n) sh -c {script}"
+            ));
+        }
+        command
+    }
+
+    /// Returns the shell words for `replctl` with this node, but without a config file.
+    pub(crate) fn program(&self) -> String {
+        let own = std::env::current_exe().ok().filter(|_| self.is_local);
+        let program = own.unwrap_or_else(|| "replctl".into());
+        format!(
+            "{} --node={}",
+            quoted(&program.to_string_lossy()),
+            quoted(&self.node.name)
+        )
+    }
+
+    /// Returns the script for `replctl ARGUMENTS`.
+    pub(crate) fn replctl(&self, arguments: &[&str]) -> String {
+        let file =
+            std::path::absolute(&self.config.file).unwrap_or_else(|_| self.config.file.clone());
+        let arguments = Vec::from_iter(arguments.iter().map(|word| quoted(word))).join(" ");
+        format!(
+            "{} --config {} {arguments}",
+            self.program(),
+            quoted(&file.to_string_lossy())
+        )
+    }
+
+    pub(crate) fn failed(&self, why: impl std::fmt::Display) -> Failure {
+        Failure::Failed(format!("on {}: {why}", self.node.name))
+    }
+
+    /// Runs a script to its end, whatever its exit code.
+    pub(crate) fn attempt(&self, script: &str, input: &[u8]) -> Result<Output, Failure> {
+        // A shell's start-up files may print something first.
+        const START: &str = "-- replctl --\n";
+        let mut command = self.command(&format!("echo {}; {script}", START.trim_end()));
+        let mut output =
+            programs::feed(&mut command, input, CHANGE).map_err(|error| self.failed(error))?;
+        let start = output
+            .stdout
+            .windows(START.len())
+            .position(|bytes| bytes == START.as_bytes());
+        output
+            .stdout
+            .drain(..start.map_or(0, |at| at + START.len()));
+        Ok(output)
+    }
+
+    /// Runs a script that has to succeed, and returns its output.
+    pub(crate) fn run(&self, script: &str, input: &[u8]) -> Result<Vec<u8>, Failure> {
+        match self.attempt(script, input)? {
+            output if output.status.success() => Ok(output.stdout),
+            output => Err(self.failed(reason(&output))),
+        }
+    }
+
+    /// Returns whether a condition of the shell holds.
+    pub(crate) fn holds(&self, condition: &str) -> Result<bool, Failure> {
+        Ok(!self
+            .run(&format!("if {condition}; then echo yes; fi"), b"")?
+            .is_empty())
+    }
+
+    /// Runs `replctl` without a time limit, and lets it print its progress.
+    pub(crate) fn watch(&self, arguments: &[&str]) -> Result<(), Failure> {
+        let status = self
+            .command(&self.replctl(arguments))
+            .stdin(Stdio::null())
+            .status();
+        match status.map_err(|error| self.failed(error))?.success() {
+            true => Ok(()),
+            false => Err(self.failed(format!(
+                "replctl {} has failed, as shown above",
+                arguments[0]
+            ))),
+        }
+    }
+}
+
+impl Drop for Login<'_> {
+    fn drop(&mut self) {
+        if self.sockets.is_some() {
+            let _ = programs::finish(&mut self.ssh(&["-Oexit"]), ANSWER);
+        }
+    }
+}
+
+/// Returns a failed command's message as one line.
+pub(crate) fn reason(output: &Output) -> String {
+    let text = String::from_utf8_lossy(&output.stderr);
+    match text
+        .trim()
+        .trim_start_matches("replctl: ")
+        .trim_end_matches('.')
+    {
+        "" => output.status.to_string(),
+        text => Vec::from_iter(text.split_whitespace()).join(" "),
+    }
+}

@@ -1,0 +1,126 @@
+//! Compares the texts of two configs.
+
+use std::path::Path;
+
+use nbd_server::config::{Config, size};
+use toml::{Table, Value};
+use toml_edit::DocumentMut;
+
+/// Lists the lines that only `old` has, and those that only `new` has, below their table's header.
+pub(super) fn changed_lines(old: &str, new: &str) -> String {
+    let (mut added, mut changes) = (lines(new), Vec::new());
+    for line in lines(old) {
+        match added.iter().position(|other| *other == line) {
+            Some(at) => drop(added.remove(at)),
+            None => changes.push(('-', line)),
+        }
+    }
+    changes.extend(added.into_iter().map(|line| ('+', line)));
+    changes.sort_by_key(|(_, (table, _))| *table);
+    let (mut text, mut shown) = (String::new(), ("", 0));
+    for (sign, (table, line)) in changes {
+        if std::mem::replace(&mut shown, table) != table && line != table.0 {
+            text += &format!("    {}\n", table.0);
+        }
+        text += &format!("  {sign} {line}\n");
+    }
+    text
+}
+
+/// Returns each line with its table's header, and the number of equal headers before that one.
+fn lines(text: &str) -> Vec<((&str, usize), &str)> {
+    let (mut table, mut found) = (("", 0), Vec::new());
+    for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        if line.starts_with('[') {
+            table = (
+                line,
+                found.iter().filter(|(_, earlier)| *earlier == line).count(),
+            );
+        }
+        found.push((table, line));
+    }
+    found
+}
+
+/// Whether `new` has every setting of `old`, with the same value.
+pub(super) fn only_adds(old: &str, new: &str) -> bool {
+    fn is_within(old: &Value, new: &Value) -> bool {
+        match (old, new) {
+            (Value::Table(old), Value::Table(new)) => old
+                .iter()
+                .all(|(key, old)| new.get(key).is_some_and(|new| is_within(old, new))),
+            (Value::Array(old), Value::Array(new)) => old
+                .iter()
+                .all(|old| new.iter().any(|new| is_within(old, new))),
+            _ => old == new,
+        }
+    }
+    let [old, new] = [old, new].map(|text| text.parse().ok().map(Value::Table));
+    old.zip(new).is_some_and(|(old, new)| is_within(&old, &new))
+}
+
+/// `protect` gives a host with a smaller disk another `[undo] size`, and a change would destroy its
+/// points. If `theirs` has such a size, returns `new` with it under the node, and `theirs` without it.
+pub(super) fn keep_undo_size(
+    name: &str,
+    theirs: &str,
+    runs: &str,
+    new: &str,
+) -> Option<(String, String)> {
+    let bytes = |text| {
+        let config = Config::parse(Path::new(""), text).ok()?;
+        Some(
+            config
+                .undo_file(config.node(name).ok()?.1)
+                .map(|file| file.bytes),
+        )
+    };
+    let own = bytes(theirs)?;
+    if own == bytes(runs)? || bytes(runs)? != bytes(new)? {
+        return None;
+    }
+    let mut document: DocumentMut = new.parse().ok()?;
+    let mut nodes = document
+        .get_mut("node")?
+        .as_array_of_tables_mut()?
+        .iter_mut();
+    let node = nodes.find(|node| node.get("name").and_then(|name| name.as_str()) == Some(name))?;
+    let size = own.map_or("none".to_owned(), size::format);
+    if node.insert("undo_size", toml_edit::value(size)).is_some() {
+        return None;
+    }
+    drop(nodes);
+    let mut rest: Table = theirs.parse().ok()?;
+    let mut undo = rest.remove("undo").unwrap_or(Table::new().into());
+    if let Some(common) = runs.parse::<Table>().ok()?.get("undo") {
+        undo.as_table_mut()?
+            .insert("size".into(), common.get("size")?.clone());
+        rest.insert("undo".into(), undo);
+    }
+    Some((document.to_string(), rest.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_counts_only_in_its_own_table() {
+        let (old, new) = (
+            "[[v]]\r\na = 1\r\n[[v]]\r\n",
+            "[[v]]\n\n[[v]]\na = 1\n[w]\n",
+        );
+        assert_eq!(
+            changed_lines(old, new),
+            "    [[v]]\n  - a = 1\n    [[v]]\n  + a = 1\n  + [w]\n"
+        );
+    }
+
+    #[test]
+    fn a_changed_or_missing_value_is_no_addition() {
+        assert!(only_adds("a.b = [1]", "a.b = [2, 1]\nc = 1"));
+        for old in ["a.b = [3]", "d = 1", "broken"] {
+            assert!(!only_adds(old, "a.b = [2, 1]"));
+        }
+    }
+}

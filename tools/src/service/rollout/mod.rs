@@ -1,0 +1,104 @@
+//! `replctl adjust --all`: checks a config on every host, and then installs and applies it.
+//!
+//! The other hosts run only a shell and released verbs, so they may have an older version. Each run
+//! makes its [`plan`] from the state in which it finds the hosts, and so continues an interrupted one.
+
+mod by_hand;
+mod companions;
+mod edits;
+mod host;
+mod plan;
+mod remote_file;
+mod steps;
+
+use std::fs::File;
+use std::path::Path;
+
+use nbd_server::config::{Config, Node};
+use nbd_server::tls::identity::replctl;
+
+use crate::Failure;
+use crate::procedure::actions::{refused, unchanged};
+use crate::system::tree::cannot;
+use crate::ui::output::say;
+use plan::Plan;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Options {
+    pub(crate) dry_run: bool,
+    /// Accepts all effects without a question.
+    pub(crate) yes: bool,
+    /// Also replaces the programs and files that the config names. Missing ones are always copied.
+    pub(crate) replaces_companions: bool,
+    /// The `--timeout` of each host's `adjust`.
+    pub(crate) timeout_seconds: Option<u64>,
+}
+
+/// The hosts that ssh has not reached, and that lack the config.
+#[must_use]
+pub(crate) struct Outcome(Vec<String>);
+
+impl Outcome {
+    /// Fails unless all hosts have the config.
+    pub(crate) fn complete(self) -> Result<(), Failure> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Failed(format!(
+            "the config is not confirmed on {}: run the commands above, or replctl adjust --all \
+             when ssh works",
+            self.0.join(" and ")
+        )))
+    }
+}
+
+/// Makes `text` the contents of `config.file` on all hosts, and applies it. `confirm` asks the
+/// operator to accept an effect.
+pub(crate) fn run(
+    config: &Config,
+    me: &Node,
+    text: &str,
+    options: Options,
+    confirm: &dyn Fn(&str) -> Result<(), Failure>,
+) -> Result<Outcome, Failure> {
+    let file = std::path::absolute(&config.file).map_err(cannot("find", &config.file))?;
+    let wanted = Config::parse(&file, text)?;
+    let _lock = lock(&file)?;
+    let plan =
+        Plan::make(&wanted, wanted.local_node(&me.name)?.1, text, options).map_err(refused)?;
+    let effects = plan.effects();
+    plan.show(options.dry_run || !effects.is_empty());
+    if options.dry_run {
+        effects
+            .iter()
+            .for_each(|effect| say(&format!("needs confirmation: {effect}")));
+        return Ok(Outcome(Vec::new()));
+    }
+    if plan.copier().is_some() && plan.lacks_data_host() {
+        by_hand::print_protect(&plan);
+        return Err(unchanged(
+            "a new directory needs all data hosts: run the commands above",
+        ));
+    }
+    if !options.yes && !effects.is_empty() {
+        confirm(&effects.join("; "))?;
+    }
+    let result = steps::run(&plan, options);
+    let missed = by_hand::print_copies(&plan);
+    result.map(|()| Outcome(missed)).map_err(|failure| {
+        Failure::Failed(format!(
+            "{failure}. Fix that, and run `{} adjust --all` to continue",
+            replctl(&wanted)
+        ))
+    })
+}
+
+/// Locks the config's directory, because the file itself gets replaced.
+fn lock(file: &Path) -> Result<File, Failure> {
+    let dir = file.parent().unwrap_or(file);
+    let lock = File::open(dir).map_err(cannot("open", dir))?;
+    lock.try_lock().map_err(|_| {
+        unchanged("another replctl adjust --all is running on this host: wait for it")
+    })?;
+    Ok(lock)
+}
