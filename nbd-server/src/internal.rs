@@ -30,6 +30,10 @@ pub mod admin {
         pub use crate::admin::feed::*;
     }
 
+    pub mod files {
+        pub use crate::admin::files::*;
+    }
+
     pub mod fitness {
         pub use crate::admin::verdict::fitness::*;
     }

@@ -17,7 +17,7 @@ pub(crate) mod rewind;
 pub mod running;
 pub mod sandbox;
 pub(crate) mod service_run;
-mod software;
+pub(crate) mod software;
 pub mod stores;
 mod undo_place;
 pub(crate) mod version;

@@ -182,6 +182,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Create { .. }
         | Verb::Drbd(_)
         | Verb::Protect(_)
+        | Verb::Files(_)
         | Verb::Restore(_)
         | Verb::Dump { .. }
         | Verb::AddVolume { .. }
@@ -222,6 +223,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Service(args) => crate::service::relocate::orders::service(config, node, &args),
         Verb::Drbd(args) => crate::verbs::drbd::run(config, node, &args, &confirm::give_up_drbd),
         Verb::Protect(args) => crate::verbs::protect::run(config, node, &args, &confirm),
+        Verb::Files(args) => crate::verbs::files::run(config, node, &args, &confirm),
         Verb::Restore(args) => crate::verbs::protect::restore::run(config, node, &args, &confirm),
         Verb::CanStop { withdraw: true, .. } => Ok(can_stop::withdraw(node)?),
         Verb::CanStop {

@@ -89,7 +89,7 @@ set_up_site() {
         printf '[mysqld]\ndatadir = /data/mysql\n' > /etc/mysql/mariadb.conf.d/90-site.cnf &&
         mv /var/lib/postgresql/15/main/pg_wal /data/ && ln -s /data/pg_wal /var/lib/postgresql/15/main/ &&
         mkdir /opt/music && printf '[own]\nmode = files\ndirectory = /opt/music\n' >> /etc/asterisk/musiconhold.conf &&
-        touch $own_files && echo '@daily ls /data/spool' | crontab -u asterisk - && ip address add $address/24 dev eth1 &&
+        touch $own_files && echo '@daily ls /data/spool' | tee jobs | crontab -u asterisk - && crontab jobs && ip address add $address/24 dev eth1 &&
         systemctl start mariadb postgresql@15-main asterisk"
     run pbx-b "echo 'Port = 1' >> /etc/odbc.ini && printf '#!/bin/sh\necho psql 14.1\n' | install /dev/stdin /usr/local/bin/psql"
     # The standby's own Asterisk has never written this log.
@@ -111,13 +111,15 @@ the_plan_names_the_local_parts() {
     said 'reader.service watches "/var/log/asterisk/note"'
     said 'uploader.service watches "/data/spool/monitor"'
     [ "$(grep -c 'service watches' "$T/commands.log")" = 2 ] || die "protect warns of a watcher that is refreshed"
-    said 'jobs in "/var/spool/cron/crontabs/asterisk" use'
+    said 'jobs in "/var/spool/cron/crontabs/root" use'
     said 'fail2ban cannot start on this host'
-    said 'rsync -acR /etc/mysql/mariadb.conf.d/90-site.cnf /etc/odbc.ini /var/spool/cron/crontabs/asterisk 10.0.0.2:/'
-    run pbx-b "(replctl check || :) | grep 'rsync -acR .*/etc/odbc.ini.*other-settings'"
+    said 'rsync -acR /etc/mysql/mariadb.conf.d/90-site.cnf /var/spool/cron/crontabs/root 10.0.0.2:/'
+    run pbx-b "(replctl check || :) | grep 'rsync -acR .*/90-site.cnf.*other-settings'"
     # The machines have no ssh.
     on pbx-a "tar -cP $(sed -n 's/^ *rsync -acR \(.*\) 10.0.0.2:.$/\1/p' "$T/commands.log" | head -n 1)" | run pbx-b "tar -xP" || exit
-    run pbx-b "rm /usr/local/bin/psql"
+    said "differ in /opt/music"
+    run pbx-b "rm /usr/local/bin/psql && mkdir /opt/music"
+    wait_for 30 "the hosts are equal" on pbx-a "replctl status --all | grep '^pbx is ok' > /dev/null"
     run pbx-a "replctl protect > again && ! grep Warning again && ! replctl check | grep other-settings"
 }
 

@@ -33,6 +33,8 @@ as() { run "$1" "cd / && setpriv --reuid $2 --regid \$(id -g $2) --clear-groups 
 move_service() { run "$standby" "replctl move $standby" && find_roles; }
 # reports HOST TEXT: waits until that host's status has the text
 reports() { wait_for 30 "$1 reports '$2'" on "$1" "(replctl status || :) | grep -- '$2' > /dev/null"; }
+# has_verdict HOST PATTERN
+has_verdict() { wait_for 30 "the verdict on $1 has '$2'" on "$1" "replctl status --all | tr '\n' ' ' | grep -E -- '$2' > /dev/null"; }
 # add_directories DIRECTORY...: the steps without ssh. The active host's output goes to /root/plan.
 add_directories() {
     run "$active" "sed -i '/^directories = \[/a $(printf '"%s",' "$@")' /etc/replicator/pbx.toml"

@@ -428,6 +428,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::StopVerify
         | Request::PreviewConfig { .. }
         | Request::Inventory { .. }
+        | Request::FileSummary { .. }
         | Request::SetFindings { .. }
         | Request::Service { .. }
         | Request::Connect { .. }

@@ -19,6 +19,7 @@ mod event;
 pub(crate) mod facts;
 pub(crate) mod feed;
 pub(crate) mod file_system;
+pub(crate) mod files;
 pub(crate) mod finding;
 pub(crate) mod hello;
 pub(crate) mod hold;

@@ -192,6 +192,11 @@ pub enum Request {
         /// The units and accounts to look up.
         query: Query,
     },
+    /// Reads the summary that this host's `auto-failover` offers: [`Response::FileSummary`].
+    FileSummary {
+        /// The length of the parts so far.
+        offset_bytes: u64,
+    },
     /// Holds writes; answers when the stores contain every acknowledged write. They do not change
     /// until the hold ends.
     SuspendIo {
@@ -339,6 +344,7 @@ impl Request {
             | Self::Adjust { dry_run: true, .. }
             | Self::PreviewConfig { .. }
             | Self::Inventory { .. }
+            | Self::FileSummary { .. }
             | Self::SetFindings { .. }
             | Self::Service { .. }
             | Self::AwaitRestart => return None,
@@ -422,6 +428,8 @@ pub enum Response {
     },
     /// The answer to `inventory`, or the reason why the host cannot be examined.
     Inventory(Result<Inventory, String>),
+    /// The next part of the summary, which is empty at its end.
+    FileSummary(Result<String, String>),
     /// The answer to `take-lease`.
     Lease(Lease),
     /// The resource's feature level has no write leases.

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::files::FilesReport;
 use super::placement::{Fitness, Orders, Route, Routing, Storage};
 
 /// A request about the service. The answer is always a [`ServiceView`].
@@ -124,6 +125,9 @@ pub struct ServiceReport {
     /// The state of the provider's address. `None` without a `provider`.
     #[doc(hidden)]
     pub routing: Option<Routing>,
+    /// The state of the service's files outside the volumes.
+    #[doc(hidden)]
+    pub files: FilesReport,
 }
 
 /// The latest count of a service's calls.
@@ -212,6 +216,10 @@ impl ServiceReport {
             calls: None,
             audit: Vec::new(),
             outages: Vec::new(),
+            files: FilesReport {
+                stamp: self.files.stamp,
+                ..FilesReport::default()
+            },
             ..self
         }
     }

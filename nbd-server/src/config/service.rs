@@ -2,6 +2,7 @@
 //! `replctl auto-failover` sets up on the Primary.
 
 mod address;
+mod carry;
 mod counter;
 mod probe;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use super::failover::is_unit;
 use super::table::{Located, Result, Table};
 use super::{Node, NodeRole, Refusal, Volume, keys};
 pub use address::VirtualAddress;
+pub use carry::{has_host_identity, is_host_identity};
 pub use counter::Counter;
 pub use probe::Probe;
 
@@ -81,13 +83,16 @@ impl Declared {
         self.probe.is_none() || self.essential.iter().any(|name| name == unit)
     }
 
-    /// Returns the paths that are on a volume, or of which each host may have its own copy.
+    /// Returns the paths that are on a volume or carried, or of which each host may have its own copy.
     pub(crate) fn uncompared_paths(&self) -> impl Iterator<Item = &PathBuf> {
         let roots = self
             .mounts
             .iter()
             .flat_map(|mount| mount.directories.iter().chain([&mount.point]));
-        roots.chain(&self.links).chain(&self.local)
+        roots
+            .chain(&self.links)
+            .chain(&self.local)
+            .chain(&self.carry)
     }
 
     /// Returns a checksum of the mounts and directories, and of whether there is a provider. A host
@@ -195,7 +200,13 @@ pub(super) fn service(
             names.join(", ")
         ))
     })?;
-    let mounts = table.mounts(volumes, &mut Places::new(file, nodes))?;
+    let mut places = Places::new(file, nodes);
+    let mounts = table.mounts(volumes, &mut places)?;
+    let local = table.absolute_paths("local", "local = [\"/var/lib/monitoring\"]")?;
+    let mut carry = Vec::new();
+    for text in table.list("carry", table.get("carry"), "carry = [\"/etc/odbc.ini\"]")? {
+        carry.extend(table.checked("carry", &text, |text| places.carried(text, &carry, &local))?);
+    }
     let units = table.units()?;
     Ok(Some(Declared {
         addresses,
@@ -205,8 +216,8 @@ pub(super) fn service(
             .unwrap_or(false),
         mounts,
         links: table.absolute_paths("links", "links = [\"/var/spool/asterisk\"]")?,
-        local: table.absolute_paths("local", "local = [\"/var/lib/monitoring\"]")?,
-        carry: table.absolute_paths("carry", "carry = [\"/etc/odbc.ini\"]")?,
+        local,
+        carry,
         compare: table.absolute_paths("compare", "compare = [\"/etc/hosts\"]")?,
         calls: table.parsed("calls", "calls = \"asterisk\"", str::parse)?,
         essential: table.essential(&units)?,

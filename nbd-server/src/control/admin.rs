@@ -316,7 +316,7 @@ impl Origin {
             },
             // A device that has followed the Primary is detached on another host.
             Request::ReleaseLease { .. } => has_data,
-            Request::Inventory { .. } => has_data,
+            Request::Inventory { .. } | Request::FileSummary { .. } => has_data,
             Request::Facts { .. } | Request::Follow { .. } => self != Self::Network,
             Request::FollowService => true,
             _ => self == Self::Host,

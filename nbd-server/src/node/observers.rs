@@ -76,6 +76,12 @@ pub(crate) const NOT_YET: &str = "they are still being read";
 pub(crate) fn in_memory(config: &Config, report: Option<&ServiceReport>) -> Facts {
     let mut facts = Facts::default();
     facts.set(&topics::LOADED, Ok(Loaded::of(config)));
+    facts.set(
+        &topics::FOOTPRINT,
+        Ok(report
+            .map(|report| report.files.clone())
+            .unwrap_or_default()),
+    );
     facts.set(&topics::SUPERVISOR, Ok(report.map(Supervisor::of)));
     facts
 }

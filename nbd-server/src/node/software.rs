@@ -123,6 +123,24 @@ fn used_by(units: &[String]) -> impl Iterator<Item = &'static Software> {
         .filter(move |software| software.units.iter().any(is_used))
 }
 
+/// Returns the paths whose differences change the verdict, even if the service is not seen to use them.
+#[must_use]
+pub fn usual_paths(units: &[String]) -> Vec<PathBuf> {
+    let of_software = |software: &'static Software| {
+        let crontabs = software
+            .user
+            .into_iter()
+            .flat_map(|user| CRONTABS.map(|dir| Path::new(dir).join(user)));
+        software
+            .settings
+            .iter()
+            .chain(software.media)
+            .map(PathBuf::from)
+            .chain(crontabs)
+    };
+    used_by(units).flat_map(of_software).collect()
+}
+
 /// Returns this host's traits for the units and accounts of the query, as far as they can be read.
 pub(super) fn traits(query: &Query) -> Traits {
     let scope = Scope {

@@ -22,9 +22,11 @@ pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), F
         Verb::Status { all: true, .. } | Verb::Top(_) | Verb::CanStop { .. } => {
             (vec![key], ExitCode::Unreachable)
         }
-        Verb::Create { .. } | Verb::Drbd(_) | Verb::Protect(_) | Verb::Restore(_) => {
-            (vec![socket, meta, key], ExitCode::Failed)
-        }
+        Verb::Create { .. }
+        | Verb::Drbd(_)
+        | Verb::Protect(_)
+        | Verb::Files(_)
+        | Verb::Restore(_) => (vec![socket, meta, key], ExitCode::Failed),
         Verb::Undo(_) => (vec![socket, meta, key], ExitCode::Unreachable),
         Verb::Dump { .. } => (vec![meta], ExitCode::Failed),
         Verb::Certs(_) => (vec![key], ExitCode::Failed),

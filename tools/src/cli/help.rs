@@ -14,7 +14,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Daily use",
-        "status promote demote move drill maintenance service attach detach adjust backup \
+        "status promote demote move drill maintenance service files attach detach adjust backup \
          restore suspend-io resume-io can-stop restart upgrade",
     ),
     (
@@ -332,6 +332,25 @@ const VERBS: &[VerbHelp] = &[
         examples: &[("Test every standby, outside office hours", "replctl drill")],
         related: &["protect", "move", "status"],
         page: "reference/protect.md",
+    },
+    VerbHelp {
+        verb: "files",
+        examples: &[
+            (
+                "List each item with its class and the reason",
+                "replctl files",
+            ),
+            (
+                "Let a script follow the service",
+                "replctl files carry /usr/local/bin/lookup",
+            ),
+            (
+                "See what was changed on this standby",
+                "replctl files edits",
+            ),
+        ],
+        related: &["protect", "adjust", "status"],
+        page: "reference/files.md",
     },
     VerbHelp {
         verb: "maintenance",

@@ -85,6 +85,13 @@ pub(super) enum Verb {
     ///
     /// Then run it without options on every other data host. After an interruption, run it again.
     Protect(Box<crate::verbs::protect::ProtectArgs>),
+    /// List what the service uses outside its volumes, and choose what follows it
+    ///
+    /// A carried file follows the service to each host. A difference in a compared file, package or
+    /// account changes the verdict. Each host has its own copy of a local file.
+    ///
+    /// A change of class edits the config, and gives it to all hosts as adjust --all does.
+    Files(crate::verbs::files::FilesArgs),
     /// Test whether the service survives a stop of this host
     ///
     /// Exits 0 if the other nodes can continue, or if nothing is served. Exits 10 if no other node
@@ -624,7 +631,7 @@ impl Verb {
         matches!(
             self,
             Check | Move(_) | Drill(_) | Maintenance(_) | Service(_)
-        ) || matches!(self, Protect(_) | Restore(_) | Undo(_))
+        ) || matches!(self, Protect(_) | Self::Files(_) | Restore(_) | Undo(_))
     }
 }
 

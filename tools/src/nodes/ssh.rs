@@ -21,7 +21,6 @@ pub(crate) fn others<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item
 
 /// Returns the command that runs `replctl ARGUMENTS` as root on the host of `node`. Its exit code
 /// is 255 if ssh fails.
-#[allow(dead_code)]
 pub(crate) fn replctl(config: &Config, node: &Node, arguments: &[&str]) -> Command {
     let login = Login::new(config, node, is_here(node));
     login.command(&login.replctl(arguments))

@@ -15,8 +15,11 @@ use crate::service::systems;
 use crate::service::systems::places::{self, Program};
 use crate::system::tree::Survey;
 
-pub(crate) fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
-    systems::roots(service).any(|root| path.as_ref().starts_with(root))
+/// Whether a path is on a volume, or is carried on one.
+fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
+    systems::roots(service)
+        .chain(&service.carry)
+        .any(|root| path.as_ref().starts_with(root))
 }
 
 /// The local parts of a service.
@@ -135,7 +138,7 @@ impl Local {
             .iter()
             .map(|(path, why)| crate::text::line(format!("  {path:width$}  {why}")) + "\n");
         format!(
-            "\nThese stay local, so make each later change on all hosts:\n{}  the packages, the accounts and the firewall\n",
+            "\nThese stay local. replctl status --all will report when a standby differs:\n{}  the packages, the accounts, and all else that the service reads\nThe firewall is not compared.\n",
             String::from_iter(lines)
         )
     }

@@ -19,10 +19,9 @@ pub(crate) fn has_last_host(config: &Config) -> bool {
     hosts <= 2 && hosts < config.nodes.len()
 }
 
-/// Returns the remedy if the resource's feature level is too low for `continue_alone`.
-pub(crate) fn level_obstacle(report: &Report) -> Option<String> {
-    // The first promotion chooses the level that all nodes support.
-    let level = match report.epoch {
+/// Returns the resource's feature level. The first promotion chooses the one that all nodes support.
+pub(crate) fn usable_level(report: &Report) -> Option<u16> {
+    match report.epoch {
         0 => {
             let peers = report
                 .peers
@@ -31,8 +30,12 @@ pub(crate) fn level_obstacle(report: &Report) -> Option<String> {
             peers.filter_map(|peer| peer.feature_level).min()
         }
         _ => report.feature_level,
-    };
-    (level? < EXEMPTION_LEVEL).then(|| {
+    }
+}
+
+/// Returns the remedy if the resource's feature level is too low for `continue_alone`.
+pub(crate) fn level_obstacle(report: &Report) -> Option<String> {
+    (usable_level(report)? < EXEMPTION_LEVEL).then(|| {
         format!(
             "{CONTINUE_ALONE} has no effect below feature level {EXEMPTION_LEVEL}: update all \
              nodes, also the witness, and run replctl upgrade on the Primary"

@@ -19,14 +19,14 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, getxattr, openat2};
 pub(super) const LINKS_MAX: u8 = 40;
 
 /// Opens a path that has no links, only as a place. A link at its end is opened itself.
-pub(super) fn open_plain(dir: impl AsFd, path: &Path, more: ResolveFlags) -> io::Result<File> {
+pub(crate) fn open_plain(dir: impl AsFd, path: &Path, more: ResolveFlags) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let resolve = ResolveFlags::NO_SYMLINKS | more;
     Ok(openat2(dir, path, flags, Mode::empty(), resolve)?.into())
 }
 
 /// Returns a path that leads to an open file, also for this process's children.
-pub(super) fn path_of(file: &File) -> PathBuf {
+pub(crate) fn path_of(file: &File) -> PathBuf {
     // This process has another number in a /proc of another PID namespace.
     let process = fs::read_link("/proc/self").unwrap_or_else(|_| "self".into());
     format!("/proc/{}/fd/{}", process.display(), file.as_raw_fd()).into()

@@ -58,6 +58,22 @@ pub(crate) fn may_hang(table: &[Mount], path: &Path) -> bool {
     holding(table, path).is_some_and(|mount| mount.point.parent().is_some() && mount.has_server())
 }
 
+/// Returns only the mounts that [`may_hang`] needs, which makes it quick. Most hosts have none.
+pub(crate) fn around_shares() -> Vec<Mount> {
+    let mut all = table();
+    let shares = Vec::from_iter(
+        all.iter()
+            .filter(|mount| mount.has_server())
+            .map(|mount| mount.point.clone()),
+    );
+    all.retain(|mount| {
+        shares
+            .iter()
+            .any(|share| share.starts_with(&mount.point) || mount.point.starts_with(share))
+    });
+    all
+}
+
 /// Resolves the symbolic links of a path, except those on a file system that may hang. The target
 /// may be missing, because a start creates its mount points.
 pub(crate) fn real(table: &[Mount], path: &Path) -> PathBuf {

@@ -5,6 +5,7 @@ pub(crate) mod certs;
 pub mod demo;
 pub(crate) mod drbd;
 pub(crate) mod dump;
+pub(crate) mod files;
 pub(crate) mod init;
 pub(crate) mod ocf;
 pub(crate) mod protect;

@@ -1,20 +1,17 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # A difference between the hosts changes the verdict on both, warns, and blocks nothing.
-# has_verdict HOST PATTERN
-has_verdict() { wait_for 30 "the verdict on $1 has '$2'" on "$1" "replctl status --all | tr '\n' ' ' | grep -E -- '$2' > /dev/null"; }
-
-run "$standby" "cp /etc/odbc.ini . && echo '; only a comment' >> /etc/odbc.ini"
+run "$standby" "cp /etc/odbcinst.ini . && echo '; only a comment' >> /etc/odbcinst.ini"
 run "$active" "replctl status --all > verdict && grep '^pbx is ok' verdict && ! grep -E 'other-settings|not-compared' verdict"
-run "$standby" "echo 'Port = 3307' >> /etc/odbc.ini"
-for n in pbx-a pbx-b; do has_verdict $n "^pbx is degraded.*differ in /etc/odbc.ini"; done
-run "$active" "replctl can-stop 2> warning && grep odbc.ini warning"
+run "$standby" "echo 'Port = 3307' >> /etc/odbcinst.ini"
+for n in pbx-a pbx-b; do has_verdict $n "^pbx is degraded.*differ in /etc/odbcinst.ini"; done
+run "$active" "replctl can-stop 2> warning && grep odbcinst.ini warning"
 
-both "cp -p /etc/replicator/pbx.toml . && sed -i '/^\[service\]/a local = [\"/etc/odbc.ini\"]' /etc/replicator/pbx.toml && replctl adjust"
+both "cp -p /etc/replicator/pbx.toml . && sed -i '/^\[service\]/a local = [\"/etc/odbcinst.ini\"]' /etc/replicator/pbx.toml && replctl adjust"
 has_verdict "$active" "^pbx is ok"
 both "cp -p pbx.toml /etc/replicator/ && replctl adjust"
 
-run "$standby" "systemctl stop repld@pbx && grep 'odbc.ini.*other-settings' <(replctl check)"
-run "$standby" "cp odbc.ini /etc/ && systemctl start repld@pbx replicator-failover@pbx"
+run "$standby" "systemctl stop repld@pbx && grep 'odbcinst.ini.*other-settings' <(replctl check)"
+run "$standby" "cp odbcinst.ini /etc/ && systemctl start repld@pbx replicator-failover@pbx"
 find_roles
 
 # The standby misses a change of the secret.

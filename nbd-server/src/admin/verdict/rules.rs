@@ -4,6 +4,7 @@
 //! notice.
 
 mod containers;
+mod footprint;
 pub(crate) mod local;
 pub(crate) mod settings;
 mod versions;
@@ -18,7 +19,11 @@ use crate::admin::{Advice, Code, Finding, Report, Severity};
 use crate::config::{Config, Node, NodeRole};
 
 /// The rules for each data host by itself.
-const OF_HOST: [fn(&Config, Host<'_>) -> Found; 2] = [settings::not_loaded, settings::not_enabled];
+const OF_HOST: [fn(&Config, Host<'_>) -> Found; 3] = [
+    footprint::of_host,
+    settings::not_loaded,
+    settings::not_enabled,
+];
 /// The rules for two data hosts, whatever their roles.
 const OF_HOSTS: [Rule; 1] = [settings::alerts];
 /// The rules for a standby beside the active host.
@@ -29,7 +34,8 @@ const OF_STANDBY: [Rule; 4] = [
     settings::service,
 ];
 /// The further rules if both have a `[service]`.
-const OF_SERVICE: [Rule; 6] = [
+const OF_SERVICE: [Rule; 7] = [
+    footprint::of_standby,
     containers::containers,
     local::files,
     local::host_files,

@@ -116,6 +116,7 @@ impl Commands {
             | Request::Adjust { .. }
             | Request::PreviewConfig { .. }
             | Request::Inventory { .. }
+            | Request::FileSummary { .. }
             | Request::SetFindings { .. }
             | Request::Service { .. }
             | Request::TakeLease { .. }

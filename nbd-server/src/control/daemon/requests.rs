@@ -7,6 +7,7 @@ use replicator::io::AdminCommand;
 
 use super::Daemon;
 use crate::admin::facts::Facts;
+use crate::admin::files::summary_part;
 use crate::admin::protocol::{Request, Response};
 use crate::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{AdminError, Report};
@@ -167,6 +168,15 @@ impl Daemon {
             Request::PreviewConfig { text } => {
                 let preview = reload.adjust_to(text.as_bytes(), true, 0, false).await;
                 preview.map(Some).map(noted)
+            }
+            Request::FileSummary { offset_bytes } => {
+                let run_dir = self.cx.node().run_dir.clone();
+                let job =
+                    move || summary_part(&run_dir, offset_bytes).map_err(|error| error.to_string());
+                let answer = self.cx.worker.run(job).await;
+                Ok(Response::FileSummary(
+                    answer.unwrap_or_else(|error| Err(error.to_string())),
+                ))
             }
             Request::Inventory { query } => {
                 let (config, node) = (self.cx.config(), self.cx.node());

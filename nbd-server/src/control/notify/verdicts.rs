@@ -76,8 +76,11 @@ impl Verdicts {
 }
 
 fn key(cause: &Cause) -> String {
-    // Many differences share this code, and one must not hide the next.
-    let detail = cause.is(Code::OtherSettings).then_some(&cause.text);
+    // Many differences share these codes, and one must not hide the next.
+    let detail = [Code::OtherSettings, Code::NotCarried, Code::UnusedEdit]
+        .into_iter()
+        .any(|code| cause.is(code))
+        .then_some(&cause.text);
     format!("{} {:?} {detail:?}", cause.code, cause.node)
 }
 

@@ -243,6 +243,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     if let Some(declared) = config.service.as_ref().filter(|_| is_data_node(node)) {
         findings.extend(services::check_declared(declared));
         findings.extend(services::audit(declared, node));
+        findings.extend(services::check_files(declared, node));
         findings.extend(services::count(declared, node));
         findings.extend(patience::check(config));
         findings.extend(services::check_settings(config, node));

@@ -13,6 +13,10 @@ use nbd_server::startup;
 
 use super::{Line, fail, pass, warning};
 use crate::service::failover::audit::Subject;
+use crate::service::failover::{containers, is_set_up, listeners};
+use crate::service::files::carry::proposal;
+use crate::service::files::class::Site;
+use crate::service::files::footprint::Footprint;
 use crate::system::systemd;
 use crate::ui::explain::Code;
 
@@ -108,6 +112,24 @@ pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Line> {
         }
         Some(Ok(found)) => found.iter().map(ToString::to_string).map(warn).collect(),
     }
+}
+
+/// Names the servers that would not move, and the files of known kinds that are not carried.
+pub(super) fn check_files(service: &Declared, node: &Node) -> Vec<Line> {
+    let others = listeners::notices(service).into_iter();
+    let mut lines = Vec::from_iter(others.map(|text| warning("service", Code::OtherServer, text)));
+    if let Some(footprint) = Footprint::load(node).filter(|_| is_set_up(node)) {
+        let known = proposal::propose(
+            Site { node, service },
+            &footprint,
+            containers::project_files(service),
+        );
+        lines.extend(known.keys().find(|path| path.exists()).map(|path| {
+            let text = format!("files such as {path:?} do not follow the service: see replctl files carry --dry-run");
+            warning("files", Code::NotCarried, text)
+        }));
+    }
+    lines
 }
 
 /// Checks the settings of the service's servers.

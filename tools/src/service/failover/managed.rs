@@ -103,6 +103,13 @@ impl Managed {
         }
     }
 
+    /// Passes on the reports of the other hosts.
+    pub(super) fn follow(&self, reports: &super::peers::Reports) {
+        if let Kind::Declared(service) = &self.kind {
+            service.follow(reports);
+        }
+    }
+
     /// Adds what only a declared service can report.
     pub(super) fn add_to(&self, report: &mut ServiceReport) {
         if let Kind::Declared(service) = &self.kind {

@@ -11,8 +11,8 @@ use super::processes::say;
 use crate::Failure;
 use crate::service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
 use crate::service::failover::{containers, manifest};
+use crate::service::files::class::is_below;
 use crate::service::hosts::accounts_of;
-use crate::service::local::is_replicated;
 use crate::system::anchor::ForeignLink;
 use crate::system::paths::below;
 use crate::system::tree::cannot;
@@ -81,9 +81,10 @@ pub(super) fn describe(
         }),
         None => Default::default(),
     };
+    // Carried settings stay listed, for a restore by hand or without `carry`.
     traits
         .files
-        .retain(|path, _| !is_replicated(&service, path));
+        .retain(|path, _| !is_below(path.as_ref(), crate::service::systems::roots(&service)));
     let mut settings = Vec::new();
     for path in traits
         .files

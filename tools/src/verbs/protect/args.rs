@@ -58,7 +58,10 @@ pub(super) struct Options {
     /// Also run this container or Compose project, and protect its volumes; repeat for more
     #[arg(long, value_name = "NAME")]
     pub(super) container: Vec<String>,
-    /// Accept that the service writes to this path, which is not replicated; repeat for more
+    /// Also let this file or small directory follow the service; repeat for more
+    #[arg(long, value_name = "PATH")]
+    pub(super) carry: Vec<PathBuf>,
+    /// Let each host have its own copy of this path, even if the service writes to it; repeat for more
     #[arg(long, value_name = "PATH")]
     pub(super) local: Vec<PathBuf>,
     /// Leave out a directory, a container, or a unit with its directories; repeat for more

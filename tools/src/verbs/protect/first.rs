@@ -8,7 +8,7 @@ use nbd_server::internal::protection::Step;
 
 use super::args::{Keep, ProtectArgs};
 use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
-use super::{checks, network, policy, running, section, transfer, undo, units, volume};
+use super::{carried, checks, network, policy, running, section, transfer, undo, units, volume};
 use crate::Failure;
 use crate::service::hosts::Others;
 use crate::service::local::{self, Local};
@@ -26,6 +26,7 @@ pub(super) fn plan(
     args: &ProtectArgs,
 ) -> Result<Option<Plan>, Failure> {
     let (me, has_section) = (&job.node.name, job.config.service.is_some());
+    let mut no_carry = None;
     if let Some(section) = job.own_section()? {
         job.use_section(section)?;
         section::check_agrees(&args.options, &job.service, me)?;
@@ -42,6 +43,7 @@ pub(super) fn plan(
                 "--directory {dir:?} is not a directory"
             )));
         }
+        no_carry = carried::choose(job, &args.options)?;
     }
     let report = job.report();
     if report.as_ref().is_some_and(|r| r.phase == Phase::Running) && volume::is_all_bound(job) {
@@ -90,11 +92,12 @@ pub(super) fn plan(
     let local = Local::of(others, &job.service, &survey, None);
     Ok(Some(Plan {
         summary: format!(
-            "Found on {me}: {}{} in {} files.\n\n{}{}{}",
+            "Found on {me}: {}{} in {} files.\n\n{}{}{}{}",
             String::from_iter(names),
             size::text(survey.bytes),
             survey.files,
             job.additions(),
+            carried::text(job),
             local.text(),
             network::source_text(&job.service)
         ),
@@ -106,6 +109,7 @@ pub(super) fn plan(
             local.warnings,
             Vec::from_iter(warning),
             Vec::from_iter(no_undo),
+            Vec::from_iter(no_carry),
         ]
         .concat(),
         effect: format!("the service restarts on {me}, which ends its calls"),

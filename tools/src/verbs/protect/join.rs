@@ -4,7 +4,7 @@ use nbd_server::internal::protection::{Step, awaits_protect};
 
 use super::args::ProtectArgs;
 use super::job::{Actions, DAEMON_WAIT, Job, NOTICE_WAIT, Plan, advise_repeat, say};
-use super::{checks, network, policy, running, section};
+use super::{carried, checks, network, policy, running, section};
 use crate::Failure;
 use crate::nodes::survey::ask_all;
 use crate::service::failover::watchers;
@@ -81,10 +81,16 @@ pub(super) fn plan(
     warnings.extend(policy::choose(job, others, Some(model))?);
     warnings.extend(super::undo_file::choose(job, args.undo_size, Some(model))?);
     let summary = format!(
-        "{} has protected this service. The files of {me} stay, but are not used.\n\n{}",
+        "{} has protected this service. The files of {me} stay, but are not used.\n\n{}{}",
         other.name,
-        job.additions()
+        job.additions(),
+        carried::text(job)
     );
+    let has_footprint = model.runs_service()
+        && model
+            .report
+            .as_ref()
+            .is_some_and(|report| report.files.stamp.is_some());
     let mut actions = Actions::default();
     if !names.is_empty() {
         actions.add(
@@ -115,6 +121,9 @@ pub(super) fn plan(
                 .find(|report| report.node == other.name)
                 .is_some_and(|report| !awaits_protect(report, &job.node.name))
         });
+        if has_footprint {
+            carried::await_comparison(job);
+        }
         Ok(())
     });
     Ok(Some(Plan {

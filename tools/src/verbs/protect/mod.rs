@@ -6,6 +6,7 @@
 //! can be repeated or undone.
 
 mod args;
+mod carried;
 mod checks;
 mod containers;
 mod first;

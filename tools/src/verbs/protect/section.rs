@@ -10,6 +10,8 @@ use toml::Value;
 use super::args::Options;
 use super::{containers, provider};
 use crate::Failure;
+use crate::service::files::class::is_below;
+use crate::service::files::lists;
 use crate::service::systems::{System, bound_directories};
 use crate::service::transports;
 use crate::system::anchor::{self, Anchor};
@@ -315,6 +317,12 @@ pub(super) fn check_agrees(
                 .iter()
                 .all(|path| service.local.contains(&real(path))),
         ),
+        (
+            "carry",
+            lists::to_carry(&options.carry)?
+                .iter()
+                .all(|path| is_below(path, &service.carry)),
+        ),
         ("omit", !options.omit.iter().any(is_used)),
         (
             "volume",
@@ -332,6 +340,9 @@ pub(super) fn check_agrees(
         ),
     ];
     match agreements.iter().find(|(_, agrees)| !agrees) {
+        Some(("carry", _)) => Err(Failure::Usage(
+            "the service is protected already: use replctl files carry".to_owned(),
+        )),
         Some((option, _)) => Err(Failure::Usage(format!(
             "--{option} differs from the [service] that {host} has already: leave the option out. To \
              change the service, edit the config, or begin anew after --revert"

@@ -16,6 +16,7 @@ use super::ground::Return;
 use super::job::{Job, say};
 use crate::Failure;
 use crate::service::failover::manifest::{self, PROTECT_DRAFTS as DRAFTS};
+use crate::service::files::edits::hidden;
 use crate::system::anchor::{Anchor, Entry};
 use crate::system::paths::below;
 use crate::system::tree::{self, Survey, cannot};
@@ -72,7 +73,7 @@ fn is_untouched(job: &Job<'_>, mount: &VolumeMount, dir: &Path) -> Result<bool, 
 }
 
 /// Turns a directory on the volume into a draft, on which no service can start.
-fn withdraw(mount: &VolumeMount, dir: &Path) -> Result<(), Failure> {
+pub(super) fn withdraw(mount: &VolumeMount, dir: &Path) -> Result<(), Failure> {
     private_drafts(mount)?;
     tree::remove(&draft_of(mount, dir))?;
     tree::relocate(&mount.source_of(dir), &draft_of(mount, dir))?;
@@ -137,6 +138,7 @@ pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failur
         if keep != Some(Keep::Volume) {
             // The list of an earlier service would bring its directories back.
             tree::remove(&manifest::path(mount))?;
+            super::carried::withdraw(mount)?;
             tree::sync(&mount.point)?;
         }
         mount.directories.retain(|dir| !kept.contains(&dir));
@@ -203,6 +205,8 @@ pub(super) fn publish(job: &mut Job<'_>) -> Result<(), Failure> {
     }
     job.save()?;
     for mount in &job.pending {
+        hidden::forget(job.node, &mount.directories)
+            .map_err(cannot("write to", &job.node.data_dir))?;
         for dir in &mount.directories {
             create_parents(mount, dir)
                 .map_err(cannot("create the parents of", &mount.source_of(dir)))?;

@@ -6,7 +6,7 @@ use nbd_server::internal::protection::Step;
 
 use super::job::{Actions, Job, Plan, advise_repeat, say};
 use super::record::Record;
-use super::{checks, network, running, transfer, units, volume};
+use super::{carried, checks, network, running, transfer, units, volume};
 use crate::Failure;
 use crate::nodes::send::send;
 use crate::service::failover::{manifest, watchers};
@@ -168,6 +168,9 @@ pub(super) fn return_data(job: &mut Job<'_>) -> Result<Actions, Failure> {
                 // The service may have come from another host. If the volumes have none of its
                 // directories, another host has taken the data back, and these files are old.
                 let has_data = job.directories().is_empty() || transfer::has_any(&job.pending)?;
+                if has_data {
+                    carried::bring_back(job);
+                }
                 for unit in job
                     .record
                     .units
@@ -203,6 +206,7 @@ pub(super) fn return_data(job: &mut Job<'_>) -> Result<Actions, Failure> {
         |job| {
             mount_all(job)?;
             transfer::withdraw_all(&job.pending)?;
+            job.pending.iter().try_for_each(carried::withdraw)?;
             release(job, true)
         },
     );
@@ -237,6 +241,7 @@ fn release(job: &mut Job<'_>, has_config_changed: bool) -> Result<(), Failure> {
 }
 
 fn forget(job: &mut Job<'_>) -> Result<(), Failure> {
+    carried::forget(job)?;
     job.record = Record {
         formatting: job.record.formatting.take(),
         ..Record::default()

@@ -18,7 +18,7 @@ const NAMED_MAX: usize = 4;
 const PATHS_BYTES_MAX: usize = 900;
 /// A longer command would be cut in a remedy.
 const REMEDY_COMMAND_BYTES_MAX: usize = 380;
-const OPT_OUT: &str = "add it to local under [service], and run replctl adjust --all";
+const OPT_OUT: &str = "run replctl files local PATH";
 
 pub(super) fn files(pair: Pair<'_>) -> Found {
     of_topic(pair, &FILES, Harm::Drift)

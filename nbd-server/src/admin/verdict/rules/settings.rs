@@ -317,6 +317,11 @@ pub(super) fn service(pair: Pair<'_>) -> Found {
             Harm::Unproven,
         ),
         (
+            ("another", &["carry"]),
+            edited.contains("carry"),
+            Harm::Drift,
+        ),
+        (
             ("other", &["units"]),
             ours.units != theirs.units,
             Harm::Drift,

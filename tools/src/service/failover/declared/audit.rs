@@ -123,6 +123,7 @@ impl Subject {
             return Some(Self::new(declared, Stance::Standby));
         };
         record.declared.local.clone_from(&declared.local);
+        record.declared.carry.clone_from(&declared.carry);
         record.declared.links.clone_from(&declared.links);
         record.is_running.then(|| Self::of_run(&record))
     }

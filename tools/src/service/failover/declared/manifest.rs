@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use nbd_server::internal::config::VolumeMount;
+use nbd_server::internal::config::{VolumeMount, has_host_identity};
 
 use crate::service::failover::say;
 use crate::system::anchor::{Anchor, Entry, ForeignLink};
@@ -74,6 +74,7 @@ pub(crate) fn complete(mount: &VolumeMount, all: &[VolumeMount]) -> Result<Volum
     );
     for dir in text.lines().map(Path::new).filter(|dir| dir.is_absolute()) {
         if dir.components().all(|part| part != Component::ParentDir)
+            && !has_host_identity(dir)
             && !taken
                 .iter()
                 .any(|other| other.starts_with(dir) || dir.starts_with(other))

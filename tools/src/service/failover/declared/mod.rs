@@ -1,8 +1,8 @@
 //! The driver for `[service]`.
 //!
-//! The steps that can block belong to a [`run`], which has a thread of its own: [`storage`], then
-//! the [`units`], and then the [`checks`]. The main loop sets the service's access to the
-//! [`network`], because silencing must wait for none of those steps.
+//! The steps that can block belong to a [`run`], which has a thread of its own: [`storage`], the
+//! carried [`files`], the [`units`], and then the [`checks`]. The main loop sets the service's access
+//! to the [`network`], because silencing must wait for none of those steps.
 //!
 //! A [`record`] in `run_dir` lists what a run has set up. The next `auto-failover` continues or
 //! undoes that run, and the [`gate`] lets units start only while its directories are mounted.
@@ -13,8 +13,10 @@ pub(crate) mod containers;
 mod counter;
 mod databases;
 mod exchange;
+mod files;
 mod gate;
 mod inner_mounts;
+pub(crate) mod listeners;
 pub(crate) mod manifest;
 mod network;
 mod probe;
@@ -27,6 +29,7 @@ mod storage;
 mod units;
 pub(crate) mod watchers;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nbd_server::admin::service::ServiceReport;
@@ -42,6 +45,8 @@ use audit::watch::Watch;
 use counter::Counting;
 pub(crate) use counter::count_calls;
 use exchange::{Exchange, Order};
+use files::Files;
+pub(crate) use files::is_set_up;
 pub(crate) use gate::install as update_drop_ins;
 use network::{Network, Seen};
 pub(crate) use network::{announce, interfaces, source};
@@ -57,6 +62,7 @@ pub(super) struct DeclaredService {
     declared: Declared,
     readiness: Readiness,
     audits: Watch,
+    files: Arc<Files>,
     counting: Option<Counting>,
     network: Network,
     /// The last exposure, and its result.
@@ -86,6 +92,7 @@ impl DeclaredService {
             declared: declared.clone(),
             readiness: Readiness::watch(declared, &node.run_dir)?,
             audits: Watch::start(config, node, declared)?,
+            files: Files::start(config, node, declared)?,
             network: Network::new(config, node, declared)?,
             counting: declared.calls.clone().map(Counting::start).transpose()?,
             exposed: None,
@@ -116,6 +123,7 @@ impl DeclaredService {
             record,
             exchange: exchange.clone(),
             audits: self.audits.clone(),
+            files: Arc::clone(&self.files),
         };
         let thread = Task::spawn("service", move || run.carry_out(progress))?;
         self.current = Some(Current {
@@ -242,7 +250,15 @@ impl DeclaredService {
             .then_some(Passed::Stopped)
     }
 
+    pub(super) fn follow(&self, reports: &super::peers::Reports) {
+        let stamps = reports
+            .iter()
+            .filter_map(|(name, peer)| Some((name.clone(), peer.report.files.stamp?)));
+        self.files.follow(stamps.collect());
+    }
+
     pub(super) fn add_to(&self, report: &mut ServiceReport) {
+        report.files = self.files.report();
         self.audits.add_to(report);
         let seen = self.exposed.as_ref().map(|(_, seen)| seen);
         report.storage_digest = Some(self.declared.storage_digest());

@@ -1,5 +1,6 @@
 //! One run of the service, on a thread of its own: start, check, and stop.
 
+use std::sync::Arc;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use supervisor::Probe;
 use super::audit::watch::{Watch, sweep};
 use super::checks::Checks;
 use super::exchange::{Exchange, Order, Shared};
+use super::files::Files;
 use super::inner_mounts::InnerMounts;
 use super::record::Record;
 use super::units::FAILED_GRACE;
@@ -32,6 +34,7 @@ pub(super) struct Run {
     pub(super) record: Record,
     pub(super) exchange: Exchange,
     pub(super) audits: Watch,
+    pub(super) files: Arc<Files>,
 }
 
 impl Run {
@@ -42,6 +45,11 @@ impl Run {
                 "warning: nothing keeps the units from starting on a Secondary: {why}"
             ));
         }
+        let serves = matches!(
+            progress,
+            supervisor::Run::Starting | supervisor::Run::Started
+        );
+        let opens = serves.then(|| self.files.observe());
         let result = match progress {
             supervisor::Run::Starting => self.start().and_then(|()| self.watch()),
             supervisor::Run::Started => self.watch(),
@@ -51,6 +59,7 @@ impl Run {
         let failure = result.err().filter(|_| !self.exchange.is_cancelled());
         self.exchange.tell(|shared| shared.failure = failure);
         self.pause(Duration::MAX, |_| false);
+        drop(opens);
         self.stop();
     }
 
@@ -84,6 +93,7 @@ impl Run {
         let claims = storage::claims(&self.record);
         self.exchange
             .tell(|shared| (shared.claims, shared.needs_addresses) = (claims, true));
+        self.files.install(&self.record, &cancel);
         self.await_addresses()?;
         self.record.is_ready = true;
         self.record.save(&self.node.run_dir)?;
@@ -134,7 +144,8 @@ impl Run {
 
     /// Undoes the start, in reverse.
     fn stop(&mut self) {
-        if self.record.is_ready {
+        let was_ready = self.record.is_ready;
+        if was_ready {
             (self.record.is_ready, self.record.is_running) = (false, false);
             // The gate also checks the mounts, so it closes in any case.
             let _ = self.record.save(&self.node.run_dir);
@@ -166,6 +177,9 @@ impl Run {
         fail_devices_if_discarded();
         sweep(&self.record, grace, &is_late);
         self.exchange.tell(|shared| shared.needs_addresses = false);
+        if was_ready {
+            self.files.hand_back(&self.record, &is_discarded);
+        }
         // Held writes must not keep the service from moving for ever.
         let deadline = Moment::now().after(timeout.max(KILLED_TIMEOUT));
         let shares = InnerMounts::before_stop(&self.record);

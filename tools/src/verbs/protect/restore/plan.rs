@@ -30,7 +30,7 @@ use crate::ui::when::Clock;
 use crate::verbs::protect::args::Options;
 use crate::verbs::protect::job::{Job, Plan};
 use crate::verbs::protect::{
-    checks, network, policy, provider, running, section, undo_file, units,
+    carried, checks, network, policy, provider, running, section, undo_file, units,
 };
 use crate::volume::attach;
 use crate::volume::undo::local;
@@ -162,10 +162,15 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
         origin: Origin::of(job.node).ok(),
     };
     let source = listing.select(&reader, at, &request.volume, Purpose::Restore)?;
-    let fit = Fit::of(&source.description)?;
+    let mut fit = Fit::of(&source.description)?;
     let mut warnings = [&source.warnings[..], &fit.warnings].concat();
 
     let moves = choose_service(job, &source, &request)?;
+    warnings.extend(carried::fit_restore(
+        job,
+        &source.description.config,
+        &mut fit.settings,
+    )?);
     let installs = moves.is_some();
     let start = progress(job, &source, request, installs)?;
     let report = report_of(job.node)?;
@@ -185,7 +190,12 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
     let mut summary = format!("{}\n{}", work.source.text(), work.fit.renumbered);
     if installs {
         warnings.extend(prepare_service(job, &others, &work)?);
-        summary = format!("{}\n\n{}", summary.trim_end(), job.additions());
+        summary = format!(
+            "{}\n\n{}{}",
+            summary.trim_end(),
+            job.additions(),
+            carried::text(job)
+        );
     }
     warnings.extend(risks(job, &work, report.epoch == 0));
     let (names, time) = (work.source.names().join(", "), work.source.time());

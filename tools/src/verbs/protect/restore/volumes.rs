@@ -200,6 +200,7 @@ impl<'a> Target<'a> {
         }
         let draft = self.point.join(DRAFT);
         Anchor::claim(&draft, 0o700, &say).map_err(cannot("create", &draft))?;
+        crate::service::files::store::unlock(&self.point);
         move_entries(&self.point, &draft).map_err(cannot("move the files to", &draft))?;
         self.sync()
     }

@@ -8,37 +8,9 @@ use std::path::{Path, PathBuf};
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::mount_table::{self, Mount};
 
+pub(super) use crate::service::files::class::is_scratch;
 use crate::service::systems::roots;
 use crate::system::{mounts, processes};
-
-/// The service can lose the files in these directories.
-const SCRATCH_DIRS: [&str; 16] = [
-    "/dev",
-    "/proc",
-    "/sys",
-    "/run",
-    "/tmp",
-    "/var/run",
-    "/var/lock",
-    "/var/tmp",
-    "/var/backups",
-    "/var/cache",
-    "/var/log",
-    "/var/lib/apache2",
-    "/var/lib/nginx",
-    "/var/lib/php",
-    "/var/lib/sss",
-    "/var/spool/postfix",
-];
-const SCRATCH_EXTENSIONS: [&str; 4] = ["log", "pid", "lock", "tmp"];
-
-/// Whether the path is of a log, a cache or a temporary file.
-pub(super) fn is_scratch(path: &Path) -> bool {
-    SCRATCH_DIRS.iter().any(|dir| path.starts_with(dir))
-        || SCRATCH_EXTENSIONS
-            .iter()
-            .any(|known| path.extension().is_some_and(|own| own == *known))
-}
 
 fn rebase(path: &Path, from: &Path, to: &Path) -> Option<PathBuf> {
     Some(to.iter().chain(path.strip_prefix(from).ok()?).collect())

@@ -173,13 +173,14 @@ impl Scene {
         })
     }
 
-    /// Whether the operator has declared the path local.
+    /// Whether the operator has declared the path local, or has it carried.
     pub(super) fn is_local(&self, path: &Path) -> bool {
-        self.subject
-            .declared
+        let declared = &self.subject.declared;
+        declared
             .local
             .iter()
-            .any(|local| path.starts_with(local))
+            .chain(&declared.carry)
+            .any(|listed| path.starts_with(listed))
     }
 
     /// Returns one finding for each program or container that has any.

@@ -156,7 +156,10 @@ pub(super) fn cron_jobs(service: &Declared) -> Option<String> {
             .flat_map(paths_in)
             .chain(["/etc/crontab".into()]),
     );
-    tables.retain(|file| has_unguarded_job(&settings_text(file), service));
+    tables.retain(|file| {
+        !service.carry.iter().any(|path| file.starts_with(path))
+            && has_unguarded_job(&settings_text(file), service)
+    });
     tables.sort();
     let names = Vec::from_iter(tables.iter().map(|file| format!("{file:?}"))).join(", ");
     let point = service.mounts.first()?.point.to_string_lossy();

@@ -1,0 +1,154 @@
+//! `replctl files edits`, `take` and `drop`.
+
+use std::io::{self, Read, Seek};
+use std::path::PathBuf;
+
+use nbd_server::config::Config;
+
+use super::other_active;
+use crate::Failure;
+use crate::nodes::ssh;
+use crate::service::failover::is_set_up;
+use crate::service::files::class::{Site, is_below};
+use crate::service::files::edits::{self, Edit};
+use crate::service::files::lists;
+use crate::text::{line, lines};
+use crate::ui::output::{counted, print, say};
+
+const INPUT_BYTES_MAX: u64 = 64 << 20;
+
+fn failed(error: io::Error) -> Failure {
+    Failure::Failed(format!("cannot process the edits: {error}"))
+}
+
+/// Returns each path as it was typed, and without links.
+fn spellings(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
+    paths
+        .iter()
+        .flat_map(|path| [Ok(path.clone()), lists::plain(path)])
+        .collect()
+}
+
+fn say_none(site: Site<'_>, place: &str) {
+    say(&format!(
+        "{} has no unused change{place}. replctl status --all names those of other hosts.",
+        site.node.name
+    ));
+}
+
+pub(super) fn show(site: Site<'_>) -> Result<(), Failure> {
+    let all = edits::list(site, None).map_err(failed)?;
+    for edit in &all {
+        let changed = edit.text().map_err(failed)?.replace("\r\n", "\n");
+        print(&format!(
+            "{}\n{}\n",
+            line(edit.path.display()),
+            lines(&changed)
+        ))?;
+    }
+    match all.is_empty() {
+        true => say_none(site, ""),
+        false => say("Next: replctl files take PATH, or replctl files drop PATH."),
+    }
+    Ok(())
+}
+
+/// Applies the edit that `take` sends from another host.
+pub(super) fn receive(site: Site<'_>, is_whole: bool) -> Result<(), Failure> {
+    let input = io::stdin().lock().take(INPUT_BYTES_MAX);
+    apply(
+        site,
+        &serde_json::from_reader(input).map_err(|error| failed(error.into()))?,
+        is_whole,
+    )
+}
+
+fn apply(site: Site<'_>, edit: &Edit, is_whole: bool) -> Result<(), Failure> {
+    let require_service = || match is_set_up(site.node) {
+        true => Ok(()),
+        false => Err(io::Error::other(format!(
+            "the service does not run on {}; repeat this when it runs",
+            site.node.name
+        ))),
+    };
+    let applied = require_service()
+        .and_then(|()| edit.apply(site, is_whole))
+        .and_then(|()| require_service());
+    applied.map_err(|error| {
+        Failure::Failed(format!(
+            "the change of {:?} is not taken: {error}",
+            edit.path
+        ))
+    })
+}
+
+fn send(config: &Config, site: Site<'_>, edit: &Edit, is_whole: bool) -> Result<(), Failure> {
+    let active = other_active(config, site.node)?;
+    let words = Vec::from_iter(
+        ["files", "take", "--stdin"]
+            .into_iter()
+            .chain(is_whole.then_some("--whole")),
+    );
+    let run = || {
+        let mut input = tempfile::tempfile()?;
+        io::Write::write_all(&mut input, &serde_json::to_vec(edit)?)?;
+        input.rewind()?;
+        ssh::replctl(config, active, &words).stdin(input).output()
+    };
+    let why = match run() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Failure::Failed(match why.split_once("replctl: ") {
+        Some((_, message)) => message.to_owned(),
+        None => format!(
+            "ssh does not reach {} ({why}). Make the change of {:?} there by hand, which also ends the report",
+            active.name, edit.path
+        ),
+    }))
+}
+
+pub(super) fn take(
+    config: &Config,
+    site: Site<'_>,
+    paths: &[PathBuf],
+    is_whole: bool,
+) -> Result<(), Failure> {
+    let (paths, mut tried, mut failures) = (spellings(paths)?, Vec::new(), Vec::new());
+    // A list has only the first edits.
+    while let Some(edit) = edits::list(site, None)
+        .map_err(failed)?
+        .into_iter()
+        .find(|edit| is_below(&edit.path, &paths) && !tried.contains(&edit.path))
+    {
+        let taken = match is_set_up(site.node) {
+            true => apply(site, &edit, is_whole),
+            false => send(config, site, &edit, is_whole),
+        };
+        match taken.and_then(|()| edits::settle_these(site, &[edit.outline()]).map_err(failed)) {
+            Ok(_) => say(&format!(
+                "The service has the change of {}. Reload the server that reads it.",
+                line(edit.path.display())
+            )),
+            Err(failure) => failures.push(failure.line()),
+        }
+        tried.push(edit.path);
+    }
+    if tried.is_empty() {
+        say_none(site, " there");
+    }
+    failures
+        .is_empty()
+        .then_some(())
+        .ok_or_else(|| Failure::Failed(failures.join("; ")))
+}
+
+pub(super) fn give_up(site: Site<'_>, paths: &[PathBuf]) -> Result<(), Failure> {
+    let paths = spellings(paths)?;
+    match edits::settle(site, &|path, _| is_below(path, &paths)).map_err(failed)? {
+        0 => say_none(site, " there"),
+        count => say(&format!("Dropped {}.", counted(count as u64, "change"))),
+    }
+    Ok(())
+}
