@@ -25,6 +25,18 @@ pub(crate) fn is_unit(unit: &str) -> bool {
     )
 }
 
+/// Returns an image's name without its tag, as Docker lists it.
+#[must_use]
+pub fn repository(name: &str) -> &str {
+    let name = name.split('@').next().unwrap_or_default();
+    let name = name
+        .trim_start_matches("docker.io/")
+        .trim_start_matches("library/");
+    name.rsplit_once(':')
+        .filter(|(_, tag)| !tag.contains('/'))
+        .map_or(name, |(rest, _)| rest)
+}
+
 /// The value of the fact.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,6 +47,8 @@ pub struct Containers {
     pub images: Vec<Image>,
     /// The paths that a project's unit needs, and that the config gives no class.
     pub uncarried: Vec<PathBuf>,
+    /// Further such paths, which cannot be carried, such as a large directory.
+    pub uncompared: Vec<PathBuf>,
 }
 
 /// An image.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Difference, Found, Pair, listed};
-use crate::admin::facts::containers::{Containers, Form, Image, Used, is_unit};
+use crate::admin::facts::containers::{Containers, Form, Image, Used, is_unit, repository};
 use crate::admin::facts::topics::{CONTAINERS, LOADED};
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code};
@@ -19,7 +19,8 @@ pub(super) fn containers(pair: Pair<'_>) -> Found {
         return Ok(Vec::new());
     }
     let (ours, theirs) = pair.get(&CONTAINERS)?;
-    let mut found = Vec::from_iter(uncarried(pair, &ours.uncarried));
+    let mut found = Vec::from_iter(unclassed(pair, &ours.uncarried, "carry"));
+found.extend(unclassed(pair, &ours.uncompared, "compare"));
     for used in &ours.used {
         let new = match &used.form {
             Form::Project { unit, image_id } => substitute(pair, used, unit, image_id, &theirs)
@@ -50,15 +51,15 @@ fn words(paths: &[PathBuf]) -> Vec<String> {
     Vec::from_iter(paths.iter().map(|path| quoted(&path.to_string_lossy())))
 }
 
-fn uncarried(pair: Pair<'_>, paths: &[PathBuf]) -> Option<Difference> {
+fn unclassed(pair: Pair<'_>, paths: &[PathBuf], verb: &str) -> Option<Difference> {
     let ((active, standby), paths) = (pair.names(), words(paths.chunks(PATHS_MAX).next()?));
     let text = format!(
         "the Compose project uses {}, which a failover does not carry to {standby}",
         listed(&paths)
     );
-    let arguments = format!("files carry --yes {}", paths.join(" "));
-    let carry = Advice::replctl(pair.config, active, "carry each path", &arguments);
-    Some(difference(standby, Harm::Drift, text, vec![carry]))
+    let arguments = format!("files {verb} --yes {}", paths.join(" "));
+    let advice = Advice::replctl(pair.config, active, format!("{verb} each path"), &arguments);
+    Some(difference(standby, Harm::Drift, text, vec![advice]))
 }
 
 /// After a pull, the tag names another image than the one that still runs.
@@ -91,20 +92,28 @@ fn lacking(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Differenc
         Form::Single { .. } => with_id(&image.id),
     };
     let by_tag = || of_engine(used, theirs).find(|other| other.tags.contains(tag));
-    let text = match by_id.or_else(by_tag).or_else(|| with_id(&image.id)) {
+    let mut tags = of_engine(used, theirs).flat_map(|other| &other.tags);
+    let (harm, text) = match by_id.or_else(by_tag).or_else(|| with_id(&image.id)) {
         Some(other) if other.is_like(image) => return None,
-        Some(other) => format!(
-            "the image {tag} is {} on {active}, but {} on {standby}, so a failover would change \
+        Some(other) => (
+            Harm::Drift,
+            format!(
+                "the image {tag} is {} on {active}, but {} on {standby}, so a failover would change \
              its version",
-            image.id, other.id
+                image.id, other.id
+            ),
         ),
-        None => format!(
-            "{standby} lacks the image {tag}, so the service would run there with another version, \
-             or not at all"
+        None if tags.any(|other| repository(other) == repository(tag)) => (
+            Harm::Drift,
+            format!("{standby} lacks the image {tag}, so a failover would change its version"),
+        ),
+        None => (
+            Harm::NoStart,
+            format!("{standby} lacks the image {tag}, and a failover pulls none"),
         ),
     };
     let advice = copy(image, tag, pair.active.node, pair.standby.node);
-    Some(difference(standby, Harm::Drift, text, vec![advice]))
+    Some(difference(standby, harm, text, vec![advice]))
 }
 
 /// Reports a container that has started with another image, because its host lacked the right one.

@@ -3,6 +3,7 @@
 use std::io::{self, BufReader, Read};
 use std::ops::Range;
 
+use nbd_server::internal::admin::facts::containers::repository;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -38,17 +39,6 @@ pub(super) fn all(engine: Engine) -> Result<Vec<Details>, String> {
         Engine::Podman => engine.run(&["images", "--quiet", "--no-trunc"], ANSWER_TIMEOUT)?,
     };
     engine.inspect("image", &Vec::from_iter(ids.lines().filter_map(id_in)))
-}
-
-/// Returns an image's name without its tag, as Docker lists it.
-pub(super) fn repository(name: &str) -> &str {
-    let name = name.split('@').next().unwrap_or_default();
-    let name = name
-        .trim_start_matches("docker.io/")
-        .trim_start_matches("library/");
-    name.rsplit_once(':')
-        .filter(|(_, tag)| !tag.contains('/'))
-        .map_or(name, |(rest, _)| rest)
 }
 
 /// Returns an image's name with its tag, as the engine lists it.

@@ -190,13 +190,17 @@ pub(in super::super) fn note_node(unit: &str, run_dir: &Path) {
 /// sockets send from the virtual address.
 pub(super) fn start(unit: &String, name: &Name) -> Result<(), String> {
     let run_dir = fs::read_to_string(node_file(unit));
+    let running = groups(from_ref(unit));
     std::thread::scope(|scope| {
         let starting = scope.spawn(|| name.start());
         while let Ok(run_dir) = &run_dir
             && !starting.is_finished()
         {
-            for group in groups(from_ref(unit)) {
-                filter::prepare_group(&group, run_dir.as_ref());
+            for group in groups(from_ref(unit))
+                .iter()
+                .filter(|group| !running.contains(group))
+            {
+                filter::prepare_group(group, run_dir.as_ref());
             }
             sleep(GROUP_PERIOD);
         }

@@ -199,6 +199,14 @@ impl Part {
         container.id == self.origin || container.label(ORIGIN_LABEL) == Some(&self.origin)
     }
 
+    /// Whether this part's container, which has ended, is a job that has done its work.
+    pub(super) fn has_finished_as(&self, container: &Container) -> bool {
+        let policy = self.restart_policy.as_ref();
+        container.state.status == "exited"
+            && container.state.exit_code == 0
+            && policy.is_none_or(|policy| policy.starts_with("on-failure"))
+    }
+
     /// Returns the container in this part's slot. `all` has the containers of one project.
     pub(in super::super) fn among<'a>(&self, all: &'a [Container]) -> Option<&'a Container> {
         let in_slot = all

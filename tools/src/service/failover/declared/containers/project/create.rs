@@ -1,9 +1,10 @@
 //! Gives this host the volumes, networks and containers of a blueprint. One that fails does not keep
 //! the others from being created.
 
+use nbd_server::internal::admin::facts::containers::repository;
 use serde_json::{Value, json};
 
-use super::super::images::{self, repository};
+use super::super::images;
 use super::super::{Container, Engine, Name, api, short_id};
 use super::Project;
 use super::blueprint::{

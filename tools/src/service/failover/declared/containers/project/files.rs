@@ -62,6 +62,15 @@ pub(in super::super) struct Sources {
     has_unread: bool,
 }
 
+/// How the files list a service.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Listing {
+    Plain,
+    InProfile,
+    Absent,
+    Unknown,
+}
+
 /// Joins two paths as Compose does, without looking at links.
 fn joined(dir: &Path, name: &str) -> PathBuf {
     let mut path = PathBuf::new();
@@ -143,18 +152,23 @@ impl Sources {
         found
     }
 
-    /// Whether a plain `up` starts the service. `None` if the files do not show that.
-    pub(super) fn starts(&self, service: &str) -> Option<bool> {
+    pub(super) fn listing(&self, service: &str) -> Listing {
         let has = |is_at: &dyn Fn(&[&str]) -> bool| {
             self.outlines.iter().any(|(_, outline)| outline.has(is_at))
         };
-        if has(&|keys| keys == ["services", service]) {
-            return Some(!has(&|keys| keys == ["services", service, "profiles"]));
+        if has(&|keys| keys == ["services", service, "profiles"]) {
+            return Listing::InProfile;
+        } else if has(&|keys| keys == ["services", service]) {
+            return Listing::Plain;
         }
         let is_complete = !self.has_unread
             && has(&|keys| matches!(keys, ["services", _]))
             && !has(&|keys| keys == ["services", "<<"]);
-        is_complete.then_some(false)
+        if is_complete {
+            Listing::Absent
+        } else {
+            Listing::Unknown
+        }
     }
 
     /// Whether the operator gives each host its own settings.
@@ -301,8 +315,8 @@ mod tests {
         let sources = Sources::of(&container);
         assert_eq!(Vec::from_iter(&sources.paths), [&file, &inside, &outside]);
         assert_eq!(
-            ["sip", "job", "gone"].map(|name| sources.starts(name)),
-            [true, false, false].map(Some)
+            ["sip", "job", "gone"].map(|name| sources.listing(name)),
+            [Listing::Plain, Listing::InProfile, Listing::Absent]
         );
         fs::set_permissions(&file, fs::Permissions::from_mode(0o666)).unwrap();
         assert_eq!(
@@ -310,6 +324,6 @@ mod tests {
             [&file, &inside]
         );
         fs::remove_file(&file).unwrap();
-        assert_eq!(Sources::of(&container).starts("sip"), None);
+        assert_eq!(Sources::of(&container).listing("sip"), Listing::Unknown);
     }
 }

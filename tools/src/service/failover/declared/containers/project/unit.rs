@@ -14,7 +14,7 @@ use super::super::unit::{self, RETRY_PAUSE, START_TIME, WATCH_PERIOD};
 use super::super::{Container, Engine};
 use super::blueprint::{Blueprint, Part, Slot};
 use super::condition::{Condition, Phase};
-use super::files::Sources;
+use super::files::{Listing, Sources};
 use super::{Project, create};
 use crate::service::failover::say;
 use crate::system::processes;
@@ -23,6 +23,9 @@ use crate::system::step::Cancel;
 
 /// How long the service may be down after the last step of a change.
 const CHANGE_TIME: Duration = Duration::from_secs(120);
+/// A container that stays removed for this long has left, if the files cannot show that. A missing
+/// server is created again earlier, after [`CHANGE_TIME`].
+const REMOVAL_TIME: Duration = Duration::from_secs(180);
 /// A container that is away for a shorter time is not reported.
 const REPORT_TIME: Duration = Duration::from_secs(10);
 /// How long a start waits for the conditions under `depends_on`, for all containers together.
@@ -312,42 +315,39 @@ impl Keeper<'_> {
     }
 
     /// Tells a service that has left the project from one that is down for a while.
-    fn forget_removed(&mut self, all: &[Container]) {
-        let running = || {
-            all.iter()
-                .filter(|other| other.is_running())
-                .filter_map(Slot::of)
-        };
-        let has_left = |part: &Part| {
-            let is_ended = match part.among(all) {
-                Some(found) => {
-                    !found.is_running()
-                        && (self.stopped.contains(&found.id) || part.restart_policy.is_none())
+    fn has_left(&self, part: &Part, all: &[Container]) -> bool {
+        let mut running = all
+            .iter()
+            .filter(|other| other.is_running())
+            .filter_map(Slot::of);
+        // The newest container shows which files the operator uses now.
+        let newest = self.blueprint.parts.last().unwrap_or(part);
+        let listing = || Sources::of(&newest.original()).listing(&part.slot.service);
+        match part.among(all) {
+            Some(found) if found.is_running() => false,
+            Some(found) if self.stopped.contains(&found.id) => listing() == Listing::Absent,
+            Some(found) => {
+                part.has_finished_as(found)
+                    && matches!(listing(), Listing::Absent | Listing::InProfile)
+            }
+            None => match listing() {
+                Listing::Absent => true,
+                _ if !self.uncreated.is_empty() => false,
+                Listing::Plain => running.any(|slot| slot.service == part.slot.service),
+                Listing::InProfile | Listing::Unknown => {
+                    let since = self.away_since.get(&part.slot);
+                    running.next().is_some() && since.is_some_and(|at| at.elapsed() >= REMOVAL_TIME)
                 }
-                None => self.uncreated.is_empty(),
-            };
-            // The newest container shows which files the operator uses now.
-            let is_declared = || {
-                let newest = self.blueprint.parts.last().unwrap_or(part);
-                Sources::of(&newest.original()).starts(&part.slot.service)
-            };
-            let is_spare = || {
-                part.among(all).is_none() && running().any(|slot| slot.service == part.slot.service)
-            };
-            // Without the files, only a removal beside running containers is a sign.
-            let may_return = part.among(all).is_some()
-                || running().next().is_none()
-                || self
-                    .away_since
-                    .get(&part.slot)
-                    .is_none_or(|at| at.elapsed() < CHANGE_TIME);
-            is_ended && (is_spare() || !is_declared().unwrap_or(may_return))
-        };
+            },
+        }
+    }
+
+    fn forget_removed(&mut self, all: &[Container]) {
         let wanted = self.blueprint.wanted();
         let left = Vec::from_iter(
             wanted
                 .iter()
-                .filter(|part| has_left(part))
+                .filter(|part| self.has_left(part, all))
                 .map(|part| part.slot.clone()),
         );
         if (1..wanted.len()).contains(&left.len()) && !is_compose_at_work() {
@@ -403,13 +403,15 @@ impl Keeper<'_> {
             let (found, name) = (part.among(all), &part.name);
             let is_stopped =
                 found.is_none_or(|found| self.stopped.contains(&found.id) || found.is_untried());
-            let is_job = part
-                .restart_policy
-                .as_ref()
-                .is_none_or(|policy| policy.starts_with("on-failure"));
+            let keeps_ending = self.crashes.get(&part.slot).is_some_and(|series| {
+                series.restarted_at >= series.first_at + REPORT_TIME
+                    && series.restarted_at.elapsed() < START_TIME
+            });
+            let crash_fault = format!("the container {name} keeps ending: run docker logs {name}");
             if found.is_some_and(|found| {
-                found.is_running() || (is_job && !is_stopped && found.state.exit_code == 0)
+                found.is_running() || (!is_stopped && part.has_finished_as(found))
             }) {
+                faults.extend(keeps_ending.then_some(crash_fault));
                 continue;
             }
             let since = earlier.get(&part.slot).copied().unwrap_or(now);
@@ -419,9 +421,7 @@ impl Keeper<'_> {
                 Some(found) if !is_stopped => {
                     let failing_for = self.revive(&part.slot, found, since);
                     is_failing |= failing_for >= START_TIME;
-                    faults.extend((failing_for >= REPORT_TIME).then(|| {
-                        format!("the container {name} keeps ending with exit code {}: run docker logs {name}", found.state.exit_code)
-                    }));
+                    faults.extend((failing_for >= REPORT_TIME).then_some(crash_fault));
                 }
                 _ => {
                     self.is_interrupted = true;
