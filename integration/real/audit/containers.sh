@@ -47,7 +47,8 @@ start_containers() {
 set_up() {
     set_up_site asterisk mariadb postgresql postgresql@15-main
     start_containers
-    run pbx-a "replctl protect --yes --address $address/24 --container notes"
+    # With a local file, each container gets its own unit. compose.sh tests the unit of a project.
+    run pbx-a "replctl protect --yes --address $address/24 --container notes --local /root/pbx/compose.yaml"
     refused pbx-b "the container db does not exist" "replctl protect --yes"
     run pbx-b "docker create --name db -v /var/lib/typo:/data $plain $idle"
     refused pbx-b "db has /var/lib/typo mounted" "replctl protect --yes"
