@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # A service is added with files of its own, renamed and removed.
-run "$active" "cd /opt/pbx && echo TRUNK=third > 'my web.env' && echo colour=blue > web.conf"
+run "$active" "cd /opt/pbx && echo TRUNK=third > 'my web.env' && echo colour=blue > blue.conf && ln -sf blue.conf web.conf"
 adds_service << 'END'
   web:
     image: localhost/phone:${TAG}

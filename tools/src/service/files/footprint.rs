@@ -7,7 +7,7 @@
 mod accounts;
 pub(crate) mod compare;
 mod look;
-pub(super) mod named;
+pub(crate) mod named;
 pub(crate) mod opens;
 pub(crate) mod processes;
 pub(crate) mod survey;

@@ -20,7 +20,7 @@ pub(super) fn containers(pair: Pair<'_>) -> Found {
     }
     let (ours, theirs) = pair.get(&CONTAINERS)?;
     let mut found = Vec::from_iter(unclassed(pair, &ours.uncarried, "carry"));
-found.extend(unclassed(pair, &ours.uncompared, "compare"));
+    found.extend(unclassed(pair, &ours.uncompared, "compare"));
     for used in &ours.used {
         let new = match &used.form {
             Form::Project { unit, image_id } => substitute(pair, used, unit, image_id, &theirs)

@@ -57,7 +57,7 @@ pub(super) fn paths(text: &str) -> BTreeSet<&Path> {
 }
 
 /// Returns the links on the way to an existing path, and last its target. Leaves shares alone.
-pub(in super::super) fn way_to(table: &[Mount], path: &Path) -> Option<Vec<PathBuf>> {
+pub(crate) fn way_to(table: &[Mount], path: &Path) -> Option<Vec<PathBuf>> {
     let (mut done, mut way) = (PathBuf::new(), Vec::new());
     let mut names = Vec::from_iter(path.iter().rev().map(OsString::from));
     while let Some(name) = names.pop() {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use nbd_server::internal::config::Probe;
 use nbd_server::shell::quoted;
 
+use super::super::containers::project::BLUEPRINTS_DIR;
 use super::super::containers::{Container, DOCKER_UNIT, Engine};
 use super::asterisk::{self, Launch};
 use super::places::{Place, Side, is_scratch};
@@ -298,7 +299,9 @@ impl Scene {
     /// Returns the files with lasting data that a process of the service writes outside the directories.
     fn leaked_files<'a>(&'a self, process: &'a Process) -> impl Iterator<Item = &'a PathBuf> {
         let applies = self.subject.stance != Stance::Standby && self.tie(process) != Tie::Bystander;
-        let is_exempt = |path: &Path| is_scratch(path) || self.is_local(path);
+        let is_exempt = |path: &Path| {
+            is_scratch(path) || self.is_local(path) || path.starts_with(BLUEPRINTS_DIR)
+        };
         let is_leaked = move |file: &&OpenFile| {
             let on_host = || {
                 self.layout

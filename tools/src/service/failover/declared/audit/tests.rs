@@ -82,7 +82,14 @@ fn expect(stance: Stance, process: Process, part: Option<&str>, is_stopped: bool
 fn only_lasting_data_on_a_local_disk_is_a_finding() {
     let member = |path| writer("db", "db.service", &active(), path);
     expect(Stance::Active, member("/pbx/rows"), None, true);
-    for path in ["/tmp/x", "/var/log/x", "/home/x.log", "/nas/x", "/own/x"] {
+    for path in [
+        "/tmp/x",
+        "/var/log/x",
+        "/home/x.log",
+        "/nas/x",
+        "/own/x",
+        "/var/lib/replicator-compose/pbx.new",
+    ] {
         expect(Stance::Active, member(path), None, false);
     }
     expect(

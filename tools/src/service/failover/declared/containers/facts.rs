@@ -18,6 +18,7 @@ use super::project::blueprint::Blueprint;
 use super::project::files::{self, Sources};
 use super::{Container, Engine, Project, of_engines, short_id, survey};
 use crate::service::failover::say;
+use crate::service::files::carry;
 use crate::service::systems::roots;
 use crate::system::{paths, step};
 
@@ -158,6 +159,10 @@ impl Observer {
         found
             .uncarried
             .retain(|path| !classed().any(|outer| path.starts_with(outer)));
+        (found.uncarried, found.uncompared) = found
+            .uncarried
+            .into_iter()
+            .partition(|path| carry::obstacles(std::slice::from_ref(path)).is_empty());
         found.images = self.images(&Vec::from_iter(
             used.iter().map(|(container, ..)| container.image.as_str()),
         ))?;

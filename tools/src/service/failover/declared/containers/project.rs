@@ -22,7 +22,7 @@ use blueprint::Blueprint;
 use files::Sources;
 
 /// Has the blueprint of each project. Configs name those files, so this path must stay.
-const BLUEPRINTS_DIR: &str = "/var/lib/replicator-compose";
+pub(in super::super) const BLUEPRINTS_DIR: &str = "/var/lib/replicator-compose";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Project(String);

@@ -3,21 +3,24 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::{Declared, has_host_identity};
 use nbd_server::internal::host::settings;
 use nbd_server::shell::quoted;
 
 use super::super::{Container, is_program, of_engines};
 use super::outline::Outline;
 use super::{Project, convertible};
+use crate::service::files::carry::proposal::with_renewal;
+use crate::service::files::footprint::named::way_to;
 use crate::service::systems::roots;
 use crate::system::anchor::Anchor;
+use crate::system::mounts;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The most Compose files of one project, with the included ones.
 const FILES_MAX: usize = 32;
 /// A container mounts these paths to see its host, so each host keeps its own.
-const OF_HOST: [&str; 34] = [
+const OF_HOST: [&str; 27] = [
     "/bin",
     "/boot",
     "/dev",
@@ -29,23 +32,16 @@ const OF_HOST: [&str; 34] = [
     "/sys",
     "/tmp",
     "/usr",
-    "/etc/group",
-    "/etc/gshadow",
     "/etc/hostname",
     "/etc/hosts",
     "/etc/localtime",
     "/etc/machine-id",
     "/etc/os-release",
-    "/etc/passwd",
     "/etc/pki/ca-trust",
-    "/etc/replicator",
     "/etc/resolv.conf",
-    "/etc/shadow",
-    "/etc/ssh",
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/timezone",
     "/root/.docker",
-    "/root/.ssh",
     "/var/cache",
     "/var/lib/docker",
     "/var/lib/replicator",
@@ -243,8 +239,11 @@ fn mounted(container: &Container) -> impl Iterator<Item = PathBuf> {
         .mounts
         .iter()
         .filter(move |mount| mount.r#type == "bind" && !is_of_host(&mount.source));
-    let settings = binds
-        .filter(|mount| is_file(&mount.source) || (!mount.is_writable && mount.source.is_dir()));
+    let settings = binds.filter(|mount| {
+        is_file(&mount.source)
+            || (!mount.is_writable
+                && Anchor::open(&mount.source).is_ok_and(|found| found.facts().is_dir()))
+    });
     settings.map(|mount| mount.source.clone())
 }
 
@@ -254,17 +253,20 @@ pub(in super::super) fn outside_volumes<'a>(
     containers: impl Iterator<Item = &'a Container>,
     projects: impl Iterator<Item = Project>,
 ) -> Vec<PathBuf> {
+    let table = mounts::table();
     let mut all = BTreeSet::from_iter(projects.map(|project| project.blueprint_file()));
     for container in
         containers.filter(|container| Project::of(container).is_some() && !container.is_one_off())
     {
-        all.extend(
-            Sources::of(container)
-                .paths
-                .into_iter()
-                .chain(mounted(container)),
-        );
+        let paths = Sources::of(container)
+            .paths
+            .into_iter()
+            .chain(mounted(container));
+        // A link is of no use without its target.
+        let ways = paths.filter_map(|path| way_to(&table, &path)).flatten();
+        all.extend(ways.flat_map(|path| with_renewal(&path)));
     }
+    all.retain(|path| !has_host_identity(path));
     let covered = || roots(service).chain(&service.links).chain(&service.local);
     all.retain(|path| !covered().any(|dir| path.starts_with(dir) || dir.starts_with(path)));
     let mut outer = Vec::from_iter(all);
