@@ -166,7 +166,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let options = crate::service::rollout::Options {
                 dry_run,
                 yes,
-                replaces_companions: true,
+                does_setup: true,
                 timeout_seconds: Some(timeout),
             };
             return adjust::adjust_all(&cli.config, &name, options);

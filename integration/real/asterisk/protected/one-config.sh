@@ -11,6 +11,7 @@ mark=$(call_mark)
 both "cp $file before.toml"
 fails "$active" "the new probe would end the calls" "sed 's/^probe *=.*/probe = \"command:false\"/' $file > new.toml && replctl --config new.toml adjust --all --yes"
 fails "$standby" "the service cannot start" "sed '/^units/s/\[/[\"tpo\", /' $file > new.toml && replctl --config new.toml adjust --all"
+fails "$standby" "would lose its .service" "sed '/^\[service/,\$d' $file > new.toml && replctl --config new.toml adjust --all --yes"
 run "$active" "cmp $file before.toml && printf '[scrub]\r\nevery = \"1d\"\r\n' >> $file && replctl adjust --all --dry-run | grep '$standby: would change: .scrub'"
 run "$standby" "cmp $file before.toml"
 run "$active" "replctl adjust --all"

@@ -54,6 +54,7 @@ fn print_copy(plan: &Plan<'_>, node: &Node, has_backup: bool) {
     command(me, &format!("scp -p {file} {}:{new}", node.copy_target()));
     for companion in companions::of(config, plan.me, node)
         .into_iter()
+        .filter(|file| !file.may_differ || plan.is_new(node))
         .chain(secret)
     {
         command(

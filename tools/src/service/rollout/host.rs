@@ -83,6 +83,10 @@ impl<'a> Host<'a> {
         Some(Config::text(self.file.bytes.as_ref()?).unwrap_or_default())
     }
 
+    pub(super) fn config(&self) -> Option<Config> {
+        Config::from_bytes(&self.file.path, self.file.bytes.as_ref()?).ok()
+    }
+
     pub(super) fn history(&self) -> History {
         History::parse(self.history_file.bytes.as_deref().unwrap_or_default())
     }
@@ -135,6 +139,9 @@ impl<'a> Host<'a> {
     pub(super) fn tell(&self, output: &str) {
         let is_taken = |line: &str| {
             line.contains("once all nodes have the file")
+                || self.companions.iter().any(|(file, _)| {
+                    line.contains(&format!("{} does not exist", file.path.display()))
+                })
                 || self.task.is_some()
                     && (line.contains(NEW_DATA) || line.contains("until its next start"))
         };

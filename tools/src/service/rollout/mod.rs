@@ -28,8 +28,9 @@ pub(crate) struct Options {
     pub(crate) dry_run: bool,
     /// Accepts all effects without a question.
     pub(crate) yes: bool,
-    /// Also replaces the programs and files that the config names. Missing ones are always copied.
-    pub(crate) replaces_companions: bool,
+    /// Also adds directories and hosts, and replaces the files that the config names. Another verb's
+    /// `--yes` must not accept that, because it can end the calls.
+    pub(crate) does_setup: bool,
     /// The `--timeout` of each host's `adjust`.
     pub(crate) timeout_seconds: Option<u64>,
 }
@@ -66,8 +67,14 @@ pub(crate) fn run(
     let _lock = lock(&file)?;
     let plan =
         Plan::make(&wanted, wanted.local_node(&me.name)?.1, text, options).map_err(refused)?;
+    if !options.does_setup && plan.hosts.iter().any(|host| host.task.is_some()) {
+        return Err(unchanged(format!(
+            "a new directory or host is not set up yet: run `{} adjust --all` first",
+            replctl(&wanted)
+        )));
+    }
     let effects = plan.effects();
-    plan.show(options.dry_run || !effects.is_empty());
+    plan.show(options.dry_run || !options.yes && !effects.is_empty());
     if options.dry_run {
         effects
             .iter()
@@ -80,7 +87,11 @@ pub(crate) fn run(
             "a new directory needs all data hosts: run the commands above",
         ));
     }
-    if !options.yes && !effects.is_empty() {
+    if options.yes {
+        effects
+            .iter()
+            .for_each(|effect| say(&format!("accepted: {effect}")));
+    } else if !effects.is_empty() {
         confirm(&effects.join("; "))?;
     }
     let result = steps::run(&plan, options);

@@ -80,6 +80,7 @@ impl<'a> Plan<'a> {
             runs,
         };
         plan.refuse_old_base(Digest::of(&loaded))?;
+        plan.refuse_lost_service()?;
         plan.find_own_edits(&loaded);
         let checks = ask_each(&mut plan.hosts, |host| host.check(&plan.text));
         checks.into_iter().collect::<Result<(), _>>()?;
@@ -102,6 +103,19 @@ impl<'a> Plan<'a> {
         self.hosts[1..].iter().find(is_ahead).map_or(Ok(()), |host| {
             let (me, name) = (&self.me.name, host.name());
             Err(Failure::Failed(format!("{me} has missed a change of the config: run replctl adjust --all on {name} first")))
+        })
+    }
+
+    /// The file of a host before `protect`, or after `--revert`, must not end the others' protection.
+    fn refuse_lost_service(&self) -> Result<(), Failure> {
+        let loses = |host: &&Host<'_>| {
+            self.config.service.is_none()
+                && host.config().is_some_and(|file| file.service.is_some())
+        };
+        self.hosts.iter().find(loses).map_or(Ok(()), |host| {
+            Err(Failure::Failed(format!(
+                "{} would lose its [service]: edit its file instead, or first run replctl protect --revert there", host.name()
+            )))
         })
     }
 
@@ -212,9 +226,7 @@ impl<'a> Plan<'a> {
             return Ok(());
         };
         let lacks_data = |host: &Host<'_>| {
-            let file = host
-                .text()
-                .and_then(|text| Config::parse(&self.config.file, &text).ok());
+            let file = host.config();
             host.previewed(NEW_DATA).is_some()
                 || file.is_some_and(|file| has_new_data(&file, self.config))
         };
@@ -274,7 +286,7 @@ impl<'a> Plan<'a> {
                 .chain(secret)
             {
                 let theirs = RemoteFile::read(&host.login, ours.path.clone())?;
-                let may_replace = options.replaces_companions && !ours.may_differ;
+                let may_replace = options.does_setup && !ours.may_differ;
                 if theirs
                     .bytes
                     .as_ref()
