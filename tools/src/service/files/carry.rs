@@ -5,7 +5,9 @@
 //! state. Any other has been changed here. That change goes to the volume if this host has had the
 //! service since the last pass, and is otherwise kept as an edit. No clock takes part.
 
+mod index;
 pub(super) mod install;
+mod ledger;
 mod pairs;
 pub(crate) mod proposal;
 mod scan;
@@ -21,98 +23,17 @@ use nbd_server::internal::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
 use super::class::{self, is_below};
-use super::state::{Access, Kind, Place, State, Sum, Tree, adopt, differing};
+use super::state::{Access, Kind, Place, Tree, adopt, differing};
 use super::store::Store;
+use index::Index;
 use install::Installer;
+pub(super) use ledger::Ledger;
+use ledger::Role;
 use scan::Scan;
 
 /// Identifies one run of the service on this host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunId(pub(crate) String);
-
-/// The index of the volume's store.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Index {
-    /// Each path of `carry`, with the host that has served with it last.
-    roots: BTreeMap<PathBuf, String>,
-    /// The directories above those paths.
-    parents: BTreeMap<PathBuf, Access>,
-    files: Tree,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Role {
-    Standby,
-    Serving(RunId),
-    /// The service has stopped here in good order. After a power cut, a file may be torn.
-    Stopped,
-}
-
-/// A change that this host has made while it did not have the service.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Change {
-    pub(super) before: Option<Sum>,
-    pub(super) after: State,
-}
-
-/// The index of this host's store.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Ledger {
-    roots: BTreeMap<PathBuf, Role>,
-    files: Tree,
-    /// The states that an interrupted pass may have installed.
-    coming: Tree,
-    /// The jobs that were removed from this host while it stands by.
-    parked: Tree,
-    pub(super) changes: BTreeMap<PathBuf, Change>,
-}
-
-impl Ledger {
-    pub(super) fn dir(data_dir: &Path) -> PathBuf {
-        data_dir.join("carried")
-    }
-
-    fn sums(&self) -> impl Iterator<Item = &Sum> {
-        let changes = self
-            .changes
-            .values()
-            .flat_map(|change| change.before.iter().chain([&change.after.sum]));
-        self.files
-            .values()
-            .chain(self.parked.values())
-            .map(|state| &state.sum)
-            .chain(changes)
-    }
-
-    pub(super) fn save(&self, store: &Store) -> io::Result<()> {
-        store.save(self, self.sums())
-    }
-
-    /// Records that this host has changed a path to `after`.
-    fn note(&mut self, path: &Path, after: Option<&State>) {
-        // A parked job was missing, so its new text is not based on the old one.
-        let known = self
-            .files
-            .get(path)
-            .filter(|_| !self.parked.contains_key(path));
-        let known = known.map(|state| state.sum.clone());
-        let before = match self.changes.get(path) {
-            Some(earlier) if Some(&earlier.after.sum) == known.as_ref() => {
-                self.changes.remove(path).and_then(|earlier| earlier.before)
-            }
-            _ => known,
-        };
-        if let Some(after) = after.cloned()
-            && after.kind != Kind::Directory
-            && before.as_ref() != Some(&after.sum)
-            && !class::is_leftover(path)
-        {
-            self.changes
-                .insert(path.to_owned(), Change { before, after });
-        }
-    }
-}
 
 /// A path that does not follow the service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,6 +62,8 @@ pub(crate) struct Pass {
     scan: Scan,
     /// The paths that have left `carry` since the last pass.
     dropped: BTreeMap<PathBuf, Role>,
+    /// The paths that have entered it.
+    added: Vec<PathBuf>,
 }
 
 /// Whether this host carries files, or has done so.
@@ -153,6 +76,15 @@ pub(crate) fn obstacles(carry: &[PathBuf]) -> Vec<Fault> {
     Scan::of(carry, None).faults
 }
 
+/// Gives the volume this host's files at paths that are about to enter `carry`. A failover during that
+/// change could otherwise make a standby's old files the first ones.
+pub(crate) fn seed(node: &Node, paths: &[PathBuf], volume: &Store) -> io::Result<()> {
+    let scan = Scan::of(paths, None);
+    volume
+        .load::<Index>()?
+        .write(volume, &node.name, &scan, &scan.files)
+}
+
 /// Removes this host's ledger. Replaced files stay, and so do the changes that were never used.
 pub(crate) fn forget(node: &Node) -> io::Result<()> {
     if !is_in_use(node, &[]) {
@@ -163,7 +95,7 @@ pub(crate) fn forget(node: &Node) -> io::Result<()> {
         .ledger
         .changes
         .iter()
-        .map(|(path, change)| (path, &change.after));
+        .map(|change| (&change.path, &change.after));
     for (path, state) in changes.chain(&pass.ledger.parked) {
         install::keep(&node.data_dir, path, &pass.store.get(&state.sum)?)?;
     }
@@ -193,14 +125,16 @@ impl Pass {
         ledger
             .files
             .retain(|path, _| is_below(path, ledger.roots.keys()));
-        for root in &scan.roots {
-            if !ledger.roots.contains_key(root) {
-                ledger.roots.insert(root.clone(), Role::Standby);
-                ledger
-                    .files
-                    .extend(within(&scan.files, std::slice::from_ref(root)));
-            }
-        }
+        let added = Vec::from_iter(
+            scan.roots
+                .iter()
+                .filter(|root| !ledger.roots.contains_key(*root))
+                .cloned(),
+        );
+        ledger
+            .roots
+            .extend(added.iter().map(|root| (root.clone(), Role::Standby)));
+        ledger.files.extend(within(&scan.files, &added));
         let installed = ledger
             .coming
             .extract_if(.., |path, _| is_below(path, &scan.roots));
@@ -217,6 +151,7 @@ impl Pass {
             ledger,
             scan,
             dropped,
+            added,
         })
     }
 
@@ -253,28 +188,28 @@ impl Pass {
         let (root, role) = (self.ledger.roots.iter())
             .find(|(root, _)| path.starts_with(root))
             .expect("the path was scanned");
-        match role {
-            Role::Serving(known) => known == run,
-            // A rewind or a restore changes the volume without another host.
-            Role::Stopped => {
-                index.roots.get(root) == Some(&self.host)
-                    && index.files.get(path) == self.ledger.files.get(path)
-                    && !self.ledger.parked.contains_key(path)
+        // The volume is ahead after a rewind, a restore, or a failed installation.
+        index.files.get(path) == self.ledger.files.get(path)
+            && match role {
+                Role::Serving(known) => known == run,
+                Role::Stopped => {
+                    index.roots.get(root) == Some(&self.host)
+                        && !self.ledger.parked.contains_key(path)
+                }
+                Role::Standby => false,
             }
-            Role::Standby => false,
-        }
     }
 
     /// Returns the files with which the service has to run.
     fn merge(&mut self, index: &Index, run: &RunId) -> Tree {
         let (own, roots) = (self.own_files(), self.scan.roots.clone());
-        let (stored, new): (Vec<_>, Vec<_>) = roots
-            .iter()
-            .cloned()
-            .partition(|root| index.roots.contains_key(root));
-        let mut wanted = within(&index.files, &stored);
-        wanted.extend(within(&own, &new));
-        for path in differing(&within(&own, &stored), &within(&self.ledger.files, &stored)) {
+        let is_stored = |path: &PathBuf| is_below(path, index.roots.keys());
+        let mut wanted = within(&index.files, &roots);
+        wanted.extend(own.clone().into_iter().filter(|(path, _)| !is_stored(path)));
+        for path in differing(&own, &within(&self.ledger.files, &roots))
+            .into_iter()
+            .filter(is_stored)
+        {
             if self.leads(&path, index, run) {
                 adopt(&mut wanted, &own, &path);
             } else if own.get(&path) != wanted.get(&path) {
@@ -283,6 +218,28 @@ impl Pass {
             }
         }
         scan::connected(wanted, &roots)
+    }
+
+    /// Like [`Self::serve`], for a service that runs already, and so has used this host's files at the
+    /// paths that are new in `carry`. They count as changes.
+    pub(crate) fn serve_running(&mut self, volume: &Store, run: &RunId) -> io::Result<()> {
+        let index = volume.load::<Index>()?;
+        self.ledger
+            .files
+            .retain(|path, _| !is_below(path, &self.added));
+        for root in self
+            .added
+            .iter()
+            .filter(|root| index.roots.get(*root) == Some(&self.host))
+        {
+            self.ledger
+                .files
+                .extend(within(&index.files, std::slice::from_ref(root)));
+            self.ledger
+                .roots
+                .insert(root.clone(), Role::Serving(run.clone()));
+        }
+        self.serve(volume, run)
     }
 
     /// Installs the volume's newer files, and gives it this host's changes.
@@ -308,7 +265,12 @@ impl Pass {
                 is_passing: true,
             }));
         }
-        let written = self.write(volume, &old, &whole, run);
+        // A path that only another host's config has stays on the volume.
+        let mut index = old;
+        index
+            .roots
+            .retain(|root, _| self.dropped.get(root) != Some(&Role::Serving(run.clone())));
+        let written = index.write(volume, &self.host, &self.scan, &whole);
         // A change that is not on the volume must still look like one in the next pass.
         let mut known = if written.is_ok() { whole } else { stored };
         self.ledger.parked.retain(|path, _| {
@@ -327,50 +289,6 @@ impl Pass {
                 .map(|root| (root, Role::Serving(run.clone()))),
         );
         self.save().and(written)
-    }
-
-    fn write(&self, volume: &Store, old: &Index, files: &Tree, run: &RunId) -> io::Result<()> {
-        let (mut index, roots) = (old.clone(), &self.scan.roots);
-        // A path that only another host's config has stays on the volume.
-        index.roots.retain(|root, _| {
-            self.dropped.get(root) != Some(&Role::Serving(run.clone())) && !is_below(root, roots)
-        });
-        index
-            .files
-            .retain(|path, _| is_below(path, index.roots.keys()) && !is_below(path, roots));
-        index.files.extend(files.clone());
-        index
-            .roots
-            .extend(roots.iter().map(|root| (root.clone(), self.host.clone())));
-        let is_current = |root: &&PathBuf| {
-            let root = std::slice::from_ref(*root);
-            within(files, root) == within(&self.scan.files, root)
-        };
-        for dir in roots
-            .iter()
-            .filter(is_current)
-            .flat_map(|root| root.ancestors().skip(1))
-        {
-            index
-                .parents
-                .extend(Place::directory(dir).map(|found| (dir.to_owned(), found.access())));
-        }
-        for bytes in files
-            .values()
-            .filter_map(|state| self.scan.contents.get(&state.sum))
-        {
-            volume.put(bytes)?;
-        }
-        // A change that a power cut takes back from this host would look like a new one.
-        for path in differing(&old.files, &index.files)
-            .iter()
-            .filter(|path| is_below(path, roots))
-        {
-            for place in path.ancestors().take(2).flat_map(Place::open).flatten() {
-                let _ = place.sync();
-            }
-        }
-        volume.save(&index, index.files.values().map(|state| &state.sum))
     }
 
     /// Records that the volume has all changes of `run`. Later ones count until another host serves.

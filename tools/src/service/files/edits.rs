@@ -39,7 +39,7 @@ fn of_carried(site: Site<'_>) -> io::Result<Vec<Edit>> {
         return Ok(Vec::new());
     }
     let (store, mut edits) = (Store::open(&Ledger::dir(&site.node.data_dir))?, Vec::new());
-    for (path, change) in store.load::<Ledger>()?.changes.into_iter().take(EDITS_MAX) {
+    for change in store.load::<Ledger>()?.changes.into_iter().take(EDITS_MAX) {
         let before = change
             .before
             .and_then(|sum| store.get(&sum).ok())
@@ -49,7 +49,7 @@ fn of_carried(site: Site<'_>) -> io::Result<Vec<Edit>> {
             .ok()
             .map(|bytes| (change.after, bytes));
         edits.push(Edit {
-            path,
+            path: change.path,
             before,
             after,
         });
@@ -71,14 +71,15 @@ pub(crate) fn list(site: Site<'_>, watch: Option<&PathWatch>) -> io::Result<Vec<
         }
         packages.refresh();
         packages.look_up(edits.iter().map(|edit| &edit.path));
-        let is_shipped = |edit: &&Edit| match &edit.after {
+        let is_harmless = |edit: &&Edit| match &edit.after {
+            Some((_, bytes)) if merge::is_empty_job(&edit.path, bytes) => true,
             Some((state, bytes)) if state.kind == Kind::File => {
                 packages.has_shipped(&edit.path, bytes)
             }
             _ => packages.owner(&edit.path).is_some(),
         };
-        let shipped = Vec::from_iter(edits.iter().filter(is_shipped).map(Edit::outline));
-        if settle_these(site, &shipped)? == 0 {
+        let harmless = Vec::from_iter(edits.iter().filter(is_harmless).map(Edit::outline));
+        if settle_these(site, &harmless)? == 0 {
             return Ok(edits);
         }
     }
@@ -105,12 +106,12 @@ pub(crate) fn settle(site: Site<'_>, is_chosen: Choice<'_>) -> io::Result<usize>
     if carry::is_in_use(site.node, &site.service.carry) {
         let store = Store::open(&Ledger::dir(data_dir))?;
         let mut ledger = store.load::<Ledger>()?;
-        for (path, change) in ledger.changes.extract_if(.., |path, change| {
-            is_chosen(path, &|| Some(change.after.sum.clone()))
+        for change in ledger.changes.extract_if(.., |change| {
+            is_chosen(&change.path, &|| Some(change.after.sum.clone()))
         }) {
-            store
-                .get(&change.after.sum)
-                .map_or(Ok(()), |bytes| install::keep(data_dir, &path, &bytes))?;
+            store.get(&change.after.sum).map_or(Ok(()), |bytes| {
+                install::keep(data_dir, &change.path, &bytes)
+            })?;
             count += 1;
         }
         ledger.save(&store)?;

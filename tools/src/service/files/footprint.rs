@@ -14,13 +14,14 @@ pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
 use nbd_server::config::Node;
 use nbd_server::internal::host::durable;
+use nbd_server::internal::protection::Kind;
 use serde::{Deserialize, Serialize};
 
 use super::packages::Packages;
@@ -45,6 +46,8 @@ pub(crate) struct Footprint {
     pub(crate) files: BTreeMap<PathBuf, Item>,
     pub(crate) packages: BTreeMap<String, Package>,
     pub(crate) accounts: BTreeMap<String, Account>,
+    /// The users and groups that carried files need.
+    owners: BTreeSet<(Kind, String)>,
     /// Whether a limit has left files out.
     pub(crate) is_cut: bool,
 }
@@ -90,6 +93,10 @@ pub(crate) struct Item {
     pub(crate) package: Option<String>,
     /// `None` unless the standbys compare the file.
     look: Option<Look>,
+    /// Whether somebody has changed this settings file of a package.
+    is_edited: bool,
+    /// Whether only root can change the directories above the file.
+    is_fixed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

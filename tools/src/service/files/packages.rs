@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -32,12 +33,14 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    /// Whether a file was written after its package was installed.
+    /// Whether a file was written after its package was installed. A package has times in whole seconds.
     pub(super) fn precedes(&self, file: &Metadata) -> bool {
         self.list
             .as_deref()
             .and_then(modified)
-            .is_some_and(|installed| file.modified().is_ok_and(|at| at > installed))
+            .is_some_and(|installed| {
+                file.mtime_nsec() != 0 || file.modified().is_ok_and(|at| at > installed)
+            })
     }
 }
 

@@ -84,6 +84,18 @@ pub(super) struct Access {
     pub(super) acl: Vec<(u16, u16, String)>,
 }
 
+impl Access {
+    /// Returns the users and groups that a host needs for this file.
+    pub(super) fn accounts(self) -> impl Iterator<Item = (IdKind, String)> {
+        let of_acl = self
+            .acl
+            .into_iter()
+            .filter_map(|(tag, _, name)| Some((kind_of_tag(tag)?, name)));
+        let all = of_acl.chain([(IdKind::User, self.user), (IdKind::Group, self.group)]);
+        all.filter(|(_, name)| name.parse::<u32>().is_err())
+    }
+}
+
 fn name(kind: IdKind, id: u32) -> String {
     name_of(kind, id).unwrap_or_else(|| id.to_string())
 }

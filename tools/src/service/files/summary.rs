@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
 
 use nbd_server::admin::client::Client;
 use nbd_server::config::{Config, Node};
@@ -29,15 +30,20 @@ pub(crate) struct Summary {
     pub(crate) used: Vec<Outline>,
 }
 
+/// Replaces a file in `run_dir`, which only root and the account of `repld` can then read.
+pub(crate) fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
+    let dir = file.with_file_name(".");
+    let mut draft = tempfile::NamedTempFile::new_in(&dir)?;
+    draft.write_all(bytes)?;
+    fchown(draft.as_file(), Some(dir.metadata()?.uid()), None)?;
+    Ok(draft.persist(file).map(drop)?)
+}
+
 impl Summary {
     pub(crate) fn publish(&self, node: &Node) -> io::Result<Stamp> {
         let (bytes, path) = (serde_json::to_vec(self)?, summary_path(&node.run_dir));
         if !std::fs::read(&path).is_ok_and(|old| old == bytes) {
-            let mut draft = tempfile::NamedTempFile::new_in(&node.run_dir)?;
-            draft.write_all(&bytes)?;
-            // `repld` may have an account of its own.
-            fchown(draft.as_file(), Some(node.run_dir.metadata()?.uid()), None)?;
-            draft.persist(path)?;
+            write_private(&path, &bytes)?;
         }
         Ok(Stamp::of(&bytes))
     }

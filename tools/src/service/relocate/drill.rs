@@ -10,6 +10,7 @@ use nbd_server::tls::identity::replctl;
 use super::nodes::{NodeAnswer, Nodes, Survey};
 use super::{MoveArgs, calls, checks, first_survey, unchanged};
 use crate::Failure;
+use crate::service::failover::STILL_STARTING;
 use crate::service::{hosts, local};
 use crate::system::programs::{wait_until, within};
 use crate::system::signals;
@@ -185,6 +186,14 @@ fn visit(
     } else {
         Ok(())
     };
+    // FreePBX goes on with its start long after Asterisk answers.
+    wait_until(Duration::from_secs(timeout), || {
+        let survey = nodes.survey();
+        let report = survey.get(host).ok().and_then(NodeAnswer::report);
+        !report
+            .and_then(|report| report.impairment.as_ref())
+            .is_some_and(|text| text.contains(STILL_STARTING))
+    });
     let judged = audited.and_then(|()| within(SETTLE, || judge(nodes, host, has_audit)));
     if let Some(outage) =
         last_move(&nodes.survey(), host).filter(|new| Some(new) != before.as_ref())

@@ -9,10 +9,12 @@ use nbd_server::internal::config::is_host_identity;
 use super::{Change, Confirm, other_active};
 use crate::Failure;
 use crate::service::failover::{containers, is_set_up};
+use crate::service::files::carry;
 use crate::service::files::carry::proposal::{self, Proposal, RISK};
 use crate::service::files::class::{self, Class, Site, is_below};
 use crate::service::files::footprint::survey;
 use crate::service::files::lists::{self, List};
+use crate::service::files::store::Store;
 use crate::service::rollout;
 use crate::ui::output::{readable, say};
 
@@ -113,8 +115,15 @@ pub(super) fn change(
             proposal::lines(&carried),
             readable(RISK.to_owned())
         ));
-        if !change.yes && !change.dry_run {
-            confirm("they replace another host's own files when the service starts there")?;
+        if !change.dry_run {
+            if !change.yes {
+                confirm("they replace another host's own files when the service starts there")?;
+            }
+            let seeded = Store::on_volume(&service.mounts)
+                .and_then(|volume| carry::seed(site.node, &paths, &volume));
+            seeded.map_err(|error| {
+                Failure::Failed(format!("cannot copy the files to the volume: {error}"))
+            })?;
         }
     }
     // This also completes an interrupted run, in which only some hosts have got the change.

@@ -120,7 +120,7 @@ pub(super) fn take(
     while let Some(edit) = edits::list(site, None)
         .map_err(failed)?
         .into_iter()
-        .find(|edit| is_below(&edit.path, &paths) && !tried.contains(&edit.path))
+        .find(|edit| is_below(&edit.path, &paths) && !tried.contains(&edit.outline()))
     {
         let taken = match is_set_up(site.node) {
             true => apply(site, &edit, is_whole),
@@ -133,7 +133,7 @@ pub(super) fn take(
             )),
             Err(failure) => failures.push(failure.line()),
         }
-        tried.push(edit.path);
+        tried.push(edit.outline());
     }
     if tried.is_empty() {
         say_none(site, " there");

@@ -13,6 +13,7 @@ use super::processes::{self, Port};
 use super::record::Record;
 use super::storage::{self, Syncer};
 use super::{probe, units};
+use crate::service::failover::STILL_STARTING;
 use crate::service::failover::{Clock, Moment};
 use crate::system::systemd::bus::Stamp;
 
@@ -126,7 +127,7 @@ impl<'a> Checks<'a> {
         let unfinished = self
             .unfinished
             .keys()
-            .map(|unit| format!("{unit} has not finished its start: run systemctl status {unit}"));
+            .map(|unit| format!("{unit} {STILL_STARTING}: run systemctl status {unit}"));
         // A volume that waits has its own message, and no restart of a database would help.
         let databases = self.databases.faults().filter(|_| !check.io_waits);
         let mut shared = self.exchange.lock();

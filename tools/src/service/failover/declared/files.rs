@@ -30,6 +30,7 @@ use crate::service::files::class::Site;
 use crate::service::files::edits::Outline;
 use crate::service::files::footprint::opens::{Inbox, Opens};
 use crate::service::files::store::Store;
+use crate::service::files::summary::write_private;
 use crate::system::mutex::lock;
 use crate::system::step::{self, Cancel};
 
@@ -44,18 +45,35 @@ const SETTLE_TIME_MAX: Duration = Duration::from_secs(2);
 /// A turn without a result is reported after this time. A package manager gets as long.
 const HUNG_TIME: Duration = Duration::from_secs(120);
 
+const REPORT_FILE: &str = "service-files-report.json";
+
 /// The latest results of both threads.
 #[derive(Default)]
 struct Board {
     /// The summary of each connected data host.
     stamps: BTreeMap<String, Stamp>,
-    /// Whether one of them runs the service.
-    is_relieved: bool,
+    /// The one that runs the service.
+    active: Option<String>,
     edits: Vec<Outline>,
     of_carrier: Vec<Finding>,
     of_surveyor: FilesReport,
     /// Both results together.
     report: FilesReport,
+}
+
+impl Board {
+    /// Keeps the last findings until the first turns, so that an update in place gives no false `ok`.
+    fn resume(node: &Node) -> Self {
+        let saved = std::fs::read(node.run_dir.join(REPORT_FILE)).unwrap_or_default();
+        let report: FilesReport = serde_json::from_slice(&saved).unwrap_or_default();
+        let mut of_surveyor = report.clone();
+        Self {
+            of_carrier: std::mem::take(&mut of_surveyor.findings),
+            of_surveyor,
+            report,
+            ..Self::default()
+        }
+    }
 }
 
 struct Worker {
@@ -108,7 +126,7 @@ impl Files {
             node: node.clone(),
             declared: declared.clone(),
             main_loop: std::thread::current(),
-            board: Mutex::default(),
+            board: Mutex::new(Board::resume(node)),
             inbox: Arc::new(Mutex::new(Inbox::new(declared))),
             carrier: Worker::new()?,
             surveyor: Worker::new()?,
@@ -172,6 +190,9 @@ impl Files {
         drop(board);
         if old != new {
             self.main_loop.unpark();
+            // Without the file, the next program only reports later.
+            let _ = serde_json::to_vec(&new)
+                .map(|bytes| write_private(&self.node.run_dir.join(REPORT_FILE), &bytes));
         }
         for finding in new
             .findings
@@ -199,8 +220,13 @@ impl Files {
         report
     }
 
-    pub(super) fn follow(&self, stamps: BTreeMap<String, Stamp>) {
+    pub(super) fn follow(&self, stamps: BTreeMap<String, Stamp>, active: Option<&String>) {
         let mut board = lock(&self.board);
+        if board.active.as_ref() != active {
+            board.active = active.cloned();
+            self.carrier.wake();
+            self.surveyor.wake();
+        }
         if board.stamps != stamps {
             board.stamps = stamps;
             self.surveyor.wake();
@@ -215,14 +241,21 @@ impl Files {
     /// Installs the carried files before the units start. Nothing here can keep them from starting.
     pub(super) fn install(self: &Arc<Self>, record: &Record, cancel: Cancel<'_>) {
         let volumes = Volumes::of(record);
-        self.pass_within_limit(cancel, move |pass| volumes.serve(pass));
+        self.pass_within_limit(cancel, move |pass| {
+            pass.serve(&volumes.store()?, &volumes.run)
+        });
     }
 
     /// Gives the volume the last changes after the units have stopped, and removes the jobs.
     pub(super) fn hand_back(self: &Arc<Self>, record: &Record, cancel: Cancel<'_>) {
         let volumes = Volumes::of(record);
         self.pass_within_limit(cancel, move |pass| {
-            let served = volumes.serve(pass).map(|()| pass.close(&volumes.run));
+            let served = volumes
+                .store()
+                .and_then(|store| pass.serve_running(&store, &volumes.run));
+            if served.is_ok() {
+                pass.close(&volumes.run);
+            }
             pass.stand_by(false).and(served)
         });
     }
@@ -279,8 +312,8 @@ impl Volumes {
         }
     }
 
-    fn serve(&self, pass: &mut Pass) -> io::Result<()> {
-        pass.serve(&Store::on_volume(&self.declared.mounts)?, &self.run)
+    fn store(&self) -> io::Result<Store> {
+        Store::on_volume(&self.declared.mounts)
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) mod watchers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::admin::service::ServiceReport;
+use nbd_server::admin::service::{Phase, ServiceReport};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::config::Declared;
 use supervisor::{Action, Cleanup, End, Exposure, ServiceView, Silence};
@@ -254,7 +254,11 @@ impl DeclaredService {
         let stamps = reports
             .iter()
             .filter_map(|(name, peer)| Some((name.clone(), peer.report.files.stamp?)));
-        self.files.follow(stamps.collect());
+        let active = reports
+            .iter()
+            .find(|(_, peer)| peer.report.phase == Phase::Running);
+        self.files
+            .follow(stamps.collect(), active.map(|(name, _)| name));
     }
 
     pub(super) fn add_to(&self, report: &mut ServiceReport) {

@@ -178,7 +178,7 @@ impl Run {
         sweep(&self.record, grace, &is_late);
         self.exchange.tell(|shared| shared.needs_addresses = false);
         if was_ready {
-            self.files.hand_back(&self.record, &is_discarded);
+            self.files.hand_back(&self.record, &is_late);
         }
         // Held writes must not keep the service from moving for ever.
         let deadline = Moment::now().after(timeout.max(KILLED_TIMEOUT));

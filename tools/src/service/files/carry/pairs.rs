@@ -8,6 +8,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::ParsedCertificate;
 
+use crate::service::files::class::is_leftover;
 use crate::service::files::state::{Contents, Kind, Tree};
 
 const LINKS_MAX: usize = 8;
@@ -82,7 +83,11 @@ fn halves<'a>(files: &'a Tree, contents: &Contents) -> BTreeMap<&'a PathBuf, Hal
             Half::of(files[path].kind, follow(path, files, contents)?)?,
         ))
     };
-    files.keys().filter_map(half).collect()
+    files
+        .keys()
+        .filter(|path| !is_leftover(path))
+        .filter_map(half)
+        .collect()
 }
 
 /// Returns the paths whose change from `old` to `new` would leave half of a pair alone.
@@ -112,7 +117,7 @@ pub(super) fn split_by(old: &Tree, new: &Tree, contents: &Contents) -> Vec<PathB
             && is_alone(path)
             && partners(path).any(|other| {
                 new.contains_key(other)
-                    && is_alone(other)
+                    && (new.contains_key(*path) || is_alone(other))
                     && (after.contains_key(other) || after.contains_key(path))
             })
     };

@@ -82,7 +82,7 @@ pub(crate) fn propose(
     for (name, _) in footprint
         .accounts
         .iter()
-        .filter(|(_, account)| account.is_system())
+        .filter(|(_, account)| account.is_system)
     {
         let crontab = class::crontab_of(name);
         if crontab.exists() || PHONE_UNITS.contains(&name.as_str()) {

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use super::*;
+use crate::service::files::state::Sum;
 use crate::system::paths::{below, paths_in};
 
 struct World {
@@ -65,12 +66,14 @@ impl World {
     }
 
     fn serve(&self, host: &str) -> Vec<Fault> {
-        self.pass(host, |pass, run| pass.serve(&self.volume(), run).unwrap())
+        self.pass(host, |pass, run| {
+            pass.serve_running(&self.volume(), run).unwrap()
+        })
     }
 
     fn start(&mut self, host: &str) -> Vec<Fault> {
         self.runs += 1;
-        self.serve(host)
+        self.pass(host, |pass, run| pass.serve(&self.volume(), run).unwrap())
     }
 
     fn stop(&self, host: &str) {
@@ -88,7 +91,7 @@ impl World {
     /// Returns the texts of a host's unused edits.
     fn edits(&self, host: &str) -> Vec<String> {
         let store = Store::open(&Ledger::dir(&self.path(&format!("data-{host}")))).unwrap();
-        let changes = store.load::<Ledger>().unwrap().changes.into_values();
+        let changes = store.load::<Ledger>().unwrap().changes.into_iter();
         changes
             .map(|change| String::from_utf8(store.get(&change.after.sum).unwrap()).unwrap())
             .collect()
@@ -171,7 +174,7 @@ fn an_old_file_never_wins_and_no_edit_is_lost() {
                 "seed {seed}, step {step}"
             );
             assert_eq!(
-                world.edits(active).first(),
+                world.edits(active).last(),
                 unused.get(active),
                 "seed {seed}, step {step}"
             );
@@ -205,12 +208,12 @@ fn a_job_exists_only_on_the_active_host_until_it_is_no_longer_carried() {
     world.start("b");
     assert_eq!(jobs(&world), ["missing", "nightly"]);
     assert!(world.edits("a").is_empty() && world.edits("b").is_empty());
-    world.write("a/job", "typed");
-    world.stand_by("a");
-    assert_eq!(
-        (world.read("a/job"), world.edits("a")),
-        ("missing".into(), vec!["typed".into()])
-    );
+    for text in ["first", "typed"] {
+        world.write("a/job", text);
+        world.stand_by("a");
+    }
+    assert_eq!(world.read("a/job"), "missing");
+    assert_eq!(world.edits("a"), ["first", "typed"]);
     world.carry.clear();
     world.stand_by("a");
     assert_eq!(jobs(&world), ["typed", "nightly"]);
@@ -218,7 +221,8 @@ fn a_job_exists_only_on_the_active_host_until_it_is_no_longer_carried() {
 
 #[test]
 fn a_power_cut_between_the_halves_of_a_renewal_leaves_a_pair() {
-    let (mut world, old, new) = (World::new(&["cert", "key"]), pair(), pair());
+    let (mut world, old, new) = (World::new(&["cert", "key", "copy"]), pair(), pair());
+    world.write("a/copy", &old.1);
     let halves = |world: &World, host| {
         (
             world.read(&format!("{host}/cert")),
@@ -258,6 +262,9 @@ fn a_file_that_cannot_be_installed_stops_only_its_pair_and_never_goes_back() {
     world.write(&copy, "damaged");
     assert_eq!([world.start("b").len(), world.serve("b").len()], [1, 1]);
     assert_eq!([world.read("b/cert"), world.read("b/x")], [&old.0, "x"]);
+    world.chmod("b/cert", 0o600);
+    world.chmod("b/key", 0o600);
+    world.serve("b");
     world.write(&copy, &new.1);
     assert_eq!(world.serve("b"), []);
     assert_eq!((world.read("b/cert"), world.read("b/key")), new);
@@ -333,5 +340,26 @@ fn a_host_that_gets_the_config_late_does_not_overwrite_the_volume() {
     assert_eq!(world.read("b/x"), "old");
     world.carry = carry;
     world.serve("b");
+    assert_eq!(world.edits("b"), ["old"]);
     assert_eq!(world.read("b/x"), "new");
+}
+
+#[test]
+fn a_changed_list_brings_back_no_old_file() {
+    let mut world = World::new(&["dir/x"]);
+    world.write("a/dir/x", "old");
+    world.write("b/dir/x", "old");
+    world.start("a");
+    world.stop("a");
+    let carry = std::mem::take(&mut world.carry);
+    world.start("a");
+    world.write("a/dir/x", "new");
+    world.carry = carry;
+    world.serve("a");
+    world.carry = vec![world.path("etc/dir")];
+    world.start("b");
+    assert_eq!(
+        [world.read("a/dir/x"), world.read("b/dir/x")],
+        ["new", "new"]
+    );
 }

@@ -49,6 +49,11 @@ fn lines(path: &Path, bytes: &[u8]) -> BTreeSet<Line> {
     found
 }
 
+/// A command that removes a line from a standby's missing crontab leaves such a file.
+pub(super) fn is_empty_job(path: &Path, bytes: &[u8]) -> bool {
+    is_job(path) && lines(path, bytes).is_empty()
+}
+
 impl Outline {
     pub(super) fn of(path: &Path, before: &[u8], after: Option<&[u8]>) -> Self {
         let (old, new) = (lines(path, before), lines(path, after.unwrap_or(before)));

@@ -18,6 +18,8 @@ pub(crate) struct Account {
     /// Only then must the id be equal on all hosts.
     pub(crate) owns_directory: bool,
     pub(super) groups: BTreeSet<String>,
+    /// A person's crontab is not the service's, even if the service runs under that account.
+    pub(crate) is_system: bool,
 }
 
 impl Account {
@@ -27,16 +29,13 @@ impl Account {
         Some(Self {
             id: user.uid.as_raw(),
             owns_directory: false,
+            is_system: user.uid.as_raw() < FIRST_PERSON_ID
+                || ["asterisk", "freeswitch"].contains(&name),
             groups: groups
                 .iter()
                 .filter_map(|id| name_of(Kind::Group, id.as_raw()))
                 .collect(),
         })
-    }
-
-    /// A person's crontab is not the service's, even if the service runs under that account.
-    pub(crate) fn is_system(&self) -> bool {
-        (1..FIRST_PERSON_ID).contains(&self.id)
     }
 
     /// Whether the account with this `name` can read a path that has no links.

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Advice;
+use nbd_server::internal::host::mount_table::Mount;
 use nbd_server::internal::host::path_watch::PathWatch;
+use nbd_server::internal::protection::{Kind, id_of};
 
 use super::accounts::Account;
 use super::look::Look;
@@ -18,6 +20,18 @@ use crate::system::mounts;
 const EFFECT: &str = "so the service may not work on one of them";
 const SEE_STATUS: &str = "replctl status --all has the commands";
 const CARRIED_AT_ONCE_MAX: usize = 12;
+/// The starts of the names of mail programs, and of their packages.
+const MAILERS: [&str; 7] = [
+    "exim",
+    "postfix",
+    "postdrop",
+    "sendmail",
+    "msmtp",
+    "ssmtp",
+    "nullmailer",
+];
+/// Every program loads those that the host's own settings name.
+const LOGIN_MODULES: [&str; 3] = ["libnss-", "libpam-", "sssd"];
 
 /// A file that differs.
 struct Mismatch<'a> {
@@ -78,6 +92,7 @@ impl Examiner {
         [
             comparison.packages(),
             comparison.accounts(),
+            comparison.owners(),
             comparison.files(watch),
         ]
         .concat()
@@ -104,6 +119,46 @@ impl<'a> Comparison<'a> {
         (theirs, self.examiner.packages.versions.get(name))
     }
 
+    /// Whether another package may do the same work on the host that lacks this one.
+    fn has_substitute(&self, name: &str) -> bool {
+        let is_mailer = |name: &str| MAILERS.iter().any(|start| name.starts_with(start));
+        let sends_mail = is_mailer(name)
+            || matches!(&self.model.packages[name].reason, Reason::ReadBy(program) if is_mailer(program));
+        let has_version = name.starts_with("lib") || name.contains(|c: char| c.is_ascii_digit());
+        sends_mail && Path::new("/usr/sbin/sendmail").exists()
+            || has_version && !self.has_same_system
+            || LOGIN_MODULES.iter().any(|start| name.starts_with(start))
+    }
+
+    fn owners(&self) -> Vec<Finding> {
+        let me = &self.site.node.name;
+        let is_missing = |(kind, name): &&(Kind, String)| {
+            is_name(name) && id_of(*kind, name).is_none() && !self.model.accounts.contains_key(name)
+        };
+        let describe = |(kind, name): &(Kind, String)| {
+            let name = word(name);
+            let (noun, command) = match kind {
+                Kind::User => (
+                    "user",
+                    format!("id {name} || useradd --system --no-user-group {name}"),
+                ),
+                Kind::Group => ("group", format!("groupadd -f --system {name}")),
+            };
+            let text = format!("{me} lacks the {noun} {name}, so it cannot install a carried file");
+            finding(
+                Severity::Degraded,
+                text,
+                vec![Advice::run(me, format!("create the {noun}"), command)],
+            )
+        };
+        self.model
+            .owners
+            .iter()
+            .filter(is_missing)
+            .map(describe)
+            .collect()
+    }
+
     fn packages(&self) -> Vec<Finding> {
         let (active, me) = (&self.active.name, &self.site.node.name);
         let (mut lacking_here, mut lacking_there, mut others) =
@@ -111,8 +166,8 @@ impl<'a> Comparison<'a> {
         for name in self.model.packages.keys().filter(|name| is_name(name)) {
             match self.versions(name) {
                 (theirs, own) if theirs == own => {}
-                (Some(_), None) if self.has_same_system => lacking_here.push(name),
-                (None, Some(_)) if self.has_same_system => lacking_there.push(name),
+                (Some(_), None) if !self.has_substitute(name) => lacking_here.push(name),
+                (None, Some(_)) if !self.has_substitute(name) => lacking_there.push(name),
                 _ => others.push(word(name)),
             }
         }
@@ -212,11 +267,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns the place of a file on this host, if this host's own config lets it be compared.
-    fn own_place(
-        &self,
-        table: &[nbd_server::internal::host::mount_table::Mount],
-        path: &Path,
-    ) -> Option<PathBuf> {
+    fn own_place(&self, table: &[Mount], path: &Path) -> Option<PathBuf> {
         let place = mounts::real(table, path.parent()?).join(path.file_name()?);
         let is_compared = [path, &place]
             .iter()
@@ -235,7 +286,8 @@ impl<'a> Comparison<'a> {
                 continue;
             };
             watch.add_file(&place);
-            let own = self.examiner.looks.at(&place);
+            // The service cannot use a file that root cannot read.
+            let own = self.examiner.looks.at(&place).unwrap_or(Look::Missing);
             let versions = item.package.as_deref().map(|name| self.versions(name));
             if theirs.agrees_with(&own, &item.reason) || matches!(versions, Some((_, None))) {
                 continue;
@@ -246,7 +298,7 @@ impl<'a> Comparison<'a> {
                 && ["asterisk", "freeswitch"]
                     .iter()
                     .any(|name| path.to_string_lossy().contains(name));
-            let is_slight = versions.is_some_and(|(theirs, own)| theirs != own)
+            let is_slight = versions.is_some_and(|(theirs, own)| theirs != own) && !item.is_edited
                 || is_own_build
                 || class::is_mail_setting(path)
                 || !self.has_same_system && class::is_shared(path);
@@ -353,8 +405,15 @@ impl<'a> Comparison<'a> {
         // Each path of `carry` takes a line in the config, so many files are copied instead.
         let are_few =
             files.iter().filter(|file| file.suits_carrying()).count() <= CARRIED_AT_ONCE_MAX;
-        let is_carried = |file: &Mismatch<'_>| are_few && file.suits_carrying();
-        let is_copied = |file: &Mismatch<'_>| !is_carried(file) && *file.theirs != Look::Missing;
+        // rsync and rm would follow another account's link, which carrying does not.
+        let is_fixed = |file: &Mismatch<'_>| file.item.is_fixed && named::is_fixed(file.path);
+        let is_carried = |file: &Mismatch<'_>| match is_fixed(file) {
+            true => are_few && file.suits_carrying(),
+            false => matches!(file.theirs, Look::File { .. } | Look::Link(_)),
+        };
+        let is_copied = |file: &Mismatch<'_>| {
+            is_fixed(file) && !is_carried(file) && *file.theirs != Look::Missing
+        };
         let is_at_risk =
             |file: &Mismatch<'_>| matches!(file.own, Look::File { .. } | Look::Link(_));
         let steps = [
@@ -371,11 +430,17 @@ impl<'a> Comparison<'a> {
                 .map(|paths| copy(active, me, paths)),
             Some(Advice::manual(
                 &active.name,
-                "if a path is meant to differ, run replctl files local PATH",
+                "make any other path equal; if one is meant to differ, run replctl files local PATH",
             )),
             chosen(&|file| is_copied(file) && is_at_risk(file))
                 .map(|paths| copy(active, me, paths).losing(loss(me))),
-            chosen(&|file| *file.theirs == Look::Missing && is_at_risk(file)).map(|paths| {
+            chosen(&|file| {
+                is_fixed(file)
+                    && *file.theirs == Look::Missing
+                    && is_at_risk(file)
+                    && file.item.package.is_none()
+            })
+            .map(|paths| {
                 let command = format!("rm {paths}{}", reload(&paths, String::new()));
                 Advice::run(
                     &me.name,
@@ -384,7 +449,7 @@ impl<'a> Comparison<'a> {
                 )
                 .losing(loss(me))
             }),
-            chosen(&|file| file.own != Look::Missing)
+            chosen(&|file| file.own != Look::Missing && is_fixed(file))
                 .map(|paths| copy(me, active, paths).losing(loss(active))),
         ];
         steps.into_iter().flatten().collect()

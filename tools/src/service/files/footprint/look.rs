@@ -73,10 +73,18 @@ impl Look {
                 },
             ) => sum == own || nameless_sum == own_nameless,
             (Self::Directory { .. }, Self::Directory { .. }) => true,
+            (Self::Link(target), Self::Link(own)) => zone(target) == zone(own),
             _ => self == own,
         };
         has_same_contents && self.rights() == own.rights()
     }
+}
+
+/// Each tool spells the link to a time zone in its own way. Other targets stay as they are.
+fn zone(target: &str) -> &str {
+    target
+        .split_once("/zoneinfo/")
+        .map_or(target, |(_, name)| name.trim_start_matches("Etc/"))
 }
 
 /// Returns the lines that can have an effect. `#include` and `#!` have one.
@@ -161,17 +169,17 @@ pub(super) fn stamp(place: &Place) -> Stamp {
 pub(super) struct Looks(HashMap<PathBuf, (Stamp, Look)>);
 
 impl Looks {
-    /// A file that root cannot read is of no use to the service either.
-    pub(super) fn at(&mut self, path: &Path) -> Look {
-        let Ok(Some(place)) = Place::open(path) else {
-            return Look::Missing;
+    /// Returns `None` if the path cannot be read, which does not mean that it is missing.
+    pub(super) fn at(&mut self, path: &Path) -> Option<Look> {
+        let Some(place) = Place::open(path).ok()? else {
+            return Some(Look::Missing);
         };
         if let Some((_, look)) = self
             .0
             .get(path)
             .filter(|(known, _)| *known == stamp(&place))
         {
-            return look.clone();
+            return Some(look.clone());
         }
         if self.0.len() > 2 * FILES_MAX {
             self.0.clear();
@@ -182,6 +190,6 @@ impl Looks {
                     .insert(path.to_owned(), (stamp(&place), look.clone())),
             )
         };
-        read(&place).inspect(remember).unwrap_or(Look::Missing)
+        read(&place).inspect(remember).ok()
     }
 }

@@ -9,6 +9,7 @@ use nbd_server::internal::host::mount_table::Mount;
 
 use super::look::effective_lines;
 use crate::service::files::class::{has_extension, is_leftover};
+use crate::system::anchor::Anchor;
 use crate::system::mounts;
 use crate::system::paths::entries_in;
 
@@ -79,6 +80,15 @@ pub(crate) fn way_to(table: &[Mount], path: &Path) -> Option<Vec<PathBuf>> {
     }
     way.push(done);
     Some(way)
+}
+
+/// Whether no other account can put a link on the way to `path`. A copy by root would follow that.
+pub(super) fn is_fixed(path: &Path) -> bool {
+    let nearest = path
+        .ancestors()
+        .skip(1)
+        .find(|dir| dir.symlink_metadata().is_ok());
+    nearest.is_some_and(|dir| Anchor::open(dir).is_ok_and(|dir| dir.is_fixed() && dir.is_closed()))
 }
 
 /// Returns the files that add an extension to `path`. A dial plan names a sound without one.

@@ -5,7 +5,8 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -19,7 +20,9 @@ use nix::sys::fanotify::{EventFFlags, Fanotify, FanotifyEvent, InitFlags, MarkFl
 use super::processes::Members;
 use super::{FILES_MAX, Footprint, PATH_BYTES_MAX, Sighting, Sightings};
 use crate::service::files::class;
+use crate::service::files::state::Place;
 use crate::system::mutex::lock;
+use crate::system::paths::below;
 use crate::system::{mounts, processes, step};
 
 /// An event names only a process id, which must be looked up before that process has ended.
@@ -108,6 +111,17 @@ impl Opens {
     }
 }
 
+/// `ProtectSystem=` gives a unit its own mounts of these directories. Once its last process has ended,
+/// the kernel shows a path without that directory.
+fn own_path(file: BorrowedFd<'_>, shown: &Path) -> Option<PathBuf> {
+    let facts = rustix::fs::fstat(file).ok()?;
+    let is_same = |path: &PathBuf| matches!(Place::open(path), Ok(Some(place)) if place.facts.ino() == facts.st_ino);
+    ["/", "/usr", "/etc"]
+        .into_iter()
+        .map(|dir| below(dir.as_ref(), shown))
+        .find(is_same)
+}
+
 struct Reader {
     group: Fanotify,
     inbox: Arc<Mutex<Inbox>>,
@@ -129,7 +143,7 @@ impl Reader {
         {
             let source = mount.source.to_string_lossy();
             let is_disk = mounts::is_on_disk(mount)
-                && !mount.kind.contains("overlay")
+                && (!mount.kind.contains("overlay") || mount.point.parent() == Some("/".as_ref()))
                 && !["/dev/nbd", "/dev/loop"]
                     .iter()
                     .any(|start| source.starts_with(start))
@@ -233,7 +247,10 @@ impl Reader {
         }
         self.known.entry(path.clone()).or_insert(sighting.clone());
         sighting.program = processes::name(event.pid()).unwrap_or_else(|| name.clone());
-        lock(&self.inbox).sightings.push((path, sighting));
+        let own = own_path(file, &path);
+        lock(&self.inbox)
+            .sightings
+            .push((own.unwrap_or(path), sighting));
         let _ = self.bell.write(1);
     }
 }

@@ -33,7 +33,7 @@ impl Members {
         let accounts = footprint
             .accounts
             .values()
-            .filter(|account| account.is_system());
+            .filter(|account| account.is_system);
         Self {
             units: native_units(service).cloned().collect(),
             accounts: accounts.map(|account| account.id).collect(),

@@ -182,7 +182,7 @@ impl Survey<'_> {
             .accounts
             .clone()
             .into_iter()
-            .filter(|(_, account)| account.is_system())
+            .filter(|(_, account)| account.is_system)
         {
             let (crontab, reason) = (class::crontab_of(&name), Reason::JobsOf(name.clone()));
             self.watch.add_file(&crontab);
@@ -228,10 +228,11 @@ impl Survey<'_> {
             month.saturating_sub(used.month) <= UNUSED_MONTHS_MAX
                 && (!used.is_removed || used.host == *me)
         });
+        // A path with a link in it comes from another mount namespace.
+        let is_file =
+            |path: &Path| matches!(Place::open(path), Ok(Some(place)) if place.facts.is_file());
         for (path, sighting) in sightings {
-            if self.result.uses.contains_key(&path)
-                || self.may_list(&path) && path.symlink_metadata().is_ok_and(|file| file.is_file())
-            {
+            if self.result.uses.contains_key(&path) || self.may_list(&path) && is_file(&path) {
                 let used = self.result.uses.entry(path).or_insert_with(|| Use {
                     sighting: sighting.clone(),
                     ..Use::default()
@@ -244,13 +245,29 @@ impl Survey<'_> {
 
     /// Whether the file's package stands for it.
     fn is_packaged(&self, path: &Path) -> bool {
-        let is_unchanged = |owner: &packages::Owner| {
-            path.symlink_metadata()
-                .is_ok_and(|file| !file.is_file() || !owner.precedes(&file))
-        };
         !path.starts_with("/etc")
-            && self.examiner.packages.owner(path).is_some_and(is_unchanged)
+            && self.examiner.packages.owner(path).is_some()
+            && !self.is_changed(path)
             && !is_below(path, &self.site.service.compare)
+    }
+
+    /// Whether a package's file has been changed since its installation.
+    fn is_changed(&self, path: &Path) -> bool {
+        let owner = self.examiner.packages.owner(path);
+        owner.is_some_and(|owner| {
+            path.symlink_metadata()
+                .is_ok_and(|file| file.is_file() && owner.precedes(&file))
+        })
+    }
+
+    /// An account must not be able to draw a file that it cannot read into the advice or the plan.
+    fn is_readable(&self, path: &Path) -> bool {
+        self.result.uses.contains_key(path)
+            || self
+                .result
+                .accounts
+                .iter()
+                .any(|(name, account)| account.can_read(name, path))
     }
 
     fn add_uses(&mut self) {
@@ -340,7 +357,12 @@ impl Survey<'_> {
             .into_iter()
             .filter(|(path, file)| !file.is_dir() && !class::is_leftover(path))
         {
-            self.add_way(&path, reason);
+            let way = named::way_to(&self.table, &path).unwrap_or_default();
+            let is_of_root =
+                *reason == Reason::Listed && (way.len() == 1 || named::is_fixed(&path));
+            if is_of_root || way.last().is_some_and(|target| self.is_readable(target)) {
+                way.into_iter().for_each(|path| self.add(path, reason));
+            }
         }
     }
 
@@ -472,22 +494,20 @@ impl Survey<'_> {
                 None => {}
             }
         }
-        // An account must not be able to draw a file that it cannot read into the advice or the plan.
         let is_of_root = || {
             !place.facts.is_symlink()
                 && Anchor::open(file).is_ok_and(|file| file.is_fixed() && file.is_closed())
         };
         ways.retain(|way| {
-            let (target, mut accounts) = (&way[way.len() - 1], self.result.accounts.iter());
             way.iter().any(|path| self.may_list(path))
-                && (self.result.uses.contains_key(target)
-                    || is_of_root()
-                    || accounts.any(|(name, account)| account.can_read(name, target)))
+                && (self.is_readable(&way[way.len() - 1]) || is_of_root())
         });
         ways
     }
 
     fn add_usual(&mut self) {
+        // The kernel reports only the packaged file to which this link leads.
+        self.add_way("/etc/localtime".as_ref(), &Reason::Known);
         for path in usual_paths(&self.site.service.units) {
             if named::way_to(&self.table, &path).is_some() {
                 self.add(path, &Reason::Known);
@@ -542,19 +562,34 @@ impl Survey<'_> {
             if let Some(name) = package.as_ref().filter(|_| is_compared) {
                 self.add_package(name, &reason);
             }
-            if self.is_packaged(&path) && !matches!(reason, Reason::Above(_) | Reason::Known) {
+            if self.is_packaged(&path)
+                && !matches!(reason, Reason::Above(_))
+                && !usual.contains(&path)
+            {
                 continue;
             }
             let look = (is_compared && !is_below(&path, &usual)).then(|| {
                 self.watch.add_file(&path);
                 self.examiner.looks.at(&path)
             });
+            if self.site.class_of(&path) == Class::Carried || matches!(reason, Reason::Above(_)) {
+                let places = path.ancestors().take(2).flat_map(Place::open).flatten();
+                self.result
+                    .owners
+                    .extend(places.flat_map(|place| place.access().accounts()));
+            }
+            let (is_edited, is_fixed) = (
+                path.starts_with("/etc") && self.is_changed(&path),
+                look.is_some() && named::is_fixed(&path),
+            );
             self.result.files.insert(
                 path,
                 Item {
                     reason,
                     package,
-                    look,
+                    look: look.flatten(),
+                    is_edited,
+                    is_fixed,
                 },
             );
         }

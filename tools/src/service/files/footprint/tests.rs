@@ -28,7 +28,7 @@ fn only_a_difference_with_an_effect_counts() {
         let file = dir.path().join("x");
         std::fs::write(&file, text).unwrap();
         std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
-        Looks::default().at(&file)
+        Looks::default().at(&file).unwrap()
     };
     let agrees =
         |text, mode| look("a = 1\n", 0o644).agrees_with(&look(text, mode), &Reason::Listed);
@@ -72,6 +72,8 @@ fn the_accounts_and_keys_of_a_host_are_local_whatever_the_config_or_a_peer_says(
                 reason: Reason::Listed,
                 package: None,
                 look,
+                is_edited: false,
+                is_fixed: true,
             },
         );
     }
@@ -108,6 +110,15 @@ fn a_file_stays_needed_on_a_host_that_lacks_it_but_not_after_its_removal() {
         &watch,
     );
     assert_eq!(examiner.compare(&cluster.config, b, &on_a, &watch), []);
+
+    std::os::unix::fs::symlink(".", dir.path().join("bin")).unwrap();
+    let alias = dir.path().join("bin/odd");
+    assert!(
+        !examiner
+            .survey(a, &on_a, vec![(alias.clone(), Sighting::default())], &watch)
+            .files
+            .contains_key(&alias)
+    );
 
     std::fs::remove_file(&file).unwrap();
     assert_eq!(

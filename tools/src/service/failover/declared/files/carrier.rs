@@ -21,14 +21,19 @@ const FAULTS_MAX: usize = 3;
 pub(super) struct Carrier {
     faulty_since: Option<Instant>,
     upgrade: Upgrade,
+    has_listed: bool,
     edits: Vec<Outline>,
 }
 
 impl Carrier {
     pub(super) fn turn(&mut self, files: &Files, watch: &PathWatch) -> Duration {
         let mut faults = carry_changes(files, watch);
+        // A failed installation changes its directory, which must not cause the next attempt at once.
+        if faults.iter().any(|fault| !fault.is_passing) {
+            (0..100).find(|_| !watch.wait(Duration::ZERO, None));
+        }
         let mut limit = IDLE_PERIOD;
-        if self.upgrade.is_awaited() {
+        if self.has_listed && self.upgrade.is_awaited() {
             limit = Upgrade::PERIOD;
         } else if let Err(error) = self.list_edits(files, watch) {
             faults.push(Fault::new(format!("edits cannot be looked for: {error}")));
@@ -85,6 +90,7 @@ impl Carrier {
             },
             Some(watch),
         )?;
+        self.has_listed = true;
         self.edits = found.iter().map(Edit::outline).collect();
         Ok(())
     }
@@ -94,11 +100,14 @@ fn carry_changes(files: &Files, watch: &PathWatch) -> Vec<Fault> {
     if !carry::is_in_use(&files.node, &files.declared.carry) {
         return Vec::new();
     }
-    let is_relieved = lock(&files.board).is_relieved;
+    let is_relieved = lock(&files.board).active.is_some();
     // The record is read within the pass, so that no start or stop comes between the two.
     let passed = files.pass(Some(watch), |pass| {
         match Record::load(&files.node.run_dir) {
-            Some(record) if record.is_ready => Volumes::of(&record).serve(pass),
+            Some(record) if record.is_ready => {
+                let volumes = Volumes::of(&record);
+                pass.serve_running(&volumes.store()?, &volumes.run)
+            }
             Some(_) => Ok(()),
             None => pass.stand_by(is_relieved),
         }

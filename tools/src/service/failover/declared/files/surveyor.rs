@@ -25,6 +25,8 @@ pub(super) struct Surveyor {
     /// The last footprint that this host has observed or received, once it is loaded.
     footprint: Option<Footprint>,
     is_unsaved: bool,
+    /// Whether the last turn has found the service on this host.
+    has_surveyed: bool,
     peers: BTreeMap<String, (Stamp, Summary)>,
     failed_turns: u32,
     upgrade: Upgrade,
@@ -36,19 +38,21 @@ fn notice(text: String, remedy: &str) -> Finding {
 
 impl Surveyor {
     pub(super) fn turn(&mut self, files: &Files, watch: &PathWatch) -> Duration {
-        if self.upgrade.is_awaited() {
+        let (record, active) = (
+            Record::load(&files.node.run_dir),
+            lock(&files.board).active.clone(),
+        );
+        let last = lock(&files.board).of_surveyor.clone();
+        let runs_here = record.as_ref().is_some_and(|record| record.is_running);
+        if runs_here == self.has_surveyed && last.model == active && self.upgrade.is_awaited() {
             return Upgrade::PERIOD;
         }
         let mut failures = self.fetch(files);
         let (mut report, mut summary) = (FilesReport::default(), Summary::default());
         summary.edits.clone_from(&lock(&files.board).edits);
         let mut used = Vec::from_iter(self.peers.values().flat_map(|(_, peer)| peer.used.clone()));
-        let model = self
-            .peers
-            .values()
-            .find_map(|(_, peer)| peer.footprint.clone());
-        let is_relieved = model.is_some();
-        match (Record::load(&files.node.run_dir), model) {
+        let model = active.and_then(|name| self.peers.get(&name)?.1.footprint.clone());
+        match (record, model) {
             (Some(record), _) if record.is_running => {
                 let service = Declared {
                     mounts: record.declared.mounts,
@@ -85,8 +89,9 @@ impl Surveyor {
                 report.model = Some(model.host.clone());
                 self.keep(model);
             }
-            _ => {}
+            _ => (report.model, report.differences) = (last.model, last.differences),
         }
+        self.has_surveyed = runs_here;
         used.retain(|edit| summary.edits.contains(edit));
         let saved = self
             .footprint
@@ -116,12 +121,7 @@ impl Surveyor {
         report
             .findings
             .extend(lasting.map(|why| notice(format!("{} {why}", files.node.name), "")));
-        files.post(|board| {
-            board.of_surveyor = report;
-            if std::mem::replace(&mut board.is_relieved, is_relieved) != is_relieved {
-                files.carrier.wake();
-            }
-        });
+        files.post(|board| board.of_surveyor = report);
         match self.failed_turns {
             0 => IDLE_PERIOD,
             count => RETRY_PERIOD * count.min(12),
