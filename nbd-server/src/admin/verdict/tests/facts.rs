@@ -48,6 +48,7 @@ fn equal(names: &str) -> Scene {
         })),
     );
     facts.set(&NOT_ENABLED, Ok(Vec::new()));
+    facts.set(&FOOTPRINT, Ok(Default::default()));
     facts.set(&SHARES, Ok(["/spool/calls".to_owned()].into()));
     facts.set(
         &VERSIONS,
