@@ -40,7 +40,9 @@ say "$commit holds a call"
 mark=$(call_mark)
 keeps_call update update_site
 for n in pbx-a pbx-b pbx-w; do wait_for 5 "$n runs only the new programs" runs_no_old_program $n; done
+run pbx-a "grep 'need feature level 7' <(replctl files carry --yes 2>&1)"
 keeps_call feature-level run pbx-a "replctl upgrade"
+run pbx-a "replctl protect --yes && ! grep carry /etc/replicator/pbx.toml && grep /etc/odbc.ini <(replctl files carry --dry-run)"
 # The units were started by the old version, and the new one must be able to silence them.
 keeps_call switch switch_off 6
 

@@ -1,4 +1,4 @@
-//! What `auto-failover` reports about the service's files outside the volumes. `repld` cannot see
+//! The report of `auto-failover` about the service's files outside the volumes. `repld` cannot see
 //! them all from its sandbox, so it only relays this.
 
 use std::fs::File;

@@ -117,3 +117,25 @@ fn only_sip_has_a_default_port() {
         assert_eq!(text.parse::<Probe>().unwrap().to_string(), full);
     }
 }
+
+#[test]
+fn carry_refuses_the_files_of_the_host_and_yields_to_the_older_lists() {
+    for paths in [
+        "/etc",
+        "/etc/shadow-",
+        "/etc/ssh/x",
+        "/opt/.ssh/id",
+        "/root",
+        "/etc/replicator/x",
+        "/srv",
+        "SITE",
+        "/a', '/a/b",
+    ] {
+        let refusal = parse(&format!("{MOUNT}\ncarry = ['{paths}']")).unwrap_err();
+        assert!(refusal.contains("carry: "), "{refusal}");
+    }
+    let config = parse(&format!(
+        "{MOUNT}\ncarry = ['/a/x', '/b', '/c']\ndirectories = '/a'\nlocal = '/b'"
+    ));
+    assert_eq!(config.unwrap().service.unwrap().carry, [Path::new("/c")]);
+}

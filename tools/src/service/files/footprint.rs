@@ -38,9 +38,9 @@ const PATH_BYTES_MAX: usize = 400;
 pub(crate) struct Footprint {
     /// The host that has observed this.
     pub(crate) host: String,
-    /// That host's distribution.
+    /// The distribution of `host`.
     system: String,
-    /// The memory of what was opened. All else is found anew by each survey.
+    /// The files that were opened. Each survey computes the other fields again.
     uses: BTreeMap<PathBuf, Use>,
     /// A package's files are left out, unless they are settings or have been changed.
     pub(crate) files: BTreeMap<PathBuf, Item>,
@@ -57,7 +57,7 @@ pub(crate) struct Footprint {
 #[serde(default)]
 pub(crate) struct Sighting {
     program: String,
-    /// Neither is set while the file is open, and its mode is unknown.
+    /// The two flags are unset while the file is open, and its mode is unknown.
     is_read: bool,
     is_written: bool,
 }
@@ -110,6 +110,7 @@ pub(crate) struct Package {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Reason {
+    Program,
     ReadBy(String),
     /// The program has never been seen to read it.
     WrittenBy(String),
@@ -126,6 +127,7 @@ pub(crate) enum Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Program => write!(f, "run by the service"),
             Self::ReadBy(program) => write!(f, "used by {program}"),
             Self::WrittenBy(program) => write!(f, "written by {program}"),
             Self::NamedIn(file) => write!(f, "named in {}", file.display()),

@@ -1,6 +1,6 @@
 //! The file through which the hosts exchange the footprint and their edits.
 //!
-//! It is too large for a report. So the report has only its checksum, and another data host reads
+//! The file is too large for a report. So the report has only its checksum, and another data host reads
 //! the file through `repld` when that changes.
 
 use std::io::{self, Write};

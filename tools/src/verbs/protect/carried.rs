@@ -117,7 +117,7 @@ pub(super) fn await_comparison(job: &Job<'_>) {
     }
 }
 
-/// Gives this host the volume's carried files and its jobs for good. A failure stops nothing.
+/// Gives this host the volume's carried files and its jobs, permanently. A failure stops nothing.
 pub(super) fn bring_back(job: &Job<'_>) {
     let install = |carry: &[PathBuf]| {
         let mut pass = Pass::begin(job.node, carry, None)?;

@@ -118,7 +118,9 @@ fn other_files(
     };
     let choose = Advice::manual(
         other,
-        format!("make each path equal; if one is meant to differ, {OPT_OUT}"),
+        format!(
+            "make each path equal, or use replctl files carry PATH, as for a job that only the active host should run; if one is meant to differ, {OPT_OUT}"
+        ),
     );
     // The checksum of a directory does not show which file differs.
     let dirs = paths.iter().filter(|path| {

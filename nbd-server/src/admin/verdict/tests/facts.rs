@@ -10,6 +10,7 @@ use crate::admin::facts::topics::*;
 use crate::admin::facts::{Facts, Topic, encode};
 use crate::admin::inventory::Step;
 use crate::admin::service::Phase;
+use crate::admin::{Code, Finding, Severity};
 use crate::config::history::Digest;
 
 const SERVICE: &str =
@@ -80,6 +81,18 @@ fn put(facts: &mut Facts, topic: Topic<Entries>, key: &str, value: &str) {
     });
 }
 
+fn compared(facts: &mut Facts, severity: Severity) {
+    edit(facts, FOOTPRINT, |report| {
+        report.model = Some("a".into());
+        report.differences.push(Finding::new(
+            Code::OtherSettings,
+            severity,
+            "/opt/odd",
+            "copy it",
+        ));
+    });
+}
+
 fn service(facts: &mut Facts, change: fn(&mut LoadedService)) {
     edit(facts, LOADED, |loaded| loaded.service.as_mut().map(change));
 }
@@ -122,6 +135,22 @@ fn each_difference_has_one_cause_and_the_answers_of_its_row() {
     let (notice, unattended) = ("ok yes yes yes 0", "degraded yes yes yes 0");
     let (drift, fails) = ("degraded warns warns yes 1", "degraded no no no 2");
     let cases: &[(Change, &str, &str)] = &[
+        (|f| compared(f, Severity::Degraded), drift, "/opt/odd"),
+        (|f| compared(f, Severity::Notice), notice, "/opt/odd"),
+        (
+            |f| {
+                edit(f, FOOTPRINT, |report| {
+                    report.findings.push(Finding::new(
+                        Code::UnusedEdit,
+                        Severity::Degraded,
+                        "pjsip.conf",
+                        "take it",
+                    ))
+                })
+            },
+            unattended,
+            "pjsip.conf",
+        ),
         (
             |f| put(f, FILES, ODBC, "2"),
             drift,

@@ -57,7 +57,7 @@ struct Board {
     edits: Vec<Outline>,
     of_carrier: Vec<Finding>,
     of_surveyor: FilesReport,
-    /// Both results together.
+    /// The two results, joined.
     report: FilesReport,
 }
 

@@ -111,7 +111,7 @@ pub(super) fn split_by(old: &Tree, new: &Tree, contents: &Contents) -> Vec<PathB
                 .is_some_and(|(one, other)| one.fits(other))
         })
     };
-    // Both may have become something that cannot be judged, such as links out of the tree.
+    // The two halves may have become something that cannot be judged, such as links out of the tree.
     let splits = |path: &&PathBuf| {
         before.get(path) != after.get(path)
             && is_alone(path)

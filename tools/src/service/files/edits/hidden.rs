@@ -1,6 +1,6 @@
 //! Finds the files that have changed in this host's own copy of the service's directories.
 //!
-//! That copy is visible on a standby. On the active host, a shell that was in a directory before the
+//! The copy is visible on a standby. On the active host, a shell that was in a directory before the
 //! mount still reaches it.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -277,7 +277,7 @@ pub(super) fn settle(site: Site<'_>, is_chosen: Choice<'_>) -> io::Result<usize>
     session.save().map(|()| count)
 }
 
-/// Begins anew for directories whose files have just been copied to a volume.
+/// Drops the baseline of directories whose files have just been copied to a volume.
 pub(crate) fn forget<'a>(
     node: &Node,
     directories: impl IntoIterator<Item = &'a PathBuf>,

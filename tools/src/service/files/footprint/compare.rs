@@ -330,7 +330,7 @@ impl<'a> Comparison<'a> {
         found
     }
 
-    /// The active host cannot know of a drop-in that only this one has.
+    /// The footprint cannot list a drop-in that only the standby has.
     fn own_drop_ins(&self, watch: &PathWatch) -> Option<Finding> {
         let places = super::processes::native_units(self.site.service)
             .flat_map(|unit| named::unit_places(unit));

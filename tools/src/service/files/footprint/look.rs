@@ -1,4 +1,4 @@
-//! Describes a file by what matters to the service, so that harmless differences compare as equal.
+//! Describes a file without its comments and other details that have no effect on the service.
 
 use std::collections::HashMap;
 use std::io::{self, Read};

@@ -282,6 +282,7 @@ impl Survey<'_> {
             );
             let reason = match used.sighting.is_written && !used.sighting.is_read {
                 true => Reason::WrittenBy(program),
+                false if path.ends_with(&program) => Reason::Program,
                 false => Reason::ReadBy(program),
             };
             if exists {
