@@ -32,6 +32,7 @@ pub mod admin {
 
     pub mod files {
         pub use crate::admin::files::*;
+        pub use crate::node::software::usual_paths;
     }
 
     pub mod fitness {

@@ -12,10 +12,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::line::bounded_line;
+use super::line::{FACT_BYTES_MAX, bounded_line};
 
-/// The most JSON in one fact, in bytes. That is room for about 200 paths.
-pub(super) const FACT_BYTES_MAX: usize = 12 << 10;
 /// The most JSON in all facts of a host, which must fit into one line.
 const BYTES_MAX: usize = 48 << 10;
 /// How long an observer may be overdue before its fact is unknown.

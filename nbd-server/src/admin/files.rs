@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::Finding;
-use super::facts::FACT_BYTES_MAX;
-pub use crate::node::software::usual_paths;
+use super::line::FACT_BYTES_MAX;
 
 /// The most of the summary in one answer. Its escapes can double that.
 const PART_BYTES: usize = 24 << 10;
@@ -112,7 +111,7 @@ mod tests {
             ..FilesReport::default()
         }
         .bounded();
-        assert!(crate::admin::facts::encode(Ok(&report)).is_ok());
+        assert!(serde_json::to_vec(&report).unwrap().len() <= FACT_BYTES_MAX);
         assert_eq!(report.differences[0].severity, Severity::Degraded);
     }
 }

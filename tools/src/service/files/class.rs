@@ -81,6 +81,7 @@ const HOST_STATE: &[&str] = &[
     "/var/lib/docker",
     "/var/lib/containers",
     "/var/lib/fail2ban",
+    "/var/lib/replicator",
 ];
 /// Other programs use these files too, so the advice for a difference is a copy.
 const SHARED_DIRS: &[&str] = &[
@@ -141,6 +142,11 @@ pub(crate) fn is_scratch(path: &Path) -> bool {
     is_below(path, SCRATCH_DIRS)
         || is_below(path, MAIL_QUEUES)
         || has_extension(path, SCRATCH_EXTENSIONS)
+}
+
+/// Whether a directory holds only the host's own state.
+pub(super) fn is_of_host(dir: &Path) -> bool {
+    is_scratch(dir) || is_below(dir, HOST_STATE)
 }
 
 /// Whether a program makes this file again by itself.

@@ -134,7 +134,7 @@ struct Reader {
 
 impl Reader {
     /// Marks whole file systems, because a unit may have mounts of its own. An event keeps its mount
-    /// busy, so volumes, images and containers are left out.
+    /// busy, so volumes, images, containers and the disks of the host's own state are left out.
     fn mark_disks(&self) {
         let (table, mut fault) = (mounts::table(), None);
         for mount in table
@@ -147,7 +147,7 @@ impl Reader {
                 && !["/dev/nbd", "/dev/loop"]
                     .iter()
                     .any(|start| source.starts_with(start))
-                && !class::is_scratch(&mount.point);
+                && !class::is_of_host(&mount.point);
             if is_disk || mount.point == Path::new("/") {
                 let flags = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_FILESYSTEM;
                 let events = MaskFlags::FAN_OPEN | MaskFlags::FAN_OPEN_EXEC | MaskFlags::FAN_CLOSE;
