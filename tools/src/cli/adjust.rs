@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{AdminError, ExitCode};
-use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::mounts::real;
 use nbd_server::running;
@@ -101,6 +101,13 @@ pub(super) fn adjust_all(
     let pid = Client::connect_to(&node)
         .ok()
         .and_then(|client| client.process().ok());
+    if pid.is_none()
+        && file != Path::new(DEFAULT_FILE).with_file_name(format!("{}.toml", config.resource))
+    {
+        return Err(Failure::Failed(
+            "repld does not run here, so the path of its config is unknown: start it first".into(),
+        ));
+    }
     config.file = pid.and_then(running::config_file).unwrap_or(config.file);
     let (text, confirm) = (Config::text(&bytes).unwrap_or_default(), |loss: &str| {
         confirm::loss(&config.resource, loss)

@@ -16,6 +16,7 @@ power_off pbx-a
 wait_for 30 "MariaDB refuses the files" on pbx-b "journalctl -u mariadb | grep 'Upgrade after a crash' > /dev/null"
 power_on pbx-a
 has_verdict pbx-b "replctl move pbx-a"
+run pbx-b "replctl status --all > verdict && ! grep -e apt-get -e rsync verdict"
 wait_for 30 "the service moves back" on pbx-a "replctl move pbx-a" >> "$T/commands.log" 2>&1
 wait_for 30 "the last record is there" has_records last 1
 follow_guide '1,$'

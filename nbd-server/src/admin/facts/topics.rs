@@ -105,9 +105,9 @@ pub(crate) struct Supervisor {
     pub(crate) storage_digest: Option<u32>,
     pub(crate) probe_digest: Option<u32>,
     pub(crate) has_provider: bool,
-    /// Whether the service, or one of its units, has failed.
+    /// Whether the service's fault names a database.
     #[serde(default)]
-    pub(crate) is_impaired: bool,
+    pub(crate) has_database_fault: bool,
 }
 
 impl Supervisor {
@@ -116,7 +116,15 @@ impl Supervisor {
             storage_digest: report.storage_digest,
             probe_digest: report.probe_digest,
             has_provider: report.routing.is_some(),
-            is_impaired: report.impairment.is_some() || report.failure.is_some(),
+            has_database_fault: report
+                .impairment
+                .iter()
+                .chain(&report.failure)
+                .any(|fault| {
+                    ["mariadb", "mysql", "postgresql"]
+                        .iter()
+                        .any(|unit| fault.contains(unit))
+                }),
         }
     }
 }

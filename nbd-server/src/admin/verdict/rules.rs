@@ -33,14 +33,13 @@ const OF_STANDBY: [Rule; 4] = [
     settings::setup,
     settings::service,
 ];
-/// The further rules if both have a `[service]`.
-const OF_SERVICE: [Rule; 7] = [
+/// The further rules if both have a `[service]`, and the same release of its database.
+const OF_SERVICE: [Rule; 6] = [
     footprint::of_standby,
     containers::containers,
     local::files,
     local::host_files,
     local::media,
-    versions::versions,
     local::shares,
 ];
 
@@ -175,7 +174,13 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
         let explained = Vec::from_iter(rated.flat_map(|found| found.keys).copied());
         results.push(settings::files(pair, &explained));
         if active.is_some() && settings::have_service(pair) {
-            results.extend(OF_SERVICE.map(|rule| rule(pair)));
+            // Two releases also differ in packages and files. That advice could upgrade the only
+            // host that can still recover the database.
+            let versions = versions::versions(pair);
+            if !versions.iter().flatten().any(|found| found.harm.is_grave()) {
+                results.extend(OF_SERVICE.map(|rule| rule(pair)));
+            }
+            results.push(versions);
         }
     }
     let (mut found, mut unknown) = (Vec::<Difference>::new(), BTreeMap::<_, BTreeSet<_>>::new());

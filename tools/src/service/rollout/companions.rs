@@ -61,7 +61,7 @@ pub(super) fn of(config: &Config, me: &Node, node: &Node) -> Vec<Companion> {
             ));
         }
         Some(Companion {
-            may_differ: path == credentials,
+            may_differ: path == credentials || is_per_host(config, &path),
             path,
             bytes: bytes?,
             mode: file.mode() & 0o755,
@@ -79,6 +79,11 @@ pub(super) fn secret(config: &Config, me: &Node, node: &Node) -> Option<Companio
         mode: 0o600,
         may_differ: false,
     })
+}
+
+/// A fence handler or a failover command often has the addresses of one host, or of its peer.
+fn is_per_host(config: &Config, path: &Path) -> bool {
+    programs(config).any(|(key, program)| program == path && !key.starts_with("[notify]"))
 }
 
 fn is_packaged(path: &Path) -> bool {
@@ -102,6 +107,7 @@ fn is_of_service(config: &Config, path: &Path) -> bool {
 
 /// Whether only root and this user decide the contents at the path.
 fn is_trusted(path: &Path) -> bool {
+    // Where Debian's group `staff` may write to `/usr/local`, it controls root's `PATH` anyway.
     const STAFF: u32 = 50;
     let user = nix::unistd::geteuid().as_raw();
     path.ancestors().all(|part| match part.symlink_metadata() {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use nbd_server::config::{Config, size};
-use toml::{Table, Value};
+use toml::Table;
 use toml_edit::DocumentMut;
 
 /// Lists the lines that only `old` has, and those that only `new` has, below their table's header.
@@ -42,21 +42,13 @@ fn lines(text: &str) -> Vec<((&str, usize), &str)> {
     found
 }
 
-/// Whether `new` has every setting of `old`, with the same value.
+/// Whether `new` differs from `old` only by the table that `backup --enable` adds, or by `[notify]`.
 pub(super) fn only_adds(old: &str, new: &str) -> bool {
-    fn is_within(old: &Value, new: &Value) -> bool {
-        match (old, new) {
-            (Value::Table(old), Value::Table(new)) => old
-                .iter()
-                .all(|(key, old)| new.get(key).is_some_and(|new| is_within(old, new))),
-            (Value::Array(old), Value::Array(new)) => old
-                .iter()
-                .all(|old| new.iter().any(|new| is_within(old, new))),
-            _ => old == new,
-        }
-    }
-    let [old, new] = [old, new].map(|text| text.parse().ok().map(Value::Table));
-    old.zip(new).is_some_and(|(old, new)| is_within(&old, &new))
+    let (Ok(old), Ok(mut new)) = (old.parse::<Table>(), new.parse::<Table>()) else {
+        return false;
+    };
+    new.retain(|key, _| old.contains_key(key) || !["backup", "notify"].contains(&key));
+    old == new
 }
 
 /// `protect` gives a host with a smaller disk another `[undo] size`, and a change would destroy its
@@ -118,8 +110,8 @@ mod tests {
 
     #[test]
     fn a_changed_or_missing_value_is_no_addition() {
-        assert!(only_adds("a.b = [1]", "a.b = [2, 1]\nc = 1"));
-        for old in ["a.b = [3]", "d = 1", "broken"] {
+        assert!(only_adds("a.b = [1]", "a.b = [1]\n[backup]"));
+        for old in ["a.b = [1]", "a.b = [1, 2]", "", "d = 1", "broken"] {
             assert!(!only_adds(old, "a.b = [2, 1]"));
         }
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use nbd_server::admin::ExitCode;
-use nbd_server::config::Config;
+use nbd_server::config::{Config, Node};
 use nbd_server::internal::config::History;
 
 use super::companions::Companion;
@@ -23,6 +23,11 @@ pub(super) enum Task {
     Join,
     /// A new host creates its node.
     Create,
+}
+
+/// Returns the file with a host's [`Task`]. A `protect` that succeeds there ends each kind of task.
+pub(crate) fn task_path(config: &Config, node: &Node) -> PathBuf {
+    config.file.with_extension(format!("{}.pending", node.name))
 }
 
 impl Task {
@@ -52,12 +57,7 @@ pub(super) struct Host<'a> {
 
 impl<'a> Host<'a> {
     pub(super) fn read(login: Login<'a>, config: &Config) -> Result<Self, Failure> {
-        let task = RemoteFile::read(
-            &login,
-            config
-                .file
-                .with_extension(format!("{}.pending", login.node.name)),
-        )?;
+        let task = RemoteFile::read(&login, task_path(config, login.node))?;
         let is_recorded = |kind: &Task| task.bytes.as_deref() == Some(kind.name().as_bytes());
         Ok(Self {
             file: RemoteFile::read(&login, config.file.clone())?,

@@ -15,12 +15,14 @@ use std::fs::File;
 use std::path::Path;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::host::lock_file;
 use nbd_server::tls::identity::replctl;
 
 use crate::Failure;
 use crate::procedure::actions::{refused, unchanged};
 use crate::system::tree::cannot;
 use crate::ui::output::say;
+pub(crate) use host::task_path;
 use plan::Plan;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -104,10 +106,9 @@ pub(crate) fn run(
     })
 }
 
-/// Locks the config's directory, because the file itself gets replaced.
 fn lock(file: &Path) -> Result<File, Failure> {
-    let dir = file.parent().unwrap_or(file);
-    let lock = File::open(dir).map_err(cannot("open", dir))?;
+    let path = file.with_extension("lock");
+    let lock = lock_file::open(&path).map_err(cannot("write", &path))?;
     lock.try_lock().map_err(|_| {
         unchanged("another replctl adjust --all is running on this host: wait for it")
     })?;

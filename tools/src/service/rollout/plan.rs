@@ -81,6 +81,14 @@ impl<'a> Plan<'a> {
         };
         plan.refuse_old_base(Digest::of(&loaded))?;
         plan.refuse_lost_service()?;
+        // Another verb has made its text from this host's file, but `--config NEW` may drop an edit.
+        let is_edited = |own: String| {
+            ![&loaded, &plan.text]
+                .map(|text| Digest::of(text))
+                .contains(&Digest::of(&own))
+        };
+        plan.hosts[0].has_own_edits =
+            options.does_setup && plan.hosts[0].text().is_some_and(is_edited);
         plan.find_own_edits(&loaded);
         let checks = ask_each(&mut plan.hosts, |host| host.check(&plan.text));
         checks.into_iter().collect::<Result<(), _>>()?;
@@ -394,7 +402,7 @@ impl<'a> Plan<'a> {
                 .map(|old| edits::changed_lines(&old, &self.text));
             if let Some(lines) = lines.filter(|lines| !lines.is_empty()) {
                 let edits = match host.has_own_edits {
-                    true => "has edits that this host lacks, and ",
+                    true => "has edits that the new config lacks, and ",
                     false => "",
                 };
                 let _ = print(&format!(

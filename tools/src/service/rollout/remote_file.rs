@@ -77,8 +77,9 @@ impl RemoteFile {
             r#"fail() {{ printf '%s\n' "$*" >&2; exit 1; }}
             has() {{ [ "$(cat "$1" 2> /dev/null | sha256sum)" = "$2  -" ]; }}
             f={file}; mkdir -p "${{f%/*}}/"
-            [ -O "${{f%/*}}/" ] || fail "another account owns the directory of $f: give it to root"
-            f=$(readlink -f "$f"); t=$(mktemp "$f.XXXXXX"); trap 'rm -f "$t"' EXIT
+            d=${{f%/*}}/; f=$(readlink -f "$f")
+            [ -O "$d" ] && [ -O "${{f%/*}}/" ] || fail "another account owns the directory of $f: give it to root"
+            t=$(mktemp "$f.XXXXXX"); trap 'rm -f "$t"' EXIT
             cat > "$t"; has "$t" {new} || fail "$f has not arrived completely"
             ! has "$f" {new} || [ ! -e "$f" ] || exit 0
             has "$f" {old} || fail "$f has changed since it was checked"

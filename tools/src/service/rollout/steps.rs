@@ -10,7 +10,7 @@ use nbd_server::shell::quoted;
 use super::Options;
 use super::host::{Host, Task};
 use super::plan::Plan;
-use super::remote_file::{Keep, word};
+use super::remote_file::{Keep, RemoteFile, word};
 use crate::Failure;
 use crate::system::systemd;
 use crate::ui::output::to_json;
@@ -19,6 +19,28 @@ use crate::ui::output::to_json;
 const FIRST_COPY: Duration = Duration::from_secs(86_400);
 
 pub(super) fn run(plan: &Plan<'_>, options: Options) -> Result<(), Failure> {
+    // A failure must not leave the service without a standby.
+    run_steps(plan, options).inspect_err(|_| {
+        for host in plan.with_task(Task::Join) {
+            if let Err(why) = switch_failover(plan, host, "start") {
+                host.tell(&format!(
+                    "cannot take over, because auto-failover is stopped ({why})"
+                ));
+            }
+        }
+    })
+}
+
+fn switch_failover(plan: &Plan<'_>, host: &Host<'_>, verb: &str) -> Result<(), Failure> {
+    let command = format!(
+        "systemctl {verb} {}",
+        plan.failover_unit().unwrap_or_default()
+    );
+    host.tell(&command);
+    host.login.run(&command, b"").map(drop)
+}
+
+fn run_steps(plan: &Plan<'_>, options: Options) -> Result<(), Failure> {
     for host in plan.hosts.iter().filter(|host| host.task.is_some()) {
         host.record(host.task)?;
     }
@@ -90,25 +112,27 @@ fn apply(plan: &Plan<'_>, host: &Host<'_>, options: Options) -> Result<(), Failu
 
 /// Runs `protect` on the active host, while no standby can take over.
 fn copy_directories(plan: &Plan<'_>, active: &Host<'_>) -> Result<(), Failure> {
-    let unit = plan.failover_unit().unwrap_or_default();
-    let standbys = |verb: &str| {
-        plan.with_task(Task::Join).try_for_each(|host| {
-            host.tell(&format!("systemctl {verb} {unit}"));
-            host.login
-                .run(&format!("systemctl {verb} {unit}"), b"")
-                .map(drop)
-        })
-    };
-    let copied = standbys("stop").and_then(|()| {
-        install(plan, active)?;
-        active.tell("replctl protect");
-        active.login.watch(&["protect", "--yes"])
-    });
-    // A refused directory must not leave the service without a standby.
-    if copied.is_err() {
-        standbys("start")?;
+    let login = &active.login;
+    for host in plan.with_task(Task::Join) {
+        switch_failover(plan, host, "stop")?;
     }
-    copied.and_then(|()| active.record(None))
+    install(plan, active)?;
+    // `protect` checks only the installed file, and only while the standbys are stopped.
+    if let Err(refusal) = login.run(&login.replctl(&["protect", "--dry-run"]), b"") {
+        for before in [&active.file, &active.history_file] {
+            let bytes = before.bytes.as_deref().unwrap_or_default();
+            RemoteFile::read(login, before.path.clone())?.replace(
+                login,
+                bytes,
+                0o644,
+                Keep::Not,
+            )?;
+        }
+        return active.record(None).and(Err(refusal));
+    }
+    active.tell("replctl protect");
+    login.watch(&["protect", "--yes"])?;
+    active.record(None)
 }
 
 fn finish(plan: &Plan<'_>, host: &Host<'_>) -> Result<(), Failure> {
@@ -146,11 +170,13 @@ fn create(plan: &Plan<'_>, host: &Host<'_>) -> Result<(), Failure> {
         b"",
     )?;
     let mut peers = plan.primary.iter().flat_map(|report| &report.peers);
-    if peers.any(|peer| {
-        peer.name == name
-            && peer.connection == Connection::Connected
-            && peer.membership == Some(Membership::Member)
-    }) {
+    if plan.is_primary(name)
+        || peers.any(|peer| {
+            peer.name == name
+                && peer.connection == Connection::Connected
+                && peer.membership == Some(Membership::Member)
+        })
+    {
         return Ok(());
     }
     let timeout = FIRST_COPY.as_secs().to_string();

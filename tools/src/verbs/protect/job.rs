@@ -157,6 +157,8 @@ impl<'a> Job<'a> {
         self.record.asides.clear();
         self.record.formatting = None;
         self.reach(Step::Protected)?;
+        let task = crate::service::rollout::task_path(self.config, self.node);
+        durable::remove(&task).map_err(cannot("remove", &task))?;
         // Otherwise the next `status` could still say that this command is running.
         wait_until(NOTICE_WAIT, || {
             report_of(self.node).is_ok_and(|report| !awaits_protect(&report, &self.node.name))

@@ -9,18 +9,25 @@ use crate::admin::{Advice, Code};
 
 pub(super) fn versions(pair: Pair<'_>) -> Found {
     let ((ours, theirs), (active, standby)) = (pair.get(&VERSIONS)?, pair.names());
-    let is_impaired = matches!(pair.active.get(&SUPERVISOR), Ok(Some(runs)) if runs.is_impaired);
+    let has_database_fault =
+        matches!(pair.active.get(&SUPERVISOR), Ok(Some(runs)) if runs.has_database_fault);
     let mut all = other_versions((active, &ours), (standby, &theirs));
     // After a failover to another release, only the former host can open the files.
     for found in all
         .iter_mut()
-        .filter(|found| is_impaired && found.harm == Harm::NoData)
+        .filter(|found| has_database_fault && found.harm == Harm::NoData)
     {
         found.harm = Harm::OneWay;
         let text = format!("if the database has never started on {active}, move the service back");
         let back = Advice::replctl(pair.config, standby, text, &format!("move {standby}"));
-        let other = Advice::manual(standby, format!("otherwise, {}", found.finding.remedy));
-        found.finding.advice = vec![back, other];
+        let other = Advice::manual(
+            standby,
+            format!(
+                "only if the database has run on {active} with its present release, {}",
+                found.finding.remedy
+            ),
+        );
+        found.finding.advice = vec![other, back.losing("the calls")];
     }
     Ok(all)
 }

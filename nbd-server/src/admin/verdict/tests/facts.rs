@@ -45,7 +45,7 @@ fn equal(names: &str) -> Scene {
             storage_digest,
             probe_digest: None,
             has_provider: true,
-            is_impaired: false,
+            has_database_fault: false,
         })),
     );
     facts.set(&NOT_ENABLED, Ok(Vec::new()));
@@ -419,9 +419,10 @@ fn a_database_that_does_not_start_may_return_to_the_older_release() {
     let mut scene = equal("abw");
     put(facts_of(&mut scene, "b"), VERSIONS, "mariadbd", "10.5.3");
     edit(facts_of(&mut scene, "a"), SUPERVISOR, |s| {
-        s.as_mut().unwrap().is_impaired = true
+        s.as_mut().unwrap().has_database_fault = true
     });
-    assert_eq!(scene.commands(), ["b# replctl move b"]);
+    put(facts_of(&mut scene, "b"), FILES, "/etc/my.cnf", "2");
+    assert_eq!(scene.commands(), ["!b# replctl move b"]);
     assert!(scene.verdict().move_to("b").is_ok());
 }
 
