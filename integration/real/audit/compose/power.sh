@@ -6,6 +6,7 @@ sets TRUNK last
 run "$active" "$compose up -d"
 warns "lacks the image localhost/phone:4"
 wait_for 30 "the record is on the volume" on "$active" "grep -rqF '\"TRUNK=last\"' /srv/pbx/.carried && sync -f /srv/pbx"
+wait_for 30 "the restart policies go" on "$active" "docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' store front | xargs | grep -x 'no no'"
 stores 7001 cut
 power_off "$active"
 shows 7001 cut

@@ -417,6 +417,17 @@ impl Container {
         self.host_config.auto_remove
     }
 
+    /// Returns the time of the creation, since 1970.
+    fn created_at(&self) -> Option<Duration> {
+        Some(
+            self.created
+                .parse::<jiff::Timestamp>()
+                .ok()?
+                .as_duration()
+                .unsigned_abs(),
+        )
+    }
+
     /// Whether nobody has tried to start the container.
     fn is_untried(&self) -> bool {
         self.state.status == "created" && self.state.exit_code == 0

@@ -26,6 +26,7 @@ pub(super) struct Details {
     pub(super) id: String,
     pub(super) repo_tags: Option<Vec<String>>,
     repo_digests: Option<Vec<String>>,
+    pub(super) created: String,
     size: u64,
     config: Value,
     #[serde(rename = "RootFS")]

@@ -164,9 +164,14 @@ fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
                 && container.is_running()
                 && !container.is_one_off()
         });
+        // The project's unit would make all its containers essential.
+        let is_essential =
+            |container: &Container| service.essential.contains(&container.name().unit());
+        let has_essential = running.clone().any(is_essential);
         running.all(|container| {
             let sources = Sources::of(container);
             is_listed(container)
+                && is_essential(container) == has_essential
                 && !wrappers
                     .iter()
                     .any(|unit| unit.creates(&container.name().name))

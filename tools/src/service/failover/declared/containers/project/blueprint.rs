@@ -13,12 +13,18 @@ use serde_json::{Map, Value, json};
 
 use super::super::{Container, Mount, SHORT_ID_BYTES, api, in_start_order, short_id};
 use super::Project;
+use super::files::{Listing, Sources};
 use crate::system::anchor::Anchor;
 
 pub(super) type Object = Map<String, Value>;
 
 /// The label of a copy, with the id of its original.
 pub(super) const ORIGIN_LABEL: &str = "replicator.origin";
+/// The label with the time of that copy, in seconds since 1970. A tool such as Watchtower passes
+/// both labels on to a later container, which is a new original.
+pub(super) const COPIED_LABEL: &str = "replicator.copied-at";
+/// The longest time from a request to the time that Docker gives the container.
+const REQUEST_SECONDS_MAX: u64 = 10;
 pub(super) const NETWORK_KEYS: [&str; 8] = [
     "Name",
     "Driver",
@@ -196,7 +202,16 @@ impl Part {
 
     /// Whether the container is the original, or a copy of it.
     pub(super) fn is_made_as(&self, container: &Container) -> bool {
-        container.id == self.origin || container.label(ORIGIN_LABEL) == Some(&self.origin)
+        let copied_at = container
+            .label(COPIED_LABEL)
+            .and_then(|text| text.parse::<u64>().ok());
+        let is_copy = copied_at
+            .zip(container.created_at())
+            .is_some_and(|(copied, created)| {
+                created.as_secs().abs_diff(copied) <= REQUEST_SECONDS_MAX
+            });
+        container.id == self.origin
+            || (is_copy && container.label(ORIGIN_LABEL) == Some(&self.origin))
     }
 
     /// Whether this part's container, which has ended, is a job that has done its work.
@@ -280,12 +295,49 @@ impl Blueprint {
                 self.put(part);
             }
         }
+        // No look may have seen a short job while it ran.
+        for at in (0..self.parts.len()).rev() {
+            let part = &self.parts[at];
+            let is_job = !part.is_wanted
+                && part.among(all).is_some_and(|found| {
+                    part.has_finished_as(found)
+                        && (self.depends_on(part) || self.listing(part) == Listing::Plain)
+                });
+            self.parts[at].is_wanted |= is_job;
+        }
         let parts = || self.parts.iter();
         self.networks
             .retain(|name, _| parts().any(|part| part.endpoints.contains_key(name)));
         self.volumes
             .retain(|name, _| parts().any(|part| part.volumes.contains(name)));
         Ok(())
+    }
+
+    /// The newest container shows which files the operator uses now.
+    pub(super) fn listing(&self, part: &Part) -> Listing {
+        Sources::of(&self.parts.last().unwrap_or(part).original()).listing(&part.slot.service)
+    }
+
+    /// Whether a wanted part names this one under `depends_on` or `volumes_from`.
+    pub(super) fn depends_on(&self, part: &Part) -> bool {
+        self.parts
+            .iter()
+            .filter(|other| other.is_wanted)
+            .any(|other| {
+                let sources = other
+                    .host_config
+                    .get("VolumesFrom")
+                    .and_then(Value::as_array);
+                let mut names = sources
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|source| source.as_str()?.split(':').next());
+                names.any(|name| name == part.name)
+                    || other
+                        .original()
+                        .needs()
+                        .any(|(service, _)| service == part.slot.service)
+            })
     }
 
     fn put(&mut self, mut new: Part) {

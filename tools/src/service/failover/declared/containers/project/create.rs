@@ -1,6 +1,8 @@
 //! Gives this host the volumes, networks and containers of a blueprint. One that fails does not keep
 //! the others from being created.
 
+use std::time::SystemTime;
+
 use nbd_server::internal::admin::facts::containers::repository;
 use serde_json::{Value, json};
 
@@ -8,7 +10,7 @@ use super::super::images;
 use super::super::{Container, Engine, Name, api, short_id};
 use super::Project;
 use super::blueprint::{
-    Blueprint, NETWORK_KEYS, ORIGIN_LABEL, Object, Part, REFERENCE_KEYS, Slot, pick,
+    Blueprint, COPIED_LABEL, NETWORK_KEYS, ORIGIN_LABEL, Object, Part, REFERENCE_KEYS, Slot, pick,
 };
 use crate::service::failover::say;
 use crate::system::anchor::Anchor;
@@ -131,6 +133,20 @@ fn choose_image(part: &Part, tag: &str, old: Option<&Container>) -> Result<Strin
         .ok_or(format!("this host lacks the image {tag}"))
 }
 
+/// Gives the recorded image its tag, unless that names a newer one. An image that was copied by its id
+/// has no tag, so the operator's next `up` would go back to an older version.
+fn advance_tag(tag: &str, image_id: &str) -> Result<(), String> {
+    let created = |name: &str| {
+        api::inspect::<images::Details>("image", name).map(|found| found.map(|image| image.created))
+    };
+    if tag.contains('@') || created(image_id)? <= created(tag)? {
+        return Ok(());
+    }
+    Engine::Docker
+        .run(&["tag", "--", image_id, tag], super::super::ANSWER_TIMEOUT)
+        .map(drop)
+}
+
 /// Whether the networks and containers to which this one refers by id still exist.
 fn is_intact(container: &Container) -> Result<bool, String> {
     let raw: Value = api::inspect("container", &container.id)?.unwrap_or_default();
@@ -174,6 +190,8 @@ fn container(part: &Part, old: Option<&Container>) -> Result<(), String> {
     }
     let tag = part.original().config.image;
     let image = choose_image(part, &tag, old)?;
+    advance_tag(&tag, &part.image_id)
+        .unwrap_or_else(|why| say(&format!("cannot set the tag {tag}: {why}")));
     if let Some(old) = old
         && (old.is_running() || (part.is_made_as(old) && old.image == image && is_intact(old)?))
     {
@@ -203,6 +221,8 @@ fn container(part: &Part, old: Option<&Container>) -> Result<(), String> {
 
 fn copy(part: &Part, tag: &str, image: &str) -> Result<(), String> {
     let mut labels = part.original().config.labels.unwrap_or_default();
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    labels.insert(COPIED_LABEL.to_owned(), now.as_secs().to_string());
     labels.insert(ORIGIN_LABEL.to_owned(), part.origin.clone());
     labels
         .entry(IMAGE_LABEL.to_owned())

@@ -79,7 +79,7 @@ fn joined(dir: &Path, name: &str) -> PathBuf {
     path
 }
 
-fn directory(container: &Container) -> Option<&Path> {
+pub(super) fn directory(container: &Container) -> Option<&Path> {
     container
         .compose("project.working_dir")
         .map(Path::new)

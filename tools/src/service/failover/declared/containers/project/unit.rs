@@ -8,13 +8,13 @@ use std::time::{Duration, Instant, SystemTime};
 use serde_json::json;
 
 use super::super::super::network::groups;
-use super::super::super::processes::uptime;
-use super::super::api::{Event, Events};
+use super::super::super::processes::{started_at, uptime};
+use super::super::api::{self, Event, Events};
 use super::super::unit::{self, RETRY_PAUSE, START_TIME, WATCH_PERIOD};
 use super::super::{Container, Engine};
-use super::blueprint::{Blueprint, Part, Slot};
+use super::blueprint::{Blueprint, ORIGIN_LABEL, Part, Slot};
 use super::condition::{Condition, Phase};
-use super::files::{Listing, Sources};
+use super::files::{Listing, Sources, directory};
 use super::{Project, create};
 use crate::service::failover::say;
 use crate::system::processes;
@@ -26,11 +26,15 @@ const CHANGE_TIME: Duration = Duration::from_secs(120);
 /// A container that stays removed for this long has left, if the files cannot show that. A missing
 /// server is created again earlier, after [`CHANGE_TIME`].
 const REMOVAL_TIME: Duration = Duration::from_secs(180);
+/// A command of Compose that has run for longer, such as `up` without `-d`, delays nothing.
+const COMMAND_TIME: Duration = Duration::from_secs(600);
 /// A container that is away for a shorter time is not reported.
 const REPORT_TIME: Duration = Duration::from_secs(10);
 /// How long a start waits for the conditions under `depends_on`, for all containers together.
 const CONDITIONS_TIME: Duration = Duration::from_secs(120);
 const CONDITION_PERIOD: Duration = Duration::from_millis(200);
+/// The pause between two looks at a lasting fault.
+const FAULT_PERIOD: Duration = Duration::from_secs(20);
 /// The longest pause between two starts of a container that keeps ending.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A crash after this time counts as a first one.
@@ -62,6 +66,8 @@ struct Keeper<'a> {
     changed_at: Option<Instant>,
     /// Whether the last look has found a container that the operator had stopped or removed.
     is_interrupted: bool,
+    /// Whether the record was missing at the start. This host's containers must not replace it.
+    is_guessed: bool,
 }
 
 pub(in super::super) fn run(project: &Project, must_stop: Cancel<'_>) -> Result<(), String> {
@@ -78,6 +84,7 @@ pub(in super::super) fn run(project: &Project, must_stop: Cancel<'_>) -> Result<
         crashes: BTreeMap::new(),
         changed_at: None,
         is_interrupted: false,
+        is_guessed: false,
     };
     let result = keeper.subscribe().and_then(|events| {
         keeper.take_stock()?;
@@ -93,15 +100,45 @@ pub(in super::super) fn run(project: &Project, must_stop: Cancel<'_>) -> Result<
         .and(stopped)
 }
 
-/// Whether a command of Compose may be about to change a container.
-fn is_compose_at_work() -> bool {
-    let all =
-        processes::all().filter(|pid| processes::name(*pid).as_deref() == Some("docker-compose"));
-    all.flat_map(|pid| processes::read(pid, "cmdline"))
-        .any(|line| line.split('\0').any(|word| CHANGING_VERBS.contains(&word)))
-}
-
 impl Keeper<'_> {
+    /// Whether a command of Compose may be about to change a container of this project.
+    fn is_compose_at_work(&self) -> bool {
+        let newest = self
+            .blueprint
+            .parts
+            .last()
+            .map(Part::original)
+            .unwrap_or_default();
+        let dir = directory(&newest).map(crate::system::paths::real);
+        let mut all = processes::all()
+            .filter(|pid| processes::name(*pid).as_deref() == Some("docker-compose"));
+        all.any(|pid| {
+            let line = processes::read(pid, "cmdline").unwrap_or_default();
+            let cwd = processes::dir(pid)
+                .join("cwd")
+                .read_link()
+                .unwrap_or_default();
+            let is_own = |word: &str| {
+                word == self.project.0 || dir.iter().any(|dir| cwd.join(word).starts_with(dir))
+            };
+            line.split('\0').any(|word| CHANGING_VERBS.contains(&word))
+                && line.split('\0').any(is_own)
+                && processes::stat(pid)
+                    .is_some_and(|stat| uptime() < started_at(&stat) + COMMAND_TIME)
+        })
+    }
+
+    fn save(&self) -> Result<(), String> {
+        match self.is_guessed {
+            true => Err(format!(
+                "the project {} had no usable record, so its containers may be old: run docker \
+                 compose up -d --force-recreate, which ends its calls",
+                self.project.0
+            )),
+            false => self.blueprint.save(self.project),
+        }
+    }
+
     fn subscribe(&self) -> Result<Events, String> {
         let actions = [
             "create", "start", "kill", "die", "stop", "destroy", "rename", "update",
@@ -123,14 +160,15 @@ impl Keeper<'_> {
         if self.blueprint.parts.is_empty() {
             say("the project has no record yet, so this host's containers are used");
             self.blueprint.follow(&all)?;
-            self.blueprint
-                .parts
-                .iter_mut()
-                .for_each(|part| part.is_wanted = true);
+            self.is_guessed = true;
+            for at in 0..self.blueprint.parts.len() {
+                let listing = self.blueprint.listing(&self.blueprint.parts[at]);
+                self.blueprint.parts[at].is_wanted |=
+                    matches!(listing, Listing::Plain | Listing::Unknown);
+            }
         }
         for container in &all {
-            let created = container.created.parse::<jiff::Timestamp>().ok();
-            let age = created.and_then(|at| now.checked_sub(at.as_duration().unsigned_abs()));
+            let age = container.created_at().and_then(|at| now.checked_sub(at));
             let is_recorded = self
                 .blueprint
                 .parts
@@ -225,13 +263,14 @@ impl Keeper<'_> {
     /// Asks Docker only after an event, and while the project is not steady.
     fn watch(&mut self, events: Events) -> Result<(), String> {
         let (mut events, mut is_due) = (Some(events), true);
+        let mut faulty_at = None::<Instant>;
         while !(self.must_stop)() {
             let Some(open) = &mut events else {
                 sleep(RETRY_PAUSE);
                 (events, is_due) = (self.reconnect()?, true);
                 continue;
             };
-            if is_due {
+            if is_due || faulty_at.is_some_and(|at| at.elapsed() >= FAULT_PERIOD) {
                 let condition = self.look().unwrap_or_else(|why| Condition {
                     faults: vec![format!(
                         "the project {} is not followed: {why}",
@@ -239,7 +278,13 @@ impl Keeper<'_> {
                     )],
                     ..Condition::default()
                 });
-                is_due = condition != Condition::default() || !self.away_since.is_empty();
+                is_due = self.is_changing()
+                    || condition.phase == Phase::Changing
+                    || self
+                        .away_since
+                        .values()
+                        .any(|at| at.elapsed() < REMOVAL_TIME);
+                faulty_at = (!condition.faults.is_empty()).then(Instant::now);
                 condition
                     .publish(self.project)
                     .unwrap_or_else(|why| say(&why));
@@ -261,9 +306,7 @@ impl Keeper<'_> {
             && let Ok(all) = self.follow()
         {
             self.forget_removed(&all);
-            self.blueprint
-                .save(self.project)
-                .unwrap_or_else(|why| say(&why));
+            self.save().unwrap_or_else(|why| say(&why));
         }
         Ok(())
     }
@@ -303,6 +346,9 @@ impl Keeper<'_> {
         match event.action.as_str() {
             _ if labels["com.docker.compose.oneoff"] != "False" => return,
             "kill" if !OTHER_SIGNALS.iter().any(|other| labels["signal"] == *other) => {}
+            "create" if self.is_guessed && labels[ORIGIN_LABEL].is_null() => {
+                self.is_guessed = false
+            }
             "stop" => drop(self.stopped.insert(id.to_owned())),
             "start" | "destroy" if self.stopped.remove(id) => {}
             _ => return,
@@ -320,15 +366,14 @@ impl Keeper<'_> {
             .iter()
             .filter(|other| other.is_running())
             .filter_map(Slot::of);
-        // The newest container shows which files the operator uses now.
-        let newest = self.blueprint.parts.last().unwrap_or(part);
-        let listing = || Sources::of(&newest.original()).listing(&part.slot.service);
+        let listing = || self.blueprint.listing(part);
         match part.among(all) {
             Some(found) if found.is_running() => false,
             Some(found) if self.stopped.contains(&found.id) => listing() == Listing::Absent,
             Some(found) => {
                 part.has_finished_as(found)
                     && matches!(listing(), Listing::Absent | Listing::InProfile)
+                    && !self.blueprint.depends_on(part)
             }
             None => match listing() {
                 Listing::Absent => true,
@@ -350,7 +395,7 @@ impl Keeper<'_> {
                 .filter(|part| self.has_left(part, all))
                 .map(|part| part.slot.clone()),
         );
-        if (1..wanted.len()).contains(&left.len()) && !is_compose_at_work() {
+        if (1..wanted.len()).contains(&left.len()) && !self.is_compose_at_work() {
             for part in self
                 .blueprint
                 .parts
@@ -372,9 +417,15 @@ impl Keeper<'_> {
         if all.iter().any(Container::is_running) {
             self.forget_removed(&all);
         }
-        let mut faults = Vec::from_iter(self.blueprint.save(self.project).err());
-        for container in all.iter().filter(|container| container.is_running()) {
-            container.disable().unwrap_or_else(|why| say(&why));
+        let mut faults = Vec::from_iter(self.save().err());
+        // This does not wait for the start, which a power cut may follow at once.
+        for container in all.iter().filter(|found| found.restart_policy().is_some()) {
+            let request = json!({"RestartPolicy": {"Name": "no"}});
+            api::post(
+                &format!("/containers/{}/update", container.id),
+                Some(&request),
+            )
+            .unwrap_or_else(|why| say(&why));
         }
         let parts = Vec::from_iter(self.blueprint.wanted().into_iter().cloned());
         if parts
@@ -431,7 +482,9 @@ impl Keeper<'_> {
                 }
             }
         }
-        if self.is_interrupted != was_interrupted || (self.is_interrupted && is_compose_at_work()) {
+        if self.is_interrupted != was_interrupted
+            || (self.is_interrupted && self.is_compose_at_work())
+        {
             self.changed_at = Some(now);
         }
         match (is_failing, self.is_interrupted) {
