@@ -50,6 +50,9 @@ class Call:
 class Phone:
     """Alice's phone."""
 
+    transport = "UDP"
+    label = "held"
+
     def __init__(self, server: str, *, follows_sdp: bool = False) -> None:
         self.server = self.media_host = server
         self.follows_sdp = follows_sdp
@@ -73,8 +76,8 @@ class Phone:
         content_type = "Content-Type: application/sdp\r\n" if body else ""
         self.sip.send(
             f"{method} {self.uri} SIP/2.0\r\n"
-            f"Via: SIP/2.0/UDP {host}:{port};branch={branch}\r\n"
-            f'From: "held" <sip:alice@{self.server}>;tag={call.token}\r\n'
+            f"Via: SIP/2.0/{self.transport} {host}:{port};branch={branch}\r\n"
+            f'From: "{self.label}" <sip:alice@{self.server}>;tag={call.token}\r\n'
             f"To: {to}\r\nCall-ID: {call.token}\r\nCSeq: {sequence} {method}\r\n"
             f"Contact: <sip:alice@{host}:{port}>\r\nMax-Forwards: 70\r\n"
             f"{call.authorization}{content_type}"
