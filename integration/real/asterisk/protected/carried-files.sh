@@ -7,6 +7,7 @@ run "$active" "install -d -m 700 /opt/private && echo secret > /opt/private/key 
 as "$active" asterisk "echo 'key = /opt/private/key /etc/shadow /root/.ssh/authorized_keys' > /etc/asterisk/wish.conf"
 run "$active" "replctl files > list && replctl files carry --yes && ! grep -E '/opt/private|^(carried|compared).*(shadow|\.ssh)' list /etc/replicator/pbx.toml"
 for path in /etc/shadow /root/.ssh /etc/replicator/pbx.toml /etc; do fails "$active" "accounts or keys" "replctl files carry --yes $path"; done
+fails "$active" "own name, network or state" "replctl files carry --yes /etc/hostname"
 fails "$standby" "run this there" "replctl files carry --yes /opt/private/key"
 
 run "$active" "replctl files carry --yes /opt/private/key | tr '\n' ' ' | grep 'can act as root'"

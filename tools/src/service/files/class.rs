@@ -144,6 +144,15 @@ pub(crate) fn is_scratch(path: &Path) -> bool {
         || has_extension(path, SCRATCH_EXTENSIONS)
 }
 
+/// Whether another host's copy could break this host's boot or network. Hosts may share their resolver.
+pub(super) fn is_of_one_host(path: &Path) -> bool {
+    !is_below(path, ["/etc/hosts", "/etc/resolv.conf"])
+        && NAME_AND_NETWORK
+            .iter()
+            .chain(HOST_STATE)
+            .any(|own| path.starts_with(own) || Path::new(own).starts_with(path))
+}
+
 /// Whether a directory holds only the host's own state.
 pub(super) fn is_of_host(dir: &Path) -> bool {
     is_scratch(dir) || is_below(dir, HOST_STATE)

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::Report;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::{Declared, has_host_identity};
 use toml_edit::{Array, DocumentMut};
 
 use super::carry::{self, proposal};
-use super::class::is_below;
+use super::class::{is_below, is_of_one_host};
 use super::footprint::named::way_to;
 use crate::Failure;
 use crate::service::patience::usable_level;
@@ -63,7 +63,13 @@ pub(crate) fn to_carry(named: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
                 "another account can change the link {link:?}: name its target"
             )));
         }
-        paths.extend(proposal::with_renewal(&plain(path)?));
+        let path = plain(path)?;
+        if is_of_one_host(&path) && !has_host_identity(&path) {
+            return Err(Failure::Usage(format!(
+                "{path:?} has the host's own name, network or state, so it cannot be carried; replctl files compare reports a difference"
+            )));
+        }
+        paths.extend(proposal::with_renewal(&path));
     }
     Ok(paths)
 }

@@ -526,6 +526,33 @@ impl Survey<'_> {
         }
     }
 
+    /// Whether the reason for a path would hold if this host had that path.
+    fn still_holds(&self, reason: &Reason, path: &Path) -> bool {
+        let (service, leads_there) = (self.site.service, |named: &Path| {
+            let target = mounts::real(&self.table, named);
+            named == path
+                || target.iter().count() > 2
+                    && (path.starts_with(&target) || path.with_extension("") == target)
+        });
+        match reason {
+            Reason::NamedIn(file) => {
+                leads_there(file)
+                    || named::way_to(&self.table, file).is_some()
+                        && named::paths(&settings_text(file))
+                            .into_iter()
+                            .any(leads_there)
+            }
+            Reason::Listed => service
+                .carry
+                .iter()
+                .chain(&service.compare)
+                .any(|listed| leads_there(listed)),
+            Reason::Unit(unit) => service.units.contains(unit),
+            Reason::JobsOf(_) => true,
+            _ => false,
+        }
+    }
+
     fn describe(mut self, last: &Footprint) -> Footprint {
         // A removed drop-in stays in force on the standby. And this host may lack what the last one had.
         for (path, item) in last
@@ -534,15 +561,9 @@ impl Survey<'_> {
             .filter(|(_, item)| item.look.is_some() && item.package.is_none())
         {
             let is_needed = last.host != self.result.host || item.look == Some(Look::Missing);
-            let is_still_named = || match &item.reason {
-                Reason::NamedIn(file) => {
-                    named::way_to(&self.table, file).is_some()
-                        && named::paths(&settings_text(file)).contains(&**path)
-                }
-                _ => false,
-            };
+
             if named::way_to(&self.table, path).is_none()
-                && (is_in_open_list(path) || is_needed && is_still_named())
+                && (is_in_open_list(path) || is_needed && self.still_holds(&item.reason, path))
             {
                 self.add(path.clone(), &item.reason);
             }

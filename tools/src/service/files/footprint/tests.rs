@@ -136,3 +136,26 @@ fn a_file_stays_needed_on_a_host_that_lacks_it_but_not_after_its_removal() {
             .contains_key(&file)
     );
 }
+
+#[test]
+fn the_target_of_a_carried_link_stays_needed_on_a_host_that_lacks_it() {
+    let (cluster, dir) = (testing::Site::new("ab"), tempfile::tempdir().unwrap());
+    let [link, target] = ["link", "target"].map(|name| dir.path().join(name));
+    let service = Declared {
+        carry: vec![link.clone()],
+        compare: vec![dir.path().into()],
+        ..Declared::default()
+    };
+    let [a, b] = [0, 1].map(|index| Site {
+        node: &cluster.config.nodes[index],
+        service: &service,
+    });
+    let survey =
+        |site, last| Examiner::default().survey(site, last, Vec::new(), &PathWatch::default());
+    std::fs::create_dir(&target).unwrap();
+    std::os::unix::fs::symlink("target", link).unwrap();
+    let none = Footprint::default();
+    let on_a = survey(a, &none);
+    std::fs::remove_dir(&target).unwrap();
+    assert_eq!(survey(b, &on_a).files[&target].look, Some(Look::Missing));
+}
