@@ -34,6 +34,12 @@ pub(crate) fn is_on_disk(mount: &Mount) -> bool {
     LOCAL_KINDS.contains(&mount.kind.as_str())
 }
 
+/// Whether the mount's device is of a kind that `attach` makes.
+pub(crate) fn may_be_volume(mount: &Mount) -> bool {
+    let source = mount.source.to_string_lossy();
+    source.starts_with("/dev/nbd") || source.starts_with("/dev/loop")
+}
+
 /// Returns the mounts of this thread, or none if the table cannot be read.
 pub(crate) fn table() -> Vec<Mount> {
     mount_table::parse(&processes::read("thread-self", "mountinfo").unwrap_or_default())

@@ -20,6 +20,12 @@ run "$active" "replctl rewind --to before --yes"
 find_roles
 run "$active" "grep -x secret /opt/private/key && grep -rx later /var/lib/replicator/*/replaced && echo '; newest' >> /etc/odbc.ini"
 
+# A directory stays bound after it has left the config.
+run "$active" "mkdir -p /srv/pbx/opt/private && mount --bind /srv/pbx/opt/private /opt/private && touch /etc/odbc.ini"
+has_verdict "$active" "key. cannot be carried: .*still binds it"
+run "$active" "umount /opt/private && touch /etc/odbc.ini"
+find_roles
+
 # A mount point cannot be replaced.
 run "$standby" "mount --bind /etc/odbc.ini /etc/odbc.ini && replctl move $standby"
 find_active

@@ -58,6 +58,11 @@ impl Scan {
     }
 }
 
+/// The host's own files under such a mount are old, and would look like edits after a stop.
+fn is_bound_from_volume(mount: &Mount) -> bool {
+    mounts::may_be_volume(mount) && mount.root == mount.point && mount.point.parent().is_some()
+}
+
 fn is_left_out(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     is_host_identity(path) || name.starts_with(DRAFT_PREFIX)
@@ -69,6 +74,10 @@ fn read(root: &Path, table: &[Mount], watch: Option<&PathWatch>) -> io::Result<(
     while let Some(path) = open.pop() {
         if mounts::may_hang(table, &path) {
             return Err(io::Error::other("it is on a network file system"));
+        } else if mounts::holding(table, &path).is_some_and(is_bound_from_volume) {
+            return Err(io::Error::other(
+                "the volume's file .directories still binds it; put it back under directories, or remove it from that file",
+            ));
         } else if path.to_str().is_none() {
             return Err(io::Error::other(format!("the name {path:?} is not UTF-8")));
         }

@@ -141,12 +141,9 @@ impl Reader {
             .iter()
             .filter(|mount| mounts::holding(&table, &mount.point) == Some(mount))
         {
-            let source = mount.source.to_string_lossy();
             let is_disk = mounts::is_on_disk(mount)
                 && (!mount.kind.contains("overlay") || mount.point.parent() == Some("/".as_ref()))
-                && !["/dev/nbd", "/dev/loop"]
-                    .iter()
-                    .any(|start| source.starts_with(start))
+                && !mounts::may_be_volume(mount)
                 && !class::is_of_host(&mount.point);
             if is_disk || mount.point == Path::new("/") {
                 let flags = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_FILESYSTEM;
