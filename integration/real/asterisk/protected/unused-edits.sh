@@ -6,6 +6,8 @@ unused() { has_verdict "$active" "^pbx is degraded.*does not use the change of $
 run "$active" "sed -i '1i ; newer' $file"
 run "$standby" "echo '; on the standby' >> $file"
 unused "$standby" $file
+run "$standby" "grep 'nothing reports that' <(replctl protect --revert --dry-run)"
+fails "$standby" "does not exist" "replctl files take $file.typo"
 run "$standby" "replctl files edits | grep -x '+; on the standby' && replctl files take $file"
 run "$active" "grep -x '; newer' $file && grep -x '; on the standby' $file"
 find_roles

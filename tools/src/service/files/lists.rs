@@ -7,7 +7,7 @@ use nbd_server::internal::config::{Declared, has_host_identity};
 use toml_edit::{Array, DocumentMut};
 
 use super::carry::{self, proposal};
-use super::class::{is_below, is_of_one_host};
+use super::class::{is_below, is_job, is_of_one_host};
 use super::footprint::named::way_to;
 use crate::Failure;
 use crate::service::patience::usable_level;
@@ -72,6 +72,27 @@ pub(crate) fn to_carry(named: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         paths.extend(proposal::with_renewal(&path));
     }
     Ok(paths)
+}
+
+/// A missing path would remove the file from the other hosts. A job, or a path that `is_expected`,
+/// may come later.
+pub(crate) fn refuse_missing(
+    named: &[PathBuf],
+    is_expected: impl Fn(&PathBuf) -> bool,
+) -> Result<(), Failure> {
+    let exists = |path: &Path| {
+        path.symlink_metadata()
+            .is_ok_and(|file| file.is_file() || file.is_dir() || file.is_symlink())
+    };
+    match named
+        .iter()
+        .find(|path| !exists(path) && !is_job(path) && !is_expected(path))
+    {
+        Some(path) => Err(Failure::Usage(format!(
+            "this host has no file or directory {path:?}: create or copy it first"
+        ))),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn refuse_unreadable(paths: &[PathBuf]) -> Result<(), Failure> {

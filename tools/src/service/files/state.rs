@@ -194,7 +194,8 @@ impl Place {
             Some(Kind::Link) => bytes = rustix::fs::readlinkat(&self.file, "", bytes)?.into_bytes(),
             Some(Kind::File) if self.facts.len() > FILE_BYTES_MAX => {
                 return Err(io::Error::other(format!(
-                    "a file is larger than {} MiB",
+                    "{:?} is larger than {} MiB",
+                    self.path().read_link()?,
                     FILE_BYTES_MAX >> 20
                 )));
             }

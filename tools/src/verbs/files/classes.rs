@@ -32,21 +32,10 @@ fn to_carry(config: &Config, site: Site<'_>, named: &[PathBuf]) -> Result<Propos
             containers::project_files(site.service),
         ));
     }
-    // A missing path would remove the file from the other hosts. A job or a project's file may come later.
-    let is_expected = |path: &PathBuf| {
-        class::is_job(path)
-            || is_below(path, &site.service.carry)
+    lists::refuse_missing(named, |path| {
+        is_below(path, &site.service.carry)
             || containers::project_files(site.service).contains(path)
-    };
-    if let Some(path) = named
-        .iter()
-        .find(|path| path.symlink_metadata().is_err() && !is_expected(path))
-    {
-        return Err(Failure::Usage(format!(
-            "{path:?} does not exist on {}: create or copy it first",
-            site.node.name
-        )));
-    }
+    })?;
     let new = lists::to_carry(named)?
         .into_iter()
         .filter(|path| site.class_of(path) != Class::Carried);
@@ -56,6 +45,8 @@ fn to_carry(config: &Config, site: Site<'_>, named: &[PathBuf]) -> Result<Propos
                 path.clone(),
                 if class::is_job(&path) {
                     "only on the active host"
+                } else if path.is_symlink() {
+                    "only the link, not its target"
                 } else {
                     ""
                 },

@@ -9,7 +9,7 @@ use super::other_active;
 use crate::Failure;
 use crate::nodes::ssh;
 use crate::service::failover::is_set_up;
-use crate::service::files::class::{Site, is_below};
+use crate::service::files::class::{Site, is_below, is_job};
 use crate::service::files::edits::{self, Edit};
 use crate::service::files::lists;
 use crate::text::{line, lines};
@@ -27,6 +27,19 @@ fn spellings(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         .iter()
         .flat_map(|path| [Ok(path.clone()), lists::plain(path)])
         .collect()
+}
+
+/// A repeated command succeeds, but a mistyped path must not. A standby lacks its jobs.
+fn refuse_unknown(paths: &[PathBuf]) -> Result<(), Failure> {
+    match paths
+        .iter()
+        .find(|path| path.symlink_metadata().is_err() && !is_job(path))
+    {
+        Some(path) => Err(Failure::Usage(format!(
+            "{path:?} does not exist here: replctl files edits lists the paths"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn say_none(site: Site<'_>, place: &str) {
@@ -98,7 +111,7 @@ fn send(config: &Config, site: Site<'_>, edit: &Edit, is_whole: bool) -> Result<
     let why = match run() {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        Err(error) => error.to_string(),
+        Err(error) => format!("the program ssh does not start: {error}"),
     };
     Err(Failure::Failed(match why.split_once("replctl: ") {
         Some((_, message)) => message.to_owned(),
@@ -136,6 +149,7 @@ pub(super) fn take(
         tried.push(edit.outline());
     }
     if tried.is_empty() {
+        refuse_unknown(&paths)?;
         say_none(site, " there");
     }
     failures
@@ -147,7 +161,7 @@ pub(super) fn take(
 pub(super) fn give_up(site: Site<'_>, paths: &[PathBuf]) -> Result<(), Failure> {
     let paths = spellings(paths)?;
     match edits::settle(site, &|path, _| is_below(path, &paths)).map_err(failed)? {
-        0 => say_none(site, " there"),
+        0 => refuse_unknown(&paths).map(|()| say_none(site, " there"))?,
         count => say(&format!("Dropped {}.", counted(count as u64, "change"))),
     }
     Ok(())

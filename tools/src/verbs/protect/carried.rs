@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use nbd_server::admin::Severity;
 use nbd_server::admin::client::report_of;
+use nbd_server::admin::{Code, Severity};
 use nbd_server::internal::config::VolumeMount;
 
 use super::args::Options;
@@ -34,6 +34,7 @@ pub(super) fn choose(job: &mut Job<'_>, options: &Options) -> Result<Option<Stri
         containers::project_files(&job.service),
     );
     let mut paths = Vec::from_iter(known.into_keys());
+    lists::refuse_missing(&options.carry, |path| paths.contains(path))?;
     paths.extend(lists::to_carry(&options.carry)?);
     match lists::level_obstacle(&report_of(job.node)?) {
         _ if paths.is_empty() => Ok(None),
@@ -115,6 +116,17 @@ pub(super) fn await_comparison(job: &Job<'_>) {
             say(&format!("      warning: {finding}"));
         }
     }
+}
+
+/// Warns of the edits that nothing will report after a revert.
+pub(super) fn unused_edits(job: &Job<'_>) -> Option<String> {
+    let mut findings = job.report()?.files.findings.into_iter();
+    let found = findings.find(|finding| finding.code() == Some(Code::UnusedEdit))?;
+    Some(format!(
+        "{}, and nothing reports that afterwards. See `{}` first.",
+        found.text,
+        job.command("files edits")
+    ))
 }
 
 /// Gives this host the volume's carried files and its jobs, permanently. A failure stops nothing.

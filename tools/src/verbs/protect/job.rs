@@ -217,7 +217,10 @@ impl<'a> Job<'a> {
 
     /// Returns the settings and the section, as the plan shows them.
     pub(super) fn additions(&self) -> String {
-        let (settings, section) = (&self.record.settings, &self.record.section);
+        let (settings, section) = (
+            &self.record.settings,
+            self.record.section.replace("\r\n", "\n"),
+        );
         let rest = format!(
             "{}\n{section}",
             undo_file::table("", self.record.undo_bytes)

@@ -341,7 +341,7 @@ pub(super) fn check_agrees(
     ];
     match agreements.iter().find(|(_, agrees)| !agrees) {
         Some(("carry", _)) => Err(Failure::Usage(
-            "the service is protected already: use replctl files carry".to_owned(),
+            "the service is protected already: leave out --carry, and run replctl files carry on the active host".to_owned(),
         )),
         Some((option, _)) => Err(Failure::Usage(format!(
             "--{option} differs from the [service] that {host} has already: leave the option out. To \

@@ -30,6 +30,7 @@ pub(super) fn plan(job: &mut Job<'_>, others: &Others<'_>) -> Result<Option<Plan
     let (has_section, record) = (job.config.service.is_some(), &job.record);
     let may_have_served = record.was_supervised || has_section && !record.copies.is_empty();
     let mut warnings = Vec::from_iter(super::undo_file::loss(job));
+    warnings.extend(carried::unused_edits(job));
     let actions = match step {
         Step::Copying if !may_have_served => abandon(job),
         Step::Returned => return_data(job)?,
@@ -111,7 +112,10 @@ fn leave(job: &Job<'_>) -> Plan {
     );
     Plan {
         summary: format!("{me} leaves the service to the other hosts."),
-        warnings: Vec::from_iter(super::undo_file::loss(job)),
+        warnings: super::undo_file::loss(job)
+            .into_iter()
+            .chain(carried::unused_edits(job))
+            .collect(),
         effect: format!("{me} can no longer take over the service"),
         step: Step::Leaving,
         actions,

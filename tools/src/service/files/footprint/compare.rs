@@ -11,6 +11,7 @@ use nbd_server::internal::protection::{Kind, id_of};
 
 use super::accounts::Account;
 use super::look::Look;
+use super::survey::is_in_open_list;
 use super::{Examiner, Footprint, Item, Reason, named};
 use crate::service::files::class::{self, Class, Site};
 use crate::service::files::packages;
@@ -416,7 +417,11 @@ impl<'a> Comparison<'a> {
         };
         let is_at_risk =
             |file: &Mismatch<'_>| matches!(file.own, Look::File { .. } | Look::Link(_));
+        // Outside a directory such as `conf.d`, a missing file stays listed only if the service needs it.
+        let is_needed =
+            |file: &Mismatch<'_>| *file.theirs == Look::Missing && !is_in_open_list(file.path);
         let steps = [
+            chosen(&|file| is_fixed(file) && is_needed(file)).map(|paths| copy(me, active, paths)),
             chosen(&is_carried).map(|paths| {
                 let text = if_right(active, "let them follow the service");
                 Advice::replctl(
@@ -439,6 +444,7 @@ impl<'a> Comparison<'a> {
                     && *file.theirs == Look::Missing
                     && is_at_risk(file)
                     && file.item.package.is_none()
+                    && !is_needed(file)
             })
             .map(|paths| {
                 let command = format!("rm {paths}{}", reload(&paths, String::new()));
@@ -449,7 +455,7 @@ impl<'a> Comparison<'a> {
                 )
                 .losing(loss(me))
             }),
-            chosen(&|file| file.own != Look::Missing && is_fixed(file))
+            chosen(&|file| file.own != Look::Missing && is_fixed(file) && !is_needed(file))
                 .map(|paths| copy(me, active, paths).losing(loss(active))),
         ];
         steps.into_iter().flatten().collect()

@@ -44,7 +44,7 @@ pub(crate) fn at_present(site: Site<'_>) -> Footprint {
 }
 
 /// Whether a server reads every file in the directory of `path`, so that a removal matters too.
-fn is_in_open_list(path: &Path) -> bool {
+pub(super) fn is_in_open_list(path: &Path) -> bool {
     let dir = path.parent().unwrap_or(path).to_string_lossy();
     dir.ends_with(".d") || dir.ends_with("-enabled")
 }
@@ -453,7 +453,15 @@ impl Survey<'_> {
                     if self.found.get(&path) == Some(&Reason::Listed) {
                         self.found.remove(&path);
                     }
-                    self.add(path, &reason);
+                    let is_own_link = path == file;
+                    self.add(
+                        path,
+                        &if is_own_link {
+                            Reason::LinkTo(target.clone())
+                        } else {
+                            reason.clone()
+                        },
+                    );
                 }
             }
         }
@@ -548,7 +556,7 @@ impl Survey<'_> {
                 .chain(&service.compare)
                 .any(|listed| leads_there(listed)),
             Reason::Unit(unit) => service.units.contains(unit),
-            Reason::JobsOf(_) => true,
+            Reason::JobsOf(_) | Reason::LinkTo(_) => true,
             _ => false,
         }
     }

@@ -135,6 +135,14 @@ fn a_file_stays_needed_on_a_host_that_lacks_it_but_not_after_its_removal() {
             .files
             .contains_key(&file)
     );
+
+    let on_b = examiner.survey(b, &on_a, Vec::new(), &watch);
+    std::fs::write(&file, "the only copy").unwrap();
+    let advice = examiner
+        .compare(&cluster.config, a, &on_b, &watch)
+        .remove(0)
+        .advice;
+    assert!(advice.iter().all(|step| step.loses.is_none()), "{advice:?}");
 }
 
 #[test]
