@@ -335,21 +335,65 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "files",
-        examples: &[
-            (
-                "List each item with its class and the reason",
-                "replctl files",
-            ),
-            (
-                "Let a script follow the service",
-                "replctl files carry /usr/local/bin/lookup",
-            ),
-            (
-                "See what was changed on this standby",
-                "replctl files edits",
-            ),
-        ],
+        examples: &[(
+            "List each item with its class and the reason",
+            "replctl files",
+        )],
         related: &["protect", "adjust", "status"],
+        page: "reference/files.md",
+    },
+    VerbHelp {
+        verb: "files carry",
+        examples: &[(
+            "Let a script follow the service",
+            "replctl files carry /usr/local/bin/lookup",
+        )],
+        related: &["files", "files local"],
+        page: "reference/files.md",
+    },
+    VerbHelp {
+        verb: "files compare",
+        examples: &[(
+            "Report a standby with other host names",
+            "replctl files compare /etc/hosts",
+        )],
+        related: &["files", "files carry"],
+        page: "reference/files.md",
+    },
+    VerbHelp {
+        verb: "files local",
+        examples: &[(
+            "Give a smaller standby its own limits",
+            "replctl files local /etc/mysql/conf.d/memory.cnf",
+        )],
+        related: &["files", "files compare"],
+        page: "reference/files.md",
+    },
+    VerbHelp {
+        verb: "files edits",
+        examples: &[(
+            "See what was changed on this standby",
+            "replctl files edits",
+        )],
+        related: &["files", "files take"],
+        page: "reference/files.md",
+    },
+    VerbHelp {
+        verb: "files take",
+        examples: &[(
+            "Use a password that was changed on this standby",
+            "replctl files take /etc/asterisk/pjsip.conf",
+        )],
+        related: &["files", "files drop"],
+        page: "reference/files.md",
+    },
+    VerbHelp {
+        verb: "files drop",
+        examples: &[(
+            "Do without all such changes in a directory",
+            "replctl files drop /etc/asterisk",
+        )],
+        related: &["files", "files edits"],
         page: "reference/files.md",
     },
     VerbHelp {

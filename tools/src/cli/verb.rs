@@ -85,7 +85,7 @@ pub(super) enum Verb {
     ///
     /// Then run it without options on every other data host. After an interruption, run it again.
     Protect(Box<crate::verbs::protect::ProtectArgs>),
-    /// List what the service uses outside its volumes, and choose what follows it
+    /// List the service's files outside its volumes, or carry them
     ///
     /// A carried file follows the service to each host. A difference in a compared file, package or
     /// account changes the verdict. Each host has its own copy of a local file.

@@ -27,3 +27,4 @@ shows 7000 trunk=clone
 run "$active" "systemctl stop replicator-compose@pbx && echo broken > /var/lib/replicator-compose/pbx.json && systemctl start replicator-compose@pbx"
 warns "had no usable record"
 run "$active" "$compose up -d --force-recreate"
+mends "the image localhost/phone:6"

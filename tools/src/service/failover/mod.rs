@@ -55,8 +55,6 @@ pub(crate) use declared::{
 use driver::Driver;
 pub(crate) use managed::run_helper_if_asked;
 
-/// The words of an impairment that usually ends by itself. `replctl drill` waits for that.
-pub(crate) const STILL_STARTING: &str = "has not finished its start";
 /// The interval of the main loop while it awaits a step that sends no event.
 const TICK: Duration = Duration::from_millis(25);
 /// The loop has real-time priority, so a wrong deadline must not make it spin.

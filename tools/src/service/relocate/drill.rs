@@ -10,7 +10,6 @@ use nbd_server::tls::identity::replctl;
 use super::nodes::{NodeAnswer, Nodes, Survey};
 use super::{MoveArgs, calls, checks, first_survey, unchanged};
 use crate::Failure;
-use crate::service::failover::STILL_STARTING;
 use crate::service::{hosts, local};
 use crate::system::programs::{wait_until, within};
 use crate::system::signals;
@@ -21,6 +20,8 @@ use crate::ui::output::say;
 const TIMEOUT_SECS: u64 = 300;
 /// How long the cluster may take to be free of faults after a move.
 const SETTLE: Duration = Duration::from_secs(20);
+/// The words with which `auto-failover` reports an impairment that usually ends by itself.
+pub(crate) const STILL_STARTING: &str = "has not finished its start";
 
 #[derive(Debug, Args)]
 pub(crate) struct DrillArgs {

@@ -13,8 +13,8 @@ use super::processes::{self, Port};
 use super::record::Record;
 use super::storage::{self, Syncer};
 use super::{probe, units};
-use crate::service::failover::STILL_STARTING;
 use crate::service::failover::{Clock, Moment};
+use crate::service::relocate::drill::STILL_STARTING;
 use crate::system::systemd::bus::Stamp;
 
 /// How long the units of a healthy service count as active while systemd announces no change.
