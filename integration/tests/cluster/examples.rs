@@ -27,6 +27,8 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("replctl rewind ", "tests"),
     ("replctl protect", "protect"),
     ("replctl drill", "asterisk"),
+    ("replctl files", "protected"),
+    ("replctl adjust --all", "protected"),
     ("replctl restart", "tests"),
     ("replctl resize --grow ", "mount"),
     ("replctl demo", "demo"),

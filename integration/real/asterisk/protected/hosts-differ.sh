@@ -6,7 +6,10 @@ run "$standby" "echo 'Port = 3307' >> /etc/odbcinst.ini"
 for n in pbx-a pbx-b; do has_verdict $n "^pbx is degraded.*differ in /etc/odbcinst.ini"; done
 run "$active" "replctl can-stop 2> warning && grep odbcinst.ini warning"
 
-both "cp -p /etc/replicator/pbx.toml . && sed -i '/^\[service\]/a local = [\"/etc/odbcinst.ini\"]' /etc/replicator/pbx.toml && replctl adjust"
+both "cp -p /etc/replicator/pbx.toml . && echo \$SRANDOM > /opt/own"
+run "$active" "replctl files compare --yes /opt/own"
+has_verdict "$active" "differ in /opt/own"
+run "$active" "replctl files local --yes /etc/odbcinst.ini /opt/own"
 has_verdict "$active" "^pbx is ok"
 both "cp -p pbx.toml /etc/replicator/ && replctl adjust"
 
