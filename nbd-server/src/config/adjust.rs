@@ -199,6 +199,11 @@ impl Config {
                 &running.endpoint(),
                 &node.endpoint(),
             );
+            changes.apply_now(
+                format!("spare_addresses of {name}"),
+                &running.spare_addresses,
+                &node.spare_addresses,
+            );
             nodes.push(node);
         }
         changes

@@ -9,7 +9,7 @@ use super::{Config, Node};
 #[must_use]
 pub fn changed_sections(file: &Config, node: &Node, runs: &Config) -> Vec<&'static str> {
     let parts = [
-        ("[[node]]", file.digest() != runs.digest()),
+        ("[[node]]", !file.has_same_nodes(runs)),
         ("[policy]", file.policy != runs.policy),
         ("[scrub]", file.scrub != runs.scrub),
         (

@@ -337,6 +337,13 @@ pub enum Refusal {
         "address = {0:?} is a wildcard, which peers cannot connect to; use the node's own address, for example \"10.0.0.1:7789\""
     )]
     Unspecified(String),
+    /// A node has too many spare addresses. This variant is no interface.
+    #[doc(hidden)]
+    #[error(
+        "spare_addresses has more than {} entries; remove the last ones",
+        super::addresses::SPARE_ADDRESSES_MAX
+    )]
+    TooManySpareAddresses,
     /// An address is used twice, or a wildcard address overlaps another address.
     #[error("the address {address} is already used by node {node:?}; use another address or port")]
     DuplicateAddress {

@@ -170,6 +170,13 @@ pub(super) const NODE: Section = Section {
             unset: Unset::Required,
         },
         Key {
+            name: "spare_addresses",
+            about: "Further addresses of this node, in order of preference. The other nodes use \
+                    them while `address` does not work.",
+            values: Values::Described("a list of up to 3 `\"IPv4:PORT\"` or `\"[IPv6]:PORT\"`"),
+            unset: NONE,
+        },
+        Key {
             name: "data_dir",
             about: "The directory for the metadata, the checksums, and any journal or store \
                     that is a file.",

@@ -4,6 +4,7 @@
 //! Every node has the same file. The settings that must be equal on all nodes go into
 //! [`Config::digest`], which peers compare when they connect.
 
+pub(crate) mod addresses;
 mod adjust;
 pub(crate) mod backup;
 pub(crate) mod compare;
@@ -160,6 +161,7 @@ pub struct Node {
     pub(crate) daemon: Daemon,
     /// The host name of a witness, if the config has one in place of an IP address.
     pub(crate) host_name: Option<String>,
+    pub(crate) spare_addresses: Vec<SocketAddr>,
     pub(crate) journal_device: Option<PathBuf>,
     pub(crate) undo: undo::Settings,
     pub(crate) backup: Option<backup::Backup>,
@@ -431,7 +433,7 @@ impl Config {
     /// Returns a hash of the settings that must be equal on all nodes: the resource name, and each
     /// node's name, role and address.
     ///
-    /// Paths and the order in the file are not included. Volumes are not included either, because
+    /// Spare addresses, paths and the order in the file are not included. Volumes are not included either, because
     /// they can change while a node is offline, and the replicated state decides which exist. The
     /// hash detects mistakes; it is no defence against an attacker.
     pub fn digest(&self) -> [u8; 16] {

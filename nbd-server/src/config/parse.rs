@@ -1,7 +1,7 @@
 //! Builds a [`Config`] from TOML. Values keep their spans, so every error names its line.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;
 
@@ -320,8 +320,8 @@ fn metrics_address(
         return table.refuse(&listen.span, Refusal::PortZero { key, found });
     }
     let taken = |node: &&Node| {
-        let own = [Some(node.address), node.nbd_listen];
-        own.into_iter().flatten().any(|a| collide(a, address))
+        let mut own = node.addresses().chain(node.nbd_listen);
+        own.any(|a| collide(a, address))
     };
     match nodes.iter().find(taken) {
         None => Ok(address),
@@ -410,9 +410,11 @@ fn node(
     if before.iter().any(|other| other.name == name) {
         return table.refuse(&name_span, Refusal::DuplicateName { what: "node", name });
     }
-    let (address, host_name) = node_address(table, before)?;
+    let (address, host_name) = super::addresses::first(table, before)?;
+    let spares = super::addresses::spares(table)?;
     let nbd_listen = table.opt_address("nbd_listen")?;
-    for Located { value, span } in [Some(&address), nbd_listen.as_ref()].into_iter().flatten() {
+    let for_peers = || std::iter::once(&address).chain(&spares);
+    for Located { value, span } in for_peers().chain(&nbd_listen) {
         // Several hosts can bind the same wildcard address, so it is no duplicate.
         let own = value.ip().is_unspecified();
         if let Some(node) = (!own)
@@ -425,7 +427,7 @@ fn node(
     }
 
     if let Some(Located { value, span }) = &nbd_listen
-        && collide(*value, address.value)
+        && for_peers().any(|own| collide(*value, own.value))
     {
         let (address, node) = (value.to_string(), name);
         return table.refuse(span, Refusal::DuplicateAddress { address, node });
@@ -475,6 +477,7 @@ fn node(
         gone: false,
         daemon,
         host_name,
+        spare_addresses: spares.iter().map(|spare| spare.value).collect(),
         journal_device: None,
         undo: undo::Settings::default(),
         backup: None,
@@ -488,36 +491,6 @@ fn node(
         }
     }
     Ok(node)
-}
-
-/// Parses the `address` of a node, and returns it with the host name that a witness may have.
-fn node_address(
-    table: &Table<'_>,
-    before: &[Node],
-) -> Result<(Located<SocketAddr>, Option<String>)> {
-    let text = |key| table.opt_text(key, "").ok().flatten();
-    if text("role").is_some_and(|role| role.value == "witness")
-        && let Some(Located { value, span }) = text("address")
-        && let Some((name, port)) = crate::host::net::split_name(value)
-    {
-        let address = format!("{name}:{port}");
-        if let Some(other) = before.iter().find(|other| other.endpoint() == address) {
-            let node = other.name.clone();
-            return table.refuse(&span, Refusal::DuplicateAddress { address, node });
-        }
-        let value = (Ipv6Addr::UNSPECIFIED, port).into();
-        return Ok((Located { value, span }, Some(name)));
-    }
-    let Some(address) = table.opt_address("address")? else {
-        return table.missing("address", "address = \"10.0.0.1:7789\"");
-    };
-    if address.value.ip().is_unspecified() {
-        return table.refuse(
-            &address.span,
-            Refusal::Unspecified(address.value.to_string()),
-        );
-    }
-    Ok((address, None))
 }
 
 /// Parses the `daemon` of a node. `before` are the nodes that precede it in the file.

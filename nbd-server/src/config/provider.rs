@@ -100,7 +100,7 @@ impl Table<'_> {
                 .filter(|_| provider.program.starts_with(DIRECTORY));
             match nodes
                 .iter()
-                .find(|node| moved == Some(&node.address.ip().to_string()))
+                .find(|node| moved.is_some_and(|ip| ip.parse().is_ok_and(|ip| node.has_ip(ip))))
             {
                 Some(node) => Err(format!(
                     "would move the address of {}; give that node a private address that stays",

@@ -180,7 +180,7 @@ pub(super) fn service(
         let own = addresses.iter().map(|address| address.ip);
         let hosts = nodes.iter().filter(|node| node.role == NodeRole::Data);
         if own
-            .chain(hosts.map(|n| n.address.ip()))
+            .chain(hosts.flat_map(Node::addresses).map(|own| own.ip()))
             .any(|own| own == ip)
         {
             return Err(
@@ -243,7 +243,7 @@ impl<'t> Table<'t> {
             let address = self.checked("address", &text, |text| {
                 let address: VirtualAddress = text.parse()?;
                 // The address is removed from every host that does not serve.
-                if let Some(node) = nodes.iter().find(|node| node.address.ip() == address.ip) {
+                if let Some(node) = nodes.iter().find(|node| node.has_ip(address.ip)) {
                     return Err(format!(
                         "belongs to {}; choose an unused address",
                         node.name

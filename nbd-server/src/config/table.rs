@@ -291,19 +291,26 @@ impl<'t> Table<'t> {
     }
 
     pub(super) fn opt_address(&self, key: &'static str) -> Result<Option<Located<SocketAddr>>> {
-        let Some(text) = self.opt_text(key, "an address such as \"10.0.0.1:7789\"")? else {
-            return Ok(None);
-        };
+        let text = self.opt_text(key, "an address such as \"10.0.0.1:7789\"")?;
+        text.map(|text| self.address(key, text)).transpose()
+    }
+
+    /// Reads the value of `key`, or one element of it, as an IP address with a port.
+    pub(super) fn address(
+        &self,
+        key: &'static str,
+        text: Located<&str>,
+    ) -> Result<Located<SocketAddr>> {
         let found = text.value.to_owned();
         match text.value.parse::<SocketAddr>() {
             Err(_) => self.refuse(&text.span, Refusal::BadAddress { key, found }),
             Ok(address) if address.port() == 0 => {
                 self.refuse(&text.span, Refusal::PortZero { key, found })
             }
-            Ok(value) => Ok(Some(Located {
+            Ok(value) => Ok(Located {
                 value,
                 span: text.span,
-            })),
+            }),
         }
     }
 

@@ -92,9 +92,8 @@ impl Config {
 impl Node {
     /// Returns the node's first replication or NBD address that is not loopback.
     pub fn network_address(&self) -> Option<std::net::SocketAddr> {
-        let addresses = [Some(self.address), self.nbd_listen].into_iter().flatten();
-        addresses
-            .into_iter()
+        self.addresses()
+            .chain(self.nbd_listen)
             .find(|address| !address.ip().to_canonical().is_loopback())
     }
 }

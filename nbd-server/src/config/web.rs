@@ -136,8 +136,8 @@ fn listen(table: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
         };
         let address = SocketAddr::new(first.ip(), port);
         let taken = |node: &&Node| {
-            let used = [Some(node.address), node.nbd_listen];
-            host(node) == host(&own[0]) && used.into_iter().flatten().any(|a| collide(a, address))
+            let mut used = node.addresses().chain(node.nbd_listen);
+            host(node) == host(&own[0]) && used.any(|a| collide(a, address))
         };
         if let Some(node) = nodes.iter().find(taken) {
             let (address, node) = (address.to_string(), node.name.clone());

@@ -84,7 +84,7 @@ pub(crate) fn has_new_data(old: &Config, new: &Config) -> bool {
 
 /// Whether both configs have the same service, and reach the same nodes in the same way.
 fn has_same_cluster(a: &Config, b: &Config) -> bool {
-    (a.digest(), &a.tls, &a.service, &a.failover) == (b.digest(), &b.tls, &b.service, &b.failover)
+    a.has_same_nodes(b) && (&a.tls, &a.service, &a.failover) == (&b.tls, &b.service, &b.failover)
 }
 
 /// Whether both configs give node `name` the same `[web]`.
