@@ -51,6 +51,10 @@ pub mod admin {
         pub use crate::admin::lookup::*;
     }
 
+    pub mod paths {
+        pub use crate::admin::paths::{PathState, PathStatus};
+    }
+
     pub mod placement {
         pub use crate::admin::finding::ServiceStatus;
         pub use crate::admin::placement::*;

@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::machine::on_router;
-use crate::plan::Node;
+use crate::plan::{Node, PathFault};
 use crate::site::{CONFIG, Site, UNDO_DIR};
 use crate::trace;
 
@@ -23,6 +23,7 @@ pub(crate) enum Fault {
     /// Packets from the first node to the second are lost.
     OneWay(Node, Node),
     Cut(Node, Node),
+    Path(PathFault),
     BadDisk(Node),
     /// The directory of the undo file is gone.
     NoUndoDir(Node),
@@ -51,6 +52,7 @@ impl Fault {
             Self::BrokenWeb(at) | Self::NoCarrier(at) => at == node,
             Self::OtherFile(at) | Self::NoNotify(at) => at == node,
             Self::OneWay(one, other) | Self::Cut(one, other) => one == node || other == node,
+            Self::Path(PathFault { from, to, .. }) => from == node || to == node,
             Self::WitnessCopy(_) | Self::Lab => true,
         }
     }
@@ -105,20 +107,28 @@ impl Site {
             Fault::NoCarrier(host) => self.machine(host).must("ip link set switch up"),
             Fault::WitnessCopy(_) => self.power_off(WITNESS_COPY),
             Fault::Lab => LAB.iter().for_each(|name| self.power_off(name)),
-            Fault::OneWay(..) | Fault::Cut(..) => {}
+            Fault::OneWay(..) | Fault::Cut(..) | Fault::Path(_) => {}
         }
         self.change_routes(fault, "del");
     }
 
     fn change_routes(&self, fault: &Fault, verb: &str) {
         // The preference tells apart the rules of faults that overlap.
-        let lose = |preference: u8, from: Node, to: Node| {
-            let (from, to) = (&self.machine(from).address, &self.machine(to).address);
+        let lose_on = |preference: u8, from: Node, to: Node, is_spare| {
+            let [from, to] = [from, to].map(|node| match is_spare {
+                true => self.machine(node).spare_address(),
+                false => self.machine(node).address.clone(),
+            });
             on_router(&format!(
                 "ip rule {verb} pref {preference} from {from} to {to} blackhole"
             ));
         };
+        let lose = |preference, from, to| {
+            lose_on(preference, from, to, false);
+            lose_on(preference, from, to, true);
+        };
         match *fault {
+            Fault::Path(PathFault { from, to, is_spare }) => lose_on(5, from, to, is_spare),
             Fault::OneWay(from, to) => lose(2, from, to),
             Fault::Cut(one, other) => {
                 lose(3, one, other);

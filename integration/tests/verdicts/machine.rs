@@ -130,6 +130,21 @@ impl Machine {
         on_router(&format!("ip route add {} dev {}", self.address, self.name));
     }
 
+    /// Returns the machine's address in the second network.
+    pub(crate) fn spare_address(&self) -> String {
+        self.address.replace("10.77.", "10.78.")
+    }
+
+    /// Gives the machine that address, and routes it.
+    pub(crate) fn add_spare_address(&self) {
+        let spare = self.spare_address();
+        self.must(&format!(
+            "ip address add {spare}/32 dev eth0 && \
+             ip route add 10.78.0.0/24 via 10.77.0.254 dev eth0 onlink src {spare}"
+        ));
+        on_router(&format!("ip route add {spare} dev {}", self.name));
+    }
+
     /// Connects two machines by a cable of their own, with these addresses at its ends.
     pub(crate) fn wire(ends: [(&Self, &str); 2]) {
         let [one, other] = ends.map(|(machine, _)| machine.holder);

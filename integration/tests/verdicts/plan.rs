@@ -12,6 +12,8 @@ const FIRST_WITH_UNDO: u64 = 10_000;
 const FIRST_DECLARED: u64 = 20_000;
 /// From this seed on, that service has an outage that one command ends, beside another fault.
 const FIRST_REVIVED: u64 = 30_000;
+/// With these seeds, the hosts have a spare path instead of a `[service]`, and lose one path first.
+const WITH_PATHS: std::ops::Range<u64> = 40_000..50_000;
 
 /// A node's name.
 pub(crate) type Node = &'static str;
@@ -64,6 +66,7 @@ pub(crate) enum Step {
     PowerOffAllBut(Node),
     Cut(Node, Node),
     CutOneWay(Node, Node),
+    LosePath(PathFault),
     Isolate(Node),
     ResetConnections(Node),
     DiskFails(Node),
@@ -102,6 +105,14 @@ pub(crate) enum Step {
     ReplaceWithOldConfig(Node),
 }
 
+/// The loss of the packets from one host to another, on only one of the two paths.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PathFault {
+    pub(crate) from: Node,
+    pub(crate) to: Node,
+    pub(crate) is_spare: bool,
+}
+
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) layout: Layout,
@@ -129,10 +140,14 @@ impl Plan {
         let mut plan = Self {
             seed,
             layout,
-            has_failover: seed % 8 < 4 || seed >= FIRST_DECLARED,
+            has_failover: seed % 8 < 4 || seed >= FIRST_DECLARED && !WITH_PATHS.contains(&seed),
             primary: pick(&mut rng, layout.hosts()),
             steps: Vec::new(),
         };
+        if plan.has_paths() {
+            plan.steps = plan.lost_path(&mut rng);
+            return plan;
+        }
         if plan.is_revived() {
             plan.steps = plan.outage();
             return plan;
@@ -177,16 +192,34 @@ impl Plan {
         plan
     }
 
+    pub(crate) fn has_paths(&self) -> bool {
+        WITH_PATHS.contains(&self.seed)
+    }
+
+    /// Every second run of 8 seeds adds an ordinary step.
+    fn lost_path(&self, rng: &mut Rng) -> Vec<Step> {
+        let from = pick(rng, self.layout.hosts());
+        let mut steps = vec![Step::LosePath(PathFault {
+            from,
+            to: pick_other(rng, self.layout.hosts(), from),
+            is_spare: rng.in_eight(2),
+        })];
+        if self.seed / 8 % 2 == 1 {
+            steps.extend(Some(self.ordinary_step(rng)).filter(|step| self.allows(*step)));
+        }
+        steps
+    }
+
     pub(crate) fn has_undo(&self) -> bool {
         (FIRST_WITH_UNDO..FIRST_DECLARED).contains(&self.seed)
     }
 
     pub(crate) fn is_declared(&self) -> bool {
-        self.seed >= FIRST_DECLARED
+        self.seed >= FIRST_DECLARED && !self.has_paths()
     }
 
     pub(crate) fn is_revived(&self) -> bool {
-        self.seed >= FIRST_REVIVED
+        (FIRST_REVIVED..WITH_PATHS.start).contains(&self.seed)
     }
 
     /// Any 40 seeds in a row cover each of these outages in each layout.

@@ -29,6 +29,7 @@ pub(crate) struct Site {
     pub(crate) faults: Vec<Fault>,
     /// Whether the operator has told a node to go on without the others.
     pub(crate) has_forked: bool,
+    has_paths: bool,
     has_undo: bool,
     is_declared: bool,
     dir: PathBuf,
@@ -43,6 +44,7 @@ impl Site {
             ledger: Ledger::default(),
             faults: Vec::new(),
             has_forked: false,
+            has_paths: plan.has_paths(),
             has_undo: plan.has_undo(),
             is_declared: plan.is_declared(),
             dir: machine::prepare(dir),
@@ -57,6 +59,9 @@ impl Site {
         }
         for host in plan.layout.hosts() {
             site.ledger.watch(site.machine(host));
+            if site.has_paths {
+                site.machine(host).add_spare_address();
+            }
         }
         for node in plan.layout.nodes() {
             site.machine(node).install_script("ssh", &site.ssh());
@@ -116,6 +121,9 @@ impl Site {
             text += &format!("\n[[node]]\nname = \"{node}\"\naddress = \"{address}:7789\"\n");
             if self.layout.witness() == Some(node) {
                 text += "role = \"witness\"\n";
+            } else if self.has_paths {
+                let spare = self.machine(node).spare_address();
+                text += &format!("spare_addresses = [\"{spare}:7789\"]\n");
             } else if self.has_undo {
                 text += &format!("undo_size = \"32MiB\"\nundo_dir = \"{UNDO_DIR}\"\n");
             }

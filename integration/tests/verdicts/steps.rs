@@ -4,16 +4,17 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use integration::BOUND;
 use nix::sys::signal::Signal;
 
 use crate::faults::{Fault, LAB, WITNESS_COPY};
 use crate::init::Unit;
 use crate::ledger::VOLUME_BYTES;
 use crate::machine::{Machine, on_router};
-use crate::plan::{Layout, Node, Step};
+use crate::plan::{Layout, Node, PathFault, Step};
 use crate::site::{CONFIG, Site, copy};
 use crate::verdict::{self, Health, NOTICE};
-use crate::{Outcome, alerts, trace};
+use crate::{Outcome, alerts, trace, wait_for};
 
 const DATA: &str = "/var/lib/replicator";
 const WITNESS_DATA: &str = "/var/lib/repl-witness";
@@ -46,6 +47,7 @@ impl Site {
             }
             Step::Cut(one, other) => self.inject(Fault::Cut(one, other)),
             Step::CutOneWay(from, to) => self.inject(Fault::OneWay(from, to)),
+            Step::LosePath(fault) => self.lose_path(fault)?,
             Step::Isolate(node) => {
                 for other in self.others(node) {
                     self.inject(Fault::Cut(node, other));
@@ -126,6 +128,40 @@ impl Site {
             | Step::SwapAddresses(_) => trace("  left out: that machine does not run"),
         }
         Ok(())
+    }
+
+    /// Begins with a healthy cluster. The loss must be reported, and cost no protection.
+    fn lose_path(&mut self, fault: PathFault) -> Outcome {
+        let shows = |site: &Self, host, text| verdict::screen(site.machine(host)).contains(text);
+        if !wait_for(BOUND, || !shows(self, fault.from, "not tested yet")) {
+            return Err("the paths are never tested".to_owned());
+        }
+        let (writer, before) = (
+            self.await_writes("with both paths")?,
+            verdict::read(self, fault.from)?,
+        );
+        self.inject(Fault::Path(fault));
+        for host in [fault.from, fault.to] {
+            let is_right = |now: verdict::Verdict| {
+                now.health == Health::Degraded
+                    && now.may_fail == before.may_fail
+                    && now.may_stop == before.may_stop
+            };
+            if !wait_for(BOUND, || {
+                shows(self, host, "[path-lost]") && verdict::read(self, host).is_ok_and(is_right)
+            }) {
+                return Err(format!(
+                    "{host} does not report only a lost path: {}",
+                    verdict::read(self, host)?.text
+                ));
+            }
+        }
+        match self.await_writes("on one path")? {
+            host if host == writer => Ok(()),
+            host => Err(format!(
+                "the loss of one path has moved the service to {host}"
+            )),
+        }
     }
 
     fn others(&self, node: Node) -> Vec<Node> {

@@ -10,6 +10,7 @@
 pub(crate) mod backups;
 pub(crate) mod faults;
 pub(crate) mod load;
+pub(crate) mod paths;
 pub(crate) mod points;
 pub(crate) mod provider;
 pub(crate) mod rewinds;
@@ -74,6 +75,8 @@ codes! {
     DiskHangs "disk-hangs",
     DiskFull "disk-full",
     VolumeFull "volume-full",
+    PathLost "path-lost",
+    NoSparePath "no-spare-path",
     SlowLink "slow-link",
     SlowWrites "slow-writes",
     UndoFailed "undo-failed",

@@ -65,6 +65,8 @@ pub struct Client {
     timeout: Option<Duration>,
     /// No wait for an answer is shorter than this, because the node may be far away.
     least_timeout: Duration,
+    /// Whether a new connection could take another path than this one.
+    pub(super) has_spare_path: bool,
     lines: LineBuffer,
     /// The expected node, until a status has confirmed it.
     expected: Option<ExpectedNode>,
@@ -129,6 +131,7 @@ impl Client {
             stream: Stream::new(stream),
             timeout: None,
             least_timeout: Duration::ZERO,
+            has_spare_path: false,
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
@@ -148,10 +151,7 @@ impl Client {
     /// has no remote status.
     pub fn connect_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, ClientError> {
         let stream = remote::connect(config, from, to).map_err(|failed| failed.error)?;
-        Ok(Self::remote(
-            stream,
-            remote::least_timeout(config, from, to),
-        ))
+        Ok(Self::remote(stream, config, from, to))
     }
 
     /// Like [`Client::connect_remote`], with the kind of a failure.
@@ -161,17 +161,15 @@ impl Client {
             asked_by: Some(from.name.clone()),
             ..failed.silence
         })?;
-        Ok(Self::remote(
-            stream,
-            remote::least_timeout(config, from, to),
-        ))
+        Ok(Self::remote(stream, config, from, to))
     }
 
-    fn remote(stream: Stream<TcpStream>, least_timeout: Duration) -> Self {
+    fn remote(stream: Stream<TcpStream>, config: &Config, from: &Node, to: &Node) -> Self {
         Self {
             stream: stream.map(|socket| UnixStream::from(OwnedFd::from(socket))),
             timeout: Some(remote::TIMEOUT),
-            least_timeout,
+            least_timeout: remote::least_timeout(config, from, to),
+            has_spare_path: !to.spare_addresses().is_empty(),
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,

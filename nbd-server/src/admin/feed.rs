@@ -165,7 +165,9 @@ fn stream(
                     return false;
                 }
             }
-            Err(late @ ClientError::Late(_)) => return deliver(Err(late.into())),
+            Err(late @ ClientError::Late(_)) if !client.has_spare_path => {
+                return deliver(Err(late.into()));
+            }
             _ => break,
         }
     }

@@ -13,6 +13,7 @@ use super::backup::BackupStatus;
 use super::facts::Facts;
 use super::file_system::FileSystem;
 use super::line::bounded_line;
+use super::paths::PathStatus;
 use super::placement::{Reach, Route};
 use super::service::{Phase, ServiceView};
 use super::undo::UndoStatus;
@@ -207,6 +208,10 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(default)]
     pub majority_contact_ms: Option<u64>,
+    /// The paths to the peers that have several addresses. This field is no interface.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub paths: Vec<PathStatus>,
     /// The facts of the node's host, if they were asked for. They travel in a message of their own.
     #[doc(hidden)]
     #[serde(skip)]
@@ -295,6 +300,7 @@ impl From<Status> for Report {
             votes: Votes::default(),
             diagnosis: None,
             majority_contact_ms: None,
+            paths: Vec::new(),
             facts: None,
         }
     }

@@ -1,8 +1,11 @@
-//! Finds the addresses of a node that the config names by host name.
+//! Finds the addresses of a node that the config names by host name, and connects to a node at any
+//! of its addresses.
 //!
 //! A name is looked up again for every connection, on a thread of its own, because a lookup cannot
 //! be interrupted. While DNS fails, the last known addresses are used. That is safe, because a node
 //! proves its identity in the handshake.
+
+mod race;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,6 +13,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub(super) use self::race::note_stall;
 use crate::config::Node;
 
 /// How long a connection waits for a lookup if it could use the last known addresses.
@@ -99,18 +103,13 @@ pub(crate) fn note_failure(node: &Node, address: SocketAddr) {
 /// # Errors
 /// Returns the error of the lookup, or that of the first address.
 pub fn connect(node: &Node, timeout: Duration) -> io::Result<TcpStream> {
-    let (addresses, mut first_error) = (resolve(node, timeout)?, None);
-    let share = timeout / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-    for address in addresses {
-        match TcpStream::connect_timeout(&address, share) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => {
-                note_failure(node, address);
-                first_error.get_or_insert(error);
-            }
-        }
-    }
-    Err(first_error.expect("a node has an address"))
+    let spares = node.spare_addresses();
+    let mut addresses = match resolve(node, timeout) {
+        Err(_) if !spares.is_empty() => Vec::new(),
+        found => found?,
+    };
+    addresses.extend(spares);
+    race::connect(&addresses, timeout)
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ pub(crate) mod last_host;
 pub mod lease;
 mod line;
 pub(crate) mod lookup;
+pub(crate) mod paths;
 pub(crate) mod placement;
 pub(crate) mod points;
 pub(crate) mod protocol;
@@ -46,6 +47,7 @@ pub(crate) mod votes;
 
 pub(crate) use advice::Advice;
 pub use catalogue::Code;
+pub(crate) use catalogue::paths as path_faults;
 pub(crate) use catalogue::points::{explain_undo_fault, undo_findings};
 pub(crate) use catalogue::rewinds;
 pub(crate) use catalogue::{backups, faults, load, provider};

@@ -17,7 +17,7 @@ use replicator::wire::numbers::NodeList;
 use super::client_error::ClientError;
 use super::hello::{self, Query, WrongAddress};
 use super::roster::Roster;
-use super::{Silence, SilenceKind};
+use super::{Silence, SilenceKind, lookup};
 use crate::config::{Config, Node, NodeRole};
 use crate::tls::Stream;
 use crate::tls::agreement::after_answer;
@@ -126,6 +126,12 @@ enum Failure {
     WrongAddress(#[from] WrongAddress),
 }
 
+impl Failure {
+    fn refused(why: impl ToString) -> Self {
+        Self::Refused(why.to_string())
+    }
+}
+
 fn exchange_hellos(
     config: &Config,
     from: &Node,
@@ -133,13 +139,47 @@ fn exchange_hellos(
     hello: &Hello,
     timeout: Duration,
 ) -> Result<(Stream<TcpStream>, Hello), Failure> {
-    let refused = |why: &dyn ToString| Failure::Refused(why.to_string());
-    let identity = Identity::load(config, from).map_err(|error| refused(&error))?;
+    let identity = Identity::load(config, from).map_err(Failure::refused)?;
     let hello = Hello {
         encrypts: identity.is_some(),
         ..*hello
     };
-    let socket = super::lookup::connect(to, timeout)?;
+    let greet = |socket, timeout| {
+        greet_on(
+            socket,
+            config,
+            (from, to),
+            identity.as_ref(),
+            &hello,
+            timeout,
+        )
+    };
+    let socket = lookup::connect(to, timeout)?;
+    if to.spare_addresses().is_empty() {
+        return greet(socket, timeout);
+    }
+    // A path can accept a connection and then lose large packets, or lead to another machine.
+    let address = socket.peer_addr()?;
+    let (stream, answer) = match greet(socket, timeout / 4) {
+        Err(Failure::Socket(_) | Failure::WrongAddress(_)) => {
+            lookup::note_stall(address);
+            greet(lookup::connect(to, timeout)?, timeout * 3 / 4)?
+        }
+        other => other?,
+    };
+    stream.socket().set_read_timeout(Some(timeout))?;
+    stream.socket().set_write_timeout(Some(timeout))?;
+    Ok((stream, answer))
+}
+
+fn greet_on(
+    socket: TcpStream,
+    config: &Config,
+    (from, to): (&Node, &Node),
+    identity: Option<&Identity>,
+    hello: &Hello,
+    timeout: Duration,
+) -> Result<(Stream<TcpStream>, Hello), Failure> {
     socket.set_nodelay(true)?;
     socket.set_read_timeout(Some(timeout))?;
     socket.set_write_timeout(Some(timeout))?;
@@ -148,12 +188,12 @@ fn exchange_hellos(
         stream.write_all(&[&hello.encode(), line].concat())?;
         let mut answer = [0; HELLO_BYTES];
         stream.read_exact(&mut answer)?;
-        Hello::decode(&answer).map_err(|error| refused(&error))
+        Hello::decode(&answer).map_err(Failure::refused)
     };
     let answer = send_hello(&mut stream, &[])?;
     hello::check_address(config, from, to, &answer)?;
     let accepts_clear = config.tls.insecure && !to.runs_repl_witness();
-    let next = after_answer(identity.as_ref(), accepts_clear, &to.name, &answer);
+    let next = after_answer(identity, accepts_clear, &to.name, &answer);
     let Some(handshake) = next.map_err(Failure::Refused)? else {
         return Ok((stream, answer));
     };

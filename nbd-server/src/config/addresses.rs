@@ -20,6 +20,21 @@ impl Config {
         };
         self.digest() == other.digest() && !self.nodes.iter().any(has_other_spares)
     }
+
+    /// Whether a connection to this address of a node with several must leave room for calls.
+    /// Without virtual addresses, any spare address may be in the phones' network.
+    pub(crate) fn shares_with_calls(&self, node: &Node, address: SocketAddr) -> bool {
+        let ip = address.ip().to_canonical();
+        let networks = self
+            .service
+            .as_ref()
+            .map_or(&[][..], |service| &service.addresses);
+        let is_shared = match networks {
+            [] => ip != node.address.ip().to_canonical(),
+            _ => networks.iter().any(|network| network.includes(ip)),
+        };
+        is_shared && !node.spare_addresses.is_empty() && !ip.is_loopback()
+    }
 }
 
 impl Node {
@@ -115,6 +130,25 @@ mod tests {
         let without = parse("[]", "").unwrap();
         assert_eq!(config.digest(), without.digest());
         assert!(config.has_same_nodes(&config) && !config.has_same_nodes(&without));
+    }
+
+    #[test]
+    fn only_a_node_with_several_addresses_yields_to_calls_and_only_in_their_network() {
+        let service = "[service]\nmount = { v = '/srv/v' }\naddress = '192.0.2.10/24'";
+        for (spares, more, expected) in [
+            (
+                "['10.1.0.2:1', '192.0.2.2:1']",
+                service,
+                &[false, false, true][..],
+            ),
+            ("['10.1.0.2:1']", "", &[false, true]),
+            ("[]", &service.replace("192.0.2", "10.0.0"), &[false]),
+        ] {
+            let config = parse(spares, more).unwrap();
+            let node = &config.nodes[1];
+            let shares = node.addresses().map(|a| config.shares_with_calls(node, a));
+            assert_eq!(Vec::from_iter(shares), expected);
+        }
     }
 
     #[test]

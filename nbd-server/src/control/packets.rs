@@ -1,4 +1,4 @@
-//! Packet sizes for the MTU probe.
+//! Packet sizes for the MTU probe, and the limit for a network that also carries calls.
 //!
 //! If an interface has a larger MTU than the network behind it (a switch without jumbo frames, a
 //! tunnel), only small packets arrive. The nodes then connect and look healthy, but replicate
@@ -9,7 +9,7 @@ use std::io;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use nix::sys::socket::{getsockopt, sockopt};
+use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
 /// A TCP segment size that every network carries: IPv6 requires an MTU of 1280 bytes, headers
 /// included.
@@ -22,7 +22,18 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 const HEADER_BYTES: u32 = 40 + 20 + 12;
 
 /// The largest segment on a real network. Only loopback has larger ones.
-const HELD_BYTES_MAX: u32 = 16 << 10;
+pub(super) const HELD_BYTES_MAX: u32 = 16 << 10;
+
+/// The receive buffer on a network with calls. The kernel allows the peer one to two times as much
+/// data in flight.
+const SHARED_BUFFER_BYTES: usize = 48 << 10;
+
+/// Keeps the peer from filling the queue of a switch or an interface, however slow the link is.
+/// The audio then waits for at most 7 ms at 100 Mbit/s, and the copy gets the remaining bandwidth.
+/// A fixed rate would need the speed of the slowest link, which a host does not know.
+pub(super) fn limit_data_in_flight(stream: &TcpStream) -> io::Result<()> {
+    Ok(setsockopt(stream, sockopt::RcvBuf, &SHARED_BUFFER_BYTES)?)
+}
 
 /// Returns the size of a full packet of this connection, headers included, and the size of its
 /// payload.

@@ -2,7 +2,7 @@
 //!
 //! Of two nodes, the one whose name sorts first dials, but `repl-witness` is always dialled. A new
 //! connection from a peer replaces an existing one, because the peer would not dial if the old one
-//! still worked.
+//! still worked. A change of path is such a replacement, so the core knows nothing of paths.
 //!
 //! A [`Query`] is answered, but starts no replication.
 //! Nodes use queries to diagnose connections (`queries`). After a status query, the connection
@@ -13,9 +13,12 @@ mod connect;
 mod dial;
 mod greeting;
 mod link;
+mod monitor;
 mod pace;
+mod paths;
 mod queries;
 mod revive;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -31,13 +34,18 @@ use replicator::wire::hello::{HELLO_BYTES, Hello, HelloError};
 use tokio::sync::Notify;
 
 use self::link::Link;
+use self::monitor::Proven;
+use self::paths::Route;
 use crate::admin::hello::{self, Purpose, Query, WrongAddress};
+use crate::admin::path_faults;
 use crate::channel::{Stream, ToData};
-use crate::config::{Config, Node};
+use crate::config::{Config, Node, NodeRole};
 use crate::control::common::{Context, LinkState, Party, Trust};
+use crate::control::packets;
 use crate::control::runtime::{self, Socket};
 use crate::host::send_queues::SocketId;
 use crate::host::waiting::WaitingRoom;
+use crate::reactor::tcp_info::TcpInfo;
 
 /// The most connections that have not identified themselves yet.
 const UNIDENTIFIED_MAX: u32 = 32;
@@ -89,6 +97,7 @@ pub(super) struct Peers {
     trust: Rc<Trust>,
     /// The connection state for each node number, including this node's.
     links: [Link; NODES_MAX],
+    proven: Proven,
     unidentified: WaitingRoom,
     /// The recent reasons for refusing unidentified connections, so that each is logged once.
     refusals: RefCell<VecDeque<String>>,
@@ -102,6 +111,7 @@ impl Peers {
             cx: Rc::clone(cx),
             trust: Rc::clone(trust),
             links: Default::default(),
+            proven: Proven::load(&cx.node()),
             unidentified: WaitingRoom::new(
                 UNIDENTIFIED_MAX,
                 "connections to the replication address",
@@ -113,6 +123,7 @@ impl Peers {
 
     /// Starts the tasks that maintain the connections.
     pub(super) fn start(self: &Rc<Self>) {
+        self.follow_addresses();
         for peer in self.cx.config().peers_of(self.cx.me) {
             self.maintain(peer);
         }
@@ -120,6 +131,7 @@ impl Peers {
     }
 
     fn maintain(self: &Rc<Self>, peer: usize) {
+        runtime::spawn(monitor::monitor(Rc::clone(self), peer));
         if self.dials(peer) {
             runtime::spawn(dial::dial(Rc::clone(self), peer));
         } else {
@@ -136,13 +148,41 @@ impl Peers {
                 Some(_) => {}
             }
         }
+        self.follow_addresses();
         self.adjusted.notify_one();
+    }
+
+    fn follow_addresses(&self) {
+        let (config, mut findings) = (self.cx.config(), Vec::new());
+        let me = &config.nodes[self.cx.me];
+        for peer in config.peers_of(self.cx.me) {
+            let (link, node) = (&self.links[peer], &config.nodes[peer]);
+            link.paths.borrow_mut().follow(node.addresses());
+            link.test_wanted.notify_one();
+            let is_unused = !node.spare_addresses().is_empty() && !self.has_spare_paths(peer);
+            if is_unused && [me.role, node.role] == [NodeRole::Data; 2] {
+                findings.push(path_faults::one_sided(&me.name, &node.name, &config.file));
+            }
+        }
+        self.cx.findings.set("paths", findings);
+    }
+
+    /// Whether the route has only small packets, or an address that the config no longer has.
+    fn is_makeshift(&self, peer: usize, route: Route) -> bool {
+        let config = self.cx.config();
+        route.is_small
+            || config.nodes[peer]
+                .addresses()
+                .all(|known| known != route.address)
     }
 
     /// Returns the state of the connection to the node with this index.
     pub(super) fn state(&self, peer: usize) -> LinkState {
         let config = self.cx.config();
-        self.links[peer].state(&config.nodes[peer].name, &config)
+        LinkState {
+            paths: self.path_statuses(peer),
+            ..self.links[peer].state(&config.nodes[peer].name, &config)
+        }
     }
 
     /// Notes the end of the connection that the data thread was `given` as the last.
@@ -290,8 +330,15 @@ impl Peers {
         );
     }
 
-    /// Hands a peer's connection to the data thread. `hello` is the peer's hello.
-    fn hand_over(&self, peer: usize, socket: Socket, hello: &Hello) -> Result<(), PeerError> {
+    /// Hands a peer's connection to the data thread. `hello` is the peer's hello, and `route` is
+    /// set if this node has dialled.
+    fn hand_over(
+        &self,
+        peer: usize,
+        socket: Socket,
+        hello: &Hello,
+        route: Option<Route>,
+    ) -> Result<(), PeerError> {
         let id = u8::try_from(peer).map_err(|_| PeerError::NoDataThread)?;
         let config = self.cx.config();
         let translated = config.node_list().translate(&hello.nodes);
@@ -311,12 +358,29 @@ impl Peers {
             .admit(&socket, party)
             .map_err(PeerError::Refused)?;
         let (stream, tls) = socket.into_parts().ok_or(PeerError::HungUp)?;
+        let mut way = String::new();
         if let Stream::Tcp(socket) = &stream {
+            let (own, other) = (socket.local_addr()?, socket.peer_addr()?);
+            let (dialled, address) = if route.is_some() {
+                (peer, other)
+            } else {
+                (self.cx.me, own)
+            };
+            if config.shares_with_calls(&config.nodes[dialled], address) {
+                packets::limit_data_in_flight(socket)?;
+            }
+            if self.has_spare_paths(peer) {
+                way = format!(" at {}", other.ip().to_canonical());
+            }
+            self.links[peer].source.set(Some(other.ip().to_canonical()));
             self.links[peer].socket.set(SocketId::of(socket));
             // Without a free descriptor, a stuck connection only ends later.
             let dialled = self.dials(peer).then(|| socket.try_clone().ok());
             self.links[peer].dialled.replace(dialled.flatten());
         }
+        self.links[peer].route.set(route);
+        self.links[peer].paths.borrow_mut().note_connected();
+        self.links[peer].test_wanted.notify_one();
         self.links[peer].encrypted.set(tls.is_some());
         self.links[peer].digest.set(Some(hello.digest));
         self.links[peer].numbers.set(translated);
@@ -337,7 +401,8 @@ impl Peers {
             self.links[peer].up.set(false);
             return Err(PeerError::NoDataThread);
         }
-        tracing::info!("connected to {name}");
+        tracing::info!("connected to {name}{way}");
+        self.cx.changes.announce();
         self.links[peer].incoming_error.replace(None);
         self.set_reason(peer, None);
         Ok(())

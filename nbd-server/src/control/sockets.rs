@@ -7,7 +7,9 @@
 //! [`Node::run_link`].
 
 use std::cell::RefCell;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::admin::faults;
+use crate::admin::{faults, path_faults};
 use crate::channel::Stream;
 use crate::config::{MetricsListen, Node};
 use crate::control::common::Context;
@@ -134,7 +136,7 @@ impl Door {
 pub(super) struct Sockets {
     cx: Rc<Context>,
     accepted: mpsc::Sender<(Door, Stream)>,
-    peers: RefCell<Option<Task>>,
+    peers: RefCell<BTreeMap<SocketAddr, Task>>,
     nbd_tcp: RefCell<Option<Task>>,
     metrics: RefCell<Option<Task>>,
 }
@@ -165,11 +167,11 @@ impl Sockets {
                 ));
             }
         }
-        let (peers, nbd) = (
-            Listener::Tcp(listeners.peers),
-            listeners.nbd_tcp.map(Listener::Tcp),
-        );
-        self.peers.replace(Some(self.accept(Door::Peer, peers)?));
+        let first = self.accept(Door::Peer, Listener::Tcp(listeners.peers))?;
+        self.peers.borrow_mut().insert(node.address, first);
+        // A spare address must not keep the node from starting. `maintain` reports the errors.
+        self.listen_at_spares();
+        let nbd = listeners.nbd_tcp.map(Listener::Tcp);
         self.nbd_tcp
             .replace(nbd.map(|nbd| self.accept(Door::Nbd, nbd)).transpose()?);
         let metrics = listeners
@@ -190,9 +192,15 @@ impl Sockets {
             task.map_err(|source| ListenError::Tcp { address, source })
         };
         let mut moved = Vec::new();
-        if before.address != now.address {
-            let listener = Listener::Tcp(listen::tcp_listener(now.address)?);
-            moved.push((&self.peers, Door::Peer, now.address, Some(listener)));
+        let mut added = Vec::new();
+        for address in now
+            .addresses()
+            .filter(|a| before.addresses().all(|old| old != *a))
+        {
+            added.push((
+                address,
+                self.accept_peers(address, listen::tcp_listener(address)?)?,
+            ));
         }
         if before.nbd_listen != now.nbd_listen {
             let (address, listener) =
@@ -219,6 +227,9 @@ impl Sockets {
         for (slot, task) in tasks {
             slot.replace(task);
         }
+        let mut peers = self.peers.borrow_mut();
+        peers.retain(|address, _| now.addresses().any(|own| own == *address));
+        peers.extend(added);
         let needed = listen::socket_files(now);
         for file in listen::socket_files(before) {
             if !needed.contains(&file) {
@@ -227,6 +238,30 @@ impl Sockets {
             }
         }
         Ok(())
+    }
+
+    fn accept_peers(
+        &self,
+        address: SocketAddr,
+        listener: TcpListener,
+    ) -> Result<Task, ListenError> {
+        let task = self.accept(Door::Peer, Listener::Tcp(listener));
+        task.map_err(|source| ListenError::Tcp { address, source })
+    }
+
+    /// Listens at each of the node's addresses that has no listener yet. Returns the failures.
+    fn listen_at_spares(&self) -> Vec<ListenError> {
+        let (node, mut errors) = (self.cx.node(), Vec::new());
+        for address in node.addresses() {
+            if let Entry::Vacant(slot) = self.peers.borrow_mut().entry(address) {
+                let listener = listen::peer_listener(&node, address);
+                match listener.and_then(|listener| self.accept_peers(address, listener)) {
+                    Ok(task) => _ = slot.insert(task),
+                    Err(error) => errors.push(error),
+                }
+            }
+        }
+        errors
     }
 
     /// Removes the socket files, when the daemon ends.
@@ -294,7 +329,11 @@ impl Sockets {
             let findings = errors
                 .iter()
                 .map(|error| faults::socket_lost(resource, name, error));
-            self.cx.findings.set("sockets", findings.collect());
+            let unbound = self.listen_at_spares().into_iter();
+            let unbound = unbound.map(|error| path_faults::not_listening(name, error));
+            self.cx
+                .findings
+                .set("sockets", findings.chain(unbound).collect());
         }
     }
 

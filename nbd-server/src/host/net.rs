@@ -1,7 +1,7 @@
 //! Binds TCP sockets, and compares and splits addresses.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
@@ -15,6 +15,10 @@ use nix::sys::socket::{
 /// # Errors
 /// Returns the socket's error.
 pub fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
+    bind_with(address, false)
+}
+
+fn bind_with(address: SocketAddr, may_be_absent: bool) -> io::Result<OwnedFd> {
     let is_everywhere = address.is_ipv6() && address.ip().is_unspecified();
     let family = match address {
         SocketAddr::V4(_) => AddressFamily::Inet,
@@ -30,6 +34,9 @@ pub fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
         setsockopt(&fd, sockopt::Ipv6V6Only, &false)?;
     }
     setsockopt(&fd, sockopt::ReuseAddr, &true)?;
+    if may_be_absent {
+        setsockopt(&fd, sockopt::IpFreebind, &true)?;
+    }
     socket::bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
     Ok(fd)
 }
@@ -39,9 +46,25 @@ pub fn bind(address: SocketAddr) -> io::Result<OwnedFd> {
 /// # Errors
 /// Returns the socket's error.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let fd = bind(address)?;
+    start_listening(bind(address)?)
+}
+
+/// Like [`listen`], for an address that the host may get only later. A network manager sets no
+/// address on an interface whose cable is out.
+pub(crate) fn listen_ahead(address: SocketAddr) -> io::Result<TcpListener> {
+    start_listening(bind_with(address, true)?)
+}
+
+fn start_listening(fd: OwnedFd) -> io::Result<TcpListener> {
     socket::listen(&fd, Backlog::MAXCONN)?;
     Ok(fd.into())
+}
+
+/// Whether this host lacks the IP address of `address`.
+#[must_use]
+pub fn is_absent(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
 /// Splits `NAME:PORT`. Returns `None` unless `NAME` is a host name and no mistyped IP address.

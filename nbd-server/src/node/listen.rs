@@ -17,7 +17,7 @@ use nix::sys::stat::{Mode, fchmod};
 
 pub(crate) use self::trial::try_listeners;
 use crate::config::{MetricsListen, Node, NodeRole};
-use crate::host::unix;
+use crate::host::{net, unix};
 
 /// The names of the settings that determine socket paths, for error messages.
 pub(crate) const RUN_DIR: &str = "run_dir";
@@ -103,7 +103,7 @@ impl Listeners {
     pub fn bind(node: &Node) -> Result<Self, ListenError> {
         make_private(&node.run_dir)?;
         // Bind TCP first, so that a second daemon fails before it touches the socket files.
-        let peers = tcp_listener(node.address)?;
+        let peers = peer_listener(node, node.address)?;
         let nbd_tcp = nbd_tcp(node)?;
         let metrics = metrics(node)?;
         let admin = unix_listener(&node.admin_socket(), RUN_DIR)?;
@@ -173,7 +173,16 @@ pub(crate) fn metrics(node: &Node) -> Result<Option<Listener>, ListenError> {
 }
 
 pub(crate) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenError> {
-    crate::host::net::listen(address).map_err(|source| ListenError::Tcp { address, source })
+    net::listen(address).map_err(|source| ListenError::Tcp { address, source })
+}
+
+/// Listens at one of the node's replication addresses. The host may lack it, as long as it has
+/// another one, which shows that it is the node's host.
+pub(crate) fn peer_listener(node: &Node, address: SocketAddr) -> Result<TcpListener, ListenError> {
+    if node.addresses().all(net::is_absent) {
+        return tcp_listener(address);
+    }
+    net::listen_ahead(address).map_err(|source| ListenError::Tcp { address, source })
 }
 
 /// Binds a Unix socket that only this user can connect to. It never has a wider mode.

@@ -14,6 +14,7 @@ use crate::ui::output::readable;
 mod all;
 mod backup;
 mod mounts;
+mod paths;
 mod served;
 #[cfg(test)]
 mod tests;
@@ -242,6 +243,7 @@ pub(crate) fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     out.push_str(&aligned(&rows, colour));
     out.push_str(&mounts::table([status], colour));
     out.push_str(&undo::table([status], colour));
+    out.push_str(&paths::table([status], colour));
     out.push_str(&aligned(&peers, colour));
     out.extend(status.verify.running.as_ref().and_then(verification));
     for peer in &status.peers {

@@ -1,14 +1,13 @@
 //! Probes for changes on the host that `repld` would notice only when it is too late: a lost IP
 //! address, and a program of the config that can no longer run. Also reports a move from DRBD.
 
-use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::admin::{Finding, faults};
+use crate::admin::{Finding, faults, path_faults};
 use crate::config::{NodeRole, programs};
 use crate::control::common::{Probes, Subject};
+use crate::host::net;
 use crate::host::path_watch::PathWatch;
 use crate::host::program;
 use crate::node::migration::{self, Progress};
@@ -18,7 +17,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 
 /// Starts the probes.
 pub(super) fn watch(probes: &Probes) {
-    probes.start("address", PERIOD, |s| Vec::from_iter(address(s)));
+    probes.start("address", PERIOD, addresses);
     probes.follow("programs", PERIOD, program_files, missing_programs);
     probes.follow("drbd", PERIOD, drbd_file, |s| Vec::from_iter(drbd_move(s)));
 }
@@ -44,12 +43,16 @@ fn drbd_move(subject: &Subject) -> Option<Finding> {
 }
 
 /// A listening socket survives the removal of its address, so only a new one shows the loss.
-fn address(subject: &Subject) -> Option<Finding> {
-    let (name, mut address): (_, SocketAddr) = (&subject.node.name, subject.node.address);
-    address.set_port(0);
-    let error = UdpSocket::bind(address).err()?;
-    (error.kind() == ErrorKind::AddrNotAvailable)
-        .then(|| faults::address_lost(name, address.ip(), &subject.config.file))
+/// While the host has another address of the node, its peers report the lost path.
+fn addresses(subject: &Subject) -> Vec<Finding> {
+    let (node, file) = (&subject.node, &subject.config.file);
+    let lost = Vec::from_iter(node.addresses().filter(|address| net::is_absent(*address)));
+    if lost.len() == node.addresses().count() {
+        return vec![faults::address_lost(&node.name, node.address.ip(), file)];
+    }
+    let missing =
+        |address: &std::net::SocketAddr| path_faults::address_missing(&node.name, address.ip());
+    lost.iter().map(missing).collect()
 }
 
 fn missing_programs(subject: &Subject) -> Vec<Finding> {

@@ -1,5 +1,6 @@
 //! The state of the connection to a peer, as a value for the parts that only read it.
 
+use crate::admin::paths::PathStatus;
 use crate::host::send_queues::SocketId;
 
 /// The control thread's knowledge of one peer at one moment.
@@ -25,4 +26,6 @@ pub(crate) struct LinkState {
     pub(crate) wrong_address: Option<String>,
     /// A warning about lost large packets, or about a different config.
     pub(crate) notice: Option<String>,
+    /// The paths to the peer, if there are several.
+    pub(crate) paths: Vec<PathStatus>,
 }

@@ -20,7 +20,7 @@ impl Peers {
         if self.cx.is_stopping() {
             return None;
         }
-        let ticket = self.unidentified.enter();
+        let (ticket, arrived_at) = (self.unidentified.enter(), Instant::now());
         let mut sender = None;
         let greeted = deadline(self, async {
             let socket = Socket::new(stream)?;
@@ -51,7 +51,15 @@ impl Peers {
                     if matches!(error, PeerError::Asked(_)) {
                         refusal.nodes = self.cx.config().node_list();
                     }
-                    socket.write_all(refusal.encode().to_vec()).await?;
+                    let bytes = match &error {
+                        PeerError::Asked(hello)
+                            if Purpose::of(hello) == Purpose::Query(Query::Mtu) =>
+                        {
+                            super::survey::answer_bytes(&socket, &refusal).await?
+                        }
+                        _ => refusal.encode().to_vec(),
+                    };
+                    socket.write_all(bytes).await?;
                     Err(error)
                 }
             }
@@ -73,7 +81,14 @@ impl Peers {
                     from,
                 });
             }
-            Ok((Some(peer), socket, hello)) => self.hand_over(peer, socket, &hello),
+            // The peer has given this attempt up, and a path that has returned delivers it late.
+            Ok((Some(peer), ..)) if self.links[peer].accepted_at.get() > Some(arrived_at) => {
+                return None;
+            }
+            Ok((Some(peer), socket, hello)) => {
+                self.links[peer].accepted_at.set(Some(arrived_at));
+                self.hand_over(peer, socket, &hello, None)
+            }
             Err(error) => Err(error),
         };
         match (done, sender) {

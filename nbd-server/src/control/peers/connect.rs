@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 
 use super::pace::BACKOFF_MAX;
+use super::paths::Route;
 use super::*;
 use crate::admin::lookup;
+use crate::admin::paths::is_named;
 use crate::control::packets::SMALL_SEGMENT_BYTES;
 
 /// How long the first lookup of a name is awaited. A later attempt uses a result that comes late.
@@ -15,17 +17,21 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const HELLO_ROUND_TRIPS: u32 = 4;
 /// How long each of several addresses is tried. It allows for one retransmission.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first time-out for that exchange if there is a spare path, apart from the round trips. A path
+/// can fail at any moment, and the full time-out is longer than a lease.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Peers {
     /// Connects to the node. The caller sets the time limit. See [`connect_repeatedly`] for `pause`.
     pub(super) async fn connect(
         &self,
         node: &Node,
-        segment_bytes: Option<u32>,
+        route: Route,
         pause: Duration,
     ) -> io::Result<Socket> {
-        if node.host_name.is_none() {
-            return Socket::new(connect_repeatedly(node.address, segment_bytes, pause).await?);
+        let segment_bytes = route.is_small.then_some(SMALL_SEGMENT_BYTES);
+        if !is_named(route.address) {
+            return Socket::new(connect_repeatedly(route.address, segment_bytes, pause).await?);
         }
         let named = node.clone();
         let found = self
@@ -80,26 +86,38 @@ async fn connect_repeatedly(
 }
 
 /// Connects to a peer, and hands the connection over. `pause` is that of [`connect_repeatedly`].
-pub(super) async fn attempt(peers: &Peers, peer: usize, pause: Duration) -> Result<(), PeerError> {
+pub(super) async fn attempt(
+    peers: &Peers,
+    peer: usize,
+    route: Route,
+    pause: Duration,
+) -> Result<(), PeerError> {
     peers.refuse_if_failed()?;
     let config = peers.cx.config();
     let (me, node) = (&config.nodes[peers.cx.me], &config.nodes[peer]);
     let link = &peers.links[peer];
-    let began = Instant::now();
-    let (socket, answer) = deadline(peers, async {
-        let segment_bytes = link.lost_packets.get().map(|_| SMALL_SEGMENT_BYTES);
-        let socket = peers.connect(node, segment_bytes, pause).await?;
+    let opening = deadline(peers, async {
+        let socket = peers.connect(node, route, pause).await?;
         let hello = peers.hello(&me.name, &node.name);
         let answer = peers.greet(&socket, node, hello).await?;
         answer.check(&peers.expected(&node.name, &me.name))?;
         Ok((socket, answer))
-    })
-    .await?;
-    link.opened_in.set(began.elapsed());
+    });
+    // The time-out doubles each time that it runs out, because the peer may only be busy.
+    let late_count = link.late_attempts.take();
+    let short = SHORT_TIMEOUT + 2 * HELLO_ROUND_TRIPS * link.round_trip.get();
+    let (socket, answer) = tokio::select! {
+        biased;
+        opened = opening => opened?,
+        () = tokio::time::sleep(short.saturating_mul(1 << late_count)), if peers.has_spare_paths(peer) => {
+            link.late_attempts.set(late_count + 1);
+            return Err(io::Error::from(io::ErrorKind::TimedOut).into());
+        }
+    };
     if !link.wanted.get() {
         return Ok(());
     }
-    peers.hand_over(peer, socket, &answer)
+    peers.hand_over(peer, socket, &answer, Some(route))
 }
 
 pub(super) async fn deadline<T>(

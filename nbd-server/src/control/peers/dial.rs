@@ -1,13 +1,11 @@
-//! Dials the peers whose connections this node has to open.
+//! Dials the peers whose connections this node has to open. Only this node chooses the path of such
+//! a connection, so two nodes never replace each other's choice.
 
 use super::connect::attempt;
 use super::pace::{Pace, URGENT_PAUSE};
-use super::queries::probe_mtu;
-use super::revive::revive;
+use super::paths::Route;
+use super::revive::Reviver;
 use super::*;
-
-/// How often to probe whether large packets arrive again.
-const PACKETS_PAUSE: Duration = Duration::from_secs(10);
 
 /// Dials a peer, and redials whenever the connection ends.
 pub(super) async fn dial(peers: Rc<Peers>, peer: usize) {
@@ -28,17 +26,13 @@ pub(super) async fn dial(peers: Rc<Peers>, peer: usize) {
             link.changed.notified().await;
         }
         let pause = hasten(pace.longest_pause(Instant::now(), lease()));
-        let result = attempt(&peers, peer, pause).await;
+        let result = async { attempt(&peers, peer, peers.find_route(peer).await?, pause).await };
+        let result = result.await;
         let is_absent = result.as_ref().is_err_and(PeerError::is_absence);
         match result {
             Ok(()) => {
                 let began = Instant::now();
-                // A probe must not delay the next attempt.
-                tokio::select! {
-                    () = link.ended() => {}
-                    () = watch_mtu(&peers, peer) => {}
-                    () = revive(&peers, peer) => {}
-                }
+                maintain(&peers, peer).await;
                 pace.on_lost(Instant::now(), began.elapsed());
             }
             Err(error) => {
@@ -58,13 +52,32 @@ pub(super) async fn dial(peers: Rc<Peers>, peer: usize) {
     }
 }
 
-/// Probes the MTU of a new connection, and again while large packets are lost. Never returns.
-async fn watch_mtu(peers: &Peers, peer: usize) {
-    probe_mtu(peers, peer).await;
+/// Replaces the connection whenever it is stuck or has a better route. Returns when it has ended.
+async fn maintain(peers: &Peers, peer: usize) {
+    let (link, name) = (&peers.links[peer], peers.name_at(peer));
+    let mut reviver = Reviver::default();
     loop {
-        tokio::time::sleep(PACKETS_PAUSE).await;
-        if peers.links[peer].lost_packets.get().is_some() {
-            probe_mtu(peers, peer).await;
+        // The attempt is outside the race: the peer ends the old connection when it takes the new one.
+        let route = tokio::select! {
+            biased;
+            () = link.ended() => return,
+            route = reviver.next_route(peers, peer) => route,
+            route = better_route(peers, peer) => route,
+        };
+        if let Err(error) = attempt(peers, peer, route, URGENT_PAUSE).await {
+            tracing::info!("cannot replace the connection to {name}: {error}");
+        }
+    }
+}
+
+/// Waits until a test has found a better route than that of the connection.
+async fn better_route(peers: &Peers, peer: usize) -> Route {
+    let link = &peers.links[peer];
+    loop {
+        link.tested.notified().await;
+        let better = |current| link.paths.borrow().better_than(current, Instant::now());
+        if let Some(route) = link.route.get().and_then(better) {
+            return route;
         }
     }
 }

@@ -1,12 +1,14 @@
 //! The state of the connection to one peer.
 
 use std::cell::{Cell, RefCell};
-use std::time::Duration;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use replicator::io::DropReason;
 use replicator::wire::numbers::Numbers;
 use tokio::sync::Notify;
 
+use super::paths::{Paths, Route};
 use crate::config::Config;
 use crate::control::common::LinkState;
 use crate::host::send_queues::SocketId;
@@ -34,15 +36,26 @@ pub(super) struct Link {
     pub(super) standalone_for: Cell<Option<DropReason>>,
     /// The error of the peer's last incoming connection, if this node is the one that dials.
     pub(super) incoming_error: RefCell<Option<String>>,
-    /// The size of the packets that did not reach the peer. While it is set, small segments are
-    /// used.
-    pub(super) lost_packets: Cell<Option<u32>>,
+    /// The results of the tests of the peer's addresses.
+    pub(super) paths: RefCell<Paths>,
+    /// The route of the latest connection, if this node has dialled it.
+    pub(super) route: Cell<Option<Route>>,
+    /// The peer's IP address in the latest connection.
+    pub(super) source: Cell<Option<IpAddr>>,
+    /// When the latest incoming connection arrived.
+    pub(super) accepted_at: Cell<Option<Instant>>,
     /// The config digest from the peer's latest hello.
     pub(super) digest: Cell<Option<[u8; 16]>>,
     /// The translation of the peer's node numbers; `None` if its hello has no node list.
     pub(super) numbers: Cell<Option<Numbers>>,
-    /// How long this node took to open its last connection to the peer.
-    pub(super) opened_in: Cell<Duration>,
+    /// The round-trip time of the latest probe.
+    pub(super) round_trip: Cell<Duration>,
+    /// How many attempts in a row have outlasted their short time-out.
+    pub(super) late_attempts: Cell<u32>,
+    /// Wakes the task that tests the paths.
+    pub(super) test_wanted: Notify,
+    /// Signalled after each test.
+    pub(super) tested: Notify,
     /// Wakes the task that dials.
     pub(super) changed: Notify,
 }
@@ -60,10 +73,16 @@ impl Default for Link {
             wrong_address: RefCell::default(),
             standalone_for: Cell::new(None),
             incoming_error: RefCell::default(),
-            lost_packets: Cell::new(None),
+            paths: RefCell::default(),
+            route: Cell::new(None),
+            source: Cell::new(None),
+            accepted_at: Cell::new(None),
             digest: Cell::new(None),
             numbers: Cell::new(None),
-            opened_in: Cell::default(),
+            round_trip: Cell::default(),
+            late_attempts: Cell::new(0),
+            test_wanted: Notify::new(),
+            tested: Notify::new(),
             changed: Notify::new(),
         }
     }
@@ -83,6 +102,7 @@ impl Link {
             reason: self.reason.borrow().clone(),
             wrong_address: self.wrong_address.borrow().clone(),
             notice: self.notice(name, config),
+            paths: Vec::new(),
         }
     }
 
@@ -93,7 +113,10 @@ impl Link {
                 "{name} runs with another config file: run replctl adjust --all on the host with the right one"
             )
         });
-        let bytes = self.lost_packets.get();
+        let bytes = self
+            .route
+            .get()
+            .and_then(|route| self.paths.borrow().lost_packets(route.address));
         bytes.map(|bytes| too_large(bytes, name)).or(differs)
     }
 

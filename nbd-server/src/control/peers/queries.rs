@@ -1,16 +1,10 @@
-//! Queries to peers: short connections that compare configs, probe the MTU, or find out why a peer
-//! does not dial.
-
-use std::cell::Cell;
+//! Queries to peers: short connections that compare configs, or find out why a peer does not dial.
 
 use replicator::wire::numbers::NodeList;
 
 use super::connect::{attempt, deadline};
-use super::greeting::read_hello;
-use super::link::too_large;
 use super::pace::BACKOFF_MAX;
 use super::*;
-use crate::control::packets;
 
 /// How long a peer that should dial this node may be absent before it is queried.
 const ASK_AFTER: Duration = Duration::from_secs(3);
@@ -47,8 +41,9 @@ pub(super) async fn compare(peers: Rc<Peers>) {
 async fn query(peers: &Peers, peer: usize, query: Query, nodes: NodeList) -> Result<(), PeerError> {
     let config = peers.cx.config();
     let (me, node) = (&config.nodes[peers.cx.me], &config.nodes[peer]);
+    let route = peers.find_route(peer).await?;
     let (answer, encrypted) = deadline(peers, async {
-        let socket = peers.connect(node, None, BACKOFF_MAX).await?;
+        let socket = peers.connect(node, route, BACKOFF_MAX).await?;
         let hello = query.mark(Hello {
             nodes,
             ..peers.hello(&me.name, &node.name)
@@ -59,7 +54,7 @@ async fn query(peers: &Peers, peer: usize, query: Query, nodes: NodeList) -> Res
     .await?;
     if encrypted && peers.could_encrypt(peer) {
         // The peer now has the secret, so replace the clear connection with an encrypted one.
-        attempt(peers, peer, BACKOFF_MAX).await?;
+        attempt(peers, peer, route, BACKOFF_MAX).await?;
     }
     let refusal = query.obstacle(&answer);
     let expected = peers.expected(&node.name, &me.name);
@@ -73,76 +68,6 @@ async fn query(peers: &Peers, peer: usize, query: Query, nodes: NodeList) -> Res
     match refusal {
         Some(text) => Err(HelloError::Refused(text.to_string()).into()),
         None => Ok(()),
-    }
-}
-
-/// Sends a query that fills a packet, or a small one. Returns whether the peer answered, and the
-/// size of a full packet.
-async fn send_probe(peers: &Peers, peer: usize, is_large: bool) -> (bool, u32) {
-    let config = peers.cx.config();
-    let node = &config.nodes[peer];
-    let bytes = Cell::new(0);
-    // A probe takes no more round trips than the connection took.
-    let timeout = packets::TIMEOUT + peers.links[peer].opened_in.get();
-    let answer = tokio::time::timeout(timeout, async {
-        let socket = peers.connect(node, None, BACKOFF_MAX).await?;
-        let (packet, held) = socket.packet_bytes()?;
-        bytes.set(packet);
-        probe_on(
-            peers,
-            peer,
-            &socket,
-            if is_large { held } else { HELLO_BYTES },
-        )
-        .await
-    });
-    (matches!(answer.await, Ok(Ok(()))), bytes.get())
-}
-
-/// Sends a query without effect that is padded to `bytes`, and waits for the answer.
-pub(super) async fn probe_on(
-    peers: &Peers,
-    peer: usize,
-    socket: &Socket,
-    bytes: usize,
-) -> Result<(), PeerError> {
-    let hello = Query::Mtu.mark(Hello {
-        nodes: NodeList::default(),
-        ..peers.hello(&peers.name_at(peers.cx.me), &peers.name_at(peer))
-    });
-    let mut hello = hello.encode().to_vec();
-    hello.resize(bytes.max(HELLO_BYTES), 0);
-    socket.write_all(hello).await?;
-    read_hello(socket).await.map(drop)
-}
-
-/// Checks whether large packets reach a connected peer. If not, reconnects with small segments.
-pub(super) async fn probe_mtu(peers: &Peers, peer: usize) {
-    let config = peers.cx.config();
-    let (link, node) = (&peers.links[peer], &config.nodes[peer]);
-    // Loopback loses no packets, and its MTU is not that of a real network.
-    if node.address.ip().is_loopback() {
-        return;
-    }
-    let known = link.lost_packets.get().is_some();
-    let (arrives, bytes) = send_probe(peers, peer, true).await;
-    if arrives && known {
-        tracing::info!("large packets arrive at {} again", node.name);
-        link.lost_packets.set(None);
-        peers.cx.changes.announce();
-    }
-    if arrives || known || !link.up.get() {
-        return;
-    }
-    // Rule out a chance loss, and a peer that answers nothing at all.
-    if send_probe(peers, peer, true).await.0 || !send_probe(peers, peer, false).await.0 {
-        return;
-    }
-    link.lost_packets.set(Some(bytes));
-    tracing::warn!("{}", too_large(bytes, &node.name));
-    peers.cx.changes.announce();
-    if let Err(error) = attempt(peers, peer, BACKOFF_MAX).await {
-        tracing::warn!("no connection to {} with small packets: {error}", node.name);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Replaces a connection that stays stuck after the network has returned.
+//! Finds a route for a connection that is stuck: its path has failed, or the network has returned
+//! and TCP has not noticed.
 //!
 //! TCP doubles its pause after each lost retransmission, so an outage of 3 s can silence a
 //! connection for 6 s. A connection is replaced only if it is still stuck after the peer has
@@ -6,26 +7,23 @@
 
 use tokio::time::{sleep, timeout};
 
-use super::connect::attempt;
 use super::pace::URGENT_PAUSE;
-use super::queries::probe_on;
+use super::paths::Route;
+use super::survey::GRACE;
 use super::*;
 use crate::host::ticks::tick;
-use crate::reactor::tcp_info::TcpInfo;
 
 /// How often a working connection is examined. The kernel has no event for a retransmission.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 /// How often a connection with late or lost packets is examined.
-const TICK: Duration = Duration::from_millis(200);
+const TICK: Duration = Duration::from_millis(100);
 /// The longest silence of a working connection on a local network. Peers ping every 500 ms.
 const SILENCE_MAX: Duration = Duration::from_millis(750);
-/// The time that the old connection gets after the peer's answer, apart from a round trip.
-const GRACE: Duration = Duration::from_millis(100);
-/// The time for the peer's answer, apart from the round trips.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The range of the pause after a replacement. It doubles while replacements do not help.
+/// The range of the pause between two replacements on one path. It doubles while they do not help.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(60);
+/// A replacement has not helped if the connection is stuck again within this time after the pause.
+const RELAPSE: Duration = Duration::from_secs(2);
 
 /// Whether either direction carries no data. One timeout is only a lost packet, and the peer cannot
 /// send while this node does not read.
@@ -34,49 +32,81 @@ fn is_stuck(info: &TcpInfo) -> bool {
     info.timeouts > 1 || is_silent && !info.has_unread_data
 }
 
-/// Watches the connection to a peer that this node dials. Never returns.
-pub(super) async fn revive(peers: &Peers, peer: usize) {
-    let info = || TcpInfo::of(peers.links[peer].dialled.borrow().as_ref()?).ok();
-    let stuck = || info().filter(is_stuck);
-    let until = async |is_stuck: bool| {
-        while stuck().is_some() != is_stuck {
-            let is_late = info().is_some_and(|info| info.timeouts > 0 || info.silence > IDLE_TICK);
-            tick(if is_late { TICK } else { IDLE_TICK }).await;
-        }
-    };
-    let mut rest = REST_MIN;
-    loop {
-        until(true).await;
-        let round_trip = stuck().unwrap_or_default().round_trip;
-        tokio::select! {
-            () = until(false) => continue,
-            () = await_answer(peers, peer, round_trip) => {}
-        }
-        sleep(GRACE + round_trip).await;
-        if stuck().is_none() {
-            continue;
-        }
-        let name = peers.name_at(peer);
-        tracing::info!("{name} is reachable, but the connection is stuck: replacing it");
-        if let Err(error) = attempt(peers, peer, URGENT_PAUSE).await {
-            tracing::info!("cannot replace the connection to {name}: {error}");
-        }
-        sleep(rest).await;
-        rest = stuck().map_or(REST_MIN, |_| REST_MAX.min(2 * rest));
-    }
+/// Watches the connection to a peer that this node dials.
+#[derive(Debug, Default)]
+pub(super) struct Reviver {
+    /// The end and the length of the pause after the latest replacement on the same path.
+    rest: Option<(Instant, Duration)>,
 }
 
-/// Waits until the peer answers a query on a new connection.
-async fn await_answer(peers: &Peers, peer: usize, round_trip: Duration) {
-    let limit = ANSWER_TIMEOUT + 2 * round_trip;
-    loop {
-        let config = peers.cx.config();
-        if let Ok(socket) = peers.connect(&config.nodes[peer], None, URGENT_PAUSE).await
-            && let Ok(Ok(())) = timeout(limit, probe_on(peers, peer, &socket, HELLO_BYTES)).await
-        {
-            return;
+impl Reviver {
+    /// Waits until the connection is stuck although the peer answers, and returns the route for its
+    /// replacement.
+    pub(super) async fn next_route(&mut self, peers: &Peers, peer: usize) -> Route {
+        let link = &peers.links[peer];
+        let info = || TcpInfo::of(link.dialled.borrow().as_ref()?).ok();
+        let stuck = || info().filter(is_stuck);
+        let until = async |is_stuck: bool| {
+            while stuck().is_some() != is_stuck {
+                let info = info().unwrap_or_default();
+                let is_late = info.timeouts > 0 || info.silence > IDLE_TICK;
+                let next = tick(if is_late { TICK } else { IDLE_TICK });
+                // With a spare path, an early look shortens the pause of the writes.
+                match SILENCE_MAX
+                    .checked_sub(info.silence)
+                    .filter(|_| peers.has_spare_paths(peer))
+                {
+                    Some(left) => drop(timeout(left + 2 * info.round_trip, next).await),
+                    None => next.await,
+                }
+            }
+        };
+        loop {
+            until(true).await;
+            let (now, info) = (Instant::now(), stuck().unwrap_or_default());
+            let rest = self.rest.filter(|(until, _)| now < *until + RELAPSE);
+            let current = link.route.get().map(|route| route.address);
+            // A path that answers probes, but keeps losing the connection's packets, comes last.
+            let is_lossy = rest.is_some() && info.timeouts > 0;
+            let mut order = link.paths.borrow().order(now);
+            order.sort_by_key(|address| (Some(*address) == current) == is_lossy);
+            let chosen = tokio::select! {
+                () = until(false) => continue,
+                chosen = peers.choose(peer, &order) => chosen,
+            };
+            let Ok(route) = chosen else {
+                sleep(URGENT_PAUSE).await;
+                continue;
+            };
+            let left = current.filter(|current| *current != route.address);
+            if left.is_none() {
+                // The old connection may recover by itself.
+                sleep(GRACE + info.round_trip).await;
+            }
+            if stuck().is_none() {
+                continue;
+            }
+            let (name, now) = (peers.name_at(peer), Instant::now());
+            match (left, rest) {
+                (Some(left), _) => {
+                    tracing::warn!("the path to {name} at {left} is stuck: taking another one");
+                    link.paths.borrow_mut().note_left(left, now);
+                    self.rest = None;
+                }
+                (None, Some((until, _))) if now < until => {
+                    sleep(IDLE_TICK.min(until - now)).await;
+                    continue;
+                }
+                (None, _) => {
+                    tracing::info!(
+                        "{name} is reachable, but the connection is stuck: replacing it"
+                    );
+                    let length = rest.map_or(REST_MIN, |(_, length)| REST_MAX.min(2 * length));
+                    self.rest = Some((now + length, length));
+                }
+            }
+            return route;
         }
-        sleep(URGENT_PAUSE).await;
     }
 }
 

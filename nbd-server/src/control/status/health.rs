@@ -43,6 +43,15 @@ impl StatusBuilder {
         findings.extend(unlisted(&config, &status, diagnosis));
         findings.extend(unknown_volumes(&config, &status, diagnosis));
         findings.extend(disconnected(&status));
+        let links = || {
+            config
+                .peers_of(self.cx.me)
+                .into_iter()
+                .map(|peer| &facts.links[peer])
+        };
+        let connected = links().filter(|link| link.is_up);
+        let paths = Vec::from_iter(connected.flat_map(|link| link.paths.clone()));
+        findings.extend(admin::path_faults::findings(&status.node, &paths));
         findings.extend(damage);
         if let Some(file) = self.cx.undo_file() {
             let view = self.cx.undo.view(snapshot);
@@ -59,6 +68,7 @@ impl StatusBuilder {
             holds_data: node.member,
         });
         report.unlisted_nodes = nodes.collect();
+        report.paths = links().flat_map(|link| link.paths.clone()).collect();
         report.undo = Some(self.cx.undo_status(snapshot));
         report.votes = Votes::new(&diagnosis.votes, |node| Some(self.cx.name_of(node)));
         let name_of = |node: NodeId| Some(config.nodes.get(usize::from(node.0))?.name.clone());

@@ -54,9 +54,11 @@ fn addresses(node: &Node) -> impl Iterator<Item = (&'static str, SocketAddr)> {
     };
     let nbd = node.nbd_listen.filter(|_| node.role == NodeRole::Data);
     let nbd = nbd.map(|address| ("nbd_listen", address));
+    let spares = node.spare_addresses().iter();
     [Some(("address", node.address)), nbd, metrics]
         .into_iter()
         .flatten()
+        .chain(spares.map(|address| ("spare_addresses", *address)))
 }
 
 fn try_run_dir(node: &Node) -> Result<(), ListenError> {

@@ -31,7 +31,8 @@ pub(crate) fn all(
     out.push_str(&aligned(&volumes(answers), colour));
     let reports = answers.iter().filter_map(|answer| answer.said.ok());
     out.push_str(&super::mounts::table(reports.clone(), colour));
-    out.push_str(&super::undo::table(reports, colour));
+    out.push_str(&super::undo::table(reports.clone(), colour));
+    out.push_str(&super::paths::table(reports, colour));
     out.push_str(&aligned(&nodes, colour));
 
     let mut said = BTreeSet::new();

@@ -1,0 +1,92 @@
+#!/bin/bash
+# Checks that a protected Asterisk keeps its calls, its writes and its standby when one of the two
+# paths between the hosts fails.
+#
+#   paths.sh [--list | NAME...]   the situations in paths/, or only the named ones
+#
+# CUTS is the number of faults in paths/cuts.sh, by default 200. TEST_SEED chooses them.
+# shellcheck disable=SC2154,SC2034
+. "$(dirname "$0")/../lib.sh"
+. "$here/asterisk/protected-site.sh"
+
+file=/etc/replicator/pbx.toml
+# The first addresses of the hosts' two networks.
+declare -A prefix_of=([replication]=10.0.0. [phones]=192.0.2.1)
+
+set_up() {
+    local n
+    need nft tc ping
+    start_protected_site
+    for n in pbx-a pbx-b; do put $n /root "$here/asterisk/paths/writer.py"; done
+    # Without segmentation offload, the switch sees the packets of a real wire.
+    both "ip link set eth0 gso_max_segs 1 && ip link set eth1 gso_max_segs 1"
+    outside nft 'add table bridge paths; add chain bridge paths lose { type filter hook forward priority 0; }' || skip "no filter on bridges"
+    grep -q spare_addresses "$T/pbx-a/changes$file" || { find_roles; add_spares; } # TEMPORARY
+}
+
+# lose NETWORK FROM TO [CONDITION]: silently drops the packets from one host to the other
+lose() {
+    local prefix=${prefix_of[$1]}
+    outside nft "add rule bridge paths lose ip saddr $prefix${number_of[$2]} ip daddr $prefix${number_of[$3]} ${4:-} drop" || die "no rule"
+}
+lose_both_ways() { lose "$1" pbx-a pbx-b "${2:-}"; lose "$1" pbx-b pbx-a "${2:-}"; }
+repair() { outside nft flush chain bridge paths lose; }
+
+# paths_of HOST: prints a line for each path, as "10.0.0.2 works used"
+paths_of() {
+    on "$1" "replctl status --json" | /usr/bin/python3 -Sc 'import json, sys
+for path in json.load(sys.stdin)["paths"]: print(path["address"].split(":")[0], path["state"], "used" * path["in_use"])'
+}
+# uses NETWORK: whether the connection takes that network. pbx-a is the host that dials.
+uses() { [[ $(paths_of pbx-a | grep ' used') == "${prefix_of[$1]}2 "* ]]; }
+all_paths_work() { [ "$({ paths_of pbx-a; paths_of pbx-b; } | grep -c ' works')" = 4 ]; }
+await_first_path() {
+    wait_for 10 "all paths work" all_paths_work
+    wait_for 30 "the first path is in use" uses replication
+}
+
+add_spares() {
+    run "$active" "sed -i -E 's/^address *= \"10.0.0.([12]):7789\".*/&\nspare_addresses = [\"192.0.2.1\1:7789\"]/' $file && replctl adjust --all --yes"
+}
+
+# Starts a call and the checked writes, and notes the state that no fault of one path may change.
+start_load() {
+    await_first_path
+    start_held_call
+    run "$active" "rm -f /var/lib/asterisk/checked acknowledged"
+    (on "$active" "exec ./writer.py write /var/lib/asterisk/checked > acknowledged" > /dev/null 2>&1 &)
+    at_end stop_writer
+    wait_for 10 "the writes begin" has_writes 1
+    mark=$(call_mark) began_at=$(date '+%F %T')
+}
+stop_writer() { ! has_power "$active" || on "$active" "pkill -x writer.py"; }
+# check_writes HOST COUNT
+check_writes() { run "$1" "./writer.py check /var/lib/asterisk/checked $2"; }
+acknowledged=changes/root/acknowledged
+count_writes() { wc -l 2> /dev/null < "$T/$active/$acknowledged" || echo 0; }
+has_writes() { [ "$(count_writes)" -ge "$1" ]; }
+await_writes() { wait_for 10 "$1 more writes are acknowledged" has_writes $(($(count_writes) + $1)); }
+# longest_write_since COUNT: prints the longest time in seconds that one of the later writes took
+longest_write_since() { awk -v from="$1" 'NR > from && $2 > most { most = $2 } END { printf "%.2f\n", most }' "$T/$active/$acknowledged"; }
+
+# has_no_harm CAUSE: checks that the call has lasted, and that no host has lost the other one
+has_no_harm() {
+    local n
+    has_no_end "$1"
+    for n in pbx-a pbx-b; do
+        ! journal $n --since "$began_at" -u repld@pbx -u replicator-failover@pbx |
+            grep -iE 'changes the membership|resync|lease has expired|silenc|promot|timed out' || die "$1 has disturbed $n"
+    done
+}
+
+# fail_over: cuts the active host's power, and checks all acknowledged writes on the other one
+fail_over() {
+    local count
+    power_off "$active"
+    count=$(count_writes)
+    wait_for 30 "$standby takes over" on "$standby" "systemctl -q is-active asterisk mariadb && mountpoint -q /var/lib/asterisk"
+    check_writes "$standby" "$count"
+    say "$standby has taken over, with all $count acknowledged writes"
+}
+
+run_situations "$@"
