@@ -14,10 +14,8 @@ file=/etc/replicator/pbx.toml
 declare -A prefix_of=([replication]=10.0.0. [phones]=192.0.2.1)
 
 set_up() {
-    local n
     need nft tc ping
     start_protected_site
-    for n in pbx-a pbx-b; do put $n /root "$here/asterisk/paths/writer.py"; done
     # Without segmentation offload, the switch sees the packets of a real wire.
     both "ip link set eth0 gso_max_segs 1 && ip link set eth1 gso_max_segs 1"
     outside nft 'add table bridge paths; add chain bridge paths lose { type filter hook forward priority 0; }' || skip "no filter on bridges"
@@ -53,21 +51,23 @@ add_spares() {
 start_load() {
     await_first_path
     start_held_call
-    run "$active" "rm -f /var/lib/asterisk/checked acknowledged"
-    (on "$active" "exec ./writer.py write /var/lib/asterisk/checked > acknowledged" > /dev/null 2>&1 &)
+    : > "$T/acknowledged"
+    # The writer runs in the host's control group, and so ends at a power cut.
+    (in_group "$active/init.scope" "$here/asterisk/paths/writer.py" write "$(checked_file "$active")" > "$T/acknowledged" &
+        echo $! > "$T/writer")
     at_end stop_writer
     wait_for 10 "the writes begin" has_writes 1
     mark=$(call_mark) began_at=$(date '+%F %T')
 }
-stop_writer() { ! has_power "$active" || on "$active" "pkill -x writer.py"; }
+checked_file() { echo "/proc/$(< "$T/$1/init")/root/var/lib/asterisk/checked"; }
+stop_writer() { ! grep -qsa writer.py "/proc/$(< "$T/writer")/cmdline" || kill "$(< "$T/writer")"; }
 # check_writes HOST COUNT
-check_writes() { run "$1" "./writer.py check /var/lib/asterisk/checked $2"; }
-acknowledged=changes/root/acknowledged
-count_writes() { wc -l 2> /dev/null < "$T/$active/$acknowledged" || echo 0; }
+check_writes() { "$here/asterisk/paths/writer.py" check "$(checked_file "$1")" "$2" || die "$1 has lost a write"; }
+count_writes() { wc -l < "$T/acknowledged"; }
 has_writes() { [ "$(count_writes)" -ge "$1" ]; }
 await_writes() { wait_for 10 "$1 more writes are acknowledged" has_writes $(($(count_writes) + $1)); }
 # longest_write_since COUNT: prints the longest time in seconds that one of the later writes took
-longest_write_since() { awk -v from="$1" 'NR > from && $2 > most { most = $2 } END { printf "%.2f\n", most }' "$T/$active/$acknowledged"; }
+longest_write_since() { awk -v from="$1" 'NR > from && $2 > most { most = $2 } END { printf "%.2f\n", most }' "$T/acknowledged"; }
 
 # has_no_harm CAUSE: checks that the call has lasted, and that no host has lost the other one
 has_no_harm() {

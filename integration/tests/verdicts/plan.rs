@@ -12,7 +12,7 @@ const FIRST_WITH_UNDO: u64 = 10_000;
 const FIRST_DECLARED: u64 = 20_000;
 /// From this seed on, that service has an outage that one command ends, beside another fault.
 const FIRST_REVIVED: u64 = 30_000;
-/// With these seeds, the hosts have a spare path instead of a `[service]`, and lose one path first.
+/// With these seeds, the nodes have a spare path instead of a `[service]`, and lose one path first.
 const WITH_PATHS: std::ops::Range<u64> = 40_000..50_000;
 
 /// A node's name.
@@ -105,7 +105,7 @@ pub(crate) enum Step {
     ReplaceWithOldConfig(Node),
 }
 
-/// The loss of the packets from one host to another, on only one of the two paths.
+/// The loss of the packets from a host to another node, on only one of the two paths.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PathFault {
     pub(crate) from: Node,
@@ -201,7 +201,7 @@ impl Plan {
         let from = pick(rng, self.layout.hosts());
         let mut steps = vec![Step::LosePath(PathFault {
             from,
-            to: pick_other(rng, self.layout.hosts(), from),
+            to: pick_other(rng, self.layout.nodes(), from),
             is_spare: rng.in_eight(2),
         })];
         if self.seed / 8 % 2 == 1 {

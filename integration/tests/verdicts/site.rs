@@ -59,11 +59,11 @@ impl Site {
         }
         for host in plan.layout.hosts() {
             site.ledger.watch(site.machine(host));
-            if site.has_paths {
-                site.machine(host).add_spare_address();
-            }
         }
         for node in plan.layout.nodes() {
+            if site.has_paths {
+                site.machine(node).add_spare_address();
+            }
             site.machine(node).install_script("ssh", &site.ssh());
         }
         site
@@ -119,11 +119,12 @@ impl Site {
         for node in self.layout.nodes() {
             let address = &self.machine(node).address;
             text += &format!("\n[[node]]\nname = \"{node}\"\naddress = \"{address}:7789\"\n");
-            if self.layout.witness() == Some(node) {
-                text += "role = \"witness\"\n";
-            } else if self.has_paths {
+            if self.has_paths {
                 let spare = self.machine(node).spare_address();
                 text += &format!("spare_addresses = [\"{spare}:7789\"]\n");
+            }
+            if self.layout.witness() == Some(node) {
+                text += "role = \"witness\"\n";
             } else if self.has_undo {
                 text += &format!("undo_size = \"32MiB\"\nundo_dir = \"{UNDO_DIR}\"\n");
             }

@@ -141,7 +141,7 @@ impl Site {
             verdict::read(self, fault.from)?,
         );
         self.inject(Fault::Path(fault));
-        for host in [fault.from, fault.to] {
+        for host in self.layout.hosts().iter().copied() {
             let is_right = |now: verdict::Verdict| {
                 now.health == Health::Degraded
                     && now.may_fail == before.may_fail

@@ -19,7 +19,7 @@ pub struct PathStatus {
     pub state: PathState,
     /// Whether the path has ever passed a test. A peer's first address always counts as such.
     pub has_worked: bool,
-    /// The error of a path that does not work; otherwise null.
+    /// The error of a path that does not work. Null if it works, or is only silent.
     pub reason: Option<String>,
 }
 

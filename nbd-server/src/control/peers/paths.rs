@@ -32,7 +32,8 @@ pub(super) enum Outcome {
     LosesLarge {
         packet_bytes: u32,
     },
-    Fails(String),
+    /// No probe was answered. A silent path has no error.
+    Fails(Option<String>),
 }
 
 #[derive(Debug)]
@@ -196,7 +197,7 @@ impl Paths {
                 let why = format!("packets of {packet_bytes} bytes do not arrive");
                 (PathState::SmallPackets, Some(why))
             }
-            Some(Outcome::Fails(why)) => (PathState::NoAnswer, Some(why.clone())),
+            Some(Outcome::Fails(why)) => (PathState::NoAnswer, why.clone()),
         }
     }
 }

@@ -43,7 +43,7 @@ impl Answers {
                 },
                 _,
             ) => Outcome::Works,
-            (_, Some(error)) => Outcome::Fails(error.to_string()),
+            (_, Some(error)) => Outcome::Fails(Some(error.to_string())),
             (
                 &Self {
                     has_small: true,
@@ -52,7 +52,7 @@ impl Answers {
                 },
                 None,
             ) => Outcome::LosesLarge { packet_bytes },
-            (_, None) => Outcome::Fails("no answer".to_owned()),
+            (_, None) => Outcome::Fails(None),
         }
     }
 }

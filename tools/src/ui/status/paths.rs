@@ -4,26 +4,31 @@ use nbd_server::admin::Report;
 use nbd_server::internal::admin::paths::PathStatus;
 
 use super::{Colour, aligned, cell, headings, plain};
+use crate::ui::output::readable;
 
-/// Formats a table with a row for each address that a node tests.
+/// Formats a table with a row for each address that a node tests, followed by the errors.
 pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: bool) -> String {
-    let mut rows = headings("PATH FROM,TO,ADDRESS,STATE");
+    let (mut rows, mut errors) = (headings("PATH FROM,TO,ADDRESS,STATE"), String::new());
     for report in reports {
-        rows.extend(report.paths.iter().map(|path| {
+        for path in &report.paths {
             let colour = match (path.state.is_fault(), path.in_use) {
                 (true, _) => Colour::Bad,
                 (false, true) => Colour::Good,
                 (false, false) => Colour::Plain,
             };
-            vec![
-                plain(&report.node),
-                plain(&path.peer),
-                plain(&path.address),
-                cell(state(path), colour),
-            ]
-        }));
+            let names = [&report.node, &path.peer, &path.address].map(plain);
+            rows.push(
+                names
+                    .into_iter()
+                    .chain([cell(state(path), colour)])
+                    .collect(),
+            );
+            if let Some(reason) = &path.reason {
+                errors += &format!("  {} to {}: {reason}\n", report.node, path.address);
+            }
+        }
     }
-    aligned(&rows, colour)
+    aligned(&rows, colour) + &readable(errors)
 }
 
 fn state(path: &PathStatus) -> String {

@@ -33,7 +33,7 @@ impl Scene {
         let outcome = |letter| match letter {
             'w' => Outcome::Works,
             's' => Outcome::LosesLarge { packet_bytes: 1500 },
-            _ => Outcome::Fails("dead".into()),
+            _ => Outcome::Fails(None),
         };
         let round = Vec::from_iter((0..).map(address).zip(results.chars().map(outcome)));
         self.paths.record(&round, self.at(second))
