@@ -254,7 +254,7 @@ impl Sockets {
         let (node, mut errors) = (self.cx.node(), Vec::new());
         for address in node.addresses() {
             if let Entry::Vacant(slot) = self.peers.borrow_mut().entry(address) {
-                let listener = listen::peer_listener(&node, address);
+                let listener = listen::own_listener(&node, address);
                 match listener.and_then(|listener| self.accept_peers(address, listener)) {
                     Ok(task) => _ = slot.insert(task),
                     Err(error) => errors.push(error),

@@ -103,7 +103,7 @@ impl Listeners {
     pub fn bind(node: &Node) -> Result<Self, ListenError> {
         make_private(&node.run_dir)?;
         // Bind TCP first, so that a second daemon fails before it touches the socket files.
-        let peers = peer_listener(node, node.address)?;
+        let peers = own_listener(node, node.address)?;
         let nbd_tcp = nbd_tcp(node)?;
         let metrics = metrics(node)?;
         let admin = unix_listener(&node.admin_socket(), RUN_DIR)?;
@@ -161,7 +161,9 @@ pub(crate) fn socket_files(node: &Node) -> Vec<PathBuf> {
 /// A witness serves no volumes.
 pub(crate) fn nbd_tcp(node: &Node) -> Result<Option<TcpListener>, ListenError> {
     let address = node.nbd_listen.filter(|_| node.role == NodeRole::Data);
-    address.map(tcp_listener).transpose()
+    address
+        .map(|address| own_listener(node, address))
+        .transpose()
 }
 
 pub(crate) fn metrics(node: &Node) -> Result<Option<Listener>, ListenError> {
@@ -176,10 +178,10 @@ pub(crate) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenErr
     net::listen(address).map_err(|source| ListenError::Tcp { address, source })
 }
 
-/// Listens at one of the node's replication addresses. The host may lack it, as long as it has
-/// another one, which shows that it is the node's host.
-pub(crate) fn peer_listener(node: &Node, address: SocketAddr) -> Result<TcpListener, ListenError> {
-    if node.addresses().all(net::is_absent) {
+/// Listens at an address of the node. The host may lack one of the node's replication addresses, as
+/// long as it has another one, which shows that it is the node's host.
+pub(crate) fn own_listener(node: &Node, address: SocketAddr) -> Result<TcpListener, ListenError> {
+    if !node.has_ip(address.ip()) || node.addresses().all(net::is_absent) {
         return tcp_listener(address);
     }
     net::listen_ahead(address).map_err(|source| ListenError::Tcp { address, source })
