@@ -46,8 +46,10 @@ stop_writer
 count=$(count_writes)
 stop_phone
 # A restart forgets the failures, after which a path would count as unstable for minutes.
-for n in "$standby" "$active"; do run "$n" "replctl restart"; done
-move_service
+run "$standby" "replctl restart"
+run "$standby" "replctl move $standby"
+run "$active" "replctl restart"
+find_roles
 check_writes "$active" "$count"
 run_cuts $half
 lose_both_ways replication
