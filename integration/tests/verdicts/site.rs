@@ -102,8 +102,18 @@ impl Site {
     }
 
     /// Returns the stand-in for `ssh`. It reaches every machine that is on, whatever links are cut.
+    /// It ignores the options, and refuses one that `replctl` is not known to pass.
     fn ssh(&self) -> String {
-        let mut script = "case ${1#root@} in\n".to_owned();
+        let mut script = "while :; do case $1 in
+                -T | -o?*) shift ;;
+                -S) shift 2 ;;
+                -Oexit) exit ;;
+                --) shift; break ;;
+                -*) echo \"ssh: no option $1\" >&2; exit 1 ;;
+                *) break ;;
+            esac; done
+            case ${1#root@} in\n"
+            .to_owned();
         for Init { machine, .. } in &self.machines {
             let (name, address, enter) = (machine.name, &machine.address, machine.enter());
             script += &format!(
