@@ -14,13 +14,11 @@ use super::{Options, companions, edits};
 use crate::Failure;
 use crate::nodes::ssh::{self, Login};
 use crate::nodes::survey::{ask_each, remote_report};
+use crate::service::files::lists::level_obstacle;
 use crate::service::outdated::{CANNOT_START, NEW_DATA, has_new_data};
 use crate::system::systemd;
 use crate::ui::output::{print, say};
 use crate::ui::when::Clock;
-
-/// The feature level from which every node reads `carry` and `compare`.
-const CARRY_LEVEL: u16 = 7;
 
 pub(super) struct Plan<'a> {
     pub(super) config: &'a Config,
@@ -167,19 +165,13 @@ impl<'a> Plan<'a> {
                 .iter()
                 .any(|s| !s.carry.is_empty() || !s.compare.is_empty())
         };
-        let level = reports
-            .iter()
-            .filter_map(|report| report.feature_level)
-            .max();
-        if has_keys(self.config)
-            && !has_keys(&self.runs)
-            && level.is_some_and(|level| level < CARRY_LEVEL)
-        {
-            return Err(Failure::Failed(format!(
-                "carry and compare need feature level {CARRY_LEVEL}: update all nodes, and run replctl upgrade on the Primary"
-            )));
+        let newest = reports.iter().max_by_key(|report| report.feature_level);
+        match newest.and_then(level_obstacle) {
+            Some(why) if has_keys(self.config) && !has_keys(&self.runs) => {
+                Err(Failure::Failed(why))
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn find_lost_points(&mut self, reports: &[Report]) -> Result<(), Failure> {
