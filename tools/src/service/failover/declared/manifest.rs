@@ -171,4 +171,21 @@ mod tests {
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o777)).unwrap();
         assert_eq!(start(&["/a"]), [Path::new("/a")]);
     }
+
+    #[test]
+    fn a_forged_list_binds_none_of_the_hosts_accounts_or_keys() {
+        let root = tempfile::tempdir().unwrap();
+        let mount = VolumeMount {
+            volume: "data".into(),
+            point: root.path().into(),
+            directories: Vec::new(),
+        };
+        let listed = "/etc\n/etc/ssh\n/etc/replicator\n/root\n/home/a/.ssh\n/opt/pbx\n";
+        for dir in listed.lines() {
+            fs::create_dir_all(mount.source_of(Path::new(dir))).unwrap();
+        }
+        fs::write(path(&mount), HEADER.to_owned() + listed).unwrap();
+        let completed = complete(&mount, std::slice::from_ref(&mount)).unwrap();
+        assert_eq!(completed.directories, [Path::new("/opt/pbx")]);
+    }
 }
