@@ -17,6 +17,8 @@ page=$guides/restore.md
 machines=(pbx-a pbx-b pbx-c pbx-w)
 # An address on the loopback interface of the switch. No route leaves the machines' network.
 s3=198.51.100.9
+# A carried file, which only the first host has before the fire.
+crontab=/var/spool/cron/crontabs/asterisk
 
 s3_listens() { [ -n "$(outside ss -Hltn sport = 9000)" ]; }
 start_s3() {
@@ -44,6 +46,7 @@ set_up() {
     power_on pbx-a pbx-b pbx-w
     for n in pbx-a pbx-b; do set_up_odbc $n; done
     set_up_asterisk pbx-a
+    run pbx-a "echo '# nightly' | install -D -o asterisk -m 600 /dev/stdin $crontab"
     protect_site
     active=pbx-a
     await_answer
@@ -117,7 +120,7 @@ works_on_both_hosts() {
     local first=$active
     for active in pbx-b "$first"; do
         await_ok
-        run "$active" "replctl move $active"
+        run "$active" "replctl move $active && grep nightly $crontab && stat -c '%U %a' $crontab | grep -x 'asterisk 600'"
         has_all_data
     done
 }
