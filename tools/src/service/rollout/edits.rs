@@ -54,13 +54,14 @@ pub(super) fn only_adds(old: &str, new: &str) -> bool {
 /// `protect` gives a host with a smaller disk another `[undo] size`, and a change would destroy its
 /// points. If `theirs` has such a size, returns `new` with it under the node, and `theirs` without it.
 pub(super) fn keep_undo_size(
+    file: &Path,
     name: &str,
     theirs: &str,
     runs: &str,
     new: &str,
 ) -> Option<(String, String)> {
     let bytes = |text| {
-        let config = Config::parse(Path::new(""), text).ok()?;
+        let config = Config::parse(file, text).ok()?;
         Some(
             config
                 .undo_file(config.node(name).ok()?.1)
@@ -106,6 +107,36 @@ mod tests {
             changed_lines(old, new),
             "    [[v]]\n  - a = 1\n    [[v]]\n  + a = 1\n  + [w]\n"
         );
+    }
+
+    #[test]
+    fn a_host_with_carried_files_keeps_its_own_undo_size() {
+        let node = |name, number| {
+            format!(
+                "[[node]]\nname = '{name}'\naddress = '10.0.0.{number}:7789'\n\
+                 data_dir = '/var/lib/replicator/pbx'\nrun_dir = '/run/replicator/pbx'\n"
+            )
+        };
+        let ours = format!(
+            "resource = 'pbx'\n{}{}[[volume]]\nname = 'data'\nsize = '1GiB'\n[undo]\nsize = '2GiB'\n\
+             [service]\nmount = {{ data = '/srv/pbx' }}\nunits = ['a']\ncarry = ['/etc/odbc.ini']\n",
+            node("a", 1),
+            node("b", 2)
+        );
+        let (file, theirs) = (
+            Path::new("/etc/replicator/pbx.toml"),
+            ours.replace("2GiB", "32MiB"),
+        );
+        let (new, rest) = keep_undo_size(file, "b", &theirs, &ours, &ours).unwrap();
+        let config = Config::parse(file, &new).unwrap();
+        let sizes = Vec::from_iter(
+            config
+                .nodes
+                .iter()
+                .map(|node| config.undo_file(node).unwrap().bytes),
+        );
+        assert_eq!(sizes, [2 << 30, 32 << 20]);
+        assert_eq!(rest.parse::<Table>(), ours.parse::<Table>());
     }
 
     #[test]

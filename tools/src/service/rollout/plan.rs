@@ -142,7 +142,13 @@ impl<'a> Plan<'a> {
             };
             if !is_known(&theirs)
                 && history.newest().is_none()
-                && let Some(texts) = edits::keep_undo_size(host.name(), &theirs, loaded, &self.text)
+                && let Some(texts) = edits::keep_undo_size(
+                    &self.config.file,
+                    host.name(),
+                    &theirs,
+                    loaded,
+                    &self.text,
+                )
             {
                 (self.text, theirs) = texts;
             }
