@@ -44,9 +44,14 @@ pub fn of(program: &str) -> Option<Uid> {
 /// Returns a command that runs `program` with the account [`of`] its server.
 #[must_use]
 pub fn command(program: &str) -> Command {
+    command_at(program, program)
+}
+
+/// Like [`command`], for a `program` that is run under another `path`.
+pub(crate) fn command_at(program: &str, path: &str) -> Command {
     match of(program).filter(|uid| geteuid().is_root() && !uid.is_root()) {
-        Some(uid) => command_as(uid, program),
-        None => Command::new(program),
+        Some(uid) => command_as(uid, path),
+        None => Command::new(path),
     }
 }
 

@@ -19,6 +19,8 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_LIFETIME: Duration = Duration::from_secs(3600);
 /// A program may be a wrapper, which stays the same when its package is updated.
 const PACKAGE_LISTS: [&str; 2] = ["/var/lib/dpkg/status", "/var/lib/rpm/rpmdb.sqlite"];
+/// Runs the program that is a command's standard input, in a process with the name `0`.
+const STDIN: &str = "/proc/self/fd/0";
 
 /// Keeps the versions, so that an idle host starts no programs.
 #[derive(Default)]
@@ -128,18 +130,27 @@ fn running_version(program: &str, option: &str, link: &Path) -> io::Result<Optio
     let file = File::open(link)?;
     // Any account of the service can give that name to a program of its own.
     match account::of(program).filter(|uid| !uid.is_root()) {
-        Some(uid) if file.metadata()?.uid() == 0 => printed_version(
-            account::command_as(uid, "/proc/self/fd/0")
-                .arg(option)
-                .stdin(file),
-        ),
+        Some(uid) if file.metadata()?.uid() == 0 => {
+            printed_version(account::command_as(uid, STDIN).arg(option).stdin(file))
+        }
         _ => Ok(None),
     }
 }
 
 /// Returns `None` if the program is missing, or prints no version.
 pub(super) fn version(program: &str, option: &str) -> io::Result<Option<String>> {
-    printed_version(account::command(program).arg(option).stdin(Stdio::null()))
+    if program != "mariadbd" {
+        return printed_version(account::command(program).arg(option).stdin(Stdio::null()));
+    }
+    let dirs = std::env::var_os("PATH").unwrap_or_default();
+    let file = std::env::split_paths(&dirs).find_map(|dir| File::open(dir.join(program)).ok());
+    file.map_or(Ok(None), |file| unnamed_version(program, option, file))
+}
+
+/// MariaDB's package takes any process with the server's name for a server, and aborts its upgrade
+/// if it cannot stop that one. So the process gets another name.
+fn unnamed_version(program: &str, option: &str, file: File) -> io::Result<Option<String>> {
+    printed_version(account::command_at(program, STDIN).arg(option).stdin(file))
 }
 
 fn printed_version(command: &mut Command) -> io::Result<Option<String>> {
@@ -168,6 +179,14 @@ fn printed_version(command: &mut Command) -> io::Result<Option<String>> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_question_for_the_version_does_not_look_like_a_server() {
+        // This `cat` prints the name of its own process.
+        let cat = std::fs::File::open("/bin/cat").unwrap();
+        let name = super::unnamed_version("mariadbd", "/proc/self/comm", cat);
+        assert_eq!(name.unwrap().as_deref(), Some("0"));
+    }
+
     #[test]
     fn a_unit_names_its_release_of_postgres() {
         let of = |unit| super::postgres_of(unit).unwrap_or_default();
