@@ -4,9 +4,9 @@
 use std::fs;
 
 use crate::machine::on_router;
-use crate::plan::{Node, PathFault};
+use crate::plan::{Network, Node, PathFault};
 use crate::site::{CONFIG, Site, UNDO_DIR};
-use crate::trace;
+use crate::{declared, trace};
 
 /// The machines of a test restore.
 pub(crate) const LAB: [Node; 2] = ["lab-a", "lab-b"];
@@ -31,6 +31,7 @@ pub(crate) enum Fault {
     BrokenWeb(Node),
     /// The cable to the phones is out.
     NoCarrier(Node),
+    NoNetwork(Node, Network),
     /// The node has another config file than the rest. The right one is beside it.
     WrongConfig(Node),
     /// The host has its own `odbc.ini`.
@@ -49,7 +50,7 @@ impl Fault {
         match *self {
             Self::Off(at) | Self::KeptOff(at) | Self::Frozen(at) => at == node,
             Self::BadDisk(at) | Self::NoUndoDir(at) | Self::WrongConfig(at) => at == node,
-            Self::BrokenWeb(at) | Self::NoCarrier(at) => at == node,
+            Self::BrokenWeb(at) | Self::NoCarrier(at) | Self::NoNetwork(at, _) => at == node,
             Self::OtherFile(at) | Self::NoNotify(at) => at == node,
             Self::OneWay(one, other) | Self::Cut(one, other) => one == node || other == node,
             Self::Path(PathFault { from, to, .. }) => from == node || to == node,
@@ -82,6 +83,7 @@ impl Site {
             }
             Fault::BrokenWeb(host) => self.init(host).set_broken_web(true),
             Fault::NoCarrier(host) => self.machine(host).must("ip link set switch down"),
+            Fault::NoNetwork(host, lost) => self.machine(host).must(declared::switch(lost, false)),
             _ => self.change_routes(&fault, "add"),
         }
         self.faults.push(fault);
@@ -105,6 +107,7 @@ impl Site {
             }
             Fault::BrokenWeb(host) => self.init(host).set_broken_web(false),
             Fault::NoCarrier(host) => self.machine(host).must("ip link set switch up"),
+            Fault::NoNetwork(host, lost) => self.machine(host).must(declared::switch(lost, true)),
             Fault::WitnessCopy(_) => self.power_off(WITNESS_COPY),
             Fault::Lab => LAB.iter().for_each(|name| self.power_off(name)),
             Fault::OneWay(..) | Fault::Cut(..) | Fault::Path(_) => {}

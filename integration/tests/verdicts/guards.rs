@@ -3,7 +3,7 @@
 use integration::BOUND;
 
 use crate::faults::Fault;
-use crate::plan::Node;
+use crate::plan::{Layout, Node};
 use crate::site::Site;
 use crate::verdict::{self, Health, Verdict};
 use crate::{Outcome, wait_for};
@@ -55,6 +55,39 @@ pub(crate) fn check(site: &Site) -> Outcome<Vec<Node>> {
         }
     }
     Ok(refused)
+}
+
+/// Checks a cluster whose only faults are lost networks. Each loss is a cause, and the service goes
+/// on. The `active` host may stop exactly if a standby has lost no network that it still reaches.
+pub(crate) fn check_networks(site: &Site, active: Node) -> Outcome {
+    let lost = |host| {
+        site.faults.iter().filter_map(move |fault| match *fault {
+            Fault::NoNetwork(at, network) if at == host => Some(network),
+            _ => None,
+        })
+    };
+    let is_fit = |host| lost(host).all(|network| lost(active).any(|own| own == network));
+    let standbys = || site.layout.hosts().iter().filter(|host| **host != active);
+    let may_stop = site.layout != Layout::TwoAlone && standbys().any(|host| is_fit(*host));
+    let is_right = |verdict: &Verdict| {
+        let causes = verdict.causes.iter().filter(|c| c.code == "no-network");
+        (verdict.health, verdict.serves) == (Health::Degraded, Some(active))
+            && causes.count() == site.faults.len()
+            && verdict.may_stop.contains(&active) == may_stop
+    };
+    wait_for(BOUND, || ask(site, active).is_ok_and(|v| is_right(&v)));
+    let verdict = ask(site, active)?;
+    if !is_right(&verdict) {
+        return Err(format!(
+            "after {:?}, {active} says: {}",
+            site.faults, verdict.text
+        ));
+    }
+    for to in standbys().filter(|host| !is_fit(**host)) {
+        let command = format!("replctl move {to}");
+        expect_refusal(site, &verdict, &command, "cut off from the network")?;
+    }
+    Ok(())
 }
 
 /// Whether only machines and cables have failed. A verdict may be too careful after other faults.

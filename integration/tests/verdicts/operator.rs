@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use integration::{BOUND, Rng};
 
 use crate::faults::Fault;
-use crate::plan::{Layout, Node, Plan, pick};
+use crate::plan::{Layout, Node, Plan, Step, pick};
 use crate::site::{LEASE_MS, NO_SSH, Site};
 use crate::verdict::{self, Advice, Cause, Health, NOTICE, PAUSE, Verdict};
 use crate::{Outcome, alerts, guards, outputs, trace, wait_for};
@@ -29,8 +29,15 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
     let mut rng = Rng::from_numbers(&[plan.seed, 1]);
     site.install(plan.primary)?;
     verdict::await_health(site, Health::Ok)?;
+    let last_loss = plan
+        .steps
+        .iter()
+        .rfind(|s| matches!(s, Step::LoseNetwork(..)));
     for step in &plan.steps {
         site.perform(*step)?;
+        if Some(step) == last_loss {
+            guards::check_networks(site, plan.primary)?;
+        }
         // Some faults follow each other at once, and others after the cluster has reacted.
         std::thread::sleep(Duration::from_millis(LEASE_MS) * pick(&mut rng, &[0, 1, 3]));
     }

@@ -14,6 +14,8 @@ const FIRST_DECLARED: u64 = 20_000;
 const FIRST_REVIVED: u64 = 30_000;
 /// With these seeds, the nodes have a spare path instead of a `[service]`, and lose one path first.
 const WITH_PATHS: std::ops::Range<u64> = 40_000..50_000;
+/// From this seed on, the `[service]` has two more networks, and hosts lose some of them.
+const FIRST_WITH_NETWORKS: u64 = 50_000;
 
 /// A node's name.
 pub(crate) type Node = &'static str;
@@ -51,6 +53,15 @@ impl Layout {
     pub(crate) fn witness(self) -> Option<Node> {
         self.nodes().get(self.hosts().len()).copied()
     }
+}
+
+/// A network of the service beside that of the phones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Network {
+    /// Its loss is a gateway that stops answering.
+    Trunk,
+    /// Its loss is a link without a carrier.
+    Office,
 }
 
 /// A fault or an operator's step. [`crate::steps`] describes and performs each.
@@ -91,6 +102,7 @@ pub(crate) enum Step {
     KillPhones,
     WebFails(Node),
     LoseCarrier(Node),
+    LoseNetwork(Node, Network),
     EditFile(Node),
     RemoveNotify(Node),
     // The remaining steps are histories that begin with a healthy cluster.
@@ -146,6 +158,10 @@ impl Plan {
         };
         if plan.has_paths() {
             plan.steps = plan.lost_path(&mut rng);
+            return plan;
+        }
+        if plan.has_networks() {
+            plan.steps = plan.lost_networks(&mut rng);
             return plan;
         }
         if plan.is_revived() {
@@ -220,6 +236,39 @@ impl Plan {
 
     pub(crate) fn is_revived(&self) -> bool {
         (FIRST_REVIVED..WITH_PATHS.start).contains(&self.seed)
+    }
+
+    pub(crate) fn has_networks(&self) -> bool {
+        self.seed >= FIRST_WITH_NETWORKS
+    }
+
+    /// Any 20 seeds in a row cover each of these losses in each layout. Every second run of 20 adds
+    /// an ordinary step.
+    fn lost_networks(&self, rng: &mut Rng) -> Vec<Step> {
+        use Network::{Office, Trunk};
+        let (one, other) = pick(rng, &[(Trunk, Office), (Office, Trunk)]);
+        let all: [(&[Network], &[Network]); 5] = [
+            (&[one], &[one]),
+            (&[one], &[]),
+            (&[], &[one]),
+            (&[one], &[other]),
+            (&[one, other], &[one]),
+        ];
+        let number = (self.seed - FIRST_WITH_NETWORKS) as usize / 4;
+        let (of_active, of_standbys) = all[number % all.len()];
+        let losses = self.layout.hosts().iter().flat_map(|&host| {
+            let lost = if host == self.primary {
+                of_active
+            } else {
+                of_standbys
+            };
+            lost.iter().map(move |&lost| Step::LoseNetwork(host, lost))
+        });
+        let mut steps = Vec::from_iter(losses);
+        if number / all.len() % 2 == 1 {
+            steps.extend(Some(self.ordinary_step(rng)).filter(|step| self.allows(*step)));
+        }
+        steps
     }
 
     /// Any 40 seeds in a row cover each of these outages in each layout.

@@ -32,6 +32,7 @@ pub(crate) struct Site {
     has_paths: bool,
     has_undo: bool,
     is_declared: bool,
+    has_networks: bool,
     dir: PathBuf,
     machines: Vec<Init>,
 }
@@ -47,6 +48,7 @@ impl Site {
             has_paths: plan.has_paths(),
             has_undo: plan.has_undo(),
             is_declared: plan.is_declared(),
+            has_networks: plan.has_networks(),
             dir: machine::prepare(dir),
             machines: Vec::new(),
         };
@@ -89,6 +91,9 @@ impl Site {
             if self.is_declared {
                 declared::equip(&machine);
                 units.extend([Unit::Phones, Unit::Web]);
+            }
+            if self.has_networks {
+                declared::equip_networks(&machine);
             }
             units.push(match self.has_failover {
                 true => Unit::Failover,
@@ -147,7 +152,9 @@ impl Site {
         }
         text += alerts::SECTION;
         text += crate::outputs::SECTION;
-        if self.is_declared {
+        if self.has_networks {
+            text += &declared::section_with_networks();
+        } else if self.is_declared {
             text += declared::SECTION;
         } else if self.has_failover {
             text += "\n[failover]\ncommand = \"/run/bin/service\"\n";

@@ -100,6 +100,7 @@ impl Site {
             Step::KillPhones => self.kill_phones()?,
             Step::WebFails(host) => self.inject(Fault::BrokenWeb(host)),
             Step::LoseCarrier(host) => self.inject(Fault::NoCarrier(host)),
+            Step::LoseNetwork(host, lost) => self.inject(Fault::NoNetwork(host, lost)),
             Step::EditFile(host) => self.inject(Fault::OtherFile(host)),
             Step::RemoveNotify(host) => {
                 self.inject(Fault::NoNotify(host));

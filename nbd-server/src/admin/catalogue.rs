@@ -10,6 +10,7 @@
 pub(crate) mod backups;
 pub(crate) mod faults;
 pub(crate) mod load;
+pub(crate) mod networks;
 pub(crate) mod paths;
 pub(crate) mod points;
 pub(crate) mod provider;
@@ -108,6 +109,7 @@ codes! {
     ServiceStopped "service-stopped",
     Rewinding "rewinding",
     NoGateway "no-gateway",
+    NoNetwork "no-network",
     NotifyFailed "notify-failed",
     BackupFailed "backup-failed",
     BackupDamaged "backup-damaged",

@@ -341,7 +341,7 @@ fn join(texts: impl Iterator<Item = String>) -> String {
 }
 
 /// The key `service` of `status --json`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceStatus {
     /// Whether the cluster is in maintenance.
@@ -358,6 +358,8 @@ pub struct ServiceStatus {
     pub calls: Option<u32>,
     /// Whether the gateway has stopped answering this host.
     pub gateway_lost: bool,
+    /// The networks beside that of the phones that this host does not reach.
+    pub lost_networks: Vec<String>,
     /// The Unix time at which `[service]` last worked on this host, to a minute; null if unknown.
     pub last_served_at: Option<u64>,
 }
@@ -377,6 +379,12 @@ impl From<&ServiceView> for ServiceStatus {
                     || r.route() == Some(Route::Elsewhere)
             }),
             gateway_lost: report.is_some_and(|report| report.fitness.gateway == Reach::Lost),
+            lost_networks: report
+                .iter()
+                .flat_map(|report| &report.networks)
+                .filter(|(_, attachment)| attachment.is_lost())
+                .map(|(name, _)| name.clone())
+                .collect(),
             last_served_at: None,
         }
     }

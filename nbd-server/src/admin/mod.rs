@@ -50,7 +50,7 @@ pub use catalogue::Code;
 pub(crate) use catalogue::paths as path_faults;
 pub(crate) use catalogue::points::{explain_undo_fault, undo_findings};
 pub(crate) use catalogue::rewinds;
-pub(crate) use catalogue::{backups, faults, load, provider};
+pub(crate) use catalogue::{backups, faults, load, networks, provider};
 pub(crate) use diagnosis::Diagnosis;
 pub use event::{Event, EventKind, EventObject, changes, timestamp};
 pub use finding::{Finding, Report, Severity, UnlistedNode};

@@ -1,6 +1,7 @@
 //! The facts that decide whether and where the service runs: the operator's orders, and each
 //! host's fitness. They travel in the messages of [`super::service`].
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -109,13 +110,45 @@ impl Reach {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Fitness {
-    /// The node's current epoch, unless the node could not take over.
+    /// The node's current epoch, if the node could take over and has the links of all networks.
     pub ready_in_epoch: Option<u64>,
+    /// That epoch, if the node could take over but lacks the link of another network than the
+    /// phones'. An older Primary without that link would move to any host with `ready_in_epoch`.
+    pub ready_without_link_in_epoch: Option<u64>,
     /// The host's connection to the phones' network.
     pub gateway: Reach,
     /// Whether the service has failed on this host, and has not run for long anywhere since.
     pub has_failed: bool,
 }
+
+impl Fitness {
+    /// Returns the node's current epoch, unless the node could not take over.
+    #[must_use]
+    pub fn ready_epoch(self) -> Option<u64> {
+        self.ready_in_epoch.or(self.ready_without_link_in_epoch)
+    }
+}
+
+/// One host's connection to a network of the service beside that of the phones.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attachment {
+    /// Why the host has no working interface in the network, with the remedy.
+    pub link_fault: Option<String>,
+    /// The host's connection to the network's gateway.
+    pub gateway: Reach,
+}
+
+impl Attachment {
+    /// Whether the host does not reach the network.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.link_fault.is_some() || self.gateway == Reach::Lost
+    }
+}
+
+/// One host's connections, by the network's name.
+pub type Attachments = BTreeMap<String, Attachment>;
 
 /// One host's view of an address that a provider routes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

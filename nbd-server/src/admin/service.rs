@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::files::FilesReport;
-use super::placement::{Fitness, Orders, Route, Routing, Storage};
+use super::placement::{Attachments, Fitness, Orders, Route, Routing, Storage};
 
 /// A request about the service. The answer is always a [`ServiceView`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +89,12 @@ pub struct ServiceReport {
     /// How well this host could run the service.
     #[doc(hidden)]
     pub fitness: Fitness,
+    /// This host's connections to the networks beside that of the phones.
+    #[doc(hidden)]
+    pub networks: Attachments,
+    /// The host that reaches more networks, and gets the service at a moment without calls.
+    #[doc(hidden)]
+    pub awaited_move: Option<String>,
     /// The pause between attempts, while a failed service stays on this host.
     #[doc(hidden)]
     pub retry_pause_s: Option<u64>,

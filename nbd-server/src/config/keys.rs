@@ -610,6 +610,20 @@ pub(super) const SERVICE: Section = Section {
             values: Values::Described("an IP address"),
             unset: NONE,
         },
+        Key {
+            name: "other_gateways",
+            about: "An address that answers ping in each other network, such as a carrier's. A host \
+                    that loses one hands the service over at a moment without calls.",
+            values: Values::Described("a list of IP addresses"),
+            unset: Unset::Described("only the links count"),
+        },
+        Key {
+            name: "network_move_wait_ms",
+            about: "How long a move to a host that reaches more networks waits for a moment \
+                    without calls. The move then ends the calls.",
+            values: Values::Milliseconds(limits::NETWORK_MOVE_WAIT_MS_RANGE),
+            unset: Unset::Described("no limit"),
+        },
         PROVIDER,
         Key {
             name: "prefer",

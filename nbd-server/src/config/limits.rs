@@ -10,6 +10,8 @@ pub(super) const START_DELAY_MS_RANGE: RangeInclusive<u32> = 0..=600_000;
 pub(super) const STOP_TIMEOUT_MS_DEFAULT: u32 = 60_000;
 /// The valid values of `stop_timeout_ms`.
 pub(super) const STOP_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 100..=3_600_000;
+/// The valid values of `network_move_wait_ms`.
+pub(super) const NETWORK_MOVE_WAIT_MS_RANGE: RangeInclusive<u32> = 0..=86_400_000;
 
 /// The default of `timeout_ms` under `[fencing]`.
 pub(super) const HANDLER_TIMEOUT_MS_DEFAULT: u32 = 120_000;

@@ -4,12 +4,14 @@
 mod address;
 mod carry;
 mod counter;
+mod networks;
 mod probe;
 #[cfg(test)]
 mod tests;
 
 use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
@@ -17,10 +19,11 @@ use toml::de::DeValue;
 
 use super::failover::is_unit;
 use super::table::{Located, Result, Table};
-use super::{Node, NodeRole, Refusal, Volume, keys};
+use super::{Node, NodeRole, Refusal, Volume, keys, limits};
 pub use address::VirtualAddress;
 pub use carry::{has_host_identity, is_host_identity};
 pub use counter::Counter;
+pub use networks::Network;
 pub use probe::Probe;
 
 /// The most entries of one list.
@@ -70,6 +73,10 @@ pub struct Declared {
     pub probe: Option<Probe>,
     /// An address in the phones' network that answers ping.
     pub gateway: Option<IpAddr>,
+    /// Such an address for each other network that has one.
+    pub other_gateways: Vec<IpAddr>,
+    /// How long a move to a host with more networks waits for the calls. `None` sets no limit.
+    pub network_move_wait: Option<Duration>,
     /// The data node that gets the service when the choice is free.
     pub prefer: Option<String>,
     /// The program for an address that a provider routes.
@@ -176,18 +183,7 @@ pub(super) fn service(
         Err("is not the name of an interface; ip link lists them".to_owned())
     })?;
     let gateway = table.parsed("gateway", "gateway = \"192.0.2.1\"", |text| {
-        let ip = address::unicast(text).ok_or("is not an IP address such as \"192.0.2.1\"")?;
-        let own = addresses.iter().map(|address| address.ip);
-        let hosts = nodes.iter().filter(|node| node.role == NodeRole::Data);
-        if own
-            .chain(hosts.flat_map(Node::addresses).map(|own| own.ip()))
-            .any(|own| own == ip)
-        {
-            return Err(
-                "belongs to this cluster; name a router or switch of the phones".to_owned(),
-            );
-        }
-        Ok(ip)
+        gateway(text, &addresses, nodes)
     })?;
     let prefer = table.parsed("prefer", "prefer = \"pbx-a\"", |name| {
         let hosts = nodes.iter().filter(|node| node.role == NodeRole::Data);
@@ -208,7 +204,7 @@ pub(super) fn service(
         carry.extend(table.checked("carry", &text, |text| places.carried(text, &carry, &local))?);
     }
     let units = table.units()?;
-    Ok(Some(Declared {
+    let mut declared = Declared {
         addresses,
         interface,
         sends_from_address: table
@@ -224,9 +220,26 @@ pub(super) fn service(
         units,
         probe: table.parsed("probe", "probe = \"sip:192.0.2.10\"", str::parse)?,
         gateway,
+        other_gateways: Vec::new(),
+        network_move_wait: table.network_move_wait()?,
         prefer,
         provider: table.provider(nodes)?,
-    }))
+    };
+    table.add_other_gateways(&mut declared, nodes)?;
+    Ok(Some(declared))
+}
+
+fn gateway(text: &str, addresses: &[VirtualAddress], nodes: &[Node]) -> Checked<IpAddr> {
+    let ip = address::unicast(text).ok_or("is not an IP address such as \"192.0.2.1\"")?;
+    let own = addresses.iter().map(|address| address.ip);
+    let hosts = nodes.iter().filter(|node| node.role == NodeRole::Data);
+    if own
+        .chain(hosts.flat_map(Node::addresses).map(|own| own.ip()))
+        .any(|own| own == ip)
+    {
+        return Err("belongs to this cluster; name a router or switch".to_owned());
+    }
+    Ok(ip)
 }
 
 /// The problem with a value and its remedy, as the end of a sentence about that value.
@@ -255,6 +268,24 @@ impl<'t> Table<'t> {
             addresses.push(address);
         }
         Ok(addresses)
+    }
+
+    fn add_other_gateways(&self, declared: &mut Declared, nodes: &[Node]) -> Result<()> {
+        const KEY: &str = "other_gateways";
+        for text in self.list(KEY, self.get(KEY), "other_gateways = [\"198.51.100.1\"]")? {
+            let ip = self.checked(KEY, &text, |text| {
+                declared.check_other_gateway(gateway(text, &declared.addresses, nodes)?)
+            })?;
+            declared.other_gateways.push(ip);
+        }
+        Ok(())
+    }
+
+    fn network_move_wait(&self) -> Result<Option<Duration>> {
+        const KEY: &str = "network_move_wait_ms";
+        let range = limits::NETWORK_MOVE_WAIT_MS_RANGE;
+        let wait = self.milliseconds(KEY, "network_move_wait_ms = 600000", range, 0)?;
+        Ok(self.get(KEY).map(|_| wait))
     }
 
     fn absolute_paths(&self, key: &'static str, example: &'static str) -> Result<Vec<PathBuf>> {

@@ -14,7 +14,7 @@ use crate::admin::finding::ServiceStatus;
 use crate::admin::placement::Reach;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{
-    AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults, provider,
+    AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults, networks, provider,
 };
 use crate::config::NodeRole;
 use crate::control::common::Context;
@@ -175,6 +175,7 @@ impl Service {
         let gateway = match report.fitness.gateway {
             Reach::Lost => Some(faults::no_gateway(&config, name)),
             Reach::Forbidden => Some(faults::gateway_untested(name)),
+            _ if networks::is_untested(report) => Some(faults::gateway_untested(name)),
             Reach::Steady | Reach::Silent | Reach::Unknown => None,
         };
         let down = match (report.is_silenced, report.trouble.as_deref()) {
@@ -193,6 +194,7 @@ impl Service {
         [failed, down, impaired, unfit, gateway]
             .into_iter()
             .flatten()
+            .chain(networks::findings(&config, name, report))
             .chain(
                 report
                     .routing

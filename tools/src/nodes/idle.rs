@@ -24,6 +24,8 @@ pub(crate) struct IdleWait {
     limit: Duration,
     /// The state that was printed last.
     shown: String,
+    /// What follows a wait that has reached its limit.
+    pub(crate) remedy: &'static str,
 }
 
 impl IdleWait {
@@ -32,6 +34,15 @@ impl IdleWait {
             began: Instant::now(),
             limit,
             shown: String::new(),
+            remedy: "try again later, or with a longer --timeout",
+        }
+    }
+
+    /// Returns the wait of `auto-failover`, which ends with the first fresh count.
+    pub(crate) fn for_one_count() -> Self {
+        Self {
+            remedy: "the move waits for the next such moment",
+            ..Self::new(Duration::ZERO)
         }
     }
 

@@ -17,6 +17,8 @@ pub enum Action {
     ReportExit(u64),
     /// Begins a planned move to this node.
     MoveTo(String),
+    /// Begins a planned move to this node, unless a last count finds a call.
+    MoveWhenIdle(String),
     /// Starts the service in this epoch.
     Start(u64),
     /// Starts the command in the early phase with this `since_ms`.
@@ -138,6 +140,8 @@ pub struct Report {
     pub ready_in_epoch: Option<u64>,
     /// Whether the observed move is in force here. An open promotion would overtake its target.
     pub accepts_move: bool,
+    /// The host that reaches more networks, and gets the service at a moment without calls.
+    pub awaited_move: Option<String>,
     /// The latest outages that have ended here, the oldest first.
     pub outages: Vec<Outage>,
     /// The state of the provider's address, if there is one.

@@ -1,8 +1,36 @@
-//! Compares the hosts (A8, A12).
+//! Compares the hosts (A8, A12, A20).
 
 use std::cmp::Reverse;
 
-use crate::{Kind, NodeView, Peer, PeerReport, Reach, Settings};
+use crate::networks::gain;
+use crate::{Kind, Network, Networks, NodeView, Peer, Reach, Settings};
+
+/// From this handicap on, a host cannot be counted on to run the service.
+const GRAVE_HANDICAP: u8 = 2;
+
+/// The facts by which hosts with the same data are compared.
+#[derive(Clone, Copy)]
+pub(crate) struct Host<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) gateway: Reach,
+    pub(crate) networks: &'a Networks,
+    pub(crate) has_failed: bool,
+    pub(crate) handicap: u8,
+}
+
+impl Host<'_> {
+    /// Whether this host reaches strictly more networks than `other`, and could run the service.
+    fn outreaches(self, other: Self) -> bool {
+        let phones = |host: Self| Network {
+            lacks_link: false,
+            gateway: host.gateway,
+        };
+        gain(self.networks, other.networks).is_some()
+            && phones(self).can_replace(phones(other))
+            && !self.has_failed
+            && self.handicap < GRAVE_HANDICAP
+    }
+}
 
 /// This node's view of all hosts.
 pub(crate) struct Choice<'a> {
@@ -10,80 +38,99 @@ pub(crate) struct Choice<'a> {
     pub(crate) node: &'a NodeView,
     /// Whether this host could run the service.
     pub(crate) is_ready: bool,
-    pub(crate) gateway: Reach,
-    pub(crate) has_failed: bool,
-    pub(crate) handicap: u8,
+    pub(crate) own: Host<'a>,
 }
 
 impl<'a> Choice<'a> {
-    fn reports(
-        &self,
-        wanted: fn(&Peer) -> bool,
-    ) -> impl Iterator<Item = (&'a Peer, &'a PeerReport)> {
+    fn peers(&self, wanted: fn(&Peer) -> bool) -> impl Iterator<Item = (&'a Peer, Host<'a>)> {
         let peers = self.node.peers.iter().filter(move |peer| wanted(peer));
-        peers.filter_map(|peer| Some((peer, peer.report.as_ref()?)))
+        peers.filter_map(|peer| {
+            let report = peer.report.as_ref()?;
+            let host = Host {
+                name: &peer.name,
+                gateway: report.gateway,
+                networks: &report.networks,
+                has_failed: report.has_failed,
+                handicap: report.handicap,
+            };
+            Some((peer, host))
+        })
+    }
+
+    fn heirs(&self) -> impl Iterator<Item = Host<'a>> {
+        self.peers(|peer| peer.is_heir).map(|(_, host)| host)
+    }
+
+    /// Whether the service would leave this host again, for a candidate with more networks.
+    fn is_outreached(&self, host: Host<'_>) -> bool {
+        let peers = self.peers(|peer| peer.is_candidate).map(|(_, peer)| peer);
+        peers
+            .chain(self.is_ready.then_some(self.own))
+            .any(|other| other.outreaches(host))
     }
 
     /// Returns the sort key of a host among those with the same data. The smallest goes first.
-    fn rank(
-        &self,
-        name: &'a str,
-        gateway: Reach,
-        has_failed: bool,
-        handicap: u8,
-    ) -> (bool, bool, u8, bool, &'a str) {
-        let is_other = self.settings.prefer.as_deref() != Some(name);
-        (gateway.is_cut_off(), has_failed, handicap, is_other, name)
+    fn rank(&self, host: Host<'a>) -> (bool, bool, u8, bool, &'a str) {
+        let is_other = self.settings.prefer.as_deref() != Some(host.name);
+        let is_cut_off = host.gateway.is_cut_off();
+        (
+            is_cut_off,
+            host.has_failed,
+            host.handicap,
+            is_other,
+            host.name,
+        )
     }
 
-    /// Returns the number of nodes that request promotion before this one. The longest log goes
-    /// first. The `former` Primary goes last, because the fault that ended its term may persist.
+    fn best(&self, hosts: impl Iterator<Item = Host<'a>>) -> Option<&'a str> {
+        let best = hosts.min_by_key(|host| (self.is_outreached(*host), self.rank(*host)));
+        best.map(|host| host.name)
+    }
+
+    /// Returns the number of nodes that request promotion before this one. The `former` Primary goes
+    /// last, because the fault that ended its term may persist. Among the hosts that reach the most
+    /// networks, the longest log goes first.
     pub(crate) fn place(&self, former: Option<&str>) -> u32 {
-        let me = self.settings.name.as_str();
-        let by_log = |name: &str, log| (former == Some(name), Reverse(log));
-        let own = by_log(me, self.node.durable_seq);
+        let (me, own_log) = (self.own.name, self.node.durable_seq);
         if self.settings.kind != Kind::Declared {
             // The hosts of a `unit` or `command` may run versions that report no fitness.
-            let is_better = |peer: &Peer| {
-                let key = (by_log(&peer.name, peer.durable_seq), peer.name.as_str());
-                u32::from(peer.is_eligible && key < (own, me))
+            let key = |name: &'a str, log| (former == Some(name), Reverse(log), name);
+            let is_better = |peer: &'a Peer| {
+                u32::from(peer.is_eligible && key(&peer.name, peer.durable_seq) < key(me, own_log))
             };
             return self.node.peers.iter().map(is_better).sum();
         }
-        let own = (
-            own,
-            self.rank(me, self.gateway, self.has_failed, self.handicap),
-        );
-        let is_better = |(peer, report): (&'a Peer, &PeerReport)| {
-            let rank = self.rank(
-                &peer.name,
-                report.gateway,
-                report.has_failed,
-                report.handicap,
-            );
-            u32::from(!self.is_ready || (by_log(&peer.name, peer.durable_seq), rank) < own)
+        let key = |host: Host<'a>, log| {
+            let (is_former, rank) = (former == Some(host.name), self.rank(host));
+            (is_former, self.is_outreached(host), Reverse(log), rank)
         };
-        self.reports(|peer| peer.is_candidate).map(is_better).sum()
+        let own = key(self.own, own_log);
+        let is_better = |(peer, host): (&Peer, _)| {
+            u32::from(!self.is_ready || key(host, peer.durable_seq) < own)
+        };
+        self.peers(|peer| peer.is_candidate).map(is_better).sum()
     }
 
     /// Whether a service that has failed on this Primary has a better chance on another host.
     pub(crate) fn has_untried_host(&self) -> bool {
-        self.reports(|peer| peer.is_heir).any(|(_, report)| {
-            let is_worse = report.gateway.is_cut_off() && !self.gateway.is_cut_off();
-            !report.has_failed && !is_worse
+        self.heirs().any(|host| {
+            let is_worse = host.gateway.is_cut_off() && !self.own.gateway.is_cut_off();
+            !host.has_failed && !is_worse
         })
     }
 
     /// Returns the best host that the phones reach, if they do not reach this Primary. A host
-    /// without a link is no heir.
+    /// without their link is no heir.
     pub(crate) fn host_with_network(&self, has_link: bool) -> Option<&'a str> {
-        let heirs = self.reports(|peer| peer.is_heir).filter(|(_, report)| {
-            (self.gateway == Reach::Lost
-                && (report.gateway == Reach::Steady || planted!(MoveToEqualHost)))
-                || (!has_link && !report.gateway.is_cut_off())
-        });
-        let best = heirs
-            .min_by_key(|(peer, r)| self.rank(&peer.name, r.gateway, r.has_failed, r.handicap));
-        best.map(|(peer, _)| peer.name.as_str())
+        self.best(self.heirs().filter(|host| {
+            (self.own.gateway == Reach::Lost
+                && (host.gateway == Reach::Steady || planted!(MoveToEqualHost)))
+                || (!has_link && !host.gateway.is_cut_off())
+        }))
+    }
+
+    /// Returns the best host that reaches strictly more networks than this Primary.
+    pub(crate) fn host_with_more_networks(&self) -> Option<&'a str> {
+        self.best(self.heirs().filter(|host| host.outreaches(self.own)))
     }
 }

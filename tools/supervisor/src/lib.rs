@@ -3,7 +3,7 @@
 //!
 //! A driver passes an [`Observation`] to [`Supervisor::step`] at each change, and at
 //! [`Supervisor::deadline`]. It then applies [`Supervisor::exposure`], carries out the returned
-//! [`Action`]s in order, and publishes [`Supervisor::report`]. The rules A1 to A19 are in
+//! [`Action`]s in order, and publishes [`Supervisor::report`]. The rules A1 to A20 are in
 //! `docs/internals/protocol.md`.
 //!
 //! | module | job |
@@ -13,6 +13,7 @@
 //! | `claims` | whether a service's data is still current |
 //! | `candidacy` | when this node requests promotion |
 //! | `choice`, `handover` | which host is better; a planned move |
+//! | `networks` | which host reaches more networks, and when the service moves there |
 //! | `permission` | the operator's orders, and the pauses after failures |
 //! | `health` | the smallest remedy for a failed check |
 //! | `provider` | the calls for an address that a provider routes |
@@ -33,6 +34,7 @@ mod handover;
 mod health;
 mod lease;
 mod machine;
+mod networks;
 mod observation;
 mod outages;
 mod permission;
@@ -44,6 +46,7 @@ mod track;
 
 pub use action::{Action, CallCount, Exposure, Outage, Phase, Reason, Remedy, Report};
 pub use machine::{Kind, Memory, Settings, Supervisor};
+pub use networks::{Network, Networks};
 pub use observation::{
     Check, Claim, Cleanup, EarlyPhase, End, Move, NodeView, Observation, Orders, Peer, PeerReport,
     Probe, Reach, Reservation, Run, ServiceView, Sighting, Sign, Silence, Switch, Unit, UnitState,

@@ -19,10 +19,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::Calls;
 use crate::candidacy::Candidacy;
-use crate::choice::Choice;
+use crate::choice::{Choice, Host};
 use crate::handover::{Duty, Handover};
 use crate::health::Health;
 use crate::lease::{self, Lease};
+use crate::networks::Widening;
 use crate::outages::Outages;
 use crate::permission::Permission;
 use crate::provider::Provider;
@@ -60,6 +61,8 @@ pub struct Settings {
     pub prefer: Option<String>,
     /// Whether a provider routes an address to the service.
     pub has_provider: bool,
+    /// How long a move to a host with more networks waits for the calls. `None` sets no limit.
+    pub network_move_wait: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,6 +164,7 @@ pub struct Supervisor {
     without_link: Streak,
     /// The time for which another host has had the provider's address, and this one cannot take it.
     without_route: Streak,
+    widening: Widening,
     /// The previous observation. During a step it is the current one, without a stale status.
     seen: Observation,
     actions: Vec<Action>,
@@ -206,6 +210,7 @@ impl Supervisor {
             without_gateway: Streak::default(),
             without_link: Streak::default(),
             without_route: Streak::default(),
+            widening: Widening::default(),
             seen: Observation::default(),
             actions: Vec::new(),
             report: Report::default(),
@@ -248,6 +253,7 @@ impl Supervisor {
             State::Idle | State::Resigning | State::Ended => {}
         }
         self.seek_better_host();
+        self.seek_more_networks();
         self.report_exit();
         self.seek_promotion(&duty);
         match self.state {
@@ -372,9 +378,13 @@ impl Supervisor {
             settings: &self.settings,
             node,
             is_ready: node.is_ready && is_able,
-            gateway: self.seen.gateway,
-            has_failed: self.permission.has_failed(),
-            handicap: self.seen.handicap,
+            own: Host {
+                name: &self.settings.name,
+                gateway: self.seen.gateway,
+                networks: &self.seen.networks,
+                has_failed: self.permission.has_failed(),
+                handicap: self.seen.handicap,
+            },
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Moment, Reply};
+use crate::{Moment, Networks, Reply};
 
 /// Everything that a driver has observed. It must reflect the actions of the previous step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,8 +34,10 @@ pub struct Observation {
     pub handicap: u8,
     /// The latest planned move.
     pub planned: Option<Move>,
-    /// This host's connection to the gateway.
+    /// This host's connection to the phones' gateway.
     pub gateway: Reach,
+    /// This host's connections to the service's other networks.
+    pub networks: Networks,
     /// The service on this host.
     pub service: ServiceView,
     /// Event: the open call of the provider's program has ended.
@@ -143,8 +145,10 @@ pub struct PeerReport {
     pub handicap: u8,
     /// Whether the host is a standby to which the provider routes the address.
     pub has_address: bool,
-    /// The host's connection to the gateway.
+    /// The host's connection to the phones' gateway.
     pub gateway: Reach,
+    /// The host's connections to the service's other networks.
+    pub networks: Networks,
 }
 
 impl PeerReport {
@@ -245,11 +249,11 @@ pub struct ServiceView {
     pub claims: Vec<Claim>,
     /// The result of [`crate::Exposure::Silent`].
     pub silence: Silence,
-    /// Why the addresses are not on this host.
+    /// Why the phones' addresses are not on this host.
     pub address_fault: Option<String>,
-    /// Why the interface of the addresses does not work.
+    /// Why the interface of those addresses does not work.
     pub link_fault: Option<String>,
-    /// Whether this host lacks a unit or a network of the service.
+    /// Whether this host lacks a unit of the service, or the phones' network.
     pub has_obstacle: bool,
     /// Whether the config names a way to count the calls.
     pub can_count: bool,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::networks::gain;
 use crate::{Moment, Observation, Outage, Phase, Remedy};
 
 /// The outages that a report keeps, in case `repld` misses some reports.
@@ -60,7 +61,10 @@ impl Outages {
                     format!("{name} lost the phones' network")
                 }
                 Some(why) if !report.works() => format!("on {name}, {why}"),
-                _ if is_planned => "a planned move".to_owned(),
+                _ if is_planned => match gain(&seen.networks, &report.networks) {
+                    Some(network) => format!("{name} lost the network {network}"),
+                    None => "a planned move".to_owned(),
+                },
                 _ if report.phase != Phase::Stopping || self.current.is_some() => continue,
                 _ => format!("{name} stopped the service, as it does at a shutdown"),
             };

@@ -78,6 +78,12 @@ bugs! {
     AccessTestedOnce breaks "A17",
     /// The target of a move relies on an old test.
     MoveWithoutTest breaks "A17",
+    /// The service moves to a host that has lost the same network.
+    MoveForSharedLoss breaks "A20",
+    /// The service moves to a host that has lost another network.
+    MoveTradesNetworks breaks "A20",
+    /// A move for another network than the phones' does not wait for the calls.
+    NetworkEndsCalls breaks "A20",
 }
 
 #[cfg(feature = "planted")]

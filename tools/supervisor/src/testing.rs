@@ -32,6 +32,7 @@ pub(crate) fn settings(kind: Kind) -> Settings {
         stop_timeout: ms(60_000),
         prefer: None,
         has_provider: false,
+        network_move_wait: None,
     }
 }
 

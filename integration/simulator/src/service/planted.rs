@@ -31,6 +31,9 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ElsewhereNotReported => 3,
         Bug::AccessTestedOnce => 3,
         Bug::MoveWithoutTest => 253,
+        Bug::MoveForSharedLoss => 7,
+        Bug::MoveTradesNetworks => 7,
+        Bug::NetworkEndsCalls => 7,
     }
 }
 
@@ -73,7 +76,7 @@ mod tests {
 
     #[test]
     fn every_rule_has_a_planted_bug() {
-        for rule in (1..=17).map(|number| format!("A{number}")) {
+        for rule in (1..=17).chain([20]).map(|number| format!("A{number}")) {
             assert!(Bug::ALL.iter().any(|(_, broken)| *broken == rule), "{rule}");
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::faults::Fault;
+use super::host::Host;
 use super::host::units::SERVER;
 use super::setup::Setup;
 use super::site::Site;
@@ -72,6 +73,9 @@ const RETURN_NS: u64 = 300 * SECOND;
 /// A seed that ends in this digit has a provider, and a second plan for it.
 const PROVIDER_DIGIT: u64 = 3;
 
+/// A seed that ends in this digit has a second plan for the other networks.
+const NETWORKS_DIGIT: u64 = 7;
+
 struct Script {
     site: Site,
     rng: Rng,
@@ -93,6 +97,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
         _ => (Setup::random(&mut rng), Script::storm),
     };
     setup.has_provider = seed % 10 == PROVIDER_DIGIT;
+    setup.network_move_wait_ns = (seed % 30 == NETWORKS_DIGIT).then_some(20 * SECOND);
     let mut script = Script {
         site: Site::new(seed, setup, trace),
         rng,
@@ -108,6 +113,9 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
             Script::provider_storm,
         ];
         script.rng.pick(&plans)(&mut script);
+    }
+    if seed % 10 == NETWORKS_DIGIT && setup.is_declared() {
+        script.lost_networks();
     }
     script.site.c.check_client_history();
     Tally {
@@ -198,6 +206,47 @@ impl Script {
             self.inject(fault, host, time_ns);
             self.pause(lease_ns / 3);
         }
+        self.recover();
+    }
+
+    /// Takes some of the other networks from each host. The service must move exactly if a host
+    /// reaches strictly more, and the calls or the limit allow it. A dead server is still replaced.
+    fn lost_networks(&mut self) {
+        // A host on which the service has failed is no better host for 10 minutes.
+        let has_failed = |host: &Host| {
+            let driver = host.driver.as_ref();
+            driver.is_some_and(|driver| driver.machine.report().has_failed)
+        };
+        if self.site.hosts.iter().any(has_failed) {
+            return;
+        }
+        let before = newest_server(&self.site).expect("the service works");
+        let (now, has_calls) = (self.site.c.now, self.rng.chance(60));
+        let lost = Vec::from_iter(
+            (0..self.site.setup.hosts).map(|_| [self.rng.chance(50), self.rng.chance(50)]),
+        );
+        for (host, lost) in self.site.hosts.iter_mut().zip(&lost) {
+            host.cx.troubles.no_network = lost.map(|is_lost| if is_lost { u64::MAX } else { 0 });
+            host.cx.troubles.calls = Some(if has_calls { u64::MAX } else { now });
+        }
+        *self.faults.entry("LostNetworks").or_default() += 1;
+        self.site
+            .c
+            .trace(|| format!("the hosts lose the networks {lost:?}; calls: {has_calls}"));
+        let own = lost[before.host];
+        let is_wider = |other: &[bool; 2]| *other != own && (0..2).all(|n| own[n] || !other[n]);
+        let may_move = !has_calls || self.site.setup.network_move_wait_ns.is_some();
+        let has_moved = self
+            .site
+            .run_until(60 * SECOND, |site| newest_server(site) > Some(before));
+        assert_eq!(
+            has_moved,
+            may_move && lost.iter().any(is_wider),
+            "A20: host {} has or has not moved the service, with the losses {lost:?}",
+            before.host
+        );
+        self.recover();
+        self.inject(Fault::ServerCrash, self.site.server().expect("it works"), 0);
         self.recover();
     }
 

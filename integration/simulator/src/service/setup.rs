@@ -8,6 +8,8 @@ use crate::rng::Rng;
 use crate::world::{MS, Options, SECOND, US};
 
 pub(super) const HOSTS: [&str; 3] = ["ann", "bob", "cat"];
+/// The networks beside that of the phones. The first has a gateway, and the second only a link.
+pub(super) const NETWORKS: [&str; 2] = ["trunk", "office"];
 pub(super) const VOLUME: &str = "v0";
 pub(super) const VOLUME_BLOCKS: u64 = 8;
 pub(super) const STOP_TIMEOUT_NS: u64 = 60 * SECOND;
@@ -34,6 +36,8 @@ pub(super) struct Setup {
     pub(super) has_probe: bool,
     pub(super) has_gateway: bool,
     pub(super) has_provider: bool,
+    /// The limit of the wait for the calls, before a move to a host with more networks.
+    pub(super) network_move_wait_ns: Option<u64>,
     /// The share of a supervisor's events that are lost or late. The site chooses it.
     pub(super) bad_events_percent: u64,
     continues_alone: bool,
@@ -53,6 +57,7 @@ impl Setup {
             has_probe: true,
             has_gateway: rng.chance(70),
             has_provider: false,
+            network_move_wait_ns: None,
             continues_alone: hosts == 2 && rng.chance(60),
             prefer: rng.chance(30).then(|| rng.index(hosts)),
             bad_events_percent: 0,
@@ -119,6 +124,7 @@ impl Setup {
             stop_timeout: Duration::from_nanos(STOP_TIMEOUT_NS),
             prefer: self.prefer.map(|host| HOSTS[host].to_owned()),
             has_provider: self.has_provider,
+            network_move_wait: self.network_move_wait_ns.map(Duration::from_nanos),
         }
     }
 }

@@ -94,7 +94,7 @@ impl Site {
             for action in Host::decide(&mut self.hosts, me, &self.c, &mut self.rng) {
                 self.c.trace(|| format!("host {me} decides {action:?}"));
                 self.checks.on_action(&self.c, &self.hosts, me, &action);
-                if let Action::MoveTo(to) = &action {
+                if let Action::MoveTo(to) | Action::MoveWhenIdle(to) = &action {
                     self.begin_move(me, host_named(to));
                 } else {
                     self.hosts[me].act(&mut self.c, &action, &mut self.rng);

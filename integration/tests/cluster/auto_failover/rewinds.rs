@@ -24,7 +24,10 @@ fn the_service_waits_for_the_end_of_a_rewind_and_the_primary_can_move_meanwhile(
     let failover = &mut guarded.0;
     for at in 0..3 {
         crate::write_leases::await_report(&mut failover.scene, at, "auto-failover reports", |r| {
-            r.rewinds().count() == 2 && r.service.is_some_and(|service| service.phase.is_some())
+            r.rewinds().count() == 2
+                && r.service
+                    .as_ref()
+                    .is_some_and(|service| service.phase.is_some())
         });
     }
     expect(&failover.scene, A, "service start", 1, "during a rewind");

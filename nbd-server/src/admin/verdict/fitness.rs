@@ -91,6 +91,15 @@ pub(super) fn flaws(
                 text,
             ));
         }
+        let is_own_loss = |network: &&String| !lost_networks(primary).contains(network);
+        if let Some(network) = lost_networks(report).iter().find(is_own_loss) {
+            let state = format!("cut off from the network {network}");
+            let text = format!(
+                "{name} is {state}, which {} reaches; repair that link first",
+                primary.node
+            );
+            flaws.push(Flaw::new(Harm::NoAddress, state, text));
+        }
     }
     flaws.extend(report.findings.iter().map(|finding| Flaw {
         is_shared: primary.is_some_and(|p| p.findings.iter().any(|own| own.code == finding.code)),
@@ -109,7 +118,17 @@ pub(super) fn flaws(
 }
 
 pub(super) fn lacks_gateway(report: &Report) -> bool {
-    report.service.is_some_and(|service| service.gateway_lost)
+    report
+        .service
+        .as_ref()
+        .is_some_and(|service| service.gateway_lost)
+}
+
+fn lost_networks(report: &Report) -> &[String] {
+    report
+        .service
+        .as_ref()
+        .map_or(&[], |service| &service.lost_networks)
 }
 
 /// Whether a node could take over, judged only by states that the loss of the Primary leaves alone.
@@ -140,13 +159,13 @@ pub fn is_eligible(peer: &PeerStatus) -> bool {
 /// Whether a peer would request promotion. `fitness` comes from its `auto-failover`.
 #[must_use]
 pub fn is_candidate(peer: &PeerStatus, fitness: Fitness) -> bool {
-    is_eligible(peer) && fitness.ready_in_epoch.is_some()
+    is_eligible(peer) && fitness.ready_epoch().is_some()
 }
 
 /// Whether a peer is a candidate that follows this Primary, and has all its data.
 #[must_use]
 pub fn is_heir(primary: &Status, peer: &PeerStatus, fitness: Fitness) -> bool {
-    is_eligible(peer) && fitness.ready_in_epoch == Some(primary.epoch) && has_caught_up(peer)
+    is_eligible(peer) && fitness.ready_epoch() == Some(primary.epoch) && has_caught_up(peer)
 }
 
 /// Whether the Primary's entry for a peer shows that the peer has all its data.

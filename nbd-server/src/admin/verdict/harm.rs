@@ -11,6 +11,9 @@ pub(crate) enum Harm {
     Unattended,
     /// The service would start, but may work differently.
     Drift,
+    /// The host lacks a network beside that of the phones. [`Self::NoAddress`] applies too, unless
+    /// the active host also lacks it.
+    NoNetwork,
     /// The fault needs a repair, but does not keep the service from running.
     Aside,
     /// The host has yet to test its access to the provider. A move waits for that.
@@ -25,7 +28,7 @@ pub(crate) enum Harm {
     OneWay,
     /// The host's release of the database cannot open the files.
     NoData,
-    /// The service would start without an address that the phones use now.
+    /// The service would start without an address or a network that it has now.
     NoAddress,
     /// The service would start, but the provider would not route its address there.
     NoRoute,
@@ -67,6 +70,7 @@ impl Harm {
             Self::Unknown      => (Accepts, Accepts,       Warns,   0),
             Self::Unattended   => (Accepts, Accepts,       Warns,   0),
             Self::Drift        => (Warns,   Warns,         Warns,   1),
+            Self::NoNetwork    => (Accepts, Accepts,       Warns,   0),
             Self::Aside        => (Accepts, Accepts,       Refuses, 0),
             Self::Untested     => (Refuses, Accepts,       Warns,   0),
             Self::FailedBefore => (Refuses, Accepts,       Refuses, 1),
@@ -100,6 +104,7 @@ impl Harm {
             (Some(Code::NoProviderAccess), Severity::Notice) => Self::Untested,
             (Some(Code::NoProviderAccess), _) => Self::NoRoute,
             (_, Severity::Notice) => Self::Unknown,
+            (Some(Code::NoNetwork), _) => Self::NoNetwork,
             _ if finding.spares_service => Self::Aside,
             (Some(Code::CertificateEnds | Code::NotInConfig | Code::NoRestart), _) => Self::Aside,
             (Some(Code::ServiceUnfit | Code::Maintenance), _) => Self::NoStart,

@@ -33,6 +33,7 @@ pub(super) fn summary(
                 (report.has(Code::Maintenance) || report.has(Code::ServiceStopped))
                     && report
                         .service
+                        .as_ref()
                         .is_some_and(|s| s.phase == Some(Phase::Stopped))
             });
             let (what, stopped) = match is_stopped {

@@ -156,7 +156,7 @@ impl<'a> Survey<'a> {
                 .findings
                 .iter()
                 .any(|f| f.code() == Some(Code::NoAutoFailover) && f.severity != Severity::Notice);
-        is_abandoned || report.service.is_some_and(|service| service.down)
+        is_abandoned || report.service.as_ref().is_some_and(|service| service.down)
     }
 
     pub(super) fn is_witness(&self, name: &str) -> bool {

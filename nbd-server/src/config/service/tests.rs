@@ -61,6 +61,28 @@ fn failover_may_still_set_the_times() {
 }
 
 #[test]
+fn the_phones_have_the_network_of_the_first_address_and_that_of_the_gateway() {
+    let addresses = "address = ['192.0.2.10/24', '10.1.2.3/16', '2001:db8::10/64', '192.0.2.9/32', \
+                     '10.1.9.9/16']";
+    for (keys, phones, others) in [
+        ("", 2, "10.1.0.0/16 2 None, 2001:db8::/64 1 None"),
+        ("gateway = '10.1.0.1'", 4, "2001:db8::/64 1 None"),
+        (
+            "gateway = '203.0.113.1'\nother_gateways = ['10.7.0.1', '10.1.0.1']",
+            2,
+            "10.1.0.0/16 2 Some(10.1.0.1), 2001:db8::/64 1 None, 10.7.0.1/32 0 Some(10.7.0.1)",
+        ),
+    ] {
+        let config = parse(&format!("{MOUNT}\n{addresses}\n{keys}")).unwrap();
+        let service = config.service.unwrap();
+        let describe = |n: Network| format!("{} {} {:?}", n.name, n.addresses.len(), n.gateway);
+        let found = Vec::from_iter(service.other_networks().into_iter().map(describe));
+        assert_eq!(found.join(", "), others);
+        assert_eq!(service.phone_addresses().len(), phones, "{keys}");
+    }
+}
+
+#[test]
 fn each_mistake_is_refused_with_its_cause() {
     let many = format!("units = [{}]", "'a',".repeat(ENTRIES_MAX + 1));
     for (line, cause) in [
@@ -73,6 +95,18 @@ fn each_mistake_is_refused_with_its_cause() {
             "address = '192.0.2.1/24'\ngateway = '192.0.2.1'",
             "this cluster",
         ),
+        ("other_gateways = ['127.0.0.1']", "this cluster"),
+        ("other_gateways = ['router']", "not an IP address"),
+        ("other_gateways = ['10.1.0.1', '10.1.0.1']", "same network"),
+        (
+            "address = '192.0.2.10/24'\nother_gateways = '192.0.2.1'",
+            "phones' network",
+        ),
+        (
+            "address = ['192.0.2.10/24', '10.1.0.9/16']\nother_gateways = ['10.1.0.1', '10.1.7.1']",
+            "same network as 10.1.0.1",
+        ),
+        ("network_move_wait_ms = -1", "network_move_wait_ms"),
         ("interface = 'eth0:1'", "ip link"),
         ("units = ['a', 'a.service']", "twice"),
         ("units = 'mariadb asterisk'", "one unit"),

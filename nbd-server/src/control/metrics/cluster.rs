@@ -30,7 +30,11 @@ pub(super) fn encode(page: &mut Page<'_>, scrape: &Scrape) -> fmt::Result {
             .map(|(code, n)| ([("code", code)], n.into())),
     )?;
 
-    let calls = scrape.status.service.and_then(|service| service.calls);
+    let calls = scrape
+        .status
+        .service
+        .as_ref()
+        .and_then(|service| service.calls);
     page.gauges(
         ("service_calls", None, "Calls of the service on this host"),
         calls.map(|count| ([], u64::from(count).into())),

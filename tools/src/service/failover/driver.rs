@@ -8,13 +8,13 @@ use nbd_server::admin::Role;
 use nbd_server::admin::service::ServiceView;
 use nbd_server::config::{Config, Failover, Node, Service};
 use nbd_server::internal::admin::Request;
-use nbd_server::internal::admin::placement::Orders;
+use nbd_server::internal::admin::placement::{Attachments, Orders};
 use nbd_server::internal::host::priority;
 use supervisor::{Action, Cleanup, Kind, Observation, Run, Settings, Supervisor};
 
 use super::control::Control;
 use super::devices::Devices;
-use super::gateway::Gateway;
+use super::gateway::Gateways;
 use super::leftovers::Leftovers;
 use super::managed::Managed;
 use super::news::{Answer, Asked, News};
@@ -26,6 +26,7 @@ use super::sightings::Sightings;
 use super::term::{self, Term};
 use super::{Clock, Moment, observe, say};
 use crate::Failure;
+use crate::nodes::idle::IdleWait;
 use crate::service::relocate;
 
 pub(super) struct Driver<'a> {
@@ -36,7 +37,7 @@ pub(super) struct Driver<'a> {
     term: Option<Term>,
     peers: Peers,
     sightings: Sightings,
-    gateway: Gateway,
+    gateways: Gateways,
     /// The newest orders of all nodes. `None` until `repld` has sent its copy.
     orders: Option<Orders>,
     promotion: Asked,
@@ -70,6 +71,10 @@ fn settings(config: &Config, node: &Node, failover: &Failover) -> Settings {
             .as_ref()
             .and_then(|service| service.prefer.clone()),
         has_provider: config.provider().is_some(),
+        network_move_wait: config
+            .service
+            .as_ref()
+            .and_then(|service| service.network_move_wait),
     }
 }
 
@@ -105,13 +110,8 @@ impl<'a> Driver<'a> {
         while news.newest().is_none() && !news.is_of_other_node() && Moment::now() < until {
             park_timeout(until.since(Moment::now()));
         }
-        let gateway = Gateway::default();
-        if let Some(service) = &config.service
-            && let Some(address) = service.gateway
-        {
-            let started = gateway.watch(address, service.interface.clone());
-            started.map_err(Failure::Failed)?;
-        }
+        let gateways = config.service.as_ref().map(Gateways::watch);
+        let gateways = gateways.transpose().map_err(Failure::Failed)?;
         let successor = Successor::new(failover);
         Ok(Self {
             config,
@@ -122,7 +122,7 @@ impl<'a> Driver<'a> {
             term: None,
             peers: Peers::default(),
             sightings: Sightings::default(),
-            gateway,
+            gateways: gateways.unwrap_or_default(),
             promotion: Asked::default(),
             demotion: Asked::default(),
             mover: None,
@@ -156,7 +156,8 @@ impl<'a> Driver<'a> {
             self.machine.report(),
             view,
             self.orders,
-            self.gateway.reach(),
+            self.gateways.of_phones(),
+            self.networks(),
         );
         self.service.add_to(&mut report);
         self.reporter.offer(report);
@@ -208,7 +209,8 @@ impl<'a> Driver<'a> {
             awaits_count: view.awaits_count,
             handicap: view.handicap,
             planned: observe::planned(&view),
-            gateway: observe::reach(self.gateway.reach()),
+            gateway: observe::reach(self.gateways.of_phones()),
+            networks: observe::networks(&self.networks()),
             service,
             reply: self.call.as_ref().and_then(OpenCall::reply),
             shuts_down,
@@ -216,6 +218,10 @@ impl<'a> Driver<'a> {
             now: Moment::now(),
         };
         (seen, view)
+    }
+
+    fn networks(&self) -> Attachments {
+        self.gateways.added_to(self.service.links())
     }
 
     fn exchange_orders(&mut self, view: &ServiceView, answer: Option<&Answer>) -> Answers {
@@ -253,7 +259,8 @@ impl<'a> Driver<'a> {
                 .demotion
                 .ask(self.node, Request::Demote { force: true }),
             Action::ReportExit(epoch) => term::report_exit(self.config, self.node, epoch),
-            Action::MoveTo(to) => self.begin_move(to),
+            Action::MoveTo(to) => self.begin_move(to, None),
+            Action::MoveWhenIdle(to) => self.begin_move(to, Some(IdleWait::for_one_count())),
             Action::Call(call) => {
                 let provider = self.config.provider().expect("only a provider is called");
                 self.call = Some(OpenCall::begin(provider, call, self.machine.exposure()));
@@ -275,11 +282,11 @@ impl<'a> Driver<'a> {
         }
     }
 
-    fn begin_move(&mut self, to: String) {
+    fn begin_move(&mut self, to: String, idle: Option<IdleWait>) {
         if self.mover.as_ref().is_none_or(JoinHandle::is_finished) {
             let (config, node) = (self.config.clone(), self.node.clone());
             let work = move || {
-                if let Err(failure) = relocate::give_to(&config, &node, &to) {
+                if let Err(failure) = relocate::give_to(&config, &node, &to, idle) {
                     say(&failure.line());
                 }
             };

@@ -1,11 +1,12 @@
-//! Pings the gateway of `[service]`, on a separate thread.
+//! Pings the gateways of `[service]`, each on a separate thread.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::admin::placement::Reach;
+use nbd_server::internal::admin::placement::{Attachments, Reach};
+use nbd_server::internal::config::Declared;
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt,
 };
@@ -13,6 +14,10 @@ use zerocopy::network_endian::{U16, U32};
 
 use super::wake::Latest;
 use crate::system::step;
+
+/// The refusal of a command that would write a key for the other networks too early.
+pub(crate) const NEEDS_LEVEL: &str = "other_gateways and network_move_wait_ms need feature level 7: \
+    update all nodes, also the witness, and run replctl upgrade on the Primary";
 
 /// The time from one ping to the next, and the time for its answer.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -51,13 +56,59 @@ impl History {
     }
 }
 
+/// The gateways of all networks of the service.
+#[derive(Default)]
+pub(super) struct Gateways {
+    phones: Gateway,
+    /// Each with the name of its network.
+    others: Vec<(String, Gateway)>,
+}
+
+impl Gateways {
+    pub(super) fn watch(service: &Declared) -> Result<Self, String> {
+        let mut gateways = Self::default();
+        let watch =
+            |gateway: &Gateway, ip| gateway.watch(ip, interface(service, ip).map(str::to_owned));
+        if let Some(ip) = service.gateway {
+            watch(&gateways.phones, ip)?;
+        }
+        for network in service.other_networks() {
+            if let Some(ip) = network.gateway {
+                let gateway = Gateway::default();
+                watch(&gateway, ip)?;
+                gateways.others.push((network.name, gateway));
+            }
+        }
+        Ok(gateways)
+    }
+
+    pub(super) fn of_phones(&self) -> Reach {
+        self.phones.reach()
+    }
+
+    /// Completes the states of the other networks' `links`.
+    pub(super) fn added_to(&self, mut links: Attachments) -> Attachments {
+        for (name, gateway) in &self.others {
+            links.entry(name.clone()).or_default().gateway = gateway.reach();
+        }
+        links
+    }
+}
+
+/// Returns the interface for the pings. `interface` does not apply to a network without an address.
+fn interface(service: &Declared, gateway: IpAddr) -> Option<&str> {
+    let is_near = service.addresses.iter().any(|own| own.contains(gateway));
+    let applies = is_near || !service.other_gateways.contains(&gateway);
+    service.interface.as_deref().filter(|_| applies)
+}
+
 /// The latest result. The thread ends when this is dropped.
 #[derive(Default)]
-pub(super) struct Gateway(Arc<Latest<Reach>>);
+struct Gateway(Arc<Latest<Reach>>);
 
 impl Gateway {
     /// Starts to ping `address`, through `interface` if one is given.
-    pub(super) fn watch(&self, address: IpAddr, interface: Option<String>) -> Result<(), String> {
+    fn watch(&self, address: IpAddr, interface: Option<String>) -> Result<(), String> {
         let shared = Arc::downgrade(&self.0);
         let work = move || {
             let (mut history, mut number) = (History::default(), 0_u16);
@@ -81,19 +132,21 @@ impl Gateway {
         step::spawn("gateway", work).map(drop)
     }
 
-    pub(super) fn reach(&self) -> Reach {
+    fn reach(&self) -> Reach {
         self.0.get()
     }
 }
 
-/// Whether `address` answers none of a few pings. A host that may not ping cannot tell.
-pub(crate) fn is_silent(address: IpAddr, interface: Option<&str>) -> bool {
-    (0..SILENT_PINGS as u16).all(|number| {
-        open(address).is_ok_and(|socket| {
-            let (echo, deadline) = (Echo::new(address, number), Instant::now() + PERIOD);
-            echo.exchange(&socket, interface, deadline).is_err()
-        })
-    })
+/// Whether `address` answers one of a few pings. `None` if this host may not ping.
+pub(crate) fn answers(service: &Declared, address: IpAddr) -> Option<bool> {
+    for number in 0..SILENT_PINGS as u16 {
+        let (echo, deadline) = (Echo::new(address, number), Instant::now() + PERIOD);
+        let answer = echo.exchange(&open(address).ok()?, interface(service, address), deadline);
+        if answer.is_ok() {
+            return Some(true);
+        }
+    }
+    Some(false)
 }
 
 /// Opens a ping socket, or a raw one if `net.ipv4.ping_group_range` forbids that. Both take the

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Failover, Node};
+use nbd_server::internal::admin::placement::Attachments;
 use supervisor::{Action, End, Exposure, Run, ServiceView};
 
 use super::declared::{self, DeclaredService};
@@ -107,6 +108,14 @@ impl Managed {
     pub(super) fn follow(&self, reports: &super::peers::Reports) {
         if let Kind::Declared(service) = &self.kind {
             service.follow(reports);
+        }
+    }
+
+    /// Returns the links of the networks beside that of the phones.
+    pub(super) fn links(&self) -> Attachments {
+        match &self.kind {
+            Kind::Declared(service) => service.links(),
+            Kind::Scripted(_) => Attachments::new(),
         }
     }
 

@@ -8,8 +8,8 @@ use nbd_server::admin::{Connection, DiskState, Membership, PeerStatus, Role, Sta
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{fitness, placement};
 use supervisor::{
-    EarlyPhase, Move, NodeView, Orders, Peer, PeerReport, Phase, Reach, Reservation, Switch,
-    WriteLease,
+    EarlyPhase, Move, Network, Networks, NodeView, Orders, Peer, PeerReport, Phase, Reach,
+    Reservation, Switch, WriteLease,
 };
 
 use super::news::Answer;
@@ -117,6 +117,7 @@ fn peer(status: &Status, peer: &PeerStatus, report: Option<&Received>) -> Peer {
                 has_failed: report.fitness.has_failed,
                 has_address: report.route() == Some(placement::Route::Stray),
                 gateway: reach(report.fitness.gateway),
+                networks: networks(&report.networks),
             },
         ),
     }
@@ -129,6 +130,16 @@ pub(super) fn reach(reach: placement::Reach) -> Reach {
         placement::Reach::Lost => Reach::Lost,
         placement::Reach::Forbidden | placement::Reach::Unknown => Reach::Unknown,
     }
+}
+
+pub(super) fn networks(attachments: &placement::Attachments) -> Networks {
+    let network = |own: &placement::Attachment| Network {
+        lacks_link: own.link_fault.is_some(),
+        gateway: reach(own.gateway),
+    };
+    let all = attachments.iter();
+    all.map(|(name, own)| (name.clone(), network(own)))
+        .collect()
 }
 
 pub(super) fn orders(orders: placement::Orders) -> Orders {

@@ -10,7 +10,7 @@ use nbd_server::admin::service::{
 };
 use nbd_server::config::Node;
 use nbd_server::internal::admin::placement::{
-    Access, Fitness, Orders, Reach, Route, Routing, Switch,
+    Access, Attachments, Fitness, Orders, Reach, Route, Routing, Switch,
 };
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::host::priority;
@@ -102,6 +102,7 @@ pub(super) fn describe(
     view: ServiceView,
     orders: Option<Orders>,
     gateway: Reach,
+    networks: Attachments,
 ) -> ServiceReport {
     let mut report = ServiceReport::default();
     report.phase = match own.phase {
@@ -119,8 +120,11 @@ pub(super) fn describe(
         .map(|supervisor::CallCount { result, is_fresh }| CallCount { result, is_fresh });
     report.accepted = view.planned.filter(|_| own.accepts_move);
     report.orders = Some(orders.unwrap_or_default());
+    let lacks_link = networks.values().any(|own| own.link_fault.is_some());
+    (report.networks, report.awaited_move) = (networks, own.awaited_move.clone());
     report.fitness = Fitness {
-        ready_in_epoch: own.ready_in_epoch,
+        ready_in_epoch: own.ready_in_epoch.filter(|_| !lacks_link),
+        ready_without_link_in_epoch: own.ready_in_epoch.filter(|_| lacks_link),
         gateway,
         has_failed: own.has_failed,
     };
@@ -170,4 +174,30 @@ pub(super) fn orders(orders: supervisor::Orders) -> Orders {
 
 pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use nbd_server::internal::admin::placement::Attachment;
+
+    use super::*;
+
+    #[test]
+    fn a_host_without_one_link_is_ready_but_is_no_heir_for_an_older_primary() {
+        let own = supervisor::Report {
+            ready_in_epoch: Some(4),
+            ..supervisor::Report::default()
+        };
+        for (link_fault, for_older) in [(None, Some(4)), (Some(String::new()), None)] {
+            let attachment = Attachment {
+                link_fault,
+                ..Attachment::default()
+            };
+            let networks = Attachments::from([("trunk".to_owned(), attachment)]);
+            let fitness =
+                describe(&own, ServiceView::default(), None, Reach::Steady, networks).fitness;
+            assert_eq!(fitness.ready_in_epoch, for_older);
+            assert_eq!(fitness.ready_epoch(), Some(4));
+        }
+    }
 }

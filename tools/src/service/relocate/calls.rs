@@ -40,11 +40,8 @@ pub(super) fn is_idle_soon(
     wait: &mut IdleWait,
 ) -> Result<bool, Failure> {
     let began = Instant::now();
-    let late = |why| {
-        Failure::Failed(format!(
-            "{why}; try again later, or with a longer --timeout"
-        ))
-    };
+    let remedy = wait.remedy;
+    let late = |why| Failure::Failed(format!("{why}; {remedy}"));
     while began.elapsed() < ROUND {
         if wait.is_over(&count(nodes, host)).map_err(late)? {
             return Ok(true);

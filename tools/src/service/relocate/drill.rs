@@ -46,7 +46,11 @@ pub(crate) fn run(
     let nodes = Nodes { config, here };
     let hosts = route(&nodes).map_err(unchanged)?;
     let home = hosts.last().expect("a route ends at home");
-    let differences = local::warnings(config, here, home);
+    let mut differences = local::warnings(config, here, home);
+    // The route is free only if all hosts have lost the same networks.
+    let survey = nodes.survey();
+    let lost = lost_networks(&survey, home).iter();
+    differences.extend(lost.map(|name| format!("no host reaches the network {name}.")));
     let warn = || {
         for warning in &differences {
             say(&format!("Warning: {warning}\n"));
@@ -121,6 +125,14 @@ fn await_failover(nodes: &Nodes<'_>, host: &str) {
     wait_until(SETTLE, || nodes.survey().primary().is_some_and(stays));
 }
 
+fn lost_networks<'a>(survey: &'a Survey, host: &str) -> &'a [String] {
+    let service = survey
+        .get(host)
+        .ok()
+        .and_then(|n| n.status.service.as_ref());
+    service.map_or(&[], |service| &service.lost_networks)
+}
+
 /// Returns each standby, and then the active host. Refuses unless all standbys can take over.
 fn route(nodes: &Nodes<'_>) -> Result<Vec<String>, Failure> {
     let refuse = |text: &str| Err(Failure::Failed(text.to_owned()));
@@ -142,6 +154,15 @@ fn route(nodes: &Nodes<'_>) -> Result<Vec<String>, Failure> {
     }
     for host in &hosts {
         checks::cluster(nodes.config, &survey, host)?;
+    }
+    for host in &hosts {
+        let is_reached = |name: &&String| !lost_networks(&survey, host).contains(name);
+        if let Some(name) = lost_networks(&survey, home).iter().find(is_reached) {
+            return refuse(&format!(
+                "the service could not move back: {host} reaches the network {name}, and {home} \
+                 does not; repair that link first"
+            ));
+        }
     }
     let differences = survey.judge(nodes.config).differences;
     match differences.iter().find(|found| found.is_one_way()) {

@@ -143,8 +143,14 @@ fn awaits_rewind(config: &Config, here: &Node) -> bool {
     })
 }
 
-/// Begins a move from `here` to the data node `to`, unless `here` is no longer Primary.
-pub(crate) fn give_to(config: &Config, here: &Node, to: &str) -> Result<(), Failure> {
+/// Begins a move from `here` to the data node `to`, unless `here` is no longer Primary. With
+/// `idle`, the move begins only after a count without calls.
+pub(crate) fn give_to(
+    config: &Config,
+    here: &Node,
+    to: &str,
+    mut idle: Option<IdleWait>,
+) -> Result<(), Failure> {
     let nodes = Nodes { config, here };
     let survey = nodes.survey();
     checks::cluster(config, &survey, to).map_err(unchanged)?;
@@ -157,7 +163,7 @@ pub(crate) fn give_to(config: &Config, here: &Node, to: &str) -> Result<(), Fail
         &survey,
         &mut planned,
         &Wait::new(ACCEPT_TIMEOUT_SECS),
-        None,
+        idle.as_mut(),
     )
     .map(drop)
 }

@@ -14,6 +14,7 @@ use super::{Options, companions, edits};
 use crate::Failure;
 use crate::nodes::ssh::{self, Login};
 use crate::nodes::survey::{ask_each, remote_report};
+use crate::service::failover::gateway;
 use crate::service::files::lists::level_obstacle;
 use crate::service::outdated::{CANNOT_START, NEW_DATA, has_new_data};
 use crate::system::systemd;
@@ -171,10 +172,14 @@ impl<'a> Plan<'a> {
                 .iter()
                 .any(|s| !s.carry.is_empty() || !s.compare.is_empty())
         };
+        let has_network_keys = |c: &Config| c.service.iter().any(|s| s.has_network_keys());
         let newest = reports.iter().max_by_key(|report| report.feature_level);
         match newest.and_then(level_obstacle) {
             Some(why) if has_keys(self.config) && !has_keys(&self.runs) => {
                 Err(Failure::Failed(why))
+            }
+            Some(_) if has_network_keys(self.config) && !has_network_keys(&self.runs) => {
+                Err(Failure::Failed(gateway::NEEDS_LEVEL.to_owned()))
             }
             _ => Ok(()),
         }

@@ -40,9 +40,9 @@ pub(super) struct Options {
     /// In a cloud: aws-elastic-ip, aws-private-ip, hetzner-floating-ip or a path, and the address
     #[arg(long, value_name = "'PROGRAM IP'")]
     pub(super) provider: Option<String>,
-    /// An address in the phones' network that answers ping
+    /// An address that answers ping, or none; repeat for other networks [default: each network's router]
     #[arg(long, value_name = "IP")]
-    pub(super) gateway: Option<String>,
+    pub(super) gateway: Vec<String>,
     /// sip:IP[:PORT], tcp:IP:PORT, command:PATH or none [default: SIP to the virtual address]
     #[arg(long)]
     pub(super) probe: Option<String>,

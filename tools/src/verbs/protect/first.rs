@@ -7,6 +7,7 @@ use nbd_server::config::size;
 use nbd_server::internal::protection::Step;
 
 use super::args::{Keep, ProtectArgs};
+use super::gateways::{self, Routers};
 use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
 use super::{carried, checks, network, policy, running, section, transfer, undo, units, volume};
 use crate::Failure;
@@ -27,6 +28,7 @@ pub(super) fn plan(
 ) -> Result<Option<Plan>, Failure> {
     let (me, has_section) = (&job.node.name, job.config.service.is_some());
     let mut no_carry = None;
+    let mut no_gateways = None;
     if let Some(section) = job.own_section()? {
         job.use_section(section)?;
         section::check_agrees(&args.options, &job.service, me)?;
@@ -43,6 +45,7 @@ pub(super) fn plan(
                 "--directory {dir:?} is not a directory"
             )));
         }
+        no_gateways = gateways::choose(job, &args.options.gateway, Routers::Add)?;
         no_carry = carried::choose(job, &args.options)?;
     }
     let report = job.report();
@@ -99,13 +102,14 @@ pub(super) fn plan(
             job.additions(),
             carried::text(job),
             local.text(),
-            network::source_text(&job.service)
+            gateways::text(&job.service) + network::source_text(&job.service)
         ),
         warnings: [
             checks::warnings(job, &survey),
             super::ground::warnings(job)?,
             running::warnings(job),
             network::warnings(&job.service),
+            Vec::from_iter(no_gateways),
             local.warnings,
             Vec::from_iter(warning),
             Vec::from_iter(no_undo),

@@ -3,7 +3,7 @@
 use nbd_server::internal::config::{Declared, VirtualAddress};
 
 use crate::Failure;
-use crate::service::failover::{announce, gateway, interfaces, source};
+use crate::service::failover::{announce, interfaces, source};
 use crate::system::programs::change;
 
 /// Returns the virtual addresses that this host has now, each with its interface. Refuses an
@@ -58,14 +58,7 @@ pub(super) fn source_text(service: &Declared) -> &'static str {
 
 /// Warns of a gateway that does not answer, and of unsuitable routers.
 pub(super) fn warnings(service: &Declared) -> Vec<String> {
-    let is_silent = |ip: &_| gateway::is_silent(*ip, service.interface.as_deref());
-    let silent = service.gateway.filter(is_silent).map(|ip| {
-        format!(
-            "the gateway {ip} does not answer ping, so a host that loses the phones' network would \
-             keep the service. Choose another --gateway."
-        )
-    });
-    silent.into_iter().chain(router_warnings(service)).collect()
+    [super::gateways::warnings(service), router_warnings(service)].concat()
 }
 
 /// Warns of each router that does not lead back to a virtual address.

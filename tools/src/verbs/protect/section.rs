@@ -8,7 +8,7 @@ use nbd_server::internal::config::{Declared, VirtualAddress, full_unit_name};
 use toml::Value;
 
 use super::args::Options;
-use super::{containers, provider};
+use super::{containers, gateways, provider};
 use crate::Failure;
 use crate::service::files::class::is_below;
 use crate::service::files::lists;
@@ -253,7 +253,6 @@ pub(super) fn compose(
         ),
         ("interface", &options.interface),
         ("provider", &options.provider),
-        ("gateway", &options.gateway),
         ("prefer", &options.prefer),
     ] {
         text.extend(
@@ -287,13 +286,7 @@ pub(super) fn check_agrees(
             options.provider.is_none() || provider::of(options)? == service.provider,
         ),
         ("prefer", same(&options.prefer, &service.prefer)),
-        (
-            "gateway",
-            options
-                .gateway
-                .iter()
-                .all(|ip| ip.parse().map(Some) == Ok(service.gateway)),
-        ),
+        ("gateway", gateways::agree(&options.gateway, service)?),
         (
             "probe",
             options

@@ -62,6 +62,7 @@ impl Supervisor {
             .chain(self.candidacy.timers())
             .chain(self.permission.timers())
             .chain(self.track.timers())
+            .chain(self.widening.timers())
             .chain(self.calls.timers(&self.seen))
             .flatten()
             .filter(|at| *at > self.seen.now)

@@ -157,6 +157,7 @@ impl Supervisor {
         report.ready_in_epoch = self.choice().filter(|c| c.is_ready).map(|c| c.node.epoch);
         report.accepts_move =
             node.is_some() && !self.candidacy.has_open_request() && !self.provider.delays_move();
+        report.awaited_move = self.widening.target().map(str::to_owned);
         report.outages = self.outages.ended().to_vec();
         self.report = report;
     }

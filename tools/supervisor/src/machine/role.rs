@@ -1,4 +1,4 @@
-//! The transitions that lead to and from the Primary's role (A6 to A8, A12).
+//! The transitions that lead to and from the Primary's role (A6 to A8, A12, A20).
 
 use std::time::Duration;
 
@@ -104,14 +104,18 @@ impl Supervisor {
         self.stop(Reason::Failed, Then::Resign);
     }
 
+    /// Whether this host may hand the service over without a command.
+    fn may_move(&self) -> bool {
+        self.is_declared()
+            && self.lease.is_valid(self.seen.now)
+            && !self.resigns()
+            && !self.permission.orders().hold_service()
+    }
+
     /// Gives the service away if it has failed or lost the network, and another host is better (A12).
     pub(super) fn seek_better_host(&mut self) {
         let (service, now) = (&self.seen.service, self.seen.now);
-        let is_free = self.is_declared()
-            && self.lease.is_valid(now)
-            && !self.resigns()
-            && !self.permission.orders().hold_service();
-        let choice = self.choice().filter(|_| is_free);
+        let choice = self.choice().filter(|_| self.may_move());
         if self.permission.awaits_retry() && choice.as_ref().is_some_and(|c| c.has_untried_host()) {
             return self.give_up("another host can run the service");
         }
@@ -136,6 +140,29 @@ impl Supervisor {
             ));
             self.actions.push(Action::MoveTo(to));
         }
+    }
+
+    /// Moves the service to a host that reaches more networks, at a moment without calls (A20).
+    pub(super) fn seek_more_networks(&mut self) {
+        let serves = self.may_move() && matches!(self.state, State::Serving(_));
+        let choice = self.choice().filter(|_| serves);
+        let host = choice.and_then(|choice| choice.host_with_more_networks().map(str::to_owned));
+        let calls = self.report.calls.as_ref();
+        let is_idle = calls.is_some_and(|count| count.result == Ok(0));
+        let (limit, now) = (self.settings.network_move_wait, self.seen.now);
+        let was_waiting = self.widening.target().is_some();
+        let action = self.widening.step(host.as_deref(), is_idle, limit, now);
+        let Some(to) = self.widening.target() else {
+            return;
+        };
+        let step = match action {
+            Some(Action::MoveTo(_)) => "the wait for the calls is over, so the service moves",
+            Some(_) => "there is no call, so the service moves",
+            None if was_waiting => return,
+            None => "the service moves at a moment without calls",
+        };
+        self.log(format!("{to} reaches more networks than this host: {step}"));
+        self.actions.extend(action);
     }
 
     /// Lets the peers skip the lease, once both `repld` and the service are gone (A6).

@@ -3,6 +3,7 @@
 mod checks;
 mod deadline;
 mod lease;
+mod networks;
 mod outages;
 mod placement;
 mod report;

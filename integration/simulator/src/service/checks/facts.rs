@@ -7,6 +7,7 @@ use crate::service::host::Host;
 use crate::service::host::instance::Instance;
 use crate::service::host::status::answers;
 use crate::service::host::units::{Ailment, SERVER, UNITS};
+use crate::service::setup::NETWORKS;
 use crate::world::{Cluster, SECOND, node_id};
 
 /// A supervisor may act on a condition this long after its end: a check takes up to 2 s.
@@ -67,6 +68,9 @@ pub(super) struct Facts {
     /// The phones do not reach the service here.
     pub(super) no_network: Fact,
     pub(super) no_carrier: Fact,
+    /// The host does not reach that one of the other networks.
+    pub(super) lost: [Fact; NETWORKS.len()],
+    pub(super) idle: Fact,
     /// The rules allow a restart of the unit.
     pub(super) dead: [Fact; UNITS.len()],
     /// The server has any ailment, or has had one since the probe could last pass.
@@ -131,6 +135,10 @@ impl Facts {
             now,
         );
         self.no_carrier.record(now < troubles.no_carrier, now);
+        for (fact, until) in self.lost.iter_mut().zip(troubles.no_network) {
+            fact.record(now < until, now);
+        }
+        self.idle.record(!troubles.has_calls(now), now);
         let lacks_address = host.instance.is_some() && !host.network.is_ready(now);
         self.no_network.record(
             now < troubles.no_carrier.max(troubles.no_gateway) || lacks_address,

@@ -3,7 +3,7 @@
 use replicator::view::Role;
 use supervisor::{Action, Kind, Reason, UnitState};
 
-use super::facts::{Facts, is_replaced};
+use super::facts::{Fact, Facts, is_replaced};
 use crate::service::host::Host;
 use crate::service::host::instance::{Instance, Stage};
 use crate::service::host::units::{SERVER, unit_named};
@@ -42,6 +42,21 @@ pub(super) fn check(c: &Cluster, host: &Host, all: &[Facts], action: &Action) {
                 "A6: host {me} still needs its device at {action:?}"
             );
         }
+        (Action::MoveWhenIdle(to), _) => {
+            assert!(
+                gains_a_network(facts, &all[host_named(to)], 0, now),
+                "A20: host {me} moves the service to a host that does not reach more"
+            );
+            // The calls are counted every 10 s.
+            assert!(
+                facts.idle.held_within(12 * SECOND, now),
+                "A20: host {me} begins a move during a call"
+            );
+        }
+        (Action::MoveTo(to), _)
+            if host.cx.setup.network_move_wait_ns.is_some_and(|wait_ns| {
+                gains_a_network(facts, &all[host_named(to)], wait_ns, now)
+            }) => {}
         (Action::MoveTo(to), _) => {
             // The pings need some seconds to show a change.
             let is_worse = facts.no_network.held_since(facts.horizon);
@@ -85,6 +100,18 @@ pub(super) fn check(c: &Cluster, host: &Host, all: &[Facts], action: &Action) {
         }
         _ => {}
     }
+}
+
+/// Whether `to` has reached strictly more networks than `from` for `time_ns`. The pings need some
+/// seconds to show a change.
+fn gains_a_network(from: &Facts, to: &Facts, time_ns: u64, now: u64) -> bool {
+    let lag_ns = 8 * SECOND;
+    let mut pairs = from.lost.into_iter().zip(to.lost);
+    let is_kept =
+        |(old, new): (Fact, Fact)| old.held_within(lag_ns, now) || !new.has_lasted(lag_ns, now);
+    pairs.clone().all(is_kept)
+        && pairs
+            .any(|(old, new)| old.has_lasted(time_ns + lag_ns, now) && !new.has_lasted(lag_ns, now))
 }
 
 fn is_dead(host: &Host, instance: &Instance, facts: &Facts, unit: usize) -> bool {

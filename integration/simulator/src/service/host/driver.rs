@@ -14,7 +14,7 @@ use super::news::News;
 use super::repld::Published;
 use super::sleep::Sleep;
 use super::status::answers;
-use super::{Host, nanos};
+use super::{Context, Host, nanos};
 use crate::rng::Rng;
 use crate::service::cloud::Program;
 use crate::world::{Cluster, node_id};
@@ -33,6 +33,7 @@ pub(crate) struct Driver {
     planned: Option<Move>,
     promotion: Asked,
     demotion: Asked,
+    is_counting: bool,
     pub(crate) program: Option<Program>,
     /// Whether the provider's last answer has named another owner, or none.
     pub(crate) told_elsewhere: bool,
@@ -62,6 +63,7 @@ impl Host {
             planned: None,
             promotion: None,
             demotion: None,
+            is_counting: false,
             program: None,
             told_elsewhere: false,
             shutdown_ns: None,
@@ -144,7 +146,7 @@ impl Host {
                     .expose(c, &cx, driver.machine.exposure(), needs_address);
             }
             if answers(c, me, me) {
-                host.repld.published = Some(driver.publish(c.now));
+                host.repld.published = Some(driver.publish(c.now, &cx));
             }
         }
         host.driver = Some(driver);
@@ -198,6 +200,9 @@ impl Host {
             None if !self.network.is_cleared() => seen.service.cleanup = Cleanup::Flushes,
             None => {}
         }
+        if cx.troubles.calls.is_some() && std::mem::take(&mut driver.is_counting) {
+            seen.service.count = Some(Ok(cx.troubles.has_calls(c.now).into()));
+        }
         self.instance
             .take_if(|instance| instance.stage == Stage::Ended);
         if cx.setup.is_declared() {
@@ -215,8 +220,8 @@ impl Host {
         let ask =
             |c: &mut Cluster, command| c.up(me).then(|| (c.admin(me, command), c.nodes[me].boot));
         match *action {
-            // Every count of the calls hangs, which must delay nothing (A18).
-            Action::Log(_) | Action::Reload(_) | Action::CountCalls => {}
+            Action::Log(_) | Action::Reload(_) => {}
+            Action::CountCalls => driver.is_counting = true,
             Action::Call(call) => {
                 let open = driver.program.replace(Program::start(call, c.now));
                 assert!(open.is_none(), "A14: host {me} runs two calls");
@@ -254,7 +259,7 @@ impl Host {
 }
 
 impl Driver {
-    fn publish(&self, now: u64) -> Published {
+    fn publish(&self, now: u64, cx: &Context) -> Published {
         let report = self.machine.report();
         Published {
             at: now,
@@ -265,6 +270,7 @@ impl Driver {
                 has_failed: report.has_failed,
                 has_address: matches!(report.routing, Some((Route::Stray, _))),
                 gateway: self.news.gateway(),
+                networks: self.news.networks(now, cx),
                 ..PeerReport::default()
             },
             ready_in_epoch: report.ready_in_epoch,

@@ -17,6 +17,7 @@ use supervisor::{Kind, Moment};
 
 use super::setup::Setup;
 use crate::rng::Rng;
+use crate::service::setup::NETWORKS;
 use crate::world::{Cluster, SECOND};
 use driver::Driver;
 use instance::{Instance, Stage};
@@ -34,6 +35,10 @@ pub(crate) struct Troubles {
     pub(crate) no_systemd: u64,
     pub(crate) no_carrier: u64,
     pub(crate) no_gateway: u64,
+    /// The host does not reach that one of the other networks.
+    pub(crate) no_network: [u64; NETWORKS.len()],
+    /// The end of the last call. Without it every count hangs, which must delay nothing (A18).
+    pub(crate) calls: Option<u64>,
     pub(crate) slow_status: u64,
     /// The thread that confirms the filter and keeps the address waits for the kernel.
     pub(crate) slow_filter: u64,
@@ -44,6 +49,10 @@ pub(crate) struct Troubles {
 }
 
 impl Troubles {
+    pub(crate) fn has_calls(&self, now: u64) -> bool {
+        self.calls.is_none_or(|end| now < end)
+    }
+
     fn let_supervisor_run(&self, now: u64) -> bool {
         now >= self.stunned.max(self.no_supervisor)
     }

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use supervisor::{NodeView, Observation, Orders, Reach, Sighting};
+use supervisor::{Network, Networks, NodeView, Observation, Orders, Reach, Sighting};
 
 use super::repld::Published;
 use super::sleep::arrival;
 use super::status::{answers, sighting, status};
 use super::{Context, Host};
 use crate::rng::Rng;
-use crate::service::setup::host_named;
+use crate::service::setup::{NETWORKS, host_named};
 use crate::world::{Cluster, MS, SECOND};
 
 const REPORT_PERIOD_NS: u64 = 250 * MS;
@@ -45,10 +45,34 @@ pub(crate) struct News {
     term: Option<(u64, u64)>,
     links: [Option<Link>; 3],
     sightings: [Option<Sighting>; 3],
+    phones: Pings,
+    trunk: Pings,
+}
+
+#[derive(Default, Debug)]
+struct Pings {
     /// A bit for each answered ping. The lowest is the newest.
     pongs: u32,
-    pings: u32,
-    ping_at: u64,
+    count: u32,
+    next_at: u64,
+}
+
+impl Pings {
+    fn send_if_due(&mut self, now: u64, is_answered: bool) {
+        if now >= self.next_at {
+            self.pongs = (self.pongs << 1 | u32::from(is_answered)) % (1 << PINGS);
+            (self.count, self.next_at) = (self.count + 1, now + PING_PERIOD_NS);
+        }
+    }
+
+    fn reach(&self) -> Reach {
+        match self.pongs.trailing_zeros().min(self.count) {
+            PINGS.. => Reach::Lost,
+            3.. => Reach::Silent,
+            _ if self.pongs.count_ones() >= 8 => Reach::Steady,
+            _ => Reach::Unknown,
+        }
+    }
 }
 
 impl News {
@@ -138,20 +162,39 @@ impl News {
     }
 
     pub(super) fn ping(&mut self, now: u64, cx: &Context) {
-        if cx.setup.is_declared() && cx.setup.has_gateway && now >= self.ping_at {
+        if cx.setup.is_declared() && cx.setup.has_gateway {
             let is_answered = now >= cx.troubles.no_gateway.max(cx.troubles.no_carrier);
-            self.pongs = (self.pongs << 1 | u32::from(is_answered)) % (1 << PINGS);
-            (self.pings, self.ping_at) = (self.pings + 1, now + PING_PERIOD_NS);
+            self.phones.send_if_due(now, is_answered);
+        }
+        if cx.troubles.calls.is_some() {
+            self.trunk
+                .send_if_due(now, now >= cx.troubles.no_network[0]);
         }
     }
 
     pub(super) fn gateway(&self) -> Reach {
-        match self.pongs.trailing_zeros().min(self.pings) {
-            PINGS.. => Reach::Lost,
-            3.. => Reach::Silent,
-            _ if self.pongs.count_ones() >= 8 => Reach::Steady,
-            _ => Reach::Unknown,
-        }
+        self.phones.reach()
+    }
+
+    /// Only a run that counts its calls has other networks.
+    pub(super) fn networks(&self, now: u64, cx: &Context) -> Networks {
+        let states = [
+            (false, self.trunk.reach()),
+            (now < cx.troubles.no_network[1], Reach::Unknown),
+        ];
+        let named = NETWORKS.into_iter().zip(states);
+        let named = named.filter(|_| cx.troubles.calls.is_some());
+        named
+            .map(|(name, (lacks_link, gateway))| {
+                (
+                    name.to_owned(),
+                    Network {
+                        lacks_link,
+                        gateway,
+                    },
+                )
+            })
+            .collect()
     }
 
     pub(super) fn orders_of_peers(&self) -> impl Iterator<Item = Orders> {
@@ -187,6 +230,7 @@ impl News {
             sightings: self.sightings.iter().flatten().cloned().collect(),
             awaits_orders: self.links.iter().flatten().any(is_awaited),
             gateway: self.gateway(),
+            networks: self.networks(c.now, cx),
             ..Observation::default()
         }
     }

@@ -41,6 +41,7 @@ impl Sleep {
         seen.reply = seen.reply.or_else(|| old.reply.clone());
         seen.service.end = seen.service.end.or_else(|| old.service.end.clone());
         seen.service.check = seen.service.check.or_else(|| old.service.check.clone());
+        seen.service.count = seen.service.count.or_else(|| old.service.count.clone());
         // No thread watches the clock or the reservation's file.
         (old.now, old.reservation) = (seen.now, seen.reservation);
         if *old != seen || self.needs_address != needs_address {
@@ -50,6 +51,7 @@ impl Sleep {
         }
         (now >= self.woken_at || seen.now >= deadline).then(|| {
             (old.reply, old.service.end, old.service.check) = (None, None, None);
+            old.service.count = None;
             self.woken_at = u64::MAX;
             seen
         })

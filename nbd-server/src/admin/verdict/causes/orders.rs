@@ -7,7 +7,11 @@ use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Code, Report, Role, faults};
 
 pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
-    let is_supervised = |r: &&Report| r.service.is_some_and(|service| service.phase.is_some());
+    let is_supervised = |r: &&Report| {
+        r.service
+            .as_ref()
+            .is_some_and(|service| service.phase.is_some())
+    };
     let is_ready = |r: &Report| is_supervised(&r) && !r.has(Code::Rewinding);
     let can_start = primary.is_some_and(|name| survey.report(name).is_none_or(is_ready));
     let cause = |code, finding: fn(_, _) -> crate::admin::Finding| {
@@ -32,7 +36,11 @@ pub(super) fn find(survey: &Survey<'_>, primary: Option<&str>) -> Vec<Cause> {
 /// Names the data nodes that act as if there were no order.
 fn exceptions(survey: &Survey<'_>) -> String {
     let ignores = |report: &&Report| {
-        report.role != Role::Witness && report.service.is_none_or(|service| service.ignores_orders)
+        report.role != Role::Witness
+            && report
+                .service
+                .as_ref()
+                .is_none_or(|service| service.ignores_orders)
     };
     let older = survey.reports().filter(ignores).map(|r| r.node.as_str());
     match Vec::from_iter(older).as_slice() {

@@ -56,7 +56,9 @@ pub(super) fn put_first(survey: &Survey<'_>, service: Service<'_>, causes: &mut 
 }
 
 fn are_phones_down(survey: &Survey<'_>, primary: &str) -> bool {
-    let service = survey.report(primary).and_then(|report| report.service);
+    let service = survey
+        .report(primary)
+        .and_then(|report| report.service.as_ref());
     let has_fault = service.is_some_and(|s| s.phase != Some(Phase::Running) || s.gateway_lost);
     survey.is_service_down(primary) || survey.config.failover.is_some() && has_fault
 }

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::admin::finding::ServiceStatus;
-use crate::admin::service::Phase;
+use crate::admin::networks;
+use crate::admin::placement::Attachment;
+use crate::admin::service::{Phase, ServiceReport, ServiceView};
 
 /// Returns two hosts that both have this finding, and a witness.
 fn ordered(finding: fn(&Config, &str) -> Finding, phase: Phase) -> Scene {
@@ -65,6 +67,70 @@ fn a_host_without_the_gateway_is_no_successor_unless_the_primary_lacks_it_too() 
             .gateway_lost = true;
         assert_eq!(scene.verdict().stop_of("a").is_allowed(), may_stop);
     }
+}
+
+/// Lets a host lose the links of these networks.
+fn lose(scene: &mut Scene, name: &str, lost: &[&str], awaited_move: Option<&str>) {
+    let attachment = Attachment {
+        link_fault: Some("eth3 has no carrier".to_owned()),
+        ..Attachment::default()
+    };
+    let entry = |network: &&str| ((*network).to_owned(), attachment.clone());
+    let report = ServiceReport {
+        phase: if name == "a" {
+            Phase::Running
+        } else {
+            Phase::Stopped
+        },
+        orders: Some(Default::default()),
+        networks: lost.iter().map(entry).collect(),
+        awaited_move: awaited_move.map(str::to_owned),
+        ..ServiceReport::default()
+    };
+    for finding in networks::findings(&scene.config, name, &report) {
+        scene.finds(name, finding);
+    }
+    scene.report(name).service = Some(ServiceStatus::from(&ServiceView {
+        report: Some(report),
+        ..ServiceView::default()
+    }));
+}
+
+#[test]
+fn a_lost_network_bars_only_a_host_that_would_take_it_from_the_service() {
+    let cases: [(&[&str], &[&str], _); 5] = [
+        (&["trunk"], &["trunk"], true),
+        (&["trunk"], &[], true),
+        (&["trunk", "lab"], &["lab"], true),
+        (&[], &["trunk"], false),
+        (&["lab"], &["trunk"], false),
+    ];
+    for (of_active, of_standby, is_fit) in cases {
+        let mut scene = Scene::with_failover("abw");
+        lose(&mut scene, "a", of_active, None);
+        lose(&mut scene, "b", of_standby, None);
+        let verdict = scene.verdict();
+        assert_eq!(verdict.health, Health::Degraded);
+        assert_eq!(
+            verdict.stop_of("a").is_allowed(),
+            is_fit,
+            "{}",
+            verdict.text
+        );
+        assert_eq!(verdict.move_to("b").is_ok(), is_fit, "{}", verdict.text);
+        assert!(!verdict.causes.iter().any(|cause| cause.fails_drill()));
+        // The phones' network counts for more than any other.
+        let active = scene.report("a").service.get_or_insert_default();
+        active.gateway_lost = true;
+        assert!(scene.verdict().move_to("b").is_ok());
+    }
+}
+
+#[test]
+fn a_move_that_waits_for_the_calls_is_offered_as_a_command() {
+    let mut scene = Scene::with_failover("abw");
+    lose(&mut scene, "a", &["trunk"], Some("b"));
+    assert_eq!(scene.commands().last().unwrap(), "a# replctl move b");
 }
 
 #[test]

@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use nbd_server::admin::service::{Phase, ServiceReport};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::placement::Attachments;
 use nbd_server::internal::config::Declared;
 use supervisor::{Action, Cleanup, End, Exposure, ServiceView, Silence};
 
@@ -259,6 +260,11 @@ impl DeclaredService {
             .find(|(_, peer)| peer.report.phase == Phase::Running);
         self.files
             .follow(stamps.collect(), active.map(|(name, _)| name));
+    }
+
+    pub(super) fn links(&self) -> Attachments {
+        let links = self.exposed.as_ref().map(|(_, seen)| &seen.other_links);
+        links.cloned().unwrap_or_default()
     }
 
     pub(super) fn add_to(&self, report: &mut ServiceReport) {

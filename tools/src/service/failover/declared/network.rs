@@ -23,6 +23,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::placement::Attachments;
 use nbd_server::internal::config::Declared;
 
 use super::step;
@@ -72,10 +73,12 @@ impl Exposure {
 pub(super) struct Seen {
     /// Whether the addresses are gone and the filter is confirmed, or why silencing has failed.
     pub(super) silence: Result<bool, String>,
-    /// Succeeds if the guard runs, the filter is open, and all addresses are on this host.
+    /// Succeeds if the guard runs, the filter is open, and the phones' addresses are on this host.
     pub(super) addresses: Result<(), String>,
-    /// Succeeds if each address has an interface with a carrier.
+    /// Succeeds if each of the phones' addresses has an interface with a carrier.
     pub(super) link: Result<(), String>,
+    /// That result for each other network.
+    pub(super) other_links: Attachments,
     /// A fault that does not stop the service, with its remedy.
     pub(super) impairment: Option<String>,
 }
@@ -160,7 +163,8 @@ impl Network {
             seen: Seen {
                 silence: Ok(false),
                 addresses: not_added(),
-                link: interfaces::check_links(declared),
+                link: interfaces::check_links(&declared.phone_addresses(), declared),
+                other_links: interfaces::other_links(declared),
                 impairment: None,
             },
             filter: Filter::find(&node.run_dir).map(Arc::new),

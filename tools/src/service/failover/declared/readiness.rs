@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::{Declared, VirtualAddress};
 
 use super::{containers, interfaces, units};
 use crate::service::failover::wake::Latest;
@@ -15,10 +15,10 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// How long units count as usable without a signal. A standby's systemd loads them for each question.
 const UNITS_FULL_LOOK: Duration = Duration::from_secs(60);
 
-/// Returns why this host could not start the service, as far as that shows without the volumes.
+/// Returns the units and networks that this host lacks, as far as that shows without the volumes.
 pub(crate) fn obstacles(declared: &Declared) -> Vec<String> {
     [
-        unplaced(declared),
+        unplaced(&declared.addresses, declared),
         units::unusable(&declared.units),
         containers::obstacles(&declared.units),
     ]
@@ -26,10 +26,10 @@ pub(crate) fn obstacles(declared: &Declared) -> Vec<String> {
 }
 
 /// Describes each address that has no interface.
-fn unplaced(declared: &Declared) -> Vec<String> {
+fn unplaced(addresses: &[VirtualAddress], declared: &Declared) -> Vec<String> {
     let named = declared.interface.as_deref();
-    let addresses = declared.addresses.iter();
     addresses
+        .iter()
         .filter_map(|address| interfaces::find(*address, named).err())
         .collect()
 }
@@ -48,7 +48,7 @@ impl Readiness {
             let mut engines = containers::Survey::default();
             while let Some(first) = wanted.upgrade() {
                 let stamp = Stamp::now();
-                let mut found = unplaced(&declared);
+                let mut found = unplaced(&declared.phone_addresses(), &declared);
                 if !usable.is_some_and(|usable| usable.is_current(UNITS_FULL_LOOK)) {
                     found.extend(units::unusable(&declared.units));
                     usable = found.is_empty().then_some(stamp);

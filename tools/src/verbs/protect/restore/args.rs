@@ -66,15 +66,31 @@ pub(super) struct Network {
     /// Another interface for that address, or none
     #[arg(long, value_name = "NAME")]
     pub(super) interface: Option<String>,
-    /// Another gateway, or none [default: the backup's, but none with a new address]
+    /// Another gateway, or none; repeat for other networks [default: the backup's, but none with a
+    /// new address]
     #[arg(long, value_name = "IP")]
-    pub(super) gateway: Option<String>,
+    #[serde(deserialize_with = "one_or_more")]
+    pub(super) gateway: Vec<String>,
     /// Another provider of the address, or none [default: as for the gateway]
     #[arg(long)]
     pub(super) provider: Option<String>,
     /// Another probe, or none
     #[arg(long)]
     pub(super) probe: Option<String>,
+}
+
+/// Also reads the single value that an interrupted restore of an older version has kept.
+fn one_or_more<'de, D: serde::Deserializer<'de>>(source: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Kept {
+        More(Vec<String>),
+        One(Option<String>),
+    }
+    Ok(match Kept::deserialize(source)? {
+        Kept::More(all) => all,
+        Kept::One(one) => Vec::from_iter(one),
+    })
 }
 
 impl Request {
@@ -89,7 +105,7 @@ impl Request {
             network: Network {
                 address: list(own.address, former.address),
                 interface: own.interface.or(former.interface),
-                gateway: own.gateway.or(former.gateway),
+                gateway: list(own.gateway, former.gateway),
                 provider: own.provider.or(former.provider),
                 probe: own.probe.or(former.probe),
             },

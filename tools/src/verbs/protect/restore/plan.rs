@@ -28,6 +28,7 @@ use crate::system::programs;
 use crate::system::systemd;
 use crate::ui::when::Clock;
 use crate::verbs::protect::args::Options;
+use crate::verbs::protect::gateways::{self, Routers};
 use crate::verbs::protect::job::{Job, Plan};
 use crate::verbs::protect::{
     carried, checks, network, policy, provider, running, section, undo_file, units,
@@ -165,7 +166,7 @@ pub(super) fn make(job: &mut Job<'_>, args: &RestoreArgs) -> Result<Option<Plan>
     let mut fit = Fit::of(&source.description)?;
     let mut warnings = [&source.warnings[..], &fit.warnings].concat();
 
-    let moves = choose_service(job, &source, &request)?;
+    let moves = choose_service(job, &source, &request, &mut warnings)?;
     warnings.extend(carried::fit_restore(
         job,
         &source.description.config,
@@ -289,6 +290,7 @@ fn choose_service(
     job: &mut Job<'_>,
     source: &Source,
     request: &Request,
+    warnings: &mut Vec<String>,
 ) -> Result<Option<Moves>, Failure> {
     let (network, has_section) = (&request.network, job.config.service.is_some());
     let is_resumed = job.record.restore.as_ref().is_some_and(|p| p.installs);
@@ -333,7 +335,9 @@ fn choose_service(
     source
         .volumes()
         .try_for_each(|volume| size_of(job, volume).map(drop))?;
-    job.use_section(text).map(|()| Some(moves))
+    job.use_section(text)?;
+    warnings.extend(gateways::choose(job, &network.gateway, Routers::Skip)?);
+    Ok(Some(moves))
 }
 
 fn options(network: &Network) -> Options {
@@ -342,7 +346,7 @@ fn options(network: &Network) -> Options {
     Options {
         address: network.address,
         interface: given(network.interface),
-        gateway: given(network.gateway),
+        gateway: network.gateway,
         provider: given(network.provider),
         probe: network.probe,
         ..Options::default()

@@ -55,6 +55,7 @@ pub(super) fn section(old: &Table, config: &Config, network: &Network) -> Option
     let after = addresses(&service);
     if before != after {
         service.remove("gateway");
+        service.remove("other_gateways");
         service.remove("provider");
     }
     let moves = Moves::from_iter(
@@ -73,7 +74,6 @@ pub(super) fn section(old: &Table, config: &Config, network: &Network) -> Option
     });
     for (key, value) in [
         ("interface", &network.interface),
-        ("gateway", &network.gateway),
         ("provider", &network.provider),
         ("probe", &network.probe),
     ] {
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn a_new_address_reaches_the_probe_and_the_transports_and_the_old_site_is_dropped() {
         let old = "[service]\naddress = '10.0.0.1/8'\nprobe = 'sip:10.0.0.1:5060'\ngateway = '10.0.0.9'\n\
-                   prefer = 'burnt'\ninterface = 'burnt0'";
+                   other_gateways = ['10.1.0.9']\nprefer = 'burnt'\ninterface = 'burnt0'";
         let network = Network {
             address: vec!["192.0.2.7/24".into()],
             ..Network::default()

@@ -98,7 +98,7 @@ fn parts(declared: &Declared) -> Markup {
         (entry("Mounts", mounts.clone().map(|m| format!("{} at {}", m.volume, m.point.display()))))
         (entry("Directories", mounts.flat_map(|m| &m.directories).map(|d| d.display())))
         (entry("Probe", declared.probe.iter().map(probe)))
-        (entry("Gateway", declared.gateway))
+        (entry("Gateway", declared.gateways()))
         (entry("Preferred", &declared.prefer))
     }
 }

@@ -30,37 +30,50 @@ struct Held {
 }
 
 impl Addresses {
-    /// Adds or renews each address. Succeeds if all are on this host.
-    pub(super) fn hold(&mut self, goal: &Goal, permit: &Permit) -> Result<(), String> {
-        let mut result = Ok(());
-        for address in &goal.declared.addresses {
-            result = result.and(self.hold_one(*address, goal, permit));
+    /// Adds or renews each address. Fails if the service has to wait for one. Otherwise returns why
+    /// an address outside the phones' network is missing.
+    pub(super) fn hold(&mut self, goal: &Goal, permit: &Permit) -> Result<Option<String>, String> {
+        let (mut result, mut missing) = (Ok(()), None);
+        for &address in &goal.declared.addresses {
+            match self.hold_one(address, goal, permit) {
+                Ok(true) => {}
+                Ok(false) => result = result.and(not_added()),
+                Err(why) if goal.declared.is_for_phones(address) => result = result.and(Err(why)),
+                Err(why) => missing = missing.or(Some(why)),
+            }
         }
-        result
+        result.map(|()| missing)
     }
 
+    /// Returns `false` if the address may not be added now.
     fn hold_one(
         &mut self,
         address: VirtualAddress,
         goal: &Goal,
         permit: &Permit,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let present = interfaces::listed()?;
         let held = self.0.entry(address.ip).or_default();
         held.assignment = None;
         let mut announcer = held.announcer.take();
         let own = interfaces::own(&present, &goal.declared);
-        let interface = interfaces::place(address, &goal.declared, &present)?;
+        let (address, interface) = match interfaces::place(address, &goal.declared, &present) {
+            Ok(interface) => (address, interface),
+            Err(why) if goal.declared.is_for_phones(address) => return Err(why),
+            // A server that cannot bind an address at its start stays deaf there. So the address
+            // waits on loopback until its network returns.
+            Err(_) => (VirtualAddress::alone(address.ip), interfaces::loopback()?),
+        };
         if !is_in_place(address, &interface.name, &present, &own) {
             if !goal.is_guarded || !permit.exposure().has_addresses() {
-                return not_added();
+                return Ok(false);
             }
             remove(&[address.ip])?;
         }
         // The route to a part of the host's network would have this address as its source.
         let has_route = own.iter().any(|(name, own)| {
             let is_wider = own.prefix_bits < address.prefix_bits;
-            *name == interface.name && is_wider && interfaces::contains(*own, address.ip)
+            *name == interface.name && is_wider && own.contains(address.ip)
         });
         let assignment = Assignment::new(
             address,
@@ -73,14 +86,14 @@ impl Addresses {
             log(format!("added {address} to {}", interface.name));
             announcer = None;
         }
-        if interfaces::has_carrier(&interface) {
+        if interface.name != interfaces::LOOPBACK && interfaces::has_carrier(&interface) {
             held.announcer = announcer.or_else(|| {
                 Announcer::start(address.ip, interface, permit.clone())
                     .map_err(log)
                     .ok()
             });
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Renews the addresses where they are. Returns `false` if that is not enough.
@@ -126,7 +139,7 @@ fn is_in_place(
     let network = Vec::from_iter(present.iter().filter(|(name, other)| {
         interfaces::without_label(name) == interface
             && other.prefix_bits == address.prefix_bits
-            && interfaces::contains(address, other.ip)
+            && address.contains(other.ip)
     }));
     let first_own = network.iter().position(|entry| own.contains(entry));
     let at = network.iter().position(|(_, other)| *other == address);

@@ -5,7 +5,8 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::admin::placement::{Attachment, Attachments};
+use nbd_server::internal::config::{Declared, Network, VirtualAddress};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelAddress, NewAddress};
@@ -17,6 +18,8 @@ use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use nix::sys::socket::SockaddrStorage;
 
 use crate::system::netlink;
+
+pub(super) const LOOPBACK: &str = "lo";
 
 /// A network interface.
 #[derive(Debug, Clone)]
@@ -87,8 +90,8 @@ pub(super) fn has_carrier(interface: &Interface) -> bool {
 
 /// Succeeds if each address has an interface with a carrier. Unless the config names that
 /// interface, it also needs an address of the host's own.
-pub(super) fn check_links(declared: &Declared) -> Result<(), String> {
-    declared.addresses.iter().try_for_each(|address| {
+pub(super) fn check_links(addresses: &[VirtualAddress], declared: &Declared) -> Result<(), String> {
+    addresses.iter().try_for_each(|address| {
         let present = listed()?;
         place(*address, declared, &own(&present, declared))?;
         let interface = place(*address, declared, &present)?;
@@ -101,6 +104,22 @@ pub(super) fn check_links(declared: &Declared) -> Result<(), String> {
     })
 }
 
+/// Checks the link of each network beside that of the phones.
+pub(super) fn other_links(declared: &Declared) -> Attachments {
+    let check = |network: Network| {
+        let attachment = Attachment {
+            link_fault: check_links(&network.addresses, declared).err(),
+            ..Attachment::default()
+        };
+        (network.name, attachment)
+    };
+    declared.other_networks().into_iter().map(check).collect()
+}
+
+pub(super) fn loopback() -> Result<Interface, String> {
+    named(LOOPBACK).map_err(|error| format!("cannot find the interface {LOOPBACK}: {error}"))
+}
+
 /// Returns the interface for an address of a running service. The address stays where it is,
 /// unless another interface has an address of the host's own in a smaller network around it.
 pub(super) fn place(
@@ -109,14 +128,17 @@ pub(super) fn place(
     present: &[(String, VirtualAddress)],
 ) -> Result<Interface, String> {
     let holder = present.iter().find(|(_, other)| other.ip == address.ip);
-    let holder = holder.map(|(name, _)| name.as_str());
+    // On loopback an address only waits for its network.
+    let holder = holder
+        .map(|(name, _)| name.as_str())
+        .filter(|name| *name != LOOPBACK);
     let own = own(present, declared);
-    let around = own.iter().filter(|(_, own)| contains(*own, address.ip));
+    let around = own.iter().filter(|(_, own)| own.contains(address.ip));
     let best = around.max_by_key(|(name, own)| (own.prefix_bits, Some(name.as_str()) == holder));
     // An interface that has lost only the host's own address is still the right one.
     let is_bare = holder.is_some_and(|holder| {
         !own.iter()
-            .any(|(name, own)| name == holder && contains(*own, address.ip))
+            .any(|(name, own)| name == holder && own.contains(address.ip))
     });
     let best = best.map(|(name, _)| name.as_str()).filter(|_| !is_bare);
     chosen(address, declared.interface.as_deref().or(best).or(holder))
@@ -124,7 +146,8 @@ pub(super) fn place(
 
 /// Returns the interface that the config names, or else the one that is in the address's network.
 pub(crate) fn find(address: VirtualAddress, name: Option<&str>) -> Result<Interface, String> {
-    let present = listed()?;
+    let mut present = listed()?;
+    present.retain(|(name, other)| name != LOOPBACK || other.ip != address.ip);
     chosen(address, name.or_else(|| nearest(&present, address.ip)))
 }
 
@@ -139,18 +162,9 @@ fn chosen(address: VirtualAddress, name: Option<&str>) -> Result<Interface, Stri
         .map_err(|_| format!("there is no interface {name}: correct interface under [service]"))
 }
 
-pub(super) fn contains(network: VirtualAddress, ip: IpAddr) -> bool {
-    let equal_bits = match (network.ip, ip) {
-        (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-        (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-        _ => return false,
-    };
-    equal_bits >= network.prefix_bits.into()
-}
-
 /// Returns the interface with the smallest network that contains `ip`.
 pub(crate) fn nearest(present: &[(String, VirtualAddress)], ip: IpAddr) -> Option<&str> {
-    let around = present.iter().filter(|(_, network)| contains(*network, ip));
+    let around = present.iter().filter(|(_, network)| network.contains(ip));
     // The address stays where it is, also if two interfaces are in its network.
     let best = around.max_by_key(|(_, network)| (network.ip == ip, network.prefix_bits));
     best.map(|(name, _)| name.as_str())

@@ -16,7 +16,7 @@ use std::path::Path;
 use nbd_server::internal::config::{Declared, VirtualAddress};
 use nix::net::if_::if_nametoindex;
 
-use super::interfaces::{self, contains};
+use super::interfaces;
 use routes::{Family, Hop, Route, Table};
 
 /// The high bits of the marks and of the tables' numbers.
@@ -141,7 +141,7 @@ pub(crate) fn foreign_gateways(declared: &Declared) -> io::Result<BTreeSet<IpAdd
     let (placed, mut found) = (placed(declared, addresses), BTreeSet::new());
     for address in &declared.addresses {
         for route in Table::MAIN.routes(Family::of(address.ip))? {
-            if !contains(LINK_LOCAL, route.to.ip)
+            if !LINK_LOCAL.contains(route.to.ip)
                 && mirrored(route.clone(), &placed).source.is_none()
             {
                 found.extend(route.hops.iter().filter_map(|hop| hop.gateway));
@@ -149,6 +149,21 @@ pub(crate) fn foreign_gateways(declared: &Declared) -> io::Result<BTreeSet<IpAdd
         }
     }
     Ok(found)
+}
+
+/// Returns the routers of this host's main table, those of the widest and cheapest routes first.
+pub(crate) fn routers() -> io::Result<Vec<IpAddr>> {
+    let mut routes = Table::MAIN.routes(Family::V4)?;
+    routes.extend(Table::MAIN.routes(Family::V6)?);
+    routes.sort_by_key(|route| (route.to.prefix_bits, route.metric));
+    let hops = routes.iter().flat_map(|route| &route.hops);
+    let mut routers = Vec::new();
+    for router in hops.filter_map(|hop| hop.gateway) {
+        if !routers.contains(&router) {
+            routers.push(router);
+        }
+    }
+    Ok(routers)
 }
 
 fn mirrored(route: Route, placed: &[Placed]) -> Route {
@@ -165,7 +180,7 @@ fn mirrored(route: Route, placed: &[Placed]) -> Route {
 /// Returns the virtual address to which the network `to` can answer over this hop.
 fn source_for(to: VirtualAddress, hop: Hop, placed: &[Placed]) -> Option<IpAddr> {
     let is_link_local =
-        |ip| contains(LINK_LOCAL, ip) || matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local());
+        |ip| LINK_LOCAL.contains(ip) || matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local());
     if is_link_local(to.ip) {
         return None;
     }
@@ -178,14 +193,14 @@ fn source_for(to: VirtualAddress, hop: Hop, placed: &[Placed]) -> Option<IpAddr>
             .map(|p| p.address)
     };
     let neighbour = hop.gateway.unwrap_or(to.ip);
-    let network = addresses(false).find(|own| contains(*own, neighbour) && !is_link_local(own.ip));
+    let network = addresses(false).find(|own| own.contains(neighbour) && !is_link_local(own.ip));
     let is_near = |address: &VirtualAddress| {
-        contains(*address, neighbour) || network.is_some_and(|own| contains(own, address.ip))
+        address.contains(neighbour) || network.is_some_and(|own| own.contains(address.ip))
     };
     // A provider routes such an address to the host, so it works through any gateway of the link.
     let is_routed = |address: &VirtualAddress| {
         usize::from(address.prefix_bits) == 8 * interfaces::octets(address.ip).len()
-            && !addresses(false).any(|own| contains(own, address.ip))
+            && !addresses(false).any(|own| own.contains(address.ip))
     };
     let fallback = addresses(true)
         .find(|address| network.is_none() || hop.gateway.is_some() && is_routed(address));

@@ -145,7 +145,8 @@ impl Worker {
         let mut seen = Seen {
             silence: Ok(false),
             addresses: not_added(),
-            link: interfaces::check_links(&goal.declared),
+            link: interfaces::check_links(&goal.declared.phone_addresses(), &goal.declared),
+            other_links: interfaces::other_links(&goal.declared),
             impairment: None,
         };
         if let Err(why) = self.end_run(goal) {
@@ -204,12 +205,14 @@ impl Worker {
         let permit = Permit(Arc::clone(&self.shared));
         let exposure = permit.exposure();
         if exposure.has_addresses() {
-            seen.addresses = run.addresses.hold(goal, &permit);
+            let held = run.addresses.hold(goal, &permit);
+            seen.addresses = held.clone().map(drop);
             let misrouted = seen
                 .addresses
                 .is_ok()
                 .then(|| self.source.hold(&goal.declared));
-            seen.impairment = run.addresses.conflict().or(misrouted.flatten());
+            let missing = held.ok().flatten();
+            seen.impairment = run.addresses.conflict().or(missing).or(misrouted.flatten());
         } else {
             let held = run.addresses.remove();
             let removed = held.and(addresses::remove(&addresses::of(&goal.declared)));
