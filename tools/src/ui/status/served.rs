@@ -12,7 +12,7 @@ pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String
     let line = |r: &Report| {
         Some(format!(
             "  {} on {}\n",
-            crate::ui::output::calls(r.service?.calls?),
+            crate::ui::output::calls(r.service.as_ref()?.calls?),
             r.node
         ))
     };
@@ -21,7 +21,7 @@ pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String
 
 /// Returns one line for all hosts. It is empty unless one of them has a record.
 pub(super) fn line<'a>(reports: impl Iterator<Item = &'a Report>) -> String {
-    let hosts = Vec::from_iter(reports.filter_map(|r| Some((&r.node, r.service?))));
+    let hosts = Vec::from_iter(reports.filter_map(|r| Some((&r.node, r.service.as_ref()?))));
     if hosts
         .iter()
         .all(|(_, service)| service.last_served_at.is_none())

@@ -16,6 +16,7 @@ const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn needs_stop(site: &Site<'_>, report: &Report, plan: &Plan) -> Result<bool, Failure> {
     let is_wanted = report
         .service
+        .as_ref()
         .is_some_and(|s| s.phase.is_some() && !s.stopped);
     let is_used = |part: &&Part| is_wanted && site.config.service_may_use(&part.name);
     let (used, others): (Vec<_>, Vec<_>) = plan.parts.iter().partition(is_used);
