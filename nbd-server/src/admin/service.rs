@@ -265,6 +265,9 @@ pub struct ServiceView {
     /// Whether that copy is durable.
     #[doc(hidden)]
     pub storage: Storage,
+    /// Whether this version of `repld` reads [`ServiceReport::networks`].
+    #[doc(hidden)]
+    pub reads_networks: bool,
     /// How much this host differs from the last active one, for the order of promotion.
     #[doc(hidden)]
     pub handicap: u8,

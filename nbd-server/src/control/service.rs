@@ -130,6 +130,7 @@ impl Service {
         ServiceView {
             orders: Some(self.register.orders()),
             storage: self.register.storage(),
+            reads_networks: true,
             ..lock(&self.state).view(now)
         }
     }

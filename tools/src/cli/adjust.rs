@@ -176,11 +176,14 @@ fn pending_start(file: &Config, node: &Node) -> Option<String> {
     failover::awaits_next_start(node, file.service.as_ref()?).then(|| text.to_owned())
 }
 
-/// Names the faults with which the next start would fail, such as a mistyped unit.
+/// Names the faults with which the next start would fail, such as a mistyped unit, and the networks
+/// that it would lack.
 fn obstacles(file: &Config, node: &Node) -> impl Iterator<Item = String> {
     let service = file.service.iter().filter(|_| node.role == NodeRole::Data);
     let line = |why| format!("left to do: {CANNOT_START}, because {why}");
-    service.flat_map(failover::obstacles).map(line)
+    let links = service.clone().flat_map(failover::missing_links);
+    let links = links.map(|text| format!("left to do: {text}"));
+    service.flat_map(failover::obstacles).map(line).chain(links)
 }
 
 /// Returns the line for one program. Its failure is not the command's, because `repld` has changed.

@@ -31,9 +31,9 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ElsewhereNotReported => 3,
         Bug::AccessTestedOnce => 3,
         Bug::MoveWithoutTest => 253,
-        Bug::MoveForSharedLoss => 7,
-        Bug::MoveTradesNetworks => 7,
-        Bug::NetworkEndsCalls => 7,
+        Bug::MoveForSharedLoss => 77,
+        Bug::MoveTradesNetworks => 197,
+        Bug::NetworkEndsCalls => 17,
     }
 }
 

@@ -62,14 +62,18 @@ pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
 /// Checks that a data node has the units and networks of `[service]`. `repld` runs without them.
 pub(super) fn check_declared(declared: &Declared) -> Vec<Line> {
     let obstacles = crate::service::failover::obstacles(declared);
-    if obstacles.is_empty() {
+    let links = crate::service::failover::missing_links(declared);
+    if obstacles.is_empty() && links.is_empty() {
         return vec![pass(
             "service",
             "this host has the units and networks of [service]",
         )];
     }
     let warn = |text| warning("service", Code::ServiceUnfit, text);
-    obstacles.into_iter().map(warn).collect()
+    let links = links
+        .into_iter()
+        .map(|text| warning("service", Code::NoNetwork, text));
+    obstacles.into_iter().map(warn).chain(links).collect()
 }
 
 /// Counts the calls once, if the service runs on this host.

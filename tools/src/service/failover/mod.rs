@@ -50,7 +50,7 @@ use crate::system::signals;
 pub(crate) use control::Running;
 pub(crate) use declared::{
     announce, audit, awaits_next_start, containers, count_calls, interfaces, is_set_up, listeners,
-    manifest, obstacles, probe_fault, source, update_drop_ins, watchers,
+    manifest, missing_links, obstacles, probe_fault, source, update_drop_ins, watchers,
 };
 use driver::Driver;
 pub(crate) use managed::run_helper_if_asked;

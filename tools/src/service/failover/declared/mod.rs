@@ -52,7 +52,7 @@ pub(crate) use gate::install as update_drop_ins;
 use network::{Network, Seen};
 pub(crate) use network::{announce, interfaces, source};
 use readiness::Readiness;
-pub(crate) use readiness::obstacles;
+pub(crate) use readiness::{missing_links, obstacles};
 use record::Record;
 use run::Run;
 

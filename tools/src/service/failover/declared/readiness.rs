@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::Declared;
 
 use super::{containers, interfaces, units};
 use crate::service::failover::wake::Latest;
@@ -15,20 +15,30 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// How long units count as usable without a signal. A standby's systemd loads them for each question.
 const UNITS_FULL_LOOK: Duration = Duration::from_secs(60);
 
-/// Returns the units and networks that this host lacks, as far as that shows without the volumes.
+/// Returns why this host could not start the service, as far as that shows without the volumes.
 pub(crate) fn obstacles(declared: &Declared) -> Vec<String> {
     [
-        unplaced(&declared.addresses, declared),
+        unplaced(declared),
         units::unusable(&declared.units),
         containers::obstacles(&declared.units),
     ]
     .concat()
 }
 
-/// Describes each address that has no interface.
-fn unplaced(addresses: &[VirtualAddress], declared: &Declared) -> Vec<String> {
+/// Describes each network beside the phones' in which this host has no link. None is an obstacle.
+pub(crate) fn missing_links(declared: &Declared) -> Vec<String> {
+    let links = interfaces::other_links(declared).into_iter();
+    let faults = links.filter_map(|(name, own)| Some((name, own.link_fault?)));
+    faults
+        .map(|(name, why)| format!("this host does not reach the network {name}: {why}"))
+        .collect()
+}
+
+/// Describes each of the phones' addresses that has no interface.
+fn unplaced(declared: &Declared) -> Vec<String> {
     let named = declared.interface.as_deref();
-    addresses
+    declared
+        .phone_addresses()
         .iter()
         .filter_map(|address| interfaces::find(*address, named).err())
         .collect()
@@ -48,7 +58,7 @@ impl Readiness {
             let mut engines = containers::Survey::default();
             while let Some(first) = wanted.upgrade() {
                 let stamp = Stamp::now();
-                let mut found = unplaced(&declared.phone_addresses(), &declared);
+                let mut found = unplaced(&declared);
                 if !usable.is_some_and(|usable| usable.is_current(UNITS_FULL_LOOK)) {
                     found.extend(units::unusable(&declared.units));
                     usable = found.is_empty().then_some(stamp);

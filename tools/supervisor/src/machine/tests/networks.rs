@@ -169,6 +169,7 @@ fn a_host_with_strictly_more_networks_is_promoted_first() {
     ] {
         let mut bench = Bench::standby(Kind::Declared);
         bench.end_term();
+        bench.seen.gateway = Reach::Steady;
         bench.node().peers[0].is_candidate = false;
         bench.node().peers[1].durable_seq = Some(other_log);
         (bench.seen.networks, bench.report_of(1).networks) = (networks(own), networks(other));
