@@ -87,7 +87,12 @@ fn candidates(job: &Job<'_>) -> Result<Vec<IpAddr>, Failure> {
             "cannot read this host's routes ({error}): add --gateway none"
         ))
     })?;
-    let nodes = job.config.nodes.iter().map(|node| node.address.ip());
+    let nodes = job
+        .config
+        .nodes
+        .iter()
+        .flat_map(|node| node.addresses())
+        .map(|own| own.ip());
     let own = Vec::from_iter(nodes.chain(job.service.addresses.iter().map(|a| a.ip)));
     routers.retain(|ip| !own.contains(ip));
     Ok(routers)

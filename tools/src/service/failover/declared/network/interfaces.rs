@@ -105,7 +105,7 @@ pub(super) fn check_links(addresses: &[VirtualAddress], declared: &Declared) -> 
 }
 
 /// Checks the link of each network beside that of the phones.
-pub(super) fn other_links(declared: &Declared) -> Attachments {
+pub(crate) fn other_links(declared: &Declared) -> Attachments {
     let check = |network: Network| {
         let attachment = Attachment {
             link_fault: check_links(&network.addresses, declared).err(),
