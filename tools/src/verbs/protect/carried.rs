@@ -77,7 +77,9 @@ pub(super) fn fit_restore(
     old: &toml::Table,
     settings: &mut Vec<Setting>,
 ) -> Result<Option<String>, Failure> {
+    // A restore has passed this check before its forced promotion, which starts at a low level.
     let adds_keys = job.config.service.is_none()
+        && job.record.restore.is_none()
         && !(job.service.carry.is_empty() && job.service.compare.is_empty());
     if let Some(why) = lists::level_obstacle(&report_of(job.node)?).filter(|_| adds_keys) {
         return Err(Failure::Failed(format!(

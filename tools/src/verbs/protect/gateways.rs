@@ -117,7 +117,9 @@ pub(super) fn choose(
     let answers = |ip| gateway::answers(&job.service, ip) == Some(true);
     let mut service = completed(&job.service, &given, &routers, answers)?;
     let mut warning = None;
-    if service.has_network_keys() && lists::level_obstacle(&report_of(job.node)?).is_some() {
+    // A resumed restore has passed this check before its forced promotion lowered the level.
+    let adds_keys = service.has_network_keys() && job.record.restore.is_none();
+    if adds_keys && lists::level_obstacle(&report_of(job.node)?).is_some() {
         if job.service.has_network_keys() || given.len() > 1 {
             return Err(Failure::Failed(gateway::NEEDS_LEVEL.to_owned()));
         }
