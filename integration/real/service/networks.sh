@@ -58,6 +58,8 @@ stays_on() {
     before=$(server "$1")
     wait_for 40 "$1 goes on counting its calls" has_counts "$1" $(($(on "$1" "wc -l < /counts") + 4))
     [ -n "$before" ] && [ "$(server "$1")" = "$before" ] || die "the service has not stayed on $1"
+    # A move that has begun counts faster.
+    run "$1" "! grep 'so the service moves' /failover.log"
 }
 answers_trunk() { [ "$(echo hello | outside chroot "$debian" socat - UDP4:198.51.100.10:5060 2> /dev/null)" = hello ]; }
 
