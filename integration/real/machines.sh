@@ -149,3 +149,11 @@ set_up_ssh() {
     for n in "$@"; do echo "10.0.0.${number_of[$n]} $(on "$n" "cat /etc/ssh/ssh_host_ed25519_key.pub")"; done > "$T/known_hosts"
     for n in "$@"; do tar -cC "$T" authorized_keys known_hosts | run "$n" "tar -xC .ssh" || exit; done
 }
+
+# cut_paths NAME: separates a protected machine from the other hosts, but not from the phones or the
+# witness. It cuts the replication cable, and drops the machine's packets on the spare path.
+cut_paths() { spare_path_rules add "$1" && cut_cable "$1" replication; }
+mend_paths() { spare_path_rules del "$1" && mend_cable "$1" replication; }
+spare_path_rules() {
+    run "$2" "for port in sport dport; do ip rule $1 to 192.0.2.0/24 ipproto 6 \$port 7789 blackhole || exit; done"
+}

@@ -39,6 +39,10 @@ pub mod admin {
         pub use crate::admin::verdict::fitness::*;
     }
 
+    pub mod hardware {
+        pub use crate::admin::hardware::*;
+    }
+
     pub mod hello {
         pub use crate::admin::hello::*;
     }

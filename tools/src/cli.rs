@@ -1,6 +1,7 @@
 //! Parses the command line of `replctl`, and dispatches to the verbs.
 
 pub(crate) mod access;
+mod address_in_use;
 mod adjust;
 mod all;
 mod can_stop;
@@ -38,7 +39,7 @@ use crate::volume::create::Contents;
 use crate::volume::{attach, create};
 
 use requests::{HistoryForm, invalidate, show_events, show_history, show_status};
-use verb::{PromoteArgs, Verb};
+use verb::Verb;
 
 /// Set up, operate and diagnose a replicated disk
 #[derive(Debug, Parser)]
@@ -288,9 +289,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Undo(args) => crate::volume::undo::list::run(config, node, &args),
         Verb::RestoreVote => votes::restore_vote(config, node),
         Verb::OverruleWitness => votes::overrule_witness(config, node),
-        Verb::Promote(PromoteArgs { timeout, force }) => match force {
-            true => votes::force(config, node, timeout * 1000),
-            false => votes::promote(node, timeout * 1000),
+        Verb::Promote(args) => match args.force {
+            true => votes::force(config, node, &args),
+            false => votes::promote(node, args.timeout * 1000),
         },
         Verb::Demote { force } => send(node, &Request::Demote { force }),
         Verb::SuspendIo {

@@ -21,6 +21,7 @@ pub(crate) mod feed;
 pub(crate) mod file_system;
 pub(crate) mod files;
 pub(crate) mod finding;
+pub(crate) mod hardware;
 pub(crate) mod hello;
 pub(crate) mod hold;
 pub(crate) mod inventory;

@@ -134,6 +134,9 @@ pub struct ServiceReport {
     /// The state of the service's files outside the volumes.
     #[doc(hidden)]
     pub files: FilesReport,
+    /// The hardware addresses with which this host could answer for a virtual address.
+    #[doc(hidden)]
+    pub hardware: Vec<super::hardware::HardwareAddress>,
 }
 
 /// The latest count of a service's calls.
@@ -222,6 +225,7 @@ impl ServiceReport {
             calls: None,
             audit: Vec::new(),
             outages: Vec::new(),
+            hardware: Vec::new(),
             files: FilesReport {
                 stamp: self.files.stamp,
                 ..FilesReport::default()

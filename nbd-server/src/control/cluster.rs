@@ -4,6 +4,7 @@
 //! does not depend on anything here.
 
 mod feeds;
+mod hardware;
 mod repeated;
 mod siblings;
 
@@ -16,6 +17,7 @@ use crate::control::common::Context;
 use crate::control::common::news::Sample;
 use crate::host::ticks::tick;
 use feeds::Feeds;
+use hardware::Hardware;
 
 /// The longest pause between two verdicts. Not every change of this node's report is announced.
 const FULL_LOOK: Duration = Duration::from_secs(10);
@@ -26,6 +28,7 @@ const REST: Duration = Duration::from_millis(100);
 pub(super) struct Cluster {
     cx: Rc<Context>,
     feeds: Feeds,
+    hardware: Rc<Hardware>,
     /// The latest verdict, and since when it has had its present faults.
     latest: RefCell<Option<(Sample, Instant)>>,
     handicap: Cell<u8>,
@@ -36,6 +39,7 @@ impl Cluster {
         Self {
             cx: Rc::clone(cx),
             feeds: Feeds::default(),
+            hardware: Hardware::load(&cx.node()),
             latest: RefCell::default(),
             handicap: Cell::default(),
         }
@@ -79,6 +83,7 @@ impl Cluster {
                     .filter_map(|(_, reply)| (**reply).as_ref().ok()),
             );
             peers.iter().copied().for_each(&on_peer);
+            self.hardware.note(&self.cx, &peers);
             let new = Vec::from_iter(peers.iter().copied().chain([&own]).map(outline));
             if new != outlines {
                 self.feeds.hurry();

@@ -83,6 +83,8 @@ pub(crate) fn in_memory(config: &Config, report: Option<&ServiceReport>) -> Fact
             .unwrap_or_default()),
     );
     facts.set(&topics::SUPERVISOR, Ok(report.map(Supervisor::of)));
+    let hardware = report.map(|report| report.hardware.clone());
+    facts.set(&topics::HARDWARE, Ok(hardware.unwrap_or_default()));
     facts
 }
 

@@ -595,7 +595,7 @@ pub(super) struct PromoteArgs {
     ///
     /// Every write that had not reached this node is lost, even if it was acknowledged. Use it only
     /// if the other hosts are permanently gone. It is refused while a reachable node still receives
-    /// the Primary's heartbeats.
+    /// the Primary's heartbeats, or another host answers for the virtual address.
     ///
     /// Power the other hosts off first, and keep them off: they could serve different data (a split
     /// brain). A reachable witness withholds its vote from them. They can rejoin only by discarding
@@ -604,6 +604,9 @@ pub(super) struct PromoteArgs {
     /// is off.
     #[arg(long)]
     pub(super) force: bool,
+    /// Force although another host may have the virtual address; TWO HOSTS CAN THEN SERVE IT
+    #[arg(long, requires = "force")]
+    pub(super) allow_address_in_use: bool,
 }
 
 /// Parses a point in time, given as an age such as `12h` or as a UTC timestamp.

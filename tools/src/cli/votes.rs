@@ -7,8 +7,9 @@ use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::votes::Decision;
 use nbd_server::internal::admin::{LastHost, Request};
 
-use super::confirm;
 use super::requests::optional_report;
+use super::verb::PromoteArgs;
+use super::{address_in_use, confirm};
 use crate::Failure;
 use crate::nodes::send::send_with_bar;
 use crate::ui::bar::Waiting;
@@ -32,7 +33,9 @@ fn send_promote(node: &Node, timeout_ms: u64, force: bool) -> Result<(), Failure
 }
 
 /// Forces a promotion, and names the nodes that could still serve the old history.
-pub(super) fn force(config: &Config, node: &Node, timeout_ms: u64) -> Result<(), Failure> {
+pub(super) fn force(config: &Config, node: &Node, args: &PromoteArgs) -> Result<(), Failure> {
+    let look = || address_in_use::check(config, node, args.allow_address_in_use);
+    look()?;
     confirm::force(&config.resource, &node.name)?;
     let before = match report_of(node) {
         Err(error) if config.continues_alone => return Err(error.into()),
@@ -41,7 +44,11 @@ pub(super) fn force(config: &Config, node: &Node, timeout_ms: u64) -> Result<(),
     for host in before.iter().flat_map(|r| LastHost::unseen(config, r)) {
         confirm::last_host_is_off(host)?;
     }
-    send_promote(node, timeout_ms, true)?;
+    // The prompts may have been open for hours.
+    if confirm::is_interactive() {
+        look()?;
+    }
+    send_promote(node, args.timeout * 1000, true)?;
     // The promotion has succeeded, whether or not its status can be read.
     if let (Ok(before), Ok(report)) = (before, report_of(node)) {
         for line in old_nodes(config, &before, &report) {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Topic;
 use super::containers::Containers;
 use crate::admin::files::FilesReport;
+use crate::admin::hardware::HardwareAddress;
 use crate::admin::inventory::Step;
 use crate::admin::service::ServiceReport;
 use crate::config::Config;
@@ -24,6 +25,8 @@ pub(crate) const LOADED: Topic<Loaded> = Topic::new("loaded", "settings", 0);
 pub(crate) const SUPERVISOR: Topic<Option<Supervisor>> = Topic::new("supervisor", "settings", 0);
 /// Empty while `auto-failover` does not run.
 pub(crate) const FOOTPRINT: Topic<FilesReport> = Topic::new("footprint", "local files", 0);
+/// Empty while `auto-failover` does not run.
+pub(crate) const HARDWARE: Topic<Vec<HardwareAddress>> = Topic::new("hardware", "interfaces", 0);
 /// The units that `repld` would lack after a boot.
 pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "enabled units", 30);
 /// The settings and crontabs that the service uses.

@@ -271,6 +271,7 @@ impl DeclaredService {
         report.files = self.files.report();
         self.audits.add_to(report);
         let seen = self.exposed.as_ref().map(|(_, seen)| seen);
+        report.hardware = seen.map(|seen| seen.hardware.clone()).unwrap_or_default();
         report.storage_digest = Some(self.declared.storage_digest());
         report.probe_digest = Some(self.declared.probe_digest());
         report.obstacle = seen

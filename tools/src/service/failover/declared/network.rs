@@ -23,6 +23,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::hardware::HardwareAddress;
 use nbd_server::internal::admin::placement::Attachments;
 use nbd_server::internal::config::Declared;
 
@@ -81,6 +82,8 @@ pub(super) struct Seen {
     pub(super) other_links: Attachments,
     /// A fault that does not stop the service, with its remedy.
     pub(super) impairment: Option<String>,
+    /// See [`interfaces::hardware`].
+    pub(super) hardware: Vec<HardwareAddress>,
 }
 
 fn not_added() -> Result<(), String> {
@@ -166,6 +169,7 @@ impl Network {
                 link: interfaces::check_links(&declared.phone_addresses(), declared),
                 other_links: interfaces::other_links(declared),
                 impairment: None,
+                hardware: interfaces::hardware(declared),
             },
             filter: Filter::find(&node.run_dir).map(Arc::new),
             members: Vec::new(),

@@ -119,7 +119,6 @@ impl Addresses {
     pub(super) fn conflict(&self) -> Option<String> {
         self.0.iter().find_map(|(ip, held)| {
             let mac = held.announcer.as_ref()?.rival()?;
-            let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
             Some(format!(
                 "another machine ({mac}) answers for {ip}: remove the address from that machine, \
                  and from the range of the DHCP server"

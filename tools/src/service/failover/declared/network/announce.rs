@@ -1,18 +1,20 @@
 //! Tells the neighbours that an address is on this host, and asks whether another machine has it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use nbd_server::internal::admin::hardware::HardwareAddress;
 use nix::ifaddrs::getifaddrs;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::socket::{LinkAddr, MsgFlags, SockaddrIn6, bind, recv, sendto, setsockopt, sockopt};
 use socket2::Socket;
 
-use super::interfaces::Interface;
+use super::interfaces::{self, Interface};
 use super::{Permit, lock, log, step};
 
 type Mac = [u8; 6];
@@ -21,6 +23,8 @@ type Mac = [u8; 6];
 /// open.
 const FIRST_PAUSES_MS: [u64; 5] = [200, 300, 500, 1000, 3000];
 const PAUSE_MS: u64 = 5000;
+/// The waits for answers in [`holders`]. Linux delays the answer of a proxy by up to 0.8 s.
+const SURVEY_PAUSES_MS: [u64; 3] = [200, 300, 900];
 /// The pause after another machine's claim, which the neighbours may have cached.
 const DEFENCE_PAUSE: Duration = Duration::from_secs(1);
 /// The number of rounds in a row that begin or end a conflict. A host that resumes has the address
@@ -40,7 +44,7 @@ const SOLICITED_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0
 const HOP_LIMIT: i32 = 255;
 
 /// Announces one address from a thread, until this value is dropped.
-pub(super) struct Announcer(Arc<Mutex<Option<Mac>>>);
+pub(super) struct Announcer(Arc<Mutex<Option<HardwareAddress>>>);
 
 impl Announcer {
     pub(super) fn start(ip: IpAddr, interface: Interface, permit: Permit) -> Result<Self, String> {
@@ -53,13 +57,13 @@ impl Announcer {
     }
 
     /// Returns another machine that answers for the address.
-    pub(super) fn rival(&self) -> Option<Mac> {
+    pub(super) fn rival(&self) -> Option<HardwareAddress> {
         *lock(&self.0)
     }
 }
 
 fn announce_while(
-    wanted: &Weak<Mutex<Option<Mac>>>,
+    wanted: &Weak<Mutex<Option<HardwareAddress>>>,
     ip: IpAddr,
     interface: &Interface,
     permit: &Permit,
@@ -70,7 +74,7 @@ fn announce_while(
         .chain(std::iter::repeat(PAUSE_MS))
     {
         let end = Instant::now() + Duration::from_millis(pause_ms);
-        let result = round(ip, interface, end, Some(permit));
+        let result = round(ip, interface, end, Purpose::Announce(permit)).map(|mut all| all.next());
         let left = end.saturating_duration_since(Instant::now());
         std::thread::sleep(match result {
             Ok(Some(_)) => left.min(DEFENCE_PAUSE),
@@ -97,54 +101,82 @@ fn announce_while(
     }
 }
 
-/// Returns the MAC address of another machine that has `ip`. Announces nothing.
-pub(crate) fn holder(ip: IpAddr, interface: &Interface) -> Option<String> {
+/// Returns another machine that has `ip`. Announces nothing.
+pub(crate) fn holder(ip: IpAddr, interface: &Interface) -> Option<HardwareAddress> {
     let ask = |&pause_ms| {
         let end = Instant::now() + Duration::from_millis(pause_ms);
-        round(ip, interface, end, None).ok()?
+        round(ip, interface, end, Purpose::Probe).ok()?.next()
     };
-    let mac = FIRST_PAUSES_MS[..CONFLICT_ROUNDS].iter().find_map(ask)?;
-    Some(mac.map(|byte| format!("{byte:02x}")).join(":"))
+    FIRST_PAUSES_MS[..CONFLICT_ROUNDS].iter().find_map(ask)
 }
 
-/// Asks for the address, and with a `permit` also announces it. Returns another machine that claims
-/// it before `end`. An interface other than Ethernet needs neither.
+/// Returns all other machines that answer for `ip`, as a phone would see them. Announces nothing.
+pub(crate) fn holders(ip: IpAddr, interface: &Interface) -> io::Result<BTreeSet<HardwareAddress>> {
+    let own = interfaces::present()?
+        .into_iter()
+        .find_map(|(_, own)| match own.ip {
+            IpAddr::V4(sender) if own.ip != ip && interfaces::contains(own, ip) => Some(sender),
+            _ => None,
+        });
+    let (purpose, mut found) = (
+        own.map_or(Purpose::Probe, Purpose::Resolve),
+        BTreeSet::new(),
+    );
+    for pause_ms in SURVEY_PAUSES_MS {
+        let end = Instant::now() + Duration::from_millis(pause_ms);
+        found.extend(round(ip, interface, end, purpose)?);
+    }
+    Ok(found)
+}
+
+/// The messages of one round.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    /// Asks for the address.
+    Probe,
+    /// Also sends an ordinary ARP request from this address, because some switches drop probes.
+    Resolve(Ipv4Addr),
+    /// Also announces the address.
+    Announce(&'a Permit),
+}
+
+/// Sends the messages, and yields another machine for each claim of the address before `end`. An
+/// interface other than Ethernet needs no messages.
 fn round(
     ip: IpAddr,
     interface: &Interface,
     end: Instant,
-    permit: Option<&Permit>,
-) -> io::Result<Option<Mac>> {
+    purpose: Purpose<'_>,
+) -> io::Result<impl Iterator<Item = HardwareAddress>> {
     let links =
         Vec::from_iter(getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied()));
     let link = links
         .iter()
         .find(|link| link.ifindex() == interface.index as usize);
     let link = link.filter(|link| link.hatype() == libc::ARPHRD_ETHER);
-    let Some((link, mac)) = link.and_then(|link| Some((link, link.addr()?))) else {
-        return Ok(None);
-    };
     // A host that resumes must not take the traffic from its successor.
-    if permit.is_some_and(|permit| !permit.exposure().has_addresses()) {
-        return Ok(None);
-    }
-    let socket = match ip {
-        IpAddr::V4(ip) => send_v4(ip, mac, link, permit.is_some())?,
-        IpAddr::V6(ip) => send_v6(ip, mac, interface, permit.is_some())?,
+    let is_late =
+        matches!(purpose, Purpose::Announce(permit) if !permit.exposure().has_addresses());
+    let socket = match (link.and_then(|link| Some((link, link.addr()?))), ip) {
+        (Some((link, mac)), IpAddr::V4(ip)) if !is_late => Some(send_v4(ip, mac, link, purpose)?),
+        (Some((_, mac)), IpAddr::V6(ip)) if !is_late => Some(send_v6(ip, mac, interface, purpose)?),
+        _ => None,
     };
-    let mut packet = [0; 128];
-    while let Some(left) = end.checked_duration_since(Instant::now()) {
-        let mut polled = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
-        let _ = poll(&mut polled, left.as_millis() as u16 + 1);
-        // Another interface of this host on the same switch answers too.
-        if let Ok(length) = recv(socket.as_raw_fd(), &mut packet, MsgFlags::MSG_DONTWAIT)
-            && let Some(mac) = claimant(ip, &packet[..length])
-            && links.iter().all(|link| link.addr() != Some(mac))
-        {
-            return Ok(Some(mac));
+    Ok(std::iter::from_fn(move || {
+        let (socket, mut packet) = (socket.as_ref()?, [0; 128]);
+        loop {
+            let left = end.checked_duration_since(Instant::now())?;
+            let mut polled = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
+            let _ = poll(&mut polled, left.as_millis() as u16 + 1);
+            // Another interface of this host on the same switch answers too.
+            if let Ok(length) = recv(socket.as_raw_fd(), &mut packet, MsgFlags::MSG_DONTWAIT)
+                && let Some(mac) = claimant(ip, &packet[..length])
+                && links.iter().all(|link| link.addr() != Some(mac))
+            {
+                return Some(HardwareAddress(mac));
+            }
         }
-    }
-    Ok(None)
+    }))
 }
 
 fn raw_socket(family: i32, protocol: i32) -> io::Result<OwnedFd> {
@@ -152,16 +184,19 @@ fn raw_socket(family: i32, protocol: i32) -> io::Result<OwnedFd> {
 }
 
 /// Sends a probe and a gratuitous ARP (RFC 5227). Returns the socket that gets the answers.
-fn send_v4(ip: Ipv4Addr, mac: Mac, link: &LinkAddr, announces: bool) -> io::Result<OwnedFd> {
+fn send_v4(ip: Ipv4Addr, mac: Mac, link: &LinkAddr, purpose: Purpose<'_>) -> io::Result<OwnedFd> {
     let socket = raw_socket(libc::AF_PACKET, (libc::ETH_P_ARP as u16).to_be().into())?;
     // The address of a link has no protocol, so the socket keeps its own.
     bind(socket.as_raw_fd(), link)?;
-    // Some devices accept only one of the two forms of an announcement.
-    let announcements = [(ARP_REQUEST, ip), (ARP_REPLY, ip)];
-    let announcements = announcements.into_iter().filter(|_| announces);
+    let others = match purpose {
+        Purpose::Probe => Vec::new(),
+        Purpose::Resolve(own) => vec![(ARP_REQUEST, own)],
+        // Some devices accept only one of the two forms of an announcement.
+        Purpose::Announce(_) => vec![(ARP_REQUEST, ip), (ARP_REPLY, ip)],
+    };
     for (operation, sender) in [(ARP_REQUEST, Ipv4Addr::UNSPECIFIED)]
         .into_iter()
-        .chain(announcements)
+        .chain(others)
     {
         let frame = arp(operation, mac, sender, ip);
         sendto(socket.as_raw_fd(), &frame, link, MsgFlags::MSG_DONTWAIT)?;
@@ -171,7 +206,12 @@ fn send_v4(ip: Ipv4Addr, mac: Mac, link: &LinkAddr, announces: bool) -> io::Resu
 
 /// Sends a neighbour solicitation and an advertisement (RFC 4861), to which the kernel adds the
 /// checksums. Returns the socket that gets the answers.
-fn send_v6(ip: Ipv6Addr, mac: Mac, interface: &Interface, announces: bool) -> io::Result<OwnedFd> {
+fn send_v6(
+    ip: Ipv6Addr,
+    mac: Mac,
+    interface: &Interface,
+    purpose: Purpose<'_>,
+) -> io::Result<OwnedFd> {
     const OVERRIDE: u8 = 0x20;
     let here = |ip| SockaddrIn6::from(SocketAddrV6::new(ip, 0, 0, interface.index));
     let send = |socket: &OwnedFd, to, kind, flags, option: [u8; 2]| {
@@ -192,7 +232,7 @@ fn send_v6(ip: Ipv6Addr, mac: Mac, interface: &Interface, announces: bool) -> io
     };
     let open = || raw_socket(libc::AF_INET6, libc::IPPROTO_ICMPV6);
     let (announcing, asking) = (open()?, open()?);
-    if announces {
+    if let Purpose::Announce(_) = purpose {
         bind(announcing.as_raw_fd(), &here(ip))?;
         send(
             &announcing,

@@ -5,6 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use nbd_server::internal::admin::hardware::{ADDRESSES_MAX, HardwareAddress};
 use nbd_server::internal::admin::placement::{Attachment, Attachments};
 use nbd_server::internal::config::{Declared, Network, VirtualAddress};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
@@ -14,6 +15,7 @@ use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, CacheInfo,
 };
 use nix::ifaddrs::getifaddrs;
+use nix::libc::ARPHRD_ETHER;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use nix::sys::socket::SockaddrStorage;
 
@@ -25,7 +27,7 @@ pub(super) const LOOPBACK: &str = "lo";
 #[derive(Debug, Clone)]
 pub(crate) struct Interface {
     pub(super) name: String,
-    pub(super) index: u32,
+    pub(crate) index: u32,
 }
 
 /// Returns the interface of an IPv4 address, which can have a label such as `eth0:1`.
@@ -80,6 +82,30 @@ pub(super) fn own(
             .filter(|(_, address)| is_own(address.ip))
             .cloned(),
     )
+}
+
+/// Returns the hardware addresses with which this host could answer for a virtual address. Linux
+/// answers on any interface of the same switch. The ports of containers come and go, and are left
+/// out because they have only link-local addresses.
+pub(super) fn hardware(declared: &Declared) -> Vec<HardwareAddress> {
+    let mut present = present().unwrap_or_default();
+    present.retain(|(_, own)| !matches!(own.ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
+    let for_service = declared.addresses.iter().filter_map(|address| {
+        let name = declared.interface.as_deref();
+        name.or_else(|| nearest(&present, address.ip))
+    });
+    let links = Vec::from_iter(getifaddrs().into_iter().flatten().filter_map(|entry| {
+        let link = *entry.address?.as_link_addr()?;
+        (link.hatype() == ARPHRD_ETHER).then_some((entry.interface_name, link.addr()?))
+    }));
+    let mut found = Vec::new();
+    for name in for_service.chain(present.iter().map(|(name, _)| name.as_str())) {
+        let link = links.iter().find(|(link, _)| link == without_label(name));
+        let mac = link.map(|(_, mac)| HardwareAddress(*mac));
+        found.extend(mac.filter(|mac| !found.contains(mac)));
+    }
+    found.truncate(ADDRESSES_MAX);
+    found
 }
 
 pub(super) fn has_carrier(interface: &Interface) -> bool {

@@ -14,7 +14,7 @@ const REPORT_TIME: Duration = Duration::from_secs(30);
 const RETURN_TIME: Duration = Duration::from_secs(600);
 
 pub(super) struct Strays {
-    replication_ip: IpAddr,
+    replication_ips: Vec<IpAddr>,
     history: History,
 }
 
@@ -30,9 +30,9 @@ enum History {
 }
 
 impl Strays {
-    pub(super) fn new(replication_ip: IpAddr) -> Self {
+    pub(super) fn new(replication_ips: Vec<IpAddr>) -> Self {
         Self {
-            replication_ip,
+            replication_ips,
             history: History::Unchecked,
         }
     }
@@ -49,7 +49,7 @@ impl Strays {
         strays.retain(|ip| present.iter().any(|(_, address)| address.ip == *ip));
         let (needed, spare): (Vec<_>, Vec<_>) = strays.into_iter().partition(|ip| {
             let is_only = declared.interface.is_none() && interfaces::nearest(&own, *ip).is_none();
-            is_only || *ip == self.replication_ip
+            is_only || self.replication_ips.contains(ip)
         });
         let failure = addresses::remove(&spare).err();
         self.history.note(spare.first().copied(), now);

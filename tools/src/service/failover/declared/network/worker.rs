@@ -63,7 +63,7 @@ impl Worker {
             run_dir: node.run_dir.clone(),
             ended_runs: 0,
             run: None,
-            strays: Strays::new(node.address.ip()),
+            strays: Strays::new(node.addresses().map(|own| own.ip()).collect()),
             source: Source::new(&node.run_dir),
             support: Filter::create(&node.run_dir, None).map(drop),
         }
@@ -148,6 +148,7 @@ impl Worker {
             link: interfaces::check_links(&goal.declared.phone_addresses(), &goal.declared),
             other_links: interfaces::other_links(&goal.declared),
             impairment: None,
+            hardware: interfaces::hardware(&goal.declared),
         };
         if let Err(why) = self.end_run(goal) {
             (seen.silence, seen.addresses) = (Err(why.clone()), Err(why));
