@@ -18,6 +18,7 @@ pub mod lossy;
 pub(crate) mod mount_table;
 pub(crate) mod mounts;
 pub(crate) mod net;
+pub(crate) mod own_address;
 pub(crate) mod path_watch;
 pub mod program;
 pub(crate) mod send_queues;

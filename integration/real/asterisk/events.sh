@@ -41,7 +41,7 @@ event overload "A dump locks the call records for 25 s, during 800 calls" overlo
 cluster_event standby-reboot "The standby reboots" reboot_standby
 cluster_event standby-power "The standby loses power for 6 s" cut_standby_power 6
 cluster_event standby-address "The standby's network settings add the virtual address" add_address_to_standby
-cluster_event replication "The replication link fails for 8 s" cut_replication 8
+cluster_event replication "All replication paths fail for 8 s" cut_replication 8
 cluster_event witness-restart "The witness is restarted" run pbx-w "systemctl restart repl-witness"
 cluster_event last-host "The standby loses power, and 8 s later the Internet line fails for 8 s" leave_last_host 8
 cluster_event witness-away "The Internet line is down, and the standby's \`repld\` stops for 8 s" without_witness stop_standby 8
@@ -83,7 +83,7 @@ set_links() { printf "link set %s $1\n" "$active"-{0,1} | outside ip -batch - ||
 pull_cables() { set_links down; sleep "$1"; set_links up; }
 cut_for() { cut_cable "$1" "$2"; sleep "$3"; mend_cable "$1" "$2"; }
 cut_phones() { cut_cable "$active" phones; outlast "$1"; mend_cable "$active" phones; }
-cut_replication() { cut_for "$active" replication "$1"; }
+cut_replication() { cut_paths "$active"; sleep "$1"; mend_paths "$active"; }
 
 # The machines have no network manager, so these functions do what it would.
 configure_network() {

@@ -63,9 +63,9 @@ fault_phones() {
 
 # The calls during the cut must reach the standby afterwards.
 fault_replication() {
-    cut_cable "$victim" replication
+    cut_paths "$victim"
     serves_on "$victim"
-    mend_cable "$victim" replication
+    mend_paths "$victim"
     settle
     run "$victim" "replctl move $standby"
     serves_on "$standby"

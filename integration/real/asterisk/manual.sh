@@ -236,7 +236,7 @@ change_hosts() {
     settle
     steps "Remove a host"
     power_off pbx-c
-    edit '/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; d } }' pbx-a
+    edit '/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; N; d } }' pbx-a
     adjust_all
     works_on pbx-a
 }
@@ -294,6 +294,7 @@ page_restore() {
     instead data=1GiB data=1536MiB
     text_steps fire
     works_on pbx-a
+    run pbx-b "[ \$(grep -c ^spare_addresses $config) = 2 ]"
 }
 
 # cut_power MACHINE...: waits until the last calls are on the disk, and switches the machines off

@@ -86,10 +86,10 @@ is_silenced_and_continues() {
     pid=$(asterisk_pid "$1") || die "Asterisk does not run"
     wait_for 20 "Asterisk answers at the host's own address" answers_sip "$own"
     cut_cable pbx-w internet
-    cut_cable "$1" replication
+    cut_paths "$1"
     wait_for 30 "the address goes" on "$1" "! ip address | grep -F $address/ > /dev/null"
     ! answers_sip "$own" || die "Asterisk answers without a lease"
-    mend_cable "$1" replication
+    mend_paths "$1"
     mend_cable pbx-w internet
     serves "$1"
     run "$1" "[ $(asterisk_pid "$1") = $pid ]"

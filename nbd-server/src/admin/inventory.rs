@@ -1,6 +1,7 @@
 //! The read-only query with which `replctl protect` compares the hosts of the data nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -43,6 +44,8 @@ pub struct Query {
     pub accounts: Vec<Account>,
     /// Whether the answer is to have the [`Traits`] for those units and accounts.
     pub wants_traits: bool,
+    /// An address of the asking host, for [`Inventory::near`].
+    pub neighbour: Option<IpAddr>,
 }
 
 /// The parts of a service that are not replicated, but must be equal on all hosts.
@@ -103,6 +106,9 @@ impl Step {
     }
 }
 
+/// The spare addresses of some nodes, by name.
+pub type Spares = BTreeMap<String, Vec<SocketAddr>>;
+
 /// A host's answer to a [`Query`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -123,6 +129,10 @@ pub struct Inventory {
     pub settings: BTreeMap<String, u32>,
     /// The sections of that file whose changes wait for `adjust`. Only a current `repld` knows them.
     pub not_loaded: Option<BTreeSet<String>>,
+    /// The host's address towards [`Query::neighbour`].
+    pub near: Option<IpAddr>,
+    /// The spare addresses in the config file, for each node that has some.
+    pub spares: Spares,
 }
 
 /// Whether a node's report asks for `replctl protect` on `host`.

@@ -52,6 +52,19 @@ impl Node {
         std::iter::once(self.address).chain(self.spare_addresses.iter().copied())
     }
 
+    /// Returns this node with only one of its addresses, for a request over that path alone. This is
+    /// no interface of the crate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_at(&self, address: SocketAddr) -> Self {
+        Self {
+            host_name: self.host_name.clone().filter(|_| address == self.address),
+            address,
+            spare_addresses: Vec::new(),
+            ..self.clone()
+        }
+    }
+
     /// Whether the node replicates at this IP address.
     pub(crate) fn has_ip(&self, ip: IpAddr) -> bool {
         self.addresses().any(|own| own.ip() == ip)

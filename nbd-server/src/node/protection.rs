@@ -13,13 +13,13 @@ use serde::Deserialize;
 
 use crate::admin::client::Client;
 use crate::admin::inventory::{
-    Account, Found, Inventory, Kind, NAMES_MAX, Query, Step, Traits, WORK,
+    Account, Found, Inventory, Kind, NAMES_MAX, Query, Spares, Step, Traits, WORK,
 };
 use crate::admin::protocol::{Request, Response};
 use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::section::Parts;
 use crate::config::{Config, Node, compare};
-use crate::host::child;
+use crate::host::{child, own_address};
 use crate::node::{running, software};
 
 /// Packages take system ids upwards from 100 or downwards from 999, so these are rarely used.
@@ -141,11 +141,12 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
     };
     let candidates = SPARE_IDS.filter(|_| !query.accounts.is_empty());
     let parts = read_parts(config)?;
+    let file = Config::load(&config.file).ok();
     Ok(Inventory {
+        near: query.neighbour.and_then(own_address::near),
+        spares: file.as_ref().map(spares_of).unwrap_or_default(),
         settings: compare::checksums(&parts.text()),
-        not_loaded: Config::load(&config.file)
-            .ok()
-            .map(|file| not_loaded(&file, &node.name)),
+        not_loaded: file.map(|file| not_loaded(&file, &node.name)),
         unusable_units,
         accounts: query.accounts.iter().map(find).collect(),
         spare_ids: candidates.filter(is_spare).collect(),
@@ -158,6 +159,15 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
         step: step(node)
             .map_err(|e| format!("cannot read {}: {e}", record_path(node).display()))?,
     })
+}
+
+/// Returns the spare addresses of each node that has some.
+#[must_use]
+pub fn spares_of(config: &Config) -> Spares {
+    let nodes = config.nodes.iter();
+    let with = nodes.filter(|node| !node.spare_addresses().is_empty());
+    with.map(|node| (node.name.clone(), node.spare_addresses().to_vec()))
+        .collect()
 }
 
 /// Names the sections of `file` that this `repld` has not loaded.

@@ -1,7 +1,8 @@
 //! Runs commands on the hosts of other nodes, over the admin's own ssh.
 //!
 //! The cluster's secret must not be enough to act as root, so no such command goes through `repld`.
-//! The destination is the node's replication address, and `~/.ssh/config` decides the rest.
+//! The destination is the node's replication address, and `~/.ssh/config` decides the rest. If that
+//! address is out of reach, ssh connects to a spare one, with the same settings and host key.
 
 use std::io::IsTerminal;
 use std::process::{Command, Output, Stdio};
@@ -19,13 +20,6 @@ pub(crate) fn others<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item
     config.nodes.iter().filter(has_file)
 }
 
-/// Returns the command that runs `replctl ARGUMENTS` as root on the host of `node`. Its exit code
-/// is 255 if ssh fails.
-pub(crate) fn replctl(config: &Config, node: &Node, arguments: &[&str]) -> Command {
-    let login = Login::new(config, node, is_here(node));
-    login.command(&login.replctl(arguments))
-}
-
 fn is_here(node: &Node) -> bool {
     node.address.ip().to_canonical().is_loopback()
 }
@@ -37,6 +31,8 @@ pub(crate) struct Login<'a> {
     is_local: bool,
     /// Holds the socket of one connection for all commands, so that ssh asks for a password once.
     sockets: Option<TempDir>,
+    /// The options that lead ssh to a spare address.
+    detour: Vec<String>,
 }
 
 impl<'a> Login<'a> {
@@ -46,6 +42,7 @@ impl<'a> Login<'a> {
             node,
             is_local,
             sockets: None,
+            detour: Vec::new(),
         }
     }
 
@@ -57,11 +54,41 @@ impl<'a> Login<'a> {
         }
         // A socket's path must be short, and ssh expands some characters in it.
         login.sockets = tempfile::tempdir_in("/tmp").ok();
-        match programs::finish(&mut login.command(":"), ANSWER) {
-            Ok(output) if output.status.success() => Ok(login),
+        let Err(first) = login.connect() else {
+            return Ok(login);
+        };
+        // After a refused login, another address would only ask for the password again.
+        let is_cut_off = |why: &str| why.contains("connect to host") || why.contains("timed out");
+        let mut reasons = vec![first];
+        for spare in node.spare_addresses() {
+            if !reasons.iter().all(|why| is_cut_off(why)) {
+                break;
+            }
+            let alias = login
+                .key_name()
+                .map(|name| format!("-oHostKeyAlias={name}"));
+            login.detour = vec![format!("-oHostName={}", spare.ip().to_canonical())];
+            login.detour.extend(alias);
+            match login.connect() {
+                Ok(()) => return Ok(login),
+                Err(why) => reasons.push(why),
+            }
+        }
+        Err(reasons.join("; "))
+    }
+
+    fn connect(&self) -> Result<(), String> {
+        match programs::finish(&mut self.command(":"), ANSWER) {
+            Ok(output) if output.status.success() => Ok(()),
             Ok(output) => Err(reason(&output)),
             Err(error) => Err(format!("cannot run ssh: {error}")),
         }
+    }
+
+    /// Returns the name under which `known_hosts` has this host.
+    fn key_name(&self) -> Option<String> {
+        let output = programs::finish(&mut self.ssh(&["-G"]), ANSWER).ok()?;
+        key_name_in(&String::from_utf8_lossy(&output.stdout))
     }
 
     fn ssh(&self, options: &[&str]) -> Command {
@@ -79,7 +106,8 @@ impl<'a> Login<'a> {
             ssh.args(["-oControlMaster=auto", "-oControlPersist=120", "-S"])
                 .arg(dir.path().join("ssh"));
         }
-        ssh.args(options).arg("--").arg(self.node.host());
+        ssh.args(&self.detour).args(options);
+        ssh.arg("--").arg(self.node.host());
         ssh
     }
 
@@ -181,6 +209,17 @@ impl Drop for Login<'_> {
     }
 }
 
+/// Reads the output of `ssh -G`.
+fn key_name_in(settings: &str) -> Option<String> {
+    let pairs = || settings.lines().filter_map(|line| line.split_once(' '));
+    let value = |key| Some(pairs().find(|(name, _)| *name == key)?.1);
+    Some(match (value("hostkeyalias"), value("port")?) {
+        (Some(alias), _) => alias.to_owned(),
+        (None, "22") => value("hostname")?.to_owned(),
+        (None, port) => format!("[{}]:{port}", value("hostname")?),
+    })
+}
+
 /// Returns a failed command's message as one line.
 pub(crate) fn reason(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr);
@@ -191,5 +230,19 @@ pub(crate) fn reason(output: &Output) -> String {
     {
         "" => output.status.to_string(),
         text => Vec::from_iter(text.split_whitespace()).join(" "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_spare_address_is_checked_against_the_key_of_the_usual_name() {
+        for (settings, name) in [
+            ("hostname 10.0.0.2\nport 22\n", "10.0.0.2"),
+            ("hostname b.example\nport 2222\n", "[b.example]:2222"),
+            ("hostname 10.0.0.2\nport 2222\nhostkeyalias b\n", "b"),
+        ] {
+            assert_eq!(super::key_name_in(settings).as_deref(), Some(name));
+        }
     }
 }

@@ -9,7 +9,7 @@ use nbd_server::admin::service::{Phase, ServiceReport, ServiceRequest};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{LastHost, Request, Response};
 use nbd_server::internal::config::Declared;
-use nbd_server::internal::protection::{self, Account, Inventory, Kind, Query, Step};
+use nbd_server::internal::protection::{self, Account, Inventory, Kind, Query, Spares, Step};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 
@@ -25,6 +25,7 @@ pub(crate) struct Host<'a> {
     /// The report of `auto-failover`, if that runs there.
     pub(crate) report: Option<ServiceReport>,
     pub(crate) section: String,
+    pub(crate) spares: Spares,
     pub(crate) step: Step,
     /// Whether its version lacks `send_from_address`, and would refuse a section with that key.
     pub(crate) is_older: bool,
@@ -80,6 +81,7 @@ impl<'a> Others<'a> {
                 is_primary: status.role == Role::Primary,
                 report: view.report,
                 section: inventory.section,
+                spares: inventory.spares,
                 step: inventory.step,
                 is_older: inventory.traits.is_none(),
                 lease_ms: status.limits.lease_ms,

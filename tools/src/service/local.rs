@@ -89,6 +89,7 @@ impl Local {
             units: service.units.clone(),
             accounts: accounts_of(&owners),
             wants_traits: true,
+            neighbour: None,
         };
         let mut hosts = Vec::new();
         let peers = others.hosts.iter().map(|host| host.node);

@@ -7,6 +7,10 @@ use replicator::internal::EXEMPTION_LEVEL;
 /// A service survives a pause of 3 s with this lease, and is back within 8 s of a power cut.
 pub(crate) const LEASE_MS: u32 = 4500;
 
+/// From this feature level on, no host can have a version that refuses `carry`, `compare` or
+/// `spare_addresses`.
+pub(crate) const KEYS_LEVEL: u16 = 7;
+
 pub(crate) const CONTINUE_ALONE: &str = "continue_alone";
 
 /// Whether the layout can leave the lease of a single host resting on a witness.

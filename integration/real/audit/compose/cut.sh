@@ -6,10 +6,10 @@ serves "$active"
 pid=$(pid_of front)
 for port in 7000 7001; do wait_for 20 "port $port answers at the host's own address" answers $port; done
 cut_cable pbx-w internet
-cut_cable "$active" replication
+cut_paths "$active"
 wait_for 30 "the address goes" on "$active" "! ip address | grep -F $address/ > /dev/null"
 ! answers 7000 && ! answers 7001 || die "a container answers without a lease"
-mend_cable "$active" replication
+mend_paths "$active"
 mend_cable pbx-w internet
 serves "$active"
 [ "$(pid_of front)" = "$pid" ] || die "the server was restarted"

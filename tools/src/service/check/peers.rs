@@ -41,18 +41,46 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     let status = running.then(|| status_of(node).ok()).flatten();
     let is_linked = |name: &str| status.as_ref().is_some_and(|s| is_connected(s, name));
     let others = config.nodes.iter().filter(|other| other.name != node.name);
-    ask_each(others, |other| {
-        let about = |text: &str| format!("{} ({}): {text}", other.name, other.endpoint());
-        match probe_peer(config, node, other) {
-            Ok(Some((code, text))) => warning("peer", code, about(&text)),
-            Ok(None) if running && !is_linked(&other.name) => {
+    let lines = ask_each(others, |other| {
+        let paths = Vec::from_iter(other.addresses().map(|address| other.only_at(address)));
+        let probes = ask_each(&paths, |path| probe_peer(config, node, path));
+        describe(&paths, &probes, running && !is_linked(&other.name))
+    });
+    lines.into_iter().flatten().collect()
+}
+
+/// The result of a probe. `Err` is a failure, such as a wrong node; `Ok(Some(_))` is a warning.
+type Probe = Result<Option<Problem>, Problem>;
+
+/// Returns a line for each of the `paths` to one peer. A fault of the peer itself appears once.
+fn describe(paths: &[Node], probes: &[Probe], lacks_link: bool) -> Vec<Line> {
+    let is_silent = |probe: &Probe| matches!(probe, Err((Code::Unreachable, _)));
+    let line = |(at, (path, probe)): (usize, (&Node, &Probe))| {
+        let about = |text: &str| format!("{} ({}): {text}", path.name, path.endpoint());
+        let is_repeated = probes[..at].contains(probe);
+        Some(match probe {
+            Err((code, text)) if is_silent(probe) && !probes.iter().all(is_silent) => {
+                let text = format!("{text}; only another of its addresses answers");
+                warning("peer", *code, about(&text))
+            }
+            Err((code, text)) if is_silent(probe) || !is_repeated => {
+                fail("peer", *code, about(text))
+            }
+            Ok(Some((code, text))) if *code == Code::LostPackets || !is_repeated => {
+                warning("peer", *code, about(text))
+            }
+            Ok(None) if !lacks_link => {
+                pass("peer", about("answers, with the same nodes and addresses"))
+            }
+            Ok(None) if !is_repeated => {
                 let text = "answers, but this node is not connected to it; see replctl status";
                 warning("peer", Code::NotConnected, about(text))
             }
-            Ok(None) => pass("peer", about("answers, with the same nodes and addresses")),
-            Err((code, text)) => fail("peer", code, about(&text)),
-        }
-    })
+            _ => return None,
+        })
+    };
+    let all = paths.iter().zip(probes).enumerate();
+    all.filter_map(line).collect()
 }
 
 /// Checks the addresses on which this node will listen. Call this only while `repld` is stopped.
@@ -66,11 +94,15 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Line> {
         },
     ];
     let addresses = addresses.into_iter().flatten();
-    addresses.map(|(key, address)| own(key, address)).collect()
+    let needed = addresses.map(|(key, address)| own(key, address, fail));
+    // `repld` starts without a spare address.
+    let spares = node.spare_addresses().iter();
+    let spares = spares.map(|address| own("spare_addresses", *address, warning));
+    needed.chain(spares).collect()
 }
 
 /// Checks that an address belongs to this host and is free.
-fn own(key: &'static str, address: SocketAddr) -> Line {
+fn own(key: &str, address: SocketAddr, fault: fn(&'static str, Code, String) -> Line) -> Line {
     // This does not listen, so a `repld` that starts meanwhile can still bind to the address.
     match nbd_server::internal::host::net::bind(address) {
         Ok(_) => pass(
@@ -87,7 +119,7 @@ fn own(key: &'static str, address: SocketAddr) -> Line {
                 }
                 _ => error.to_string(),
             };
-            fail(
+            fault(
                 "address",
                 Code::BadAddress,
                 format!("{key} {address}: {text}"),
@@ -96,8 +128,8 @@ fn own(key: &'static str, address: SocketAddr) -> Line {
     }
 }
 
-/// Probes a peer. `Err` is a failure, such as a wrong node; `Ok(Some(_))` is a warning.
-fn probe_peer(config: &Config, node: &Node, other: &Node) -> Result<Option<Problem>, Problem> {
+/// Probes a peer that has one address.
+fn probe_peer(config: &Config, node: &Node, other: &Node) -> Probe {
     // Without a node list, any difference between the configs is reported.
     let hello = |from, to| Hello {
         nodes: NodeList::default(),

@@ -10,11 +10,8 @@ use super::carry::{self, proposal};
 use super::class::{is_below, is_job, is_of_one_host};
 use super::footprint::named::way_to;
 use crate::Failure;
-use crate::service::patience::usable_level;
+use crate::service::patience::{KEYS_LEVEL, usable_level};
 use crate::system::mounts;
-
-/// From this feature level on, no host can have a version that refuses `carry` and `compare`.
-const LEVEL: u16 = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum List {
@@ -25,9 +22,9 @@ pub(crate) enum List {
 
 /// Returns the remedy unless every host can read the new keys, now and later.
 pub(crate) fn level_obstacle(report: &Report) -> Option<String> {
-    usable_level(report).is_some_and(|level| level < LEVEL).then(|| {
+    usable_level(report).is_some_and(|level| level < KEYS_LEVEL).then(|| {
         format!(
-            "carry and compare need feature level {LEVEL}: update all nodes, also the witness, and run \
+            "carry and compare need feature level {KEYS_LEVEL}: update all nodes, also the witness, and run \
              replctl upgrade on the Primary"
         )
     })

@@ -5,6 +5,7 @@ use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::backup::Method;
 use nbd_server::internal::config::{Digest, History};
+use nbd_server::internal::protection::spares_of;
 use nbd_server::running;
 use nbd_server::shell::quoted;
 
@@ -17,6 +18,7 @@ use crate::nodes::survey::{ask_each, remote_report};
 use crate::service::failover::gateway;
 use crate::service::files::lists::level_obstacle;
 use crate::service::outdated::{CANNOT_START, NEW_DATA, has_new_data};
+use crate::service::patience::KEYS_LEVEL;
 use crate::system::systemd;
 use crate::ui::output::{print, say};
 use crate::ui::when::Clock;
@@ -174,6 +176,7 @@ impl<'a> Plan<'a> {
         };
         let has_network_keys = |c: &Config| c.service.iter().any(|s| s.has_network_keys());
         let newest = reports.iter().max_by_key(|report| report.feature_level);
+        let adds_spares = !spares_of(self.config).is_empty() && spares_of(&self.runs).is_empty();
         match newest.and_then(level_obstacle) {
             Some(why) if has_keys(self.config) && !has_keys(&self.runs) => {
                 Err(Failure::Failed(why))
@@ -181,6 +184,9 @@ impl<'a> Plan<'a> {
             Some(_) if has_network_keys(self.config) && !has_network_keys(&self.runs) => {
                 Err(Failure::Failed(gateway::NEEDS_LEVEL.to_owned()))
             }
+            Some(_) if adds_spares => Err(Failure::Failed(format!(
+                "spare_addresses needs feature level {KEYS_LEVEL}: update all nodes, and run replctl upgrade on the Primary"
+            ))),
             _ => Ok(()),
         }
     }

@@ -208,7 +208,7 @@ pub(super) fn nodes(
     let mut copies = String::new();
     for node in &config.nodes {
         let key = new_key().map_err(failed)?;
-        let addresses = [Some(node.address), node.nbd_listen].into_iter().flatten();
+        let addresses = node.addresses().chain(node.nbd_listen);
         let mut addresses: Vec<_> = addresses
             .map(|a| a.ip())
             .filter(|ip| !ip.is_unspecified())

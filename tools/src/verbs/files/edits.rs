@@ -1,13 +1,13 @@
 //! `replctl files edits`, `take` and `drop`.
 
-use std::io::{self, Read, Seek};
+use std::io::{self, Read};
 use std::path::PathBuf;
 
 use nbd_server::config::Config;
 
 use super::other_active;
 use crate::Failure;
-use crate::nodes::ssh;
+use crate::nodes::ssh::Login;
 use crate::service::failover::is_set_up;
 use crate::service::files::class::{Site, is_below, is_job};
 use crate::service::files::edits::{self, Edit};
@@ -102,16 +102,15 @@ fn send(config: &Config, site: Site<'_>, edit: &Edit, is_whole: bool) -> Result<
             .into_iter()
             .chain(is_whole.then_some("--whole")),
     );
-    let run = || {
-        let mut input = tempfile::tempfile()?;
-        io::Write::write_all(&mut input, &serde_json::to_vec(edit)?)?;
-        input.rewind()?;
-        ssh::replctl(config, active, &words).stdin(input).output()
-    };
-    let why = match run() {
+    let input = serde_json::to_vec(edit).map_err(|error| failed(error.into()))?;
+    let sent = Login::open(config, site.node, active).and_then(|login| {
+        let sent = login.attempt(&login.replctl(&words), &input);
+        sent.map_err(|why| why.to_string())
+    });
+    let why = match sent {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        Err(error) => format!("the program ssh does not start: {error}"),
+        Err(why) => why,
     };
     Err(Failure::Failed(match why.split_once("replctl: ") {
         Some((_, message)) => message.to_owned(),

@@ -12,6 +12,9 @@ pub(crate) struct ProtectArgs {
     /// The size of this host's undo file, or none [default: a size that fits the disk]
     #[arg(long, value_name = "SIZE", conflicts_with = "undo")]
     pub(super) undo_size: Option<super::undo_file::UndoSize>,
+    /// Do not add the hosts' addresses in the phones' network as a spare path for replication
+    #[arg(long, conflicts_with = "undo")]
+    pub(super) no_spare_path: bool,
     /// Take this host out; on the last host, return the service to local directories
     ///
     /// Its other name is --revert. It does not use the undo file.

@@ -72,6 +72,7 @@ pub(super) fn plan(
     others.compare(&job.service, &survey, None)?;
     let warning = policy::choose(job, others, None)?;
     let no_undo = super::undo_file::choose(job, args.undo_size, None)?;
+    let of_spares = super::spare_path::choose(job, others, None, args.no_spare_path)?;
     let is_repeated = matches!(job.record.step, Step::Copying | Step::Starting);
     if !is_repeated {
         job.record.adds_section = !has_section;
@@ -113,6 +114,7 @@ pub(super) fn plan(
             local.warnings,
             Vec::from_iter(warning),
             Vec::from_iter(no_undo),
+            of_spares,
             Vec::from_iter(no_carry),
         ]
         .concat(),

@@ -20,7 +20,7 @@ use nbd_server::tls::identity::replctl;
 
 use super::record::Record;
 use super::units::UnitState;
-use super::{policy, undo_file, units};
+use super::{policy, spare_path, undo_file, units};
 use crate::Failure;
 use crate::nodes::send::send;
 use crate::nodes::survey;
@@ -215,15 +215,16 @@ impl<'a> Job<'a> {
         Ok(())
     }
 
-    /// Returns the settings and the section, as the plan shows them.
+    /// Returns the settings, the section and the spare path, as the plan shows them.
     pub(super) fn additions(&self) -> String {
         let (settings, section) = (
             &self.record.settings,
             self.record.section.replace("\r\n", "\n"),
         );
         let rest = format!(
-            "{}\n{section}",
-            undo_file::table("", self.record.undo_bytes)
+            "{}\n{section}{}",
+            undo_file::table("", self.record.undo_bytes),
+            spare_path::text(self)
         );
         match settings.is_empty() {
             true => rest.trim_start().to_owned(),
@@ -240,6 +241,10 @@ impl<'a> Job<'a> {
         let rest = match section {
             "" => policy::remove(&undo_file::remove(&parts.rest, undo_bytes), settings),
             _ => undo_file::add(&policy::add(&parts.rest, settings)?, undo_bytes),
+        };
+        let rest = match section {
+            "" => spare_path::remove(&rest, &self.record.spares),
+            _ => spare_path::add(&rest, &self.record.spares),
         };
         let old_rest = std::mem::replace(&mut parts.rest, rest);
         let write = || {

@@ -4,7 +4,7 @@ use nbd_server::internal::protection::{Step, awaits_protect};
 
 use super::args::ProtectArgs;
 use super::job::{Actions, DAEMON_WAIT, Job, NOTICE_WAIT, Plan, advise_repeat, say};
-use super::{carried, checks, network, policy, running, section};
+use super::{carried, checks, network, policy, running, section, spare_path};
 use crate::Failure;
 use crate::nodes::survey::ask_all;
 use crate::service::failover::watchers;
@@ -80,6 +80,12 @@ pub(super) fn plan(
     warnings.extend(super::ground::warnings(job)?);
     warnings.extend(policy::choose(job, others, Some(model))?);
     warnings.extend(super::undo_file::choose(job, args.undo_size, Some(model))?);
+    warnings.extend(spare_path::choose(
+        job,
+        others,
+        Some(model),
+        args.no_spare_path,
+    )?);
     let summary = format!(
         "{} has protected this service. The files of {me} stay, but are not used.\n\n{}{}",
         other.name,

@@ -22,6 +22,7 @@ mod record;
 pub(crate) mod restore;
 mod running;
 mod section;
+mod spare_path;
 mod transfer;
 mod undo;
 mod undo_file;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use nbd_server::config::Node;
 use nbd_server::internal::config::VirtualAddress;
 use nbd_server::internal::host::durable;
-use nbd_server::internal::protection::{Step, record_path};
+use nbd_server::internal::protection::{Spares, Step, record_path};
 use serde::{Deserialize, Serialize};
 
 use super::units::UnitState;
@@ -26,6 +26,8 @@ pub(super) struct Record {
     pub(super) settings: toml::Table,
     /// The size in the `[undo]` that `protect` adds, or has added.
     pub(super) undo_bytes: Option<u64>,
+    /// The spare addresses that `protect` adds, or has added.
+    pub(super) spares: Spares,
     /// Whether the config had no section before the run.
     pub(super) adds_section: bool,
     /// Whether `auto-failover` had the service before the run, so that local data may be old.

@@ -35,7 +35,7 @@ pub(super) fn check(
     }
     let causes = causes.join("; ");
     // A peer may also have failed just now. That is no reason to refuse while the others suffice.
-    let is_edited = running.is_some_and(|running| running.digest() != file.digest());
+    let is_edited = running.is_some_and(|running| !running.has_same_nodes(file));
     let loses_primary = status.primary.as_deref().is_some_and(|p| lost.contains(&p));
     if !is_edited && !loses_primary && keeps_majority(status, &lost) {
         eprintln!("replctl: warning: {causes}");
@@ -61,15 +61,18 @@ fn try_peer(
     let Ok((_, other)) = file.node(name) else {
         return Err(format!("{name} is not in the file"));
     };
-    let digest = match remote::config_digest(file, node, other) {
+    let former = running.and_then(|config| Some(config.node(name).ok()?.1.address));
+    let former = former.filter(|address| *address != other.address);
+    // An answer at a spare address would hide a mistake in the new first one.
+    let asked = former.map_or_else(|| other.clone(), |_| other.only_at(other.address));
+    let digest = match remote::config_digest(file, node, &asked) {
         Ok(digest) => digest,
         Err(ClientError::Older { .. }) if peer.feature_level < Some(QUERY_LEVEL) => return Ok(()),
         Err(ClientError::Older { .. }) => {
             return Err(format!("{name} refuses this node; replctl check says why"));
         }
         Err(error) => {
-            let former = running.and_then(|config| Some(config.node(name).ok()?.1.address));
-            return Err(match former.filter(|address| *address != other.address) {
+            return Err(match former {
                 Some(former) => format!("{name} runs at {former}, not at {}", other.address),
                 None => error.to_string(),
             });

@@ -1,10 +1,13 @@
 //! Requests between the web servers of a cluster: fetch a host's report, or start or stop one of
 //! its services. The requests use HTTP and are authenticated by [`super::trust`].
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, Request, StatusCode};
+use futures_util::future::select_ok;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -24,6 +27,8 @@ use super::trust::{Sealed, Trust, random};
 const EVERY: Duration = Duration::from_secs(1);
 /// The timeout for connecting, for fetching a nonce, and for fetching a report.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// How long an address may take to accept a connection before the next one is tried too.
+const HEAD_START: Duration = Duration::from_millis(250);
 /// The timeout for a service action on another host, including the network round trip.
 const ACT_PATIENCE: Duration = Duration::from_secs(220);
 /// The maximum size of a response body.
@@ -116,9 +121,31 @@ pub(super) async fn act(
     }
 }
 
+/// Returns the addresses at which other nodes reach the web server of `node`, the preferred first.
+pub(super) fn addresses(node: &Node) -> Vec<SocketAddr> {
+    let mut all = Vec::new();
+    for address in node.addresses() {
+        let page = node.only_at(address).web_address();
+        all.extend(page.filter(|page| !all.contains(page)));
+    }
+    all
+}
+
+/// Connects to the first address that accepts. There must be at least one.
+pub(super) async fn dial(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let attempts = addresses.iter().zip(0..).map(|(address, place)| {
+        Box::pin(async move {
+            sleep(HEAD_START * place).await;
+            TcpStream::connect(address).await
+        })
+    });
+    select_ok(attempts).await.map(|(stream, _)| stream)
+}
+
 /// Sends an authenticated request to the web server of `node`, and verifies the response.
 async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Result<Answer, String> {
-    let Some(address) = node.web_address() else {
+    let addresses = addresses(node);
+    let Some(address) = addresses.first() else {
         return Err(format!(
             "its web server listens on loopback only. Set listen = \"0.0.0.0:PORT\" under [web], or open the page on {}",
             node.name
@@ -135,7 +162,7 @@ async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Resu
         Question::Act { .. } => ACT_PATIENCE,
     };
     let connect = async {
-        let stream = TcpStream::connect(address).await.map_err(|_| absent())?;
+        let stream = dial(&addresses).await.map_err(|_| absent())?;
         let (stream, channel): (Box<dyn Stream>, _) = if node.web_is_encrypted() {
             let connected = connect(stream, address.ip()).await;
             connected.map_err(|_| absent())?

@@ -101,8 +101,8 @@ pub(crate) fn run(config: &Config, node: &Node) -> Result<(), Failure> {
     })
 }
 
-/// Binds `address`. Other nodes connect to this node's own address, so that is bound as well if it
-/// belongs to the other IP version.
+/// Binds `address`. Other nodes connect to this node's own addresses, so those of the other IP
+/// version are bound as well.
 async fn listen(node: &Node, address: SocketAddr) -> Result<Vec<TcpListener>, Failure> {
     let failed = |address, error| {
         Failure::Failed(format!(
@@ -111,14 +111,16 @@ async fn listen(node: &Node, address: SocketAddr) -> Result<Vec<TcpListener>, Fa
     };
     let first = TcpListener::bind(address).await;
     let mut listeners = vec![first.map_err(|error| failed(address, error))?];
-    if let Some(own) = node
-        .web_address()
-        .filter(|own| own.is_ipv6() != address.is_ipv6())
-    {
+    let all = hosts::addresses(node).into_iter();
+    for own in all.filter(|own| own.is_ipv6() != address.is_ipv6()) {
         match TcpListener::bind(own).await {
             Ok(listener) => listeners.push(listener),
             // `[::]` usually covers IPv4 too.
             Err(error) if error.kind() == ErrorKind::AddrInUse && address.is_ipv6() => {}
+            // The page must start while the network of a spare address is down.
+            Err(error) if Some(own) != node.web_address() => {
+                eprintln!("replctl: warning: {}", failed(own, error));
+            }
             Err(error) => return Err(failed(own, error)),
         }
     }

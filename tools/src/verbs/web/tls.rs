@@ -48,7 +48,7 @@ impl Acceptor {
         if !node.web_is_encrypted() {
             return Ok(None);
         }
-        let mut addresses = vec![node.address.ip()];
+        let mut addresses = Vec::from_iter(node.addresses().map(|own| own.ip()));
         addresses.extend(crate::system::host::addresses().into_iter().flatten());
         let host = crate::system::host::host_name().unwrap_or_default();
         let names = [node.name.as_str(), &host, "localhost"];

@@ -31,7 +31,7 @@ use crate::verbs::protect::args::Options;
 use crate::verbs::protect::gateways::{self, Routers};
 use crate::verbs::protect::job::{Job, Plan};
 use crate::verbs::protect::{
-    carried, checks, network, policy, provider, running, section, undo_file, units,
+    carried, checks, network, policy, provider, running, section, spare_path, undo_file, units,
 };
 use crate::volume::attach;
 use crate::volume::undo::local;
@@ -383,6 +383,9 @@ fn prepare_service(
     warnings.extend(network::warnings(&job.service));
     warnings.extend(crate::verbs::protect::ground::warnings(job)?);
     warnings.extend(undo_file::choose(job, None, None)?);
+    // The new hosts get a spare path only if the old ones had one.
+    let is_declined = !spare_path::is_in(&work.source.description.config);
+    warnings.extend(spare_path::choose(job, others, None, is_declined)?);
     warnings.extend(work.moves.iter().map(|(old, new)| {
         format!(
             "the service moves from {old} to {new}. Asterisk's bind lines follow; change the \

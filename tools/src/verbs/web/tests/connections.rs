@@ -72,6 +72,24 @@ async fn plain_http_from_the_network_is_redirected_to_https() {
 }
 
 #[tokio::test]
+async fn another_web_server_is_reached_at_its_spare_address() {
+    let listener = TcpListener::bind("127.0.0.2:0").await.unwrap();
+    let spare = listener.local_addr().unwrap();
+    let text = "resource = 'pbx'\n[journal]\nsize = '64MiB'\n\
+        [[volume]]\nname = 'db'\nsize = '64MiB'\n[[node]]\nname = 'a'\n\
+        address = '127.0.0.3:1'\nspare_addresses = ['127.0.0.2:1']\ndata_dir = '/d'\nrun_dir = '/r'\n";
+    let config = nbd_server::config::Config::parse("/pbx.toml".as_ref(), text).unwrap();
+    let mut node = config.nodes[0].clone();
+    node.web_listen = Some((Ipv4Addr::UNSPECIFIED, spare.port()).into());
+    let addresses = crate::verbs::web::hosts::addresses(&node);
+    assert_eq!(addresses, [(node.address.ip(), spare.port()).into(), spare]);
+    let stream = crate::verbs::web::hosts::dial(&addresses).await.unwrap();
+    assert_eq!(stream.peer_addr().unwrap(), spare);
+    node.web_listen = Some(spare);
+    assert_eq!(crate::verbs::web::hosts::addresses(&node), [spare]);
+}
+
+#[tokio::test]
 async fn a_node_with_an_ipv6_address_listens_there_too() {
     let mut node = Scene::new("login").config.nodes[0].clone();
     let any = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
