@@ -19,7 +19,6 @@ set_up() {
     # Without segmentation offload, the switch sees the packets of a real wire.
     both "ip link set eth0 gso_max_segs 1 && ip link set eth1 gso_max_segs 1"
     outside nft 'add table bridge paths; add chain bridge paths lose { type filter hook forward priority 0; }' || skip "no filter on bridges"
-    grep -q spare_addresses "$T/pbx-a/changes$file" || { find_roles; add_spares; } # TEMPORARY
 }
 
 # lose NETWORK FROM TO [CONDITION]: silently drops the packets from one host to the other

@@ -31,7 +31,7 @@ impl Config {
             .map_or(&[][..], |service| &service.addresses);
         let is_shared = match networks {
             [] => ip != node.address.ip().to_canonical(),
-            _ => networks.iter().any(|network| network.includes(ip)),
+            _ => networks.iter().any(|network| network.contains(ip)),
         };
         is_shared && !node.spare_addresses.is_empty() && !ip.is_loopback()
     }

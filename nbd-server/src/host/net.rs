@@ -61,8 +61,7 @@ fn start_listening(fd: OwnedFd) -> io::Result<TcpListener> {
 }
 
 /// Whether this host lacks the IP address of `address`.
-#[must_use]
-pub fn is_absent(mut address: SocketAddr) -> bool {
+pub(crate) fn is_absent(mut address: SocketAddr) -> bool {
     address.set_port(0);
     UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }

@@ -178,10 +178,21 @@ pub(crate) fn tcp_listener(address: SocketAddr) -> Result<TcpListener, ListenErr
     net::listen(address).map_err(|source| ListenError::Tcp { address, source })
 }
 
-/// Listens at an address of the node. The host may lack one of the node's replication addresses, as
-/// long as it has another one, which shows that it is the node's host.
+impl Node {
+    /// Whether this host lacks `address`, and the node starts all the same. That holds for one of its
+    /// replication addresses, if another one shows that this is its host. This is no interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn starts_without(&self, address: SocketAddr) -> bool {
+        self.has_ip(address.ip())
+            && net::is_absent(address)
+            && !self.addresses().all(net::is_absent)
+    }
+}
+
+/// Listens at an address of the node, which the host may get only later.
 pub(crate) fn own_listener(node: &Node, address: SocketAddr) -> Result<TcpListener, ListenError> {
-    if !node.has_ip(address.ip()) || node.addresses().all(net::is_absent) {
+    if !node.starts_without(address) {
         return tcp_listener(address);
     }
     net::listen_ahead(address).map_err(|source| ListenError::Tcp { address, source })

@@ -9,7 +9,11 @@ pub(crate) const LEASE_MS: u32 = 4500;
 
 /// From this feature level on, no host can have a version that refuses `carry`, `compare` or
 /// `spare_addresses`.
-pub(crate) const KEYS_LEVEL: u16 = 7;
+const KEYS_LEVEL: u16 = 7;
+/// The groups of those keys, as the subject of a refusal.
+pub(crate) const FILE_KEYS: &str = "carry and compare";
+pub(crate) const NETWORK_KEYS: &str = "other_gateways and network_move_wait_ms";
+pub(crate) const SPARE_KEYS: &str = "spare_addresses";
 
 pub(crate) const CONTINUE_ALONE: &str = "continue_alone";
 
@@ -35,6 +39,16 @@ pub(crate) fn usable_level(report: &Report) -> Option<u16> {
         }
         _ => report.feature_level,
     }
+}
+
+/// Returns the remedy unless every host can read these `keys`, now and later.
+pub(crate) fn keys_obstacle(report: &Report, keys: &str) -> Option<String> {
+    (usable_level(report)? < KEYS_LEVEL).then(|| {
+        format!(
+            "{keys} need feature level {KEYS_LEVEL}: update all nodes, also the witness, and run \
+             replctl upgrade on the Primary"
+        )
+    })
 }
 
 /// Returns the remedy if the resource's feature level is too low for `continue_alone`.

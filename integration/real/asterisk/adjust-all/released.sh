@@ -34,6 +34,8 @@ move_service
 takes_calls new
 both "cp $file before.toml"
 fails "$active" "need feature level 7" "sed '/^\[service/a compare = [\"/etc/motd\"]' $file > new.toml && replctl --config new.toml adjust --all --yes"
+fails "$active" "spare_addresses need feature level 7" \
+    "sed '/^address *= .10.0.0.1:/a spare_addresses = [\"192.0.2.11:7789\"]' $file > new.toml && replctl --config new.toml adjust --all"
 fails "$active" "need feature level 7" "replctl files carry --yes"
 both "replctl protect --yes && cmp $file before.toml"
 

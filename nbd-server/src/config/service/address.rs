@@ -15,19 +15,6 @@ pub struct VirtualAddress {
     pub prefix_bits: u8,
 }
 
-impl VirtualAddress {
-    /// Whether `ip` is in the network of this address.
-    #[must_use]
-    pub fn includes(self, ip: IpAddr) -> bool {
-        let equal_bits = match (self.ip, ip) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        equal_bits >= self.prefix_bits.into()
-    }
-}
-
 impl FromStr for VirtualAddress {
     /// The end of a sentence about the text.
     type Err = String;

@@ -94,7 +94,11 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Line> {
         },
     ];
     let addresses = addresses.into_iter().flatten();
-    let needed = addresses.map(|(key, address)| own(key, address, fail));
+    let check = |(key, address)| match node.starts_without(address) {
+        true => own(key, address, warning),
+        false => own(key, address, fail),
+    };
+    let needed = addresses.map(check);
     // `repld` starts without a spare address.
     let spares = node.spare_addresses().iter();
     let spares = spares.map(|address| own("spare_addresses", *address, warning));

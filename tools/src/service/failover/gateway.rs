@@ -15,10 +15,6 @@ use zerocopy::network_endian::{U16, U32};
 use super::wake::Latest;
 use crate::system::step;
 
-/// The refusal of a command that would write a key for the other networks too early.
-pub(crate) const NEEDS_LEVEL: &str = "other_gateways and network_move_wait_ms need feature level 7: \
-    update all nodes, also the witness, and run replctl upgrade on the Primary";
-
 /// The time from one ping to the next, and the time for its answer.
 const PERIOD: Duration = Duration::from_millis(500);
 /// The number of pings that are judged. The gateway is lost if none of them was answered.

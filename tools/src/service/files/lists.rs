@@ -10,7 +10,7 @@ use super::carry::{self, proposal};
 use super::class::{is_below, is_job, is_of_one_host};
 use super::footprint::named::way_to;
 use crate::Failure;
-use crate::service::patience::{KEYS_LEVEL, usable_level};
+use crate::service::patience::{FILE_KEYS, keys_obstacle};
 use crate::system::mounts;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,14 +20,9 @@ pub(crate) enum List {
     Local,
 }
 
-/// Returns the remedy unless every host can read the new keys, now and later.
+/// Returns the remedy unless every host can read the lists, now and later.
 pub(crate) fn level_obstacle(report: &Report) -> Option<String> {
-    usable_level(report).is_some_and(|level| level < KEYS_LEVEL).then(|| {
-        format!(
-            "carry and compare need feature level {KEYS_LEVEL}: update all nodes, also the witness, and run \
-             replctl upgrade on the Primary"
-        )
-    })
+    keys_obstacle(report, FILE_KEYS)
 }
 
 /// Returns a path as the lists have it: absolute, and without links above its last name.

@@ -15,10 +15,8 @@ use super::{Options, companions, edits};
 use crate::Failure;
 use crate::nodes::ssh::{self, Login};
 use crate::nodes::survey::{ask_each, remote_report};
-use crate::service::failover::gateway;
-use crate::service::files::lists::level_obstacle;
 use crate::service::outdated::{CANNOT_START, NEW_DATA, has_new_data};
-use crate::service::patience::KEYS_LEVEL;
+use crate::service::patience::{FILE_KEYS, NETWORK_KEYS, SPARE_KEYS, keys_obstacle};
 use crate::system::systemd;
 use crate::ui::output::{print, say};
 use crate::ui::when::Clock;
@@ -168,27 +166,27 @@ impl<'a> Plan<'a> {
 
     /// Covers the hosts that ssh has not reached, and keeps the way back to an older version open.
     fn check_level(&self, reports: &[Report]) -> Result<(), Failure> {
-        let has_keys = |config: &Config| {
-            config
-                .service
-                .iter()
-                .any(|s| !s.carry.is_empty() || !s.compare.is_empty())
+        let used = |config: &Config| {
+            let service = config.service.as_ref();
+            [
+                service
+                    .is_some_and(|s| !s.carry.is_empty() || !s.compare.is_empty())
+                    .then_some(FILE_KEYS),
+                service
+                    .is_some_and(|s| s.has_network_keys())
+                    .then_some(NETWORK_KEYS),
+                (!spares_of(config).is_empty()).then_some(SPARE_KEYS),
+            ]
         };
-        let has_network_keys = |c: &Config| c.service.iter().any(|s| s.has_network_keys());
+        let known = used(&self.runs);
+        let added = used(self.config)
+            .into_iter()
+            .find(|keys| keys.is_some() && !known.contains(keys));
         let newest = reports.iter().max_by_key(|report| report.feature_level);
-        let adds_spares = !spares_of(self.config).is_empty() && spares_of(&self.runs).is_empty();
-        match newest.and_then(level_obstacle) {
-            Some(why) if has_keys(self.config) && !has_keys(&self.runs) => {
-                Err(Failure::Failed(why))
-            }
-            Some(_) if has_network_keys(self.config) && !has_network_keys(&self.runs) => {
-                Err(Failure::Failed(gateway::NEEDS_LEVEL.to_owned()))
-            }
-            Some(_) if adds_spares => Err(Failure::Failed(format!(
-                "spare_addresses needs feature level {KEYS_LEVEL}: update all nodes, and run replctl upgrade on the Primary"
-            ))),
-            _ => Ok(()),
-        }
+        let obstacle = newest
+            .zip(added.flatten())
+            .and_then(|(report, keys)| keys_obstacle(report, keys));
+        obstacle.map_or(Ok(()), |why| Err(Failure::Failed(why)))
     }
 
     fn find_lost_points(&mut self, reports: &[Report]) -> Result<(), Failure> {

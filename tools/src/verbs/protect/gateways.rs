@@ -9,7 +9,7 @@ use toml_edit::{Array, DocumentMut, value};
 use super::job::Job;
 use crate::Failure;
 use crate::service::failover::{gateway, source};
-use crate::service::files::lists;
+use crate::service::patience::{NETWORK_KEYS, keys_obstacle};
 
 /// The value of `--gateway` that declines all gateways.
 const NONE: &str = "none";
@@ -119,16 +119,15 @@ pub(super) fn choose(
     let mut warning = None;
     // A resumed restore has passed this check before its forced promotion lowered the level.
     let adds_keys = service.has_network_keys() && job.record.restore.is_none();
-    if adds_keys && lists::level_obstacle(&report_of(job.node)?).is_some() {
+    if adds_keys && let Some(why) = keys_obstacle(&report_of(job.node)?, NETWORK_KEYS) {
         if job.service.has_network_keys() || given.len() > 1 {
-            return Err(Failure::Failed(gateway::NEEDS_LEVEL.to_owned()));
+            return Err(Failure::Failed(why));
         }
         // An older version has one gateway, in whichever network.
         service.gateway = given.first().copied().or(service.gateway);
         service.other_gateways.clear();
         warning = Some(format!(
-            "only one network can have a gateway, because {}. Then add other_gateways to [service].",
-            gateway::NEEDS_LEVEL
+            "only one network can have a gateway, because {why}. Then add other_gateways to [service]."
         ));
     }
     write(job, &service).map(|()| warning)

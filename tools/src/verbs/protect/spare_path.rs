@@ -17,9 +17,9 @@ use toml_edit::{Array, DocumentMut, Item, TableLike, Value};
 use super::job::Job;
 use super::units;
 use crate::Failure;
-use crate::service::failover::interfaces::{self, contains};
+use crate::service::failover::interfaces;
 use crate::service::hosts::{Host, Others};
-use crate::service::patience::{KEYS_LEVEL, usable_level};
+use crate::service::patience::{SPARE_KEYS, keys_obstacle};
 
 const KEY: &str = "spare_addresses";
 const DECLINE: &str = "--no-spare-path";
@@ -81,10 +81,8 @@ fn obstacle(job: &Job<'_>, wanted: &Spares) -> Result<Option<String>, Failure> {
     let has_identity = Identity::load(job.config, job.node).is_ok_and(|own| own.is_some());
     if job.config.tls.insecure || !has_identity {
         return Ok(Some("the config allows connections without TLS".to_owned()));
-    } else if usable_level(&report_of(job.node)?).is_some_and(|level| level < KEYS_LEVEL) {
-        return Ok(Some(format!(
-            "that needs feature level {KEYS_LEVEL}: update all nodes, and run replctl upgrade"
-        )));
+    } else if let Some(why) = keys_obstacle(&report_of(job.node)?, SPARE_KEYS) {
+        return Ok(Some(why));
     }
     // The list may be that of another host, whose operator has written it.
     let mut all = wanted.values().flatten().map(SocketAddr::ip);
@@ -127,7 +125,7 @@ fn propose(job: &Job<'_>, others: &Others<'_>) -> Result<Spares, String> {
     // A network with public IPv4 addresses may have private IPv6 ones, or the other way round.
     let networks = service.addresses.iter().filter_map(|address| {
         let around = here().filter(|own| {
-            own.is_usable && !is_virtual(job, own.address.ip) && contains(own.address, address.ip)
+            own.is_usable && !is_virtual(job, own.address.ip) && own.address.contains(address.ip)
         });
         Some(around.min_by_key(|own| own.is_leased)?.address)
     });
@@ -153,11 +151,11 @@ fn in_network(job: &Job<'_>, others: &Others<'_>, own: VirtualAddress) -> Result
     };
     let mut spares = Spares::new();
     for node in &job.config.nodes {
-        if node.role != NodeRole::Data || contains(own, node.address.ip()) {
+        if node.role != NodeRole::Data || own.contains(node.address.ip()) {
             continue;
         }
         let (name, found) = (&node.name, ask(node).map_err(|why| why.to_string())?);
-        let ip = found.filter(|ip| contains(own, *ip) && !is_virtual(job, *ip));
+        let ip = found.filter(|ip| own.contains(*ip) && !is_virtual(job, *ip));
         let ip = ip.ok_or_else(|| format!("{name} reports no address of its own there"))?;
         let address = SocketAddr::new(ip, node.address.port());
         if !is_private(ip) {

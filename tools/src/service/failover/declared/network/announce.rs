@@ -115,7 +115,7 @@ pub(crate) fn holders(ip: IpAddr, interface: &Interface) -> io::Result<BTreeSet<
     let own = interfaces::present()?
         .into_iter()
         .find_map(|(_, own)| match own.ip {
-            IpAddr::V4(sender) if own.ip != ip && interfaces::contains(own, ip) => Some(sender),
+            IpAddr::V4(sender) if own.ip != ip && own.contains(ip) => Some(sender),
             _ => None,
         });
     let (purpose, mut found) = (
