@@ -145,7 +145,7 @@ impl Peers {
             match before.nodes.get(peer) {
                 None => self.maintain(peer),
                 Some(before) if before.gone != node.gone => self.links[peer].reach(!node.gone),
-                Some(_) => {}
+                Some(before) => self.links[peer].follow_first_address(before, node),
             }
         }
         self.follow_addresses();

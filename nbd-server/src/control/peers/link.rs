@@ -9,7 +9,7 @@ use replicator::wire::numbers::Numbers;
 use tokio::sync::Notify;
 
 use super::paths::{Paths, Route};
-use crate::config::Config;
+use crate::config::{Config, Node};
 use crate::control::common::LinkState;
 use crate::host::send_queues::SocketId;
 
@@ -133,6 +133,20 @@ impl Link {
     /// Returns whether the connection is encrypted, or `None` without a connection.
     pub(super) fn is_encrypted(&self) -> Option<bool> {
         self.up.get().then(|| self.encrypted.get())
+    }
+
+    /// Keeps a connection to the first address in that role when the address changes. A replacement
+    /// would interrupt a volume change of the same `adjust`.
+    pub(super) fn follow_first_address(&self, before: &Node, now: &Node) {
+        let is_gone = now.addresses().all(|address| address != before.address);
+        if let Some(route) = self
+            .route
+            .get()
+            .filter(|r| is_gone && r.address == before.address)
+        {
+            let address = now.address;
+            self.route.set(Some(Route { address, ..route }));
+        }
     }
 
     pub(super) fn down(&self) {

@@ -118,7 +118,7 @@ mod tests {
             )
         };
         let ours = format!(
-            "resource = 'pbx'\n{}{}[[volume]]\nname = 'data'\nsize = '1GiB'\n[undo]\nsize = '2GiB'\n\
+            "resource = 'pbx'\n{}{}[[volume]]\nname = 'data'\nsize = '1GiB'\n[journal]\nsize = '16MiB'\n[undo]\nsize = '2GiB'\n\
              [service]\nmount = {{ data = '/srv/pbx' }}\nunits = ['a']\ncarry = ['/etc/odbc.ini']\n",
             node("a", 1),
             node("b", 2)
