@@ -175,6 +175,11 @@ mod tests {
             ("'0.0.0.0:1'", "", "wildcard"),
             ("'192.0.2.2'", "", "is not an address"),
             ("'192.0.2.2:1'", service, "belongs to b"),
+            (
+                "'10.1.0.2:5060'",
+                &format!("{service}\nprobe = 'sip:192.0.2.2'"),
+                "same port",
+            ),
             (four, "", "more than 3"),
         ] {
             let error = parse(spares, more).unwrap_err();

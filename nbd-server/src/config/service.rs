@@ -218,7 +218,9 @@ pub(super) fn service(
         calls: table.parsed("calls", "calls = \"asterisk\"", str::parse)?,
         essential: table.essential(&units)?,
         units,
-        probe: table.parsed("probe", "probe = \"sip:192.0.2.10\"", str::parse)?,
+        probe: table.parsed("probe", "probe = \"sip:192.0.2.10\"", |text| {
+            probe::beside(text, nodes)
+        })?,
         gateway,
         other_gateways: Vec::new(),
         network_move_wait: table.network_move_wait()?,
@@ -258,7 +260,7 @@ impl<'t> Table<'t> {
                 // The address is removed from every host that does not serve.
                 if let Some(node) = nodes.iter().find(|node| node.has_ip(address.ip)) {
                     return Err(format!(
-                        "belongs to {}; choose an unused address",
+                        "belongs to {}; choose an unused address, or correct that [[node]]",
                         node.name
                     ));
                 }

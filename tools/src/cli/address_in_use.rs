@@ -18,6 +18,7 @@ use crate::service::failover::{announce, interfaces};
 struct Answer {
     text: String,
     may_be_host: bool,
+    is_known_host: bool,
 }
 
 /// Refuses if a host of the cluster may have a virtual address, unless that `is_allowed`. Warns of
@@ -32,7 +33,7 @@ pub(super) fn check(config: &Config, node: &Node, is_allowed: bool) -> Result<()
         });
         for answer in found.into_iter().map(|mac| judge(ip, mac, &hosts, &known)) {
             match answer.may_be_host && !is_allowed {
-                true => obstacles.push(answer.text),
+                true => obstacles.push(answer),
                 false => eprintln!("replctl: warning: {}", answer.text),
             }
         }
@@ -40,6 +41,12 @@ pub(super) fn check(config: &Config, node: &Node, is_allowed: bool) -> Result<()
     if obstacles.is_empty() {
         return Ok(());
     }
+    // The flag overrides each answer, but it is good advice only for a machine that may be no host.
+    let otherwise = match obstacles.iter().any(|answer| answer.is_known_host) {
+        true => "",
+        false => ". If it cannot run the service, add --allow-address-in-use",
+    };
+    let obstacles = Vec::from_iter(obstacles.into_iter().map(|answer| answer.text));
     let text = match connected_primary(node) {
         // `repld` would refuse with the flag too.
         Some(name) => format!(
@@ -49,7 +56,7 @@ pub(super) fn check(config: &Config, node: &Node, is_allowed: bool) -> Result<()
         ),
         None => format!(
             "not promoted: {}. Two hosts would serve the phones. Switch that machine off, and \
-             repeat this command. If it cannot run the service, add --allow-address-in-use",
+             repeat this command{otherwise}",
             obstacles.join("; ")
         ),
     };
@@ -84,6 +91,7 @@ fn judge(ip: IpAddr, mac: HardwareAddress, hosts: &[&str], known: &KnownHosts) -
     };
     Answer {
         text,
+        is_known_host: owner.is_some(),
         may_be_host: owner.is_some() || !unknown.is_empty(),
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct Login<'a> {
     config: &'a Config,
     pub(crate) node: &'a Node,
     is_local: bool,
+    /// The host's name for ssh.
+    destination: String,
     /// Holds the socket of one connection for all commands, so that ssh asks for a password once.
     sockets: Option<TempDir>,
     /// The options that lead ssh to a spare address.
@@ -41,6 +43,7 @@ impl<'a> Login<'a> {
             config,
             node,
             is_local,
+            destination: node.host(),
             sockets: None,
             detour: Vec::new(),
         }
@@ -48,7 +51,18 @@ impl<'a> Login<'a> {
 
     /// Logs in on the host of `node`, which may be `me`. Returns the reason if that fails.
     pub(crate) fn open(config: &'a Config, me: &Node, node: &'a Node) -> Result<Self, String> {
+        Self::open_at(config, me, node, node)
+    }
+
+    /// Like [`Self::open`], at the addresses of `place`: the same node in another config.
+    pub(crate) fn open_at(
+        config: &'a Config,
+        me: &Node,
+        node: &'a Node,
+        place: &Node,
+    ) -> Result<Self, String> {
         let mut login = Self::new(config, node, node.name == me.name || is_here(node));
+        login.destination = place.host();
         if login.is_local {
             return Ok(login);
         }
@@ -60,7 +74,7 @@ impl<'a> Login<'a> {
         // After a refused login, another address would only ask for the password again.
         let is_cut_off = |why: &str| why.contains("connect to host") || why.contains("timed out");
         let mut reasons = vec![first];
-        for spare in node.spare_addresses() {
+        for spare in place.spare_addresses() {
             if !reasons.iter().all(|why| is_cut_off(why)) {
                 break;
             }
@@ -107,7 +121,7 @@ impl<'a> Login<'a> {
                 .arg(dir.path().join("ssh"));
         }
         ssh.args(&self.detour).args(options);
-        ssh.arg("--").arg(self.node.host());
+        ssh.arg("--").arg(&self.destination);
         ssh
     }
 

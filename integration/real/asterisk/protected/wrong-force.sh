@@ -21,6 +21,7 @@ cut_paths "$active"
 power_on "$standby"
 wait_for 30 "repld runs" on "$standby" "replctl status > /dev/null"
 exits 11 "$active (02:00:00:00:01:0${number_of[$active]}) is running, and answers for $address" "$force"
+run "$standby" "! grep allow-address-in-use <($force 2>&1)"
 # The flag replaces no question, and the witness still receives the Primary's heartbeats.
 exits 2 "give its name" "replctl promote --force --allow-address-in-use --confirm pbx"
 exits 11 "warning: $active" "$force --allow-address-in-use"

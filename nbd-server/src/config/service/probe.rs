@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::address::unicast;
+use crate::config::{Node, NodeRole};
 
 const SIP_PORT: u16 = 5060;
 
@@ -20,6 +21,26 @@ pub enum Probe {
     Tcp(SocketAddr),
     /// A shell command exits with 0.
     Command(String),
+}
+
+/// Parses a probe, and refuses one whose port is that of a spare address. On a standby `repld` would
+/// get that port first, and the server would lack it after a failover.
+pub(super) fn beside(text: &str, nodes: &[Node]) -> Result<Probe, String> {
+    let probe = text.parse()?;
+    if let Probe::Sip(server) | Probe::Tcp(server) = probe {
+        let mut hosts = nodes.iter().filter(|node| node.role == NodeRole::Data);
+        let has_port = |node: &&Node| {
+            node.spare_addresses()
+                .iter()
+                .any(|a| a.port() == server.port())
+        };
+        if let Some(Node { name, .. }) = hosts.find(has_port) {
+            return Err(format!(
+                "has the same port as spare_addresses of {name}; use another port there, such as 7789"
+            ));
+        }
+    }
+    Ok(probe)
 }
 
 impl FromStr for Probe {

@@ -4,9 +4,10 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use super::{ListenError, Listeners, open_to_all, socket_files, tcp_listener};
+use super::{ListenError, Listeners, open_to_all, socket_files};
 use crate::config::{MetricsListen, Node, NodeRole};
 use crate::host::mounts::real;
+use crate::host::net;
 
 /// Tries each socket that `new` has and `old`, the running node, does not. Returns the setting that
 /// fails. Leaves nothing behind.
@@ -19,12 +20,13 @@ pub(crate) fn try_listeners(
     unit_allows: bool,
 ) -> Result<(), (&'static str, ListenError)> {
     let held: Vec<_> = addresses(old).collect();
-    for (key, mut address) in addresses(new).filter(|entry| !held.contains(entry)) {
+    for (key, address) in addresses(new).filter(|entry| !held.contains(entry)) {
         // The daemon frees its own ports at a restart, so only the IP address is tested.
+        let mut tried = address;
         if held.iter().any(|(_, own)| own.port() == address.port()) {
-            address.set_port(0);
+            tried.set_port(0);
         }
-        tcp_listener(address).map_err(|error| (key, error))?;
+        net::listen(tried).map_err(|source| (key, ListenError::Tcp { address, source }))?;
     }
     let judge = |key, result| match result {
         Err(ListenError::Directory { source, .. } | ListenError::Unix { source, .. })

@@ -7,6 +7,7 @@ mod by_hand;
 mod companions;
 mod edits;
 mod host;
+mod paths;
 mod plan;
 mod remote_file;
 mod steps;

@@ -11,7 +11,7 @@ use nbd_server::shell::quoted;
 
 use super::host::{Host, Task};
 use super::remote_file::{RemoteFile, word};
-use super::{Options, companions, edits};
+use super::{Options, companions, edits, paths};
 use crate::Failure;
 use crate::nodes::ssh::{self, Login};
 use crate::nodes::survey::{ask_each, remote_report};
@@ -43,26 +43,28 @@ impl<'a> Plan<'a> {
         text: &str,
         options: Options,
     ) -> Result<Self, Failure> {
-        let (mut hosts, mut unreached) = (Vec::new(), Vec::new());
-        // One after the other, because each login may ask for a password.
-        for node in [me].into_iter().chain(ssh::others(config, me)) {
-            match Login::open(config, me, node) {
-                Ok(login) => hosts.push(Host::read(login, config)?),
-                Err(why) => unreached.push((node, why)),
-            }
-        }
+        let own = Login::open(config, me, me).map_err(Failure::Failed)?;
+        let (mut hosts, mut unreached) = (vec![Host::read(own, config)?], Vec::new());
         let pid = Client::connect_to(me)
             .ok()
             .and_then(|client| client.process().ok());
         let loaded = pid.and_then(|pid| running::published_text(pid, &me.name));
         let loaded = loaded.or(hosts[0].text()).unwrap_or_default();
         let runs = Config::parse(&config.file, &loaded).unwrap_or_else(|_| config.clone());
+        // One after the other, because each login may ask for a password.
+        for node in ssh::others(config, me) {
+            match paths::log_in(config, &runs, me, node) {
+                Ok(login) => hosts.push(Host::read(login, config)?),
+                Err(why) => unreached.push((node, why)),
+            }
+        }
         let data = runs.nodes.iter().filter(|node| node.role == NodeRole::Data);
         let reports = ask_each(data, |node| match node.name == me.name {
             true => report_of(node).ok(),
             false => remote_report(&runs, me, node),
         });
         let reports = Vec::from_iter(reports.into_iter().flatten());
+        paths::refuse_last_loss(config, &reports)?;
         let primary = reports
             .iter()
             .find(|report| report.role == Role::Primary)
