@@ -60,7 +60,7 @@ pub mod admin {
     }
 
     pub mod placement {
-        pub use crate::admin::finding::ServiceStatus;
+        pub use crate::admin::finding::{NetworkNames, ServiceStatus};
         pub use crate::admin::placement::*;
     }
 

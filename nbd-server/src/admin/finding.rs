@@ -340,8 +340,31 @@ fn join(texts: impl Iterator<Item = String>) -> String {
     texts.join("; ")
 }
 
+/// A list of networks that is `Copy`, as the released [`ServiceStatus`] must be. It has room for 13
+/// IPv4 networks or 5 long IPv6 ones, and leaves further ones out.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<String>", into = "Vec<String>")]
+pub struct NetworkNames(arrayvec::ArrayString<256>);
+
+impl From<Vec<String>> for NetworkNames {
+    fn from(names: Vec<String>) -> Self {
+        let mut list = Self::default();
+        for name in names {
+            // A name that does not fit is left out as a whole.
+            let _ = list.0.try_push_str(&format!("{name}\n"));
+        }
+        list
+    }
+}
+
+impl From<NetworkNames> for Vec<String> {
+    fn from(list: NetworkNames) -> Self {
+        list.0.lines().map(str::to_owned).collect()
+    }
+}
+
 /// The key `service` of `status --json`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceStatus {
     /// Whether the cluster is in maintenance.
@@ -359,7 +382,7 @@ pub struct ServiceStatus {
     /// Whether the gateway has stopped answering this host.
     pub gateway_lost: bool,
     /// The networks beside that of the phones that this host does not reach.
-    pub lost_networks: Vec<String>,
+    pub lost_networks: NetworkNames,
     /// The Unix time at which `[service]` last worked on this host, to a minute; null if unknown.
     pub last_served_at: Option<u64>,
 }
@@ -384,7 +407,8 @@ impl From<&ServiceView> for ServiceStatus {
                 .flat_map(|report| &report.networks)
                 .filter(|(_, attachment)| attachment.is_lost())
                 .map(|(name, _)| name.clone())
-                .collect(),
+                .collect::<Vec<_>>()
+                .into(),
             last_served_at: None,
         }
     }

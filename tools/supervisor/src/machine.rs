@@ -61,8 +61,6 @@ pub struct Settings {
     pub prefer: Option<String>,
     /// Whether a provider routes an address to the service.
     pub has_provider: bool,
-    /// How long a move to a host with more networks waits for the calls. `None` sets no limit.
-    pub network_move_wait: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -38,6 +38,8 @@ pub struct Observation {
     pub gateway: Reach,
     /// This host's connections to the service's other networks.
     pub networks: Networks,
+    /// How long a move to a host with more networks waits for the calls. `None` sets no limit.
+    pub network_move_wait: Option<Duration>,
     /// The service on this host.
     pub service: ServiceView,
     /// Event: the open call of the provider's program has ended.

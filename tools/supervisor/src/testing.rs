@@ -32,7 +32,6 @@ pub(crate) fn settings(kind: Kind) -> Settings {
         stop_timeout: ms(60_000),
         prefer: None,
         has_provider: false,
-        network_move_wait: None,
     }
 }
 

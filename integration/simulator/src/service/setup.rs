@@ -124,7 +124,6 @@ impl Setup {
             stop_timeout: Duration::from_nanos(STOP_TIMEOUT_NS),
             prefer: self.prefer.map(|host| HOSTS[host].to_owned()),
             has_provider: self.has_provider,
-            network_move_wait: self.network_move_wait_ns.map(Duration::from_nanos),
         }
     }
 }

@@ -124,11 +124,11 @@ pub(super) fn lacks_gateway(report: &Report) -> bool {
         .is_some_and(|service| service.gateway_lost)
 }
 
-fn lost_networks(report: &Report) -> &[String] {
+fn lost_networks(report: &Report) -> Vec<String> {
     report
         .service
         .as_ref()
-        .map_or(&[], |service| &service.lost_networks)
+        .map_or_else(Vec::new, |service| service.lost_networks.into())
 }
 
 /// Whether a node could take over, judged only by states that the loss of the Primary leaves alone.

@@ -71,10 +71,6 @@ fn settings(config: &Config, node: &Node, failover: &Failover) -> Settings {
             .as_ref()
             .and_then(|service| service.prefer.clone()),
         has_provider: config.provider().is_some(),
-        network_move_wait: config
-            .service
-            .as_ref()
-            .and_then(|service| service.network_move_wait),
     }
 }
 
@@ -211,6 +207,11 @@ impl<'a> Driver<'a> {
             planned: observe::planned(&view),
             gateway: observe::reach(self.gateways.of_phones()),
             networks: observe::networks(&self.networks()),
+            network_move_wait: self
+                .config
+                .service
+                .as_ref()
+                .and_then(|service| service.network_move_wait),
             service,
             reply: self.call.as_ref().and_then(OpenCall::reply),
             shuts_down,

@@ -49,7 +49,7 @@ pub(crate) fn run(
     let mut differences = local::warnings(config, here, home);
     // The route is free only if all hosts have lost the same networks.
     let survey = nodes.survey();
-    let lost = lost_networks(&survey, home).iter();
+    let lost = lost_networks(&survey, home).into_iter();
     differences.extend(lost.map(|name| format!("no host reaches the network {name}.")));
     let warn = || {
         for warning in &differences {
@@ -125,12 +125,12 @@ fn await_failover(nodes: &Nodes<'_>, host: &str) {
     wait_until(SETTLE, || nodes.survey().primary().is_some_and(stays));
 }
 
-fn lost_networks<'a>(survey: &'a Survey, host: &str) -> &'a [String] {
+fn lost_networks(survey: &Survey, host: &str) -> Vec<String> {
     let service = survey
         .get(host)
         .ok()
         .and_then(|n| n.status.service.as_ref());
-    service.map_or(&[], |service| &service.lost_networks)
+    service.map_or_else(Vec::new, |service| service.lost_networks.into())
 }
 
 /// Returns each standby, and then the active host. Refuses unless all standbys can take over.

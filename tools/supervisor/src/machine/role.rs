@@ -149,7 +149,7 @@ impl Supervisor {
         let host = choice.and_then(|choice| choice.host_with_more_networks().map(str::to_owned));
         let calls = self.report.calls.as_ref();
         let is_idle = calls.is_some_and(|count| count.result == Ok(0));
-        let (limit, now) = (self.settings.network_move_wait, self.seen.now);
+        let (limit, now) = (self.seen.network_move_wait, self.seen.now);
         let was_waiting = self.widening.target().is_some();
         let action = self.widening.step(host.as_deref(), is_idle, limit, now);
         let Some(to) = self.widening.target() else {

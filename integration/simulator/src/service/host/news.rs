@@ -231,6 +231,7 @@ impl News {
             awaits_orders: self.links.iter().flatten().any(is_awaited),
             gateway: self.gateway(),
             networks: self.networks(c.now, cx),
+            network_move_wait: cx.setup.network_move_wait_ns.map(Duration::from_nanos),
             ..Observation::default()
         }
     }

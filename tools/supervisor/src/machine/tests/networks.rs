@@ -127,7 +127,7 @@ fn a_call_or_an_unknown_count_holds_the_move_back_without_a_limit() {
 fn the_limit_ends_the_wait_and_begins_anew_only_after_a_long_gap() {
     for (gap_s, after_s) in [(0, 35), (10, 25), (16, 75)] {
         let mut bench = serving("x", "l", Ok(1));
-        bench.machine.settings.network_move_wait = Some(ms(60_000));
+        bench.seen.network_move_wait = Some(ms(60_000));
         assert_eq!(first_move(&mut bench, 40, Ok(1)), None);
         bench.node().peers[0].is_heir = false;
         assert_eq!(first_move(&mut bench, gap_s, Ok(1)), None);
@@ -142,7 +142,7 @@ fn the_limit_ends_the_wait_and_begins_anew_only_after_a_long_gap() {
 #[test]
 fn the_limit_moves_nothing_for_a_shared_loss() {
     let mut bench = serving("x", "x", Ok(1));
-    bench.machine.settings.network_move_wait = Some(ms(0));
+    bench.seen.network_move_wait = Some(ms(0));
     assert_eq!(first_move(&mut bench, 60, Ok(1)), None);
     assert_eq!(bench.report().ready_in_epoch, Some(4));
 }
