@@ -37,8 +37,11 @@ pack_root() {
 
 # emulate KERNEL WORK: boots the guest with $work set. The guest's lines that begin with "=> " go to
 # $T/WORK, and the last one must be "done".
+#
+# The emulator counts each byte of a "rep movsb" as an instruction. Without the features ERMS and FSRM,
+# the kernel and the C library copy in words and vectors.
 emulate() {
-    timeout 1200 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max -m 3G -nographic -no-reboot -nic none -kernel "$1" -initrd "$T/initrd" \
+    timeout 1200 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max,-erms,-fsrm -m 3G -nographic -no-reboot -nic none -kernel "$1" -initrd "$T/initrd" \
         -append "console=ttyS0 quiet panic=-1 work=$2" < /dev/null > "$T/$2.log" 2>&1
     tr -d '\r' < "$T/$2.log" | sed -n 's/^.*=> //p' > "$T/$2"
     grep -q '^done' "$T/$2" || die "$2: the guest did not get to its end"

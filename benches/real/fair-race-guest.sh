@@ -28,7 +28,7 @@ sent_bytes() { cat /sys/class/net/lo/statistics/tx_bytes; }
 # measure NAME DEVICE: prints "NAME JOB INSTRUCTIONS NETWORK-BYTES" for a write and for a read
 measure() {
     must race fill "$2"
-    sleep 3
+    sleep 7
     [ "$1" != repld-tls-undo ] || must ctl a mark filled > /dev/null
     if [ "$work" = profile ]; then
         must perf record -q -a -e cpu-clock:I -c 100000 -o /tmp/perf -- race write "$2" > /dev/null
@@ -100,6 +100,7 @@ race_repld() {
 }
 
 has_size() { [ "$(cat "/sys/block/$1/size" 2> /dev/null)" = 65536 ]; }
+must race copy /dev/nullb0
 if [ "$work" = count ]; then
     measure disk /dev/nullb0
     race nbd /dev/nullb0 &

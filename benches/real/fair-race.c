@@ -2,6 +2,7 @@
  *
  *   race fill DEVICE         writes all blocks
  *   race write|read DEVICE   prints the instructions of one request, and the number of requests
+ *   race copy DEVICE         fails if the copy of a block counts as one instruction for each byte
  *   race nbd|ublk DISK       serves DISK as /dev/nbd0 or /dev/ublkb0, one request at a time
  */
 #define _GNU_SOURCE
@@ -24,7 +25,7 @@
 enum { BLOCK_BYTES = 4096, BLOCKS = 8192, REQUESTS = 4000, REQUEST_BYTES_MAX = 128 << 10 };
 
 /* The time that repld gets for its write-back, which belongs to the writes. */
-enum { SETTLE_S = 2 };
+enum { SETTLE_S = 7 };
 
 #define MUST(condition) do { if (!(condition)) err(1, "%s", #condition); } while (0)
 
@@ -71,6 +72,27 @@ static void count(int fd, int is_write) {
         transfer(fd, is_write, BLOCK_BYTES, n * 2731 % BLOCKS * BLOCK_BYTES);
     sleep(SETTLE_S);
     printf("%lld %d\n", (instructions() - idle_end - (idle_end - start)) / REQUESTS, REQUESTS);
+}
+
+/* The C library copies the block, and the kernel copies it into a pipe and back. */
+static void check_copies(void) {
+    void *(*volatile copy)(void *, const void *, size_t) = memcpy;
+    int ends[2];
+    MUST(pipe(ends) == 0);
+    long long start = now_ns();
+    for (int n = 0; n < REQUESTS; n++)
+        copy(data + BLOCK_BYTES, data, BLOCK_BYTES);
+    long long in_library = (now_ns() - start) / REQUESTS, through_pipe[2];
+    for (int is_block = 0; is_block < 2; is_block++) {
+        ssize_t bytes = is_block ? BLOCK_BYTES : 8;
+        start = now_ns();
+        for (int n = 0; n < REQUESTS; n++)
+            MUST(write(ends[1], data, bytes) == bytes && read(ends[0], data, bytes) == bytes);
+        through_pipe[is_block] = (now_ns() - start) / REQUESTS;
+    }
+    long long in_kernel = (through_pipe[1] - through_pipe[0]) / 2;
+    printf("a copy takes %lld instructions in the C library, and %lld in the kernel\n", in_library, in_kernel);
+    MUST(in_library < BLOCK_BYTES / 2 && in_kernel < BLOCK_BYTES / 2);
 }
 
 static void serve_nbd(int disk) {
@@ -154,13 +176,15 @@ static void serve_ublk(int disk) {
 
 int main(int count_of_arguments, char **arguments) {
     if (count_of_arguments != 3)
-        errx(2, "usage: race fill|write|read|nbd|ublk DEVICE");
+        errx(2, "usage: race fill|write|read|copy|nbd|ublk DEVICE");
     const char *job = arguments[1];
     int fd = open(arguments[2], O_RDWR | O_DIRECT | O_DSYNC);
     MUST(fd >= 0);
     memset(data, *job, REQUEST_BYTES_MAX);
     if (strcmp(job, "fill") == 0)
         fill(fd);
+    else if (strcmp(job, "copy") == 0)
+        check_copies();
     else if (strcmp(job, "nbd") == 0)
         serve_nbd(fd);
     else if (strcmp(job, "ublk") == 0)
