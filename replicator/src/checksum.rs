@@ -1,6 +1,7 @@
 //! Checksums that are stored inside the block that they cover.
 
 use crate::layout::Place;
+use crate::store::sums::is_zero;
 use crate::types::BLOCK_BYTES;
 
 /// The bytes that the header of a small batch uses. The rest of its block is zeroes.
@@ -59,9 +60,7 @@ impl Seal {
     /// Like [`Self::write`], for a block that has only zeroes after its first [`SHORT_BYTES`].
     pub(crate) fn write_short(&self, block: &mut [u8]) -> u32 {
         assert_eq!(block.len(), BLOCK_BYTES);
-        let state = !self.write(&mut block[..SHORT_BYTES]);
-        let terms = (0..32).map(|bit| AFTER_ZEROES[bit] & ((state >> bit) & 1).wrapping_neg());
-        let checksum = !terms.fold(0, |sum, term| sum ^ term);
+        let checksum = with_zeroes(self.write(&mut block[..SHORT_BYTES]));
         self.checksum_at.put(&checksum, block);
         checksum
     }
@@ -73,7 +72,13 @@ impl Seal {
             return Err(SealError::Magic);
         }
         let checksum: Option<u32> = self.checksum_at.get(bytes);
-        if checksum.is_none_or(|checksum| checksum != with_field_at(bytes, self.checksum_at)) {
+        // Most batch headers are short, and a test for zeroes costs a fifth of their CRC.
+        let computed = if bytes.len() == BLOCK_BYTES && is_zero(&bytes[SHORT_BYTES..]) {
+            with_zeroes(with_field_at(&bytes[..SHORT_BYTES], self.checksum_at))
+        } else {
+            with_field_at(bytes, self.checksum_at)
+        };
+        if checksum != Some(computed) {
             return Err(SealError::Checksum);
         }
         match Self::VERSION_AT.get(bytes) {
@@ -81,6 +86,12 @@ impl Seal {
             _ => Ok(()),
         }
     }
+}
+
+/// Extends the CRC of [`SHORT_BYTES`] to that of a block whose other bytes are zeroes.
+fn with_zeroes(crc: u32) -> u32 {
+    let terms = (0..32).map(|bit| AFTER_ZEROES[bit] & ((!crc >> bit) & 1).wrapping_neg());
+    !terms.fold(0, |sum, term| sum ^ term)
 }
 
 /// Returns the CRC of a block, treating the checksum field (four bytes at offset `at`) as zeroes.
@@ -119,6 +130,9 @@ mod tests {
             let mut whole = short;
             assert_eq!(seal.write_short(&mut short), seal.write(&mut whole));
             assert_eq!(short, whole);
+            assert_eq!(seal.check(&whole), Ok(()));
+            whole[10 + usize::try_from(seed).unwrap() * 41] ^= 1;
+            assert_eq!(seal.check(&whole), Err(SealError::Checksum));
         }
     }
 }

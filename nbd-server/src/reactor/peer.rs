@@ -2,11 +2,13 @@
 //!
 //! Frames are received into the bulk buffer. A batch is received straight into the pool's peer
 //! share; while that share is exhausted, the connection stops reading. Outgoing frames are encoded
-//! just before sending, so that one send carries many frames and their batches.
+//! just before sending, so that one send carries many frames and their batches. The zeroes at the
+//! end of a batch's header block are left out on the wire, and restored here.
 
 use std::collections::VecDeque;
 
 use nix::errno::Errno;
+use replicator::internal::{SHORT_BATCH_LEVEL, encode_short};
 use replicator::io::Input;
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::*;
@@ -57,6 +59,8 @@ pub struct Peer {
     link: Link,
     conn: ConnId,
     node: NodeId,
+    /// The feature level in the peer's hello.
+    level: u16,
     intake: Intake,
     queue: VecDeque<(Frame, Option<PoolBuffer>)>,
     frames: PoolBuffer,
@@ -75,8 +79,8 @@ pub struct Peer {
 enum Intake {
     /// Waiting for the next frame.
     Frames,
-    /// Waiting for memory for this frame's batch, which has the given number of blocks.
-    Starved(Frame, u32),
+    /// Waiting for memory for this frame's batch.
+    Starved(Frame, FrameHeader),
     /// Receiving this frame's batch.
     Batch(Frame, Batch),
     /// The connection is closed.
@@ -93,11 +97,12 @@ struct Batch {
 
 impl Peer {
     /// Creates a connection that has finished its handshake. Returns `None` if `pool` is exhausted.
-    pub fn new(link: Link, conn: ConnId, node: NodeId, pool: &Pool) -> Option<Self> {
+    pub fn new(link: Link, conn: ConnId, node: NodeId, level: u16, pool: &Pool) -> Option<Self> {
         Some(Self {
             link,
             conn,
             node,
+            level,
             intake: Intake::Frames,
             queue: VecDeque::with_capacity(QUEUE_MAX),
             frames: pool.alloc_connection(FRAME_BLOCKS)?,
@@ -185,13 +190,13 @@ impl Peer {
             return Err(Stop::For(Progress::Waits));
         }
         let received = self.link.received();
-        let Some((frame, batch_blocks, bytes)) = decode(received)? else {
+        let Some((frame, header)) = decode(received)? else {
             self.link.receive(&mut engine.ring, Tag::PeerReceive(key));
             return Err(Stop::For(Progress::Waits));
         };
-        self.link.consume(bytes);
-        if batch_blocks > 0 {
-            self.intake = Intake::Starved(frame, batch_blocks);
+        self.link.consume(FRAME_HEADER_BYTES + header.body_bytes);
+        if header.batch_blocks > 0 {
+            self.intake = Intake::Starved(frame, header);
         } else {
             let conn = self.conn;
             engine.input(Input::Frame {
@@ -204,17 +209,25 @@ impl Peer {
     }
 
     fn allocate_batch<C: Core>(&mut self, engine: &mut Engine<C>) -> Result<(), Stop> {
-        let Intake::Starved(frame, blocks) = &self.intake else {
+        let Intake::Starved(frame, header) = &self.intake else {
             return Ok(());
         };
         let memory = engine.core.memory_mut();
-        let buffer = memory
-            .alloc(Purpose::Peer, *blocks)
+        let mut buffer = memory
+            .alloc(Purpose::Peer, header.batch_blocks)
             .ok_or(Stop::For(Progress::Starved))?;
-        self.link.expect_large(*blocks > LARGE_BATCH_BLOCKS);
+        self.link
+            .expect_large(header.batch_blocks > LARGE_BATCH_BLOCKS);
+        let mut filled = 0;
+        if let Some(bytes) = short_block_bytes(header) {
+            let (head, zeroes) = buffer.bytes_mut()[..BLOCK_BYTES].split_at_mut(bytes);
+            assert_eq!(self.link.take_into(head), bytes, "decode waits for them");
+            zeroes.fill(0);
+            filled = BLOCK_BYTES;
+        }
         let batch = Batch {
             buffer,
-            filled: 0,
+            filled,
             direct: false,
         };
         self.intake = Intake::Batch(frame.clone(), batch);
@@ -283,25 +296,35 @@ impl Peer {
         }
         // Encode all frames first: the buffer becomes read-only once a segment shares it.
         let arena = self.frames.bytes_mut();
-        let mut ends = arrayvec::ArrayVec::<usize, SEGMENTS_MAX>::new();
+        // For each frame, its end in the buffer, and the bytes of its batch that are in there too.
+        let mut ends = arrayvec::ArrayVec::<(usize, usize), SEGMENTS_MAX>::new();
         let (mut used, mut pieces, mut open) = (0, 0, false);
         for (frame, batch) in &self.queue {
             let needed = usize::from(!open) + usize::from(batch.is_some());
             if ends.is_full()
                 || pieces + needed > SEGMENTS_MAX
-                || arena.len() - used < FRAME_BYTES_MAX
+                || arena.len() - used < FRAME_BYTES_MAX + BLOCK_BYTES
             {
                 break;
             }
-            let blocks = batch.as_ref().map_or(0, PoolBuffer::blocks);
-            used += encode(frame, blocks, &mut arena[used..]);
-            ends.push(used);
+            let out = &mut arena[used..];
+            let (bytes, covered) = match (frame, batch) {
+                (Frame::Append { .. }, Some(batch)) if self.level >= SHORT_BATCH_LEVEL => {
+                    (encode_short(frame, batch.bytes(), out), BLOCK_BYTES)
+                }
+                _ => {
+                    let blocks = batch.as_ref().map_or(0, PoolBuffer::blocks);
+                    (encode(frame, blocks, out), 0)
+                }
+            };
+            used += bytes;
+            ends.push((used, covered));
             pieces += needed;
             open = batch.is_none();
         }
         let segments = self.link.outgoing();
         let (mut at, mut open) = (0, false);
-        for end in ends {
+        for (end, start) in ends {
             let Some((_, batch)) = self.queue.pop_front() else {
                 break;
             };
@@ -317,11 +340,12 @@ impl Peer {
             open = batch.is_none();
             if let Some(buffer) = batch {
                 self.batches += 1;
-                segments.push(Segment {
-                    length: buffer.blocks() as usize * BLOCK_BYTES,
+                let length = buffer.blocks() as usize * BLOCK_BYTES - start;
+                segments.extend((length > 0).then_some(Segment {
                     buffer,
-                    start: 0,
-                });
+                    start,
+                    length,
+                }));
             }
         }
         if let Err(error) = self.link.send(&mut engine.ring, Tag::PeerSend(key)) {
@@ -359,19 +383,23 @@ impl From<FrameError> for Stop {
     }
 }
 
-/// Decodes the frame at the start of `received`. Returns the frame, the blocks of its batch, and
-/// its encoded length, or `None` if the frame is incomplete.
-fn decode(received: &[u8]) -> Result<Option<(Frame, u32, usize)>, FrameError> {
+/// Returns the bytes of the batch's first block that are on the wire, if that is not the whole block.
+fn short_block_bytes(header: &FrameHeader) -> Option<usize> {
+    (header.omitted_bytes() > 0).then(|| BLOCK_BYTES - header.omitted_bytes())
+}
+
+/// Decodes the frame at the start of `received`. Returns `None` until the frame is complete, and
+/// with it the shortened first block of its batch.
+fn decode(received: &[u8]) -> Result<Option<(Frame, FrameHeader)>, FrameError> {
     let Some((header, rest)) = received.split_first_chunk::<FRAME_HEADER_BYTES>() else {
         return Ok(None);
     };
     let header = FrameHeader::decode(header)?;
-    let Some(body) = rest.get(..header.body_bytes) else {
+    if rest.len() < header.body_bytes + short_block_bytes(&header).unwrap_or(0) {
         return Ok(None);
-    };
-    let frame = header.decode_body(body)?;
-    let bytes = FRAME_HEADER_BYTES + header.body_bytes;
-    Ok(Some((frame, header.batch_blocks, bytes)))
+    }
+    let frame = header.decode_body(&rest[..header.body_bytes])?;
+    Ok(Some((frame, header)))
 }
 
 #[cfg(test)]

@@ -442,7 +442,7 @@ pub enum FrameError {
     Field,
 }
 
-mod codec;
+pub(crate) mod codec;
 mod compare;
 mod reservation;
 mod resync;

@@ -1,4 +1,4 @@
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,9 +73,7 @@ fn engine(pool: &Pool) -> Engine<RecordingCore> {
     }
 }
 
-#[test]
-fn a_large_batch_in_transit_is_reported_as_pings() {
-    const BLOCKS: u32 = 256;
+fn pool() -> Pool {
     let sizes = PoolSizes {
         client_blocks: 2048,
         edge_blocks: 1,
@@ -84,16 +82,107 @@ fn a_large_batch_in_transit_is_reported_as_pings() {
         peer_blocks: 512,
         connection_blocks: 1024,
     };
-    let pool = Pool::new(&sizes).unwrap();
-    let mut engine = engine(&pool);
-    let (mut far, near) = UnixStream::pair().unwrap();
-    let link = Link::new(Stream::Unix(near), None, &[], &pool).unwrap();
-    let mut peer = Peer::new(link, ConnId(1), NodeId(1), &pool).unwrap();
+    Pool::new(&sizes).unwrap()
+}
 
-    let frame = Frame::Append {
-        epoch: Epoch(1),
-        committed: Seq(0),
-    };
+/// Returns a connection to a peer of that level, and the peer's end of it.
+fn connect(level: u16, pool: &Pool) -> (Peer, UnixStream) {
+    let (far, near) = UnixStream::pair().unwrap();
+    let link = Link::new(Stream::Unix(near), None, &[], pool).unwrap();
+    let peer = Peer::new(link, ConnId(1), NodeId(1), level, pool).unwrap();
+    (peer, far)
+}
+
+fn complete(engine: &mut Engine<RecordingCore>) -> Vec<Result<u32, Errno>> {
+    let mut completions = Vec::new();
+    engine.ring.enter(Some(Duration::from_secs(5))).unwrap();
+    engine.ring.reap(&mut completions);
+    completions.into_iter().map(|c| c.result).collect()
+}
+
+const APPEND: Frame = Frame::Append {
+    epoch: Epoch(1),
+    committed: Seq(0),
+};
+
+/// Returns a batch whose header block has `used` bytes before its zeroes.
+fn batch_of(used: usize, payload_blocks: usize) -> Vec<u8> {
+    let mut batch = vec![7; (1 + payload_blocks) * BLOCK_BYTES];
+    batch[used..BLOCK_BYTES].fill(0);
+    batch
+}
+
+/// Returns the bytes that a peer of that level gets for the batches.
+fn on_the_wire(level: u16, batches: &[Vec<u8>]) -> Vec<u8> {
+    let pool = pool();
+    let mut engine = engine(&pool);
+    let (mut peer, mut far) = connect(level, &pool);
+    for batch in batches {
+        let blocks = u32::try_from(batch.len() / BLOCK_BYTES).unwrap();
+        let mut buffer = pool.alloc_connection(blocks).unwrap();
+        buffer.bytes_mut().copy_from_slice(batch);
+        peer.push(APPEND, Some(buffer));
+    }
+    peer.flush(&mut engine, 0);
+    while peer.is_busy() {
+        for result in complete(&mut engine) {
+            peer.sent(&mut engine, 0, result);
+        }
+    }
+    drop(peer);
+    let mut wire = Vec::new();
+    far.read_to_end(&mut wire).unwrap();
+    wire
+}
+
+#[test]
+fn only_a_peer_with_the_level_gets_a_batch_without_its_zeroes() {
+    let batch = [batch_of(164, 1)];
+    let mut whole = vec![0; FRAME_BYTES_MAX];
+    let frame_bytes = encode(&APPEND, 2, &mut whole);
+    whole.splice(frame_bytes.., batch[0].iter().copied());
+    assert_eq!(on_the_wire(SHORT_BATCH_LEVEL - 1, &batch), whole);
+    let short = on_the_wire(SHORT_BATCH_LEVEL, &batch);
+    assert_eq!(short.len(), frame_bytes + 192 + BLOCK_BYTES);
+}
+
+#[test]
+fn short_batches_arrive_whole_in_any_pieces() {
+    let shapes = [(164, 1), (160, 0), (0, 1), (4033, 2), (4096, 0), (192, 17)];
+    let batches = shapes.map(|(used, blocks)| batch_of(used, blocks));
+    let wire = on_the_wire(SHORT_BATCH_LEVEL, &batches);
+    for piece_bytes in [31, 100, 5000] {
+        let mut pool = pool();
+        // The zeroes must not depend on the earlier contents of the memory.
+        let mut used = pool.alloc(Purpose::Peer, 512).unwrap();
+        used.bytes_mut().fill(9);
+        drop(used);
+        let mut engine = engine(&pool);
+        let (mut peer, mut far) = connect(SHORT_BATCH_LEVEL, &pool);
+        let mut pieces = wire.chunks(piece_bytes);
+        while peer.advance(&mut engine, 0) == Progress::Waits
+            && engine.core.frames.len() < batches.len()
+        {
+            far.write_all(pieces.next().unwrap_or_default()).unwrap();
+            let mut completions = Vec::new();
+            engine.ring.enter(Some(Duration::ZERO)).unwrap();
+            engine.ring.reap(&mut completions);
+            completions.iter().for_each(|c| peer.received(c.result));
+        }
+        let received = engine.core.frames.iter();
+        let received = received.map(|(_, batch)| batch.as_ref().unwrap().bytes());
+        assert!(received.eq(batches.iter().map(Vec::as_slice)));
+    }
+}
+
+#[test]
+fn a_large_batch_in_transit_is_reported_as_pings() {
+    const BLOCKS: u32 = 256;
+    let pool = pool();
+    let mut engine = engine(&pool);
+    let (mut peer, mut far) = connect(0, &pool);
+
+    let frame = APPEND;
     let mut bytes = vec![0; FRAME_BYTES_MAX];
     let header = encode(&frame, BLOCKS, &mut bytes);
     bytes.truncate(header);
@@ -104,16 +193,13 @@ fn a_large_batch_in_transit_is_reported_as_pings() {
 
     std::thread::scope(|scope| {
         scope.spawn(move || far.write_all(&bytes).unwrap());
-        let mut completions = Vec::new();
         loop {
             assert_eq!(peer.advance(&mut engine, 0), Progress::Waits);
             if engine.core.frames.last().is_some_and(|f| f.1.is_some()) {
                 break;
             }
-            engine.ring.enter(Some(Duration::from_secs(5))).unwrap();
-            engine.ring.reap(&mut completions);
-            for completion in completions.drain(..) {
-                peer.received(completion.result);
+            for result in complete(&mut engine) {
+                peer.received(result);
             }
         }
     });

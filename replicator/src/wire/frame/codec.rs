@@ -4,7 +4,7 @@ use super::*;
 use crate::io::VolumeTrouble;
 use crate::layout::{As, Field, Place};
 use crate::meta::write_leases::WriteLeases;
-use crate::store::sums::BlockSum;
+use crate::store::sums::{BlockSum, is_zero};
 
 pub(super) const MAGIC: u32 = 0x4d_46_50_52; // "RPFM"
 
@@ -17,9 +17,20 @@ pub struct FrameHeader {
     pub body_bytes: usize,
     /// The size of the batch after the body, in blocks. 0 if there is no batch.
     pub batch_blocks: u32,
+    /// The zeroes at the end of the batch's first block that are not sent.
+    omitted_bytes: u16,
 }
 
-layout!(FrameHeader: 32 { kind: 4, body_bytes: BODY_BYTES_AT, batch_blocks: 8, body_crc: 12 });
+layout!(FrameHeader: 32 {
+    kind: 4,
+    body_bytes: BODY_BYTES_AT,
+    batch_blocks: 8,
+    body_crc: 12,
+    omitted_bytes: 16,
+});
+
+/// The feature level from which a node accepts a batch without the zeroes of its header block.
+pub const SHORT_BATCH_LEVEL: u16 = 7;
 
 const BODY_BYTES_AT: As<usize, u16> = As(
     6,
@@ -197,10 +208,26 @@ impl FrameHeader {
             FETCHED | BLOCKS | COMPARED => 0..=ALLOC_BLOCKS_MAX,
             _ => 0..=0,
         };
-        if header.body_bytes > BODY_BYTES_MAX || !batch_blocks.contains(&header.batch_blocks) {
+        let omitted_bytes_max = if header.kind == APPEND {
+            BLOCK_BYTES
+        } else {
+            0
+        };
+        if header.body_bytes > BODY_BYTES_MAX
+            || !batch_blocks.contains(&header.batch_blocks)
+            || header.omitted_bytes() > omitted_bytes_max
+        {
             return Err(FrameError::Length);
         }
         Ok(header)
+    }
+
+    /// Returns how many zeroes the receiver must add to complete the batch's first block. This
+    /// method is no interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn omitted_bytes(&self) -> usize {
+        usize::from(self.omitted_bytes)
     }
 
     /// Decodes and validates the body.
@@ -231,6 +258,29 @@ impl FrameHeader {
 /// If `out` is shorter than [`FRAME_BYTES_MAX`].
 #[must_use]
 pub fn encode(frame: &Frame, batch_blocks: u32, out: &mut [u8]) -> usize {
+    encode_omitting(frame, batch_blocks, 0, out)
+}
+
+/// Like [`encode`] for an append, but also writes the header block of `batch`, without the zeroes
+/// at its end. They are most of the bytes of a small write. The caller sends the remaining blocks.
+///
+/// # Panics
+/// If `out` has no room for [`FRAME_BYTES_MAX`] and a block, or the frame is no append.
+#[must_use]
+pub fn encode_short(frame: &Frame, batch: &[u8], out: &mut [u8]) -> usize {
+    const STEP_BYTES: usize = 64;
+    assert!(matches!(frame, Frame::Append { .. }));
+    let (steps, _) = batch[..BLOCK_BYTES].as_chunks::<STEP_BYTES>();
+    let last = steps.iter().rposition(|step| !is_zero(step));
+    let head = &batch[..last.map_or(0, |last| (last + 1) * STEP_BYTES)];
+    let omitted_bytes = u16::try_from(BLOCK_BYTES - head.len()).expect("at most a block");
+    let blocks = u32::try_from(batch.len() / BLOCK_BYTES).expect("a batch has few blocks");
+    let at = encode_omitting(frame, blocks, omitted_bytes, out);
+    out[at..][..head.len()].copy_from_slice(head);
+    at + head.len()
+}
+
+fn encode_omitting(frame: &Frame, batch_blocks: u32, omitted_bytes: u16, out: &mut [u8]) -> usize {
     let (header, body) = out[..FRAME_BYTES_MAX].split_at_mut(FRAME_HEADER_BYTES);
     let (kind, body_bytes) = write_body(frame, body);
     header.fill(0);
@@ -240,6 +290,7 @@ pub fn encode(frame: &Frame, batch_blocks: u32, out: &mut [u8]) -> usize {
         body_crc: crc32fast::hash(&body[..body_bytes]),
         body_bytes,
         batch_blocks,
+        omitted_bytes,
     };
     fields.write(header);
     HEADER_CRC_AT.put(&crc32fast::hash(&header[..HEADER_CRC_AT]), header);
