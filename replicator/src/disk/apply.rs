@@ -75,6 +75,8 @@ pub(super) struct Applier {
     stop_at: Option<Seq>,
     /// Whether to apply all committed records without delay.
     urgent: bool,
+    /// A peer waits until the stores have this record.
+    awaited: Seq,
     /// The number of the last entry that was appended with a bookmark.
     pub(super) last_bookmark: Option<u64>,
     /// The last record that may have been applied before the last restart. Until the records
@@ -100,6 +102,7 @@ impl Applier {
             awaits_event: false,
             stop_at: None,
             urgent: false,
+            awaited: Seq(0),
             last_bookmark: None,
             maybe_applied_until,
         }
@@ -184,6 +187,16 @@ impl<M: Memory> Disk<M> {
         self.set_urgent(true);
     }
 
+    /// Applies each record that is in the log now as soon as it is committed, even if that takes
+    /// several applies.
+    pub(crate) fn apply_log(&mut self) {
+        self.applier.awaited = self.log.tail().id.seq;
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.applier.urgent || self.log.applied_id().seq < self.applier.awaited
+    }
+
     /// Sets whether committed records are applied without the write-back delay.
     pub(crate) fn set_urgent(&mut self, urgent: bool) {
         self.applier.urgent = urgent;
@@ -248,11 +261,10 @@ impl<M: Memory> Disk<M> {
     pub(super) fn is_apply_due(&mut self, env: &Env<M>) -> bool {
         let now = env.now();
         let (from, to) = (self.log.applied_number(), self.appliable_end());
-        let (log, applier) = (&self.log, &mut self.applier);
+        let (is_urgent, log, applier) = (self.is_urgent(), &self.log, &mut self.applier);
         applier.awaits_event = false;
-        applier
-            .writeback
-            .note_committed((from < to).then_some(to), now);
+        let backlog = backlog(log, from, to);
+        applier.writeback.note_committed(to, backlog, now);
         if from == to {
             return false;
         }
@@ -263,11 +275,11 @@ impl<M: Memory> Disk<M> {
                 .last_bookmark
                 .is_some_and(|n| (from..to).contains(&n))
             || log.next_volumes_number().is_some_and(|number| number < to);
-        let is_due = applier.urgent
+        let is_due = is_urgent
             || applier.stop_at.is_some()
             || is_awaited
             || log.zeroed_blocks() >= ZEROED_BLOCKS_DUE
-            || applier.writeback.is_due(backlog(log, from, to), now);
+            || applier.writeback.is_due(backlog, now);
         if !is_due {
             return false;
         }
@@ -353,14 +365,14 @@ impl<M: Memory> Disk<M> {
     fn note_backlog(&mut self, now: Time) -> Backlog {
         let end = self.applier.end;
         let to = self.committed_number(self.committed).max(end);
-        let writeback = &mut self.applier.writeback;
-        writeback.note_committed((to > end).then_some(to), now);
-        backlog(&self.log, end, to)
+        let behind = backlog(&self.log, end, to);
+        self.applier.writeback.note_committed(to, behind, now);
+        behind
     }
 
     /// Whether another job or an operator waits for the open window.
     fn is_window_awaited(&self) -> bool {
-        !self.queue.is_empty() || self.applier.urgent || self.applier.stop_at.is_some()
+        !self.queue.is_empty() || self.is_urgent() || self.applier.stop_at.is_some()
     }
 
     /// Shortens a window so that it ends with its first bookmark, and has a limited number of old
@@ -572,6 +584,9 @@ where
 
 /// Returns the size of the entries `from..to`.
 fn backlog<B: Clone>(log: &Log<B>, from: u64, to: u64) -> Backlog {
+    if from == to {
+        return Backlog::default();
+    }
     let (from, to) = (log.tail_before(from), log.tail_before(to));
     Backlog {
         records: to.id.seq.0 - from.id.seq.0,

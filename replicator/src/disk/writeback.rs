@@ -14,6 +14,11 @@ use crate::types::*;
 /// The journal counts as idle when nothing has been committed for this long.
 const IDLE_NS: u64 = 200_000_000;
 
+/// An idle journal brings an apply forward only if the backlog has this fraction of its limit: 4 MiB
+/// by default. Even the smallest apply writes about 100 KiB and flushes a dozen times, which would
+/// wear the disk of a quiet system.
+const EARLY_DIVISOR: u64 = 32;
+
 /// The longest that a committed record waits for an apply.
 const AGE_NS_MAX: u64 = 5_000_000_000;
 
@@ -94,6 +99,8 @@ pub(super) struct Writeback {
     moved_at: Time,
     /// When the oldest record of the backlog was first seen as committed.
     since: Option<Time>,
+    /// The size of the backlog in the journal.
+    backlog_blocks: u64,
     /// A moving average of the time per store operation on an otherwise idle disk.
     operation_ns: u64,
     /// When the current apply began to save or to write, and how full the backlog behind it was then.
@@ -121,6 +128,7 @@ impl Writeback {
             end: 0,
             moved_at: Time::default(),
             since: None,
+            backlog_blocks: 0,
             operation_ns: APPLY_NS_MAX / (RECORDS_MAX / 4),
             began: Time::default(),
             initial_fullness: 0,
@@ -133,13 +141,14 @@ impl Writeback {
         }
     }
 
-    /// Records that all entries before `end` are committed. `None` means that the backlog is empty.
+    /// Records that all entries before `end` are committed, of which `backlog` waits for an apply.
     #[inline]
-    pub(super) fn note_committed(&mut self, end: Option<u64>, now: Time) {
-        let Some(end) = end else {
+    pub(super) fn note_committed(&mut self, end: u64, backlog: Backlog, now: Time) {
+        self.backlog_blocks = backlog.blocks;
+        if backlog.records == 0 {
             self.since = None;
             return;
-        };
+        }
         self.since.get_or_insert(now);
         if self.end != end {
             (self.end, self.moved_at) = (end, now);
@@ -160,8 +169,11 @@ impl Writeback {
     /// Returns when the backlog becomes due if nothing more is committed.
     #[inline]
     pub(super) fn deadline(&self) -> Option<Time> {
-        let since = self.since?;
-        Some(since.after(AGE_NS_MAX).min(self.moved_at.after(IDLE_NS)))
+        let too_old_at = self.since?.after(AGE_NS_MAX);
+        if self.backlog_blocks * EARLY_DIVISOR < self.journal_blocks {
+            return Some(too_old_at);
+        }
+        Some(too_old_at.min(self.moved_at.after(IDLE_NS)))
     }
 
     /// Returns the backlog's size relative to the tightest limit. [`FULL`] means that the limit is

@@ -380,6 +380,17 @@ impl<B: Clone> Log<B> {
         &self.descriptors
     }
 
+    /// Whether all unapplied records that follow `after`, through `last`, are those of clients.
+    pub(crate) fn are_client_records(&self, after: Seq, last: Seq) -> bool {
+        let applied = self.applied_id().seq;
+        let index = |seq: Seq| {
+            let count = usize::try_from(seq.0.saturating_sub(applied.0));
+            count.unwrap_or(usize::MAX).min(self.descriptors.len())
+        };
+        let mut records = self.descriptors.range(index(after)..index(last));
+        records.all(|record| matches!(record.kind, Kind::Write | Kind::Zero { .. }))
+    }
+
     /// Returns the number of blocks that the unapplied records zero.
     pub(crate) fn zeroed_blocks(&self) -> u64 {
         self.zeroed_blocks

@@ -212,7 +212,7 @@ fn overwriting_a_whole_bad_block_needs_no_peer() {
         let mut c = at_rest(seed, of_nodes(1));
         harm(&mut c, A);
         c.must_write(A, 0, 3, 1);
-        c.run_for(SECOND);
+        c.run_for(WRITE_BACK);
         assert!(!is_bad(&c, A, 3));
         assert_eq!(read_outcome(&mut c, A, 0, 40), Some(Outcome::Done));
         c.conclude();
@@ -340,7 +340,7 @@ fn a_lost_or_misdirected_store_write_is_detected() {
         let mut c = at_rest(3, Options::default());
         c.nodes[A].io.next_fate[STORE] = Some(fate);
         c.must_write(A, 0, 3, 4);
-        c.run_for(SECOND);
+        c.run_for(WRITE_BACK);
         assert!(c.nodes[A].io.next_fate[STORE].is_none() && is_bad(&c, A, 3));
         for restarts in [false, true] {
             if restarts {
@@ -419,7 +419,7 @@ fn a_damaged_node_resyncs_blocks_of_which_only_the_checksums_were_durable() {
             c.must_write(A, 0, block, 1);
         }
         let flushes = |c: &Cluster| c.nodes[C].io.flights.values().any(|f| f.flushes(STORE));
-        assert!(c.run_until(5 * SECOND, flushes));
+        assert!(c.run_until(2 * WRITE_BACK, flushes));
         c.run_for(5 * MS);
         assert_eq!(applied(&c), before);
         c.crash(C, POWER);
@@ -448,7 +448,7 @@ fn lost_checksums_stay_in_doubt_across_restarts() {
         c.nodes[A].io.next_fate[SUMS] = Some(Fate::Lost);
         c.nodes[A].damage.sums = true;
         c.must_write(A, 1, 0, 5);
-        c.run_for(SECOND);
+        c.run_for(WRITE_BACK);
         assert!(c.nodes[A].io.next_fate[SUMS].is_none());
         for _ in 0..2 {
             c.crash(A, POWER);
@@ -660,7 +660,7 @@ fn a_resync_completes_although_its_source_has_lost_checksums() {
         c.nodes[A].io.next_fate[SUMS] = Some(Fate::Lost);
         c.nodes[A].damage.sums = true;
         c.must_write(A, 1, 0, 5);
-        c.run_for(SECOND);
+        c.run_for(WRITE_BACK);
         assert!(c.nodes[A].io.next_fate[SUMS].is_none());
         c.crash(A, POWER);
         c.restart(A);
@@ -693,7 +693,7 @@ fn many_repairs_do_not_starve_the_apply_job() {
         }
         c.nodes[A].io.slow[STORE] = 50;
         let reads: Vec<u64> = (0..30).map(|block| c.read(A, 0, block, 1)).collect();
-        c.must_write(A, 0, 100, 4);
+        c.must_write(A, 0, 100, 40);
         let written = c.nodes[A].view.committed;
         assert!(c.run_until(20 * SECOND, |c| c.nodes[A].view.applied >= written));
         repaired += c.nodes[A].view.integrity.repaired_blocks;

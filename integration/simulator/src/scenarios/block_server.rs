@@ -11,7 +11,7 @@ fn reads_the_store(flight: &Flight) -> bool {
 
 fn until_applied(c: &mut Cluster, node: usize) {
     let written = c.nodes[A].view.admitted;
-    assert!(c.run_until(SECOND, |c| c.nodes[node].view.applied >= written));
+    assert!(c.run_until(WRITE_BACK, |c| c.nodes[node].view.applied >= written));
 }
 
 /// Returns the number of connections that A and C have had so far.

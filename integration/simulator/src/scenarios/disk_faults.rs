@@ -77,7 +77,7 @@ fn a_hung_disk_is_reported_by_its_node_and_by_the_primary() {
         c.must_write(A, 0, 0, 12);
         c.until_caught_up(A);
         c.nodes[C].io.hung_until[which] = c.now + 8 * SECOND;
-        c.must_write(A, 0, 0, 12);
+        c.must_write(A, 0, 0, 40);
         let seen = |c: &Cluster| {
             c.nodes[C].view.disk_state == DiskState::Failed
                 && c.nodes[C].view.health == Health::Down
@@ -163,7 +163,7 @@ fn disk_timeout() {
     // The Primary's store hangs. Reads wait for it, but writes do not.
     let mut c = serving(4, Options::default());
     c.must_write(A, 0, 0, 12);
-    c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
+    c.run_for(WRITE_BACK); // Once applied, the blocks are read from the store.
     c.nodes[A].io.hung_until[STORE] = c.now + 5 * SECOND;
     let read = c.read(A, 0, 3, 2);
     for block in 20..40 {
@@ -197,7 +197,7 @@ fn no_overlapping_write_overtakes_a_waiting_partial_write() {
     for first in [12..14, 10..14, 14..23] {
         let mut c = serving(4, Options::default());
         c.must_write(A, 0, 0, 12);
-        c.run_for(5 * SECOND); // Once applied, the blocks are read from the store.
+        c.run_for(WRITE_BACK); // Once applied, the blocks are read from the store.
         c.nodes[A].io.hung_until[STORE] = c.now + SECOND;
         let first = c.request(A, partial, 0, first);
         c.run_for(5 * MS);
@@ -231,7 +231,7 @@ fn a_read_across_many_batches_completes_with_little_memory_and_a_slow_store() {
     c.nodes[A].io.slow[STORE] = 3000;
     c.must_write(A, 0, 50, 1);
     let applies = |c: &Cluster| c.nodes[A].io.flights.values().any(|f| f.writes_to(STORE));
-    assert!(c.run_until(5 * SECOND, applies));
+    assert!(c.run_until(2 * WRITE_BACK, applies));
     for block in 0..20 {
         c.must_write(A, 0, block, 1);
     }

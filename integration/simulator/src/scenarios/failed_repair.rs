@@ -94,7 +94,7 @@ fn an_unreadable_block_fails_only_without_a_peer() {
     assert_eq!(read_outcome(&mut c, 3, 1), Some(Outcome::Done));
     let mut alone = serving(5, of_nodes(1));
     alone.must_write(A, 0, 0, 8);
-    alone.run_for(SECOND);
+    alone.run_for(WRITE_BACK);
     alone.nodes[A].disks.stores[0].wear_out(3);
     assert_eq!(read_outcome(&mut alone, 3, 1), Some(Outcome::Error));
     assert_eq!(read_outcome(&mut alone, 4, 3), Some(Outcome::Done));

@@ -461,7 +461,7 @@ fn a_node_that_changes_history_keeps_no_block_of_the_old_one() {
     c.must_promote(B);
     // The forced history never writes these blocks, and C has valid checksums for them.
     c.must_write(B, 0, 320, 16);
-    c.run_for(SECOND);
+    c.run_for(WRITE_BACK);
     let has_old_data = |c: &Cluster| {
         let block = c.nodes[C].disks.stores[0].block(320);
         block.is_some_and(|block| !block.is_zero())

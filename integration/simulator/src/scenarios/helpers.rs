@@ -20,6 +20,9 @@ pub(super) const C: usize = 2;
 pub(super) const D: usize = 3;
 pub(super) const E: usize = 4;
 
+/// The time after which a small write has reached healthy stores.
+pub(super) const WRITE_BACK: u64 = 6 * SECOND;
+
 /// Argument of `crash`: the node loses power, and with it all unflushed writes.
 pub(super) const POWER: bool = true;
 /// Argument of `crash`: the process is killed, and the page cache survives.
@@ -104,7 +107,7 @@ pub(super) fn at_rest(seed: u64, options: Options) -> Cluster {
     c.must_write(A, 0, 0, 40);
     c.must_write(A, 1, 0, 5);
     c.until_caught_up(A);
-    c.run_for(SECOND);
+    c.run_for(WRITE_BACK);
     c
 }
 

@@ -175,7 +175,7 @@ fn streamed_blocks_are_not_bad_after_a_gap_in_the_stream() {
         assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.in_place));
         c.run_for(seed * 5 * MS);
         // C's copy of this group is current, so the write reaches C through the record stream.
-        c.must_write(A, 0, 5800, 2);
+        c.must_write(A, 0, 5800, 40);
         let written = |c: &Cluster| c.nodes[C].disks.stores[0].block(5800).is_some();
         assert!(c.run_until(5 * SECOND, written));
         if !c.nodes[C].resync.in_place {
@@ -319,7 +319,7 @@ fn damaged(seed: u64) -> Cluster {
     c.run_for(SECOND);
     c.nodes[C].io.hung_until[STORE] = c.now + 9 * SECOND;
     c.must_write(A, 0, 3, 2);
-    c.run_for(SECOND);
+    c.run_for(WRITE_BACK);
     c.crash(C, POWER);
     c.nodes[C].io.hung_until[STORE] = 0;
     let newest = c.nodes[C].disks.journal.written().map(|(b, _)| b).max();
@@ -627,7 +627,7 @@ fn invalidation_distrusts_checksums_of_writes_that_a_power_cut_may_have_lost() {
         // Make the store's flush slower than that of the checksums.
         (c.nodes[C].io.slow[STORE], c.nodes[C].io.slow[SUMS]) = (20, 1);
         let before = c.nodes[C].view.applied;
-        assert!(c.run_until(5 * SECOND, |c| !c.is_flushed(C)));
+        assert!(c.run_until(2 * WRITE_BACK, |c| !c.is_flushed(C)));
         c.run_for(tenths * MS);
         cut += usize::from(c.nodes[C].view.applied == before);
         c.crash(C, POWER);

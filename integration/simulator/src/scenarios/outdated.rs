@@ -243,7 +243,7 @@ fn day0(nodes: usize) {
 #[test]
 fn a_promotion_is_refused_if_a_reachable_peer_has_more_committed_records() {
     let (mut c, snapshot) = with_write_missing_on_b(8);
-    c.run_for(SECOND);
+    c.run_for(WRITE_BACK);
     // The restart makes A forget C's acknowledgement.
     c.crash(C, KILL);
     c.crash(A, KILL);

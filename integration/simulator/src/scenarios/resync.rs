@@ -22,7 +22,7 @@ pub(super) fn past_the_journal(seed: u64, options: Options) -> Cluster {
     c.must_write(A, 0, 100, 40);
     c.must_write(A, 1, 0, 5);
     c.until_caught_up(A);
-    c.run_for(SECOND);
+    c.run_for(WRITE_BACK);
     c.crash(C, POWER);
     fill_the_journal(&mut c, A);
     c

@@ -14,7 +14,7 @@ fn peer_acks() {
             let end = c.log_ends(A);
             end.0 == end.1 && c.log_ends(B) == end && c.log_ends(C) == end
         };
-        assert!(c.run_until(100 * MS, settled));
+        assert!(c.run_until(300 * MS, settled));
         // The Primary dies during a write. Its successor sends only the records that may differ.
         c.write(A, 0, 3, 20);
         c.run_for(seed * 60 * US);

@@ -56,7 +56,7 @@ fn write_back(c: &mut Cluster, block: u64, blocks: u64) {
 
 fn until_writing(c: &mut Cluster, kind: usize) {
     let writes = |c: &Cluster| c.nodes[C].io.flights.values().any(|f| f.writes_to(kind));
-    assert!(c.run_until(5 * SECOND, writes));
+    assert!(c.run_until(2 * WRITE_BACK, writes));
 }
 
 /// Returns the points of C, all of which must be readable.
@@ -329,7 +329,7 @@ fn no_point_expires_until_a_clock_returns_from_its_jump() {
 #[test]
 fn the_chunks_of_an_interrupted_save_are_erased() {
     let mut c = at_rest(1, with_undo(4, SHORT));
-    c.must_write(A, 0, 0, 8);
+    c.must_write(A, 0, 0, 40);
     c.pause_disk(C, |f| f.flushes(SUMS));
     c.crash(C, KILL);
     c.restart(C);

@@ -129,7 +129,7 @@ fn with_an_old_copy(seed: u64, node: usize, options: Options) -> Cluster {
     c.must_write(A, 0, 2, 1);
     c.must_write(A, 0, 30, 2);
     c.until_caught_up(A);
-    c.run_for(SECOND);
+    c.run_for(WRITE_BACK);
     c.crash(node, KILL);
     c.nodes[node].disks.stores = old.stores;
     c.nodes[node].disks.sums = old.sums;
@@ -258,7 +258,7 @@ fn doubtful_checksums_count_only_where_the_store_confirms_them() {
         c.must_write(A, 0, 2, 1);
         c.must_write(A, 0, 30, 2);
         c.until_caught_up(A);
-        c.run_for(SECOND);
+        c.run_for(WRITE_BACK);
         c.nodes[B].disks.sums.flip_bit(slot, 9999);
         c.nodes[B].damage.sums = true;
         c.crash(B, POWER);
@@ -465,7 +465,7 @@ fn a_store_ahead_of_its_applied_floor_is_not_compared_as_of_an_older_record() {
     for tenths in 0..20 {
         let mut c = at_rest(tenths, of_nodes(4));
         c.must_write(A, 0, 0, 40);
-        assert!(c.run_until(50 * MS, |c| c.log_ends(B) == c.log_ends(A)));
+        assert!(c.run_until(300 * MS, |c| c.log_ends(B) == c.log_ends(A)));
         let common = c.nodes[B].view.durable;
         c.isolate(B);
         c.must_write(A, 0, 60, 40);

@@ -34,20 +34,29 @@ fn on_disk(operation_ns: u64) -> Writeback {
 fn a_busy_journal_delays_an_apply_up_to_the_age_limit() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     for ms in (0..5000).step_by(100) {
-        writeback.note_committed(Some(ms + 1), at(ms));
+        writeback.note_committed(ms + 1, writes(1), at(ms));
         assert!(!writeback.is_due(writes(10), at(ms)), "{ms} ms");
     }
     assert!(writeback.is_due(writes(10), at(5000)));
 }
 
 #[test]
-fn an_apply_is_due_when_the_journal_goes_idle() {
+fn a_large_backlog_is_due_when_the_journal_goes_idle() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
-    writeback.note_committed(Some(1), at(0));
-    writeback.note_committed(Some(1), at(199));
+    writeback.note_committed(1, writes(512), at(0));
+    writeback.note_committed(1, writes(512), at(199));
     assert_eq!(writeback.deadline(), Some(at(200)));
-    assert!(!writeback.is_due(writes(1), at(199)));
-    assert!(writeback.is_due(writes(1), at(200)));
+    assert!(!writeback.is_due(writes(512), at(199)));
+    assert!(writeback.is_due(writes(512), at(200)));
+}
+
+#[test]
+fn a_write_each_second_shares_an_apply_with_the_next_ones() {
+    let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
+    for count in 1..=5 {
+        writeback.note_committed(count, writes(count), at(1000 * (count - 1)));
+        assert_eq!(writeback.deadline(), Some(at(5000)));
+    }
 }
 
 #[test]
@@ -55,7 +64,7 @@ fn the_backlog_is_limited_to_one_second_of_disk_time() {
     // A spinning disk with 100 operations per second, and a fast disk with 20,000.
     for (operation_ns, most) in [(10 * MS, 100), (MS / 20, BLOCKS_MAX / 2)] {
         let mut writeback = on_disk(operation_ns);
-        writeback.note_committed(Some(1), at(100_000));
+        writeback.note_committed(1, writes(1), at(100_000));
         assert!(!writeback.is_due(writes(most * 9 / 10), at(100_000)));
         assert!(writeback.is_due(writes(most * 11 / 10), at(100_000)));
     }
@@ -64,7 +73,7 @@ fn the_backlog_is_limited_to_one_second_of_disk_time() {
 #[test]
 fn small_records_do_not_count_against_the_memory_limit() {
     let mut writeback = Writeback::new(1000, 20_000);
-    writeback.note_committed(Some(1), at(0));
+    writeback.note_committed(1, writes(1), at(0));
     let of = |records, blocks| Backlog { records, blocks };
     assert!(!writeback.is_due(of(4000, 8000), at(0)));
     // Each record has 32 blocks and a header.
@@ -78,9 +87,9 @@ fn small_records_do_not_count_against_the_memory_limit() {
 fn an_apply_keeps_pace_with_the_backlog_behind_it() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     let most = RECORDS_MAX / 4;
-    writeback.note_committed(Some(1), at(0));
+    writeback.note_committed(1, writes(1), at(0));
     writeback.begin_apply(writes(0), at(0));
-    writeback.note_committed(Some(2), at(0));
+    writeback.note_committed(2, writes(1), at(0));
     let (due, _) = writeback.budget(writes(0), 1000, 0, false, at(0)).unwrap();
     assert_eq!(due, 0);
     let (due, in_flight) = writeback
@@ -106,7 +115,7 @@ fn an_apply_keeps_pace_with_the_backlog_behind_it() {
 fn saves_keep_pace_with_the_backlog_and_leave_room_for_the_writes() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     let most = RECORDS_MAX / 4;
-    writeback.note_committed(Some(1), at(0));
+    writeback.note_committed(1, writes(1), at(0));
     writeback.begin_window(writes(0), at(0));
     let due = |percent: u64, is_awaited, ms| {
         let pace = writeback.save_pace(writes(most * percent / 100), 1000, is_awaited, at(ms));
@@ -128,7 +137,7 @@ fn saves_are_not_paced_for_a_while_after_the_backlog_has_filled_up() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     writeback.budget(writes(RECORDS_MAX), 1000, 0, false, at(0));
     for (ms, is_paced) in [(9_000, false), (11_000, true)] {
-        writeback.note_committed(Some(ms), at(ms));
+        writeback.note_committed(ms, writes(1), at(ms));
         writeback.begin_window(writes(0), at(ms));
         let pace = writeback.save_pace(writes(0), 1000, false, at(ms));
         assert_eq!(pace.is_some(), is_paced, "{ms} ms");
@@ -138,7 +147,7 @@ fn saves_are_not_paced_for_a_while_after_the_backlog_has_filled_up() {
 #[test]
 fn a_throttled_apply_writes_in_bursts() {
     let mut writeback = on_disk(MS / 5);
-    writeback.note_committed(Some(2), at(100_000));
+    writeback.note_committed(2, writes(1), at(100_000));
     writeback.begin_apply(writes(0), at(100_000));
     let mut allows = |in_flight, ms: u64| {
         let now = at(100_000 + ms);
@@ -160,7 +169,7 @@ fn a_throttled_apply_writes_in_bursts() {
 fn an_apply_progresses_even_if_the_backlog_barely_grows() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     writeback.begin_apply(writes(0), at(0));
-    writeback.note_committed(Some(2), at(100));
+    writeback.note_committed(2, writes(1), at(100));
     let (due, _) = writeback
         .budget(writes(1), 1000, 0, false, at(250))
         .unwrap();
@@ -177,12 +186,12 @@ fn the_disk_speed_is_measured_even_while_the_journal_is_busy() {
     let mut writeback = Writeback::new(BLOCKS_MAX, BLOCKS_MAX);
     let mut now = at(1000);
     for window in 0..30 {
-        writeback.note_committed(Some(2 * window + 1), now);
+        writeback.note_committed(2 * window + 1, writes(1), now);
         writeback.begin_window(writes(0), now);
         writeback.begin_apply(writes(0), now);
         for n in 0..SAMPLE_MIN {
             // Clients keep writing, so each operation takes three times as long as on an idle disk.
-            writeback.note_committed(Some(1000 * (window + 1) + n), now);
+            writeback.note_committed(1000 * (window + 1) + n, writes(1), now);
             writeback.budget(writes(0), 1000, 0, false, now);
             writeback.note_started(now);
             now = now.after(30 * MS);

@@ -9,6 +9,8 @@ use crate::env::Env;
 use crate::io::{AdminError, AdminResult};
 use crate::memory::Memory;
 use crate::replica::common::condition::Conditions;
+use crate::replica::common::node_set::NodeSet;
+use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::types::*;
@@ -36,6 +38,8 @@ pub(crate) enum Hold {
         operator: AdminId,
         deadline: Time,
         poll_at: Time,
+        /// The peers that were asked to bring their stores up to date.
+        asked: NodeSet,
     },
     /// Writes are held, and the stores equal the acknowledged image.
     On,
@@ -82,6 +86,7 @@ impl Hold {
             operator,
             deadline,
             poll_at: env.now(),
+            asked: NodeSet::default(),
         };
         disk.apply_now();
     }
@@ -119,6 +124,7 @@ impl Hold {
             operator,
             deadline,
             poll_at,
+            asked,
         } = *self
         else {
             return false;
@@ -156,10 +162,31 @@ impl Hold {
                 operator,
                 deadline,
                 poll_at: env.now().after(POLL_NS),
+                asked,
             };
             return true;
         }
         false
+    }
+
+    /// Returns a peer that has the whole log, and must now be asked to apply it. By itself it would
+    /// wait for seconds.
+    pub(crate) fn next_to_ask<M: Memory>(
+        &mut self,
+        disk: &Disk<M>,
+        peers: &Peers,
+    ) -> Option<ConnId> {
+        let Self::Draining { asked, .. } = self else {
+            return None;
+        };
+        let tail = disk.log().tail().id.seq;
+        let lags = |p: &&Peer| p.keeps_up() && p.acked() >= tail && p.applied() < tail;
+        let peer = peers
+            .iter()
+            .filter(lags)
+            .find(|p| !asked.contains(p.node()))?;
+        *asked = *asked | NodeSet::of(peer.node());
+        peer.conn()
     }
 
     pub(crate) fn on_term_ended<M: Memory>(&mut self, env: &mut Env<M>) {

@@ -447,8 +447,8 @@ impl<M: Memory> Replica<M> {
             );
         } else if token != 0 {
             self.voter.confirm_marks(&mut self.disk, conn, token);
-            // A Primary that looks for a successor also waits for this node's stores (D7).
-            self.disk.apply_now();
+            // A Primary that looks for a successor (D7) or holds writes waits for this node's stores.
+            self.disk.apply_log();
         }
     }
 

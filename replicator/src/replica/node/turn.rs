@@ -14,8 +14,8 @@ use crate::replica::common::condition::Action;
 use crate::replica::common::configs::Configs;
 use crate::replica::common::local::is_fenced;
 use crate::replica::common::store_reads::Reader;
-use crate::replica::consensus::membership;
-use crate::types::Time;
+use crate::replica::consensus::{membership, voter};
+use crate::types::{Epoch, Time};
 use crate::view::DiskState;
 
 impl<M: Memory> Replica<M> {
@@ -250,6 +250,12 @@ impl<M: Memory> Replica<M> {
                 && self.disk.committed() == self.clients.last_admitted(&self.disk),
             is_repairing: !self.read_repair.is_idle(),
         };
+        while progress.is_committed
+            && let Some(conn) = self.hold.next_to_ask(&self.disk, &self.peers)
+        {
+            let frame = voter::fence_frame(&self.disk, self.env.next_token(), Epoch(0));
+            self.peers.send(&mut self.env, conn, frame);
+        }
         if self
             .hold
             .poll(&mut self.env, &self.disk, &self.peers, progress)

@@ -18,8 +18,9 @@ use crate::wire::frame::Frame;
 
 /// The number of recent heartbeats whose answers still extend the lease.
 const HEARTBEATS: usize = 32;
-/// A commit is announced by a heartbeat after this long, unless a batch announces it first.
-const ANNOUNCE_COMMIT_NS: u64 = 5_000_000;
+/// The longest that the peers wait to learn that a client's write is committed. They need that only
+/// for their stores. The next batch or heartbeat tells them sooner, unless the lease is very long.
+const ANNOUNCE_COMMIT_NS: u64 = 500_000_000;
 
 /// A demotion in progress (D1).
 #[derive(Debug)]
@@ -142,6 +143,7 @@ impl Leader {
         let frame = self.heartbeat_frame(env, disk);
         peers.broadcast(env, &frame);
         (self.announced_commit, self.announced_config) = (disk.committed(), settled_record(disk));
+        self.announce_commit_at = None;
     }
 
     /// The last heartbeat, with the current committed floor.
@@ -247,10 +249,10 @@ impl Leader {
         if reached > committed {
             disk.commit_to(reached);
             self.term.committed_position = disk.log().tail_with(reached).position;
-            // A committed membership change is announced at once: a peer may need it to take over.
-            let at = env
-                .now()
-                .after(if is_pending { 0 } else { ANNOUNCE_COMMIT_NS });
+            // Other records are announced at once. A peer may need a new membership to take over,
+            // and an operator waits for a bookmark or a volume.
+            let may_wait = !is_pending && disk.log().are_client_records(committed, reached);
+            let at = env.now().after(u64::from(may_wait) * ANNOUNCE_COMMIT_NS);
             self.announce_commit_at = Some(self.announce_commit_at.map_or(at, |old| old.min(at)));
         }
         Some(answerable(env.config().ack, disk, peers))

@@ -274,28 +274,25 @@ fn the_lease_counts_from_the_first_sending_of_a_heartbeat_less_the_drift() {
 }
 
 #[test]
-fn a_commit_is_announced_soon_unless_a_batch_has_carried_it() {
+fn a_committed_write_waits_for_the_next_heartbeat_and_any_other_record_does_not() {
     let mut t = Term::established(ALL);
     t.bench.append(0);
-    t.bench.append(1);
     t.bench.persist();
     assert_eq!(t.tick(), [(1, 1, 1)]);
 
     t.ack(B, 2);
     t.answerable();
+    t.bench.pass(t.heartbeat_ns() - 1);
     assert_eq!(t.tick(), []);
-    let due = t.bench.rig.env.now().after(ANNOUNCE_COMMIT_NS);
-    assert_eq!(t.leader.deadline(Time(u64::MAX)), due);
-    t.bench.pass(ANNOUNCE_COMMIT_NS);
-    assert_eq!(t.tick(), [(1, 2, 1)]);
+    t.bench.pass(1);
+    assert_eq!(t.tick(), [(2, 2, 1)]);
 
-    t.ack(B, 3);
+    t.bench.append_control(EPOCH, Control::Demote);
+    t.bench.append(1);
+    t.bench.persist();
+    t.ack(B, 4);
     t.answerable();
-    t.leader.on_commit_announced(Seq(3));
-    t.bench.pass(ANNOUNCE_COMMIT_NS);
-    assert_eq!(t.tick(), []);
-    t.bench.pass(t.heartbeat_ns());
-    assert_eq!(t.tick(), [(2, 3, 1)]);
+    assert_eq!(t.tick(), [(2, 4, 1)]);
 }
 
 #[test]
