@@ -67,7 +67,6 @@ set_it_up() {
 }
 
 try_it() {
-    block ini probe | run pbx-a "cat >> /etc/asterisk/pjsip.conf && systemctl reload asterisk" || exit
     follow pbx-a try
     [ "$(grep -c '^pbx-.: took over after an outage of' "$T/commands.log")" = 2 ] || die "the drill prints no outages"
     serves_on pbx-a
@@ -82,7 +81,7 @@ go_back() {
     [ "$active" = pbx-a ] || run pbx-a "replctl move pbx-a"
     follow pbx-b undo
     follow pbx-a undo
-    run pbx-a "! mountpoint $mariadb_data && ! ip rule | grep fwmark"
+    run pbx-a "! mountpoint $mariadb_data && ! ip rule | grep fwmark && ! grep replicator-probe /etc/asterisk/pjsip.conf"
     active=pbx-a
     address=$own_address has_all_data
     never_on_two_hosts

@@ -12,6 +12,9 @@ const SIP_PORT: u16 = 5060;
 const SIP_TLS_PORT: u16 = 5061;
 const EXTERNAL_KEYS: [&str; 2] = ["external_signaling_address", "external_media_address"];
 
+/// The files for a site's own sections. FreePBX rewrites `pjsip.conf`, and includes the first one.
+pub(crate) const OWN_FILES: [&str; 2] = ["pjsip_custom.conf", "pjsip.conf"];
+
 struct Section {
     name: String,
     file: PathBuf,
@@ -31,15 +34,15 @@ struct Transport {
 #[derive(Default)]
 struct Reader {
     sections: Vec<Section>,
-    files: usize,
+    files: Vec<PathBuf>,
 }
 
 impl Reader {
     fn read(&mut self, dir: &Path, file: &Path) {
-        self.files += 1;
-        if self.files > FILES_MAX {
+        if self.files.len() >= FILES_MAX {
             return;
         }
+        self.files.push(file.to_owned());
         let text = settings_text(file);
         let mut is_comment = false;
         for line in text.trim_start_matches('\u{feff}').lines() {
@@ -135,6 +138,17 @@ fn read(dir: &Path) -> Vec<Transport> {
         })
     };
     reader.sections.iter().filter_map(transport).collect()
+}
+
+/// Returns the file to which a section `name` should be added. Returns `None` if that section exists,
+/// or if PJSIP has no transport.
+pub(crate) fn file_for_section(dir: &Path, name: &str) -> Option<PathBuf> {
+    let mut reader = Reader::default();
+    reader.read(dir, &dir.join("pjsip.conf"));
+    let is_missing = reader.sections.iter().all(|section| section.name != name);
+    let mut files = OWN_FILES.into_iter().map(|name| dir.join(name));
+    let file = files.find(|file| reader.files.contains(file))?;
+    (is_missing && file.is_file() && !read(dir).is_empty()).then_some(file)
 }
 
 /// Returns the probe for a transport that listens at `ip`.

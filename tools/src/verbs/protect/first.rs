@@ -9,7 +9,10 @@ use nbd_server::internal::protection::Step;
 use super::args::{Keep, ProtectArgs};
 use super::gateways::{self, Routers};
 use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
-use super::{carried, checks, network, policy, running, section, transfer, undo, units, volume};
+use super::{
+    carried, checks, network, policy, probe_endpoint, running, section, transfer, undo, units,
+    volume,
+};
 use crate::Failure;
 use crate::service::hosts::Others;
 use crate::service::local::{self, Local};
@@ -198,9 +201,19 @@ fn actions(job: &mut Job<'_>, keep: Option<Keep>) -> Result<Actions, Failure> {
             move |job| units::record_projects(&names).and_then(|()| running::retire(job, &names)),
         );
     }
-    actions.add("copy the last changes, and unmount", |job| {
+    // The volume of a supervised service has Asterisk's settings already.
+    let probe_file = probe_endpoint::wanted_in(job).filter(|_| !job.record.was_supervised);
+    let endpoint = probe_file.as_ref().map_or(String::new(), |file| {
+        let name = file.file_name().unwrap_or_default().display();
+        format!(", add the probe's endpoint to {name}")
+    });
+    let text = format!("copy the last changes{endpoint}, and unmount");
+    actions.add(text, move |job| {
         running::refuse_writers(job)?;
         transfer::pass(job, false)?;
+        if let Some(file) = &probe_file {
+            probe_endpoint::add(job, file);
+        }
         // A cron job may have started a unit meanwhile.
         running::refuse_writers(job)?;
         transfer::publish(job)?;

@@ -17,6 +17,7 @@ mod join;
 mod kept;
 mod network;
 mod policy;
+mod probe_endpoint;
 mod provider;
 mod record;
 pub(crate) mod restore;

@@ -25,7 +25,7 @@ use crate::system::{confined, mounts};
 /// File times come from a coarse clock, and some file systems round them.
 const CLOCK_SLACK_SECONDS: i64 = 2;
 
-fn draft_of(mount: &VolumeMount, dir: &Path) -> PathBuf {
+pub(super) fn draft_of(mount: &VolumeMount, dir: &Path) -> PathBuf {
     below(&mount.point.join(DRAFTS), dir)
 }
 

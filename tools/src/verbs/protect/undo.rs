@@ -6,7 +6,7 @@ use nbd_server::internal::protection::Step;
 
 use super::job::{Actions, Job, Plan, advise_repeat, say};
 use super::record::Record;
-use super::{carried, checks, network, running, transfer, units, volume};
+use super::{carried, checks, network, probe_endpoint, running, transfer, units, volume};
 use crate::Failure;
 use crate::nodes::send::send;
 use crate::service::failover::{manifest, watchers};
@@ -174,6 +174,7 @@ pub(super) fn return_data(job: &mut Job<'_>) -> Result<Actions, Failure> {
                 let has_data = job.directories().is_empty() || transfer::has_any(&job.pending)?;
                 if has_data {
                     carried::bring_back(job);
+                    probe_endpoint::remove(job);
                 }
                 for unit in job
                     .record

@@ -26,6 +26,7 @@ mod record;
 mod run;
 mod starts;
 mod storage;
+mod syncer;
 mod units;
 pub(crate) mod watchers;
 

@@ -4,8 +4,6 @@ use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
 
 use nbd_server::config::Node;
 use nbd_server::internal::config::VolumeMount;
@@ -18,17 +16,10 @@ use super::record::{Point, Record};
 use crate::service::failover::say;
 use crate::system::anchor::{Anchor, ForeignLink};
 use crate::system::mounts::{self, Mounted};
-use crate::system::mutex::lock;
 use crate::system::programs::UNLIMITED;
 use crate::system::step::{self, Cancel};
-use crate::system::{blkid, processes, systemd, tree};
+use crate::system::{blkid, processes, systemd};
 use crate::volume::{attach, mount};
-
-/// The interval at which the file systems write their cache. Phone servers do not sync voicemails
-/// and recordings, and the kernel would keep them in memory for 30 s.
-const SYNC_PERIOD: Duration = Duration::from_secs(1);
-/// A sync that takes this long shows that the service waits for its disk too.
-const SYNC_SLOW: Duration = Duration::from_secs(2);
 
 /// Sets up all volumes and directories. A volume that an operator has already attached or mounted
 /// becomes the service's.
@@ -243,76 +234,9 @@ pub(super) fn detach(node: &Node, record: &Record) {
     attach::leftovers::remove_devices(&node.nbd_socket(), volumes.zip(&record.devices), &say);
 }
 
-/// Returns the mount point of each volume. Its directories follow it in the list.
-fn volume_roots(points: &[Point]) -> Vec<PathBuf> {
-    let volumes = points.chunk_by(|a, b| a.device == b.device);
-    volumes.map(|points| points[0].path.clone()).collect()
-}
-
-/// Has the file systems write their cache periodically, until this value is dropped.
-pub(super) struct Syncer {
-    failure: Arc<OnceLock<String>>,
-    /// The end of the last sync of each volume.
-    synced_at: Arc<Mutex<Vec<Instant>>>,
-}
-
-impl Syncer {
-    /// Takes the recorded points. In a run of an older version, a configured path may have a link
-    /// that this version does not follow.
-    pub(super) fn start(points: &[Point]) -> Result<Self, String> {
-        let roots = volume_roots(points);
-        let failure = Arc::new(OnceLock::new());
-        let synced_at = Arc::new(Mutex::new(vec![Instant::now(); roots.len()]));
-        // A sync waits for the quorum, and for a large copy. So each volume has a thread.
-        for (index, point) in roots.into_iter().enumerate() {
-            let synced_at = Arc::clone(&synced_at);
-            let wanted = Arc::downgrade(&failure);
-            let sync = move || {
-                while wanted.strong_count() > 0 {
-                    let synced = tree::sync_file_system(&point);
-                    if synced.is_err_and(|error| error.raw_os_error() == Some(nix::libc::EIO))
-                        && let Some(failure) = wanted.upgrade()
-                    {
-                        failure.get_or_init(|| {
-                            format!("{} has I/O errors; see dmesg", point.display())
-                        });
-                    }
-                    lock(&synced_at)[index] = Instant::now();
-                    std::thread::sleep(SYNC_PERIOD);
-                }
-            };
-            step::spawn("sync", sync)?;
-        }
-        Ok(Self { failure, synced_at })
-    }
-
-    /// Whether a sync has been waiting for seconds.
-    pub(super) fn waits(&self) -> bool {
-        let times = lock(&self.synced_at);
-        times
-            .iter()
-            .any(|at| at.elapsed() > SYNC_PERIOD + SYNC_SLOW)
-    }
-
-    /// Describes the first I/O error.
-    pub(super) fn failure(&self) -> Option<String> {
-        self.failure.get().cloned()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_volume_is_synced_once_at_its_recorded_point() {
-        let points =
-            [("/a", "nbd0"), ("/etc/x", "nbd0"), ("/b", "nbd1")].map(|(path, device)| Point {
-                path: path.into(),
-                device: device.into(),
-            });
-        assert_eq!(volume_roots(&points), ["/a", "/b"].map(Path::new));
-    }
 
     #[test]
     fn a_directory_works_only_with_its_own_writable_file_system_on_top() {
