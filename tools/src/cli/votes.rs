@@ -12,6 +12,7 @@ use super::verb::PromoteArgs;
 use super::{address_in_use, confirm};
 use crate::Failure;
 use crate::nodes::send::send_with_bar;
+use crate::nodes::survey;
 use crate::ui::bar::Waiting;
 
 /// Promotes this node, and warns if another one was promoted by force.
@@ -37,7 +38,7 @@ pub(super) fn force(config: &Config, node: &Node, args: &PromoteArgs) -> Result<
     let look = || address_in_use::check(config, node, args.allow_address_in_use);
     look()?;
     confirm::force(&config.resource, &node.name)?;
-    let before = match report_of(node) {
+    let before = match report_of(node).map(|report| without_silent_hosts(config, node, report)) {
         Err(error) if config.continues_alone => return Err(error.into()),
         other => other,
     };
@@ -56,6 +57,24 @@ pub(super) fn force(config: &Config, node: &Node, args: &PromoteArgs) -> Result<
         }
     }
     Ok(())
+}
+
+/// Shows a host as connected only if it answers now. The connection to a host that was cut off lasts
+/// until its time-out.
+fn without_silent_hosts(config: &Config, node: &Node, mut report: Report) -> Report {
+    let hosts = survey::other_hosts(config, node);
+    let connected = hosts.filter(|host| survey::is_connected(&report, &host.name));
+    let if_silent = |host: &Node| {
+        let answer = survey::remote_report(config, node, host);
+        answer.is_none().then(|| host.name.clone())
+    };
+    let silent = Vec::from_iter(survey::ask_each(connected, if_silent).into_iter().flatten());
+    for peer in &mut report.status.peers {
+        if silent.contains(&peer.name) {
+            peer.connection = Connection::Connecting;
+        }
+    }
+    report
 }
 
 /// One line for each node that the forced promotion has left behind. A script has just confirmed

@@ -102,6 +102,18 @@ fn force_needs_the_name_of_a_host_that_may_serve_alone() {
 }
 
 #[test]
+fn force_needs_the_name_of_a_silent_host_whose_connection_has_not_ended() {
+    let witness = Witness::started();
+    let mut scene = pair(&witness);
+    scene.cluster.freeze(A).expect("it is frozen");
+    let (code, text) = scene.ctl_with_input(B, &["promote", "--force"], "pbx\n");
+    assert!(
+        code == exit::USAGE && text.contains("pbx-a is off"),
+        "{text}"
+    );
+}
+
+#[test]
 fn a_reload_on_the_standby_decides_for_both_hosts() {
     let mut witness = Witness::started();
     let mut scene = pair(&witness);
