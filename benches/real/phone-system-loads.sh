@@ -43,7 +43,7 @@ p99() { sort -n | awk 'NF { v[++n] = $1 } END { if (!n) exit 1; printf "%.1f", v
 # starts at the last result in FILE.
 highest_rate() {
     local rate passed=0 failed=1000 step
-    rate=$(cat "$1" 2> /dev/null || echo 12)
+    rate=$(cat "$1" 2> /dev/null || echo $((is_native ? 150 : 12)))
     while step=$(((passed + 9) / 10)) && ((failed - passed > (step > 1 ? step : 1))); do
         if calls "$rate" "$seconds"; then passed=$rate; else failed=$rate && end_calls; fi
         if ((passed == 0)); then rate=$((failed * 3 / 4)); elif ((failed == 1000)); then rate=$((passed * 5 / 4 + 1)); else rate=$(((passed + failed) / 2)); fi
@@ -78,13 +78,50 @@ resume() {
     wait_for 60 "$1 takes calls" calls $calm_rate 1
 }
 
+# start_background SYSTEM SITUATION: sets $work
+start_background() {
+    run pbx-a "rm -f /run/enough && echo 0 > /run/copied"
+    run pbx-a "until [ -e /run/enough ]; do $(background "$@") || exit; done" &
+    work=$!
+}
+end_background() {
+    run pbx-a "touch /run/enough"
+    wait "$work" || exit
+}
+# tidy_up SYSTEM SITUATION
+tidy_up() {
+    is_healthy "$1" || die "$1 has lost its second copy beside $2"
+    run pbx-a "find /var/spool/asterisk -name copy -delete -o -name 'load-*' -delete && sync"
+}
+
+# Prints the name and the ticks of each process, with those of its ended children.
+ticks() {
+    on pbx-a "cat /proc/[0-9]*/stat 2> /dev/null; :" |
+        sed -E 's/^[0-9]+ \((kworker|jbd2|ksoftirqd|loop)[^ ]*\)/kernel/; s/^[0-9]+ \((.*)\)/\1/' | awk '{ n = NF - 50; print $1, $(n + 12) + $(n + 13) + $(n + 14) + $(n + 15) }'
+}
+
+# profile SYSTEM SITUATION: prints the percent of the processor that each program takes, at a rate of
+# calls that all systems manage
+profile() {
+    local work rate=$((is_native ? 60 : 6)) began
+    [ "$2" = alone ] || rate=$calm_rate
+    start_background "$@"
+    began=$EPOCHREALTIME
+    ticks > "$T/ticks"
+    calls $rate $((4 * seconds)) || end_calls
+    ticks > "$T/ticks-after"
+    awk -v began="$began" -v now="$EPOCHREALTIME" 'NR == FNR { used[$1] -= $2; next } { used[$1] += $2 }
+        END { for (name in used) if ((percent = used[name] / (now - began)) >= 0.2) printf "%.1f %% %s\n", percent, name }' "$T"/ticks{,-after} |
+        sort -rn | paste -sd , | sed "s/,/, /g; s/^/$2, $1, $rate calls per second: /"
+    end_background
+    tidy_up "$@"
+}
+
 # measure SYSTEM SITUATION: prints the p99 of a call's setup and of a commit, the highest rate of
 # calls, and the copy's MiB per second
 measure() {
     local began=$SECONDS work database setup_ms commit_ms rate copied_mib
-    run pbx-a "rm -f /run/enough && echo 0 > /run/copied"
-    run pbx-a "until [ -e /run/enough ]; do $(background "$@") || exit; done" &
-    work=$!
+    start_background "$@"
     commits $((3 * seconds)) > "$T/commits" &
     database=$!
     calls $calm_rate $((3 * seconds)) || end_calls
@@ -93,10 +130,8 @@ measure() {
     setup_ms=$(awk -F ';' -v all=$((calm_rate * 3 * seconds)) -v lost=$patience_ms \
         'NR > 1 { print $2; all-- } END { while (all-- > 0) print lost }' "$T"/load_*_rtt.csv | p99) || die "$1: no calls"
     rate=$(highest_rate "$top/rate.$1.$2") || exit
-    run pbx-a "touch /run/enough"
-    wait $work || exit
+    end_background
     copied_mib=$(on pbx-a "cat /run/copied" | paste -sd +)
     echo "$setup_ms $commit_ms $rate $(((copied_mib) / (SECONDS - began)))"
-    is_healthy "$1" || die "$1 has lost its second copy beside $2"
-    run pbx-a "find /var/spool/asterisk -name copy -delete -o -name 'load-*' -delete && sync"
+    tidy_up "$@"
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# The three sites of phone-system.sh. In each, the phone system runs on the guest pbx-a.
+# The three sites of phone-system.sh. In each, the phone system runs on pbx-a.
 
 volume_size=1GiB
 read -ra processors < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0)))')
@@ -14,10 +14,10 @@ make_system() {
     mkdir "$T" && ln -s "$T" "$top/$1"
     make_site "phone-system-$1" "${machines[@]}"
     for n in $(hosts); do
+        [ -z "$is_native" ] || continue
         give_own_kernel "$n"
         give_disk "$n"
         fit_into_guest "$n"
-        outside tc qdisc add dev "$n-0" root tbf rate 1gbit burst 256k latency 50ms || skip "no tbf"
     done
     T=$top
 }
@@ -39,16 +39,19 @@ start_system() {
     local n
     [ "$1" != repld ] || { without_phone_system pbx-w && power_on pbx-w; }
     [ "$1" != drbd ] || without_phone_system pbx-b
-    PROCESSOR=${processors[0]} power_on pbx-a &
-    [ "$1" = local ] || PROCESSOR=${processors[-1]} power_on pbx-b
+    power_on_processor pbx-a "${processors[0]}" &
+    [ "$1" = local ] || power_on_processor pbx-b "${processors[-1]}" || exit
     wait $! || exit
     for n in $(hosts); do
         set_up_odbc "$n"
         put "$n" /usr/bin "$(command -v restic)"
+        outside tc qdisc add dev "$n-0" root tbf rate 1gbit burst 256k latency 50ms || skip "no tbf"
+        [ -z "$is_native" ] || continue
+        # The repository is outside the guest, like one on a share.
+        run "$n" "printf 'export %s\\n' RESTIC_REPOSITORY=/share/restic RESTIC_PASSWORD=secret | install -D -m600 /dev/stdin /etc/replicator/restic.env"
         # With these limits a small copy is written back like one that exceeds the memory.
         run "$n" "sysctl -q vm.dirty_background_bytes=$((16 << 20)) vm.dirty_bytes=$((64 << 20)) &&
-            modprobe virtio_blk && echo 'write back' > /sys/block/vda/cache_type &&
-            printf 'export %s\\n' RESTIC_REPOSITORY=/srv/restic RESTIC_PASSWORD=secret | install -D -m600 /dev/stdin /etc/replicator/restic.env"
+            modprobe virtio_blk && echo 'write back' > /sys/block/vda/cache_type"
     done
     set_up_asterisk pbx-a
     "start_$1"
@@ -56,14 +59,24 @@ start_system() {
     active=pbx-a
     wait_for 60 "Asterisk answers" on pbx-a "asterisk -rx 'core waitfullybooted' > /dev/null 2>&1"
     takes_calls first
+    # A busy CPU serves a real-time Asterisk first, which changes every figure.
+    on pbx-a "cat /proc/\$(systemctl show -P MainPID asterisk)/stat" |
+        awk '{ print "the scheduling policy", $41, "with the real-time priority", $40, "and the niceness", $19 }' > "$T/priority"
 }
 
-# start_on DEVICE: moves the phone system's files to that device
+# power_on_processor HOST NUMBER: a guest has one processor, and so does a native host
+power_on_processor() (
+    [ -z "$is_native" ] || taskset -pc "$2" $BASHPID > /dev/null
+    PROCESSOR=$2 power_on "$1"
+)
+
+# start_on DEVICE: moves the phone system's files to that device. A native host has a directory on this
+# machine's disk there.
 start_on() {
-    run pbx-a "$mkfs $1 $volume_size && mount $1 /var/lib/replicator"
+    [ -n "$is_native" ] || run pbx-a "$mkfs $1 $volume_size && mount $1 /var/lib/replicator"
     set_up_single_host
-    run pbx-a "sed -i 's/^bind.*/bind = $address/' /etc/asterisk/pjsip.conf && systemctl start asterisk &&
-        . /etc/replicator/restic.env && restic init"
+    run pbx-a "sed -i 's/^bind.*/bind = $address/' /etc/asterisk/pjsip.conf && systemctl start asterisk"
+    [ -n "$is_native" ] || run pbx-a ". /etc/replicator/restic.env && restic init"
 }
 start_local() { volume_size=1G start_on /dev/vda; }
 
@@ -89,11 +102,17 @@ drbd_side() {
 
 start_repld() {
     local n
-    for n in pbx-a pbx-b; do run $n "$mkfs /dev/vda && mount /dev/vda /var/lib/replicator"; done
+    for n in pbx-a pbx-b; do [ -n "$is_native" ] || run $n "$mkfs /dev/vda && mount /dev/vda /var/lib/replicator"; done
     protect_site
-    for n in pbx-a pbx-b; do run $n "replctl backup --enable"; done
-    wait_for 60 "the cluster is ok" is_healthy repld
-    run pbx-a "grep '^/dev/nbd.* /var/lib/mysql ' /proc/mounts && grep '^.undo' /etc/replicator/pbx.toml && test -s /etc/replicator/pbx.secret"
+    if [ -z "$is_native" ]; then
+        # The verdict wants both hosts to see the same repository.
+        run pbx-a "replctl backup --enable"
+        cp -a "$T/pbx-a/share/restic" "$T/pbx-b/share/"
+        run pbx-b "replctl backup --enable"
+    fi
+    wait_for 30 "the cluster is ok" is_healthy repld
+    [ -n "$is_native" ] || run pbx-a "grep '^/dev/nbd.* /var/lib/mysql ' /proc/mounts"
+    run pbx-a "grep '^.undo' /etc/replicator/pbx.toml && test -s /etc/replicator/pbx.secret"
 }
 
 # is_healthy SYSTEM: whether pbx-a serves, and every write still goes to pbx-b

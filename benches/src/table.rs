@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::cost::Cost;
 use crate::jobs::BASELINE;
 use crate::lower_bound::LowerBound;
-use crate::results::{Cell, Results, Section};
+use crate::results::{Cell, Results, Round, Section};
 use crate::storage::FlushCost;
 
 /// Returns the page.
@@ -34,6 +34,7 @@ pub fn render(results: &Results) -> String {
             );
         }
         section_table(&mut text, section);
+        stalls(&mut text, section);
         fault_table(&mut text, section);
     }
     if !results.skipped.is_empty() {
@@ -90,6 +91,22 @@ fn section_table(text: &mut String, section: &Section) {
     }
 }
 
+/// Warns of each row in which QEMU's quorum may have waited for TCP's delayed acknowledgements.
+fn stalls(text: &mut String, section: &Section) {
+    const DELAY_US: f64 = 40_000.0;
+    let is_stalled = |round: &Round| round.measured.p99_us.is_some_and(|us| us >= DELAY_US);
+    for cell in &section.cells {
+        if cell.system.name.starts_with(BASELINE) && cell.rounds.iter().any(is_stalled) {
+            let _ = writeln!(
+                text,
+                "\n**Do not rely on the ratios of \"{}\".** In a round, \"{}\" had a p99 of 40 ms or more, which \
+                 is TCP's delay for acknowledgements. `docs/internals/performance.md` shows how to turn that off.",
+                cell.job.title, cell.system.title
+            );
+        }
+    }
+}
+
 /// Appends the table of p99 ratios, if any system with a fault was measured.
 fn fault_table(text: &mut String, section: &Section) {
     let mut rows = String::new();
@@ -128,6 +145,20 @@ fn shares(cell: &Cell, digits: usize, of: impl Fn(&Cost) -> Option<f64> + Copy) 
 #[cfg(test)]
 mod tests {
     use crate::results::tests::results;
+
+    #[test]
+    fn a_stall_of_the_quorum_is_named_and_a_slow_round_of_ours_is_not() {
+        let mut results = results();
+        for (cell, p99_us, is_named) in [(1, 39e3, false), (0, 45e3, false), (1, 45e3, true)] {
+            for cell in &mut results.sections[0].cells {
+                cell.rounds
+                    .iter_mut()
+                    .for_each(|r| r.measured.p99_us = None);
+            }
+            results.sections[0].cells[cell].rounds[2].measured.p99_us = Some(p99_us);
+            assert_eq!(super::render(&results).contains("Do not rely"), is_named);
+        }
+    }
 
     #[test]
     fn every_row_has_every_column() {
