@@ -58,6 +58,9 @@ set_up() {
         # The timer would wait for the next full hour.
         printf '[Timer]\nOnActiveSec=1\nAccuracySec=1\n' > "$T/soon.conf"
         put $n /etc/systemd/system/replicator-backup@.timer.d -m644 "$T/soon.conf"
+        # The backup would yield to all other tests on this machine.
+        printf '[Service]\nNice=1\n' > "$T/eager.conf"
+        put $n /etc/systemd/system/replicator-backup@.service.d -m644 "$T/eager.conf"
         run $n "systemctl daemon-reload && systemctl try-restart replicator-backup@pbx.timer"
     done
     for n in pbx-a pbx-b; do run $n "! replctl check | grep -e no-backup -e no-undo"; done

@@ -126,6 +126,7 @@ pub(crate) fn run(
         processes::end_with(parent)?;
         return work(config, node, args);
     }
+    processes::share_niceness_with_session();
     match processes::run_worker(&args.for_worker(config, node), job::time_limit(node))?.code() {
         Some(0) => Ok(()),
         // The worker has printed the error.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use nbd_server::internal::host::child::{self, Waited};
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getppid};
+use nix::unistd::{Pid, getpid, getppid, getsid};
 
 use crate::Failure;
 use crate::system::descendants;
@@ -41,6 +41,16 @@ pub(super) fn failed(error: impl Into<io::Error>) -> Failure {
 
 pub(super) fn pid(child: &Child) -> Pid {
     Pid::from_raw(child.id().cast_signed())
+}
+
+/// Makes the niceness of this process count against other services, if it leads its session. With
+/// autogroups, as on Debian, each session gets an equal share whatever the niceness of its processes.
+pub(super) fn share_niceness_with_session() {
+    if let Ok(niceness @ 1..) = rustix::process::getpriority_process(None)
+        && getsid(None) == Ok(getpid())
+    {
+        let _ = std::fs::write("/proc/self/autogroup", niceness.to_string());
+    }
 }
 
 /// Runs this program with `args`, passes on a request to stop, and kills any process that is left.
