@@ -1,5 +1,6 @@
 #!/bin/bash
-# Tests the built-in backup on storage that is damaged, full, shared, local or append-only.
+# Tests the built-in backup on storage that is damaged, full, shared, local or append-only. Also
+# tests that a backup skips only unchanged files: those cases are in changes.sh.
 #
 #   repository.sh            all cases
 #   repository.sh CASE...    only these; each gets a new cluster and empty storage
@@ -7,6 +8,7 @@
 . "$(dirname "$0")/../lib.sh"
 . "$here/restore/commands.sh"
 . "$here/restore/programs.sh"
+. "$here/restore/changes.sh"
 
 use() { printf 'export %s\n' "RESTIC_REPOSITORY=$1" "RESTIC_PASSWORD=test" "${@:2}" > "$T/restic.env"; }
 count_is() { [ "$(find "$repo/snapshots" -type f | wc -l)" = "$1" ] || die "the repository does not have $1 backups"; }
@@ -38,7 +40,7 @@ new_cluster() {
     for n in "${!node_pid[@]}"; do kill9 "$n"; done
     rm -rf "$T"/pbx-?
     names=("$@")
-    MORE_CONFIG=$'lease_ms = 4500\n[undo]\nsize = "128MiB"' cluster 16MiB data=64MiB
+    MORE_CONFIG=$'lease_ms = 4500\n[undo]\nsize = "128MiB"' cluster 16MiB "data=${volume_size:-64MiB}"
     promote pbx-a
 }
 begin() { new_cluster pbx-a; mount_volume; a backup --enable; }
@@ -293,19 +295,29 @@ variables() {
     refused "absolute path" backup
 }
 
-cases=(released destinations rot neighbours reverted loss metadata shares clusters identity strangers elsewhere full append_only variables)
+# Like a unit, the backup has a session of its own.
+niceness() {
+    [ -e /proc/self/autogroup ] || { skip_check "no autogroups"; return; }
+    begin
+    with_program restic "cat /proc/self/autogroup > $T/autogroup; exec restic \"\$@\"" \
+        setsid -w nice -n 1 "$bin/replctl" --config "$config" --node pbx-a backup 2> "$T/said.log"
+    grep -q "nice $(nice -n 1 nice)$" "$T/autogroup" || die "restic's session has $(< "$T/autogroup")"
+}
+
+cases=(released destinations rot neighbours reverted loss metadata shares clusters identity strangers elsewhere full append_only variables
+    niceness in_place on_xfs on_ext2 replayed during_mark failover turned_back expired)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"
 need_root
 need_restic
-need rsync nbdfuse mkfs.ext4
+need rsync nbdfuse mkfs.ext4 mkfs.xfs debugfs filefrag /usr/bin/python3
 [ -c /dev/fuse ] && [ -c /dev/loop-control ] || skip "no /dev/fuse or no loop devices"
 scratch
 exec < /dev/null
 export RESTIC_CACHE_DIR=$T/cache
 repo=$T/storage/restic
 mount -t tmpfs -o size=32M,X-mount.mkdir storage "$T/storage" || skip "no tmpfs"
-at_end "umount -l $T/storage $T/live $T/pbx-a/run/restore/data; for d in $T/device $T/pbx-a/run/data.0.dev; do ctl pbx-a detach --force \$d; done"
+at_end "umount -l $T/storage $T/live $T/point $T/pbx-a/run/restore/data; for d in $T/device $T/point.dev $T/pbx-a/run/data.0.dev; do ctl pbx-a detach --force \$d; done"
 for case in "$@"; do
     say "$case"
     rm -rf "$T/storage"/* "$T/trial"

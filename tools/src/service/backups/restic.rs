@@ -238,19 +238,21 @@ impl Repository {
         let _ = self.restic(OPEN_PATIENCE, &["unlock"]).run(stop);
     }
 
-    /// Stores `dir` as a snapshot, and returns restic's summary.
+    /// Stores `dir` as a snapshot, and returns restic's summary. restic takes each file from the
+    /// snapshot `parent` whose inode, size and times are the same there, and does not read it.
     pub(crate) fn store(
         &self,
         resource: &str,
         tags: &[String],
+        parent: Option<&str>,
         dir: &Path,
         stop: Stop<'_>,
     ) -> Result<String, Failure> {
-        // A point can have a file's new time but its old data. Without --force, each later backup
-        // would take that file for unchanged.
+        // Without --force, restic would choose a parent itself.
+        let parent = parent.map_or("--force".to_owned(), |id| format!("--parent={id}"));
         let words = [
             "backup",
-            "--force",
+            &parent,
             "--host",
             resource,
             "--tag",

@@ -3,12 +3,15 @@
 
 use std::path::Path;
 
-use nbd_server::config::Config;
+use nbd_server::config::{Config, Node};
 use nbd_server::internal::backup::{Retention, Run};
+use replicator::types::RecordId;
 
+use super::baseline::Baseline;
 use super::describe::describe;
 use super::processes::say;
 use super::repair::{self, Repair};
+use super::unchanged::{self, Parent};
 use super::workspace::Served;
 use super::{adopt, retention, room};
 use crate::Failure;
@@ -22,6 +25,7 @@ use crate::system::watched::Stop;
 /// One run of the built-in backup.
 pub(super) struct BuiltIn<'a> {
     pub(super) config: &'a Config,
+    pub(super) node: &'a Node,
     pub(super) repository: &'a Repository,
     pub(super) origin: Origin,
     pub(super) retention: Retention,
@@ -42,9 +46,11 @@ impl BuiltIn<'_> {
         served: &Served<'_>,
         volumes: Vec<Volume>,
         mark: &str,
+        mark_record: RecordId,
     ) -> Result<(), Failure> {
         let (repository, stop, root) = (self.repository, self.stop, served.files());
-        describe(self.config, &root, volumes)?
+        let description = describe(self.config, &root, volumes)?;
+        description
             .write(&root)
             .map_err(cannot("write to", &root))?;
         self.warn_of_links(&root)?;
@@ -53,9 +59,11 @@ impl BuiltIn<'_> {
         room::reserve(repository);
         let earlier = repository.snapshots(stop)?;
         let tags = self.origin.tags(mark, &earlier);
-        if let Err(why) = self.store(served, &tags) {
+        let prepared = unchanged::prepare(served, &description.volumes, self.parent(&earlier))?;
+        if let Err(why) = self.store(served, &tags, prepared.parent.as_deref()) {
             self.remove_cause(why, &earlier)?;
-            self.store(served, &tags)
+            // The parent may have been among the expired backups.
+            self.store(served, &tags, None)
                 .map_err(|why| self.explain_full(why))?;
         }
         let mut all = repository.snapshots(stop)?;
@@ -80,8 +88,24 @@ impl BuiltIn<'_> {
             }
             Share::All => "checked the repository, and read back all data".to_owned(),
         });
+        let baseline = Baseline {
+            snapshot: new.id.clone(),
+            record: mark_record.to_string(),
+            digests: prepared.digests,
+        };
+        if let Err(why) = baseline.save(self.node) {
+            say(&format!("warning: the next backup reads all files: {why}"));
+        }
         adopt::name_others(self.config, Some(&self.origin), &all);
         self.expire(&all, &new, share)
+    }
+
+    /// Only a backup that reads all files can send the lost data of a repository again.
+    fn parent(&self, earlier: &[Snapshot]) -> Result<Parent, String> {
+        match self.repair.is_some() || self.record.damaged {
+            true => Err("the repository may lack some of their data".to_owned()),
+            false => Parent::find(self.config, self.node, earlier),
+        }
     }
 
     fn warn_of_links(&self, root: &Path) -> Result<(), Failure> {
@@ -100,9 +124,14 @@ impl BuiltIn<'_> {
         })
     }
 
-    fn store(&self, served: &Served<'_>, tags: &[String]) -> Result<(), Failure> {
+    fn store(
+        &self,
+        served: &Served<'_>,
+        tags: &[String],
+        parent: Option<&str>,
+    ) -> Result<(), Failure> {
         let (repository, stop) = (self.repository, self.stop);
-        let stored = repository.store(&self.config.resource, tags, &served.files(), stop);
+        let stored = repository.store(&self.config.resource, tags, parent, &served.files(), stop);
         let summary = served.check().and(stored).inspect_err(|_| {
             // If the snapshot stays, a restore finds that its files do not match the description.
             let all = repository.snapshots(stop).unwrap_or_default();
@@ -112,7 +141,7 @@ impl BuiltIn<'_> {
             );
         })?;
         let is_shown = |line: &&str| {
-            ["Added", "processed", "snapshot"]
+            ["Files", "Added", "processed", "snapshot"]
                 .iter()
                 .any(|w| line.starts_with(w))
         };

@@ -106,6 +106,7 @@ impl Job<'_> {
                 let size_bytes = || repository.size_bytes(&stop).ok();
                 let mut backup = BuiltIn {
                     config,
+                    node,
                     repository,
                     origin: Origin::of(node)?,
                     retention: *retention,
@@ -115,7 +116,7 @@ impl Job<'_> {
                     record,
                     stop: &stop,
                 };
-                backup.run(&served, shown, &name)
+                backup.run(&served, shown, &name, point.record)
             }
         };
         let outcome = copy();

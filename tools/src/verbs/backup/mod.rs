@@ -2,6 +2,7 @@
 //! mark. No write waits for the copy.
 
 mod adopt;
+mod baseline;
 mod built_in;
 mod describe;
 mod enable;
@@ -12,6 +13,7 @@ mod retention;
 mod room;
 mod schedule;
 mod storage;
+mod unchanged;
 mod workspace;
 
 use std::ffi::OsString;

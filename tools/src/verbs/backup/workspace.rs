@@ -5,6 +5,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
@@ -200,6 +201,21 @@ impl Served<'_> {
         mount::mount(&["-t", kind, "-o", &options.join(",")], &[image, &target])?;
         mount::mount(&["-o", "remount,ro"], &[&target])?;
         refuse_half_restored(volume, &target).map_err(Failure::Failed)
+    }
+
+    /// Lets `work` change a mounted volume. Only its scratch file gets the changes.
+    pub(super) fn while_writable(&self, volume: &str, work: impl FnOnce()) -> Result<(), Failure> {
+        let target = self.files().join(volume);
+        // The writes of `work` fail if the file system refuses this.
+        let _ = mount::mount(&["-o", "remount,rw"], &[&target]);
+        work();
+        mount::mount(&["-o", "remount,ro"], &[&target])
+    }
+
+    /// Returns, in order, the bytes in which a volume of [`Self::show`] differs from its point.
+    pub(super) fn changed_bytes(&self, volume: &str) -> Vec<Range<u64>> {
+        let found = self.servers.iter().find(|(name, _)| name == volume);
+        found.expect("the volume is shown").1.changed_bytes()
     }
 
     /// Makes the volume a file. Unlike an NBD device, that takes no name that a service may need.

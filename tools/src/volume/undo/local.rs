@@ -1,12 +1,14 @@
 //! Opens the points of the node on this host.
 
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::points::Files;
+use nbd_server::internal::points::{ConcurrentFiles, Files};
 use nbd_server::internal::rewind::Names;
-use replicator::internal::undo::Catalogue;
+use replicator::internal::undo::{Catalogue, Image, Point};
+use replicator::types::{BLOCK_BYTES_U64, VolumeId};
 
 use crate::Failure;
 
@@ -36,6 +38,20 @@ pub(crate) fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), F
         Failure::Failed(format!("{name} has no points: {error}; see replctl status"))
     })?;
     Ok((files, catalogue))
+}
+
+/// Returns, in order, the bytes of a volume that may have changed since `point`.
+pub(crate) fn overwritten_bytes(
+    config: &Config,
+    node: &Node,
+    point: &Point,
+    volume: VolumeId,
+) -> Result<Vec<Range<u64>>, Failure> {
+    let mut files = ConcurrentFiles::from(open(config, node)?.0);
+    let image = Image::open(&mut files, point, volume);
+    let image = image.map_err(|error| Failure::Failed(error.to_string()))?;
+    let bytes = |blocks: Range<u64>| blocks.start * BLOCK_BYTES_U64..blocks.end * BLOCK_BYTES_U64;
+    Ok(image.overwritten().map(bytes).collect())
 }
 
 /// Returns the file of a running or interrupted rewind on this host, also from an earlier config.

@@ -109,6 +109,12 @@ impl Server {
         self.lock().first_error.clone()
     }
 
+    /// Returns, in order, the bytes that clients have written or zeroed.
+    pub(crate) fn changed_bytes(&self) -> Vec<Range<u64>> {
+        let volume = self.lock();
+        volume.scratch.iter().flat_map(Scratch::ranges).collect()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Volume> {
         self.volume.lock().expect("no request has panicked")
     }

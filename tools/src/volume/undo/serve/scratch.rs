@@ -173,6 +173,11 @@ impl Scratch {
         }
     }
 
+    /// Returns the changed bytes, in order.
+    pub(super) fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
+        self.changes.iter().map(|(start, (end, _))| *start..*end)
+    }
+
     /// Records a change. It merges with neighbours of its kind, and cuts the others.
     fn set(&mut self, mut range: Range<u64>, change: Change) {
         let before_end = self.changes.range(..=range.end).rev();
