@@ -59,9 +59,10 @@ background() {
     case $1:$2 in
         *:alone) echo 'sleep 1' ;;
         *:copy) echo 'dd if=/dev/zero of=/var/spool/asterisk/copy bs=1M count=160 status=none && echo 160 >> /run/copied' ;;
-        # The shipped unit runs the backup, with its priorities. The other systems get the same ones.
-        repld:backup) echo "$record && nice -n 10 replctl backup" ;;
-        *:backup) echo "$record && . /etc/replicator/restic.env && nice -n 10 restic backup --force /var/lib/replicator" ;;
+        # All systems back up with the priority of the shipped unit.
+        repld:backup) echo "$record && setsid -w nice -n 19 replctl backup" ;;
+        *:backup) echo "$record && . /etc/replicator/restic.env &&
+            setsid -w nice -n 19 sh -c 'echo 19 > /proc/self/autogroup; exec restic backup --force /var/lib/replicator'" ;;
     esac
 }
 
