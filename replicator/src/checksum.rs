@@ -72,7 +72,7 @@ impl Seal {
             return Err(SealError::Magic);
         }
         let checksum: Option<u32> = self.checksum_at.get(bytes);
-        // Most batch headers are short, and a test for zeroes costs a fifth of their CRC.
+        // Most batch headers are short, and a test for zeroes costs less than their CRC.
         let computed = if bytes.len() == BLOCK_BYTES && is_zero(&bytes[SHORT_BYTES..]) {
             with_zeroes(with_field_at(&bytes[..SHORT_BYTES], self.checksum_at))
         } else {

@@ -77,6 +77,8 @@ pub(super) struct Applier {
     urgent: bool,
     /// A peer waits until the stores have this record.
     awaited: Seq,
+    /// The end of the backlog at the time when it became too old.
+    overdue_end: Option<u64>,
     /// The number of the last entry that was appended with a bookmark.
     pub(super) last_bookmark: Option<u64>,
     /// The last record that may have been applied before the last restart. Until the records
@@ -103,6 +105,7 @@ impl Applier {
             stop_at: None,
             urgent: false,
             awaited: Seq(0),
+            overdue_end: None,
             last_bookmark: None,
             maybe_applied_until,
         }
@@ -266,6 +269,7 @@ impl<M: Memory> Disk<M> {
         let backlog = backlog(log, from, to);
         applier.writeback.note_committed(to, backlog, now);
         if from == to {
+            applier.overdue_end = None;
             return false;
         }
         // Do not delay a bookmark, a volume change or the first apply. An operator waits for the
@@ -288,9 +292,15 @@ impl<M: Memory> Disk<M> {
         // A crash during the apply leaves some of these records in the stores. The superblock must
         // therefore show them as committed, so that a restart replays them even without a peer.
         // Only such records are applied. If they are less than half of the backlog, update the
-        // superblock first: a small apply is not worth its flush.
+        // superblock first: a small apply is not worth its flush. An overdue backlog is applied
+        // whole, or its rest would wait twice as long, and leave a gap between undo points.
+        let wanted = if applier.writeback.is_too_old(now) {
+            to.min(*applier.overdue_end.get_or_insert(to))
+        } else {
+            from + (to - from).div_ceil(2)
+        };
         let known = self.committed_number(self.durable_state().committed);
-        let is_known = known > from && 2 * (known - from) >= to - from;
+        let is_known = known > from && known >= wanted;
         if !is_known && !planted!(AppliedBeforeKnown) {
             if self.is_superblock_idle() {
                 self.schedule_superblock_write();
@@ -352,7 +362,7 @@ impl<M: Memory> Disk<M> {
     fn open_window(&mut self, end: u64, phase: Phase, now: Time) {
         let applier = &mut self.applier;
         (applier.active, applier.end, applier.phase, applier.plan_end) = (true, end, phase, None);
-        applier.awaits_event = false;
+        (applier.awaits_event, applier.overdue_end) = (false, None);
         applier.plan.clear();
         applier.cursor = None;
         applier.written = 0;

@@ -161,6 +161,12 @@ impl Writeback {
         self.deadline().is_some_and(|until| until <= now) || self.fullness(backlog) >= FULL
     }
 
+    /// Returns whether the backlog's oldest record has waited for as long as it may.
+    pub(super) fn is_too_old(&self, now: Time) -> bool {
+        self.since
+            .is_some_and(|since| now.since(since) >= AGE_NS_MAX)
+    }
+
     /// Returns when the oldest record of the backlog was first seen as committed.
     pub(super) fn waiting_since(&self) -> Option<Time> {
         self.since

@@ -95,8 +95,9 @@ impl BlockSum {
 #[must_use]
 pub fn is_zero(bytes: &[u8]) -> bool {
     // Compare in chunks, not byte by byte, because this runs on every read of a hole.
-    let (chunks, rest) = bytes.as_chunks::<32>();
-    chunks.iter().all(|c| *c == [0; 32]) && rest.iter().all(|&b| b == 0)
+    let (chunks, rest) = bytes.as_chunks::<64>();
+    let bits = |chunk: &[u8; 64]| chunk.iter().fold(0, |bits, byte| bits | byte);
+    chunks.iter().all(|chunk| bits(chunk) == 0) && rest.iter().all(|&b| b == 0)
 }
 
 /// The kind of a checksum table.

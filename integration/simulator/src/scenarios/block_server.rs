@@ -9,9 +9,15 @@ fn reads_the_store(flight: &Flight) -> bool {
     flight.reads_from(STORE)
 }
 
+/// Writes to volume 0. A large write to the other volume then makes the apply begin soon.
+fn write(c: &mut Cluster, block: u64, blocks: u64) {
+    c.must_write(A, 0, block, blocks);
+    c.must_write(A, 1, 0, 40);
+}
+
 fn until_applied(c: &mut Cluster, node: usize) {
     let written = c.nodes[A].view.admitted;
-    assert!(c.run_until(WRITE_BACK, |c| c.nodes[node].view.applied >= written));
+    assert!(c.run_until(SECOND, |c| c.nodes[node].view.applied >= written));
 }
 
 /// Returns the number of connections that A and C have had so far.
@@ -39,7 +45,7 @@ fn a_resync_reply_is_rebuilt_each_time_its_blocks_change() {
             let mut read = c.pause_disk(A, reads_the_store);
             let connections = connections_to_c(&c);
             for block in blocks {
-                c.must_write(A, 0, block, 1);
+                write(&mut c, block, 1);
                 let flush = during_flush.then(|| c.pause_disk(A, |f| f.flushes(STORE)));
                 if !during_flush {
                     until_applied(&mut c, A);
@@ -47,8 +53,8 @@ fn a_resync_reply_is_rebuilt_each_time_its_blocks_change() {
                 let sent = c.sent(A, C);
                 c.resume_disk(read);
                 read = c.pause_disk(A, reads_the_store);
-                // A record is its header and one block.
-                assert!(c.sent(A, C) - sent <= 2, "the outdated reply was sent");
+                // The two records have a header each. A reply would have more blocks.
+                assert!(c.sent(A, C) - sent <= 2 + 41, "the outdated reply was sent");
                 if let Some(flush) = flush {
                     c.resume_disk(flush);
                     until_applied(&mut c, A);
@@ -75,7 +81,7 @@ fn a_repair_reply_is_rebuilt_each_time_its_group_changes() {
         let request = c.read(A, 0, 3, 1);
         let mut read = c.pause_disk(B, reads_the_store);
         for neighbour in [2, 4] {
-            c.must_write(A, 0, neighbour, 1);
+            write(&mut c, neighbour, 1);
             until_applied(&mut c, B);
             c.resume_disk(read);
             read = c.pause_disk(B, reads_the_store);
@@ -97,7 +103,7 @@ fn a_client_read_that_two_writes_overtake_reports_no_bad_block() {
         let request = c.read(A, 0, 0, 8);
         let read = c.pause_disk(A, reads_the_store);
         for block in [3, 5] {
-            c.must_write(A, 0, block, 2);
+            write(&mut c, block, 2);
             until_applied(&mut c, A);
         }
         c.resume_disk(read);

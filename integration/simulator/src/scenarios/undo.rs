@@ -110,6 +110,32 @@ fn points_survive_a_crash_at_every_operation_of_a_write_back() {
 }
 
 #[test]
+fn small_writes_share_points_that_are_at_most_ten_seconds_apart() {
+    for pause_ms in [300, 1000, 4000, 4900] {
+        let mut c = at_rest(1, with_undo(16, LONG));
+        write_back(&mut c, 0, 1);
+        let (first, writes) = (newest(&mut c).record.seq, 30_000 / pause_ms);
+        for _ in 0..writes {
+            c.must_write(A, 0, 0, 1);
+            c.run_for(pause_ms * MS);
+        }
+        c.run_for(WRITE_BACK);
+        let mut points = c.points(C);
+        points.retain(|point| point.record.seq > first);
+        points.dedup_by_key(|point| point.record.seq);
+        assert!((3..writes).contains(&(points.len() as u64)), "{points:?}");
+        assert!(points.iter().all(|p| !p.follows_gap && !p.follows_backlog));
+        assert!(
+            points
+                .windows(2)
+                .all(|p| p[1].time.0 - p[0].time.0 <= 10_000),
+            "{points:?}"
+        );
+        assert_eq!(newest(&mut c).record.seq, c.nodes[A].view.admitted);
+    }
+}
+
+#[test]
 fn a_file_that_starts_during_a_replay_has_no_point_before_its_end() {
     let mut c = at_rest(1, with_undo(4, LONG));
     c.post(C, NodeEvent::Undo(UndoCall::Close));
@@ -124,7 +150,7 @@ fn a_file_that_starts_during_a_replay_has_no_point_before_its_end() {
     c.run_for(50 * MS);
     c.crash(C, KILL);
     c.restart(C);
-    c.run_for(SECOND);
+    c.run_for(WRITE_BACK);
     let points = readable_points(&mut c);
     assert_eq!(
         points.iter().map(|p| p.record.seq).collect::<Vec<_>>(),

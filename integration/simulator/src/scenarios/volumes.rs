@@ -269,9 +269,9 @@ fn a_peer_serves_a_repair_copy_from_its_log_before_it_applies_the_growth() {
     // A record is applied only after the superblock shows it as committed.
     (c.nodes[B].io.slow[META], c.nodes[C].io.slow[META]) = (3000, 3000);
     assert_eq!(c.await_result(id), Ok(()));
-    c.must_write(A, 0, AFTER - 1, 1);
+    c.must_write(A, 0, AFTER - 40, 40);
     let there = c.nodes[A].view.admitted;
-    assert!(c.run_until(2 * WRITE_BACK, |c| c.nodes[A].view.applied == there));
+    assert!(c.run_until(5 * SECOND, |c| c.nodes[A].view.applied == there));
     c.nodes[A].disks.stores[0].flip_bit(AFTER - 1, 5);
     let read = c.read(A, 0, AFTER - 30, 30);
     assert_eq!(c.outcome(read, 5 * SECOND), Some(Outcome::Done));
