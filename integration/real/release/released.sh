@@ -12,6 +12,7 @@
 # With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted.
 # That build has feature level 1, so the resource has no write leases and no restart in place until
 # `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
+# RELEASED=31148070 is 0.3.0, at level 6.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 need nbdcopy
@@ -23,6 +24,7 @@ is_early_build() { [ "$commit" = c70ab7e ]; }
 is_early_build || ENCRYPTED=1
 old_level=1
 [ "$commit" != 86447a2d ] || old_level=3
+[ "$commit" != 31148070 ] || old_level=6
 
 # by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {
@@ -188,7 +190,9 @@ say "new nodes follow a released Primary"
 fail_over pbx-b
 with_undo by new start pbx-a
 has_everything pbx-a
-wait_for 30 "undo starts afresh after the old version" grep -q "undo starts afresh" "$T/pbx-a.log"
+# A version that knows undo has withdrawn the points itself.
+((old_level > 4)) || wait_for 30 "undo starts afresh after the old version" grep -q "undo starts afresh" "$T/pbx-a.log"
+wait_for 30 "pbx-a has undo points again" saves pbx-a
 say "a new node has taken over from it"
 
 ctl pbx-b upgrade || die "upgrade"

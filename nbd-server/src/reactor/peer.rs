@@ -97,12 +97,12 @@ struct Batch {
 
 impl Peer {
     /// Creates a connection that has finished its handshake. Returns `None` if `pool` is exhausted.
-    pub fn new(link: Link, conn: ConnId, node: NodeId, level: u16, pool: &Pool) -> Option<Self> {
+    pub fn new(link: Link, conn: ConnId, node: NodeId, pool: &Pool) -> Option<Self> {
         Some(Self {
             link,
             conn,
             node,
-            level,
+            level: 0,
             intake: Intake::Frames,
             queue: VecDeque::with_capacity(QUEUE_MAX),
             frames: pool.alloc_connection(FRAME_BLOCKS)?,
@@ -112,6 +112,11 @@ impl Peer {
             dirty: false,
             reported: false,
         })
+    }
+
+    /// Sets the peer's feature level, which decides how batches are sent to it.
+    pub(super) fn with_level(self, level: u16) -> Self {
+        Self { level, ..self }
     }
 
     /// Returns the id by which the core refers to this connection.

@@ -191,7 +191,7 @@ impl<C: Core> Server<C> {
         self.peers_given[usize::from(node.0)] += 1;
         let conn = ConnId(self.next_conn);
         let peer = match link {
-            Ok(link) if !self.peers.is_full() => Peer::new(link, conn, node, level, &self.pool),
+            Ok(link) if !self.peers.is_full() => Peer::new(link, conn, node, &self.pool),
             Ok(_) => None,
             Err(error) => {
                 let name = self.engine.core.name_of(node);
@@ -199,7 +199,7 @@ impl<C: Core> Server<C> {
                 None
             }
         };
-        let Some(key) = peer.and_then(|peer| self.peers.insert(peer)) else {
+        let Some(key) = peer.and_then(|peer| self.peers.insert(peer.with_level(level))) else {
             let name = self.engine.core.name_of(node);
             tracing::warn!("refused a connection to {name}: too many connections");
             self.report_peer_down(node);

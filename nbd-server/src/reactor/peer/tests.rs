@@ -89,8 +89,8 @@ fn pool() -> Pool {
 fn connect(level: u16, pool: &Pool) -> (Peer, UnixStream) {
     let (far, near) = UnixStream::pair().unwrap();
     let link = Link::new(Stream::Unix(near), None, &[], pool).unwrap();
-    let peer = Peer::new(link, ConnId(1), NodeId(1), level, pool).unwrap();
-    (peer, far)
+    let peer = Peer::new(link, ConnId(1), NodeId(1), pool).unwrap();
+    (peer.with_level(level), far)
 }
 
 fn complete(engine: &mut Engine<RecordingCore>) -> Vec<Result<u32, Errno>> {

@@ -185,7 +185,7 @@ impl Hold {
             .iter()
             .filter(lags)
             .find(|p| !asked.contains(p.node()))?;
-        *asked = *asked | NodeSet::of(peer.node());
+        *asked |= NodeSet::of(peer.node());
         peer.conn()
     }
 

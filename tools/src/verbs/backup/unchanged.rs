@@ -43,8 +43,8 @@ pub(super) struct Parent {
 impl Parent {
     /// Returns this host's last good backup if it is among `all`, or the reason why there is none.
     pub(super) fn find(config: &Config, node: &Node, all: &[Snapshot]) -> Result<Self, String> {
-        let baseline =
-            Baseline::take(node).ok_or("no good backup of this host precedes this one")?;
+        let baseline = Baseline::take(node)
+            .ok_or("this is the first backup of this host, or its last one did not finish")?;
         let snapshot = all.iter().find(|s| s.id == baseline.snapshot);
         let snapshot = snapshot.ok_or("the repository lacks the last backup of this host")?;
         let (_, catalogue) = local::open(config, node).map_err(|why| why.line())?;
