@@ -92,7 +92,7 @@ end_background() {
 # tidy_up SYSTEM SITUATION
 tidy_up() {
     is_healthy "$1" || die "$1 has lost its second copy beside $2"
-    run pbx-a "find /var/spool/asterisk -name copy -delete -o -name 'load-*' -delete && sync"
+    run pbx-a "find /var/spool/asterisk -name copy -delete -o -name 'load-*' -delete && sync -f /var/spool/asterisk"
 }
 
 # Prints the name and the ticks of each process, with those of its ended children.

@@ -55,7 +55,7 @@ start_system() {
     done
     set_up_asterisk pbx-a
     "start_$1"
-    run pbx-a "dd if=/dev/urandom of=/var/spool/asterisk/old-recordings bs=1M count=100 status=none && sync"
+    run pbx-a "dd if=/dev/urandom of=/var/spool/asterisk/old-recordings bs=1M count=100 conv=fsync status=none"
     active=pbx-a
     wait_for 60 "Asterisk answers" on pbx-a "asterisk -rx 'core waitfullybooted' > /dev/null 2>&1"
     takes_calls first
