@@ -360,7 +360,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::ConfirmStopped { peer } => {
             let peer = known_peer(config, node, peer)?;
             confirm::stopped(&peer)?;
-            send(node, &Request::ConfirmStopped { peer })
+            crate::nodes::stopped::confirm(config, node, &peer)
         }
         Verb::Resize {
             volume,

@@ -34,6 +34,14 @@ fn assert_promote_fails(scene: &Scene, node: usize) -> String {
 }
 
 #[test]
+fn a_silent_peer_can_be_confirmed_before_its_connection_has_ended() {
+    let mut scene = Scene::serving(two_nodes());
+    scene.cluster.freeze(A).expect("it is frozen");
+    assert_confirmed(&scene, B, A);
+    scene.promote(B);
+}
+
+#[test]
 fn one_of_two_nodes_continues_after_confirm_stopped() {
     let mut scene = Scene::serving(two_nodes());
     let load = scene.start_load(A, scene.calm_streams());

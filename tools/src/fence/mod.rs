@@ -183,7 +183,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => {
             if confirmed_off {
                 let peer = peer_of(&config, node, &target)?;
-                let confirmation = send(node, &Request::ConfirmStopped { peer });
+                let confirmation = crate::nodes::stopped::confirm(&config, node, &peer);
                 // A node that was already confirmed off, or dropped, is no longer a member. The
                 // confirmation fails then, but the node can still be fenced.
                 if let Err(refused) = confirmation

@@ -7,4 +7,5 @@ pub(crate) mod on_disk;
 pub(crate) mod secret;
 pub(crate) mod send;
 pub(crate) mod ssh;
+pub(crate) mod stopped;
 pub(crate) mod survey;
