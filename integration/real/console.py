@@ -6,7 +6,8 @@
 console.sh sets up the hosts in DIR. In a block, a line `pbx-a# COMMAND` is run on that host, and
 the lines below it are its screen. A last line `...` cuts a screen short. A command must exit 0,
 unless it ends in a comment such as `# exits 1`. With TAG=WORD, the blocks are those marked
-`console WORD` instead, so that several tests can share a page.
+`console WORD` instead, so that several tests can share a page. DIR/bin/type_on runs each command,
+and answers its questions.
 
 The key words of a screen (nodes, states, verdicts and suggested commands) must appear in the real
 output in the same order. Numbers and wording may differ. With REFRESH=1 the real output replaces
@@ -85,7 +86,7 @@ def run(hosts: Path, step: Step) -> tuple[int, list[str]]:
     # Use a file, because a pipe would stay open in any daemon that the command starts.
     with tempfile.TemporaryFile("w+", dir=hosts) as output:
         code = subprocess.call(
-            [hosts / "bin/on", step.host, command],
+            [hosts / "bin/type_on", step.host, command],
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,

@@ -19,6 +19,11 @@ $(declare -p T && declare -f exec_on in_group)
 exec_on "\$1" env -u RUST_LOG PATH="$T/bin:$(realpath "$bin"):$PATH" \\
     LOG="$T/\$1.log" bash -o pipefail -c "\$2"
 END
+cat > "$T/bin/type_on" << END
+#!/bin/bash
+$(declare -f confirmations)
+exec "$T/bin/on" "\$@" <<< "\$(confirmations "\$2")"
+END
 cat > "$T/bin/systemctl" << 'END'
 #!/bin/bash
 unit=${!#}

@@ -28,6 +28,19 @@ die() {
     exit 1
 }
 
+# confirmations COMMAND: prints the lines that a reader types when a command of the manual asks. The
+# manual's resource is pbx, and the host that it loses before a forced promotion is pbx-a.
+confirmations() {
+    local asks_for_argument='(replctl (replace|confirm-stopped|remove-volume)|repl-witness restore-vote) ([^ ]+)'
+    if [[ $1 =~ $asks_for_argument ]]; then
+        echo "${BASH_REMATCH[3]}"
+    elif [[ $1 == *'promote --force'* ]]; then
+        printf '%s\n' pbx pbx-a
+    else
+        echo pbx
+    fi
+}
+
 # need PROGRAM...: skips the whole script if a program is missing
 need() {
     local program

@@ -22,8 +22,8 @@ alerts=/var/lib/replicator/alerts
 
 # --- Typing the pages' commands.
 
-# type_on HOST COMMAND: runs a printed command with the replacements of `instead`, and answers a
-# question with the resource's name. The witness has no ssh, so a pipe stands in for it.
+# type_on HOST COMMAND: runs a printed command with the replacements of `instead`, and answers its
+# questions. The witness has no ssh, so a pipe stands in for it.
 type_on() {
     local line
     line=$(sed -f "$T/replacements" <<< "$2")
@@ -31,19 +31,19 @@ type_on() {
     if [[ $line =~ ^(.*)\ \|\ ssh\ 203.0.113.5\ (.*) ]]; then
         on "$1" "${BASH_REMATCH[1]}" | on pbx-w "${BASH_REMATCH[2]}"
     else
-        on "$1" "$line" <<< pbx
+        on "$1" "$line" <<< "$(confirmations "$line")"
     fi 2>&1 | tee -a "$T/commands.log"
 }
 
-# Gives console.py its program `on`.
+# Gives console.py its program `type_on`.
 share_type_on() {
     mkdir "$T/bin"
     {
         echo '#!/bin/bash'
         declare -p T clean_env
-        declare -f type_on on in_group has_own_kernel
+        declare -f type_on confirmations on in_group has_own_kernel
         echo 'set -o pipefail; type_on "$@"'
-    } | install /dev/stdin "$T/bin/on"
+    } | install /dev/stdin "$T/bin/type_on"
     printf '%s\n' 's/32GiB/1GiB/; s/48GiB/1536MiB/' "s|$T/pbx-./disk|/dev/old|" > "$T/replacements"
 }
 
@@ -60,7 +60,7 @@ plain_steps() {
 # typed HOST COMMAND: runs a command that $page has in its text
 typed() {
     grep -qF -- "$2" "$page" || die "${page##*/} no longer has: $2"
-    "$T/bin/on" "$@" > /dev/null || die "on $1: $2"
+    "$T/bin/type_on" "$@" > /dev/null || die "on $1: $2"
 }
 # text_steps NAME: runs a `text` block with prompts
 text_steps() {

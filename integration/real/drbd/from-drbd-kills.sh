@@ -42,7 +42,7 @@ on pbx-a "$back"
 discard=$(step "$T/output" "Instead, on a host")
 wait_for 10 "the status after the way back" shows pbx-a "on pbx-b" "drbd discard r0"
 refuses pbx-b "echo r0 | $back --without-new-writes" "DRBD runs on pbx-a"
-on pbx-b "$discard"
+on pbx-b "echo r0 | $discard"
 on_drbd
 say "the way back after a join"
 

@@ -69,10 +69,10 @@ rejoin_old_host
 # "Repeat both steps for pbx-c."
 boot pbx-c
 sees pbx-c pbx-b StandAlone
-repeated=$(printed recovery "$rejoin" console | sed -n 's/^pbx-.# \(echo \)/\1/; s/pbx-a/pbx-c/g; /^echo /p')
-"$T/bin/on" pbx-c "$(head -n 1 <<< "$repeated")" 2> "$T/invalidate.log"
+repeated=$(printed recovery "$rejoin" console | sed -En 's/pbx-a/pbx-c/g; s/^pbx-.# (replctl (invalidate|replace) )/\1/p')
+"$T/bin/type_on" pbx-c "$(head -n 1 <<< "$repeated")" 2> "$T/invalidate.log"
 sees pbx-b pbx-c Connected
-on pbx-b "$(tail -n 1 <<< "$repeated")"
+"$T/bin/type_on" pbx-b "$(tail -n 1 <<< "$repeated")" > "$T/replace.log" 2>&1 || die "pbx-c is not admitted"
 follow recovery "$rejoin" 3
 power_off pbx-b
 serve pbx-c

@@ -113,7 +113,7 @@ follow() {
         case $line in
             *--secret*) run "$host" "$(grep '^ *replctl init.* --secret' "$T/commands.log" | tail -n 1)" ;;
             *'| ssh'*) on "$host" "${line%% | ssh *}" | run pbx-w "${line##* 203.0.113.5 }" || exit ;;
-            *) run "$host" "$line" <<< pbx ;;
+            *) run "$host" "$line" <<< "$(confirmations "$line")" ;;
         esac
         say "$((SECONDS - began)) s: $host# ${line:0:40}"
     done

@@ -35,12 +35,10 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("systemctl ", "hosts"),
     ("repld ", "demo"),
     ("repl-witness ", "tests"),
-    ("echo pbx-3f2a9c41d07be865 | repl-witness ", "tests"),
     ("replctl certs witness", "tests"),
-    ("echo pbx | replctl overrule-witness", "tests"),
-    ("echo pbx | replctl restore-vote", "tests"),
+    ("replctl overrule-witness", "tests"),
+    ("replctl restore-vote", "tests"),
     ("replctl drbd ", "from-drbd"),
-    ("echo r0 | replctl drbd ", "from-drbd"),
 ];
 
 /// Returns the command lines of all examples.
@@ -140,7 +138,7 @@ impl Operator {
         self.await_all_healthy();
         self.run(A, &["replctl drop pbx-c", "replctl return pbx-c"]);
         self.await_all_healthy();
-        self.run(C, &["echo pbx | replctl invalidate"]);
+        self.run_with(C, "replctl invalidate", "pbx");
         self.await_all_healthy();
         self.scene.cluster.terminate(C).expect("pbx-c stops");
         self.run(
@@ -152,7 +150,7 @@ impl Operator {
             ],
         );
         self.scene.cluster.start(C).expect("pbx-c starts");
-        self.run(A, &["echo pbx-c | replctl replace pbx-c"]);
+        self.run_with(A, "replctl replace pbx-c", "pbx-c");
         self.await_all_healthy();
     }
 
@@ -171,13 +169,8 @@ impl Operator {
         let config = std::fs::read_to_string(&path).expect("the config");
         let volume = "\n[[volume]]\nname = \"recordings\"\nsize = \"16MiB\"\n";
         std::fs::write(&path, config.clone() + volume).expect("the config");
-        self.run(
-            A,
-            &[
-                "replctl add-volume recordings",
-                "echo recordings | replctl remove-volume recordings",
-            ],
-        );
+        self.run(A, &["replctl add-volume recordings"]);
+        self.run_with(A, "replctl remove-volume recordings", "recordings");
         std::fs::write(&path, config).expect("the config");
         self.run(A, &["replctl resize data 2GiB"]);
     }
@@ -240,7 +233,7 @@ fn every_example_of_the_help_works() {
     };
     pair.scene.cluster.kill(B).expect("pbx-b dies");
     pair.scene.await_peer_down(A, B);
-    pair.run(A, &["echo pbx-b | replctl confirm-stopped pbx-b"]);
+    pair.run_with(A, "replctl confirm-stopped pbx-b", "pbx-b");
 
     pair.left.retain(|line| {
         !RUN_ELSEWHERE

@@ -102,7 +102,7 @@ enum Verb {
     /// After replctl promote --force on one host, the witness withholds its vote from the others.
     /// Use this if the forced host's data is to be given up instead. Stop repld on that host first,
     /// or two hosts serve. Confirm with the cluster's name, in --confirm or as one line on stdin.
-    #[command(after_long_help = help("Keep the old history", "echo pbx-3f2a9c41d07be865 | repl-witness restore-vote pbx-3f2a9c41d07be865"))]
+    #[command(after_long_help = help("Keep the old history", "repl-witness restore-vote pbx-3f2a9c41d07be865"))]
     RestoreVote {
         /// The cluster's name, as repl-witness list shows it
         cluster: String,

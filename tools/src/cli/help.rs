@@ -236,10 +236,7 @@ const VERBS: &[VerbHelp] = &[
     },
     VerbHelp {
         verb: "drbd discard",
-        examples: &[(
-            "On a host that had joined",
-            "echo r0 | replctl drbd discard r0",
-        )],
+        examples: &[("On a host that had joined", "replctl drbd discard r0")],
         related: &["drbd switch-back"],
         page: "guides/from-drbd.md",
     },
@@ -256,7 +253,7 @@ const VERBS: &[VerbHelp] = &[
         verb: "drbd join",
         examples: &[(
             "On every other host, once the service runs well",
-            "echo r0 | replctl drbd join r0 --start",
+            "replctl drbd join r0 --start",
         )],
         related: &["drbd finish"],
         page: "guides/from-drbd.md",
@@ -563,7 +560,7 @@ const VERBS: &[VerbHelp] = &[
         verb: "replace",
         examples: &[(
             "On the Primary, after pbx-c was formatted and started",
-            "echo pbx-c | replctl replace pbx-c",
+            "replctl replace pbx-c",
         )],
         related: &["create", "return"],
         page: "guides/recovery.md",
@@ -572,7 +569,7 @@ const VERBS: &[VerbHelp] = &[
         verb: "invalidate",
         examples: &[(
             "Discard this Secondary's copy of the resource pbx",
-            "echo pbx | replctl invalidate",
+            "replctl invalidate",
         )],
         related: &["replace", "verify"],
         page: "guides/recovery.md",
@@ -581,7 +578,7 @@ const VERBS: &[VerbHelp] = &[
         verb: "confirm-stopped",
         examples: &[(
             "After you have powered off pbx-b",
-            "echo pbx-b | replctl confirm-stopped pbx-b",
+            "replctl confirm-stopped pbx-b",
         )],
         related: &["promote"],
         page: "guides/recovery.md",
@@ -590,7 +587,7 @@ const VERBS: &[VerbHelp] = &[
         verb: "overrule-witness",
         examples: &[(
             "After a test restore of the hosts has used the witness",
-            "echo pbx | replctl overrule-witness",
+            "replctl overrule-witness",
         )],
         related: &["replace", "promote"],
         page: "guides/recovery.md",
@@ -599,7 +596,7 @@ const VERBS: &[VerbHelp] = &[
         verb: "restore-vote",
         examples: &[(
             "On the witness, after you have stopped the forced host",
-            "echo pbx | replctl restore-vote",
+            "replctl restore-vote",
         )],
         related: &["promote", "invalidate"],
         page: "guides/recovery.md",
@@ -629,7 +626,7 @@ const VERBS: &[VerbHelp] = &[
         verb: "remove-volume",
         examples: &[(
             "Remove the detached volume recordings",
-            "echo recordings | replctl remove-volume recordings",
+            "replctl remove-volume recordings",
         )],
         related: &["detach", "add-volume"],
         page: "guides/operate.md",

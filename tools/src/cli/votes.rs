@@ -163,7 +163,7 @@ pub(super) fn overrule_witness(config: &Config, node: &Node) -> Result<(), Failu
     eprintln!("replctl: {loss}");
     eprintln!(
         "replctl: switch any copies off, and promote a node unless one serves; then admit the \
-         witness on the Primary:\n  echo {name} | replctl replace {name}"
+         witness on the Primary:\n  replctl replace {name}"
     );
     Ok(())
 }

@@ -122,9 +122,8 @@ fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
     migration.waiting_drbd_host().map_or(Ok(()), |host| {
         let (name, discard) = (migration.name(), migration.command("discard"));
         Err(Failure::Failed(format!(
-            "DRBD runs on {host}. If that host has gone back with the new writes, run `echo {name} \
-             | {discard}` here instead. If it has an old copy too, run `drbdadm down {name}` there \
-             first"
+            "DRBD runs on {host}. If that host has gone back with the new writes, run `{discard}` \
+             here instead. If it has an old copy too, run `drbdadm down {name}` there first"
         )))
     })
 }
@@ -135,10 +134,10 @@ fn check_still_lost(migration: &Migration<'_>) -> Result<(), Failure> {
     let Some(other) = migration.other_primary().filter(|_| !serves_here) else {
         return Ok(());
     };
-    let (name, join) = (migration.name(), migration.command("join"));
+    let join = migration.command("join");
     Err(Failure::Failed(format!(
-        "{} is back, and has the new writes. To give up the way back instead, run `echo {name} | \
-         {join} --start --wipe --discard-writes`",
+        "{} is back, and has the new writes. To give up the way back instead, run \
+         `{join} --start --wipe --discard-writes`",
         other.node
     )))
 }

@@ -520,7 +520,7 @@ pub(super) fn await_other_hosts(migration: &mut Migration<'_>) -> Result<(), Fai
         Err(Failure::Failed(format!(
             "the service runs on DRBD here, but DRBD has not connected to all hosts, so Pacemaker \
              may promote no other. Start Pacemaker on each. On one that has joined, or has served \
-             since the switch, run `echo {name} | {}`. Then run this again",
+             since the switch, run `{}`. Then run this again",
             migration.command("discard")
         )))
     })?;

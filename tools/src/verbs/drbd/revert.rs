@@ -59,7 +59,6 @@ pub(super) fn not_adopted(migration: &Migration<'_>) -> String {
 /// Returns the commands with which DRBD gets its other copies back.
 pub(super) fn next_steps(migration: &Migration<'_>) -> String {
     let (name, discard) = (migration.name(), migration.command("discard"));
-    let discard = format!("echo {name} | {discard}");
     if migration.record.has_old_copy {
         return format!(
             "There is one copy. If the lost host returns, start no service there, and run there:\n  \
@@ -352,7 +351,8 @@ mod tests {
     fn other_hosts_discard_their_copies_unless_drbd_knows_that_they_are_older() {
         let site = Site::new("a");
         let mut migration = migration(&site);
-        assert!(next_steps(&migration).contains("older copy:\n  echo r0 | "));
+        let discard = format!("older copy:\n  {}\n", migration.command("discard"));
+        assert!(next_steps(&migration).contains(&discard));
         migration.record.taken_uuids.insert("db".into(), 2);
         assert!(next_steps(&migration).contains("older copy:\n  drbdadm adjust r0\n"));
         assert!(!next_steps(&migration).contains("--discard-writes"));

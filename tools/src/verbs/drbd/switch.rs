@@ -258,9 +258,9 @@ fn admit(actions: &mut Actions, node: &Node) {
 }
 
 fn how_to_connect(migration: &Migration<'_>, node: &Node) -> String {
-    let (name, replctl) = (migration.name(), replctl(migration.config));
+    let replctl = replctl(migration.config);
     let what = match node.role {
-        NodeRole::Data => format!("run `echo {name} | {} --start`", migration.command("join")),
+        NodeRole::Data => format!("run `{} --start`", migration.command("join")),
         _ if node.runs_repl_witness() => "start repl-witness, and enrol this cluster".to_owned(),
         _ => format!("run `{replctl} create`, and start repld"),
     };
