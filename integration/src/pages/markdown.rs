@@ -11,7 +11,7 @@ use super::{CONFIG_EXAMPLE, CONFIG_INTRO, sections, verbs};
 pub(super) fn commands() -> String {
     let mut page = "# Commands\n\n\
         <!-- Generated from the help texts by: cargo pages -- --reference -->\n\n\
-        Every program, verb and option, as in `--help` and the man pages. \
+        Every program, verb and option, as in `--help` and the man pages, which also have examples. \
         [contract.md](contract.md) has each verb's exit codes and the JSON keys.\n"
         .to_owned();
     let mut programs = super::commands();
@@ -31,17 +31,21 @@ fn command(page: &mut String, command: &Command, name: &str) {
     let about = sentences(&about.map(ToString::to_string).unwrap_or_default());
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
-    let _ = write!(page, "\n{level} {name}\n\n    {usage}\n\n{about}\n");
+    let _ = write!(page, "\n{level} {name}\n");
+    if usage.strip_suffix(" [OPTIONS]") != Some(name) {
+        let _ = write!(page, "\n    {usage}\n");
+    }
+    let _ = write!(page, "\n{about}\n");
 
     let mut verbs: Vec<_> = verbs(command).map(|(verb, _)| verb).collect();
     verbs.sort_by_key(|verb| verb.get_display_order());
-    if !verbs.is_empty() {
-        page.push_str("\n| verb | purpose |\n|---|---|\n");
-    }
+    let mut links: Vec<String> = Vec::new();
     for verb in &verbs {
         let anchor = format!("{name} {}", verb.get_name()).replace(' ', "-");
-        let about = verb.get_about().cloned().unwrap_or_default();
-        let _ = writeln!(page, "| [{}](#{anchor}) | {about} |", verb.get_name());
+        links.push(format!("[{}](#{anchor})", verb.get_name()));
+    }
+    if is_program && !links.is_empty() {
+        let _ = write!(page, "\nVerbs: {}.\n", links.join(", "));
     }
 
     let is_own = |arg: &&Arg| {
@@ -50,10 +54,10 @@ fn command(page: &mut String, command: &Command, name: &str) {
     };
     let rows: String = command.get_arguments().filter(is_own).map(row).collect();
     if !rows.is_empty() {
-        let _ = write!(page, "\n| argument | meaning |\n|---|---|\n{rows}");
+        let _ = write!(page, "\n{rows}");
     }
     for (heading, lines) in sections(command) {
-        if heading != "See also" {
+        if heading != "See also" && heading != "Examples" {
             let _ = write!(page, "\n{heading}:\n\n```text\n{lines}\n```\n");
         }
     }
@@ -62,7 +66,7 @@ fn command(page: &mut String, command: &Command, name: &str) {
     }
 }
 
-/// The table row of an option or a positional argument.
+/// The list item of an option or a positional argument.
 fn row(arg: &Arg) -> String {
     let help = arg.get_long_help().or(arg.get_help());
     let mut help = sentences(&help.map(ToString::to_string).unwrap_or_default());
@@ -75,8 +79,7 @@ fn row(arg: &Arg) -> String {
             let _ = write!(help, " Default: `{}`.", default.display());
         }
     }
-    let cell = |text: &str| text.replace("\n\n", " ").replace('|', "\\|");
-    format!("| `{}` | {} |\n", cell(&arg.to_string()), cell(&help))
+    format!("- `{arg}`: {}\n", help.replace("\n\n", " "))
 }
 
 /// Ends the first paragraph with a full stop, which clap's summaries lack.
