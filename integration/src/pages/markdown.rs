@@ -5,13 +5,13 @@ use std::fmt::Write;
 use clap::{Arg, Command};
 use nbd_server::config::keys;
 
-use super::{CONFIG_EXAMPLE, CONFIG_INTRO, sections, verbs};
+use super::{CONFIG_INTRO, sections, verbs};
 
 /// The reference of all programs, verbs and options.
 pub(super) fn commands() -> String {
     let mut page = "# Commands\n\n\
         <!-- Generated from the help texts by: cargo pages -- --reference -->\n\n\
-        Every program, verb and option, as in `--help` and the man pages, which also have examples. \
+        Every program, verb and option. `--help` and the man pages add details and examples. \
         [contract.md](contract.md) has each verb's exit codes and the JSON keys.\n"
         .to_owned();
     let mut programs = super::commands();
@@ -29,6 +29,8 @@ fn command(page: &mut String, command: &Command, name: &str) {
     let level = if is_program { "##" } else { "###" };
     let about = command.get_long_about().or(command.get_about());
     let about = sentences(&about.map(ToString::to_string).unwrap_or_default());
+    // The summary and the first paragraph, which names any loss. The guides cover the rest.
+    let about = Vec::from_iter(about.split("\n\n").take(2)).join("\n\n");
     let usage = command.clone().render_usage().to_string();
     let usage = usage.trim_start_matches("Usage: ");
     let _ = write!(page, "\n{level} {name}\n");
@@ -39,14 +41,6 @@ fn command(page: &mut String, command: &Command, name: &str) {
 
     let mut verbs: Vec<_> = verbs(command).map(|(verb, _)| verb).collect();
     verbs.sort_by_key(|verb| verb.get_display_order());
-    let mut links: Vec<String> = Vec::new();
-    for verb in &verbs {
-        let anchor = format!("{name} {}", verb.get_name()).replace(' ', "-");
-        links.push(format!("[{}](#{anchor})", verb.get_name()));
-    }
-    if is_program && !links.is_empty() {
-        let _ = write!(page, "\nVerbs: {}.\n", links.join(", "));
-    }
 
     let is_own = |arg: &&Arg| {
         let is_built_in = ["help", "version"].contains(&arg.get_id().as_str());
@@ -96,7 +90,7 @@ pub(super) fn config() -> String {
         "# The config file\n\n\
          <!-- Generated from nbd-server/src/config/keys.rs by: cargo pages -- --reference -->\n\n\
          This page is also installed as `man 5 pbx.toml`.\n\n{}\n\n\
-         ## Example\n\n```toml\n{CONFIG_EXAMPLE}```\n",
+         [The disk alone](../guides/install.md#three-hosts-step-by-step) has an example.\n",
         CONFIG_INTRO.join("\n\n")
     );
     for section in keys::SECTIONS {

@@ -515,7 +515,7 @@ pub(super) const SERVICE: Section = Section {
     about: "The parts of a service that `replctl auto-failover` sets up on the Primary. \
             `replctl protect` writes this table. It implies `[failover]`, and excludes `unit`, \
             `command` and `early` there. A list has up to 64 entries. After a change, run \
-            `replctl adjust` on each host.",
+            `replctl adjust --all`.",
     keys: &[
         Key {
             name: "mount",
@@ -759,7 +759,7 @@ pub(super) const METRICS: Section = Section {
 
 pub(super) const WEB: Section = Section {
     header: "[web]",
-    about: "The optional web page. After a change, restart `replctl web`.",
+    about: "The optional web page.",
     keys: &[
         Key {
             name: "listen",
