@@ -79,6 +79,9 @@ pub(super) struct Applier {
     awaited: Seq,
     /// The end of the backlog at the time when it became too old.
     overdue_end: Option<u64>,
+    /// The end of the backlog from which the last window was taken. If that window ended earlier,
+    /// the rest stays due. Otherwise each window of one backlog would have its own delay.
+    due_end: u64,
     /// The number of the last entry that was appended with a bookmark.
     pub(super) last_bookmark: Option<u64>,
     /// The last record that may have been applied before the last restart. Until the records
@@ -106,6 +109,7 @@ impl Applier {
             urgent: false,
             awaited: Seq(0),
             overdue_end: None,
+            due_end: 0,
             last_bookmark: None,
             maybe_applied_until,
         }
@@ -282,6 +286,7 @@ impl<M: Memory> Disk<M> {
         let is_due = is_urgent
             || applier.stop_at.is_some()
             || is_awaited
+            || from < applier.due_end
             || log.zeroed_blocks() >= ZEROED_BLOCKS_DUE
             || applier.writeback.is_due(backlog, now);
         if !is_due {
@@ -326,6 +331,7 @@ impl<M: Memory> Disk<M> {
             self.open_window(from, Phase::Write, env.now());
             return None;
         }
+        self.applier.due_end = to;
         // A volumes record gets its own window: earlier records refer to the old volumes, and the
         // stores must be resized before it is applied.
         if let Some(number) = log.next_volumes_number() {

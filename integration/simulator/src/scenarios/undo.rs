@@ -136,6 +136,44 @@ fn small_writes_share_points_that_are_at_most_ten_seconds_apart() {
 }
 
 #[test]
+fn a_small_backlog_of_many_windows_waits_only_once() {
+    let mut c = at_rest(1, with_undo(1, LONG));
+    write_back(&mut c, 0, 200);
+    // Each trim is small in the journal, but has enough old blocks to end a window.
+    for block in [0, 50, 100, 150] {
+        let trim = c.zero(A, 0, block, 50);
+        assert_eq!(c.outcome(trim, SECOND), Some(Outcome::Done));
+    }
+    c.run_for(WRITE_BACK);
+    let trimmed = c.nodes[A].view.admitted;
+    assert_eq!(c.nodes[C].view.applied, trimmed);
+    // The next small write is delayed again.
+    c.must_write(A, 0, 0, 1);
+    c.run_for(2 * SECOND);
+    assert_eq!(c.nodes[C].view.applied, trimmed);
+    c.conclude();
+}
+
+#[test]
+fn replayed_bookmarks_wait_only_once() {
+    let mut c = at_rest(1, with_undo(4, LONG));
+    c.must_write(A, 0, 0, 40);
+    c.pause_disk(C, |f| f.flushes(STORE));
+    // Each bookmark ends a window.
+    for block in 0..4 {
+        let mark = c.begin_bookmark(A);
+        assert_eq!(c.await_result(mark), Ok(()));
+        c.must_write(A, 0, block, 1);
+    }
+    c.run_for(SECOND);
+    c.crash(C, KILL);
+    c.restart(C);
+    c.run_for(WRITE_BACK);
+    assert_eq!(c.nodes[C].view.applied, c.nodes[A].view.admitted);
+    c.conclude();
+}
+
+#[test]
 fn a_file_that_starts_during_a_replay_has_no_point_before_its_end() {
     let mut c = at_rest(1, with_undo(4, LONG));
     c.post(C, NodeEvent::Undo(UndoCall::Close));
