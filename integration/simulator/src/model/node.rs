@@ -296,6 +296,14 @@ impl Node {
         Some(done)
     }
 
+    /// Returns whether `view` shows that the node has stopped on purpose, as one of two nodes does
+    /// when its journal fills while its merge lacks space.
+    pub(crate) fn has_stopped_in_merge(&self, view: &View) -> bool {
+        view.failed
+            && self.damage.merge_lacked_room
+            && view.health_reason.contains("the journal is full")
+    }
+
     /// Returns whether a completed disk operation waits for the node's next turn.
     pub(crate) fn has_pending_completion(&self) -> bool {
         self.inbox.iter().any(|e| matches!(e, NodeEvent::Disk(..)))

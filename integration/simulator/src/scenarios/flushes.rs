@@ -83,6 +83,25 @@ fn a_merge_starts_over_after_a_failed_flush_and_a_crash() {
 }
 
 #[test]
+fn one_of_two_stops_if_its_journal_fills_during_a_merge_and_a_restart_resumes_the_writes() {
+    let mut c = past_the_journal(1, Options::default());
+    c.restart(C);
+    assert!(c.run_until(10 * SECOND, |c| c.nodes[C].resync.merging.is_some()));
+    fail_next_flush(&mut c, C, STORE);
+    assert_eq!(c.drop_node(A, B), Ok(()));
+    let waiting = (0..40).find_map(|_| {
+        let write = c.write(A, 0, 20, 150);
+        c.outcome(write, SECOND).is_none().then_some(write)
+    });
+    assert!(c.nodes[C].has_stopped_in_merge(&c.nodes[C].view));
+    c.crash(C, KILL);
+    c.restart(C);
+    assert_eq!(c.outcome(waiting.unwrap(), 5 * SECOND), Some(Outcome::Done));
+    c.assert_same_data(A, C);
+    c.conclude();
+}
+
+#[test]
 fn a_resync_records_no_progress_that_a_failed_flush_may_have_lost() {
     for seed in 0..12 {
         let (in_place, of_table) = (seed % 2 == 1, seed % 4 >= 2);

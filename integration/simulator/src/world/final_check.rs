@@ -82,6 +82,24 @@ impl Cluster {
         self.outwait_reservations(nodes);
     }
 
+    /// Like `run_until`, but restarts each node that stops in a merge, as its message advises.
+    ///
+    /// A planned lack of space outlasts `restore`, so that can happen whenever records arrive. The
+    /// node is one of two, so nothing commits without it.
+    fn run_with_restarts(&mut self, limit: u64, holds: impl Fn(&Self) -> bool) -> bool {
+        let end = self.now + limit;
+        let has_stopped = |n: &Node| n.is_up() && n.has_stopped_in_merge(&n.view);
+        let stopped = |c: &Self| c.nodes.iter().position(has_stopped);
+        loop {
+            self.run_until(end - self.now, |c| holds(c) || stopped(c).is_some());
+            let Some(node) = stopped(self) else {
+                return holds(self);
+            };
+            self.crash(node, false);
+            self.restart(node);
+        }
+    }
+
     fn all(&self) -> Vec<usize> {
         (0..self.nodes.len()).collect()
     }
@@ -206,7 +224,7 @@ impl Cluster {
         self.trace(|| format!("-- {core:?} go on, with {primary} as Primary"));
         // Clients cannot attach while a volume shrinks, and a shrink waits for all nodes until its
         // deadline.
-        self.run_until(20 * SECOND, |c| {
+        self.run_with_restarts(20 * SECOND, |c| {
             let replica = c.nodes[primary].replica.as_ref();
             replica.is_none_or(|r| !r.exports_wait())
         });
@@ -231,7 +249,8 @@ impl Cluster {
         let began = self.now;
         loop {
             let id = self.write(primary, 0, block, 2);
-            let outcome = self.outcome(id, 20 * SECOND);
+            self.run_with_restarts(20 * SECOND, |c| c.clients.outcomes.contains_key(&id));
+            let outcome = self.outcome(id, 0);
             if outcome != Some(Outcome::Error) || self.now - began >= 20 * SECOND {
                 return outcome;
             }
@@ -428,10 +447,10 @@ impl Cluster {
                 .range(..=last)
                 .all(|(_, r)| r.client.is_none())
         };
-        self.run_until(30 * SECOND, |c| c.nodes[primary].view.serving && of_now(c));
+        self.run_with_restarts(30 * SECOND, |c| c.nodes[primary].view.serving && of_now(c));
         self.stop_clients();
         let nothing_waits = |c: &Self| c.clients.requests.values().all(|r| r.client.is_none());
-        if self.run_until(20 * SECOND, nothing_waits) {
+        if self.run_with_restarts(20 * SECOND, nothing_waits) {
             return true;
         }
         if self.has_lost_majority() || stalls::may_be_deadlocked(&self.nodes[primary], &self.nodes)

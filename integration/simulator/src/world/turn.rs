@@ -253,8 +253,7 @@ impl Cluster {
                 .write_leases
                 .check_new_primary(n, epoch, &self.nodes, &history.log);
         }
-        let is_stuck_in_merge =
-            n.damage.merge_lacked_room && view.health_reason.contains("the journal is full");
+        let is_stuck_in_merge = n.has_stopped_in_merge(view);
         assert!(
             !view.failed || n.damage.may_fail || is_stuck_in_merge || self.history.log.excuses(n),
             "node {node} failed without a fault: {}",
