@@ -138,6 +138,8 @@ pub(crate) struct Net {
     pub(crate) copies: BTreeSet<(usize, usize)>,
     /// The number of batch blocks sent on each link so far.
     pub(crate) sent_blocks: BTreeMap<(usize, usize), u64>,
+    /// The part of `sent_blocks` that was sent in replies, and not in appends.
+    pub(crate) reply_blocks: BTreeMap<(usize, usize), u64>,
     /// Whether any frame was corrupted or forged.
     pub(crate) tampered: bool,
     /// The number of frames per thousand that arrive with random contents.
@@ -237,6 +239,9 @@ impl Net {
         }
         let blocks = batch.as_ref().map_or(0, Buffer::blocks);
         *self.sent_blocks.entry(link).or_default() += u64::from(blocks);
+        if blocks > 0 && !matches!(frame, Frame::Append { .. }) {
+            *self.reply_blocks.entry(link).or_default() += u64::from(blocks);
+        }
         let distance: u64 = [link.0, link.1].iter().flat_map(|n| self.far.get(n)).sum();
         let due = (now + distance + delay).max(c.pipes[side].back().map_or(0, |p| p.due));
         let mut packet = Packet {

@@ -25,6 +25,11 @@ fn connections_to_c(c: &Cluster) -> usize {
     c.net.conns.iter().filter(|n| n.nodes == [A, C]).count()
 }
 
+/// Returns the number of blocks that A has sent to C in replies so far.
+fn replied_to_c(c: &Cluster) -> u64 {
+    *c.net.reply_blocks.get(&(A, C)).unwrap_or(&0)
+}
+
 /// Asserts that no node has reported a bad block.
 fn assert_no_bad_blocks(c: &Cluster) {
     for node in [A, B, C] {
@@ -50,18 +55,19 @@ fn a_resync_reply_is_rebuilt_each_time_its_blocks_change() {
                 if !during_flush {
                     until_applied(&mut c, A);
                 }
-                let sent = c.sent(A, C);
+                let sent = replied_to_c(&c);
                 c.resume_disk(read);
                 read = c.pause_disk(A, reads_the_store);
-                // The two records have a header each. A reply would have more blocks.
-                assert!(c.sent(A, C) - sent <= 2 + 41, "the outdated reply was sent");
+                assert_eq!(replied_to_c(&c), sent, "the outdated reply was sent");
                 if let Some(flush) = flush {
                     c.resume_disk(flush);
                     until_applied(&mut c, A);
                 }
             }
+            let sent = replied_to_c(&c);
             c.resume_disk(read);
             c.assert_same_data(A, C);
+            assert!(replied_to_c(&c) > sent, "the final reply was not counted");
             assert_eq!(connections_to_c(&c), connections, "C rejected a reply");
             assert_eq!(c.resyncs, 1);
             assert_no_bad_blocks(&c);
