@@ -641,6 +641,24 @@ fn an_invalid_frame_reports_its_fault() {
 }
 
 #[test]
+fn only_an_append_omits_bytes_and_at_most_a_block() {
+    for (frame, blocks) in every_kind() {
+        let is_append = matches!(frame, Frame::Append { .. });
+        for omitted in [0, 1, 4095, 4096, 4097, u16::MAX] {
+            let mut bytes = encoded(&frame, blocks);
+            bytes[16..18].copy_from_slice(&omitted.to_le_bytes());
+            let header = FrameHeader::decode(sealed(bytes).first_chunk().unwrap());
+            let expected = if omitted == 0 || is_append && omitted <= 4096 {
+                Ok(usize::from(omitted))
+            } else {
+                Err(FrameError::Length)
+            };
+            assert_eq!(header.map(|h| h.omitted_bytes()), expected, "{frame:?}");
+        }
+    }
+}
+
+#[test]
 fn invalid_fields_are_rejected() {
     let refused = |frame: &Frame, at: usize, new: &[u8]| {
         let mut bytes = encoded(frame, 0);
