@@ -122,7 +122,7 @@ install_product() {
     run "$1" "systemctl daemon-reload"
 }
 
-# Runs the commands of the guide, and changes no setting.
+# protect_site [OPTION...]: runs the commands of the guide, and changes no setting
 protect_site() {
     local n
     for n in pbx-a pbx-b pbx-w; do install_product $n; done
@@ -130,7 +130,7 @@ protect_site() {
     run pbx-a "replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5 --volume data=${volume_size:-512MiB} --start"
     run pbx-b "$(grep -m 1 'replctl init.* --secret' "$T/commands.log")"
     on pbx-a "replctl certs witness" | run pbx-w "repl-witness add" || exit
-    run pbx-a "replctl protect --yes --address $address/24 --gateway 192.0.2.1"
+    run pbx-a "replctl protect --yes --address $address/24 --gateway 192.0.2.1 $*"
     run pbx-b "replctl protect --yes"
 }
 

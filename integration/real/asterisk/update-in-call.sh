@@ -27,10 +27,10 @@ keep_in_memory
 make_site update-in-call pbx-a pbx-b pbx-w
 give_own_kernel pbx-a
 bin=$released/ci tools=$released/source/tools start_site
-# The upgrade step of the changelog. Until it is done, a stall of under a second can move the service.
+# The upgrade step of 0.3.0. Until it is done, a stall of under a second can move the service.
 lease=$(grep -o -m 1 'add `lease_ms = [0-9]*`' "$root/CHANGELOG.md" | cut -d '`' -f 2)
 [ -n "$lease" ] || die "the changelog has no upgrade step for the lease"
-for n in pbx-b pbx-a; do run $n "printf '\n[policy]\n$lease\n' >> /etc/replicator/pbx.toml && replctl adjust"; done
+for n in pbx-b pbx-a; do run $n "grep lease_ms /etc/replicator/pbx.toml || { printf '\n[policy]\n$lease\n' >> /etc/replicator/pbx.toml && replctl adjust; }"; done
 settle_site
 run pbx-b "replctl move pbx-a"
 settle_site

@@ -379,6 +379,8 @@ pub struct ServiceStatus {
     pub down: bool,
     /// The calls on this host; null unless the service runs here and has counted them.
     pub calls: Option<u32>,
+    /// Whether the server has stored its calls for a failover; null unless FreeSWITCH runs here.
+    pub recovers_calls: Option<bool>,
     /// Whether the gateway has stopped answering this host.
     pub gateway_lost: bool,
     /// The networks beside that of the phones that this host does not reach.
@@ -395,6 +397,7 @@ impl From<&ServiceView> for ServiceStatus {
             stopped: orders.stopped.is_on,
             ignores_orders: report.is_some_and(|report| report.orders.is_none()),
             calls: report.and_then(|report| report.calls.clone()?.result.ok()),
+            recovers_calls: report.and_then(|report| report.recovers_calls),
             phase: report.map(|report| report.phase),
             down: report.is_some_and(|r| {
                 r.trouble.is_some()

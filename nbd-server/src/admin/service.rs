@@ -119,6 +119,9 @@ pub struct ServiceReport {
     /// The calls on this host. `None` if the service does not count them.
     #[doc(hidden)]
     pub calls: Option<CallCount>,
+    /// Whether the server has stored its calls for a failover. `None` unless FreeSWITCH runs here.
+    #[doc(hidden)]
+    pub recovers_calls: Option<bool>,
     /// The first findings of this host's last audit.
     #[doc(hidden)]
     pub audit: Vec<AuditFinding>,

@@ -604,6 +604,13 @@ pub(super) const SERVICE: Section = Section {
             unset: NONE,
         },
         Key {
+            name: "recover_calls",
+            about: "Makes FreeSWITCH continue its calls after a failover. It applies from the \
+                    server's next start.",
+            values: BOOLEAN,
+            unset: Unset::Literal("false"),
+        },
+        Key {
             name: "gateway",
             about: "An address in the phones' network that answers ping. A host that loses it \
                     hands the service to a host that reaches it.",

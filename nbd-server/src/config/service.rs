@@ -69,6 +69,8 @@ pub struct Declared {
     pub essential: Vec<String>,
     /// The program that counts the calls.
     pub calls: Option<Counter>,
+    /// Whether FreeSWITCH stores its calls, and continues them after a failover.
+    pub recovers_calls: bool,
     /// The test that shows whether the service works.
     pub probe: Option<Probe>,
     /// An address in the phones' network that answers ping.
@@ -216,6 +218,7 @@ pub(super) fn service(
         carry,
         compare: table.absolute_paths("compare", "compare = [\"/etc/hosts\"]")?,
         calls: table.parsed("calls", "calls = \"asterisk\"", str::parse)?,
+        recovers_calls: table.recovers_calls(&units)?,
         essential: table.essential(&units)?,
         units,
         probe: table.parsed("probe", "probe = \"sip:192.0.2.10\"", |text| {
@@ -315,6 +318,23 @@ impl<'t> Table<'t> {
             units.push(unit);
         }
         Ok(units)
+    }
+
+    fn recovers_calls(&self, units: &[String]) -> Result<bool> {
+        const KEY: &str = "recover_calls";
+        let is_on = self.opt_bool(KEY, "recover_calls = true")? == Some(true);
+        match self.get(KEY) {
+            Some(value) if is_on && units.iter().all(|unit| unit != "freeswitch.service") => {
+                let text = Located {
+                    value: "true",
+                    span: value.span(),
+                };
+                self.checked(KEY, &text, |_| {
+                    Err("needs freeswitch in units; remove the key".to_owned())
+                })
+            }
+            _ => Ok(is_on),
+        }
     }
 
     fn essential(&self, units: &[String]) -> Result<Vec<String>> {

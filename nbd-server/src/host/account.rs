@@ -34,6 +34,10 @@ pub fn of(program: &str) -> Option<Uid> {
             None => of("freeswitch"),
         },
         "freeswitch" => owner(&["/etc/freeswitch"], program),
+        "sqlite3" => owner(
+            &["/var/lib/freeswitch", "/var/lib/freeswitch/db"],
+            "freeswitch",
+        ),
         "mariadb" | "mariadbd" | "my_print_defaults" => owner(&["/etc/mysql"], "mysql"),
         "psql" | "postgres" | "pg_conftool" => owner(&["/etc/postgresql"], "postgres"),
         _ if program.ends_with("/bin/postgres") => of("postgres"),

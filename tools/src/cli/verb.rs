@@ -155,7 +155,7 @@ pub(super) enum Verb {
     /// Prove that every host can run the service
     ///
     /// Moves the service of [service] to each standby and back, checks it on each host, and prints
-    /// each outage. Every move ends all calls, so the command asks first. Run it on the host of any
+    /// each outage. A move can end all calls, so the command asks first. Run it on the host of any
     /// data node. If you interrupt it, the service stays where the last move takes it.
     Drill(DrillArgs),
     /// Pause or resume automatic failover on all hosts

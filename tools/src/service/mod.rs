@@ -4,6 +4,7 @@ pub(crate) mod backups;
 pub(crate) mod check;
 pub(crate) mod failover;
 pub(crate) mod files;
+pub(crate) mod freeswitch;
 pub(crate) mod hosts;
 pub(crate) mod local;
 pub(crate) mod outdated;

@@ -13,6 +13,7 @@ const KEYS_LEVEL: u16 = 7;
 /// The groups of those keys, as the subject of a refusal.
 pub(crate) const FILE_KEYS: &str = "carry and compare";
 pub(crate) const NETWORK_KEYS: &str = "other_gateways and network_move_wait_ms";
+pub(crate) const RECOVERY_KEYS: &str = "recover_calls and --recover-calls";
 pub(crate) const SPARE_KEYS: &str = "spare_addresses";
 
 pub(crate) const CONTINUE_ALONE: &str = "continue_alone";

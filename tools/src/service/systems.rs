@@ -25,7 +25,6 @@ pub(crate) struct System {
     pub(crate) calls: Option<String>,
     pub(crate) sip_port: Option<u16>,
     pub(crate) asterisk: Option<PathBuf>,
-    pub(crate) notes: Vec<String>,
     /// The full names of the installed units.
     #[serde(skip)]
     pub(crate) units: Vec<String>,

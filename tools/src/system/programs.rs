@@ -146,7 +146,7 @@ pub(crate) fn wait_until(limit: Duration, is_done: impl FnMut() -> bool) {
 }
 
 /// Each program with its package on Debian and on RHEL.
-const PACKAGES: [(&str, &str, &str); 14] = [
+const PACKAGES: [(&str, &str, &str); 15] = [
     ("nbd-client", "nbd-client", "nbd"),
     ("nbdfuse", "libnbd-bin", "nbdfuse"),
     ("fusermount3", "fuse3", "fuse3"),
@@ -159,6 +159,7 @@ const PACKAGES: [(&str, &str, &str); 14] = [
     ("blkid", "util-linux", "util-linux"),
     ("restic", "restic", "restic"),
     ("mkfs.xfs", "xfsprogs", "xfsprogs"),
+    ("sqlite3", "sqlite3", "sqlite"),
     ("rsync", "rsync", "rsync"),
     ("xfs_growfs", "xfsprogs", "xfsprogs"),
 ];

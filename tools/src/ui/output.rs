@@ -101,6 +101,15 @@ pub(crate) fn calls(count: u32) -> String {
     counted(count.into(), "call")
 }
 
+/// Returns the clause that follows the number of calls, for a server that can recover them.
+pub(crate) fn recovery(recovers_calls: Option<bool>) -> &'static str {
+    match recovers_calls {
+        Some(true) => "; calls are stored for recovery",
+        Some(false) => "; calls would not be recovered",
+        None => "",
+    }
+}
+
 /// Returns "1 mark" or "3 marks".
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

@@ -75,6 +75,8 @@ pub(crate) struct LoadedService {
     /// The paths that the observers leave out.
     pub(crate) skipped: BTreeSet<PathBuf>,
     pub(crate) sends_from_address: bool,
+    #[serde(default)]
+    pub(crate) recovers_calls: bool,
     pub(crate) probe_digest: u32,
     pub(crate) storage_digest: u32,
 }
@@ -96,6 +98,7 @@ impl LoadedService {
             units: service.units.iter().cloned().collect(),
             skipped: service.uncompared_paths().cloned().collect(),
             sends_from_address: service.sends_from_address,
+            recovers_calls: service.recovers_calls,
             probe_digest: service.probe_digest(),
             storage_digest: service.storage_digest(),
         }

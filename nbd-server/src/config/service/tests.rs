@@ -106,6 +106,7 @@ fn each_mistake_is_refused_with_its_cause() {
             "address = ['192.0.2.10/24', '10.1.0.9/16']\nother_gateways = ['10.1.0.1', '10.1.7.1']",
             "same network as 10.1.0.1",
         ),
+        ("recover_calls = true", "needs freeswitch in units"),
         ("network_move_wait_ms = -1", "network_move_wait_ms"),
         ("interface = 'eth0:1'", "ip link"),
         ("units = ['a', 'a.service']", "twice"),

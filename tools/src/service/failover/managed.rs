@@ -105,9 +105,9 @@ impl Managed {
     }
 
     /// Passes on the reports of the other hosts.
-    pub(super) fn follow(&self, reports: &super::peers::Reports) {
+    pub(super) fn follow(&self, answers: &super::peers::Answers) {
         if let Kind::Declared(service) = &self.kind {
-            service.follow(reports);
+            service.follow(answers);
         }
     }
 

@@ -54,8 +54,15 @@ pub(super) fn is_idle_soon(
 /// Returns a sentence about the calls that a stop on this node ends, if it counts them. Never waits
 /// for a count.
 pub(super) fn loss(nodes: &Nodes<'_>, node: &NodeAnswer) -> Option<String> {
+    let recovers = node
+        .report()
+        .is_some_and(|report| report.recovers_calls == Some(true));
     is_counted(node).then(|| match count(nodes, node.name()).result {
         Ok(0) => "the move ends no call".to_owned(),
+        Ok(count) if recovers => format!(
+            "the move interrupts {} for some seconds",
+            crate::ui::output::calls(count)
+        ),
         Ok(count) => format!("the move ends {}", crate::ui::output::calls(count)),
         Err(why) => format!("the move ends all calls; their number is unknown, because {why}"),
     })

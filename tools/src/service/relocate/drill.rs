@@ -64,6 +64,8 @@ pub(crate) fn run(
     if !args.yes {
         let effect = if when_idle {
             "waits for a moment without calls"
+        } else if config.service.iter().any(|service| service.recovers_calls) {
+            "interrupts all calls"
         } else {
             "ends all calls"
         };

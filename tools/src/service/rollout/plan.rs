@@ -16,7 +16,7 @@ use crate::Failure;
 use crate::nodes::ssh::{self, Login};
 use crate::nodes::survey::{ask_each, remote_report};
 use crate::service::outdated::{CANNOT_START, NEW_DATA, has_new_data};
-use crate::service::patience::{FILE_KEYS, NETWORK_KEYS, SPARE_KEYS, keys_obstacle};
+use crate::service::patience::{FILE_KEYS, NETWORK_KEYS, RECOVERY_KEYS, SPARE_KEYS, keys_obstacle};
 use crate::system::systemd;
 use crate::ui::output::{print, say};
 use crate::ui::when::Clock;
@@ -177,6 +177,9 @@ impl<'a> Plan<'a> {
                 service
                     .is_some_and(|s| s.has_network_keys())
                     .then_some(NETWORK_KEYS),
+                service
+                    .is_some_and(|s| s.recovers_calls)
+                    .then_some(RECOVERY_KEYS),
                 (!spares_of(config).is_empty()).then_some(SPARE_KEYS),
             ]
         };

@@ -10,10 +10,12 @@ use super::backup::age;
 /// Returns a line for each host that has counted its calls.
 pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
     let line = |r: &Report| {
+        let service = r.service.as_ref()?;
         Some(format!(
-            "  {} on {}\n",
-            crate::ui::output::calls(r.service.as_ref()?.calls?),
-            r.node
+            "  {} on {}{}\n",
+            crate::ui::output::calls(service.calls?),
+            r.node,
+            crate::ui::output::recovery(service.recovers_calls)
         ))
     };
     reports.into_iter().filter_map(line).collect()

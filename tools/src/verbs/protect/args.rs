@@ -49,6 +49,9 @@ pub(super) struct Options {
     /// sip:IP[:PORT], tcp:IP:PORT, command:PATH or none [default: SIP to the virtual address]
     #[arg(long)]
     pub(super) probe: Option<String>,
+    /// Let FreeSWITCH continue its calls after a failover; also for a service that is protected already
+    #[arg(long)]
+    pub(super) recover_calls: bool,
     /// The node that gets the service when the choice is free
     #[arg(long, value_name = "NODE")]
     pub(super) prefer: Option<String>,

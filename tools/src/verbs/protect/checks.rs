@@ -107,7 +107,6 @@ pub(super) fn warnings(job: &Job<'_>, survey: &Survey) -> Vec<String> {
                 transports::warnings(dir, &addresses, job.service.sends_from_address)
             }),
         );
-        warnings.extend(system.notes);
     }
     warnings.extend(crate::service::local::nat_warnings(&job.service));
     // Packages install the same files on every host.

@@ -10,8 +10,8 @@ use super::args::{Keep, ProtectArgs};
 use super::gateways::{self, Routers};
 use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
 use super::{
-    carried, checks, network, policy, probe_endpoint, running, section, transfer, undo, units,
-    volume,
+    carried, checks, freeswitch, network, policy, probe_endpoint, running, section, transfer, undo,
+    units, volume,
 };
 use crate::Failure;
 use crate::service::hosts::Others;
@@ -51,9 +51,20 @@ pub(super) fn plan(
         no_gateways = gateways::choose(job, &args.options.gateway, Routers::Add)?;
         no_carry = carried::choose(job, &args.options)?;
     }
+    if args.options.recover_calls {
+        freeswitch::add_key(job)?;
+    }
     let report = job.report();
     if report.as_ref().is_some_and(|r| r.phase == Phase::Running) && volume::is_all_bound(job) {
-        if !args.dry_run {
+        let recovers = job
+            .config
+            .service
+            .iter()
+            .any(|service| service.recovers_calls)
+            && report.is_some_and(|report| report.recovers_calls == Some(true));
+        if args.options.recover_calls && !recovers {
+            return freeswitch::turn_on(job, outcome(job, others)).map(Some);
+        } else if !args.dry_run {
             units::disable(&job.note_units()?)?;
             job.failover(&["enable"])?;
             job.reload_failover()?;
@@ -97,9 +108,10 @@ pub(super) fn plan(
         .into_iter()
         .map(|system| system.name + ", ");
     let local = Local::of(others, &job.service, &survey, None);
+    let (settings, of_settings) = freeswitch::preview(job)?;
     Ok(Some(Plan {
         summary: format!(
-            "Found on {me}: {}{} in {} files.\n\n{}{}{}{}",
+            "Found on {me}: {}{} in {} files.\n\n{}{}{}{}{settings}",
             String::from_iter(names),
             size::text(survey.bytes),
             survey.files,
@@ -118,6 +130,7 @@ pub(super) fn plan(
             Vec::from_iter(warning),
             Vec::from_iter(no_undo),
             of_spares,
+            of_settings,
             Vec::from_iter(no_carry),
         ]
         .concat(),
@@ -214,6 +227,7 @@ fn actions(job: &mut Job<'_>, keep: Option<Keep>) -> Result<Actions, Failure> {
         if let Some(file) = &probe_file {
             probe_endpoint::add(job, file);
         }
+        freeswitch::edit_draft(job)?;
         // A cron job may have started a unit meanwhile.
         running::refuse_writers(job)?;
         transfer::publish(job)?;

@@ -54,6 +54,14 @@ pub(super) fn plan(
     let (me, other) = (&job.node.name, model.node.clone());
     job.use_section(model.section.clone())?;
     section::check_agrees(&args.options, &job.service, &other.name)?;
+    if args.options.recover_calls && !job.service.recovers_calls {
+        return Err(Failure::Usage(format!(
+            "run `{}` on {} first, which has the service",
+            job.command("protect --recover-calls"),
+            other.name
+        )));
+    }
+    let no_sqlite = super::freeswitch::check_host(job)?;
     checks::programs(job, &[])?;
     checks::directories(job)?;
     super::provider::check_access(&job.service)?;
@@ -77,6 +85,7 @@ pub(super) fn plan(
         return Ok(None);
     }
     let mut warnings = dropped_directories(job);
+    warnings.extend(no_sqlite);
     warnings.extend(super::ground::warnings(job)?);
     warnings.extend(policy::choose(job, others, Some(model))?);
     warnings.extend(super::undo_file::choose(job, args.undo_size, Some(model))?);

@@ -10,6 +10,7 @@ mod carried;
 mod checks;
 mod containers;
 mod first;
+mod freeswitch;
 mod gateways;
 mod ground;
 mod job;

@@ -37,10 +37,8 @@ pub(super) fn wanted_in(job: &Job<'_>) -> Option<PathBuf> {
 
 /// Adds the endpoint to the draft of `file`, if this run copies it. The original stays as it is.
 pub(super) fn add(job: &Job<'_>, file: &Path) {
-    let has_file = |dir: &PathBuf| file.starts_with(dir);
-    let mut mounts = job.pending.iter();
-    if let Some(mount) = mounts.find(|mount| mount.directories.iter().any(has_file)) {
-        warn_of(append(&transfer::draft_of(mount, file)), "add it to", file);
+    if let Some(draft) = transfer::pending_draft(job, file) {
+        warn_of(append(&draft), "add it to", file);
     }
 }
 

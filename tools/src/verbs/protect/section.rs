@@ -12,6 +12,7 @@ use super::{containers, gateways, provider};
 use crate::Failure;
 use crate::service::files::class::is_below;
 use crate::service::files::lists;
+use crate::service::freeswitch::{self, loaded::Loaded};
 use crate::service::systems::{System, bound_directories};
 use crate::service::transports;
 use crate::system::anchor::{self, Anchor};
@@ -142,9 +143,11 @@ fn default_probe(ip: IpAddr, systems: &[System]) -> Option<String> {
         .asterisk
         .as_deref()
         .and_then(|dir| transports::probe(dir, ip));
+    let is_freeswitch = system.units.iter().any(|unit| unit == freeswitch::UNIT);
+    let port = is_freeswitch.then(|| Loaded::read().sip_port(ip)).flatten();
     found.or(Some(format!(
         "sip:{}",
-        SocketAddr::new(ip, system.sip_port?)
+        SocketAddr::new(ip, port.or(system.sip_port)?)
     )))
 }
 

@@ -29,6 +29,15 @@ pub(super) fn draft_of(mount: &VolumeMount, dir: &Path) -> PathBuf {
     below(&mount.point.join(DRAFTS), dir)
 }
 
+/// Returns the draft of `path`, if this run copies it.
+pub(super) fn pending_draft(job: &Job<'_>, path: &Path) -> Option<PathBuf> {
+    let has_path = |mount: &&VolumeMount| mount.directories.iter().any(|dir| path.starts_with(dir));
+    job.pending
+        .iter()
+        .find(has_path)
+        .map(|mount| draft_of(mount, path))
+}
+
 /// Creates the draft directory, which lacks the protection of each original's parents. Returns its
 /// path without links.
 fn private_drafts(mount: &VolumeMount) -> Result<PathBuf, Failure> {

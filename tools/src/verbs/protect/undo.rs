@@ -6,7 +6,9 @@ use nbd_server::internal::protection::Step;
 
 use super::job::{Actions, Job, Plan, advise_repeat, say};
 use super::record::Record;
-use super::{carried, checks, network, probe_endpoint, running, transfer, units, volume};
+use super::{
+    carried, checks, freeswitch, network, probe_endpoint, running, transfer, units, volume,
+};
 use crate::Failure;
 use crate::nodes::send::send;
 use crate::service::failover::{manifest, watchers};
@@ -159,6 +161,7 @@ pub(super) fn return_data(job: &mut Job<'_>) -> Result<Actions, Failure> {
             move |job| {
                 running::await_idle(job)?;
                 job.reach(Step::Returning)?;
+                freeswitch::hang_up(job);
                 job.failover(&["disable", "--now"])?;
                 units::retire(&names)
             },
@@ -175,6 +178,7 @@ pub(super) fn return_data(job: &mut Job<'_>) -> Result<Actions, Failure> {
                 if has_data {
                     carried::bring_back(job);
                     probe_endpoint::remove(job);
+                    freeswitch::take_back(job);
                 }
                 for unit in job
                     .record

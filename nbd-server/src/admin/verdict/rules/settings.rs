@@ -327,6 +327,11 @@ pub(super) fn service(pair: Pair<'_>) -> Found {
             Harm::Drift,
         ),
         (
+            ("another", &["recover_calls"]),
+            ours.recovers_calls != theirs.recovers_calls,
+            Harm::Drift,
+        ),
+        (
             ("another", &["send_from_address"]),
             ours.sends_from_address != theirs.sends_from_address,
             Harm::Drift,

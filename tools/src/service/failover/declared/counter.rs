@@ -1,29 +1,40 @@
 //! Asks the service for its number of calls.
 //!
-//! A count that may permit a stop always runs the server's own client. The periodic one avoids that.
+//! A lasting connection is cheapest, and the server's own client is the fallback. For Asterisk, a count
+//! that may permit a stop always runs that client.
 
 mod console;
 
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nbd_server::internal::config::Counter;
 use nbd_server::internal::host::account;
 
+use crate::service::freeswitch::console::Console as EventSocket;
 use crate::system::step;
 use console::Console;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the periodic count repeats a result of `fs_cli`.
-const FREESWITCH_PERIOD: Duration = Duration::from_secs(60);
+const FREESWITCH_COMMAND: &str = "show calls count";
 
 pub(super) type Count = Result<u32, String>;
 
 /// Returns the number of calls, including those that still ring.
 pub(crate) fn count_calls(counter: &Counter) -> Count {
+    let known =
+        (*counter == Counter::Freeswitch).then(|| ask_freeswitch(&mut EventSocket::default()));
+    known.flatten().map_or_else(|| run_client(counter), Ok)
+}
+
+fn ask_freeswitch(socket: &mut EventSocket) -> Option<u32> {
+    parse(&Counter::Freeswitch, &socket.ask(FREESWITCH_COMMAND).ok()?)
+}
+
+fn run_client(counter: &Counter) -> Count {
     let [program, flag, line] = match counter {
         Counter::Asterisk => ["asterisk", "-rx", console::COMMAND],
-        Counter::Freeswitch => ["fs_cli", "-x", "show calls count"],
+        Counter::Freeswitch => ["fs_cli", "-x", FREESWITCH_COMMAND],
         Counter::Command(line) => ["/bin/sh", "-c", line],
     };
     let ended = step::run(
@@ -49,21 +60,16 @@ impl Counting {
         let ((requests, requested), (sender, results)) = (channel::<bool>(), channel());
         let reader = std::thread::current();
         step::spawn("count", move || {
-            let (mut console, mut last) = (Console::default(), None::<(Instant, u32)>);
+            let (mut console, mut event_socket) = (Console::default(), EventSocket::default());
             for is_awaited in requested {
                 let known = match counter {
                     Counter::Asterisk if !is_awaited => console
                         .show_channels()
                         .and_then(|shown| parse(&counter, &shown)),
-                    Counter::Freeswitch if !is_awaited => last
-                        .filter(|(at, _)| at.elapsed() < FREESWITCH_PERIOD)
-                        .map(|(_, count)| count),
+                    Counter::Freeswitch => ask_freeswitch(&mut event_socket),
                     _ => None,
                 };
-                let count = known.map_or_else(|| count_calls(&counter), Ok);
-                if known.is_none() {
-                    last = count.as_ref().ok().map(|count| (Instant::now(), *count));
-                }
+                let count = known.map_or_else(|| run_client(&counter), Ok);
                 let _ = sender.send(count);
                 reader.unpark();
             }

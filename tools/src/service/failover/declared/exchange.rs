@@ -40,6 +40,8 @@ pub(super) struct Shared {
     pub(super) watcher_fault: Option<String>,
     /// The faults that the last check has found, and for which nothing is restarted.
     pub(super) impairments: Vec<String>,
+    /// Whether the server stores its calls, or why not. `None` without `recover_calls`.
+    pub(super) call_store: Option<Result<(), String>>,
     /// When the probe last passed.
     pub(super) answered_at: Option<Instant>,
     /// The units that a thread is starting, each with the value of `restarts` that names the thread.
@@ -86,6 +88,7 @@ impl Exchange {
             failure: None,
             watcher_fault: None,
             impairments: Vec::new(),
+            call_store: None,
             answered_at: None,
             restarting: BTreeMap::new(),
             restarts: 0,

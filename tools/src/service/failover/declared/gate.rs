@@ -17,8 +17,9 @@ use nbd_server::internal::host::durable;
 
 use super::network::{filter, groups, members};
 use super::record::Record;
-use super::{containers, storage, units};
+use super::{containers, recovery, storage, units};
 use crate::service::failover::say;
+use crate::service::freeswitch;
 use crate::system::paths::paths_in;
 
 const UNITS_DIR: &str = "/etc/systemd/system";
@@ -55,6 +56,10 @@ pub(crate) fn install(config: &Config, node: &Node) -> Result<(), String> {
     });
     let command = [program, &file, &node.run_dir].map(PathBuf::as_path);
     let mut texts = drop_ins(units, command, true);
+    if let Some((_, text)) = texts.iter_mut().find(|(unit, _)| unit == freeswitch::UNIT) {
+        let recovers_calls = config.service.iter().any(|service| service.recovers_calls);
+        *text += &recovery::hooks::drop_in(program, &node.run_dir, recovers_calls);
+    }
     for unit in units {
         let starters = crate::service::systems::starters(unit)
             .into_iter()
@@ -159,7 +164,7 @@ fn condition(unit: &str, command: [&Path; 3], refusal: u8) -> String {
 }
 
 /// Returns `word` as one argument of a command in a unit file.
-fn quoted(word: &str) -> String {
+pub(super) fn quoted(word: &str) -> String {
     let escapes = [
         ("\\", "\\\\"),
         ("\"", "\\\""),

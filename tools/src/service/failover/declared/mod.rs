@@ -23,6 +23,7 @@ mod probe;
 mod processes;
 mod readiness;
 mod record;
+mod recovery;
 mod run;
 mod starts;
 mod storage;
@@ -39,9 +40,10 @@ use nbd_server::internal::admin::placement::Attachments;
 use nbd_server::internal::config::Declared;
 use supervisor::{Action, Cleanup, End, Exposure, ServiceView, Silence};
 
-use super::say;
 use super::service::Passed;
 use super::wake::Task;
+use super::{Clock, Moment, say};
+use crate::service::freeswitch;
 use crate::system::step;
 use audit::watch::Watch;
 use counter::Counting;
@@ -55,6 +57,7 @@ pub(crate) use network::{announce, interfaces, source};
 use readiness::Readiness;
 pub(crate) use readiness::{missing_links, obstacles};
 use record::Record;
+use recovery::Continuity;
 use run::Run;
 
 /// The declared service on this host.
@@ -66,6 +69,7 @@ pub(super) struct DeclaredService {
     audits: Watch,
     files: Arc<Files>,
     counting: Option<Counting>,
+    continuity: Continuity,
     network: Network,
     /// The last exposure, and its result.
     exposed: Option<(Exposure, Seen)>,
@@ -97,6 +101,7 @@ impl DeclaredService {
             files: Files::start(config, node, declared)?,
             network: Network::new(config, node, declared)?,
             counting: declared.calls.clone().map(Counting::start).transpose()?,
+            continuity: Continuity::default(),
             exposed: None,
             current: None,
         };
@@ -126,6 +131,7 @@ impl DeclaredService {
             exchange: exchange.clone(),
             audits: self.audits.clone(),
             files: Arc::clone(&self.files),
+            continuity: self.continuity.clone(),
         };
         let thread = Task::spawn("service", move || run.carry_out(progress))?;
         self.current = Some(Current {
@@ -252,7 +258,12 @@ impl DeclaredService {
             .then_some(Passed::Stopped)
     }
 
-    pub(super) fn follow(&self, reports: &super::peers::Reports) {
+    pub(super) fn follow(&self, answers: &super::peers::Answers) {
+        let reports = &answers.reports;
+        self.continuity.note_order(answers.orders.stopped);
+        for peer in reports.values() {
+            self.continuity.note_report(&peer.report, peer.at);
+        }
         let stamps = reports
             .iter()
             .filter_map(|(name, peer)| Some((name.clone(), peer.report.files.stamp?)));
@@ -269,6 +280,12 @@ impl DeclaredService {
     }
 
     pub(super) fn add_to(&self, report: &mut ServiceReport) {
+        self.continuity.note_report(report, Moment::now());
+        let running = self.current.as_ref().filter(|_| report.works());
+        let call_store = running.and_then(|run| run.exchange.lock().call_store.clone());
+        report.recovers_calls = running
+            .filter(|run| freeswitch::is_part_of(&run.declared))
+            .map(|_| call_store == Some(Ok(())));
         report.files = self.files.report();
         self.audits.add_to(report);
         let seen = self.exposed.as_ref().map(|(_, seen)| seen);
@@ -289,6 +306,7 @@ impl DeclaredService {
         });
         report.impairment = impairments
             .chain(of_run)
+            .chain(call_store.and_then(Result::err))
             .reduce(|first, second| format!("{first}; {second}"));
     }
 }
@@ -314,9 +332,10 @@ pub(crate) fn probe_fault(node: &Node, new: &Declared) -> Option<String> {
     }
 }
 
-/// Runs the guard, the gate or a container if this process was started for that. Returns its exit code.
+/// Runs the guard, the gate, a hook or a container if this process was started for that. Returns its exit code.
 pub(super) fn run_helper_if_asked() -> Option<u8> {
     network::run_guard_if_asked()
         .or_else(gate::run_if_asked)
+        .or_else(recovery::hooks::run_if_asked)
         .or_else(containers::unit::run_if_asked)
 }

@@ -13,9 +13,12 @@ use super::exchange::{Exchange, Order, Shared};
 use super::files::Files;
 use super::inner_mounts::InnerMounts;
 use super::record::Record;
+use super::recovery::Continuity;
+use super::recovery::watch::StoreWatch;
 use super::units::FAILED_GRACE;
 use super::{gate, processes, starts, storage, units, watchers};
 use crate::service::failover::{Clock, Moment, say};
+use crate::service::freeswitch;
 use crate::system::systemd::bus;
 use crate::volume::attach;
 
@@ -35,6 +38,7 @@ pub(super) struct Run {
     pub(super) exchange: Exchange,
     pub(super) audits: Watch,
     pub(super) files: Arc<Files>,
+    pub(super) continuity: Continuity,
 }
 
 impl Run {
@@ -74,6 +78,22 @@ impl Run {
         }
     }
 
+    fn inform_hooks(&self, is_leaving: bool) {
+        self.continuity
+            .publish(&self.record.declared, &self.node.run_dir, is_leaving);
+    }
+
+    /// Starts to compare the calls with their store. The verdict needs the first result.
+    fn watch_calls(&self) -> Result<Option<StoreWatch>, String> {
+        if !self.record.declared.recovers_calls {
+            return Ok(None);
+        }
+        self.inform_hooks(false);
+        let watch = StoreWatch::start(&self.exchange)?;
+        self.pause(CHECK_PERIOD, |shared| shared.call_store.is_some());
+        Ok(Some(watch))
+    }
+
     fn await_addresses(&self) -> Result<(), String> {
         self.pause(ADDRESS_TIMEOUT, |shared| shared.addresses.is_ok());
         self.exchange.lock().addresses.clone()
@@ -95,6 +115,7 @@ impl Run {
             .tell(|shared| (shared.claims, shared.needs_addresses) = (claims, true));
         self.files.install(&self.record, &cancel);
         self.await_addresses()?;
+        self.inform_hooks(false);
         self.record.is_ready = true;
         self.record.save(&self.node.run_dir)?;
         // A server that starts without its address stays deaf.
@@ -113,6 +134,7 @@ impl Run {
     fn watch(&self) -> Result<(), String> {
         let watchers = watchers::Watchers::follow_start(&self.record.declared, &self.exchange);
         let mut checks = Checks::start(&self.record, &self.exchange)?;
+        let _calls = self.watch_calls()?;
         let _subscription = bus::subscribe();
         // An adopted run has its addresses, but the main loop has yet to confirm that.
         self.pause(CHECK_PERIOD, |shared| shared.addresses.is_ok());
@@ -138,6 +160,7 @@ impl Run {
                 RECHECK_PERIOD.saturating_sub(checked.elapsed()),
                 is_restarted,
             );
+            self.inform_hooks(false);
         }
         Ok(())
     }
@@ -146,6 +169,7 @@ impl Run {
     fn stop(&mut self) {
         let was_ready = self.record.is_ready;
         if was_ready {
+            self.inform_hooks(true);
             (self.record.is_ready, self.record.is_running) = (false, false);
             // The gate also checks the mounts, so it closes in any case.
             let _ = self.record.save(&self.node.run_dir);
@@ -175,6 +199,11 @@ impl Run {
             units::kill(units, Duration::ZERO, &|| false)
         };
         fail_devices_if_discarded();
+        Continuity::withdraw(&self.node.run_dir);
+        if was_ready && self.record.declared.recovers_calls {
+            // systemd takes the hook's kill for a failure.
+            units::reset_failed(&[freeswitch::UNIT.to_owned()], &is_late);
+        }
         sweep(&self.record, grace, &is_late);
         self.exchange.tell(|shared| shared.needs_addresses = false);
         if was_ready {

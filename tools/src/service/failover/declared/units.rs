@@ -109,11 +109,15 @@ pub(super) fn unusable(units: &[String]) -> Vec<String> {
     units.iter().zip(states).filter_map(problem).collect()
 }
 
+pub(super) fn reset_failed(units: &[String], cancel: Cancel<'_>) {
+    let _ = systemd::run(&["reset-failed"], units, ANSWER_TIMEOUT, cancel);
+}
+
 /// Starts a unit. Only its own `TimeoutStartSec=` limits that.
 pub(super) fn start(name: &String, cancel: Cancel<'_>) -> Result<(), String> {
     let (unit, began) = (from_ref(name), Instant::now());
     // Starts that the gate has refused count against systemd's start limit.
-    let _ = systemd::run(&["reset-failed"], unit, ANSWER_TIMEOUT, cancel);
+    reset_failed(unit, cancel);
     say(&format!("starting {name}"));
     while let Err(why) = systemd::run(&["start"], unit, UNLIMITED, cancel) {
         if cancel() {

@@ -76,8 +76,8 @@ fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
             @for (class, verb, node) in &active {
                 p.service { span class={ "dot " (class) } {} span.name { (verb) " on " (name(&node.name)) } }
             }
-            @for count in hosts.iter().filter_map(|(_, service)| (*service)?.calls) {
-                p #calls { (crate::ui::output::calls(count)) }
+            @for (count, service) in hosts.iter().filter_map(|(_, service)| (*service)?.calls.zip(*service)) {
+                p #calls { (crate::ui::output::calls(count)) (crate::ui::output::recovery(service.recovers_calls)) }
             }
             @if in_maintenance { p.why { "In maintenance: a failed service is neither restarted nor moved." } }
             @if active.is_empty() {

@@ -1,0 +1,62 @@
+use std::os::unix::fs::PermissionsExt;
+
+use super::*;
+
+#[path = "../../../../../integration/src/skip.rs"]
+#[allow(unreachable_pub, reason = "the other crate exports it")]
+mod skip;
+
+/// Runs statements as FreeSWITCH's queue does. Returns the settings of the store meanwhile.
+fn transact(store: &Store, statements: &str) -> String {
+    let dir = store.dir.to_str().unwrap();
+    let [before, inner, after] = COPY.map(|(_, sql)| sql.replace("$${db_dir}", dir));
+    let sql = format!(
+        "PRAGMA synchronous=OFF; PRAGMA journal_mode=OFF; {before}; BEGIN EXCLUSIVE; {statements};
+         {inner}; PRAGMA kept.journal_mode; PRAGMA kept.synchronous; COMMIT; {after}"
+    );
+    store.run(CORE, &sql).unwrap()
+}
+
+#[test]
+fn the_store_follows_the_server_and_outlives_its_database() {
+    if !programs::is_in_path(PROGRAM) {
+        return skip::report_skip(&programs::missing(PROGRAM));
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o777)).unwrap();
+    let store = Store {
+        dir: dir.path().into(),
+    };
+    let legs = || Vec::from_iter(store.legs().unwrap());
+    let loaded = || {
+        store.load().unwrap();
+        store
+            .run(CORE, "SELECT uuid, metadata FROM recovery ORDER BY 1")
+            .unwrap()
+    };
+    assert_eq!((loaded(), legs()), (String::new(), vec![UNUSED.into()]));
+    let insert = "INSERT INTO recovery (uuid, metadata) VALUES ('a', 1), ('b', 1), ('c', 1)";
+    assert!(transact(&store, insert).ends_with("persist\n2\n"));
+    transact(
+        &store,
+        "UPDATE recovery SET metadata = '</variables>' WHERE uuid = 'a'; DELETE FROM recovery WHERE uuid = 'b'",
+    );
+    assert_eq!(legs(), ["a", "c"]);
+    let before = store.changed_at();
+    transact(&store, "CREATE TABLE channels (uuid)");
+    assert_eq!(store.changed_at(), before, "other changes cost no sync");
+
+    assert!(store.set_damaged_aside().is_empty());
+    let mut torn = std::fs::read(store.dir.join(CORE)).unwrap();
+    torn[4096..].fill(0);
+    for name in [CORE, "sofia_reg_internal.db", "voicemail_default.db"] {
+        std::fs::write(store.dir.join(name), &torn).unwrap();
+    }
+    assert_eq!(store.set_damaged_aside().len(), 2);
+    assert!(store.dir.join("voicemail_default.db").exists());
+    for _start in 0..2 {
+        assert_eq!(loaded(), format!("a|{APPEND}</variables>\nc|1\n"));
+    }
+    store.discard().unwrap();
+    assert_eq!(loaded(), "");
+}
