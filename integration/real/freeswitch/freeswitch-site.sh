@@ -15,7 +15,8 @@ boot_stock_site() {
     [ -x "${FREESWITCH:-/nonexistent}/usr/bin/freeswitch" ] ||
         skip "Debian has no FreeSWITCH: set FREESWITCH to a directory with its installed files"
     need_site
-    mkdir "$T/storage"
+    # A repository on the file system of the stores would be a finding.
+    mount -t tmpfs -o X-mount.mkdir storage "$T/storage" && at_end "umount -l $T/storage" || skip "no tmpfs"
     make_site "$@"
     power_on "${@:2}"
     for n in "${@:2}"; do
@@ -109,7 +110,10 @@ are_recovered() {
 }
 longest_silence() { awk '$4 > most { most = $4 } END { print most }' "$T/phones"; }
 
-has_stored_legs() { [ "$(on "$active" "sqlite3 -readonly /var/lib/freeswitch/db/calls.db 'SELECT count(*) FROM legs'" 2>&1)" = "$1" ]; }
+# A leg is stored at its answer, but gets its tag only with the caller's ACK.
+has_stored_legs() {
+    [ "$(on "$active" "sqlite3 -readonly /var/lib/freeswitch/db/calls.db" <<< "SELECT count(*) FROM legs WHERE metadata LIKE '%<sip_to_tag>%'" 2>&1)" = "$1" ]
+}
 await_stored_legs() { wait_for 5 "the store has $1 legs" has_stored_legs "$1"; }
 
 # Checks that the server has invited no phone to a call that had ended. A new call comes after any such INVITE.
