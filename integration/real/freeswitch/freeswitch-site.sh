@@ -121,6 +121,7 @@ has_no_old_call() {
     find_roles
     register udp 1018 1019
     connect 1018
+    await_stored_legs 2
     awk '$6 > 0 { exit 1 }' "$T/phones" || die "a call has returned after $1"
     fs "show channels count" | grep -qx '2 total.' || die "FreeSWITCH has old channels after $1"
 }

@@ -11,6 +11,8 @@ use nbd_server::internal::config::Declared;
 pub(crate) const UNIT: &str = "freeswitch.service";
 pub(crate) const SETTINGS_DIR: &str = "/etc/freeswitch";
 pub(crate) const DATABASE_DIR: &str = "/var/lib/freeswitch/db";
+/// The beginning of each report about a fault of the recovery.
+pub(crate) const NOT_RECOVERED: &str = "calls would not be recovered";
 
 pub(crate) fn is_part_of(service: &Declared) -> bool {
     service.units.iter().any(|unit| unit == UNIT)

@@ -90,8 +90,8 @@ impl Store {
         }
     }
 
-    /// Renames the damaged ones of the databases that the server can create anew, because it would
-    /// not start with them, or register no phones. Returns a message for each.
+    /// Renames each damaged database that the server can create anew, and returns the messages. Such
+    /// damage can prevent the start, or all registrations.
     pub(crate) fn set_damaged_aside(&self) -> Vec<String> {
         let is_transient = |name: &String| {
             [CORE, CALLS].contains(&name.as_str())

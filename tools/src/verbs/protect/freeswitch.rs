@@ -13,7 +13,7 @@ use crate::service::freeswitch::console::Console;
 use crate::service::freeswitch::loaded::Loaded;
 use crate::service::freeswitch::settings::{Purpose, Settings};
 use crate::service::freeswitch::store::{self, Store};
-use crate::service::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT, is_part_of};
+use crate::service::freeswitch::{DATABASE_DIR, NOT_RECOVERED, SETTINGS_DIR, UNIT, is_part_of};
 use crate::service::patience::{RECOVERY_KEYS, keys_obstacle};
 use crate::system::paths::real;
 use crate::system::programs::{self, within};
@@ -175,33 +175,35 @@ pub(super) fn take_back(job: &Job<'_>) {
     }
 }
 
+/// Waits until the calls are stored, or the report has a fault that `is_expected`.
+fn await_report(job: &Job<'_>, is_expected: fn(&str) -> bool) -> Result<(), Failure> {
+    within(DAEMON_WAIT, || {
+        let report = job.report().unwrap_or_default();
+        match report.trouble.or(report.impairment) {
+            _ if report.recovers_calls == Some(true) => Ok(()),
+            Some(fault) if is_expected(&fault) => Ok(()),
+            fault => Err(Failure::Failed(fault.unwrap_or(
+                "this host does not report stored calls: see replctl status --all".into(),
+            ))),
+        }
+    })
+}
+
 /// Returns the plan that turns the recovery on for a service that runs on this host.
 pub(super) fn turn_on(job: &Job<'_>, outcome: String) -> Result<Plan, Failure> {
     check_host(job)?;
-    let await_report = |job: &Job<'_>, is_done: &dyn Fn(bool) -> bool| {
-        within(DAEMON_WAIT, || {
-            let report = job.report().unwrap_or_default();
-            let has_looked = report.recovers_calls == Some(true) || report.impairment.is_some();
-            if report.works() && has_looked && is_done(report.recovers_calls == Some(true)) {
-                return Ok(());
-            }
-            let why = report.trouble.or(report.impairment);
-            Err(Failure::Failed(
-                why.unwrap_or("the service does not run on this host".into()),
-            ))
-        })
-    };
     let mut actions = Actions::default();
-    actions.add(job.configure_text(), move |job| {
+    actions.add(job.configure_text(), |job| {
         job.write_section(&job.record.section)?;
         job.reload_repld()?;
         job.reload_failover()?;
-        await_report(job, &|_| true)
+        // The hooks are ready once `auto-failover` has looked at the store.
+        await_report(job, |fault| fault.contains(NOT_RECOVERED))
     });
-    actions.add(format!("restart {UNIT}"), move |job| {
+    actions.add(format!("restart {UNIT}"), |job| {
         running::await_idle(job)?;
         systemd::order(&["restart"], &[UNIT])?;
-        await_report(job, &|recovers| recovers)
+        await_report(job, |_| false)
     });
     Ok(Plan {
         summary: format!(

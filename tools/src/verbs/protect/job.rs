@@ -306,7 +306,7 @@ impl<'a> Job<'a> {
 
     /// Gives a running `auto-failover` the file's section, whose data must be on the volumes.
     pub(super) fn reload_failover(&self) -> Result<(), Failure> {
-        let replaced = match outdated::supervisor(self.config, self.node) {
+        let replaced = match outdated::supervisor(&Config::load(&self.config.file)?, self.node) {
             Some((_, remedy @ Remedy::CorrectProbe(_))) => Err(remedy.advice(self.node)),
             Some((supervisor, _)) => supervisor.replace().map(drop),
             None => Ok(()),

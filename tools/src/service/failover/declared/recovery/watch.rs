@@ -6,10 +6,10 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::service::failover::declared::exchange::Exchange;
-use crate::service::freeswitch::SETTINGS_DIR;
 use crate::service::freeswitch::console::{Console, Legs};
 use crate::service::freeswitch::settings::Settings;
 use crate::service::freeswitch::store::{self, Store};
+use crate::service::freeswitch::{NOT_RECOVERED, SETTINGS_DIR};
 use crate::system::{programs, step};
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -60,7 +60,7 @@ fn explain(cause: &str) -> String {
         .err()
         .unwrap_or(cause.to_owned());
     format!(
-        "calls would not be recovered, because {cause}; at a moment without calls, run systemctl \
+        "{NOT_RECOVERED}, because {cause}; at a moment without calls, run systemctl \
          restart freeswitch"
     )
 }
