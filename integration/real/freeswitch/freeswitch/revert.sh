@@ -18,6 +18,7 @@ shows pbx-b "is ok.*1 call on pbx-a; calls would not be recovered"
 run pbx-b "grep 'on pbx-a first' <(replctl protect --recover-calls --yes 2>&1)"
 run pbx-a "replctl protect --recover-calls --yes --now"
 shows pbx-b "degraded.*another recover_calls"
+run pbx-a "! replctl move pbx-b"
 run pbx-b "replctl protect --yes"
 settle
 connect 1000

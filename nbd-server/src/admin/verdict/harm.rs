@@ -20,7 +20,8 @@ pub(crate) enum Harm {
     Untested,
     /// The service has failed there. A move is the operator's way to try the host again.
     FailedBefore,
-    /// The host has a probe or an address that is not known to work. A wrong one ends the calls.
+    /// The host has a probe or an address that is not known to work, or lacks the call recovery. Each
+    /// can end the calls.
     Unproven,
     /// The host has a fault such as a full disk.
     HostFault,

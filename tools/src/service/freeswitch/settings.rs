@@ -277,6 +277,12 @@ impl Settings {
         found
     }
 
+    /// Whether each start asks a STUN server for the public address.
+    pub(crate) fn needs_stun(&self) -> bool {
+        let mut tags = self.files.iter().flat_map(|file| xml::tags(&file.text));
+        tags.any(|tag| tag.is("X-PRE-PROCESS") && tag.attribute("cmd") == Some("stun-set"))
+    }
+
     /// Lists the added lines under the names of their files.
     pub(crate) fn additions(&self, purposes: &[Purpose]) -> String {
         let mut text = String::new();
@@ -298,6 +304,11 @@ impl Settings {
         }
         Ok(())
     }
+}
+
+/// Fails if the next start could not make the installed server store its calls. Changes no file.
+pub(crate) fn check_recovery() -> Result<(), String> {
+    Settings::read(super::SETTINGS_DIR.as_ref())?.store_calls()
 }
 
 fn read(file: &Path) -> io::Result<String> {

@@ -21,6 +21,8 @@ use crate::system::systemd;
 
 const RECOVERY_TEXT: &str = "A drop-in for its unit recovers the calls after each start. A move or a \
     shutdown kills the server, because a clean stop would hang up.\n";
+const STUN_WARNING: &str = "FreeSWITCH asks a STUN server at each start, so a failover without \
+    Internet would leave no SIP. In vars.xml, change stun-set to set, with the public address.";
 
 fn addresses(job: &Job<'_>) -> Vec<IpAddr> {
     job.service
@@ -113,6 +115,7 @@ pub(super) fn preview(job: &Job<'_>) -> Result<(String, Vec<String>), Failure> {
             if !lines.is_empty() {
                 text = format!("\nTo run on any host, FreeSWITCH gets these lines:\n{lines}");
             }
+            warnings.extend(settings.needs_stun().then(|| STUN_WARNING.to_owned()));
             let mut fixed = settings.fixed_addresses();
             fixed.retain(|(_, ip)| !ip.is_loopback() && !addresses(job).contains(ip));
             warnings.extend(fixed.iter().map(|(file, ip)| {
@@ -180,13 +183,14 @@ fn await_report(job: &Job<'_>, is_expected: fn(&str) -> bool) -> Result<(), Fail
     within(DAEMON_WAIT, || {
         let report = job.report().unwrap_or_default();
         match report.trouble.or(report.impairment) {
-            _ if report.recovers_calls == Some(true) => Ok(()),
+            _ if report.recovers_calls == Some(true) || job.check_interrupt().is_err() => Ok(()),
             Some(fault) if is_expected(&fault) => Ok(()),
             fault => Err(Failure::Failed(fault.unwrap_or(
                 "this host does not report stored calls: see replctl status --all".into(),
             ))),
         }
-    })
+    })?;
+    job.check_interrupt()
 }
 
 /// Returns the plan that turns the recovery on for a service that runs on this host.

@@ -329,7 +329,11 @@ pub(super) fn service(pair: Pair<'_>) -> Found {
         (
             ("another", &["recover_calls"]),
             ours.recovers_calls != theirs.recovers_calls,
-            Harm::Drift,
+            if ours.recovers_calls {
+                Harm::Unproven
+            } else {
+                Harm::Drift
+            },
         ),
         (
             ("another", &["send_from_address"]),

@@ -102,6 +102,14 @@ fn the_names_that_an_operator_has_chosen_stay() {
 }
 
 #[test]
+fn a_start_that_depends_on_stun_is_noticed() {
+    for (command, needs_stun) in [("\"set", false), ("\"stun-set", true)] {
+        let dir = site(|text| text.replacen("\"set", command, 1).into());
+        assert_eq!(Settings::read(dir.path()).unwrap().needs_stun(), needs_stun);
+    }
+}
+
+#[test]
 fn a_refusal_names_its_cause() {
     let refusal = |dir: tempfile::TempDir| protect(dir.path(), "192.0.2.10").err().unwrap();
     let wide = site(|text| text.encode_utf16().flat_map(u16::to_le_bytes).collect());

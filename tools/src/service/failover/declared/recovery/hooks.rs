@@ -12,8 +12,8 @@ use crate::service::failover::declared::gate::quoted;
 use crate::service::failover::{Clock, Moment, say};
 use crate::service::freeswitch::SETTINGS_DIR;
 use crate::service::freeswitch::console::Console;
-use crate::service::freeswitch::settings::{Purpose, Settings};
-use crate::service::freeswitch::store::Store;
+use crate::service::freeswitch::settings::{self, Purpose, Settings};
+use crate::service::freeswitch::store::{Store, UNUSED};
 use crate::system::programs::within;
 use crate::system::{step, systemd};
 
@@ -108,6 +108,14 @@ fn forget_ended_calls() -> Result<(), String> {
     }
 }
 
+/// Calls that no host can recover are better hung up than left silent.
+fn can_be_recovered() -> bool {
+    let store = Store::installed();
+    settings::check_recovery().is_ok()
+        && store.changed_at().is_some()
+        && !store.legs().is_ok_and(|legs| legs.contains(UNUSED))
+}
+
 /// Kills the server if the service goes to another host. A clean stop would hang up.
 fn leave(brief: &Brief) -> Result<(), String> {
     let server = std::env::var("MAINPID")
@@ -116,6 +124,7 @@ fn leave(brief: &Brief) -> Result<(), String> {
     if let Some(pid) = server.filter(|pid| *pid > 1)
         && brief.keeps_calls(Moment::now())
         && (brief.is_leaving || systemd::is_shutting_down())
+        && can_be_recovered()
     {
         let close = || {
             Console::default()

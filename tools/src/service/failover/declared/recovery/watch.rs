@@ -6,10 +6,10 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::service::failover::declared::exchange::Exchange;
+use crate::service::freeswitch::NOT_RECOVERED;
 use crate::service::freeswitch::console::{Console, Legs};
-use crate::service::freeswitch::settings::Settings;
+use crate::service::freeswitch::settings;
 use crate::service::freeswitch::store::{self, Store};
-use crate::service::freeswitch::{NOT_RECOVERED, SETTINGS_DIR};
 use crate::system::{programs, step};
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ impl StoreWatch {
         step::spawn("calls", move || {
             let (mut looks, mut was_well) = (Looks::default(), false);
             loop {
-                let result = looks.next().map_err(|why| explain(&why));
+                let result = judge(looks.next());
                 let is_well = result.is_ok();
                 if is_well || !was_well {
                     exchange.tell(|shared| shared.call_store = Some(result));
@@ -51,18 +51,15 @@ impl StoreWatch {
     }
 }
 
-/// Adds the remedy to a cause. A start mends the settings and the store, if it can.
-fn explain(cause: &str) -> String {
-    let settings = || Settings::read(SETTINGS_DIR.as_ref())?.store_calls();
-    let installed = programs::require(&[store::PROGRAM]).map_err(|why| why.to_string());
-    let cause = installed
-        .and_then(|()| settings())
-        .err()
-        .unwrap_or(cause.to_owned());
-    format!(
-        "{NOT_RECOVERED}, because {cause}; at a moment without calls, run systemctl \
-         restart freeswitch"
-    )
+/// Adds the faults that the next start would meet, and the remedy. A start mends all other faults.
+fn judge(look: Result<(), String>) -> Result<(), String> {
+    let restart =
+        |why| format!("{why}; at a moment without calls, run systemctl restart freeswitch");
+    programs::require(&[store::PROGRAM])
+        .map_err(|why| why.to_string())
+        .and_then(|()| settings::check_recovery())
+        .and(look.map_err(restart))
+        .map_err(|why| format!("{NOT_RECOVERED}, because {why}"))
 }
 
 /// The store's legs, and when they were read.
