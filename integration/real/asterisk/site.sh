@@ -123,6 +123,7 @@ install_product() {
 }
 
 # protect_site [OPTION...]: runs the commands of the guide, and changes no setting
+# shellcheck disable=SC2120
 protect_site() {
     local n
     for n in pbx-a pbx-b pbx-w; do install_product $n; done
