@@ -268,10 +268,12 @@ impl<M: Memory> Disk<M> {
     pub(super) fn is_apply_due(&mut self, env: &Env<M>) -> bool {
         let now = env.now();
         let (from, to) = (self.log.applied_number(), self.appliable_end());
+        // Records past `stop_at` age too. Otherwise each pause would restart their delay.
+        let end = self.committed_number(self.committed).max(to);
         let (is_urgent, log, applier) = (self.is_urgent(), &self.log, &mut self.applier);
-        applier.awaits_event = false;
-        let backlog = backlog(log, from, to);
-        applier.writeback.note_committed(to, backlog, now);
+        applier.awaits_event = to < end;
+        let backlog = backlog(log, from, end);
+        applier.writeback.note_committed(end, backlog, now);
         if from == to {
             applier.overdue_end = None;
             return false;
