@@ -103,9 +103,20 @@ fn pages_read(scene: &mut Scene) -> u64 {
     message.expect("it says so")
 }
 
+/// Waits for the victim's write-back. Its next start would otherwise change more pages.
+fn await_applied(scene: &mut Scene) {
+    scene.await_caught_up(VICTIM, 0);
+    scene.await_status(VICTIM, "its stores have it", |s| {
+        s.seq.durable.is_some() && s.seq.applied == s.seq.durable
+    });
+}
+
 #[test]
 fn a_start_after_a_crash_reads_only_the_checksum_pages_changed_since_the_last_stop() {
-    let (mut scene, _) = with_stopped_victim();
+    let mut scene = Scene::serving(small());
+    run_load(&mut scene);
+    await_applied(&mut scene);
+    scene.cluster.terminate(VICTIM).expect("stopped");
     scene.cluster.start(VICTIM).expect("it starts again");
     assert_eq!(pages_read(&mut scene), 0);
     let mut streams = scene.busy_streams();
@@ -113,10 +124,7 @@ fn a_start_after_a_crash_reads_only_the_checksum_pages_changed_since_the_last_st
     let load = scene.start_load(0, streams);
     scene.await_writes(&load, 10);
     scene.stop_load(load);
-    scene.await_caught_up(VICTIM, 0);
-    scene.await_status(VICTIM, "its stores have it", |s| {
-        s.seq.durable.is_some() && s.seq.applied == s.seq.durable
-    });
+    await_applied(&mut scene);
     scene.cluster.kill(VICTIM).expect("killed");
     scene.cluster.start(VICTIM).expect("it starts again");
     let since = pages_read(&mut scene);

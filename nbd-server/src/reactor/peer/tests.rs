@@ -1,4 +1,4 @@
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,11 +159,16 @@ fn short_batches_arrive_whole_in_any_pieces() {
         drop(used);
         let mut engine = engine(&pool);
         let (mut peer, mut far) = connect(SHORT_BATCH_LEVEL, &pool);
-        let mut pieces = wire.chunks(piece_bytes);
+        // This thread also submits the receives, so it must not wait for room in the socket.
+        far.set_nonblocking(true).unwrap();
+        let mut rest = wire.as_slice();
         while peer.advance(&mut engine, 0) == Progress::Waits
             && engine.core.frames.len() < batches.len()
         {
-            far.write_all(pieces.next().unwrap_or_default()).unwrap();
+            match far.write(&rest[..piece_bytes.min(rest.len())]) {
+                Ok(bytes) => rest = &rest[bytes..],
+                Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
+            }
             let mut completions = Vec::new();
             engine.ring.enter(Some(Duration::ZERO)).unwrap();
             engine.ring.reap(&mut completions);
