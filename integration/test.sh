@@ -110,6 +110,7 @@ sort -rn -o "$logs/times" "$logs/times"
 mapfile -t missing < <(missing_packages "${packages[@]}")
 [ ${#missing[@]} = 0 ] || echo "missing packages: ${missing[*]} (apt-get install ${missing[*]})"
 
+repeat_failures
 echo "$SECONDS s"
 echo "$passed passed, $failed failed, $skipped skipped"
 [ "$failed" = 0 ]

@@ -1,15 +1,25 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # Counts and prints the results of the parts.
 
-passed=0 failed=0 skipped=0
+passed=0 failed=0 skipped=0 failed_parts=()
 
 say() { echo "== $*"; }
 pass() { passed=$((passed + 1)); echo "passed: $1 ($2 s)"; }
 skip() { skipped=$((skipped + 1)); echo "skipped: $1 ($2)"; }
 fail() {
-    failed=$((failed + 1))
+    failed=$((failed + 1)) failed_parts+=("$1")
     echo "failed: $1; the end of $2:"
     tail -n 60 "$2" | sed 's/^/    /'
+}
+
+# Names each failed part again, with its reason. A CI service may keep only the end of the output.
+repeat_failures() {
+    local name
+    for name in "${failed_parts[@]}"; do
+        echo "FAILED: $name"
+        { grep -aE '^FAILED|^ +(FAIL|TIMEOUT|SIGABRT) ' "$logs/$name.log" || tail -n 5 "$logs/$name.log"; } |
+            awk '!seen[$0]++ && ++count <= 5 { print "    " substr($0, 1, 300) }'
+    done
 }
 
 # ended NAME SECONDS CODE: counts and reports a finished part. Exit code 0 means passed. 77 means

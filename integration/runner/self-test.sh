@@ -121,14 +121,16 @@ schedule() (
     logs=$work failing=$1 wanted=("${@:2}")
     . "$root/integration/runner/report.sh"
     . "$root/integration/runner/schedule.sh"
-    run() { [ "$1" != "$failing" ]; }
+    run() { [ "$1" != "$failing" ] || ! printf '%s\n' 'FAILED: why' 'a log' 'FAILED: why'; }
     say() { sorted "$1" "${!running[@]}" >> "$work/starts"; }
     : > "$work/starts"
     sort_wanted quickest
     run_wanted > /dev/null
+    repeat_failures > "$work/repeated"
     echo "$passed passed, $failed failed"
 )
 equals "$(schedule fio manual pbx fio copy qemu build)" "5 passed, 1 failed"
+equals "$(paste -sd , "$work/repeated")" "FAILED: fio,    FAILED: why"
 equals "$(paste -sd , "$work/starts")" "build,qemu,copy qemu,copy fio qemu,pbx,manual"
 equals "$(schedule build build compile lint fio tests)" "1 passed, 1 failed"
 equals "$(schedule tests build tests kernel mount)" "3 passed, 1 failed"
