@@ -53,6 +53,32 @@ fn one_connection_lists_the_legs_and_ends_an_abandoned_one() {
 }
 
 #[test]
+fn a_waiting_leg_stays_if_it_was_not_recovered_or_its_partner_exists() {
+    let login = RECORDED.split_once(">>> api").unwrap().0;
+    let turns = [
+        ("status", "UP"),
+        ("uuid_getvar new recovered", "_undef_"),
+        ("uuid_getvar paired recovered", "true"),
+        ("uuid_getvar paired signal_bond", "other"),
+        ("uuid_exists other", "true"),
+    ]
+    .map(|(command, answer)| {
+        let header = format!(
+            "Content-Type: api/response\nContent-Length: {}",
+            answer.len()
+        );
+        format!(">>> api {command}\n{header}\n\n{answer}")
+    });
+    let (settings, server) = serve(vec![login.to_owned() + &turns.concat() + &turns[0]]);
+    let mut console = Console::default();
+    console.ask_with("status", &settings).unwrap();
+    console.end_if_abandoned("new").unwrap();
+    console.end_if_abandoned("paired").unwrap();
+    console.ask_with("status", &settings).unwrap();
+    server.join().unwrap();
+}
+
+#[test]
 fn a_refusal_or_half_an_answer_is_an_error_and_the_next_question_connects_again() {
     let until = |end| RECORDED.split_once(end).unwrap().0.to_owned();
     let refused = until(">>> api").replace("+OK accepted", "-ERR invalid");
