@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs a real-time Asterisk beside all our units, on a guest with one CPU and CONFIG_RT_GROUP_SCHED.
-# Asterisk must keep its priority, only the threads for the lease may run ahead of it, and a busy
+# Asterisk must keep its priority, only the threads that cannot wait may run ahead of it, and a busy
 # CPU must not cost the lease.
 . "$(dirname "$0")/../lib.sh"
 . "$here/asterisk/site.sh"
@@ -28,12 +28,21 @@ run pbx-a "! grep -rE '^((Startup)?CPU(Weight|Shares|Quota)|Delegate)' /{usr/lib
 run pbx-a 'ps -o cls=,rtprio= -p $(systemctl show -P MainPID asterisk) | grep "RR *10"'
 say "Asterisk has real-time priority, and no unit turns on the cpu controller"
 
+# Asterisk's scripts inherit its priority, so they end before any ordinary thread has run.
+for n in pbx-a pbx-b; do run $n "echo 1 > /opt/rates"; done
+run pbx-a "chrt --rr 10 bash -e" << 'END'
+sleep 2
+sh -c 'echo $$ > /sys/fs/cgroup/system.slice/asterisk.service/cgroup.procs && exec cat /opt/rates'
+END
+wait_for 20 "the file of a real-time script is listed" on pbx-a "replctl files | grep /opt/rates > /dev/null"
+say "the file of a real-time script is listed"
+
 # Prints the names of the threads with any priority, apart from the kernel's and Asterisk's.
 raised() {
     on pbx-a "ps -L -N --ppid 2 -u asterisk -o cls=,ni=,comm=" |
         awk '$1 != "TS" || $2 < 0 { print $3 }' | LC_ALL=C sort -u | xargs | tee "$T/raised.log"
 }
-for_lease="guard network news precedence repl-guard replctl repld reporter"
+for_lease="guard network news opens precedence repl-guard replctl repld reporter"
 are_raised() { [ "$(raised)" = "$1" ]; }
 wait_for 20 "only the threads for the lease and the I/O are raised" are_raised "data $for_lease"
 

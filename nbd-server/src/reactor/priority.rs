@@ -65,8 +65,8 @@ pub(crate) fn is_enabled() -> bool {
     IS_ENABLED.load(Ordering::Relaxed)
 }
 
-/// Lets the calling thread run ahead of the phone server. Use it only for short work on which the
-/// lease or the silence of the service depends.
+/// Lets the calling thread run ahead of the phone server. Use it only for short work that cannot
+/// wait, as for the lease or the silence of the service.
 pub fn raise_thread() {
     let thread = gettid();
     IS_RAISED.set(true);

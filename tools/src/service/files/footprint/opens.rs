@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::priority;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -25,7 +26,10 @@ use crate::system::mutex::lock;
 use crate::system::paths::below;
 use crate::system::{mounts, processes, step};
 
-/// An event names only a process id, which must be looked up before that process has ended.
+/// An event names only a process id, which must be looked up before that process has ended. The scripts
+/// of a real-time Asterisk inherit its priority. So the reader runs ahead of them, for this long at a time.
+const RAISED_TIME: Duration = Duration::from_millis(2);
+/// The reader's priority for the rest of a backlog.
 const NICENESS: i32 = -10;
 /// Bounds the work while another program reads a whole disk.
 const EVENTS_PER_SECOND_MAX: usize = 20_000;
@@ -122,6 +126,20 @@ fn own_path(file: BorrowedFd<'_>, shown: &Path) -> Option<PathBuf> {
         .find(is_same)
 }
 
+/// Waits with a raised priority, and gives that up during a backlog.
+fn await_events(sources: &mut [PollFd<'_>], raised_at: &mut Option<Instant>) {
+    if poll(sources, PollTimeout::ZERO) == Ok(0) {
+        if raised_at.is_none() {
+            priority::raise_thread();
+        }
+        let _ = poll(sources, PollTimeout::NONE);
+        *raised_at = Some(Instant::now());
+    } else if raised_at.take_if(|at| at.elapsed() > RAISED_TIME).is_some() {
+        priority::lower_thread();
+        let _ = rustix::process::setpriority_process(None, NICENESS);
+    }
+}
+
 struct Reader {
     group: Fanotify,
     inbox: Arc<Mutex<Inbox>>,
@@ -160,7 +178,7 @@ impl Reader {
     }
 
     fn run(mut self, end: &EventFd, mounts: &File) {
-        let _ = rustix::process::setpriority_process(None, NICENESS);
+        let mut raised_at = None;
         let (mut second, mut count, mut day) = (Instant::now(), 0, Instant::now());
         loop {
             let mut sources = [
@@ -168,7 +186,7 @@ impl Reader {
                 PollFd::new(mounts.as_fd(), PollFlags::POLLPRI),
                 PollFd::new(self.group.as_fd(), PollFlags::POLLIN),
             ];
-            let _ = poll(&mut sources, PollTimeout::NONE);
+            await_events(&mut sources, &mut raised_at);
             match sources.map(|source| source.any() == Some(true)) {
                 [true, ..] => return,
                 [_, true, _] => self.mark_disks(),
