@@ -59,6 +59,8 @@ struct Keeper<'a> {
     outdated: BTreeSet<String>,
     /// The ids of the containers that the operator has stopped.
     stopped: BTreeSet<String>,
+    /// The ids of the containers that have started since the last look. They may have ended again.
+    started: BTreeSet<String>,
     /// The failures of the start, until each part has its container.
     uncreated: Vec<String>,
     away_since: BTreeMap<Slot, Instant>,
@@ -79,6 +81,7 @@ pub(in super::super) fn run(project: &Project, must_stop: Cancel<'_>) -> Result<
             .unwrap_or_default(),
         outdated: BTreeSet::new(),
         stopped: BTreeSet::new(),
+        started: BTreeSet::new(),
         uncreated: Vec::new(),
         away_since: BTreeMap::new(),
         crashes: BTreeMap::new(),
@@ -210,6 +213,11 @@ impl Keeper<'_> {
             .iter()
             .filter(|container| !self.outdated.contains(&container.id));
         self.blueprint.follow(&Vec::from_iter(current.cloned()))?;
+        let started = std::mem::take(&mut self.started);
+        for part in &mut self.blueprint.parts {
+            let found = part.among(&all).filter(|found| part.is_made_as(found));
+            part.is_wanted |= found.is_some_and(|found| started.contains(&found.id));
+        }
         Ok(all)
     }
 
@@ -343,6 +351,9 @@ impl Keeper<'_> {
             event.actor["ID"].as_str().unwrap_or_default(),
             &event.actor["Attributes"],
         );
+        if event.action == "start" {
+            self.started.insert(id.to_owned());
+        }
         match event.action.as_str() {
             _ if labels["com.docker.compose.oneoff"] != "False" => return,
             "kill" if !OTHER_SIGNALS.iter().any(|other| labels["signal"] == *other) => {}
