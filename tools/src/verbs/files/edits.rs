@@ -140,7 +140,7 @@ pub(super) fn take(
         };
         match taken.and_then(|()| edits::settle_these(site, &[edit.outline()]).map_err(failed)) {
             Ok(_) => say(&format!(
-                "The service has the change of {}. Reload the server that reads it.",
+                "The service has the change of {}. Reload or restart the server that reads it.",
                 line(edit.path.display())
             )),
             Err(failure) => failures.push(failure.line()),

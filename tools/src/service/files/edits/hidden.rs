@@ -33,7 +33,7 @@ const WATCHES_MAX: usize = 300;
 /// The most settings of each directory whose text is kept, to show a later change.
 const TEXTS_MAX: usize = 300;
 /// A package's scripts upgrade the database that it finds. A folder with such an entry holds one.
-const DATABASE_MARKS: [&str; 3] = ["ibdata1", "aria_log_control", "PG_VERSION"];
+const DATABASE_MARKS: [&str; 4] = ["ibdata1", "aria_log_control", "PG_VERSION", "core.db"];
 
 /// A file's size, and the time of its last write. `chown` changes neither.
 type Stamp = (u64, i64, i64);

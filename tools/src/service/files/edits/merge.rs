@@ -100,6 +100,10 @@ fn diffutils(program: &str, options: &[&str], texts: &[&[u8]]) -> io::Result<(bo
 }
 
 pub(super) fn difference(before: &[u8], after: &[u8]) -> io::Result<String> {
+    let has_key = |text| String::from_utf8_lossy(text).contains("PRIVATE KEY-----");
+    if has_key(before) || has_key(after) {
+        return Ok("The file has a private key, and is not shown.\n".to_owned());
+    }
     let options = [
         "--unified=2",
         "--show-function-line=^\\[",
@@ -163,6 +167,14 @@ mod tests {
         );
         assert!(!outline.is_in(OLD.as_bytes()));
         assert!(!outline.is_in(OLD.replace("one", "other").replace("two", "new").as_bytes()));
+    }
+
+    #[test]
+    fn a_private_key_is_not_shown() {
+        let key = b"-----BEGIN EC PRIVATE KEY-----\nsecret\n";
+        assert!(difference(b"", b"secret\n").unwrap().contains("+secret"));
+        assert!(!difference(b"", key).unwrap().contains("secret"));
+        assert!(!difference(key, b"").unwrap().contains("secret"));
     }
 
     #[test]
