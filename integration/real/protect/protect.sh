@@ -249,12 +249,22 @@ kills() {
         fi
         is_protected pbx-a
         interrupted pbx-a KILL $at "$undo" && is_open=yes
+        ! shows pbx-a "did not finish on pbx-a" || ! grep -E 'systemctl|adjust' "$T/status.log" || die "the advice works against the revert"
         run pbx-a "$undo"
         is_local pbx-a
         interrupted pbx-a KILL $at "$protect" > /dev/null
         run pbx-a "$undo"
         is_local pbx-a
     done
+}
+
+# As after the upgrade of a database, a unit leaves the section and then the host.
+former_unit() {
+    local n unit=/etc/systemd/system/former.service
+    for n in pbx-a pbx-b; do run $n "printf '[Service]\nExecStart=sleep infinity\n' > $unit && systemctl daemon-reload"; done
+    run pbx-a "systemctl start former && ${protect/--unit/--unit former --unit}"
+    run pbx-a "replctl service stop && sed -i 's/\"former.service\", //' $file && replctl adjust && replctl service start"
+    run pbx-a "rm $unit && systemctl daemon-reload && $undo"
 }
 
 power_cut() {
@@ -266,7 +276,7 @@ power_cut() {
     run pbx-a "$undo"
 }
 
-[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume failures kills power_cut
+[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume former_unit failures kills power_cut
 need_root
 need setfacl setfattr
 scratch

@@ -80,6 +80,9 @@ pub(super) fn find(
             ));
         }
     }
+    for report in survey.reports() {
+        causes.retain(|cause| !is_part_of_protect(report, cause));
+    }
     revival::put_first(survey, service, &mut causes);
     causes.sort_by_key(|cause| cause.urgency);
     causes
@@ -93,6 +96,23 @@ fn is_part_of_move(survey: &Survey<'_>, cause: &Cause) -> bool {
         !survey.is_witness(name) && survey.is_away(name) && !survey.views(name).any(is_member)
     };
     cause.code == Code::NotAdmitted.name() || cause.node.as_deref().is_some_and(is_awaited)
+}
+
+/// Whether an unfinished `replctl protect` on the host of `report` explains the cause. That command
+/// sets the host's config, files and units, and the usual repairs would work against it.
+fn is_part_of_protect(report: &Report, cause: &Cause) -> bool {
+    const EFFECTS: [Code; 3] = [Code::NoAutoFailover, Code::OtherSettings, Code::UnusedEdit];
+    let is_there = |advice: &[Advice]| advice.iter().any(|step| step.host == report.node);
+    let unfinished = report.findings.iter().find(|finding| {
+        finding.code() == Some(Code::Unprotected)
+            && !finding.spares_service
+            && is_there(&finding.advice)
+    });
+    unfinished.is_some_and(|unfinished| match cause.is(Code::Unprotected) {
+        // The Primary also reports a standby that is not set up.
+        true => is_there(&cause.advice) && cause.advice != unfinished.advice,
+        false => cause.node.as_ref() == Some(&report.node) && EFFECTS.iter().any(|c| cause.is(*c)),
+    })
 }
 
 /// Whether the Primary has the only copy, and all other data nodes have yet to be admitted.

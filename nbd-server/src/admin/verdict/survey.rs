@@ -150,8 +150,12 @@ impl<'a> Survey<'a> {
         let Some(report) = self.report(name) else {
             return false;
         };
+        // During a revert, the asking host's file may have lost its `[service]` already.
+        let has_service = self.config.service.is_some()
+            || Host::of(self.config, report)
+                .is_some_and(|host| rules::settings::has_service(self.config, host));
         // The guard silences a `[service]` without `auto-failover`. A notice may only be an update.
-        let is_abandoned = self.config.service.is_some()
+        let is_abandoned = has_service
             && report
                 .findings
                 .iter()

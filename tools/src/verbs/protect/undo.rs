@@ -155,6 +155,11 @@ pub(super) fn abandon(job: &Job<'_>) -> Actions {
 /// Returns the actions that move the service from the volumes to local directories.
 pub(super) fn return_data(job: &mut Job<'_>) -> Result<Actions, Failure> {
     let (mut actions, names) = (Actions::default(), job.note_units()?);
+    // A unit that has left `[service]` stays as it is, such as the database from before an upgrade.
+    // `names` can lack a socket or a timer, because systemd forgets those once they are disabled.
+    job.record
+        .units
+        .retain(|unit| names.contains(&unit.name) || !unit.name.ends_with(".service"));
     if job.record.step != Step::Returned {
         actions.add(
             format!("disable {}, and stop the service", job.failover_unit),

@@ -64,7 +64,7 @@ pub(super) fn have_service(pair: Pair<'_>) -> bool {
     has_service(pair.config, pair.active) && has_service(pair.config, pair.standby)
 }
 
-fn has_service(config: &Config, host: Host<'_>) -> bool {
+pub(crate) fn has_service(config: &Config, host: Host<'_>) -> bool {
     host.get(&LOADED)
         .map_or(config.service.is_some(), |loaded| loaded.service.is_some())
 }

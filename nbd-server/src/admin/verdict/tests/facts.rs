@@ -10,7 +10,7 @@ use crate::admin::facts::topics::*;
 use crate::admin::facts::{Facts, Topic, encode};
 use crate::admin::inventory::Step;
 use crate::admin::service::Phase;
-use crate::admin::{Code, Finding, Severity};
+use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::history::Digest;
 
 const SERVICE: &str =
@@ -295,6 +295,32 @@ fn a_host_without_alerts_is_named_once_whatever_its_role() {
         loaded.has_notify = Some(false)
     });
     assert_eq!(scene.commands(), ["b# replctl adjust --all"]);
+}
+
+#[test]
+fn an_unfinished_revert_has_one_command_and_shows_the_outage() {
+    for (host, health) in [("a", Health::Down), ("b", Health::Degraded)] {
+        let mut scene = equal("abw");
+        let mut facts = facts_of(&mut scene, host).clone();
+        edit(&mut facts, CONFIG_FILE, |file| {
+            (file.step, file.storage_digest) = (Step::Leaving, None);
+            file.not_loaded.insert("[service]".into())
+        });
+        let finish = Advice::replctl(&scene.config, host, "finish it", "protect --undo --yes");
+        let unfinished = Finding::new(Code::Unprotected, Severity::Degraded, "unfinished", "");
+        let stopped = faults::no_auto_failover(Severity::Degraded, "pbx", host, host == "a");
+        scene.finds(host, stopped);
+        scene
+            .report(host)
+            .findings
+            .push(unfinished.with_advice([finish]));
+        (scene.report(host).facts, scene.config.service) = (Some(facts), None);
+        assert_eq!(
+            scene.commands(),
+            [format!("{host}# replctl protect --undo --yes")]
+        );
+        assert_eq!(scene.verdict().health, health);
+    }
 }
 
 #[test]
