@@ -8,4 +8,5 @@ run "$active" "fwconsole restart && mariadb -e 'create database newest' && replc
 run "$standby" "mariadb newest -e '' && ! systemctl is-active by-hand && systemctl is-active editor"
 finds "$standby" "(sleep) uses this host"
 run "$standby" "$(grep -o -m 1 'kill [0-9]*' "$T/status.log")"
+run "$standby" "replctl files drop /etc/asterisk/draft"
 serves "$standby"
