@@ -219,7 +219,8 @@ third_boot() {
     for n in pbx-b pbx-c; do by_hand $n; done
     serves 60
     within 60 settled pbx-a
-    hide_devices
+    # The other hosts have no [failover], so the guard would wait for them.
+    run pbx-a "systemctl stop replicator-guard@pbx"
     say "up again with the majority; now the host is shut down"
     keep_journal
     touch $share/passed
