@@ -53,7 +53,7 @@ impl BuiltIn<'_> {
         description
             .write(&root)
             .map_err(cannot("write to", &root))?;
-        self.warn_of_links(&root)?;
+        self.warn_of_links(&root, &description.volumes)?;
         served.check()?;
         repository.unlock(stop);
         room::reserve(repository);
@@ -108,11 +108,11 @@ impl BuiltIn<'_> {
         }
     }
 
-    fn warn_of_links(&self, root: &Path) -> Result<(), Failure> {
+    fn warn_of_links(&self, root: &Path, volumes: &[Volume]) -> Result<(), Failure> {
         if self.repository.version(self.stop)? >= (0, 16) {
             return Ok(());
         }
-        tree::walk(root, |path, file| {
+        let check = |path: &Path, file: &std::fs::Metadata| {
             if file.is_symlink() && path.read_link()?.to_str().is_none() {
                 say(&format!(
                     "warning: the link {:?} gets a wrong target in the backup, because its target \
@@ -121,7 +121,10 @@ impl BuiltIn<'_> {
                 ));
             }
             Ok(())
-        })
+        };
+        // A walk of `root` would not enter the mounts.
+        let mut mounted = volumes.iter().filter(|volume| volume.file_system.is_some());
+        mounted.try_for_each(|volume| tree::walk(&root.join(&volume.name), check))
     }
 
     fn store(
