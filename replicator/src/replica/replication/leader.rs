@@ -323,6 +323,10 @@ impl Leader {
         let is_committed = committed == disk.log().tail().id.seq;
         if keeps_lease && demotion.record.is_none() && (is_committed || is_late) {
             demotion.deadline = None;
+            // No later frame would let the peers apply the last writes.
+            if self.announced_commit < committed {
+                self.repeat_heartbeat(env, disk, peers);
+            }
             return Some(TermEnd::LeaseKept);
         }
         if is_late {

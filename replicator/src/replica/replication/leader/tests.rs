@@ -274,6 +274,25 @@ fn the_lease_counts_from_the_first_sending_of_a_heartbeat_less_the_drift() {
 }
 
 #[test]
+fn a_demotion_that_keeps_the_lease_announces_the_last_commit_once() {
+    let mut t = Term::established(ALL);
+    t.bench.append(0);
+    t.bench.persist();
+    t.tick();
+    t.ack(B, 2);
+    t.answerable();
+    t.demote(1);
+    for _ in 0..2 {
+        let Bench { rig, peers, .. } = &mut t.bench;
+        let end = t
+            .leader
+            .poll_demotion(&mut rig.env, &mut rig.disk, peers, true);
+        assert_eq!(end, Some(TermEnd::LeaseKept));
+    }
+    assert_eq!(t.tick(), [(1, 2, 1)]);
+}
+
+#[test]
 fn a_committed_write_waits_for_the_next_heartbeat_and_any_other_record_does_not() {
     let mut t = Term::established(ALL);
     t.bench.append(0);
