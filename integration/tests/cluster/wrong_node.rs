@@ -264,8 +264,11 @@ fn the_last_line_says_why_repld_ended() {
     scene.cluster.create(0).expect("created");
     scene.cluster.start(0).expect("starts");
     // A separate thread writes the log. Repeat the run to catch a log line after the error.
-    for _ in 0..10 {
-        let output = ends("pbx-a", &[]);
+    let outputs = std::thread::scope(|scope| {
+        let runs = [(); 10].map(|()| scope.spawn(|| ends("pbx-a", &[])));
+        runs.map(|run| run.join().expect("repld runs"))
+    });
+    for output in outputs {
         let message = last_line(&output);
         assert!(
             output.status.code() == Some(exit::FAILED) && message.contains("is locked by"),

@@ -28,6 +28,9 @@ use crate::host::lossy;
 /// How long to wait for a busy file before it is reported as in use. Programs that only probe a
 /// file, such as udev, finish sooner.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
+/// The same for a data directory. A killed process looks alive until it gets the processor, and a lock
+/// that is released during the search for its holder seems to belong to another container.
+const EXIT_TIME: Duration = Duration::from_secs(2);
 /// The delay before a wait is first reported. The report is repeated every `REPORT_EVERY`.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 const REPORT_EVERY: Duration = Duration::from_secs(30);
@@ -118,10 +121,11 @@ impl DataDirLock {
             }
             match locked_by(&path) {
                 User::Ended(_) => backoff.pause("a killed process has not exited yet"),
-                _ => {
+                _ if backoff.has_been_in_use_for(EXIT_TIME) => {
                     let data_dir = data_dir.to_owned();
                     return Err(LockError::Held { data_dir });
                 }
+                _ => backoff.pause("it is in use"),
             }
         }
     }
@@ -207,7 +211,7 @@ pub fn claim(
                 return Ok(file);
             };
             // The kernel detaches a loop device a moment after its file system is unmounted.
-            if backoff.since.elapsed() >= GRACE_PERIOD {
+            if backoff.has_been_in_use_for(GRACE_PERIOD) {
                 return Err(ClaimError::Loop(found));
             }
             backoff.pause("a loop device is attached to it");
@@ -237,7 +241,7 @@ pub fn claim(
             }
             Some(User::Other) => ClaimError::DeviceBusy(path.to_owned()),
         };
-        if backoff.since.elapsed() >= GRACE_PERIOD {
+        if backoff.has_been_in_use_for(GRACE_PERIOD) {
             return Err(error);
         }
         backoff.pause("it is in use");
@@ -399,6 +403,7 @@ struct Backoff<'a> {
     path: &'a Path,
     report: Tell<'a>,
     since: Instant,
+    in_use_since: Option<Instant>,
     reported: Option<Instant>,
     pause: Duration,
 }
@@ -409,9 +414,16 @@ impl<'a> Backoff<'a> {
             path,
             report,
             since: Instant::now(),
+            in_use_since: None,
             reported: None,
             pause: PAUSE_MIN,
         }
+    }
+
+    /// Counts from the first call, because a wait for a killed process may have come before it.
+    fn has_been_in_use_for(&mut self, time: Duration) -> bool {
+        let now = Instant::now();
+        now - *self.in_use_since.get_or_insert(now) >= time
     }
 
     fn pause(&mut self, why: &str) {

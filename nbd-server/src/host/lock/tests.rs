@@ -88,6 +88,21 @@ fn probing_the_directory_lock_does_not_make_taking_it_fail() {
 }
 
 #[test]
+fn the_directory_lock_is_taken_from_a_holder_that_is_just_ending() {
+    let dir = TempDir::new().unwrap();
+    let held = Mutex::new(Some(DataDirLock::take(dir.path(), &quiet).unwrap()));
+    let report = |_: &str| drop(held.lock().unwrap().take());
+    DataDirLock::take(dir.path(), &report).unwrap();
+}
+
+#[test]
+fn a_long_wait_for_a_killed_process_does_not_use_up_the_grace_period() {
+    let mut backoff = Backoff::new("store".as_ref(), &quiet);
+    backoff.since -= GRACE_PERIOD;
+    assert!(!backoff.has_been_in_use_for(GRACE_PERIOD));
+}
+
+#[test]
 fn a_process_with_an_invalid_utf8_name_counts_as_running() {
     let dir = TempDir::new().unwrap();
     // The kernel truncates the name to 15 bytes, in the middle of a UTF-8 character.
