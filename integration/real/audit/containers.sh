@@ -31,7 +31,10 @@ start_containers() {
     both "mkdir -p /etc/docker /var/lib/phone && echo '{\"storage-driver\": \"vfs\", \"live-restore\": true}' > /etc/docker/daemon.json"
     both "printf '[storage]\ndriver = \"vfs\"\nrunroot = \"/run/containers/storage\"\ngraphroot = \"/var/lib/containers/storage\"\n' > /etc/containers/storage.conf"
     both "mkdir -p image/{etc/alternatives,var/{run,log,spool}/asterisk} && mkdir -m 1777 image/tmp && cp -a --parents /{bin,sbin,lib*} /etc/{passwd,group,alternatives/my.cnf} image/"
-    both "systemctl enable --now docker && tar -C image -cf image.tar . && podman import image.tar localhost/empty"
+    # The times of the files count in an image of Podman. They must not count in one of Docker.
+    both "tar -C image --sort=name --mtime=@0 -cf image.tar . && podman import image.tar localhost/empty"
+    run pbx-b "tar -C image --sort=name --mtime=@1 -cf image.tar ."
+    both "systemctl enable --now docker"
     both "docker import image.tar localhost/empty && docker import image.tar localhost/phone"
     for n in pbx-a pbx-b; do put $n /root/pbx -m644 "$here/audit/compose.yaml"; done
     both "docker run -d --name other --restart always $plain $idle"
