@@ -44,7 +44,10 @@ start() {
     ! runs || return 0
     setsid "${program[@]}" >> "$LOG" 2>&1 < /dev/null &
     echo $! > "/run/$unit.pid"
-    until "${ready[@]}" > /dev/null 2>&1; do runs && sleep 0.05 || exit 1; done
+    until "${ready[@]}" > /dev/null 2>&1; do
+        runs || { tail -n 1 "$LOG" >&2; exit 1; }
+        sleep 0.05
+    done
 }
 case ${*:1:$#-1} in
     start | "enable --now") start ;;

@@ -25,6 +25,8 @@ die() {
         [ -s "$log" ] && { echo "--- the end of ${log##*/}"; tail -n 15 "$log"; } >&2
     done
     echo "FAILED: $*" >&2
+    # A status begins with its verdict, which the end of its log lacks.
+    sed -n '1s/^/FAILED after this status: /p' "$T/status.log" >&2 2> /dev/null
     exit 1
 }
 
