@@ -3,9 +3,12 @@
 file=/etc/asterisk/features.conf
 unused() { has_verdict "$active" "^pbx is degraded.*does not use the change of $2 that was made on $1"; }
 
+# A folder with the databases of FreeSWITCH is no edit.
+run "$standby" "mkdir /etc/asterisk/db && echo rows | tee /etc/asterisk/db/{core,fifo}.db"
 run "$active" "sed -i '1i ; newer' $file"
 run "$standby" "echo '; on the standby' >> $file"
 unused "$standby" $file
+run "$standby" "rm -r /etc/asterisk/db"
 run "$standby" "grep 'nothing reports that' <(replctl protect --revert --dry-run)"
 fails "$standby" "does not exist" "replctl files take $file.typo"
 run "$standby" "replctl files edits | grep -x '+; on the standby' && replctl files take $file"

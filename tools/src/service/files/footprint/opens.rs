@@ -269,3 +269,19 @@ impl Reader {
         let _ = self.bell.write(1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reader_gives_up_its_priority_for_the_rest_of_a_backlog() {
+        let backlog = EventFd::from_value(1).unwrap();
+        let mut sources = [PollFd::new(backlog.as_fd(), PollFlags::POLLIN)];
+        let mut raised_at = Some(Instant::now() - 2 * RAISED_TIME);
+        for _ in 0..2 {
+            await_events(&mut sources, &mut raised_at);
+            assert_eq!(raised_at, None);
+        }
+    }
+}
