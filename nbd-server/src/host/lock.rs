@@ -28,9 +28,9 @@ use crate::host::lossy;
 /// How long to wait for a busy file before it is reported as in use. Programs that only probe a
 /// file, such as udev, finish sooner.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
-/// The same for a data directory. A killed process looks alive until it gets the processor, and a lock
-/// that is released during the search for its holder seems to belong to another container.
-const EXIT_TIME: Duration = Duration::from_secs(2);
+/// How long to wait for a locked data directory, whose holder may be exiting. A killed process looks
+/// alive until it is scheduled. A holder that exits during [`locked_by`] appears as [`User::Unseen`].
+const DATA_DIR_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// The delay before a wait is first reported. The report is repeated every `REPORT_EVERY`.
 const REPORT_AFTER: Duration = Duration::from_secs(1);
 const REPORT_EVERY: Duration = Duration::from_secs(30);
@@ -89,7 +89,7 @@ impl DataDirLock {
     /// blocked on a disk, this waits until that process is gone.
     ///
     /// # Errors
-    /// Returns [`LockError::Held`] if a running process holds the lock.
+    /// Returns [`LockError::Held`] if a running process still holds the lock after a short wait.
     pub fn take(data_dir: &Path, report: Tell<'_>) -> Result<Self, LockError> {
         let path = data_dir.join("lock");
         let failed = |source| LockError::Io {
@@ -121,7 +121,7 @@ impl DataDirLock {
             }
             match locked_by(&path) {
                 User::Ended(_) => backoff.pause("a killed process has not exited yet"),
-                _ if backoff.has_been_in_use_for(EXIT_TIME) => {
+                _ if backoff.has_been_in_use_for(DATA_DIR_GRACE_PERIOD) => {
                     let data_dir = data_dir.to_owned();
                     return Err(LockError::Held { data_dir });
                 }
