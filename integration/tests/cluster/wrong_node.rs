@@ -256,25 +256,22 @@ fn the_last_line_says_why_repld_ended() {
     let repld = scene.cluster.programs().repld.clone();
     let config = scene.cluster.config().to_owned();
     let ends = |node: &str, args: &[&str]| run(&repld, &config, &["--node", node], args, "");
-    let message = last_line(&ends("pbx-a", &[]));
-    assert!(
-        message.contains("was never created, run `replctl create`"),
-        "{message}"
-    );
-    scene.cluster.create(0).expect("created");
-    scene.cluster.start(0).expect("starts");
-    // A separate thread writes the log. Repeat the run to catch a log line after the error.
-    let outputs = std::thread::scope(|scope| {
-        let runs = [(); 10].map(|()| scope.spawn(|| ends("pbx-a", &[])));
-        runs.map(|run| run.join().expect("repld runs"))
-    });
-    for output in outputs {
-        let message = last_line(&output);
+    // A separate thread writes the log. Repeat an immediate failure to catch a log line after the error.
+    for _ in 0..10 {
+        let message = last_line(&ends("pbx-a", &[]));
         assert!(
-            output.status.code() == Some(exit::FAILED) && message.contains("is locked by"),
+            message.contains("was never created, run `replctl create`"),
             "{message}"
         );
     }
+    scene.cluster.create(0).expect("created");
+    scene.cluster.start(0).expect("starts");
+    let output = ends("pbx-a", &[]);
+    let message = last_line(&output);
+    assert!(
+        output.status.code() == Some(exit::FAILED) && message.contains("is locked by"),
+        "{message}"
+    );
     let output = ends("pbx-a", &["--no-such-option"]);
     let message = last_line(&output);
     assert!(
