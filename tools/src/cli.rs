@@ -163,14 +163,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
             yes,
             dry_run,
             timeout,
+            facts,
         } => {
-            let options = repl_service::rollout::Options {
-                dry_run,
-                yes,
-                does_setup: true,
-                timeout_seconds: Some(timeout),
-            };
-            return adjust::adjust_all(&cli.config, &name, options);
+            let consent = repl_base::procedure::Consent::of(dry_run, yes);
+            return adjust::adjust_all(&cli.config, &name, consent, timeout, facts);
         }
         Verb::Adjust {
             dry_run, timeout, ..
@@ -208,13 +204,18 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Certs(args) => {
             let answers =
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();
-            certs::certs(
-                config,
-                node,
-                args,
-                &|| requests::adjust_if_running(node),
-                &answers,
-            )
+            // A config may be unusable until its secret exists, so `new` and `join` write that first.
+            let is_roll = args.is_roll();
+            if is_roll {
+                requests::refuse_edits_beside_tls(node)?;
+            }
+            let adjust = || {
+                if !is_roll {
+                    requests::refuse_edits_beside_tls(node)?;
+                }
+                requests::adjust_if_running(node)
+            };
+            certs::certs(config, node, args, &adjust, &answers)
         }
         Verb::Move(args) => repl_service::relocate::run_command(config, node, &args),
         Verb::Drill(args) => repl_service::relocate::drill::run(config, node, &args, &confirm),

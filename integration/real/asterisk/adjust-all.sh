@@ -14,11 +14,27 @@ have_the_config() {
     for n in "$@"; do on "$active" "cat $file" | run "$n" "cmp - $file && ! ls /etc/replicator/*.pending" || exit; done
 }
 has_verdict() { wait_for 30 "the verdict has '$1'" on "$active" "replctl status --all | grep -- '$1' > /dev/null"; }
-# interrupt_at TEXT: kills the command when it prints that text
-interrupt_at() {
-    run "$active" "rm -f said; replctl adjust --all --yes > said 2>&1 &
-        until grep -qs '$1' said; do kill -0 \$! || { cat said; exit 1; }; sleep 0.05; done; kill -KILL \$!"
+runs_service() { on "$1" "systemctl -q is-active asterisk && ip -o address | grep -F ' $address/' > /dev/null"; }
+one_runs_service() { runs_service pbx-a || runs_service pbx-b; }
+# Waits until the command's children and all rescues have ended, and the service and both supervisors run.
+recovers() {
+    local n
+    for n in pbx-a pbx-b; do
+        wait_for 30 "$n recovers" on $n "flock -n /etc/replicator/pbx.lock true &&
+            ! ls /etc/systemd/system/replicator-rescue-*.service > /dev/null 2>&1 && systemctl -q is-active replicator-failover@pbx"
+    done
+    wait_for 30 "the service runs" one_runs_service
 }
+# start_until TEXT ARGUMENTS ACTION: starts replctl in its own process group, and acts when it prints that text
+start_until() {
+    run "$active" "rm -f said; setsid replctl $2 > said 2>&1 &
+        until grep -qs '$1' said; do kill -0 \$! || grep -q '$1' said || { cat said; exit 1; }; sleep 0.01; done; $3; cat said"
+}
+# interrupt_at TEXT: kills only the command, and lets its children go on
+interrupt_at() { start_until "$1" "adjust --all --yes" 'kill -KILL $! || exit'; recovers; }
+# kill_at TEXT ARGUMENTS: kills the children too
+kill_at() { start_until "$1" "$2" 'kill -KILL -- -$!'; recovers; }
+add_directory() { run "$active" "mkdir $1 && echo hello > $1/one && sed -i '/^directories = \[/a \"$1\",' $file"; }
 # add_pbx_c [LINE]: boots a new machine, and adds it to the active host's config
 add_pbx_c() {
     add_machine pbx-c

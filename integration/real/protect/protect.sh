@@ -62,6 +62,13 @@ interrupted() {
     on "$1" ": > calls; PATH=/root/hooks:\$PATH SIGNAL=$2 AT=$3 $4" >> "$T/commands.log" 2>&1
     on "$1" "sed -n '$3s/^/$2 at /p' calls | cut -c 1-60 | grep ."
 }
+# is_rescued: waits until the service is back on pbx-a, with its newest data
+is_rescued() {
+    wait_for 90 "the rescue ends" on pbx-a "[ ! -e /etc/systemd/system/replicator-rescue-pbx-protect.service ]"
+    wait_for 60 "the service is back" on pbx-a "systemctl -q is-active notes"
+    has_newest pbx-a
+}
+cut_power() { power_off pbx-a && power_on pbx-a; }
 move_to() { run "$1" "rm -f stamp && replctl move $1"; }
 
 refusals() {
@@ -235,12 +242,12 @@ failures() {
     interrupted pbx-a HUP 5 "$protect" || die "no signal"
 }
 
-# Each kill is followed by a start by hand, which changes the local data if it is allowed.
+# Without the rescue, each kill is followed by a start by hand, which changes the local data if it is allowed.
 kills() {
     local at is_open=yes
     for ((at = 1; ${#is_open}; at++)); do
         is_open=
-        if interrupted pbx-a KILL $at "$protect"; then
+        if interrupted pbx-a KILL $at "RESCUE=no $protect"; then
             wait_for 20 "status names the interruption" shows pbx-a "did not finish on pbx-a"
             refused pbx-b "has not finished on pbx-a" "$protect"
             run pbx-a "grep -Fx '[service]' $file || systemctl start notes"
@@ -248,11 +255,11 @@ kills() {
             is_open=yes
         fi
         is_protected pbx-a
-        interrupted pbx-a KILL $at "$undo" && is_open=yes
+        interrupted pbx-a KILL $at "RESCUE=no $undo" && is_open=yes
         ! shows pbx-a "did not finish on pbx-a" || ! grep -E 'systemctl|adjust' "$T/status.log" || die "the advice works against the revert"
         run pbx-a "$undo"
         is_local pbx-a
-        interrupted pbx-a KILL $at "$protect" > /dev/null
+        interrupted pbx-a KILL $at "RESCUE=no $protect" > /dev/null
         run pbx-a "$undo"
         is_local pbx-a
     done
@@ -267,16 +274,69 @@ former_unit() {
     run pbx-a "rm $unit && systemctl daemon-reload && $undo"
 }
 
+# After each kill the service returns by itself, and the same command then completes.
+rescues() {
+    local at is_open=yes
+    for ((at = 1; ${#is_open}; at++)); do
+        is_open=
+        interrupted pbx-a KILL $at "$protect" && is_open=yes
+        is_rescued
+        run pbx-a "$protect"
+        is_protected pbx-a
+        interrupted pbx-a KILL $at "$undo" && is_open=yes
+        is_rescued
+        run pbx-a "$undo"
+        is_local pbx-a
+    done
+}
+
 power_cut() {
-    interrupted pbx-a KILL 6 "$protect" || die "no kill"
-    power_off pbx-a
-    power_on pbx-a
-    run pbx-a "replctl protect --yes"
+    interrupted pbx-a KILL 6 "RESCUE=no $protect" || die "no kill"
+    run pbx-a "! systemctl is-active notes && ! systemctl is-enabled notes"
+    cut_power
+    is_rescued
+    is_local pbx-a
+    run pbx-a "$protect"
+    interrupted pbx-a KILL 3 "RESCUE=no $undo" || die "no kill"
+    cut_power
+    is_rescued
     is_protected pbx-a
     run pbx-a "$undo"
 }
 
-[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume former_unit failures kills power_cut
+# The service returns without the directory that the volume lacks, and a later copy has its newer files.
+new_directory() {
+    run pbx-a "$protect && mkdir /opt/late && echo 1 > /opt/late/n && sed -i '/^directories = \[/a \"/opt/late\",' $file"
+    interrupted pbx-a KILL 3 "replctl protect --yes" || die "no kill"
+    is_rescued
+    interrupted pbx-a KILL 3 "RESCUE=no replctl protect --yes" || die "no kill"
+    cut_power
+    is_rescued
+    is_protected pbx-a
+    run pbx-a "! mountpoint /opt/late && replctl adjust --dry-run | grep 'new mount or directory' && replctl service stop"
+    run pbx-a "replctl protect --rescue && ! systemctl is-active notes && replctl service start"
+    run pbx-a "echo 2 > /opt/late/n && replctl protect --yes && mountpoint /opt/late && grep -x 2 /opt/late/n && $undo"
+}
+
+# record_facts HOST NAME COMMAND: with REFRESH=1, writes the facts for the unit tests of the plans
+record_facts() {
+    on "$1" "$3 --facts" > "$T/$2.json" || die "no facts from: $3"
+    [ -z "${REFRESH:-}" ] || cp "$T/$2.json" "$here/../../tools/protect/src/protect/plan/facts/"
+}
+plans() {
+    record_facts pbx-a first "$protect"
+    run pbx-a "$protect && mkdir /srv/pbx/recordings && touch /srv/pbx/recordings/1.wav"
+    record_facts pbx-b joining "$protect"
+    record_facts pbx-a last "$undo"
+    run pbx-a "$undo --dry-run | grep 'stay on the detached volume.*/srv/pbx/recordings' && rm -r /srv/pbx/recordings"
+    refused pbx-a "is immutable" "chattr +i $data; $undo"
+    run pbx-a "chattr -i $data && cp $file protected.toml && sed -i 's/= 30000/= 31000/' $file"
+    run pbx-a "$undo --dry-run | grep 'also applies.*disk_timeout_ms' && replctl mark kept"
+    refused pbx-a "destroys undo points" "sed -i '/^\[undo\]/,+1d' $file; $undo"
+    run pbx-a "cp protected.toml $file && $undo"
+}
+
+[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume former_unit plans failures kills rescues power_cut new_directory
 need_root
 need setfacl setfattr
 scratch

@@ -70,8 +70,8 @@ have_spares() {
 }
 # listens HOST IP
 listens() { wait_for 10 "$1 listens at $2" on "$1" "ss -Hltn | grep -F '$2:7789' > /dev/null"; }
-# killed HOST AT COMMAND: kills the command after that call of systemctl
-killed() { run "$1" ": > calls; ! PATH=/root/hooks:\$PATH SIGNAL=KILL AT=$2 $3"; }
+# killed HOST AT COMMAND: kills the command after that call of systemctl, and lets no rescue run
+killed() { run "$1" ": > calls; ! PATH=/root/hooks:\$PATH RESCUE=no SIGNAL=KILL AT=$2 $3"; }
 # on_both COMMAND: runs it on pbx-a and pbx-b, with the host's number in place of each %
 on_both() { run pbx-a "${1//%/1}" && run pbx-b "${1//%/2}"; }
 

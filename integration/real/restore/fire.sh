@@ -5,6 +5,8 @@
 #
 #   fire.sh            all cases
 #   fire.sh CASE...    only these; each begins and ends with a protected service on $active
+#
+# `REFRESH=1 fire.sh living new_hosts` also records the facts for the unit tests of the plans.
 # shellcheck disable=SC2154,SC2034,SC2016
 . "$(dirname "$0")/../lib.sh"
 . "$here/cluster-page.sh"
@@ -128,6 +130,15 @@ works_on_both_hosts() {
     done
 }
 
+record_facts() {
+    [ -n "${REFRESH:-}" ] && [ "$active" = "$1" ] || return 0
+    on "$1" "replctl restore --facts" > "$here/../../tools/protect/src/protect/restore/tests/$2.json" || die "no facts"
+}
+await_rescue() {
+    wait_for 120 "the rescue has ended" on "$active" "[ ! -e /etc/systemd/system/replicator-rescue-pbx-restore.service ]"
+}
+has_phones() { on "$active" "systemctl -q is-active asterisk"; }
+
 # with_kills ARGUMENT...: repeats a restore, which is killed at one more place each time
 with_kills() {
     local code
@@ -136,9 +147,12 @@ with_kills() {
         on "$active" "killed-restore $*" >> "$T/commands.log" 2>&1
         code=$?
         [ $code = 137 ] || break
+        await_rescue
         if on "$active" "grep -qs '\"writing\"' /var/lib/replicator/pbx/protect.json"; then
             run "$active" "! mountpoint /var/lib/mysql"
             wait_for 20 "status names the restore" shows "$active" "restore did not finish on $active"
+        else
+            wait_for 60 "the phones come back by themselves" has_phones
         fi
     done
     [ $code = 0 ] || die "the restore fails after a kill"
@@ -150,14 +164,35 @@ with_kills() {
 half_restore() {
     run "$active" 'mkdir -p half && printf "#!/bin/sh\nkill -KILL \$PPID\n" > half/rsync && chmod +x half/rsync'
     run "$active" 'PATH=/root/half:$PATH replctl restore --yes; [ $? = 137 ]'
+    await_rescue
+}
+
+# Cuts the power after the stop of the service, and before the first write.
+power_cut() {
+    back_up
+    run "$active" 'mkdir -p cut && printf "#!/bin/sh\ntouch /root/checks; exec sleep 600\n" > cut/e2fsck && chmod +x cut/e2fsck'
+    run "$active" 'systemd-run -E PATH=/root/cut:$PATH replctl restore --yes'
+    wait_for 120 "the restore has the volume" on "$active" "[ -e checks ]"
+    power_off "$active"
+    power_on "$active"
+    await_rescue
+    await_answer
+    run "$active" "replctl restore --abandon --yes"
+    await_ok
+    run "$active" "replctl move $active"
+    has_all_data
 }
 
 new_hosts() {
     local began
+    # With REFRESH=1, `living` has made calls since the last backup.
+    [ -z "${REFRESH:-}" ] || back_up
     burn
     buy pbx-c pbx-b pbx-w
     began=$SECONDS
-    follow fire
+    follow fire 1,5p
+    record_facts pbx-c new-host
+    follow fire '6,$p'
     say "the screen took $((SECONDS - began)) s at load $(cut -d ' ' -f 1 /proc/loadavg):$(grep -m 1 ' volume data=' "$T/commands.log")"
     register_bob
     has_all_data
@@ -182,7 +217,10 @@ living() {
     local pid
     back_up
     pid=$(asterisk_pid "$active") || die "Asterisk does not run"
+    record_facts pbx-a living
     follow trial
+    run "$active" "chattr +i /etc/asterisk/pjsip.conf && ! replctl restore --yes 2> said && grep 'nothing was changed.*chattr' said"
+    run "$active" "grep -o 'chattr -ia .*conf' said | sh"
     run pbx-b "ls /var/tmp/trial/data$mailbox/*.wav && ! replctl restore --yes"
     run "$active" "sed s/long/wrong/ /etc/replicator/restic.env > wrong && ! replctl restore --yes --from wrong && ! replctl restore"
     [ "$(asterisk_pid "$active")" = "$pid" ] || die "a trial or a refusal has restarted Asterisk"
@@ -246,6 +284,8 @@ lost_half_way() {
 }
 
 alone_with_kills() {
+    local setting=/etc/mysql/mariadb.conf.d/50-server.cnf
+    run "$active" "printf '[mysqld]\\nmax_connections = 77\\n' >> $setting"
     run "$active" "sed -i 's/^bind.*/bind = $address/' /etc/asterisk/pjsip.conf"
     back_up
     burn
@@ -254,6 +294,7 @@ alone_with_kills() {
     run pbx-c "! replctl restore --yes"
     address=192.0.2.20
     with_kills "$(block text alone | grep -o -- '--.*')" --address $address/24 --gateway 192.0.2.1
+    run pbx-c "mariadb -Ne 'select @@max_connections' | grep -x 77"
     power_off pbx-c
     power_on pbx-c
     has_old_data
@@ -266,6 +307,8 @@ alone_with_kills() {
     buy pbx-b pbx-w
     follow fire '1p; 4,5p'
     follow admit
+    run pbx-b "chattr +i $setting && ! replctl restore --only-settings --yes 2> said && grep 'nothing was changed.*chattr' said"
+    run pbx-b "chattr -i $setting"
     follow fire '8,$p'
     works_on_both_hosts
 }
@@ -280,7 +323,7 @@ script_backup() {
     has_all_data
 }
 
-cases=(new_hosts moved_half_way features living lost_half_way killed_at_start alone_with_kills script_backup)
+cases=(new_hosts moved_half_way features living power_cut lost_half_way killed_at_start alone_with_kills script_backup)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"
 need ss

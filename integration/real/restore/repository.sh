@@ -51,6 +51,10 @@ released() {
     a restore --yes
     mount_volume
     [ "$(cat "$T/live/etc/pjsip.conf" "$T/live/link" "$T/live/"$'caf\xe9' | xargs)" = "third third menu" ] || die "wrong files"
+    chmod 644 "$T/restic.env"
+    unset "${!AWS_@}"
+    a backup --enable --facts
+    [ -z "${REFRESH:-}" ] || sed "s|$T|/site|g" "$T/said.log" > "$here/../../tools/protect/src/backup/enable/facts.json"
     a backup --enable
     says "adopt unknown"
     grep -qx 'keep = "1d"' "$config" || die "the old retention is lost"
@@ -199,6 +203,40 @@ clusters() {
     grep -qx first "$T/live/office" || die "the id has not chosen the backup"
 }
 
+# "backup --enable" refuses before its first change, loads no other edit, and survives a kill at each step.
+enabling() {
+    local step
+    new_cluster pbx-a
+    chmod 644 "$T/restic.env"
+    cp "$config" "$T/plain.toml"
+    printf '[scrub]\nevery = "3d"\n' >> "$config"
+    refused "nothing was changed.*other edits.*: scrub" backup --enable
+    cp "$T/plain.toml" "$config"
+    if chattr +i "$config"; then
+        ctl pbx-a backup --enable > "$T/said.log" 2>&1
+        chattr -i "$config"
+        says "nothing was changed.*chattr"
+    else
+        skip_check "no immutable files"
+    fi
+    a backup --enable --dry-run
+    says "create the repository"
+    refused "cannot be used with" backup --dry-run --repair
+    [ ! -e "$repo" ] && cmp "$config" "$T/plain.toml" || die "a refusal or a dry run has changed the host"
+    for step in "let only" create open add "let repld"; do
+        exec 7< <(exec "$bin/replctl" --config "$config" --node pbx-a backup --enable)
+        grep -m 1 "^\[.*\] $step" <&7 || die "no step: $step"
+        kill -KILL $!
+    done
+    exec 7<&-
+    a backup --enable
+    a adjust --dry-run
+    says "nothing has changed"
+    mount_volume
+    a backup
+    restores
+}
+
 # The cluster keeps its backups through a forced promotion, and a wrong clock does not reorder them.
 identity() {
     new_cluster pbx-a pbx-b
@@ -304,7 +342,7 @@ niceness() {
     grep -q "nice $(nice -n 1 nice)$" "$T/autogroup" || die "restic's session has $(< "$T/autogroup")"
 }
 
-cases=(released destinations rot neighbours reverted loss metadata shares clusters identity strangers elsewhere full append_only variables
+cases=(released enabling destinations rot neighbours reverted loss metadata shares clusters identity strangers elsewhere full append_only variables
     niceness in_place on_xfs on_ext2 replayed during_mark failover turned_back expired)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"

@@ -9,7 +9,7 @@
 . "$here/restore/programs.sh"
 need_root
 need_restic
-need rsync nbdfuse nbdcopy mkfs.ext4 mkfs.xfs debugfs setfacl setfattr
+need rsync nbdfuse nbdcopy mkfs.ext4 mkfs.xfs debugfs setfacl setfattr chattr
 [ -c /dev/fuse ] && [ -c /dev/loop-control ] || skip "no /dev/fuse or no loop devices"
 scratch
 exec < /dev/null
@@ -102,6 +102,18 @@ user_is ""
 refused "useradd .*voice" restore --yes
 [ "$(committed)" = "$before" ] && [ ! -e "$T/pbx-a/data/pbx.download" ] || die "a refused restore has changed something"
 say "an incomplete or damaged backup, a wrong password and too little room change nothing"
+
+user_is 4001
+attach_all
+mount_all
+chattr +i "$T/ext4/large" && chattr +a "$T/ext4/dir" && chattr +i "$T/xfs/later" || die chattr
+detach_all
+refused "chattr -ia ./dir ./large.*have their old data" restore --yes --at "$good"
+refused "chattr -ia ./later.*have their old data" restore --yes --at "$good" --volume xfs
+has_state later
+chattr -ia "$T"/{ext4/large,ext4/dir,xfs/later} || die chattr
+detach_all
+say "immutable and append-only files are refused before the first write"
 
 user_is 4002
 with_program rsync 'kill -TERM $PPID; exec sleep 3600' refused "half restored" restore --yes --at "$good"

@@ -56,8 +56,17 @@ say "a rewind without room changes nothing, and starts the service again"
 run pbx-a "touch /hold && systemd-run -u rewind -p StandardError=truncate:/said $rewind --yes"
 wait_for 60 "the service is stopping" on pbx-a "systemctl show -P ActiveState app | grep -q deactivating"
 run pbx-a "systemctl stop rewind && rm /hold && grep 'the service may stay stopped' /said"
-run pbx-a "replctl service stop && replctl service start"
-say "a rewind that gets SIGTERM warns of the stopped service"
+is_rescued() { on pbx-a "test ! -e /etc/systemd/system/replicator-rescue-pbx-rewind.service"; }
+wait_for 60 "the rescue has ended" is_rescued
+run pbx-a "systemctl is-active app"
+say "after a rewind that gets SIGTERM, the service starts by itself"
+
+run pbx-a "touch /hold && systemd-run -u killed $rewind --yes"
+wait_for 60 "the service is stopping" on pbx-a "systemctl show -P ActiveState app | grep -q deactivating"
+run pbx-a "systemctl kill -s STOP killed && rm /hold && replctl service stop && systemctl kill -s KILL killed"
+wait_for 60 "the rescue has ended" is_rescued
+run pbx-a "! systemctl is-active app && replctl service start"
+say "the operator's own stop outlives a killed rewind"
 
 run pbx-a "echo pbx | $rewind 2> /said && ! grep 'service start' /said"
 run pbx-a "systemctl is-active app && grep hello /srv/pbx/voicemail"

@@ -69,6 +69,15 @@ fn secrets_are_installed_and_replaced_one_host_at_a_time() {
             .expect("taken up");
     }
 
+    // A verb for the secret loads no other edit of the config.
+    let text = fs::read_to_string(&file).expect("readable");
+    fs::write(&file, text + "[notify]\ncommand = \"/bin/true\"\n").expect("written");
+    for verb in [&["certs", "roll"][..], &["certs", "join", secret]] {
+        let refusal = scene.cluster.ctl(2, verb, BOUND).expect("it ends").stderr;
+        assert!(refusal.contains("its config file: notify."), "{refusal}");
+    }
+    with(false);
+
     // Restart nodes during the replacement, because only new connections use the new secret.
     let printed = certs(&scene, 2, &["roll"]);
     let new = word_after(&printed, "certs roll ");

@@ -7,7 +7,7 @@ use nbd_server::config::size;
 use nbd_server::internal::migration::Step;
 use nbd_server::tls::identity::{Identity, replctl};
 use repl_base::Failure;
-use repl_base::procedure::actions::refused;
+use repl_base::procedure::refused;
 use repl_base::system::drbd::sector_bytes;
 use repl_base::system::programs::within;
 use repl_base::ui::output::print;

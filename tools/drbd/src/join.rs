@@ -2,7 +2,7 @@
 
 use nbd_server::internal::migration::Step;
 use repl_base::Failure;
-use repl_base::procedure::actions::{refused, unchanged};
+use repl_base::procedure::{refused, unchanged};
 use repl_base::ui::output::print;
 use repl_volume::create::Contents;
 

@@ -15,7 +15,8 @@ use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts, reports_of};
-use repl_base::procedure::actions::{Subject, unchanged};
+use repl_base::procedure::actions::Subject;
+use repl_base::procedure::unchanged;
 use repl_base::system::drbd::drbdadm;
 use repl_base::system::programs::change;
 
@@ -249,7 +250,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_refusal_says_that_nothing_was_changed_unless_it_is_a_usage_error() {
-        use repl_base::procedure::actions::refused;
+        use repl_base::procedure::refused;
         assert_eq!(
             refused(Failure::Failed("busy".into())).to_string(),
             "nothing was changed: busy"

@@ -9,7 +9,7 @@ use nbd_server::lock::DataDirLock;
 use nbd_server::startup::superblock;
 use repl_base::Failure;
 use repl_base::nodes::on_disk::Disk;
-use repl_base::procedure::actions::{refused, unchanged};
+use repl_base::procedure::{refused, unchanged};
 use repl_base::ui::output::print;
 use replicator::journal::scan::scan;
 use replicator::meta::superblock::Superblock;

@@ -8,7 +8,8 @@ use nbd_server::internal::migration::{Progress, Step};
 use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::queries::is_data_node;
-use repl_base::procedure::actions::unchanged;
+use repl_base::procedure::unchanged;
+use repl_base::ui::advice::shown_command;
 use repl_base::ui::output::print;
 
 use super::migration::other_reports;
@@ -73,7 +74,7 @@ pub fn or_progress(
                     .iter()
                     .map(|loss| format!("  THIS CAN LOSE {loss}\n")),
             );
-            screen.extend(step.command.iter().map(|line| format!("    {line}\n")));
+            screen.extend(shown_command(step).map(|line| format!("    {line}\n")));
         }
         print(&screen)?;
     }

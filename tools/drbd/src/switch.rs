@@ -11,7 +11,7 @@ use nbd_server::internal::migration::{Step, is_admitted};
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
-use repl_base::procedure::actions::{refused, unchanged};
+use repl_base::procedure::{refused, unchanged};
 use repl_base::system::programs::wait_until;
 use repl_base::ui::bar::Watcher;
 use repl_base::ui::output::print;

@@ -10,3 +10,4 @@ extern crate repl_base;
 pub mod backup;
 pub mod files;
 pub mod protect;
+mod recorded;

@@ -4,12 +4,13 @@
 //! |---|---|
 //! | find what the service uses, and compare a standby with that | [`footprint`], [`packages`] |
 //! | give each path its class | [`class`], [`lists`] |
-//! | copy the carried files to the volume, and back | [`carry`], with [`state`] and [`store`] |
+//! | copy the carried files to the volume, and back | [`carry`], with [`state`], [`body`] and [`store`] |
 //! | find the changes that the service does not use | [`edits`] |
 //! | tell the other hosts | [`summary`] |
 //!
 //! All of this can block. `auto-failover` calls it from the threads of `declared/files.rs`.
 
+mod body;
 pub mod carry;
 pub mod class;
 pub mod edits;

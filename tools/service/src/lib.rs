@@ -21,3 +21,5 @@ pub mod required_settings;
 pub mod rollout;
 pub mod shares;
 pub mod systems;
+pub mod unapplied;
+pub mod uncopied;

@@ -9,6 +9,7 @@ use nbd_server::internal::config::{Declared, Provider};
 use nbd_server::internal::protection::{Kind, Query};
 use repl_base::nodes::queries::{Reply, ask_all, ask_each, judge};
 use repl_base::system::tree::TreeStats;
+use repl_base::ui::advice::shown_command;
 
 use super::hosts::{Others, accounts_of};
 use crate::protocols::asterisk::{mentioned, transports};
@@ -162,7 +163,7 @@ pub(crate) fn warning(found: Difference) -> String {
         .advice
         .iter()
         .filter(|step| step.loses.is_some());
-    match steps.find_map(|step| Some((step, step.command.as_ref()?))) {
+    match steps.find_map(|step| Some((step, shown_command(step)?))) {
         Some((step, command)) => format!(
             "{}. On {}, {}. That overwrites the other copy:\n  {command}",
             found.finding.text, step.host, step.text

@@ -8,6 +8,7 @@ use nbd_server::running;
 use repl_base::system::systemd;
 
 use super::failover;
+use super::uncopied::Uncopied;
 use crate::adjust_output::{BAD_PROBE, NEW_DATA};
 
 /// Lets other processes see the config of this one.
@@ -47,7 +48,13 @@ impl Remedy {
 pub fn supervisor(file: &Config, node: &Node) -> Option<(failover::Running, Remedy)> {
     let supervisor = failover::Running::find(node)?;
     let runs = running::published(supervisor.pid()?, &file.file, &node.name)?;
-    let remedy = remedy(&runs, file, &node.name)?;
+    // After an interrupted `protect`, the supervisor has the new section, but not its data.
+    let uncopied = Uncopied::load(node);
+    let mut mounts = file.service.iter().flat_map(|service| &service.mounts);
+    let remedy = match mounts.any(|mount| uncopied.concerns(mount)) {
+        true => Remedy::Protect,
+        false => remedy(&runs, file, &node.name)?,
+    };
     let services = runs.service.as_ref().zip(file.service.as_ref());
     let changed = services.filter(|(old, new)| old.probe != new.probe);
     let fault = changed.and_then(|(_, new)| failover::probe_fault(node, new));

@@ -44,7 +44,11 @@ pub(crate) fn usable_level(report: &Report) -> Option<u16> {
 
 /// Returns the remedy unless every host can read these `keys`, now and later.
 pub fn keys_obstacle(report: &Report, keys: &str) -> Option<String> {
-    (usable_level(report)? < KEYS_LEVEL).then(|| {
+    keys_obstacle_at(usable_level(report)?, keys)
+}
+
+pub(crate) fn keys_obstacle_at(level: u16, keys: &str) -> Option<String> {
+    (level < KEYS_LEVEL).then(|| {
         format!(
             "{keys} need feature level {KEYS_LEVEL}: update all nodes, also the witness, and run \
              replctl upgrade on the Primary"

@@ -11,8 +11,10 @@ use nbd_server::internal::admin::{Request, Response};
 use nbd_server::mounts::real;
 use nbd_server::running;
 use nbd_server::shell::quoted;
+use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
+use repl_base::procedure::Consent;
 use repl_base::system::programs::within;
 use repl_base::system::systemd;
 use repl_base::ui::output::{print, readable};
@@ -89,7 +91,9 @@ pub(super) fn adjust(
 pub(super) fn adjust_all(
     file: &Path,
     name: &str,
-    options: rollout::Options,
+    consent: Consent,
+    timeout_seconds: u64,
+    prints_facts: bool,
 ) -> Result<(), Failure> {
     let bytes = Config::read(file)?;
     let mut config = Config::from_bytes(file, &bytes)?;
@@ -107,11 +111,17 @@ pub(super) fn adjust_all(
             "repld does not run here, so the path of its config is unknown: start it first".into(),
         ));
     }
+    let command = format!("{} adjust --all", replctl(&config));
     config.file = pid.and_then(running::config_file).unwrap_or(config.file);
     let (text, confirm) = (Config::text(&bytes).unwrap_or_default(), |loss: &str| {
         confirm::loss(&config.resource, loss)
     });
-    rollout::run(&config, &node, &text, options, &confirm)?.complete()
+    let mut request = rollout::Request::new(&config.file, text, consent, command)?;
+    request.timeout_seconds = Some(timeout_seconds);
+    match prints_facts {
+        true => rollout::print_facts(&request, &node),
+        false => rollout::run(&request, &node.name, &confirm),
+    }
 }
 
 /// Adjusts the programs beside `repld`, and prints their lines after its answer `text`.

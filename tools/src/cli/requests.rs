@@ -15,6 +15,7 @@ use repl_base::nodes::send::{delay, report_in, send_with_bar};
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::output::{Reader, print, print_styled, readable, to_json};
 use repl_base::ui::{explain, status};
+use repl_service::unapplied::Unapplied;
 use serde::Serialize;
 
 /// Fails if the `repld` at this node's admin socket belongs to another node.
@@ -57,6 +58,14 @@ pub(super) fn adjust(
     match answer {
         Response::Done { notice } => Ok(notice.unwrap_or_default()),
         other => Err(Failure::of(other)),
+    }
+}
+
+/// Fails if a running node would load more than its secret and `[tls]`.
+pub(super) fn refuse_edits_beside_tls(node: &Node) -> Result<(), Failure> {
+    match Unapplied::observe(node) {
+        Err(Failure::Daemon(ClientError::Absent { .. })) => Ok(()),
+        edits => edits?.require_only("tls"),
     }
 }
 

@@ -208,6 +208,9 @@ pub(super) enum Verb {
         /// List the changes without applying them
         #[arg(long)]
         dry_run: bool,
+        /// Print the input of the planner, for its tests
+        #[arg(long, hide = true, requires = "all")]
+        facts: bool,
         /// Seconds to wait for new or larger volumes, and for the undo file
         #[arg(long, value_name = "SECS", default_value_t = 30, value_parser = seconds(0))]
         timeout: u64,

@@ -4,6 +4,7 @@
 
 #![allow(missing_docs, clippy::unwrap_used)]
 
+pub mod model;
 mod repld;
 
 use std::path::PathBuf;

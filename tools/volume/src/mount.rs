@@ -10,16 +10,16 @@ use nbd_server::config::{Config, Node};
 use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts::Mounted;
-use repl_base::system::programs::{CHANGE, UNLIMITED, output, replctl};
+use repl_base::system::programs::{CHANGE, UNLIMITED, make_change, output, replctl};
 use repl_base::system::tree::cannot;
 
 /// Runs `replctl attach ARGS...`, which has its own time-out.
 pub fn attach(config: &Config, node: &Node, args: &[impl AsRef<OsStr>]) -> Result<(), Failure> {
-    output(replctl(config, node).arg("attach").args(args), UNLIMITED).map(drop)
+    make_change(replctl(config, node).arg("attach").args(args), UNLIMITED)
 }
 
 pub fn detach(config: &Config, node: &Node, device: &str) -> Result<(), Failure> {
-    output(replctl(config, node).args(["detach", device]), UNLIMITED).map(drop)
+    make_change(replctl(config, node).args(["detach", device]), UNLIMITED)
 }
 
 /// Returns the command `mount OPTIONS... PATHS...`.
@@ -50,7 +50,7 @@ pub fn mount_on(options: &[&str], source: &Path, point: &Path) -> Result<(), Fai
         true => source.path(),
         false => source.real().to_owned(),
     };
-    output(&mut command_on(options, &name, &point), CHANGE).map(drop)
+    make_change(&mut command_on(options, &name, &point), CHANGE)
 }
 
 /// Unmounts the topmost mount on `point`, which is a path from the mount table.

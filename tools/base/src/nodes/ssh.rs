@@ -5,10 +5,13 @@
 //! address is out of reach, ssh connects to a spare one, with the same settings and host key.
 
 use std::io::IsTerminal;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
+use std::time::Duration;
 
 use nbd_server::config::{Config, Node};
 use nbd_server::shell::quoted;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tempfile::TempDir;
 
 use crate::Failure;
@@ -145,7 +148,8 @@ impl<'a> Login<'a> {
         ssh
     }
 
-    fn command(&self, script: &str) -> Command {
+    /// Returns the command that runs a script on the host.
+    pub fn command(&self, script: &str) -> Command {
         let script = format!("set -e; PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin; {script}");
         let mut command = Command::new("sh");
         if self.is_local {
@@ -219,12 +223,25 @@ impl<'a> Login<'a> {
             .is_empty())
     }
 
-    /// Runs `replctl` without a time limit, and lets it print its progress.
-    pub fn watch(&self, arguments: &[&str]) -> Result<(), Failure> {
-        let status = self
-            .command(&self.replctl(arguments))
-            .stdin(Stdio::null())
-            .status();
+    /// Runs `replctl` without a time limit, and lets it print its progress. The child holds the
+    /// command's lock. Once `check` fails, the child gets SIGTERM, and is still awaited.
+    pub fn watch(
+        &self,
+        arguments: &[&str],
+        check: fn() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut command = self.command(&format!("exec {}", self.replctl(arguments)));
+        let status = programs::lock_as_input().and_then(|input| {
+            let mut program = command.stdin(input).spawn()?;
+            while program.try_wait()?.is_none() {
+                if check().is_err() {
+                    kill(Pid::from_raw(program.id().cast_signed()), Signal::SIGTERM)?;
+                    break;
+                }
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            program.wait()
+        });
         match status.map_err(|error| self.failed(error))?.success() {
             true => Ok(()),
             false => Err(self.failed(format!(

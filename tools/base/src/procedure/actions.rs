@@ -56,16 +56,3 @@ impl<S: Subject> Actions<S> {
         Ok(())
     }
 }
-
-/// Returns a refusal that comes before the first change.
-pub fn unchanged(why: impl std::fmt::Display) -> Failure {
-    Failure::Failed(format!("nothing was changed: {why}"))
-}
-
-/// Adds "nothing was changed" to the failure of a check, and keeps the exit code of a usage error.
-pub fn refused(failure: Failure) -> Failure {
-    match failure {
-        Failure::Usage(_) | Failure::Config(_) => failure,
-        _ => unchanged(failure),
-    }
-}

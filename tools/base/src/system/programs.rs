@@ -1,10 +1,12 @@
 //! Runs other programs, and waits for their effects.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
@@ -26,9 +28,6 @@ pub const UNLIMITED: Duration = Duration::MAX;
 
 /// Runs a command without input, and collects its output. Kills only that process after `limit`.
 pub fn finish(command: &mut Command, limit: Duration) -> io::Result<Output> {
-    if limit == UNLIMITED {
-        return command.stdin(Stdio::null()).output();
-    }
     collect(command.stdin(Stdio::null()), limit)
 }
 
@@ -40,6 +39,9 @@ pub(crate) fn feed(command: &mut Command, input: &[u8], limit: Duration) -> io::
 }
 
 fn collect(command: &mut Command, limit: Duration) -> io::Result<Output> {
+    if limit == UNLIMITED {
+        return command.output();
+    }
     let [stdout, stderr] = [log()?, log()?];
     command.stdout(stdout.try_clone()?);
     let mut program = command.stderr(stderr.try_clone()?).spawn()?;
@@ -77,7 +79,11 @@ fn failed(command: &Command, why: &str) -> Failure {
 
 /// Runs a command to its end. Fails only if it cannot be started, or is late.
 pub fn ended(command: &mut Command, limit: Duration) -> Result<Output, Failure> {
-    finish(command, limit).map_err(|error| match error.kind() {
+    run_to_end(command.stdin(Stdio::null()), limit)
+}
+
+fn run_to_end(command: &mut Command, limit: Duration) -> Result<Output, Failure> {
+    collect(command, limit).map_err(|error| match error.kind() {
         io::ErrorKind::TimedOut => failed(command, &error.to_string()),
         _ => Failure::Failed(format!(
             "cannot run {}: {error}; run this as root on a host that has it",
@@ -88,7 +94,11 @@ pub fn ended(command: &mut Command, limit: Duration) -> Result<Output, Failure> 
 
 /// Runs a command and returns its output. A failure has the program's own message.
 pub fn output(command: &mut Command, limit: Duration) -> Result<String, Failure> {
-    let ended = ended(command, limit)?;
+    run_to_success(command.stdin(Stdio::null()), limit)
+}
+
+fn run_to_success(command: &mut Command, limit: Duration) -> Result<String, Failure> {
+    let ended = run_to_end(command, limit)?;
     let why = String::from_utf8_lossy(&ended.stderr);
     match why.trim().trim_end_matches('.') {
         _ if ended.status.success() => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
@@ -104,7 +114,32 @@ pub fn ask(program: &str, args: &[&str]) -> Result<String, Failure> {
 
 /// Runs a program whose work does not grow with the data.
 pub fn change(program: &str, args: &[&str]) -> Result<(), Failure> {
-    output(Command::new(program).args(args), CHANGE).map(drop)
+    make_change(Command::new(program).args(args), CHANGE)
+}
+
+thread_local! {
+    /// The lock of the command that this thread runs.
+    static COMMAND_LOCK: RefCell<Weak<File>> = const { RefCell::new(Weak::new()) };
+}
+
+/// Gives `lock` to each program of [`make_change`], until the caller drops it.
+pub(crate) fn share_with_changes(lock: &Arc<File>) {
+    COMMAND_LOCK.set(Arc::downgrade(lock));
+}
+
+/// Returns the stdin with which a child holds the command's lock.
+pub(crate) fn lock_as_input() -> io::Result<Stdio> {
+    match COMMAND_LOCK.with_borrow(Weak::upgrade) {
+        Some(lock) => lock.try_clone().map(Stdio::from),
+        None => Ok(Stdio::null()),
+    }
+}
+
+/// Runs a program that changes this host, and starts no daemon with its own stdin. The program holds
+/// the command's lock there, so that the way back of a killed command cannot overtake it.
+pub fn make_change(command: &mut Command, limit: Duration) -> Result<(), Failure> {
+    let input = lock_as_input().map_err(|error| failed(command, &error.to_string()))?;
+    run_to_success(command.stdin(input), limit).map(drop)
 }
 
 /// Returns this program as a command for a node.

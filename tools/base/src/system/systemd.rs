@@ -16,6 +16,20 @@ use super::step::{self, Cancel};
 use crate::Failure;
 
 pub const SYSTEMCTL: &str = "systemctl";
+pub const UNITS_DIR: &str = "/etc/systemd/system";
+
+/// Returns `word` as one argument of a command in a unit file.
+pub fn quoted(word: &str) -> String {
+    let escapes = [
+        ("\\", "\\\\"),
+        ("\"", "\\\""),
+        ("\n", "\\n"),
+        ("%", "%%"),
+        ("$", "$$"),
+    ];
+    let escape = |text: String, (plain, escaped)| text.replace::<&str>(plain, escaped);
+    format!("\"{}\"", escapes.into_iter().fold(word.to_owned(), escape))
+}
 
 /// Returns the command `systemctl WORDS... UNITS...`.
 pub fn command(words: &[&str], units: &[impl AsRef<OsStr>]) -> Command {
@@ -44,7 +58,7 @@ pub fn unit_is(question: &str, unit: &str) -> bool {
 pub fn order(words: &[&str], units: &[impl AsRef<OsStr>]) -> Result<(), Failure> {
     let has_job = !matches!(words, ["enable" | "disable" | "reset-failed"]);
     let limit = if has_job { UNLIMITED } else { CHANGE };
-    programs::output(&mut command(words, units), limit).map(drop)
+    programs::make_change(&mut command(words, units), limit)
 }
 
 /// Runs a verb as a [`step`] of the supervisor. Without a unit some verbs would act on all units,

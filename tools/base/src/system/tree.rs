@@ -272,10 +272,15 @@ pub fn aside(dir: &Path) -> PathBuf {
 
 /// Replaces the contents of a file durably, and keeps its owner and mode.
 pub fn rewrite(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let before = std::fs::metadata(file)?;
-    durable::write(file, bytes, before.mode() & 0o777, true)?;
-    std::os::unix::fs::chown(file, Some(before.uid()), Some(before.gid()))?;
-    std::fs::set_permissions(file, before.permissions())
+    let (before, real) = (file.metadata()?, file.canonicalize()?);
+    let mut draft = tempfile::NamedTempFile::new_in(real.with_file_name(""))?;
+    std::io::Write::write_all(&mut draft, bytes)?;
+    // After a kill, a config with another owner could keep `repld` from starting.
+    std::os::unix::fs::fchown(&draft, Some(before.uid()), Some(before.gid()))?;
+    draft.as_file().set_permissions(before.permissions())?;
+    draft.as_file().sync_all()?;
+    draft.persist(&real)?;
+    durable::sync_name(&real)
 }
 
 #[cfg(test)]

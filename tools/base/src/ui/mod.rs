@@ -1,5 +1,6 @@
 //! Text for people: tables, times, progress bars and help. Knows nothing of this host.
 
+pub mod advice;
 pub mod bar;
 pub mod explain;
 pub mod help;

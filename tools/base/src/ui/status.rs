@@ -9,6 +9,7 @@ use nbd_server::admin::{
 use nbd_server::config::size;
 use nbd_server::internal::admin::{Cause, Judgement};
 
+use crate::ui::advice::shown_command;
 use crate::ui::output::readable;
 
 mod all;
@@ -100,11 +101,7 @@ fn paragraphs(causes: &[Cause], colour: bool) -> String {
                 let warning = cell(format!("THIS CAN LOSE {loses}"), Colour::Bad);
                 out += &format!("  {}\n", paint(&warning, 0, colour));
             }
-            out.extend(
-                step.command
-                    .iter()
-                    .map(|command| format!("    {command}\n")),
-            );
+            out.extend(shown_command(step).map(|command| format!("    {command}\n")));
         }
     }
     out

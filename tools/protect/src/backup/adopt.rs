@@ -24,19 +24,24 @@ fn others<'a>(config: &Config, origin: Option<&Origin>, all: &'a [Snapshot]) -> 
         .collect()
 }
 
-/// Prints a line for each cluster whose backups this one could take over.
-pub(super) fn name_others(config: &Config, origin: Option<&Origin>, all: &[Snapshot]) {
-    let others = others(config, origin, all);
+/// Returns a line for each cluster whose backups this one could take over.
+pub(super) fn name_others(
+    config: &Config,
+    origin: Option<&Origin>,
+    all: &[Snapshot],
+) -> Vec<String> {
+    let (others, mut lines) = (others(config, origin, all), Vec::new());
     for name in BTreeSet::from_iter(others.iter().map(|s| s.cluster_name())) {
         let (whose, condition) = match name.as_str() {
             UNKNOWN => ("of unknown origin", "they are all yours"),
             _ => ("of another cluster", "that cluster is gone"),
         };
-        say(&format!(
+        lines.push(format!(
             "the repository has backups {whose}, which this cluster never removes; if {condition}, \
              run replctl backup --adopt {name}"
         ));
     }
+    lines
 }
 
 pub(super) fn run(

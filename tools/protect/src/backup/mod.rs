@@ -45,6 +45,7 @@ type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
 /// The arguments of `replctl backup`.
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("upkeep").conflicts_with_all(["if_due", "command", "clean_up", "enable"])))]
+#[command(group(clap::ArgGroup::new("preview").requires("enable").conflicts_with_all(["if_due", "command", "clean_up", "upkeep"])))]
 pub struct BackupArgs {
     /// Do nothing unless this node is Primary and a backup is due
     #[arg(long, conflicts_with = "command")]
@@ -58,6 +59,12 @@ pub struct BackupArgs {
     /// Set up backups with restic on this host: the repository, the config and the timer
     #[arg(long, conflicts_with_all = ["if_due", "command", "clean_up"])]
     enable: bool,
+    /// With --enable, check and list the steps, but change nothing
+    #[arg(long, group = "preview")]
+    dry_run: bool,
+    /// With --enable, print the planner's input, for its tests
+    #[arg(long, hide = true, group = "preview")]
+    facts: bool,
     /// Read the whole repository, take its damaged files out of use, and back up
     #[arg(long, group = "upkeep")]
     repair: bool,
@@ -119,7 +126,7 @@ pub fn run(
     if args.clean_up {
         return Workspace::clean_up(node);
     } else if args.enable {
-        return enable::run(config, node);
+        return enable::run(config, node, args, confirm);
     } else if let Some(cluster) = &args.adopt {
         let confirm = |loss: &str| if args.yes { Ok(()) } else { confirm(loss) };
         return adopt::run(config, node, cluster.trim(), &confirm);

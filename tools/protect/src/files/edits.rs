@@ -1,22 +1,36 @@
 //! `replctl files edits`, `take` and `drop`.
 
-use std::io::{self, Read};
-use std::path::PathBuf;
+mod active;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::{Path, PathBuf};
 
 use nbd_server::config::Config;
 use repl_base::Failure;
-use repl_base::nodes::ssh::Login;
-use repl_base::system::step;
+use repl_base::procedure::{self, Confirm, Consent, Plan, Procedure, Process};
 use repl_base::text::{line, lines};
-use repl_base::ui::output::{counted, print, say};
-use repl_service::failover::is_set_up;
-use repl_service::files::class::{Site, is_below, is_job};
-use repl_service::files::edits::{self, Edit};
-use repl_service::files::lists;
+use repl_base::ui::output::{print, say};
+use repl_service::files::class::{Site, is_job};
+use repl_service::files::{edits, lists};
 
-use super::other_active;
+use crate::recorded;
+use active::Active;
+pub(super) use active::receive;
+pub(super) use plan::Request;
+use plan::{Facts, Found, Step};
 
-const INPUT_BYTES_MAX: u64 = 64 << 20;
+#[derive(Debug, clap::Args)]
+pub(super) struct Preview {
+    /// Check and list the steps, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the planner's input, for its tests
+    #[arg(long, hide = true)]
+    facts: bool,
+}
 
 fn failed(error: io::Error) -> Failure {
     Failure::Failed(format!("cannot process the edits: {error}"))
@@ -30,26 +44,6 @@ fn spellings(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         .collect()
 }
 
-/// A repeated command succeeds, but a mistyped path must not. A standby lacks its jobs.
-fn refuse_unknown(paths: &[PathBuf]) -> Result<(), Failure> {
-    match paths
-        .iter()
-        .find(|path| path.symlink_metadata().is_err() && !is_job(path))
-    {
-        Some(path) => Err(Failure::Usage(format!(
-            "{path:?} does not exist here: replctl files edits lists the paths"
-        ))),
-        None => Ok(()),
-    }
-}
-
-fn say_none(site: Site<'_>, place: &str) {
-    say(&format!(
-        "{} has no unused change{place}. replctl status --all names those of other hosts.",
-        site.node.name
-    ));
-}
-
 pub(super) fn show(site: Site<'_>) -> Result<(), Failure> {
     let all = edits::list(site, None).map_err(failed)?;
     for edit in &all {
@@ -61,108 +55,115 @@ pub(super) fn show(site: Site<'_>) -> Result<(), Failure> {
         ))?;
     }
     match all.is_empty() {
-        true => say_none(site, ""),
+        true => say(&plan::none_unused(&site.node.name, "")),
         false => say("Next: replctl files take PATH, or replctl files drop PATH."),
     }
     Ok(())
 }
 
-/// Applies the edit that `take` sends from another host.
-pub(super) fn receive(site: Site<'_>, is_whole: bool) -> Result<(), Failure> {
-    let input = io::stdin().lock().take(INPUT_BYTES_MAX);
-    apply(
+/// Runs `take` or `drop`.
+pub(super) fn run(
+    config: &Config,
+    site: Site<'_>,
+    request: Request,
+    paths: &[PathBuf],
+    preview: &Preview,
+    confirm: Confirm<'_>,
+) -> Result<(), Failure> {
+    let mut active = Active::new(config, site);
+    let facts = observe(site, &mut active, request, &spellings(paths)?)?;
+    if preview.facts {
+        return recorded::print(&facts);
+    }
+    let mut hosts = Hosts {
         site,
-        &serde_json::from_reader(input).map_err(|error| failed(error.into()))?,
-        is_whole,
-    )
+        active,
+        request,
+        facts: &facts,
+    };
+    let mut process = Process {
+        confirm,
+        rescue: None,
+    };
+    procedure::run(
+        &mut hosts,
+        &mut process,
+        Consent::of(preview.dry_run, false),
+    )?;
+    plan::require_all(&facts, request)
 }
 
-fn apply(site: Site<'_>, edit: &Edit, is_whole: bool) -> Result<(), Failure> {
-    let require_service = || match is_set_up(site.node) {
-        true => Ok(()),
-        false => Err(io::Error::other(format!(
-            "the service does not run on {}; repeat this when it runs",
-            site.node.name
-        ))),
-    };
-    let applied = require_service()
-        .and_then(|()| edit.apply(site, is_whole))
-        .and_then(|()| require_service());
-    applied.map_err(|error| {
-        Failure::Failed(format!(
-            "the change of {:?} is not taken: {error}",
-            edit.path
-        ))
+fn observe(
+    site: Site<'_>,
+    active: &mut Active<'_>,
+    request: Request,
+    paths: &[PathBuf],
+) -> Result<Facts, Failure> {
+    let mut found = Vec::new();
+    for id in edits::below(site, paths).map_err(failed)? {
+        let answer = match request {
+            Request::Drop => None,
+            Request::Take { is_whole } => match edits::find(site, &id).map_err(failed)? {
+                Some(edit) => Some(active.ask(&edit, is_whole)?),
+                None => continue,
+            },
+        };
+        found.push(Found { id, answer });
+    }
+    // A standby lacks its jobs.
+    let is_missing = |path: &&PathBuf| path.symlink_metadata().is_err() && !is_job(path);
+    Ok(Facts {
+        host: site.node.name.clone(),
+        missing: paths.iter().find(is_missing).cloned(),
+        edits: found,
     })
 }
 
-fn send(config: &Config, site: Site<'_>, edit: &Edit, is_whole: bool) -> Result<(), Failure> {
-    let active = other_active(config, site.node)?;
-    let words = Vec::from_iter(
-        ["files", "take", "--stdin"]
-            .into_iter()
-            .chain(is_whole.then_some("--whole")),
-    );
-    let input = serde_json::to_vec(edit).map_err(|error| failed(error.into()))?;
-    let sent = Login::open(config, site.node, active).and_then(|login| {
-        let sent = login.attempt(&login.replctl(&words), &input);
-        sent.map_err(|why| why.to_string())
-    });
-    let why = match sent {
-        Ok(output) if output.status.success() => return Ok(()),
-        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        Err(why) => why,
-    };
-    Err(Failure::Failed(match step::replctl_error(&why) {
-        Some(message) => message.to_owned(),
-        None => format!(
-            "ssh does not reach {} ({why}). Make the change of {:?} there by hand, which also ends the report",
-            active.name, edit.path
-        ),
-    }))
+struct Hosts<'a> {
+    site: Site<'a>,
+    active: Active<'a>,
+    request: Request,
+    /// No question delays the steps, so the hosts are observed once.
+    facts: &'a Facts,
 }
 
-pub(super) fn take(
-    config: &Config,
-    site: Site<'_>,
-    paths: &[PathBuf],
-    is_whole: bool,
-) -> Result<(), Failure> {
-    let (paths, mut tried, mut failures) = (spellings(paths)?, Vec::new(), Vec::new());
-    // A list has only the first edits.
-    while let Some(edit) = edits::list(site, None)
-        .map_err(failed)?
-        .into_iter()
-        .find(|edit| is_below(&edit.path, &paths) && !tried.contains(&edit.outline()))
-    {
-        let taken = match is_set_up(site.node) {
-            true => apply(site, &edit, is_whole),
-            false => send(config, site, &edit, is_whole),
-        };
-        match taken.and_then(|()| edits::settle_these(site, &[edit.outline()]).map_err(failed)) {
-            Ok(_) => say(&format!(
-                "The service has the change of {}. Reload or restart the server that reads it.",
-                line(edit.path.display())
-            )),
-            Err(failure) => failures.push(failure.line()),
+impl Procedure for Hosts<'_> {
+    type Step = Step;
+
+    fn plan(&mut self) -> Result<Plan<Step>, Failure> {
+        plan::plan(self.facts, self.request)
+    }
+
+    fn way_back(&mut self) -> Result<Plan<Step>, Failure> {
+        Ok(plan::way_back())
+    }
+
+    fn apply(&mut self, step: &Step) -> Result<(), Failure> {
+        let site = self.site;
+        match step {
+            Step::Give { id, is_whole } => match edits::find(site, id).map_err(failed)? {
+                Some(edit) => self.active.give(&edit, *is_whole),
+                None => require_settled(site, &id.path),
+            },
+            Step::Settle(id) => edits::settle(site, std::slice::from_ref(id))
+                .map(drop)
+                .map_err(failed),
+            Step::Drop(ids) => edits::settle(site, ids).map(drop).map_err(failed),
         }
-        tried.push(edit.outline());
     }
-    if tried.is_empty() {
-        refuse_unknown(&paths)?;
-        say_none(site, " there");
+
+    fn next_attempt(&self) -> String {
+        "replctl files edits".to_owned()
     }
-    failures
-        .is_empty()
-        .then_some(())
-        .ok_or_else(|| Failure::Failed(failures.join("; ")))
 }
 
-pub(super) fn give_up(site: Site<'_>, paths: &[PathBuf]) -> Result<(), Failure> {
-    let paths = spellings(paths)?;
-    match edits::settle(site, &|path, _| is_below(path, &paths)).map_err(failed)? {
-        0 => refuse_unknown(&paths).map(|()| say_none(site, " there"))?,
-        count => say(&format!("Dropped {}.", counted(count as u64, "change"))),
+/// A planned edit is gone if the file has changed again, or if the supervisor has found it in use.
+fn require_settled(site: Site<'_>, path: &Path) -> Result<(), Failure> {
+    match edits::below(site, &[path.to_owned()]).map_err(failed)?[..] {
+        [] => Ok(()),
+        _ => Err(Failure::Failed(plan::not_taken(
+            path,
+            "it has just changed again",
+        ))),
     }
-    Ok(())
 }

@@ -40,12 +40,16 @@ enum Action {
         whole: bool,
         #[arg(long, hide = true)]
         stdin: bool,
+        #[command(flatten)]
+        preview: edits::Preview,
     },
     /// Stop reporting such changes; the changed files are not deleted
     Drop {
         /// A changed file, or a directory with such files
         #[arg(value_name = "PATH", required = true)]
         paths: Vec<PathBuf>,
+        #[command(flatten)]
+        preview: edits::Preview,
     },
 }
 
@@ -91,10 +95,23 @@ pub fn run(
         Some(Action::Local(change)) => classes::change(config, site, List::Local, change, confirm),
         Some(Action::Edits) => edits::show(site),
         Some(Action::Take {
-            stdin: true, whole, ..
-        }) => edits::receive(site, *whole),
-        Some(Action::Take { paths, whole, .. }) => edits::take(config, site, paths, *whole),
-        Some(Action::Drop { paths }) => edits::give_up(site, paths),
+            stdin: true,
+            whole,
+            preview,
+            ..
+        }) => edits::receive(site, *whole, preview),
+        Some(Action::Take {
+            paths,
+            whole,
+            preview,
+            ..
+        }) => {
+            let request = edits::Request::Take { is_whole: *whole };
+            edits::run(config, site, request, paths, preview, confirm)
+        }
+        Some(Action::Drop { paths, preview }) => {
+            edits::run(config, site, edits::Request::Drop, paths, preview, confirm)
+        }
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use super::plan::Request;
+
 #[derive(Debug, clap::Args)]
 pub struct ProtectArgs {
     #[command(flatten)]
@@ -29,6 +31,22 @@ pub struct ProtectArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(super) yes: bool,
+    /// Bring the service back after an interrupted run; the rescue unit runs this
+    #[arg(long, hide = true, conflicts_with_all = ["dry_run", "facts"])]
+    pub(super) rescue: bool,
+    /// Print the facts for the plan, as tests record them, and change nothing
+    #[arg(long, hide = true)]
+    pub(super) facts: bool,
+}
+
+impl ProtectArgs {
+    pub(super) fn request(&self) -> Request {
+        Request {
+            reverts: self.undo,
+            recovers_calls: self.options.recover_calls,
+            keep: self.keep,
+        }
+    }
 }
 
 /// The options from which `[service]` is written.

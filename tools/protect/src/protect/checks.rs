@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use nbd_server::config::size;
 use nbd_server::internal::config::full_unit_name;
 use repl_base::Failure;
-use repl_base::nodes::queries;
 use repl_base::system::tree::TreeStats;
 use repl_base::system::{anchor, mounts, programs};
 use repl_service::failover::watchers;
 use repl_service::protocols::asterisk::transports;
 use repl_service::{shares, systems};
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use super::job::Job;
 use super::{units, volume};
@@ -30,17 +30,18 @@ pub(super) fn programs(job: &Job<'_>, names: &[&str]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses while an operator's order keeps `auto-failover` from starting or stopping the service.
-pub(super) fn orders(job: &Job<'_>) -> Result<(), Failure> {
-    let (state, verb) = match queries::service_view(job.node).and_then(|view| view.orders) {
-        Some(orders) if orders.maintenance.is_on => ("in maintenance", "maintenance off"),
-        Some(orders) if orders.stopped.is_on => ("stopped", "service start"),
-        _ => return Ok(()),
+/// Returns those of the paths that not even root can rename or replace.
+pub(super) fn immutable(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Vec<PathBuf> {
+    let flags = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
+    let has_flag = |path: &PathBuf| {
+        statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty())
+            .is_ok_and(|file| file.stx_attributes.intersects(flags))
     };
-    Err(Failure::Failed(format!(
-        "the service is {state}: run `{}` first",
-        job.command(verb)
-    )))
+    paths
+        .into_iter()
+        .map(|path| path.as_ref().to_owned())
+        .filter(has_flag)
+        .collect()
 }
 
 /// Refuses directories that a bind mount cannot replace.

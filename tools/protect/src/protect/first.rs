@@ -1,44 +1,53 @@
-//! The plan for the host that has the data: copies it to the volumes, and starts the service there.
+//! The checks of the host that has the data, and the wait for its service.
 
 use std::time::Duration;
 
 use nbd_server::admin::service::Phase;
 use nbd_server::config::size;
-use nbd_server::internal::protection::Step;
 use repl_base::Failure;
+use repl_base::procedure::check_interrupt;
 use repl_base::system::programs::within;
 use repl_base::system::tree::TreeStats;
 use repl_service::hosts::Others;
-use repl_service::local::{self, Local};
+use repl_service::local::Local;
 use repl_service::systems;
 
-use super::args::{Keep, ProtectArgs};
+use super::args::ProtectArgs;
+use super::facts::{Facts, Survey};
 use super::gateways::{self, Routers};
 use super::installed::Installed;
-use super::job::{Actions, DAEMON_WAIT, Job, Plan, advise_repeat, say};
+use super::job::{DAEMON_WAIT, Job, say};
+use super::reload::{self, Edit};
 use super::{
-    carried, checks, freeswitch, network, policy, probe_endpoint, running, section, transfer, undo,
-    units, volume,
+    carried, checks, freeswitch, network, plan, policy, probe_endpoint, running, section, transfer,
 };
 
 /// The pause between two looks at a service that is starting.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Runs all checks, and returns the plan. Returns `None` if the service is protected already.
-pub(super) fn plan(
+/// Refuses options that contradict the job's section, and adds the key of `--recover-calls`.
+pub(super) fn check_options(job: &mut Job<'_>, args: &ProtectArgs) -> Result<(), Failure> {
+    section::check_agrees(&args.options, &job.service, &job.node.name)?;
+    match args.options.recover_calls {
+        true => freeswitch::add_key(job),
+        false => Ok(()),
+    }
+}
+
+/// Chooses the section and the settings, and runs all checks.
+pub(super) fn survey(
     job: &mut Job<'_>,
     others: &Others<'_>,
+    facts: &Facts,
     args: &ProtectArgs,
-) -> Result<Option<Plan>, Failure> {
-    let (me, has_section) = (&job.node.name, job.config.service.is_some());
+) -> Result<Survey, Failure> {
+    let me = &job.node.name;
     let mut no_carry = None;
     let mut no_gateways = None;
     let mut left_behind = String::new();
-    if let Some(section) = job.own_section()? {
-        job.use_section(section)?;
-        section::check_agrees(&args.options, &job.service, me)?;
+    if job.own_section()?.is_some() {
+        check_options(job, args)?;
     } else {
-        check_others(job, others)?;
         let installed = Installed::find(&args.options.unit)?;
         left_behind = installed.text();
         job.use_section(section::compose(
@@ -54,33 +63,11 @@ pub(super) fn plan(
         }
         no_gateways = gateways::choose(job, &args.options.gateway, Routers::Add)?;
         no_carry = carried::choose(job, &args.options)?;
-    }
-    if args.options.recover_calls {
-        freeswitch::add_key(job)?;
-    }
-    let report = job.report();
-    if report.as_ref().is_some_and(|r| r.phase == Phase::Running) && volume::is_all_bound(job) {
-        let recovers = job
-            .config
-            .service
-            .iter()
-            .any(|service| service.recovers_calls)
-            && report.is_some_and(|report| report.recovers_calls == Some(true));
-        if args.options.recover_calls && !recovers {
-            return freeswitch::turn_on(job, outcome(job, others)).map(Some);
-        } else if !args.dry_run {
-            units::disable(&job.note_units()?)?;
-            job.failover(&["enable"])?;
-            job.reload_failover()?;
-            job.finish()?;
+        if args.options.recover_calls {
+            freeswitch::add_key(job)?;
         }
-        super::warn(&local::warnings(job.config, job.node, me));
-        say(&outcome(job, others));
-        return Ok(None);
     }
-    check_others(job, others)?;
     checks::programs(job, &["rsync", "blkid", "mkfs.ext4"])?;
-    checks::orders(job)?;
     checks::directories(job)?;
     super::provider::check_access(&job.service)?;
     running::check(job)?;
@@ -91,30 +78,20 @@ pub(super) fn plan(
     let warning = policy::choose(job, others, None)?;
     let no_undo = super::undo_file::choose(job, args.undo_size, None)?;
     let of_spares = super::spare_path::choose(job, others, None, args.no_spare_path)?;
-    let is_repeated = matches!(job.record.step, Step::Copying | Step::Starting);
-    if !is_repeated {
-        job.record.adds_section = !has_section;
-        job.record.was_primary = job.is_primary()?;
-        job.record.was_supervised =
-            has_section && (job.record.step != Step::Idle || units::is_in_use(&job.failover_unit));
-        if !job.record.was_supervised {
-            checks::volumes(job)?;
-            (job.record.units, job.record.addresses) = (Vec::new(), held);
-        }
+    job.record.was_supervised = plan::first_progress(facts).was_supervised;
+    if job.record.was_supervised {
+        transfer::note_uncopied(job)?;
+    } else if !plan::is_repeated(facts.progress) {
+        checks::volumes(job)?;
+        (job.record.units, job.record.addresses) = (Vec::new(), held);
     }
-    // With a section in the config, the service may have written to the volume.
-    let keep = if has_section {
-        Some(Keep::Volume)
-    } else {
-        args.keep
-    };
     let names = systems::of_units(&job.service.units)
         .map_err(Failure::Failed)?
         .into_iter()
         .map(|profile| format!("{}, ", profile.name));
     let local = Local::of(others, &job.service, &stats, None);
     let (settings, of_settings) = freeswitch::preview(job)?;
-    Ok(Some(Plan {
+    Ok(Survey {
         summary: format!(
             "Found on {me}: {}{} in {} files.\n\n{}{}{}{}{settings}",
             String::from_iter(names),
@@ -139,120 +116,11 @@ pub(super) fn plan(
             Vec::from_iter(no_carry),
         ]
         .concat(),
-        effect: format!("the service restarts on {me}, which ends its calls"),
-        step: if is_repeated {
-            job.record.step
-        } else {
-            Step::Copying
-        },
-        actions: actions(job, keep)?,
-        recover,
-        outcome: outcome(job, others),
-    }))
-}
-
-/// Refuses unless all other hosts answer, and leave the volumes to this one.
-fn check_others(job: &Job<'_>, others: &Others<'_>) -> Result<(), Failure> {
-    if !others.silent.is_empty() {
-        return Err(Failure::Failed(others.silent.join("; ")));
-    }
-    for host in &others.hosts {
-        let (name, protect) = (&host.node.name, job.command("protect"));
-        return Err(Failure::Failed(
-            if job.config.service.is_none() && !host.section.is_empty() {
-                format!(
-                    "the config of {name} declares a service already: run `{protect}` there first"
-                )
-            } else if host
-                .report
-                .as_ref()
-                .is_some_and(|r| r.phase == Phase::Starting && r.failure.is_none())
-            {
-                format!("the service is starting on {name}: repeat this when it runs")
-            } else if host.report.is_some() {
-                format!(
-                    "{name} would take over during the copy: run `systemctl stop {}` there first, and \
-                 `{protect}` there afterwards",
-                    job.failover_unit
-                )
-            } else if host.is_primary {
-                let demote = job.command("demote");
-                format!(
-                    "{name} is Primary: if this host has the service's data, run `{demote}` there"
-                )
-            } else {
-                continue;
-            },
-        ));
-    }
-    Ok(())
-}
-
-fn actions(job: &mut Job<'_>, keep: Option<Keep>) -> Result<Actions, Failure> {
-    let (mut actions, names) = (Actions::default(), job.note_units()?);
-    if units::is_in_use(&job.failover_unit) {
-        actions.add("stop auto-failover and its service", |job| {
-            running::await_idle(job)?;
-            job.failover(&["stop"])
-        });
-    }
-    actions.add(format!("make {} Primary", job.node.name), |job| {
-        job.promote()
-    });
-    for mount in job.service.mounts.clone() {
-        let (name, point) = (&mount.volume, mount.point.display());
-        let text = format!("format the volume {name} if it is blank, and mount it on {point}");
-        actions.add(text, move |job| volume::mount(job, &mount, true).map(drop));
-    }
-    actions.add(
-        "copy the directories that the volume lacks; the originals stay",
-        move |job| {
-            transfer::choose(job, keep)?;
-            // The second pass takes the changes from the time of the first, which may be hours.
-            transfer::pass(job, true)?;
-            transfer::pass(job, true)
-        },
-    );
-    if !names.is_empty() {
-        actions.add(
-            format!("disable and stop {}", names.join(", ")),
-            move |job| units::record_projects(&names).and_then(|()| running::retire(job, &names)),
-        );
-    }
-    // The volume of a supervised service has Asterisk's settings already.
-    let probe_file = probe_endpoint::wanted_in(job).filter(|_| !job.record.was_supervised);
-    let endpoint = probe_file.as_ref().map_or(String::new(), |file| {
-        let name = file.file_name().unwrap_or_default().display();
-        format!(", add the probe's endpoint to {name}")
-    });
-    let text = format!("copy the last changes{endpoint}, and unmount");
-    actions.add(text, move |job| {
-        running::refuse_writers(job)?;
-        transfer::pass(job, false)?;
-        if let Some(file) = &probe_file {
-            probe_endpoint::add(job, file);
-        }
-        freeswitch::edit_draft(job)?;
-        // A cron job may have started a unit meanwhile.
-        running::refuse_writers(job)?;
-        transfer::publish(job)?;
-        volume::release_all(job)
-    });
-    actions.add(job.configure_text(), |job| {
-        job.write_section(&job.record.section)?;
-        job.reload_repld()?;
-        job.check_interrupt()
-    });
-    actions.add(
-        format!("enable {}, and wait for the service", job.failover_unit),
-        |job| {
-            job.reach(Step::Starting)?;
-            job.failover(&["enable", "--now"])?;
-            await_service(job)?;
-            job.finish()
-        },
-    );
-    Ok(actions)
+        mounts: job.service.mounts.clone(),
+        units: job.note_units()?,
+        probe_file: probe_endpoint::wanted_in(job),
+        ..reload::survey(job, Edit::SectionAndSettings)?
+    })
 }
 
 /// Waits until the service runs or has failed. `auto-failover` limits the time of a start.
@@ -277,40 +145,11 @@ pub(super) fn await_service(job: &Job<'_>) -> Result<(), Failure> {
         match report.failure {
             _ if report.phase == Phase::Running => return Ok(()),
             Some(why) => return Err(failed(&why)),
-            None => job.check_interrupt()?,
+            None => check_interrupt()?,
         }
         if let Some(trouble) = report.trouble.filter(|text| shown.as_ref() != Some(text)) {
             say(&format!("      {}", shown.insert(trouble)));
         }
         std::thread::sleep(PAUSE);
     }
-}
-
-/// Brings the service back as it ran before.
-fn recover(job: &mut Job<'_>) -> Result<String, Failure> {
-    if job.record.was_supervised {
-        if job.report().is_none() {
-            let released = volume::release_all(job);
-            job.failover(&["start"]).and(released)?;
-        }
-        return advise_repeat(job);
-    }
-    say("That step did not finish. Returning to the local directories:");
-    match job.record.step {
-        Step::Copying => undo::abandon(job),
-        _ => undo::return_data(job)?,
-    }
-    .run(job)?;
-    Ok("The service uses its local directories, as before".to_owned())
-}
-
-fn outcome(job: &Job<'_>, others: &Others<'_>) -> String {
-    let mut text = format!("The service on {} uses the replicated disk.", job.node.name);
-    for host in &others.hosts {
-        if host.report.is_none() || !host.section.lines().eq(job.record.section.lines()) {
-            let (name, protect) = (&host.node.name, job.command("protect"));
-            text += &format!("\n\nNow on {name}, so that it can take over:\n  {protect}");
-        }
-    }
-    text + &job.drill_offer()
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use nbd_server::admin::client::report_of;
 use nbd_server::internal::admin::impairment::Causes;
-use nbd_server::internal::protection::Step;
 use repl_base::Failure;
+use repl_base::procedure::check_interrupt;
 use repl_base::system::paths::real;
 use repl_base::system::programs::{self, within};
 use repl_base::system::systemd;
@@ -17,8 +17,8 @@ use repl_service::protocols::freeswitch::store::{self, Store};
 use repl_service::protocols::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT, is_part_of};
 use repl_service::required_settings::{RECOVERY_KEYS, keys_obstacle};
 
-use super::job::{Actions, DAEMON_WAIT, Job, Plan};
-use super::{running, transfer};
+use super::job::{DAEMON_WAIT, Job};
+use super::transfer;
 
 const RECOVERY_TEXT: &str = "A drop-in for its unit recovers the calls after each start. A move or a \
     shutdown kills the server, because a clean stop would hang up.\n";
@@ -185,50 +185,32 @@ fn await_report(job: &Job<'_>, is_expected: fn(&Causes) -> bool) -> Result<(), F
         let report = job.report().unwrap_or_default();
         let causes = report.causes();
         match report.trouble.or(report.impairment) {
-            _ if report.recovers_calls == Some(true) || job.check_interrupt().is_err() => Ok(()),
+            _ if report.recovers_calls == Some(true) || check_interrupt().is_err() => Ok(()),
             _ if is_expected(&causes) => Ok(()),
             fault => Err(Failure::Failed(fault.unwrap_or(
                 "this host does not report stored calls: see replctl status --all".into(),
             ))),
         }
     })?;
-    job.check_interrupt()
+    check_interrupt()
 }
 
-/// Returns the plan that turns the recovery on for a service that runs on this host.
-pub(super) fn turn_on(job: &Job<'_>, outcome: String) -> Result<Plan, Failure> {
+/// Checks that a service that runs here can recover its calls, and returns the text for the plan.
+pub(super) fn recovery_summary(job: &Job<'_>) -> Result<String, Failure> {
     check_host(job)?;
-    let mut actions = Actions::default();
-    actions.add(job.configure_text(), |job| {
-        job.write_section(&job.record.section)?;
-        job.reload_repld()?;
-        job.reload_failover()?;
-        // The hooks are ready once `auto-failover` has looked at the store.
-        await_report(job, |causes| causes.has_recovery_fault)
-    });
-    actions.add(format!("restart {UNIT}"), |job| {
-        running::await_idle(job)?;
-        systemd::order(&["restart"], &[UNIT])?;
-        await_report(job, |_| false)
-    });
-    Ok(Plan {
-        summary: format!(
-            "[service] gets recover_calls = true.\n{}",
-            recovery_text(job)?
-        ),
-        warnings: Vec::new(),
-        effect: format!(
-            "FreeSWITCH restarts on {}, which ends its calls",
-            job.node.name
-        ),
-        step: Step::Protected,
-        actions,
-        recover: |job| {
-            Ok(format!(
-                "To continue, run `{}`",
-                job.command("protect --recover-calls")
-            ))
-        },
-        outcome,
-    })
+    Ok(format!(
+        "[service] gets recover_calls = true.\n{}",
+        recovery_text(job)?
+    ))
+}
+
+/// Waits for the hooks, which are ready once `auto-failover` has looked at the store.
+pub(super) fn await_hooks(job: &Job<'_>) -> Result<(), Failure> {
+    await_report(job, |causes| causes.has_recovery_fault)
+}
+
+/// Restarts the server, and waits until it stores its calls.
+pub(super) fn restart(job: &Job<'_>) -> Result<(), Failure> {
+    systemd::order(&["restart"], &[UNIT])?;
+    await_report(job, |_| false)
 }

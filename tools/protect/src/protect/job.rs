@@ -1,10 +1,7 @@
 //! The state of one run of `replctl protect`, and its changes to the config and the daemons.
 
-use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nbd_server::admin::Role;
@@ -14,27 +11,25 @@ use nbd_server::config::{Config, ConfigError, Node};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::internal::config::{Declared, VolumeMount};
 use nbd_server::internal::host::durable;
-use nbd_server::internal::host::lock_file;
 use nbd_server::internal::protection::{Step, awaits_protect, lock_path, read_parts};
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries;
 use repl_base::nodes::send::send;
-use repl_base::procedure::actions::Subject;
-use repl_base::system::programs::{wait_until, within};
+use repl_base::procedure::Lock;
+use repl_base::system::programs::wait_until;
 use repl_base::system::systemd;
 use repl_base::system::tree::{cannot, rewrite};
 use repl_service::failover;
 use repl_service::outdated::{self, Remedy};
 use repl_service::systems;
+use repl_service::uncopied::Uncopied;
 
 use super::record::Record;
 use super::units::UnitState;
 use super::{policy, spare_path, undo_file, units};
 pub(super) use repl_base::ui::output::say;
 
-/// How long to wait for the lock. `repld` tests it for an instant.
-const LOCK_WAIT: Duration = Duration::from_secs(2);
 const PROMOTE_TIMEOUT_MS: u64 = 60_000;
 /// How long `repld` or `auto-failover` may take to be ready after its start.
 pub(super) const DAEMON_WAIT: Duration = Duration::from_secs(60);
@@ -57,41 +52,8 @@ pub(super) struct Job<'a> {
     pub(super) copied_seconds: Option<i64>,
     /// Whether a stop of the service waits for a moment without calls.
     pub(super) awaits_idle: bool,
-    /// Set by a termination signal.
-    pub(super) interrupted: Arc<AtomicBool>,
     /// Keeps a second `replctl protect` out.
-    pub(super) lock: File,
-}
-
-impl Subject for Job<'static> {
-    type Of<'a> = Job<'a>;
-}
-
-pub(super) type Actions = repl_base::procedure::actions::Actions<Job<'static>>;
-
-/// The work of one run, before the operator has confirmed it.
-pub(super) struct Plan {
-    /// The text above the list of actions.
-    pub(super) summary: String,
-    pub(super) warnings: Vec<String>,
-    /// The end of the sentence "If you continue, ...".
-    pub(super) effect: String,
-    /// The step that is recorded before the first action.
-    pub(super) step: Step,
-    pub(super) actions: Actions,
-    /// Runs after a failed action, and returns a sentence about the state of the service.
-    pub(super) recover: fn(&mut Job<'_>) -> Result<String, Failure>,
-    /// The text after the last action.
-    pub(super) outcome: String,
-}
-
-/// The recovery of a plan that only has to be repeated.
-pub(super) fn advise_repeat(job: &mut Job<'_>) -> Result<String, Failure> {
-    let verb = job.record.step.continuation().unwrap_or("protect");
-    Ok(format!(
-        "Fix that, and run `{}` to continue",
-        job.command(verb)
-    ))
+    pub(super) lock: Lock,
 }
 
 impl<'a> Job<'a> {
@@ -107,12 +69,8 @@ impl<'a> Job<'a> {
     /// Like [`Self::open`], also for a config that no unit reads.
     pub(super) fn open_anywhere(config: &'a Config, node: &'a Node) -> Result<Self, Failure> {
         let unit = systemd::repld_unit(config).unwrap_or(format!("repld@{}", config.resource));
-        let path = lock_path(node);
-        let lock = lock_file::open(&path).map_err(cannot("write", &path))?;
         let busy = "another replctl protect or restore, or its rsync, is running on this host: wait for it";
-        within(LOCK_WAIT, || {
-            lock.try_lock().map_err(|_| Failure::Failed(busy.into()))
-        })?;
+        let lock = Lock::take(&lock_path(node), busy)?;
         Ok(Self {
             config,
             node,
@@ -122,25 +80,12 @@ impl<'a> Job<'a> {
             pending: Vec::new(),
             copied_seconds: None,
             awaits_idle: false,
-            interrupted: Arc::default(),
             lock,
         })
     }
 
     pub(super) fn command(&self, arguments: &str) -> String {
         format!("{} {arguments}", replctl(self.config))
-    }
-
-    /// Returns the name of the action that makes the section take effect.
-    pub(super) fn configure_text(&self) -> String {
-        let file = self.config.file.display();
-        format!("write [service] to {file}, and reload repld")
-    }
-
-    /// Returns the last paragraph of a successful run.
-    pub(super) fn drill_offer(&self) -> String {
-        let drill = self.command("drill");
-        format!("\n\nWhen all hosts are set up, prove that each can take over:\n  {drill}")
     }
 
     pub(super) fn reach(&mut self, step: Step) -> Result<(), Failure> {
@@ -156,6 +101,7 @@ impl<'a> Job<'a> {
         self.record.copies.clear();
         self.record.asides.clear();
         self.record.formatting = None;
+        self.record.uncopied = Uncopied::default();
         self.reach(Step::Protected)?;
         let task = repl_service::rollout::task_path(self.config, self.node);
         durable::remove(&task).map_err(cannot("remove", &task))?;
@@ -164,13 +110,6 @@ impl<'a> Job<'a> {
             report_of(self.node).is_ok_and(|report| !awaits_protect(&report, &self.node.name))
         });
         Ok(())
-    }
-
-    pub(super) fn check_interrupt(&self) -> Result<(), Failure> {
-        match self.interrupted.load(Ordering::Relaxed) {
-            true => Err(Failure::Failed("interrupted".into())),
-            false => Ok(()),
-        }
     }
 
     /// Returns the section of the config file, or else that of an unfinished run.
@@ -232,20 +171,40 @@ impl<'a> Job<'a> {
         }
     }
 
+    /// Returns the config outside its section, with the settings of this run.
+    pub(super) fn with_settings(&self, rest: &str) -> Result<String, Failure> {
+        let record = &self.record;
+        let rest = undo_file::add(&policy::add(rest, &record.settings)?, record.undo_bytes);
+        Ok(spare_path::add(&rest, &record.spares))
+    }
+
+    fn without_settings(&self, rest: &str) -> String {
+        let record = &self.record;
+        let rest = policy::remove(
+            &undo_file::remove(rest, record.undo_bytes),
+            &record.settings,
+        );
+        spare_path::remove(&rest, &record.spares)
+    }
+
     /// Replaces the section in the config file, and adds the settings. An empty text removes both.
     pub(super) fn write_section(&self, section: &str) -> Result<(), Failure> {
+        self.write_config(section, |rest| match section {
+            "" => Ok(self.without_settings(rest)),
+            _ => self.with_settings(rest),
+        })
+    }
+
+    /// Replaces the section in the config file, and lets `edit` change all other lines.
+    pub(super) fn write_config(
+        &self,
+        section: &str,
+        edit: impl FnOnce(&str) -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
         let file = &self.config.file;
         let mut parts = read_parts(self.config).map_err(Failure::Failed)?;
         let old = std::mem::replace(&mut parts.section, section.to_owned());
-        let (settings, undo_bytes) = (&self.record.settings, self.record.undo_bytes);
-        let rest = match section {
-            "" => policy::remove(&undo_file::remove(&parts.rest, undo_bytes), settings),
-            _ => undo_file::add(&policy::add(&parts.rest, settings)?, undo_bytes),
-        };
-        let rest = match section {
-            "" => spare_path::remove(&rest, &self.record.spares),
-            _ => spare_path::add(&rest, &self.record.spares),
-        };
+        let rest = edit(&parts.rest)?;
         let old_rest = std::mem::replace(&mut parts.rest, rest);
         let write = || {
             if old.lines().eq(section.lines()) && old_rest == parts.rest {
@@ -330,14 +289,22 @@ impl<'a> Job<'a> {
 
     /// Makes `repld` read the section. Its notice is about steps that this command takes itself.
     pub(super) fn reload_repld(&self) -> Result<(), Failure> {
-        let (timeout_ms, dry_run) = (ADJUST_TIMEOUT_MS, false);
+        self.adjust(false).map(drop)
+    }
+
+    /// Returns the notice of `repld` about a reload of the file as it is now.
+    pub(super) fn preview_reload(&self) -> Result<String, Failure> {
+        self.adjust(true)
+    }
+
+    fn adjust(&self, dry_run: bool) -> Result<String, Failure> {
         match Client::connect_to(self.node)?.request(&Request::Adjust {
             dry_run,
-            timeout_ms,
+            timeout_ms: ADJUST_TIMEOUT_MS,
             discard_points: undo_file::is_removed(self),
         })? {
-            Response::Error(error) => Err(error.into()),
-            _ => Ok(()),
+            Response::Done { notice } => Ok(notice.unwrap_or_default()),
+            other => Err(Failure::of(other)),
         }
     }
 }

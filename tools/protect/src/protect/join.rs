@@ -1,10 +1,11 @@
-//! The plan for each further host: takes the section from a protected host, and copies no data.
+//! The checks and waits of each further host, which takes the section of a protected one.
 
-use nbd_server::internal::protection::{Step, awaits_protect};
+use std::path::PathBuf;
+
+use nbd_server::internal::protection::awaits_protect;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_all;
 use repl_base::system::programs::{wait_until, within};
-use repl_base::system::systemd::unit_is;
 use repl_base::system::tree::TreeStats;
 use repl_service::failover::watchers;
 use repl_service::hosts::{Host, Others};
@@ -12,45 +13,27 @@ use repl_service::local::Local;
 use repl_service::systems::bound_directories;
 
 use super::args::ProtectArgs;
-use super::job::{Actions, DAEMON_WAIT, Job, NOTICE_WAIT, Plan, advise_repeat, say};
-use super::{carried, checks, network, policy, running, section, spare_path};
+use super::facts::{Facts, Survey};
+use super::job::{DAEMON_WAIT, Job, NOTICE_WAIT};
+use super::reload::{self, Edit};
+use super::{carried, checks, network, plan, policy, running, section, spare_path};
 
-/// Returns the host whose section this one has to take, if there is one.
-pub(super) fn model<'a>(job: &Job<'_>, others: &'a Others<'a>) -> Option<&'a Host<'a>> {
-    let hosts = || others.hosts.iter().filter(|host| !host.section.is_empty());
-    let serves = |host: &&Host<'_>| host.runs_service();
-    let is_new = job.config.service.is_none() || job.record.step == Step::Joining;
-    let own = job.own_section().ok().flatten().unwrap_or_default();
-    // A protected standby has nothing to copy, also while the service is stopped.
-    let is_followed = |host: &Host<'_>| {
-        host.is_primary
-            && job.record.step == Step::Protected
-            && host.section.lines().eq(own.lines())
-    };
-    let is_model = |host: &&Host<'_>| host.step == Step::Protected && (is_new || is_followed(host));
-    hosts().find(serves).or(hosts().find(is_model))
+/// Returns the directories of this host's config that the new section lacks.
+fn dropped_directories(job: &Job<'_>) -> Vec<PathBuf> {
+    let own = job.config.service.iter().flat_map(bound_directories);
+    own.filter(|dir| !job.directories().contains(dir))
+        .cloned()
+        .collect()
 }
 
-/// Warns of each directory of this host's config that the new section lacks.
-fn dropped_directories(job: &Job<'_>) -> Vec<String> {
-    let mut dropped = Vec::from_iter(job.config.service.iter().flat_map(bound_directories));
-    dropped.retain(|dir| bound_directories(&job.service).all(|new| new != *dir));
-    let warn = |dir| {
-        format!(
-            "{dir:?} leaves this config, and stays replicated only if the volume lists it. To keep \
-             it, add it to [service] on the Primary first."
-        )
-    };
-    dropped.into_iter().map(warn).collect()
-}
-
-/// Runs all checks, and returns the plan. Returns `None` if this host has joined already.
-pub(super) fn plan(
+/// Takes the section and the settings of `model`, runs all checks, and fills in the survey.
+pub(super) fn survey(
     job: &mut Job<'_>,
     others: &Others<'_>,
     model: &Host<'_>,
+    facts: &mut Facts,
     args: &ProtectArgs,
-) -> Result<Option<Plan>, Failure> {
+) -> Result<(), Failure> {
     let (me, other) = (&job.node.name, model.node.clone());
     job.use_section(model.section.clone())?;
     section::check_agrees(&args.options, &job.service, &other.name)?;
@@ -70,21 +53,19 @@ pub(super) fn plan(
     let stats = TreeStats::of(job.directories())?;
     others.compare(&job.service, &stats, Some(&other))?;
     let local = Local::of(others, &job.service, &stats, Some(&other.name));
-    let names = job.note_units()?;
-    let outcome = format!("{me} is a standby for the service.{}", job.drill_offer());
-    if job.record.step == Step::Protected
-        && job.config.service.as_ref() == Some(&job.service)
-        && job.report().is_some()
-        && unit_is("is-enabled", &job.failover_unit)
-    {
-        if !args.dry_run {
-            job.reload_failover()?;
-        }
-        super::warn(&local.warnings);
-        say(&outcome);
-        return Ok(None);
+    facts.survey.is_configured = job.config.service.as_ref() == Some(&job.service);
+    if plan::has_joined(facts) {
+        facts.survey.warnings = local.warnings;
+        return Ok(());
     }
-    let mut warnings = dropped_directories(job);
+    let mut dropped = dropped_directories(job);
+    let mut warnings = Vec::from_iter(dropped.iter().map(|dir| {
+        format!(
+            "{dir:?} leaves this config, and stays replicated only if the volume lists it. To keep \
+             it, add it to [service] on the Primary first."
+        )
+    }));
+    dropped.retain(|dir| job.record.uncopied.directories.contains(dir));
     warnings.extend(no_sqlite);
     warnings.extend(super::local_dirs::warnings(job)?);
     warnings.extend(policy::choose(job, others, Some(model))?);
@@ -106,48 +87,35 @@ pub(super) fn plan(
             .report
             .as_ref()
             .is_some_and(|report| report.files.stamp.is_some());
-    let mut actions = Actions::default();
-    if !names.is_empty() {
-        actions.add(
-            format!("disable and stop {}", names.join(", ")),
-            move |job| running::retire(job, &names),
-        );
-    }
-    actions.add(job.configure_text(), |job| {
-        job.failover(&["stop"])?;
-        job.write_section(&job.record.section)?;
-        job.reload_repld()
-    });
-    actions.add(format!("enable {}", job.failover_unit), move |job| {
-        job.failover(&["enable", "--now"])?;
-        let absent = format!(
-            "auto-failover does not run; see `journalctl -u {}`",
-            job.failover_unit
-        );
-        within(DAEMON_WAIT, || {
-            job.report().ok_or(Failure::Failed(absent.clone()))
-        })?;
-        job.finish()?;
-        // Otherwise the next `status` could still ask for this command.
-        wait_until(NOTICE_WAIT, || {
-            let replies = ask_all(job.config, job.node);
-            let mut reports = replies.iter().flatten();
-            reports
-                .find(|report| report.node == other.name)
-                .is_some_and(|report| !awaits_protect(report, &job.node.name))
-        });
-        if has_footprint {
-            carried::await_comparison(job);
-        }
-        Ok(())
-    });
-    Ok(Some(Plan {
+    facts.survey = Survey {
         summary,
         warnings: [warnings, local.warnings, watchers::warnings(&job.service)].concat(),
-        effect: format!("{me} stops its own units, and stands by for that service"),
-        step: Step::Joining,
-        actions,
-        recover: advise_repeat,
-        outcome,
-    }))
+        is_configured: facts.survey.is_configured,
+        units: job.note_units()?,
+        has_footprint,
+        uncopied: dropped,
+        ..reload::survey(job, Edit::SectionAndSettings)?
+    };
+    Ok(())
+}
+
+pub(super) fn await_supervisor(job: &Job<'_>) -> Result<(), Failure> {
+    let unit = &job.failover_unit;
+    let absent = format!("auto-failover does not run; see `journalctl -u {unit}`");
+    within(DAEMON_WAIT, || {
+        job.report()
+            .map(drop)
+            .ok_or(Failure::Failed(absent.clone()))
+    })
+}
+
+/// Waits until the `status` of `host` no longer asks for this command.
+pub(super) fn await_notice(job: &Job<'_>, host: &str) {
+    wait_until(NOTICE_WAIT, || {
+        let replies = ask_all(job.config, job.node);
+        let mut reports = replies.iter().flatten();
+        reports
+            .find(|report| report.node == host)
+            .is_some_and(|report| !awaits_protect(report, &job.node.name))
+    });
 }

@@ -13,7 +13,7 @@ use repl_base::system::tree::{self, TreeStats, cannot};
 use repl_service::{check, shares};
 
 use super::job::Job;
-use super::volume;
+use super::{checks, volume};
 
 /// How a revert makes room for the newest files in a local directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,6 +160,23 @@ pub(super) fn check_return(job: &Job<'_>) -> Result<Vec<String>, Failure> {
             check_room(job, table)?;
         }
         Ok(warnings)
+    })
+}
+
+/// Returns the local paths that a revert has to rename or replace, but cannot.
+pub(super) fn immutable(job: &Job<'_>) -> Result<Vec<PathBuf>, Failure> {
+    uncovered(job, |table| {
+        let mut found = Vec::new();
+        for dir in job.directories() {
+            found.extend(checks::immutable(dir.ancestors().take(2)));
+            if Return::of(table, &dir) == Return::Replace {
+                tree::walk(&dir, |path, _| {
+                    found.extend(checks::immutable([path]));
+                    Ok(())
+                })?;
+            }
+        }
+        Ok(found)
     })
 }
 

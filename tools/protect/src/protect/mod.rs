@@ -1,14 +1,15 @@
 //! `replctl protect`: moves an installed phone system to the replicated disk, and back.
 //!
-//! The command is the same on every host. It asks the other hosts, and then makes one plan:
-//! [`first`] for the host with the data, [`join`] for the others, or [`undo`]. The [`record`] says
-//! whether the local directories or the volumes have the newest data, so that an interrupted run
-//! can be repeated or undone.
+//! The command is the same on every host. [`observe`] collects the [`facts`], [`plan`] turns them
+//! into [`step`]s without I/O, and [`apply`] carries out each one. The [`record`] says whether the
+//! local directories or the volumes have the newest data, and so chooses the way back.
 
+mod apply;
 mod args;
 mod carried;
 mod checks;
 mod containers;
+mod facts;
 mod first;
 mod freeswitch;
 mod gateways;
@@ -16,35 +17,39 @@ mod installed;
 mod job;
 mod join;
 mod kept;
+mod left_behind;
 mod local_dirs;
 mod network;
+mod observe;
+mod plan;
 mod policy;
 mod probe_endpoint;
 mod provider;
 mod record;
+mod reload;
 pub mod restore;
 mod running;
 mod section;
 mod spare_path;
+mod step;
 mod transfer;
 mod undo;
 mod undo_file;
 mod units;
 mod volume;
 
-use std::sync::atomic::Ordering;
-
 use nbd_server::admin::client::status_of;
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::protection::Step;
+use nbd_server::internal::protection::lock_path;
 use nbd_server::pacemaker;
 use repl_base::Failure;
-use repl_base::procedure::actions::{refused, unchanged};
-use repl_base::system::signals;
-use repl_service::hosts::Others;
+use repl_base::procedure::{self, Consent, Procedure, Process, Rescue, refused, unchanged};
+use repl_base::ui::output::to_json;
 
 pub use args::ProtectArgs;
-use job::{Job, Plan, say};
+use job::{Job, say};
+use plan::Plan;
+use step::Step;
 
 /// Runs `replctl protect`. `confirm` asks the operator to accept an effect.
 pub fn run(
@@ -66,49 +71,34 @@ pub fn run(
         return Err(unchanged(
             "Pacemaker manages this node: add the service there instead",
         ));
-    } else if !args.undo {
+    } else if !args.undo && !args.rescue {
         status_of(node)?;
     }
     let mut job = Job::open(config, node).map_err(refused)?;
-    let Some(plan) = plan(&mut job, args).map_err(refused)? else {
-        running::report(&job, args);
-        return Ok(());
+    job.awaits_idle = !args.now;
+    let mut command = Protect {
+        job,
+        args,
+        has_work: false,
     };
-    say(&format!("{}\n", plan.summary.trim_end()));
-    warn(&plan.warnings);
-    if args.dry_run {
-        return plan.actions.show();
-    } else if !args.yes {
-        say(&format!("The steps:\n{}", plan.actions.list()));
-        confirm(&plan.effect)?;
-        // The prompt may have been open for hours.
-        let shown = (job.additions(), Some(plan.actions.list()));
-        let now = self::plan(&mut job, args).map_err(refused)?;
-        if shown != (job.additions(), now.map(|plan| plan.actions.list())) {
-            return Err(unchanged(
-                "the cluster has changed meanwhile: run this again",
-            ));
+    let rescue = Rescue::of_verb(config, node, "protect", &lock_path(node));
+    let mut process = Process { confirm, rescue };
+    if args.rescue {
+        say(&procedure::go_back(&mut command, &mut process)?);
+    } else if args.facts {
+        say(to_json(&observe::for_plan(&mut command.job, args)?, true)?.trim_end());
+    } else {
+        procedure::run(
+            &mut command,
+            &mut process,
+            Consent::of(args.dry_run, args.yes),
+        )?;
+        // The warnings of a plan have the audit's findings already.
+        if !(args.dry_run && command.has_work) {
+            running::report(&command.job, args);
         }
     }
-    job.interrupted = signals::termination_flag()
-        .map_err(|error| unchanged(format!("cannot install signal handlers: {error}")))?;
-    job.awaits_idle = !args.now;
-    job.reach(plan.step)?;
-    let Err(failure) = plan.actions.run(&mut job) else {
-        say(&format!("\n{}", plan.outcome));
-        running::report(&job, args);
-        return Ok(());
-    };
-    job.awaits_idle = false;
-    job.interrupted.store(false, Ordering::Relaxed);
-    let state = (plan.recover)(&mut job).unwrap_or_else(|second| {
-        format!(
-            "The way back failed too: {second}. The data is intact, but the service may be \
-             stopped. Fix that, and run `{}`",
-            job.command(job.record.step.continuation().unwrap_or("protect"))
-        )
-    });
-    Err(Failure::Failed(format!("{failure}. {state}")))
+    Ok(())
 }
 
 fn warn(warnings: &[String]) {
@@ -117,25 +107,40 @@ fn warn(warnings: &[String]) {
     }
 }
 
-/// Runs all checks, and chooses the plan. Returns `None` if nothing is left to do.
-fn plan(job: &mut Job<'_>, args: &ProtectArgs) -> Result<Option<Plan>, Failure> {
-    let others = Others::ask(job.config, job.node);
-    if job.record.step == Step::Restoring {
-        let restore = job.command("restore");
-        return Err(Failure::Failed(format!(
-            "`{restore}` has not finished: repeat it first, or add --abandon"
-        )));
-    } else if args.undo {
-        return undo::plan(job, &others);
-    } else if job.record.step == Step::Returned {
-        let undo = job.command("protect --revert");
-        return Err(Failure::Failed(format!(
-            "`{undo}` has not finished: repeat it first"
-        )));
+/// The command on a real host.
+struct Protect<'a> {
+    job: Job<'a>,
+    args: &'a ProtectArgs,
+    /// Whether the last plan has listed steps.
+    has_work: bool,
+}
+
+impl Procedure for Protect<'_> {
+    type Step = Step;
+
+    fn plan(&mut self) -> Result<Plan, Failure> {
+        let facts = observe::for_plan(&mut self.job, self.args)?;
+        let plan = plan::plan(&facts, &self.args.request())?;
+        self.has_work = !plan.lines().is_empty();
+        Ok(plan)
     }
-    others.refuse_unfinished()?;
-    match join::model(job, &others) {
-        Some(model) => join::plan(job, &others, model, args),
-        None => first::plan(job, &others, args),
+
+    fn way_back(&mut self) -> Result<Plan, Failure> {
+        self.job.awaits_idle = false;
+        let facts = observe::for_way_back(&mut self.job)?;
+        plan::way_back(&facts, &self.next_attempt())
+    }
+
+    fn apply(&mut self, step: &Step) -> Result<(), Failure> {
+        apply::apply(&mut self.job, &step.change)
+    }
+
+    fn next_attempt(&self) -> String {
+        self.job.command(match self.job.record.step.continuation() {
+            _ if self.args.undo => "protect --revert",
+            Some(verb) => verb,
+            None if self.args.options.recover_calls => "protect --recover-calls",
+            None => "protect",
+        })
     }
 }

@@ -11,8 +11,10 @@ use nbd_server::internal::host::durable;
 use nbd_server::internal::protection::{Spares, Step, record_path};
 use repl_base::Failure;
 use repl_base::system::tree::cannot;
+use repl_service::uncopied::Uncopied;
 use serde::{Deserialize, Serialize};
 
+use super::facts::Progress;
 use super::units::UnitState;
 
 /// The contents of `DATA_DIR/protect.json`.
@@ -34,6 +36,14 @@ pub(super) struct Record {
     pub(super) was_supervised: bool,
     /// Whether the node was Primary before the run.
     pub(super) was_primary: bool,
+    /// Whether another host had a section before the run, or did not answer.
+    pub(super) is_shared: bool,
+    /// Whether the volumes have all directories, and no start on them has failed.
+    pub(super) can_start: bool,
+    /// The new parts of a supervised service. `auto-failover` reads this key.
+    pub(super) uncopied: Uncopied,
+    /// Identifies the operator's settings at the time of the plan.
+    pub(super) config_digest: Option<String>,
     /// The units as they were before they were stopped.
     pub(super) units: Vec<UnitState>,
     /// The virtual addresses that this host had as its own, each with its interface.
@@ -57,6 +67,27 @@ impl Record {
             bytes => Ok(serde_json::from_slice(&bytes?)?),
         };
         read().map_err(cannot("read the progress from", &path))
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        Progress {
+            stage: self.step,
+            adds_section: self.adds_section,
+            was_supervised: self.was_supervised,
+            was_primary: self.was_primary,
+            is_shared: self.is_shared,
+            can_start: self.can_start,
+        }
+    }
+
+    /// Records `progress`, with all other changes of this record.
+    pub(super) fn save_progress(&mut self, node: &Node, progress: Progress) -> Result<(), Failure> {
+        self.adds_section = progress.adds_section;
+        self.was_supervised = progress.was_supervised;
+        self.was_primary = progress.was_primary;
+        self.is_shared = progress.is_shared;
+        self.can_start = progress.can_start;
+        self.save(node, progress.stage)
     }
 
     /// Records `step`, with all other changes of this record.

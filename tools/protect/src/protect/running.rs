@@ -5,6 +5,7 @@ use std::time::Duration;
 use nbd_server::admin::service::CallCount;
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
+use repl_base::procedure::check_interrupt;
 use repl_service::failover::audit::{self, Stance, Subject};
 use repl_service::failover::{containers, count_calls};
 
@@ -69,7 +70,7 @@ pub(super) fn await_idle(job: &Job<'_>) -> Result<(), Failure> {
     let mut wait = IdleWait::new(Duration::from_secs(idle::LIMIT_SECS));
     let counter = job.service.calls.as_ref().filter(|_| job.awaits_idle);
     while let Some(count) = counter.map(count_calls).filter(Result::is_ok) {
-        job.check_interrupt()?;
+        check_interrupt()?;
         match wait.is_over(&CallCount::now(count)) {
             Ok(false) => std::thread::sleep(COUNT_PAUSE),
             Ok(true) => break,
@@ -79,7 +80,7 @@ pub(super) fn await_idle(job: &Job<'_>) -> Result<(), Failure> {
             }
         }
     }
-    job.check_interrupt()
+    check_interrupt()
 }
 
 /// Disables and stops the units, and then the processes of the service that run outside them.

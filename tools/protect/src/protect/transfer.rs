@@ -11,6 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
+use repl_base::procedure::check_interrupt;
 use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::paths::below;
 use repl_base::system::tree::{self, TreeStats, cannot};
@@ -21,6 +22,7 @@ use repl_service::files::edits::hidden;
 use super::args::Keep;
 use super::job::{Job, say};
 use super::local_dirs::Return;
+use super::volume;
 
 /// File times come from a coarse clock, and some file systems round them.
 const CLOCK_SLACK_SECONDS: i64 = 2;
@@ -110,9 +112,48 @@ pub(super) fn withdraw_unused(job: &Job<'_>) -> Result<(), Failure> {
         .try_for_each(|(mount, dir)| withdraw(mount, dir))
 }
 
+/// Refuses unless the directories exist, and fit on their mounted volume.
+fn check_copy(mount: &VolumeMount) -> Result<(), Failure> {
+    if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
+        let text = format!("neither this host nor the volume has the directory {dir:?}: create it");
+        return Err(Failure::Failed(text));
+    }
+    let drafts = TreeStats::of(mount.directories.iter().map(|dir| draft_of(mount, dir)))?;
+    let remedy = "attach and mount the volume, and enlarge it with replctl resize --grow";
+    TreeStats::of(&mount.directories)?.check_room(&mount.point, &drafts, remedy)
+}
+
+/// Notes the parts of the section without which the service runs now, and checks their copy.
+pub(super) fn note_uncopied(job: &mut Job<'_>) -> Result<(), Failure> {
+    if !repl_service::failover::is_set_up(job.node) {
+        return Ok(());
+    }
+    let attached = repl_volume::attach::attached(job.node).into_iter();
+    let bound = Vec::from_iter(attached.flat_map(|found| found.mounted).map(PathBuf::from));
+    for mut mount in job.service.mounts.clone() {
+        // The local files below a bound directory are old, whichever volume has it.
+        mount
+            .directories
+            .retain(|dir| !bound.iter().any(|point| dir.starts_with(point)));
+        job.record
+            .uncopied
+            .directories
+            .extend(mount.directories.clone());
+        if volume::attached(job, &mount).is_none() {
+            job.record.uncopied.volumes.insert(mount.volume);
+        } else if bound.contains(&mount.point) {
+            let mut lacking = mount.clone();
+            lacking
+                .directories
+                .retain(|dir| !mount.source_of(dir).exists());
+            check_copy(&lacking)?;
+        }
+    }
+    Ok(())
+}
+
 /// Chooses the directories to copy, and checks that they fit.
 pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failure> {
-    withdraw_unused(job)?;
     if keep == Some(Keep::Volume) && !job.record.was_supervised {
         super::kept::check_owners(job)?;
     }
@@ -151,14 +192,7 @@ pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failur
             tree::sync(&mount.point)?;
         }
         mount.directories.retain(|dir| !kept.contains(&dir));
-        if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
-            let text =
-                format!("neither this host nor the volume has the directory {dir:?}: create it");
-            return Err(Failure::Failed(text));
-        }
-        let drafts = TreeStats::of(mount.directories.iter().map(|dir| draft_of(mount, dir)))?;
-        let remedy = "attach and mount the volume, and enlarge it with replctl resize --grow";
-        TreeStats::of(&mount.directories)?.check_room(&mount.point, &drafts, remedy)?;
+        check_copy(mount)?;
     }
     job.pending.retain(|mount| !mount.directories.is_empty());
     Ok(())
@@ -170,7 +204,7 @@ pub(super) fn pass(job: &mut Job<'_>, is_live: bool) -> Result<(), Failure> {
         .elapsed()
         .map_or(0, |time| time.as_secs().cast_signed());
     for mount in &job.pending {
-        job.check_interrupt()?;
+        check_interrupt()?;
         let (mut rsync, drafts) = (tree::rsync(), mount.point.join(DRAFTS));
         if job.copied_seconds.is_none() && tree::exists(&drafts)? {
             // The drafts of an earlier run may be from another host, or torn by a power cut.
@@ -196,11 +230,11 @@ pub(super) fn pass(job: &mut Job<'_>, is_live: bool) -> Result<(), Failure> {
         );
         rsync.arg(confined::path(&drafts).join(""));
         let paths = [&mount.directories[..], &[drafts]].concat();
-        tree::copy(&mut rsync, &paths, &job.lock, is_live)?;
+        tree::copy(&mut rsync, &paths, job.lock.file(), is_live)?;
         tree::sync(&mount.point)?;
     }
     job.copied_seconds = Some(began - CLOCK_SLACK_SECONDS);
-    job.check_interrupt()
+    check_interrupt()
 }
 
 /// Gives the complete drafts their final names, durably.
@@ -213,6 +247,12 @@ pub(super) fn publish(job: &mut Job<'_>) -> Result<(), Failure> {
         }
     }
     job.save()?;
+    // A standby with the old section would leave the new copy unused, which then becomes stale.
+    if job.record.was_supervised && !job.pending.is_empty() {
+        for mount in &job.service.mounts {
+            manifest::extend(mount, &job.service.mounts).map_err(Failure::Failed)?;
+        }
+    }
     for mount in &job.pending {
         hidden::forget(job.node, &mount.directories)
             .map_err(cannot("write to", &job.node.data_dir))?;
@@ -245,7 +285,7 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
         }
         let (table, mut own) = (mounts::table(), Vec::new());
         for &dir in &directories {
-            job.check_interrupt()?;
+            check_interrupt()?;
             match Return::of(&table, dir) {
                 Return::Merge => merge(job, &mount, dir)?,
                 way => {
@@ -271,7 +311,7 @@ fn copy_back(job: &Job<'_>, mount: &VolumeMount, mut dirs: Vec<PathBuf>) -> Resu
     rsync.args(dirs.iter().map(|dir| relative(volume.real(), dir)));
     rsync.arg(confined::path("/".as_ref()));
     dirs.push(volume.real().to_owned());
-    tree::copy(&mut rsync, &dirs, &job.lock, false)
+    tree::copy(&mut rsync, &dirs, job.lock.file(), false)
 }
 
 /// Adds the service's files to a directory on a share, and keeps each replaced file beside it.
@@ -284,7 +324,7 @@ fn merge(job: &Job<'_>, mount: &VolumeMount, dir: &Path) -> Result<(), Failure> 
     let mut rsync = tree::rsync_without_deleting();
     rsync.args(["--checksum", "--update", "--backup", "--backup-dir"]);
     rsync.args(paths.iter().map(|path| confined::path(path).join("")));
-    tree::copy(&mut rsync, &paths, &job.lock, false)?;
+    tree::copy(&mut rsync, &paths, job.lock.file(), false)?;
     say(&format!(
         "      replaced files are kept in {}",
         aside.display()
@@ -322,7 +362,7 @@ fn copy_aside(job: &Job<'_>, dir: &Path, aside: &Path) -> Result<(), Failure> {
         .arg("--checksum")
         .arg(confined::path(dir).join(""))
         .arg(confined::path(&part));
-    tree::copy(&mut rsync, &[dir.to_owned()], &job.lock, false)?;
+    tree::copy(&mut rsync, &[dir.to_owned()], job.lock.file(), false)?;
     tree::sync(&part)?;
     tree::relocate(&part, aside)
 }

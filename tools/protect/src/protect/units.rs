@@ -3,6 +3,7 @@
 use nbd_server::internal::protection::load_state;
 use repl_base::Failure;
 use repl_base::system::systemd::{self, unit_is};
+use repl_base::system::tree;
 use repl_service::failover::containers::{Name, Project};
 use serde::{Deserialize, Serialize};
 
@@ -62,8 +63,20 @@ fn retire_container(unit: &str) -> Result<(), String> {
 }
 
 pub(super) fn disable(units: &[String]) -> Result<(), Failure> {
-    let mut enabled = units.iter().filter(|unit| unit_is("is-enabled", unit));
-    enabled.try_for_each(|unit| systemd::order(&["disable"], &[unit]))
+    let enabled = Vec::from_iter(units.iter().filter(|unit| unit_is("is-enabled", unit)));
+    for unit in &enabled {
+        systemd::order(&["disable"], &[unit])?;
+    }
+    if enabled.is_empty() {
+        Ok(())
+    } else {
+        sync_links()
+    }
+}
+
+/// Makes the result of `systemctl enable` or `disable` durable, which systemd does not.
+pub(super) fn sync_links() -> Result<(), Failure> {
+    tree::sync(systemd::UNITS_DIR.as_ref())
 }
 
 /// The state that a unit gets back.
@@ -124,5 +137,5 @@ pub(super) fn restore(units: &[UnitState]) -> Result<(), Failure> {
     for unit in units.iter().filter(|unit| unit.is_enabled) {
         result = result.and(systemd::order(&["enable"], &[&unit.name]));
     }
-    result
+    result.and(sync_links())
 }

@@ -17,7 +17,7 @@ use nix::unistd::{Whence, lseek};
 use repl_base::Failure;
 use repl_base::system::blkid;
 use repl_base::system::paths::real;
-use repl_base::system::programs::{UNLIMITED, output, within};
+use repl_base::system::programs::{UNLIMITED, make_change, within};
 use repl_base::system::tree::cannot;
 use repl_volume::{attach, mount};
 
@@ -73,7 +73,7 @@ pub(super) fn mount(
         // The volume reads as zeroes already. Inodes of this size keep nanoseconds.
         let options = "-q -b 4096 -I 256 -m 1 -E nodiscard,lazy_journal_init=1";
         let mut mkfs = Command::new("mkfs.ext4");
-        output(mkfs.args(options.split(' ')).arg(&device), UNLIMITED)?;
+        make_change(mkfs.args(options.split(' ')).arg(&device), UNLIMITED)?;
     }
     if job
         .record
@@ -132,7 +132,11 @@ fn is_blank(job: &Job<'_>, name: &str) -> Result<bool, Failure> {
     let store = job
         .node
         .store_path(volume.expect("the parser has checked the name"));
-    is_zero(&store, size_bytes(job, name)?, &|| job.check_interrupt())
+    is_zero(
+        &store,
+        size_bytes(job, name)?,
+        &repl_base::procedure::check_interrupt,
+    )
 }
 
 /// Returns the present size of a volume.

@@ -27,6 +27,7 @@ use super::state::{Access, Kind, Place, Tree, adopt, differing};
 use super::store::Store;
 use index::Index;
 use install::Installer;
+pub use install::require_replaceable;
 pub(super) use ledger::Ledger;
 use ledger::Role;
 use scan::Scan;
@@ -97,7 +98,7 @@ pub fn forget(node: &Node) -> io::Result<()> {
         .iter()
         .map(|change| (&change.path, &change.after));
     for (path, state) in changes.chain(&pass.ledger.parked) {
-        install::keep(&node.data_dir, path, &pass.store.get(&state.sum)?)?;
+        install::keep(&node.data_dir, path, pass.store.body(state)?)?;
     }
     std::fs::remove_dir_all(Ledger::dir(&node.data_dir))
 }
@@ -334,7 +335,12 @@ impl Pass {
                 .extract_if(.., |path, _| !is_below(path, &roots)),
         ) {
             if Place::open(&path)?.is_none() && path.parent().is_some_and(Path::exists) {
-                install::replace(&self.data_dir, &path, &state, &self.store.get(&state.sum)?)?;
+                install::replace(
+                    &self.data_dir,
+                    &path,
+                    &state.access,
+                    &self.store.body(&state)?,
+                )?;
             }
         }
         self.save()?;

@@ -3,9 +3,11 @@
 //! No link is followed, also not in the middle of a path: another account may have put it there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -16,14 +18,17 @@ use rustix::fs::{AtFlags, Gid, ResolveFlags, Uid, XattrFlags};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::body::{Body, Fingerprint, Packed};
+
 /// The largest file that is carried, or taken over as an edit.
 pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;
 const ACL: &str = "system.posix_acl_access";
 const ACL_VERSION: [u8; 4] = 2_u32.to_le_bytes();
 
-/// The SHA-256 of a file's contents or a link's target, in hexadecimal.
+/// The SHA-256 of a file's contents or a link's target, in hexadecimal. It lacks the kind, so
+/// two paths are compared by their [`Fingerprint`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Sum(pub(super) String);
+pub(super) struct Sum(pub(super) String);
 
 impl Sum {
     pub(super) fn of(bytes: impl AsRef<[u8]>) -> Self {
@@ -44,6 +49,16 @@ pub(super) enum Kind {
     Directory,
 }
 
+impl Kind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::File => "file",
+            Self::Link => "link",
+            Self::Directory => "directory",
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct State {
     pub(super) kind: Kind,
@@ -51,9 +66,27 @@ pub(super) struct State {
     pub(super) access: Access,
 }
 
+impl State {
+    pub(super) fn of(body: &Body, access: Access) -> Self {
+        Self {
+            kind: body.kind(),
+            sum: body.sum(),
+            access,
+        }
+    }
+
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::of(self.kind, &self.sum)
+    }
+
+    pub(super) fn body_in(&self, contents: &Contents) -> Option<Body> {
+        Some(Body::unpack(self.kind, contents.get(&self.sum)?.clone()))
+    }
+}
+
 /// A path without an entry does not exist. A directory sorts before its entries.
 pub(super) type Tree = BTreeMap<PathBuf, State>;
-pub(super) type Contents = BTreeMap<Sum, Vec<u8>>;
+pub(super) type Contents = BTreeMap<Sum, Packed>;
 
 /// Returns the paths at which two trees differ.
 pub(super) fn differing(one: &Tree, other: &Tree) -> BTreeSet<PathBuf> {
@@ -84,6 +117,13 @@ pub(super) struct Access {
 }
 
 impl Access {
+    /// Fails if this host lacks one of the accounts.
+    pub(super) fn require_accounts(&self) -> io::Result<()> {
+        self.clone()
+            .accounts()
+            .try_for_each(|(kind, name)| id(kind, &name).map(drop))
+    }
+
     /// Returns the users and groups that a host needs for this file.
     pub(super) fn accounts(self) -> impl Iterator<Item = (IdKind, String)> {
         let of_acl = self
@@ -186,41 +226,38 @@ impl Place {
         self.reader()?.sync_all()
     }
 
-    /// Returns a file's contents or a link's target.
-    pub(super) fn bytes(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        match self.kind() {
-            Some(Kind::Link) => bytes = rustix::fs::readlinkat(&self.file, "", bytes)?.into_bytes(),
-            Some(Kind::File) if self.facts.len() > FILE_BYTES_MAX => {
-                return Err(io::Error::other(format!(
-                    "{:?} is larger than {} MiB",
-                    self.path().read_link()?,
-                    FILE_BYTES_MAX >> 20
-                )));
-            }
-            Some(Kind::File) => drop(
-                self.reader()?
-                    .take(self.facts.len())
-                    .read_to_end(&mut bytes)?,
-            ),
-            _ => {}
+    /// Returns the contents of a regular file. Fails for any other kind.
+    pub(super) fn contents(&self) -> io::Result<Vec<u8>> {
+        if !self.facts.is_file() {
+            return Err(ErrorKind::InvalidInput.into());
+        } else if self.facts.len() > FILE_BYTES_MAX {
+            return Err(io::Error::other(format!(
+                "{:?} is larger than {} MiB",
+                self.path().read_link()?,
+                FILE_BYTES_MAX >> 20
+            )));
         }
+        let mut bytes = Vec::new();
+        self.reader()?
+            .take(self.facts.len())
+            .read_to_end(&mut bytes)?;
         Ok(bytes)
     }
 
+    /// Returns the target of a link. Fails for any other kind.
+    pub(super) fn target(&self) -> io::Result<OsString> {
+        let target = rustix::fs::readlinkat(&self.file, "", [])?;
+        Ok(OsString::from_vec(target.into_bytes()))
+    }
+
     /// Returns `None` for a socket, a pipe or a device.
-    pub(super) fn read(&self) -> io::Result<Option<(State, Vec<u8>)>> {
-        let (bytes, access) = (self.bytes()?, self.access());
-        Ok(self.kind().map(|kind| {
-            (
-                State {
-                    kind,
-                    sum: Sum::of(&bytes),
-                    access,
-                },
-                bytes,
-            )
-        }))
+    pub(super) fn body(&self) -> io::Result<Option<Body>> {
+        let read = |kind| match kind {
+            Kind::File => self.contents().map(Body::File),
+            Kind::Link => self.target().map(Body::Link),
+            Kind::Directory => Ok(Body::Directory),
+        };
+        self.kind().map(read).transpose()
     }
 
     /// No file is carried with the setuid or setgid bit.

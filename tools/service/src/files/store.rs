@@ -17,11 +17,12 @@ use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::state::{Place, Sum};
+use super::body::{Body, Packed};
+use super::state::{Place, State, Sum};
 
 /// The directory in the root of a volume. It is immutable, because the service's account may own
 /// that root, and could otherwise rename it.
-const ON_VOLUME: &str = ".carried";
+pub const ON_VOLUME: &str = ".carried";
 /// The store inside [`ON_VOLUME`].
 const INNER: &str = "files";
 pub(super) const INDEX: &str = "index.json";
@@ -131,19 +132,24 @@ impl Store {
             .try_for_each(|entry| fs::remove_file(entry.path()))
     }
 
-    pub(super) fn put(&self, bytes: &[u8]) -> io::Result<Sum> {
-        let sum = Sum::of(bytes);
-        if !fs::read(self.path(&sum.0)).is_ok_and(|old| old == bytes) {
-            durable::write_under_lock(&self.path(&sum.0), bytes)?;
+    pub(super) fn put(&self, packed: &Packed) -> io::Result<Sum> {
+        let sum = packed.sum();
+        let file = self.path(&sum.0);
+        if !packed.is_saved_in(&file) {
+            packed.save(|bytes| durable::write_under_lock(&file, bytes))?;
         }
         Ok(sum)
     }
 
-    pub(super) fn get(&self, sum: &Sum) -> io::Result<Vec<u8>> {
+    pub(super) fn get(&self, sum: &Sum) -> io::Result<Packed> {
         let is_name = sum.0.bytes().all(|byte| byte.is_ascii_hexdigit());
         let file = Place::open_in(&self.0, sum.0.as_ref())?.filter(|_| is_name);
-        let bytes = file.map(|file| file.bytes()).transpose()?;
-        let intact = bytes.filter(|bytes| Sum::of(bytes) == *sum);
+        let packed = file.as_ref().map(Packed::load).transpose()?;
+        let intact = packed.filter(|packed| packed.sum() == *sum);
         intact.ok_or_else(|| io::Error::other("its stored copy is damaged"))
+    }
+
+    pub(super) fn body(&self, state: &State) -> io::Result<Body> {
+        Ok(Body::unpack(state.kind, self.get(&state.sum)?))
     }
 }

@@ -104,7 +104,66 @@ pub fn switch_service(
     run(&Nodes { config, here }, Order::Service(action), timeout_s)
 }
 
+/// Stops the service with the order `own`, which the caller has recorded for [`lift_stop`].
+pub fn give_stop(
+    config: &Config,
+    here: &Node,
+    own: Switch,
+    timeout_s: u64,
+) -> Result<String, Failure> {
+    let order = Order::Service(StopStart::Stop);
+    give(
+        &Nodes { config, here },
+        order,
+        |found| found.max(own),
+        timeout_s,
+    )
+}
+
+/// Takes back the stop `own`, and describes the effect. Each later order wins, even one that this
+/// host does not have yet. A service that fails to start is no error, because no retry would help.
+pub fn lift_stop(
+    config: &Config,
+    here: &Node,
+    own: Switch,
+    timeout_s: u64,
+) -> Result<String, Failure> {
+    let (order, lifted) = (Order::Service(StopStart::Start), own.set(false, 0));
+    let given = give(
+        &Nodes { config, here },
+        order,
+        |found| found.max(lifted),
+        timeout_s,
+    );
+    given.or_else(|why| match stored(here) {
+        Some(orders) if orders.stopped != own => Ok(why.line()),
+        _ => Err(why),
+    })
+}
+
+/// Returns this node's copy of the orders, if its `repld` answers.
+pub fn stored(here: &Node) -> Option<Orders> {
+    repl_base::nodes::queries::service_view(here)?.orders
+}
+
 fn run(nodes: &Nodes<'_>, order: Order, timeout_s: u64) -> Result<String, Failure> {
+    let newest = |found: Switch| {
+        let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
+        found.set(
+            order.restricts(),
+            u64::try_from(unix.as_millis()).unwrap_or(0),
+        )
+    };
+    give(nodes, order, newest, timeout_s)
+}
+
+/// Gives an order. `set` gets the present state of its switch, and returns the new one.
+fn give(
+    nodes: &Nodes<'_>,
+    order: Order,
+    set: impl FnOnce(Switch) -> Switch,
+    timeout_s: u64,
+) -> Result<String, Failure> {
     let mut wait = Wait::new(timeout_s);
     if nodes.here.role == NodeRole::Witness {
         let here = &nodes.here.name;
@@ -116,12 +175,8 @@ fn run(nodes: &Nodes<'_>, order: Order, timeout_s: u64) -> Result<String, Failur
     check_manager(nodes, &before, order)?;
     check_nodes(&before, order)?;
     let mut orders = before.orders();
-    let unix = UNIX_EPOCH.elapsed().unwrap_or_default();
     let switch = order.switch(&mut orders);
-    *switch = switch.set(
-        order.restricts(),
-        u64::try_from(unix.as_millis()).unwrap_or(0),
-    );
+    *switch = set(*switch);
     let mut answers = spread(nodes, &before, orders)?;
     loop {
         match progress(nodes.config, order, orders, (&before, &answers))? {

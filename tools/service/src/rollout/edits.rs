@@ -51,6 +51,19 @@ pub(super) fn only_adds(old: &str, new: &str) -> bool {
     old == new
 }
 
+/// Whether two valid configs give node `name` the same settings. Its undo size may be in either place.
+pub(super) fn are_same_for(file: &Path, name: &str, one: &str, other: &str) -> bool {
+    let settings = |text: &str| {
+        let (config, mut rest) = (Config::parse(file, text).ok()?, text.parse::<Table>().ok()?);
+        rest.remove("undo");
+        for node in rest.get_mut("node")?.as_array_mut()? {
+            node.as_table_mut()?.remove("undo_size");
+        }
+        Some((config.undo_file(config.node(name).ok()?.1), rest))
+    };
+    settings(one).is_some_and(|one| Some(one) == settings(other))
+}
+
 /// `protect` gives a host with a smaller disk another `[undo] size`, and a change would destroy its
 /// points. If `theirs` has such a size, returns `new` with it under the node, and `theirs` without it.
 pub(super) fn keep_undo_size(

@@ -1,435 +1,324 @@
-//! Looks at all hosts, and decides the work of each. Nothing here changes a host.
+//! Decides the work of each host, and its order. Nothing here does I/O.
 
-use nbd_server::admin::Report;
-use nbd_server::admin::client::Client;
+mod checks;
+mod screen;
+mod target;
+mod tasks;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
 use nbd_server::config::{Config, Node, NodeRole};
-use nbd_server::internal::admin::primary_among;
 use nbd_server::internal::backup::Method;
-use nbd_server::internal::config::{Digest, History};
-use nbd_server::internal::protection::spares_of;
-use nbd_server::running;
-use nbd_server::shell::quoted;
-use repl_base::Failure;
-use repl_base::nodes::queries::{ask_each, reports_of};
-use repl_base::nodes::ssh::{self, Login};
-use repl_base::system::systemd;
-use repl_base::ui::output::{print, say};
-use repl_base::ui::when::Clock;
+use repl_base::procedure::Plan;
+use repl_base::ui::output::to_json;
 
-use super::host::{Host, Task};
-use super::remote_file::{RemoteFile, word};
-use super::{Options, companions, edits, paths};
-use crate::adjust_output::Line;
-use crate::outdated::has_new_data;
-use crate::required_settings::{FILE_KEYS, NETWORK_KEYS, RECOVERY_KEYS, SPARE_KEYS, keys_obstacle};
+use super::Request;
+use super::companions::Companion;
+use super::facts::{Facts, Host, Task};
+use super::remote_file::{Keep, RemoteFile};
+use super::step::{Action, Planned, Step, failover_unit};
+use crate::systems::bound_directories;
+pub(super) use target::Target;
 
-pub(super) struct Plan<'a> {
-    pub(super) config: &'a Config,
-    pub(super) me: &'a Node,
-    pub(super) text: String,
-    /// This host's history, which ends with `text`.
-    pub(super) history: History,
-    /// This host comes first.
-    pub(super) hosts: Vec<Host<'a>>,
-    /// The hosts without a login, each with the reason.
-    pub(super) unreached: Vec<(&'a Node, String)>,
-    pub(super) primary: Option<Report>,
-    /// The config with which this host has run so far.
-    runs: Config,
+#[derive(Debug)]
+pub(super) struct Refusal {
+    /// The lines above the message.
+    pub shown: String,
+    pub why: String,
 }
 
-impl<'a> Plan<'a> {
-    pub(super) fn make(
-        config: &'a Config,
-        me: &'a Node,
-        text: &str,
-        options: Options,
-    ) -> Result<Self, Failure> {
-        let own = Login::open(config, me, me).map_err(Failure::Failed)?;
-        let (mut hosts, mut unreached) = (vec![Host::read(own, config)?], Vec::new());
-        let pid = Client::connect_to(me)
-            .ok()
-            .and_then(|client| client.process().ok());
-        let loaded = pid.and_then(|pid| running::published_text(pid, &me.name));
-        let loaded = loaded.or(hosts[0].text()).unwrap_or_default();
-        let runs = Config::parse(&config.file, &loaded).unwrap_or_else(|_| config.clone());
-        // One after the other, because each login may ask for a password.
-        for node in ssh::others(config, me) {
-            match paths::log_in(config, &runs, me, node) {
-                Ok(login) => hosts.push(Host::read(login, config)?),
-                Err(why) => unreached.push((node, why)),
-            }
+impl From<String> for Refusal {
+    fn from(why: String) -> Self {
+        Self {
+            shown: String::new(),
+            why,
         }
-        let data = runs.nodes.iter().filter(|node| node.role == NodeRole::Data);
-        let reports = reports_of(&runs, me, data);
-        paths::refuse_last_loss(config, &reports)?;
-        let primary = primary_among(&reports, |report| report).cloned();
-        let (text, history) = (text.to_owned(), hosts[0].history());
-        let mut plan = Self {
-            config,
-            me,
-            text,
-            history,
-            hosts,
-            unreached,
-            primary,
-            runs,
-        };
-        plan.refuse_old_base(Digest::of(&loaded))?;
-        plan.refuse_lost_service()?;
-        // Another verb has made its text from this host's file, but `--config NEW` may drop an edit.
-        let is_edited = |own: String| {
-            ![&loaded, &plan.text]
-                .map(|text| Digest::of(text))
-                .contains(&Digest::of(&own))
-        };
-        plan.hosts[0].has_own_edits =
-            options.does_setup && plan.hosts[0].text().is_some_and(is_edited);
-        plan.find_own_edits(&loaded);
-        let checks = ask_each(&mut plan.hosts, |host| host.check(&plan.text));
-        checks.into_iter().collect::<Result<(), _>>()?;
-        plan.check_level(&reports)?;
-        plan.find_lost_points(&reports)?;
-        plan.find_new_hosts()?;
-        plan.find_new_data()?;
-        plan.find_companions(options)?;
-        Ok(plan)
+    }
+}
+
+/// A host, and the decisions about it.
+struct Work<'a> {
+    host: &'a Host,
+    node: &'a Node,
+    task: Option<Task>,
+    has_own_edits: bool,
+    /// The files to copy, each with the host's present one.
+    companions: Vec<&'a (Companion, RemoteFile)>,
+    gets_backup_timer: bool,
+}
+
+struct Planner<'a> {
+    facts: &'a Facts,
+    request: &'a Request,
+    config: &'a Config,
+    /// The config with which this host has run so far.
+    runs: Config,
+    target: Target,
+    /// This host comes first.
+    works: Vec<Work<'a>>,
+}
+
+pub(super) fn plan(facts: &Facts, request: &Request) -> Result<Plan<Step>, Refusal> {
+    let mut planner = Planner::new(facts, request);
+    planner.check_config()?;
+    planner.assign_tasks()?;
+    planner.choose_companions();
+    let steps = planner.steps()?;
+    checks::refuse_unwritable(&steps)?;
+    Ok(planner.describe(steps))
+}
+
+/// Gives the service its standbys back. `protect` has its own way back on the active host. The
+/// records stay, for the next attempt.
+pub(super) fn way_back(tasks: &[(String, Task)], next_attempt: &str) -> Plan<Step> {
+    let standbys = tasks.iter().filter(|(_, task)| *task == Task::Join);
+    Plan::new(
+        standbys.map(|(name, _)| Action::Release.on(name)).collect(),
+        format!("Fix that, and run `{next_attempt}` to continue"),
+    )
+}
+
+/// Returns the replicated directories of `config` that are not within one of `other`.
+pub(super) fn directories_beyond(config: &Config, other: &Config) -> Vec<PathBuf> {
+    let known = Vec::from_iter(other.service.iter().flat_map(bound_directories));
+    let all = config.service.iter().flat_map(bound_directories);
+    all.filter(|dir| !known.iter().any(|known| dir.starts_with(known)))
+        .cloned()
+        .collect()
+}
+
+impl Work<'_> {
+    fn step(&self, action: Action) -> Step {
+        action.on(&self.host.name)
     }
 
-    /// A host that was off must not take a change back, not even with `--yes`.
-    fn refuse_old_base(&self, loaded: Digest) -> Result<(), Failure> {
-        let is_ahead = |host: &&Host<'_>| {
-            let (history, file) = (host.history(), Digest::of(&host.text().unwrap_or_default()));
-            history.newest() == Some(file)
-                && ![loaded, Digest::of(&self.text)].contains(&file)
-                && history.covers(&self.history, loaded)
-        };
-        self.hosts[1..].iter().find(is_ahead).map_or(Ok(()), |host| {
-            let (me, name) = (&self.me.name, host.name());
-            Err(Failure::Failed(format!("{me} has missed a change of the config: run replctl adjust --all on {name} first")))
-        })
+    /// Whether `repld` runs there once the files are installed and the new nodes are created.
+    fn will_run(&self) -> bool {
+        self.host.preview().is_some() || self.task == Some(Task::Create)
     }
 
-    /// The file of a host before `protect`, or after `--revert`, must not end the others' protection.
-    fn refuse_lost_service(&self) -> Result<(), Failure> {
-        let loses = |host: &&Host<'_>| {
-            self.config.service.is_none()
-                && host.config().is_some_and(|file| file.service.is_some())
-        };
-        self.hosts.iter().find(loses).map_or(Ok(()), |host| {
-            Err(Failure::Failed(format!(
-                "{} would lose its [service]: edit its file instead, or first run replctl protect --revert there", host.name()
-            )))
-        })
+    fn has_restic(&self) -> bool {
+        let method = self.node.backup().map(|backup| &backup.method);
+        self.node.role == NodeRole::Data && matches!(method, Some(Method::Restic { .. }))
     }
 
-    /// Also completes the text and the history. `loaded` is the text of [`Self::runs`].
-    fn find_own_edits(&mut self, loaded: &str) {
-        let (is_first_run, given) = (self.history.newest().is_none(), Digest::of(&self.text));
-        if self.history.newest() != Some(given) {
-            self.history.push(Digest::of(loaded));
-        }
-        for host in &mut self.hosts[1..] {
-            let (Some(mut theirs), history) = (host.text(), host.history()) else {
-                continue;
-            };
-            let is_known = |text: &str| {
-                let digest = Digest::of(text);
-                [given, Digest::of(loaded)].contains(&digest)
-                    || self.history.covers(&history, digest)
-            };
-            if !is_known(&theirs)
-                && history.newest().is_none()
-                && let Some(texts) = edits::keep_undo_size(
-                    &self.config.file,
-                    host.name(),
-                    &theirs,
-                    loaded,
-                    &self.text,
-                )
-            {
-                (self.text, theirs) = texts;
-            }
-            // Without any history, a plain `adjust` here leaves no trace of the common config.
-            let has_no_base = is_first_run && history.newest().is_none();
-            let is_part = has_no_base
-                && [loaded, &self.text]
-                    .iter()
-                    .any(|ours| edits::only_adds(&theirs, ours));
-            host.has_own_edits = !is_known(&theirs) && !is_part;
-        }
-        self.history.push(Digest::of(&self.text));
-    }
-
-    /// Covers the hosts that ssh has not reached, and keeps the way back to an older version open.
-    fn check_level(&self, reports: &[Report]) -> Result<(), Failure> {
-        let used = |config: &Config| {
-            let service = config.service.as_ref();
-            [
-                service
-                    .is_some_and(|s| !s.carry.is_empty() || !s.compare.is_empty())
-                    .then_some(FILE_KEYS),
-                service
-                    .is_some_and(|s| s.has_network_keys())
-                    .then_some(NETWORK_KEYS),
-                service
-                    .is_some_and(|s| s.recovers_calls)
-                    .then_some(RECOVERY_KEYS),
-                (!spares_of(config).is_empty()).then_some(SPARE_KEYS),
-            ]
-        };
-        let known = used(&self.runs);
-        let added = used(self.config)
-            .into_iter()
-            .find(|keys| keys.is_some() && !known.contains(keys));
-        let newest = reports.iter().max_by_key(|report| report.feature_level);
-        let obstacle = newest
-            .zip(added.flatten())
-            .and_then(|(report, keys)| keys_obstacle(report, keys));
-        obstacle.map_or(Ok(()), |why| Err(Failure::Failed(why)))
-    }
-
-    fn find_lost_points(&mut self, reports: &[Report]) -> Result<(), Failure> {
-        let config = Config::parse(&self.config.file, &self.text)?;
-        for host in &mut self.hosts {
-            let file = config.undo_file(config.node(host.name())?.1);
-            let report = reports.iter().find(|report| report.node == host.name());
-            let lost = report.and_then(|report| {
-                report
-                    .undo
-                    .as_ref()?
-                    .lost_by(file.as_ref(), Clock::system().now())
-            });
-            host.loses_points = lost.is_some();
-        }
-        Ok(())
-    }
-
-    pub(super) fn is_new(&self, node: &Node) -> bool {
-        self.runs.node(&node.name).is_err()
-    }
-
-    /// A known host with a config but without data is left alone: its disk may only be unmounted.
-    fn find_new_hosts(&mut self) -> Result<(), Failure> {
-        let has_units = systemd::repld_unit(self.config).is_some();
-        for host in self.hosts[1..]
-            .iter_mut()
-            .filter(|host| has_units && host.preview.is_none())
-        {
-            let (name, login) = (host.name(), &host.login);
-            let is_new = host.file.bytes.is_none() || self.runs.node(name).is_err();
-            if !is_new || login.holds(&format!("[ -e {} ]", word(&login.node.meta_path())))? {
-                continue;
-            }
-            // A mistyped address must not send the secret to another machine.
-            if !login.holds(&format!(
-                r#"n=$(uname -n); [ "$n" = {0} ] || [ "${{n%%.*}}" = {0} ]"#,
-                quoted(name)
-            ))? {
-                let address = login.node.host();
-                return Err(Failure::Failed(format!(
-                    "the host at {address} is not named {name}: correct the address, or that host's name"
-                )));
-            }
-            host.task = Some(Task::Create);
-        }
-        Ok(())
-    }
-
-    fn find_new_data(&mut self) -> Result<(), Failure> {
-        let Some(unit) = self.failover_unit() else {
-            return Ok(());
-        };
-        let lacks_data = |host: &Host<'_>| {
-            let file = host.config();
-            host.has_previewed(Line::NewData)
-                || file.is_some_and(|file| has_new_data(&file, self.config))
-        };
-        let unfinished = self.copier().map(Host::name);
-        let active = self
-            .primary
-            .as_ref()
-            .map(|report| report.node.as_str())
-            .or(unfinished);
-        let host = self.hosts.iter().find(|host| Some(host.name()) == active);
-        let copies =
-            host.map_or(has_new_data(&self.runs, self.config), lacks_data) || unfinished.is_some();
-        if copies && host.is_none() {
-            return Err(Failure::Failed("the active host has to copy the new directory: run this there, while the service runs".into()));
-        }
-        let mut mounts = self
-            .config
-            .service
-            .iter()
-            .flat_map(|service| &service.mounts);
-        let lacks = |name: &str| {
-            self.primary
+    fn planned(&self) -> Planned {
+        Planned {
+            has_task: self.task.is_some(),
+            files: self
+                .companions
                 .iter()
-                .any(|report| report.volumes.iter().all(|volume| volume.name != name))
+                .map(|(file, _)| file.path.clone())
+                .collect(),
+        }
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn new(facts: &'a Facts, request: &'a Request) -> Self {
+        let (config, target) = (&request.config, Target::of(facts, request));
+        let work = |host: &'a Host| {
+            let node = config.node(&host.name).ok()?.1;
+            // `protect` gives a witness no `[service]`, so its file has no class to change.
+            let is_aside = request.only.is_some()
+                && node.role == NodeRole::Witness
+                && host.file_with_change.is_none();
+            (!is_aside).then(|| Work {
+                host,
+                node,
+                task: host.task,
+                // A change of class is refused if it would replace any other edit.
+                has_own_edits: request.only.is_none() && target.edited_hosts.contains(&host.name),
+                companions: Vec::new(),
+                gets_backup_timer: false,
+            })
         };
-        if let Some(mount) = mounts.find(|mount| lacks(&mount.volume)) {
-            let name = &mount.volume;
-            return Err(Failure::Failed(format!(
-                "the volume {name} does not exist yet: run this without it under mount, and then again with it"
-            )));
+        let works = facts.hosts.iter().filter_map(work).collect();
+        Self {
+            facts,
+            request,
+            config,
+            runs: facts.running(config),
+            target,
+            works,
         }
-        for host in self
-            .hosts
-            .iter_mut()
-            .filter(|host| host.task != Some(Task::Create))
-        {
-            if copies && Some(host.name()) == active {
-                host.task = Some(Task::Copy);
-            } else if host.task.is_some()
-                || (copies || lacks_data(host))
-                    && host
-                        .login
-                        .holds(&format!("systemctl -q is-active {unit}"))?
-            {
-                host.task = Some(Task::Join);
-            }
-        }
-        Ok(())
     }
 
-    fn find_companions(&mut self, options: Options) -> Result<(), Failure> {
-        for host in &mut self.hosts[1..] {
-            let (node, is_new) = (host.login.node, host.task == Some(Task::Create));
-            let secret = companions::secret(self.config, self.me, node).filter(|_| is_new);
-            for ours in companions::of(self.config, self.me, node)
-                .into_iter()
-                .chain(secret)
-            {
-                let theirs = RemoteFile::read(&host.login, ours.path.clone())?;
-                let may_replace = options.does_setup && !ours.may_differ;
-                if theirs
-                    .bytes
-                    .as_ref()
-                    .is_none_or(|bytes| may_replace && *bytes != ours.bytes)
-                {
-                    host.companions.push((ours, theirs));
-                }
-            }
-        }
-        // The other hosts follow this one, whose operator may also have switched the timer off.
-        let has_restic = |node: &Node| {
-            node.role == NodeRole::Data
-                && node
-                    .backup()
-                    .is_some_and(|backup| matches!(backup.method, Method::Restic { .. }))
-        };
-        if let Some(timer) = systemd::backup_timer(self.config)
-            .filter(|timer| has_restic(self.me) && systemd::unit_is("is-enabled", timer))
-        {
-            for host in self.hosts[1..]
-                .iter_mut()
-                .filter(|host| has_restic(host.login.node))
-            {
-                host.lacks_backup_timer = !host
-                    .login
-                    .holds(&format!("systemctl -q is-enabled {}", quoted(&timer)))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the unit that runs `[service]`, as a word of the shell.
-    pub(super) fn failover_unit(&self) -> Option<String> {
-        let unit = systemd::repld_unit(self.config).filter(|_| self.config.service.is_some())?;
-        Some(quoted(&unit.replace("repld@", "replicator-failover@")))
-    }
-
-    pub(super) fn with_task(&self, task: Task) -> impl Iterator<Item = &Host<'a>> {
-        self.hosts
+    fn with_task(&self, task: Task) -> impl Iterator<Item = &Work<'a>> {
+        self.works
             .iter()
-            .filter(move |host| host.task == Some(task))
+            .filter(move |work| work.task == Some(task))
     }
 
-    pub(super) fn copier(&self) -> Option<&Host<'a>> {
+    fn copier(&self) -> Option<&Work<'a>> {
         self.with_task(Task::Copy).next()
     }
 
-    pub(super) fn is_primary(&self, name: &str) -> bool {
-        self.primary
-            .as_ref()
-            .is_some_and(|report| report.node == name)
+    /// Returns the host that is Primary after the copy.
+    fn active(&self) -> Option<&'a Host> {
+        self.copier()
+            .map(|work| work.host)
+            .or(self.facts.primary_host())
     }
 
-    pub(super) fn lacks_data_host(&self) -> bool {
-        self.unreached
-            .iter()
-            .any(|(node, _)| node.role == NodeRole::Data)
+    /// Returns all hosts, and this one last.
+    fn ending_with(&self, last: Option<&Host>) -> Vec<&Work<'a>> {
+        let mut works = Vec::from_iter(&self.works);
+        works.sort_by_key(|work| last.is_some_and(|last| last.name == work.host.name));
+        works
     }
 
-    /// Returns the effects that the operator has to accept.
-    pub(super) fn effects(&self) -> Vec<String> {
-        let mut effects = Vec::new();
-        for host in &self.hosts {
-            let name = host.name();
-            let replaced = host
+    fn unreached(&self) -> impl Iterator<Item = (&Node, &String)> {
+        let nodes = self.config.nodes.iter();
+        nodes.filter_map(|node| Some((node, self.facts.unreached.get(&node.name)?)))
+    }
+
+    fn choose_companions(&mut self) {
+        if self.request.only.is_some() {
+            return;
+        }
+        // The other hosts follow this one, whose operator may also have switched the timer off.
+        let has_timer = self.works[0].has_restic() && self.works[0].host.has_backup_timer;
+        for work in &mut self.works {
+            let (host, is_new) = (work.host, work.task == Some(Task::Create));
+            let files = host
                 .companions
                 .iter()
-                .map(|(_, theirs)| theirs)
-                .filter(|theirs| theirs.bytes.is_some());
-            for file in replaced.chain(host.has_own_edits.then_some(&host.file)) {
-                let path = file.path.display();
-                effects.push(format!(
-                    "{name} gives up its own version of {path}, which is kept as {path}.replaced"
-                ));
-            }
-            if host.loses_points {
-                effects.push(format!("the new undo settings destroy points of {name}"));
-            }
-            if host.has_previewed(Line::ChangesService) && host.has_previewed(Line::CannotStart) {
-                effects.push(format!("the service cannot start on {name}"));
-            }
-            effects.extend(match host.task {
-                Some(Task::Copy) => Some(format!(
-                    "the service restarts on {name} for the copy, which ends its calls"
-                )),
-                Some(Task::Create) => Some(format!(
-                    "{name} gets the secret and joins as a new node, in place of any former disks"
-                )),
-                _ => None,
-            });
+                .chain(host.secret.iter().filter(|_| is_new));
+            work.companions.extend(files.filter(|(ours, theirs)| {
+                theirs
+                    .bytes
+                    .as_ref()
+                    .is_none_or(|bytes| !ours.may_differ && *bytes != ours.bytes)
+            }));
+            work.gets_backup_timer =
+                has_timer && work.has_restic() && work.will_run() && !host.has_backup_timer;
         }
-        effects
     }
 
-    /// Prints the changes to each host's files, and with `previews` their effects.
-    pub(super) fn show(&self, previews: bool) {
-        for host in &self.hosts {
-            let name = host.name();
-            let lines = host
-                .text()
-                .map(|old| edits::changed_lines(&old, &self.text));
-            if let Some(lines) = lines.filter(|lines| !lines.is_empty()) {
-                let edits = match host.has_own_edits {
-                    true => "has edits that the new config lacks, and ",
-                    false => "",
-                };
-                let _ = print(&format!(
-                    "{name}: its file {edits}changes in these lines:\n{lines}"
-                ));
-            }
-            for (file, _) in &host.companions {
-                say(&format!("{name}: gets {}", word(&file.path)));
-            }
-            if host.lacks_backup_timer {
-                say(&format!("{name}: gets the timer for backups"));
-            }
-            let preview = host
-                .preview
-                .as_deref()
-                .unwrap_or("repld does not answer, so only replctl has checked the file");
-            host.tell(if previews { preview } else { "" });
+    fn steps(&self) -> Result<Vec<Step>, String> {
+        let mut steps = Vec::new();
+        if let Some(seeds) = self.seeds() {
+            steps.push(self.works[0].step(Action::Seed(seeds.keys().cloned().collect())));
         }
-        for (node, why) in &self.unreached {
-            say(&format!(
-                "{}: no login at {}: {why}",
-                node.name,
-                node.host()
-            ));
+        for work in self.works.iter().filter(|work| work.task != work.host.task) {
+            steps.push(work.step(Action::Record(work.task)));
         }
+        // `protect` on a standby stops its supervisor too, and an older version has no rescue.
+        let standbys = self.works.iter().filter(|work| self.is_guarded(work));
+        steps.extend(standbys.map(|work| work.step(Action::Guard)));
+        // A standby must not get a directory that the volume lacks, because its start would fail.
+        if let Some(copier) = self.copier() {
+            steps.extend(self.copy(copier)?);
+        }
+        for work in self
+            .works
+            .iter()
+            .filter(|work| work.task != Some(Task::Copy))
+        {
+            steps.extend(self.install(work)?);
+        }
+        // The Primary's reload creates and grows volumes, which the others must know by then.
+        for work in self.ending_with(self.active()) {
+            steps.extend(work.host.preview().map(|_| {
+                work.step(Action::Adjust {
+                    discards_points: work.host.loses_points,
+                    timeout_seconds: self.request.timeout_seconds,
+                    planned: work.planned(),
+                })
+            }));
+        }
+        for work in self.works.iter().filter(|work| work.will_run()) {
+            steps.extend(self.finish(work)?);
+        }
+        Ok(steps)
+    }
+
+    fn is_guarded(&self, work: &Work<'_>) -> bool {
+        work.task == Some(Task::Join) && work.will_run() && failover_unit(self.config).is_some()
+    }
+
+    /// Runs `protect` on the host with the new data, while no other host can take over.
+    fn copy(&self, copier: &Work<'_>) -> Result<Vec<Step>, String> {
+        let others = self.ending_with(self.facts.primary_host()).into_iter();
+        let others = others.filter(|work| self.is_guarded(work));
+        let mut steps = Vec::from_iter(others.map(|work| work.step(Action::StopSupervisor)));
+        steps.extend(self.install(copier)?);
+        let check = Action::CheckCopy {
+            files: vec![copier.host.file.clone(), copier.host.history_file.clone()],
+            task: copier.host.task,
+        };
+        steps.extend(
+            [check, Action::Protect, Action::Record(None)].map(|action| copier.step(action)),
+        );
+        Ok(steps)
+    }
+
+    fn install(&self, work: &Work<'_>) -> Result<Vec<Step>, String> {
+        let (host, text, mut steps) = (work.host, &self.target.text, Vec::new());
+        let mut write = |old: &RemoteFile, bytes: &[u8], mode, keep| {
+            steps.push(work.step(Action::Write {
+                old: old.clone(),
+                bytes: bytes.to_vec(),
+                mode,
+                keep,
+            }));
+        };
+        for (ours, theirs) in &work.companions {
+            write(theirs, &ours.bytes, ours.mode, Keep::Always);
+        }
+        if host.file.text().as_ref() != Some(text) {
+            let keep = if work.has_own_edits {
+                Keep::Always
+            } else {
+                Keep::Previous
+            };
+            write(&host.file, text.as_bytes(), self.facts.mode, keep);
+        }
+        if host.history() != self.target.history {
+            let history = to_json(&self.target.history, false).map_err(|failure| failure.line())?;
+            write(
+                &host.history_file,
+                history.as_bytes(),
+                self.facts.mode,
+                Keep::Not,
+            );
+        }
+        Ok(steps)
+    }
+
+    fn finish(&self, work: &Work<'_>) -> Result<Vec<Step>, String> {
+        let (name, mut steps) = (&work.host.name, Vec::new());
+        if work.task == Some(Task::Create) {
+            let active = self
+                .active()
+                .ok_or_else(|| format!("the Primary has to admit {name}, but none is reached"))?;
+            steps.push(work.step(Action::CreateNode));
+            if !self
+                .facts
+                .primary
+                .iter()
+                .any(|primary| primary.members.contains(name))
+            {
+                steps.push(Action::Admit(name.clone()).on(&active.name));
+            }
+        }
+        let has_task = matches!(work.task, Some(Task::Create | Task::Join));
+        let can_serve = self.config.service.is_some() && work.node.role == NodeRole::Data;
+        let actions = [
+            (has_task && can_serve).then_some(Action::Protect),
+            self.is_guarded(work).then_some(Action::Release),
+            has_task.then_some(Action::Record(None)),
+            work.gets_backup_timer.then_some(Action::EnableBackup),
+        ];
+        steps.extend(
+            actions
+                .into_iter()
+                .flatten()
+                .map(|action| work.step(action)),
+        );
+        Ok(steps)
     }
 }

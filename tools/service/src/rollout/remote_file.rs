@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use nbd_server::config::Config;
 use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::ssh::Login;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
 /// The limit of a config, which also applies to the files that go with it.
@@ -15,15 +17,43 @@ pub(super) fn word(path: &Path) -> String {
     quoted(&path.to_string_lossy())
 }
 
+/// Prints the reason why the file `$f` cannot be replaced, if there is one.
+const OBSTACLE: &str = r#"obstacle() {
+    r=$(readlink -m "$f"); d=${r%/*}/
+    for p in "${f%/*}/" "$d"; do
+        [ ! -e "$p" ] || [ -O "$p" ] || { printf %s "another account owns the directory of $r: give it to root"; return; }
+    done
+    until [ -e "$d" ]; do d=$(dirname "$d"); done
+    for p in "$r" "$d"; do
+        case $(lsattr -d "$p" | cut -d ' ' -f 1) in
+            *[ia]*) printf %s "$p is immutable or append-only: see lsattr, and run chattr -ia on it"; return
+        esac
+    done
+    [ -d "$d" ] && [ -w "$d" ] || { printf %s "cannot write $r: make $d a writable directory"; return; }
+    case $(stat -f -c '%b %f' "$d") in [1-9]*' 0') printf %s "the file system of $r is full: make room there"; esac
+}"#;
+
 /// A file as the plan has seen it.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RemoteFile {
     pub(super) path: PathBuf,
     /// `None` if the file does not exist.
+    #[serde(serialize_with = "to_text", deserialize_with = "from_text")]
     pub(super) bytes: Option<Vec<u8>>,
+    /// The reason why [`Self::replace`] would fail, with its remedy.
+    pub(super) obstacle: Option<String>,
+}
+
+fn to_text<S: Serializer>(bytes: &Option<Vec<u8>>, to: S) -> Result<S::Ok, S::Error> {
+    bytes.as_deref().map(String::from_utf8_lossy).serialize(to)
+}
+
+fn from_text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
+    Ok(Option::<String>::deserialize(from)?.map(String::into_bytes))
 }
 
 /// The fate of the replaced contents.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keep {
     Not,
     /// As `FILE.previous`, until the next change.
@@ -35,11 +65,23 @@ pub(super) enum Keep {
 impl RemoteFile {
     pub(super) fn read(login: &Login<'_>, path: PathBuf) -> Result<Self, Failure> {
         let script = format!(
-            "f={}; if [ -e \"$f\" ]; then echo; head -c {BYTES_MAX} \"$f\"; fi",
+            r#"f={}; {OBSTACLE}; obstacle 2> /dev/null; printf '\0'
+            if [ -e "$f" ]; then echo; head -c {BYTES_MAX} "$f"; fi"#,
             word(&path)
         );
-        let bytes = login.run(&script, b"")?.get(1..).map(Vec::from);
-        Ok(Self { path, bytes })
+        let output = login.run(&script, b"")?;
+        let mut parts = output.splitn(2, |byte| *byte == 0);
+        let why = parts.next().filter(|why| !why.is_empty());
+        Ok(Self {
+            path,
+            bytes: parts.next().and_then(|rest| rest.get(1..)).map(Vec::from),
+            obstacle: why.map(|why| String::from_utf8_lossy(why).into_owned()),
+        })
+    }
+
+    /// Returns an empty text for a file that has none.
+    pub(super) fn text(&self) -> Option<String> {
+        Some(Config::text(self.bytes.as_ref()?).unwrap_or_default())
     }
 
     /// Replaces the file durably and in one step, unless it has changed since it was read. An
@@ -109,5 +151,8 @@ mod tests {
         assert!(refusal.line().contains("has changed since"));
         assert_eq!(read().bytes.unwrap(), b"3");
         assert_eq!(dir.path().read_dir().unwrap().count(), 3);
+        assert_eq!((stale.obstacle, read().obstacle), (None, None));
+        let below = RemoteFile::read(&login, path.join("a/b")).unwrap();
+        assert!(below.obstacle.unwrap().contains("a writable directory"));
     }
 }

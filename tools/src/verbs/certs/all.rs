@@ -38,7 +38,7 @@ pub(super) fn finish(config: &Config, me: &Node, force: bool) -> Result<(), Fail
     );
     on_others(config, me, &words.join(" "), |login| {
         say(&format!("On {}:", login.node.name));
-        login.watch(&words)
+        login.watch(&words, || Ok(()))
     })
 }
 

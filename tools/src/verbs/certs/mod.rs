@@ -20,6 +20,12 @@ pub(crate) struct CertsArgs {
     verb: Option<Verb>,
 }
 
+impl CertsArgs {
+    pub(crate) fn is_roll(&self) -> bool {
+        matches!(self.verb, Some(Verb::Roll { .. }))
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Create the cluster's secret on the first host

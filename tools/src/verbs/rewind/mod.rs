@@ -7,6 +7,7 @@ mod clients;
 mod differences;
 mod file;
 mod plan;
+mod rescue;
 mod site;
 mod steps;
 
@@ -57,6 +58,9 @@ pub(crate) struct RewindArgs {
     /// half rewound volumes
     #[arg(long, group = "action")]
     abandon: bool,
+    /// Only start the service, if the stop with this version has outlived its rewind
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["to", "finish"], hide = true)]
+    rescue: Option<u64>,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -76,6 +80,9 @@ pub(crate) fn run(
     // Only this node's own `repld` may judge the claims of its file.
     report_of(node)?;
     let site = &Site::enter(config, node, Duration::from_secs(args.timeout))?;
+    if let Some(version) = args.rescue {
+        return rescue::run(site, version);
+    }
     let left = leftover(site)?;
     let report = mark::ready_primary(node)?;
     if args.to.is_none() && report.rewinds().next().is_none() {
@@ -178,8 +185,18 @@ fn carry_out(
         true => INTERRUPTED_WITH_SERVICE,
         false => INTERRUPTED,
     });
+    let is_stopped = report.service_state.as_ref().is_some_and(|s| s.stopped);
     if stops_service {
-        order(site, StopStart::Stop).map_err(|why| steps::leaving(&why, "Nothing was rewound"))?;
+        let stopped = match plan.leaves_damage() {
+            true => order(site, StopStart::Stop),
+            false => rescue::stop_service(site),
+        };
+        stopped.map_err(|why| steps::leaving(&why, "Nothing was rewound"))?;
+    } else if is_stopped && plan.leaves_damage() {
+        // A newer order keeps the rescue of the interrupted run, on any host, from a start.
+        if let Err(why) = order(site, StopStart::Stop) {
+            eprintln!("replctl: warning: {}", why.line());
+        }
     }
     let starts_service = (stops_service || owes_start) && !plan.leaves_damage();
     match steps::prepare(site, report, plan, starts_service) {
@@ -208,7 +225,8 @@ fn complete(site: &Site<'_>, header: &Header, rest: Rest) -> Result<(), Failure>
 /// Starts the service if the rewind has stopped it. Otherwise says how to start a stopped one.
 fn resume_service(site: &Site<'_>, starts: bool) -> Result<(), Failure> {
     if starts {
-        return order(site, StopStart::Start).map(|effect| eprintln!("replctl: {effect}"));
+        eprintln!("replctl: {}", order(site, StopStart::Start)?);
+        return rescue::disarm(site);
     }
     if report_of(site.node).is_ok_and(|r| r.service_state.is_some_and(|service| service.stopped)) {
         eprintln!("replctl: the service is stopped until you run replctl service start");

@@ -1,7 +1,7 @@
 //! The node on which a rewind runs, and the requests that all steps share.
 
-use std::fs::{File, TryLockError};
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use nbd_server::admin::client::{Client, report_of};
@@ -9,14 +9,18 @@ use nbd_server::admin::lease::Lease;
 use nbd_server::admin::{AdminError, ExitCode, Report};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::host::lock_file;
 use nbd_server::internal::rewind::Names;
 use nbd_server::nbd::client::claim::{self, OpenError};
 use repl_base::Failure;
 use repl_base::nodes::send::send;
+use repl_base::procedure::Lock;
 use repl_base::system::programs::poll;
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
+
+pub(super) fn lock_path(node: &Node) -> PathBuf {
+    node.data_dir.join("rewind.lock")
+}
 
 pub(super) struct Site<'a> {
     pub(super) config: &'a Config,
@@ -25,7 +29,7 @@ pub(super) struct Site<'a> {
     pub(super) timeout: Duration,
     pub(super) names: Names,
     /// Keeps other rewinds of this host out. The leases keep those of other hosts out.
-    _lock: File,
+    _lock: Lock,
 }
 
 impl<'a> Site<'a> {
@@ -34,15 +38,10 @@ impl<'a> Site<'a> {
         node: &'a Node,
         timeout: Duration,
     ) -> Result<Self, Failure> {
-        let path = node.data_dir.join("rewind.lock");
-        let failed = |error| Failure::Failed(format!("cannot lock {}: {error}", path.display()));
-        let lock = lock_file::open(&path).map_err(failed)?;
-        lock.try_lock().map_err(|error| match error {
-            TryLockError::Error(error) => failed(error),
-            TryLockError::WouldBlock => {
-                let text = "another replctl rewind runs on this host: wait until it ends";
-                AdminError::new(ExitCode::InUse, text).into()
-            }
+        let busy = "another replctl rewind runs on this host: wait until it ends";
+        let lock = Lock::take(&lock_path(node), busy).map_err(|failure| match failure {
+            Failure::Failed(why) if why == busy => AdminError::new(ExitCode::InUse, busy).into(),
+            other => other,
         })?;
         Ok(Self {
             config,

@@ -4,6 +4,7 @@
 use maud::{Markup, html};
 use nbd_server::admin::Health;
 use nbd_server::internal::admin::{Cause, Judgement};
+use repl_base::ui::advice::shown_command;
 
 use super::history::news;
 use super::name;
@@ -53,7 +54,7 @@ fn cause(cause: &Cause) -> Markup {
             @for step in &cause.advice {
                 p.step { "On " (name(&step.host)) ": " (name(&step.text)) }
                 @if let Some(loses) = &step.loses { p.loses { "This can lose " (name(loses)) } }
-                @if let Some(command) = &step.command { pre { code { (command) } } }
+                @if let Some(command) = shown_command(step) { pre { code { (command) } } }
             }
         }
     }
@@ -76,6 +77,9 @@ fn sentence(text: &str, board: &Board) -> String {
 
 #[cfg(test)]
 mod tests {
+    use nbd_server::admin::Report;
+    use nbd_server::internal::admin::Advice;
+
     use super::*;
 
     #[test]
@@ -83,5 +87,23 @@ mod tests {
         let board = Board::new(repl_testing::Site::new("ab").config.clone(), 0);
         assert_eq!(sentence("pbx-b may fail", &board), "pbx-b may fail");
         assert_eq!(sentence("if pbx-b fails", &board), "If pbx-b fails");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_step_that_can_lose_data_lacks_its_answer() {
+        let config = repl_testing::Site::new("abc").config;
+        let mut found = Report::from(repl_testing::example_status())
+            .causes(&config)
+            .remove(0);
+        found.advice = vec![
+            Advice::run("a", "force it", "replctl promote --force")
+                .confirmed("pbx")
+                .losing("writes"),
+        ];
+        let html = super::cause(&found).into_string();
+        repl_testing::assert_contains(&html, &["<code>replctl promote --force<"]);
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of the text that `replctl status` prints.
 
 use nbd_server::admin::*;
-use nbd_server::internal::admin::{Diagnosis, Judgement, Silence};
+use nbd_server::internal::admin::{Advice, Diagnosis, Judgement, Silence};
 
 use nbd_server::config::{Config, DEFAULT_FILE};
 use repl_testing::{assert_contains, example_status as example};
@@ -361,4 +361,16 @@ fn each_write_lease_shows_its_owner_and_its_connection() {
     for end in ["pbx-b, connected", "pbx-c, not connected", "a removed node"] {
         assert_contains(&text, &[&format!("  db: write lease 2 of {end}\n")]);
     }
+}
+
+#[test]
+fn a_step_that_can_lose_data_lacks_its_answer() {
+    let mut found = Report::from(example()).causes(&config()).remove(0);
+    found.advice = vec![
+        Advice::run("a", "force it", "replctl promote --force")
+            .confirmed("pbx")
+            .losing("writes"),
+    ];
+    let screen = super::paragraphs(&[found], false);
+    assert_contains(&screen, &["LOSE writes\n    replctl promote --force\n"]);
 }

@@ -21,6 +21,12 @@ pub struct RestoreArgs {
     /// Give up an interrupted restore, and rewind to the mark before it
     #[arg(long, group = "mode", conflicts_with_all = ["at", "from", "volume"])]
     pub(super) abandon: bool,
+    /// Bring the service back after a killed restore
+    #[arg(long, hide = true, group = "mode", conflicts_with = "dry_run")]
+    pub(super) rescue: bool,
+    /// Only print the facts for the plan, as JSON; for tests
+    #[arg(long, hide = true, conflicts_with = "mode")]
+    pub(super) facts: bool,
     /// Run the checks and show the plan, but change nothing
     #[arg(long, conflicts_with_all = ["list", "to"])]
     pub(super) dry_run: bool,

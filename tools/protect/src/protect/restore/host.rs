@@ -1,18 +1,13 @@
 //! Fits a backup to this host: its accounts, its versions and its local settings.
 
 use std::collections::BTreeMap;
-use std::fs::Permissions;
-use std::io::{self, Write};
-use std::os::unix::fs::{PermissionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nbd_server::internal::config::full_unit_name;
-use nbd_server::internal::host::durable;
 use nbd_server::internal::protection::{Kind, Query, id_of, traits_of};
 use nbd_server::shell::quoted;
 use repl_base::Failure;
-use repl_base::system::anchor::{Anchor, Entry};
-use repl_base::system::tree::{TreeStats, cannot};
+use repl_base::system::tree::TreeStats;
 use repl_service::backups::description::{Description, Setting};
 use repl_service::hosts::noun;
 
@@ -25,11 +20,6 @@ pub(super) struct Fit {
     /// One line for each account whose id differs.
     pub(super) renumbered: String,
     pub(super) warnings: Vec<String>,
-}
-
-/// Returns the directory for the backup's config, and for the settings that a restore replaces.
-pub(super) fn aside(config_file: &Path) -> PathBuf {
-    config_file.with_extension("restore")
 }
 
 impl Fit {
@@ -149,35 +139,5 @@ impl Fit {
             .into_iter()
             .filter_map(option)
             .collect()
-    }
-
-    pub(super) fn settings_text(&self) -> String {
-        Vec::from_iter(self.settings.iter().map(|s| s.path.display().to_string())).join(", ")
-    }
-
-    /// Writes the settings, and keeps the first original of each below `aside`.
-    pub(super) fn install_settings(&self, aside: &Path) -> Result<(), Failure> {
-        let install = |setting: &Setting| -> io::Result<()> {
-            let (mut path, kept) = (setting.path.clone(), setting.below(aside));
-            // A link of root stays, and its target is replaced. Any other link is replaced itself.
-            if let Ok(old) = Anchor::open(&path) {
-                if !kept.exists() {
-                    durable::write(&kept, &Setting::read(&path)?.bytes, 0o600, false)?;
-                }
-                path = old.real().to_owned();
-            }
-            let dir = Anchor::create(path.parent().unwrap_or(&path), 0o755)?;
-            let mut new = tempfile::NamedTempFile::new_in(dir.path())?;
-            new.write_all(&setting.bytes)?;
-            fchown(&new, Some(setting.uid), Some(setting.gid))?;
-            new.as_file()
-                .set_permissions(Permissions::from_mode(setting.mode))?;
-            new.as_file().sync_all()?;
-            new.persist(Entry::of(&path)?)?;
-            dir.sync()
-        };
-        self.settings
-            .iter()
-            .try_for_each(|s| install(s).map_err(cannot("write", &s.path)))
     }
 }

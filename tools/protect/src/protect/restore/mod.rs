@@ -1,89 +1,137 @@
 //! `replctl restore`: takes a backup to a running service.
 //!
 //! It is `protect` with another source of the files, and shares that command's lock, record and
-//! checks. The [`source`] is downloaded and checked before the first change. [`plan`] has the
-//! checks, [`steps`] the order of the work, and [`volumes`] keeps a half-restored service stopped.
+//! checks. The [`source`] is downloaded and checked before the first change. [`observe`] collects the
+//! [`facts`], [`plan`] decides, and [`apply`] acts. [`volumes`] keeps a half-restored service stopped.
 
+mod apply;
 mod args;
 mod destination;
+mod facts;
 mod host;
+mod observe;
+mod obstacles;
 mod plan;
+mod progress;
 mod salvage;
+mod settings;
+mod setup;
 mod site;
 mod source;
-mod steps;
+mod step;
+#[cfg(test)]
+mod tests;
 mod volumes;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 
 use nbd_server::admin::client::status_of;
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::backup::Method;
-use nbd_server::internal::protection::Step;
+use nbd_server::internal::protection::lock_path;
 use repl_base::Failure;
-use repl_base::procedure::actions::{refused, unchanged};
-use repl_base::system::signals;
+use repl_base::procedure::{self, Confirm, Consent, Procedure, Process, Rescue, refused};
 use repl_base::system::tree::cannot;
 use repl_service::backups::choice::{Reader, Refusal};
 use repl_service::backups::restic::default_file;
 use repl_service::backups::snapshot::Origin;
-use serde::{Deserialize, Serialize};
+use repl_service::hosts::Others;
 
 use super::job::{Job, say};
+use super::record::Record;
 use args::Request;
 pub use args::RestoreArgs;
+use facts::{Backup, Facts};
+use observe::Work;
+use plan::{Caller, Course, Goal, Plan, Wanted};
+pub(super) use progress::Progress;
+use settings::OnlySettings;
 use source::{Listing, Purpose};
+use step::Step;
+use volumes::Target;
 
-type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
-
-/// The state of the volumes during a restore.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum State {
-    /// They have their old files.
-    Untouched,
-    /// They may be half restored.
-    Writing,
-    /// They have the backup's files, and the service may have written to those.
-    Written,
+/// A restore on the real hosts.
+struct Restore<'a> {
+    job: Job<'a>,
+    goal: Goal,
+    caller: Caller,
+    work: Option<Work>,
+    /// The attached volumes, by name.
+    targets: BTreeMap<String, Target>,
 }
 
-/// The part of the record that exists while its step is [`Step::Restoring`].
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Progress {
-    request: Request,
-    /// The id of the backup. A repeated command must not take a newer one.
-    snapshot: String,
-    volumes: Vec<String>,
-    state: State,
-    /// The record of the mark from before the first write.
-    mark: Option<String>,
-    /// Whether the restore also sets up the service on this host.
-    installs: bool,
-    /// Whether the operator had stopped the service before.
-    was_stopped: bool,
-    step_before: Step,
-    /// Whether only the start of the service is left. The service may be running by now.
-    #[serde(default)]
-    is_handed_over: bool,
-    /// The text for the end of the restore.
-    outcome: Option<String>,
-    /// When the last step began, in Unix milliseconds.
-    ended_ms: Option<u64>,
-}
+impl<'a> Restore<'a> {
+    /// Drops all choices that are not recorded, and observes the cluster.
+    fn observe(&mut self) -> Result<(Facts, Others<'a>), Failure> {
+        let job = &mut self.job;
+        job.record = Record::load(job.node)?;
+        job.service = job.config.service.clone().unwrap_or_default();
+        let others = Others::ask(job.config, job.node);
+        Ok((observe::cluster(job, &others)?, others))
+    }
 
-impl Progress {
-    /// Whether a command with these options asks for the same result as the interrupted one.
-    fn is_repeated_by(&self, given: &Request) -> bool {
-        let is_other = |at: &String| at.len() < 8 || !self.snapshot.starts_with(at);
-        let mut given = Request {
-            scratch: None,
-            alone: false,
-            ..given.clone()
+    fn open_backup(
+        &mut self,
+        facts: &Facts,
+        others: &Others<'_>,
+        wanted: &Wanted,
+    ) -> Result<Backup, Failure> {
+        self.job.record.restore.clone_from(&wanted.earlier);
+        let (backup, work) = observe::backup(&mut self.job, others, facts, wanted)?;
+        self.work = Some(work);
+        Ok(backup)
+    }
+
+    fn print_facts(&mut self) -> Result<(), Failure> {
+        let (facts, others) = self.observe()?;
+        let backup = match plan::course(&facts, &self.goal)? {
+            Course::Ready(_) => None,
+            Course::Needs(wanted) => Some(self.open_backup(&facts, &others, &wanted)?),
         };
-        given.at = given.at.filter(is_other);
-        given.or(self.request.clone()) == self.request
+        let json = serde_json::to_string_pretty(&(facts, backup));
+        say(&json.map_err(|error| Failure::Failed(format!("cannot print the facts: {error}")))?);
+        Ok(())
+    }
+}
+
+impl Procedure for Restore<'_> {
+    type Step = Step;
+
+    fn plan(&mut self) -> Result<Plan, Failure> {
+        let (facts, others) = self.observe()?;
+        match plan::course(&facts, &self.goal)? {
+            Course::Ready(plan) => Ok(plan),
+            Course::Needs(wanted) => {
+                let backup = self.open_backup(&facts, &others, &wanted)?;
+                plan::restore(&facts, &wanted, &backup)
+            }
+        }
+    }
+
+    fn way_back(&mut self) -> Result<Plan, Failure> {
+        let (facts, _) = self.observe()?;
+        if facts.progress.as_ref().is_some_and(|p| p.is_switching) {
+            self.job.use_section(self.job.record.section.clone())?;
+        }
+        Ok(plan::way_back(&facts, self.caller))
+    }
+
+    fn apply(&mut self, step: &Step) -> Result<(), Failure> {
+        apply::apply(self, &step.action)
+    }
+
+    fn next_attempt(&self) -> String {
+        self.job.command(match self.goal {
+            Goal::Restore(_) => "restore",
+            Goal::Abandon => "restore --abandon",
+        })
+    }
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        say(&format!("Warning: {warning}\n"));
     }
 }
 
@@ -131,12 +179,12 @@ pub fn run_locally(
         .map_or(Purpose::Restore, |_| Purpose::Trial);
     let source = match listing.select(&reader, request.at.as_deref(), &request.volume, purpose) {
         Err(Refusal::Doubt(why)) if args.list => {
-            super::warn(&[why]);
+            warn(&[why]);
             return Ok(());
         }
         selected => selected?,
     };
-    super::warn(&source.warnings);
+    warn(&source.warnings);
     say(source.text().trim_end());
     if let Some(dir) = &args.to {
         let dir = std::path::absolute(dir).map_err(cannot("use", dir))?;
@@ -151,33 +199,21 @@ pub fn run_locally(
             dir.display()
         ));
     } else if args.only_settings {
-        let fit = host::Fit::of(&source.description)?;
-        let aside = host::aside(config_file);
-        super::warn(&fit.warnings);
-        let effect = format!(
-            "the backup replaces {}; the originals go to {}",
-            fit.settings_text(),
-            aside.display()
-        );
-        if source.description.settings.is_empty() {
-            say("\nThis backup has no local settings.");
-        } else if fit.settings.is_empty() {
-            say("\nThis host has the backup's local settings already.");
-        } else if args.dry_run {
-            say(&format!(
-                "\nNothing was changed. Without --dry-run, {effect}."
-            ));
-        } else {
-            if !args.yes {
-                confirm(resource.unwrap_or(&source.snapshot.hostname), &effect)?;
-            }
-            fit.install_settings(&aside)?;
-            say(&format!(
-                "\nRestored {}. The originals are in {}.",
-                fit.settings_text(),
-                aside.display()
-            ));
-        }
+        say("");
+        let mut command = OnlySettings {
+            backup: &source.description,
+            config_file,
+            planned: Vec::new(),
+        };
+        let mut process = Process {
+            confirm: &|risks| confirm(resource.unwrap_or(&source.snapshot.hostname), risks),
+            rescue: None,
+        };
+        procedure::run(
+            &mut command,
+            &mut process,
+            Consent::of(args.dry_run, args.yes),
+        )?;
     }
     Ok(())
 }
@@ -196,30 +232,31 @@ pub fn run(
         )));
     }
     status_of(node)?;
-    let mut job = Job::open_anywhere(config, node).map_err(refused)?;
-    let Some(plan) = plan::make(&mut job, args).map_err(refused)? else {
-        return Ok(());
+    let mut restore = Restore {
+        job: Job::open_anywhere(config, node).map_err(refused)?,
+        goal: match args.abandon {
+            true => Goal::Abandon,
+            false => Goal::Restore(Box::new(args.request.clone())),
+        },
+        caller: if args.rescue {
+            Caller::Rescue
+        } else {
+            Caller::Command
+        },
+        work: None,
+        targets: BTreeMap::new(),
     };
-    say(&format!("{}\n", plan.summary.trim_end()));
-    super::warn(&plan.warnings);
-    if args.dry_run {
-        return plan.actions.show();
-    } else if !args.yes {
-        say(&format!("The steps:\n{}", plan.actions.list()));
-        confirm(&plan.effect)?;
-    }
-    job.interrupted = signals::termination_flag()
-        .map_err(|error| unchanged(format!("cannot install signal handlers: {error}")))?;
-    let Err(failure) = plan.actions.run(&mut job) else {
-        say(&format!("\n{}", plan.outcome));
-        return Ok(());
-    };
-    job.interrupted.store(false, Ordering::Relaxed);
-    let state = (plan.recover)(&mut job).unwrap_or_else(|second| {
-        format!(
-            "The clean-up failed too: {second}. Fix that, and run `{}`",
-            job.command("restore")
+    let rescue = Rescue::of_verb(config, node, "restore", &lock_path(node));
+    let mut process = Process { confirm, rescue };
+    if args.facts {
+        restore.print_facts()
+    } else if args.rescue {
+        procedure::go_back(&mut restore, &mut process).map(|state| say(&state))
+    } else {
+        procedure::run(
+            &mut restore,
+            &mut process,
+            Consent::of(args.dry_run, args.yes),
         )
-    });
-    Err(Failure::Failed(format!("{failure}. {state}")))
+    }
 }

@@ -10,11 +10,11 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::config::size;
 use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::host::durable;
 use nix::sys::statvfs::statvfs;
 use repl_base::Failure;
+use repl_base::procedure::check_interrupt;
 use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::paths::below;
 use repl_base::system::tree::{self, cannot};
@@ -24,9 +24,12 @@ use repl_base::ui::bar;
 use repl_service::backups::description::{FileSystem, IMAGE, Volume};
 use repl_service::failover::manifest::RESTORE_DRAFT as DRAFT;
 use repl_service::systems;
+use repl_volume::attach::Attached;
 
-use super::plan::Work;
-use super::site;
+use super::facts::{Mounted, User};
+use super::observe::Work;
+use super::plan::checks;
+use super::{obstacles, site};
 use crate::protect::job::{Job, say};
 use crate::protect::volume;
 
@@ -44,65 +47,75 @@ fn mount_of(job: &Job<'_>, name: &str) -> VolumeMount {
     }
 }
 
-/// Unmounts and detaches the volumes.
-pub(super) fn release(job: &Job<'_>, names: &[String]) -> Result<(), Failure> {
-    names
-        .iter()
-        .try_for_each(|name| volume::release(job, &mount_of(job, name)))
+/// Returns the directory that exists while a restore has attached the volume. A reboot removes it.
+fn claim_of(job: &Job<'_>, name: &str) -> PathBuf {
+    mount_of(job, name).point.with_file_name(format!(".{name}"))
 }
 
-fn run(
-    job: &Job<'_>,
-    program: &'static str,
-    words: &[&str],
-    paths: &[&Path],
-) -> Result<(), Failure> {
+pub(super) fn user(job: &Job<'_>, found: &Attached) -> User {
+    let own = Path::new("restore").join(&found.volume);
+    match &found.mounted[..] {
+        [] if !claim_of(job, &found.volume).exists() => User::Device,
+        points if points.iter().all(|p| Path::new(p).ends_with(&own)) => User::Restore,
+        _ => User::Mount,
+    }
+}
+
+/// Unmounts and detaches a volume.
+pub(super) fn release(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    volume::release(job, &mount_of(job, name))?;
+    disown(job, name)
+}
+
+/// Leaves the volume's attachment to its next user.
+pub(super) fn disown(job: &Job<'_>, name: &str) -> Result<(), Failure> {
+    let claim = claim_of(job, name);
+    match fs::remove_dir(&claim) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(cannot("remove", &claim)),
+    }
+}
+
+fn run(program: &'static str, words: &[&str], paths: &[&Path]) -> Result<(), Failure> {
     let patience = match program {
         "mount" | "umount" => repl_base::system::programs::CHANGE,
         _ => PATIENCE,
     };
     let mut watched = Watched::new(program, patience);
     watched.command.args(words).args(paths);
-    watched.run(&|| job.check_interrupt()).map(drop)
+    watched.run(&check_interrupt).map(drop)
 }
 
-/// Refuses unless the file system on `point` could hold `volume` if it were empty.
-pub(super) fn check_capacity(volume: &Volume, point: &Path) -> Result<(), Failure> {
+/// Examines the file system on `point`.
+pub(super) fn examine(point: &Path) -> Result<Mounted, Failure> {
     let room = statvfs(point).map_err(|errno| cannot("measure", point)(errno.into()))?;
-    let bytes =
-        (room.blocks() - room.blocks_free() + room.blocks_available()) * room.fragment_size();
-    let (needed, has) = if volume.contents.used_bytes > bytes {
-        size::texts(volume.contents.used_bytes, bytes)
-    } else if volume.contents.inodes > room.files() {
-        (
-            format!("{} inodes", volume.contents.inodes),
-            room.files().to_string(),
-        )
-    } else {
-        return Ok(());
-    };
-    Err(Failure::Failed(format!(
-        "the files need {needed}, but the file system of {} holds {has}: enlarge it with replctl \
-         resize --grow",
-        volume.name
-    )))
+    let blocks = room.blocks() - room.blocks_free() + room.blocks_available();
+    Ok(Mounted {
+        bytes: blocks * room.fragment_size(),
+        inodes: room.files(),
+        locked: obstacles::locked_below(point),
+        ..Mounted::default()
+    })
 }
 
 /// An attached volume.
-pub(super) struct Target<'a> {
-    volume: &'a Volume,
+pub(super) struct Target {
+    volume: Volume,
     device: PathBuf,
     point: PathBuf,
     download: PathBuf,
 }
 
-impl<'a> Target<'a> {
+impl Target {
     /// Attaches the volume, and mounts a sound file system. Changes no file.
-    pub(super) fn open(job: &Job<'_>, work: &Work, volume: &'a Volume) -> Result<Self, Failure> {
-        let (name, mount) = (&volume.name, mount_of(job, &volume.name));
+    pub(super) fn open(job: &Job<'_>, work: &Work, name: &str) -> Result<Self, Failure> {
+        let volume = work.source.volumes().find(|volume| volume.name == name);
+        let volume = volume.expect("the plan names the backup's volumes");
+        let (mount, claim) = (mount_of(job, name), claim_of(job, name));
+        durable::create_dirs(&claim, 0o700).map_err(cannot("create", &claim))?;
         let device = volume::attach_afresh(job, &mount, true)?;
         let target = Self {
-            volume,
+            volume: volume.clone(),
             device,
             point: mount.point,
             download: work.download.join(name),
@@ -125,14 +138,14 @@ impl<'a> Target<'a> {
         };
         // The first mount replays the journal.
         let checked = target
-            .mount(job)
-            .and_then(|()| run(job, "umount", &[], &[&target.point]));
-        match checked.and_then(|()| run(job, checker, &[options], &[&target.device])) {
+            .mount()
+            .and_then(|()| run("umount", &[], &[&target.point]));
+        match checked.and_then(|()| run(checker, &[options], &[&target.device])) {
             Ok(()) => target
-                .mount(job)
-                .and_then(|()| check_capacity(volume, &target.point))?,
+                .mount()
+                .and_then(|()| checks::file_system(volume, &examine(&target.point)?))?,
             Err(why) => {
-                job.check_interrupt()?;
+                check_interrupt()?;
                 say(&format!(
                     "      the file system of {name} is damaged: {why}"
                 ));
@@ -141,9 +154,8 @@ impl<'a> Target<'a> {
         Ok(target)
     }
 
-    fn mount(&self, job: &Job<'_>) -> Result<(), Failure> {
+    fn mount(&self) -> Result<(), Failure> {
         run(
-            job,
             "mount",
             &["-o", "noatime,_netdev"],
             &[&self.device, &self.point],
@@ -172,7 +184,7 @@ impl<'a> Target<'a> {
         self.is_mounted().then_some(()).ok_or_else(lost)
     }
 
-    fn format(&self, job: &Job<'_>, system: &FileSystem) -> Result<(), Failure> {
+    fn format(&self, system: &FileSystem) -> Result<(), Failure> {
         say(&format!(
             "      making an {} file system on {}",
             system.kind, self.volume.name
@@ -188,14 +200,14 @@ impl<'a> Target<'a> {
         let uuid = system.uuid.as_ref().map(|id| format!("{uuid}{id}"));
         let mut words = Vec::from_iter(options.split(' ').chain(uuid.as_deref()));
         words.extend(system.label.iter().flat_map(|label| ["-L", label]));
-        run(job, program, &words, &[&self.device])?;
-        self.mount(job)
+        run(program, &words, &[&self.device])?;
+        self.mount()
     }
 
-    pub(super) fn withdraw(&self, job: &Job<'_>) -> Result<(), Failure> {
+    pub(super) fn withdraw(&self) -> Result<(), Failure> {
         match &self.volume.file_system {
-            None => return self.copy_blocks(job, "/dev/zero".as_ref(), 0, HEADER_BYTES),
-            Some(system) if !self.is_mounted() => self.format(job, system)?,
+            None => return self.copy_blocks("/dev/zero".as_ref(), 0, HEADER_BYTES),
+            Some(system) if !self.is_mounted() => self.format(system)?,
             Some(_) => {}
         }
         let draft = self.point.join(DRAFT);
@@ -207,7 +219,7 @@ impl<'a> Target<'a> {
 
     pub(super) fn fill(&self, job: &Job<'_>, work: &Work) -> Result<(), Failure> {
         if self.volume.file_system.is_none() {
-            return self.copy_blocks(job, &self.download.join(IMAGE), HEADER_BYTES, u64::MAX);
+            return self.copy_blocks(&self.download.join(IMAGE), HEADER_BYTES, u64::MAX);
         }
         let draft = self.point.join(DRAFT);
         let missing = work.missing_directories(job, &self.volume.name);
@@ -215,6 +227,7 @@ impl<'a> Target<'a> {
             let mut rsync = Watched::new("rsync", PATIENCE);
             let lock = job
                 .lock
+                .file()
                 .try_clone()
                 .map_err(cannot("run", "rsync".as_ref()))?;
             rsync.command.args(tree::rsync().get_args()).stdin(lock);
@@ -235,8 +248,8 @@ impl<'a> Target<'a> {
                 .map(|dir| format!("--exclude={}", dir.display())),
         );
         copy.command.arg(self.download.join("")).arg(&draft);
-        if let Err(why) = copy.run(&|| job.check_interrupt()) {
-            job.check_interrupt()?;
+        if let Err(why) = copy.run(&check_interrupt) {
+            check_interrupt()?;
             self.sync()?;
             // The volume may lack the room for both versions of a file.
             say(&format!("      {why}; deleting the old files first"));
@@ -251,7 +264,7 @@ impl<'a> Target<'a> {
                     fs::remove_file(Entry::of(path)?)
                 }
             })?;
-            copy.run(&|| job.check_interrupt())?;
+            copy.run(&check_interrupt)?;
         }
         for dir in missing
             .iter()
@@ -264,7 +277,7 @@ impl<'a> Target<'a> {
             local
                 .command
                 .args(paths.iter().map(|dir| confined::path(dir).join("")));
-            confined::run(&paths, || local.run(&|| job.check_interrupt()))?;
+            confined::run(&paths, || local.run(&check_interrupt))?;
         }
         for dir in systems::pjsip_directories(&job.service.units).filter(|_| !work.moves.is_empty())
         {
@@ -273,9 +286,9 @@ impl<'a> Target<'a> {
         self.sync()
     }
 
-    pub(super) fn publish(&self, job: &Job<'_>) -> Result<(), Failure> {
+    pub(super) fn publish(&self) -> Result<(), Failure> {
         if self.volume.file_system.is_none() {
-            return self.copy_blocks(job, &self.download.join(IMAGE), 0, HEADER_BYTES);
+            return self.copy_blocks(&self.download.join(IMAGE), 0, HEADER_BYTES);
         }
         let draft = self.point.join(DRAFT);
         // This copies only the owner, the mode and the ACLs of the root.
@@ -286,14 +299,14 @@ impl<'a> Target<'a> {
             "--numeric-ids",
             "--exclude=/*",
         ];
-        run(job, "rsync", &words, &[&draft.join(""), &self.point])?;
+        run("rsync", &words, &[&draft.join(""), &self.point])?;
         let moved = move_entries(&draft, &self.point).and_then(|()| fs::remove_dir(&draft));
         moved.map_err(cannot("move the files from", &draft))?;
         self.sync()
     }
 
     /// Makes a range of the device equal to that of `from`, durably.
-    fn copy_blocks(&self, job: &Job<'_>, from: &Path, start: u64, end: u64) -> Result<(), Failure> {
+    fn copy_blocks(&self, from: &Path, start: u64, end: u64) -> Result<(), Failure> {
         let end = end.min(self.volume.size_bytes);
         let failed = cannot("write to", &self.device);
         let source = File::open(from).map_err(cannot("read", from))?;
@@ -305,7 +318,7 @@ impl<'a> Target<'a> {
         let (mut wanted, mut found) = (vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES]);
         let bar = bar::bytes(end, &self.volume.name);
         for at in (start..end).step_by(CHUNK_BYTES) {
-            job.check_interrupt()?;
+            check_interrupt()?;
             wanted.truncate(usize::try_from(end - at).unwrap_or(CHUNK_BYTES));
             found.truncate(wanted.len());
             source

@@ -15,13 +15,13 @@ use std::sync::LazyLock;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::host::durable;
 use repl_base::system::paths::paths_in;
+use repl_base::system::systemd::{UNITS_DIR, quoted};
 
 use super::network::{filter, groups, members};
 use super::record::Record;
 use super::{containers, recovery, storage, units};
 use crate::failover::say;
 
-const UNITS_DIR: &str = "/etc/systemd/system";
 /// The environment variable with the unit that is starting. The arguments are the config file and
 /// `run_dir`. Drop-ins outlive an upgrade, so this form must stay.
 const UNIT: &str = "REPLICATOR_GATE_UNIT";
@@ -164,19 +164,6 @@ fn condition(unit: &str, command: [&Path; 3], refusal: u8) -> String {
         "+/bin/sh -c '[ ! -e \"$$2\" ] || env \"$$@\" || exit {refusal}' sh {variable} {program} \
          {config} {run_dir}"
     )
-}
-
-/// Returns `word` as one argument of a command in a unit file.
-pub(super) fn quoted(word: &str) -> String {
-    let escapes = [
-        ("\\", "\\\\"),
-        ("\"", "\\\""),
-        ("\n", "\\n"),
-        ("%", "%%"),
-        ("$", "$$"),
-    ];
-    let escape = |text: String, (plain, escaped)| text.replace::<&str>(plain, escaped);
-    format!("\"{}\"", escapes.into_iter().fold(word.to_owned(), escape))
 }
 
 /// Decides about the start of a unit if a drop-in has run this process, and returns the exit code.

@@ -14,6 +14,7 @@ use repl_base::system::programs::UNLIMITED;
 use repl_base::system::step::{self, Cancel};
 
 use crate::failover::say;
+use crate::uncopied::Uncopied;
 
 /// One path on each line. Later versions must be able to read it.
 const FILE: &str = ".directories";
@@ -118,14 +119,26 @@ fn write(mount: &VolumeMount) -> io::Result<()> {
     draft.dir.sync()
 }
 
+/// Adds the mount's directories to the list, so that every host binds them once the volume has them.
+pub fn extend(mount: &VolumeMount, all: &[VolumeMount]) -> Result<(), String> {
+    write(&complete(mount, all)?)
+        .map_err(|error| format!("cannot write {}: {error}", path(mount).display()))
+}
+
 /// Like [`complete`], and records the result. A volume without a quorum blocks only a thread.
 pub(super) fn update(
     mount: &VolumeMount,
     all: &[VolumeMount],
+    uncopied: &Uncopied,
     cancel: Cancel<'_>,
 ) -> Result<VolumeMount, String> {
-    let (mount, all) = (mount.clone(), all.to_vec());
+    let (mut mount, all, uncopied) = (mount.clone(), all.to_vec(), uncopied.clone());
     let work = move || {
+        for dir in uncopied.take_lacking(&mut mount) {
+            say(&format!(
+                "warning: {dir:?} is not replicated yet: run replctl protect"
+            ));
+        }
         let completed =
             refuse_half_restored(&mount.volume, &mount.point).and_then(|()| complete(&mount, &all));
         // A full volume must not keep the service from starting.
@@ -156,7 +169,9 @@ mod tests {
                 point: root.path().into(),
                 directories,
             }];
-            update(&all[0], &all, &|| false).unwrap().directories
+            update(&all[0], &all, &Uncopied::default(), &|| false)
+                .unwrap()
+                .directories
         };
         for dir in ["a/in", "b"] {
             fs::create_dir_all(root.path().join(dir)).unwrap();

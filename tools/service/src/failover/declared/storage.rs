@@ -20,6 +20,7 @@ use super::inner_mounts::InnerMounts;
 use super::manifest;
 use super::record::{Point, Record};
 use crate::failover::say;
+use crate::uncopied::Uncopied;
 
 /// Sets up all volumes and directories. A volume that an operator has already attached or mounted
 /// becomes the service's.
@@ -29,6 +30,11 @@ pub(super) fn set_up(
     record: &mut Record,
     cancel: Cancel<'_>,
 ) -> Result<(), String> {
+    let uncopied = Uncopied::load(node);
+    record
+        .declared
+        .mounts
+        .retain(|mount| !uncopied.skips(mount));
     let _shares = InnerMounts::before_start(record);
     let configured = record.declared.mounts.clone();
     for (index, mount) in configured.iter().enumerate() {
@@ -63,7 +69,7 @@ pub(super) fn set_up(
         }
         // With `_netdev`, a shutdown would unmount the volume while the units are still stopping.
         place("-onoatime", &block, &mount.point)?;
-        let mount = manifest::update(mount, &configured, cancel)?;
+        let mount = manifest::update(mount, &configured, &uncopied, cancel)?;
         for directory in &mount.directories {
             place("--bind", &source(&mount, directory)?.path(), directory)?;
         }

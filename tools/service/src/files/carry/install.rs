@@ -15,6 +15,7 @@ use rustix::fs::{IFlags, ioctl_getflags};
 
 use super::scan::Scan;
 use super::{Fault, pairs};
+use crate::files::body::Body;
 use crate::files::state::{Access, Kind, Place, State, Sum, Tree, adopt, differing};
 
 /// cron and most servers ignore a name that begins with a dot.
@@ -22,11 +23,17 @@ pub(super) const DRAFT_PREFIX: &str = ".carried-draft-";
 /// The most replaced versions of one path that are kept, beside the first.
 const VERSIONS_MAX: usize = 20;
 
-/// Keeps a version of a file as `replaced/PATH.~NUMBER~`, unless it is there already.
-pub(in super::super) fn keep(data_dir: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+/// Keeps a version of a file as `replaced/PATH.~NUMBER~`, unless it is there already. The target
+/// of a link goes to `PATH.~link-NUMBER~`.
+pub(in super::super) fn keep(data_dir: &Path, path: &Path, body: Body) -> io::Result<()> {
     let (parent, name) = split(path)?;
     let dir = Anchor::create(&below(&data_dir.join("replaced"), parent), 0o700)?;
-    let prefix = format!("{}.~", name.display());
+    let mark = if body.kind() == Kind::Link {
+        "link-"
+    } else {
+        ""
+    };
+    let (prefix, packed) = (format!("{}.~{mark}", name.display()), body.pack());
     let version = |entry: fs::DirEntry| {
         let number = entry
             .file_name()
@@ -38,19 +45,12 @@ pub(in super::super) fn keep(data_dir: &Path, path: &Path, bytes: &[u8]) -> io::
         Some((number, entry.path()))
     };
     let versions = BTreeMap::from_iter(entries_in(dir.path()).filter_map(version));
-    if versions
-        .values()
-        .any(|file| fs::read(file).is_ok_and(|kept| kept == bytes))
-    {
+    if versions.values().any(|file| packed.is_saved_in(file)) {
         return Ok(());
     }
     let number = versions.keys().last().map_or(1, |last| last + 1);
-    durable::write(
-        &dir.path().join(format!("{prefix}{number}~")),
-        bytes,
-        0o600,
-        false,
-    )?;
+    let file = dir.path().join(format!("{prefix}{number}~"));
+    packed.save(|bytes| durable::write(&file, bytes, 0o600, false))?;
     versions
         .values()
         .skip(1)
@@ -65,16 +65,34 @@ fn split(path: &Path) -> io::Result<(&Path, &OsStr)> {
         .ok_or(ErrorKind::InvalidInput.into())
 }
 
+fn is_locked(place: &Place) -> bool {
+    let flags = place.reader().and_then(|file| Ok(ioctl_getflags(file)?));
+    flags.is_ok_and(|flags| flags.intersects(IFlags::IMMUTABLE | IFlags::APPEND))
+}
+
+/// Fails if no new file can be renamed to `path`, whose directories must not be links.
+pub fn require_replaceable(path: &Path) -> io::Result<()> {
+    let (parent, name) = split(path)?;
+    let dir = Place::directory(parent)?;
+    if dir.entry(name)?.as_ref().is_some_and(is_locked) {
+        return Err(io::Error::other("chattr has locked it"));
+    } else if is_locked(&dir) {
+        return Err(io::Error::other("chattr has locked its directory"));
+    }
+    Ok(rustix::fs::access(
+        dir.path(),
+        rustix::fs::Access::WRITE_OK,
+    )?)
+}
+
 /// Keeps the present file, and checks that it can be replaced.
 fn give_up(data_dir: &Path, path: &Path) -> io::Result<()> {
     let Some(old) = Place::open(path)?.filter(|old| !old.facts.is_dir()) else {
         return Ok(());
     };
-    let flags = old.reader().and_then(|file| Ok(ioctl_getflags(file)?));
-    if flags.is_ok_and(|flags| flags.intersects(IFlags::IMMUTABLE | IFlags::APPEND)) {
-        return Err(io::Error::other("chattr has locked it"));
-    }
-    keep(data_dir, path, &old.bytes()?)
+    require_replaceable(path)?;
+    old.body()?
+        .map_or(Ok(()), |body| keep(data_dir, path, body))
 }
 
 fn remove(data_dir: &Path, path: &Path) -> io::Result<()> {
@@ -130,26 +148,30 @@ impl<'a> Draft<'a> {
         ))
     }
 
-    fn write(data_dir: &Path, path: &'a Path, state: &State, bytes: &[u8]) -> io::Result<Self> {
+    fn write(data_dir: &Path, path: &'a Path, access: &Access, body: &Body) -> io::Result<Self> {
         give_up(data_dir, path)?;
         // This removes the draft of an interrupted pass.
         drop(Self(path));
         let draft = Self(path);
         let (dir, name) = draft.place()?;
         let new = dir.path().join(&name);
-        if state.kind == Kind::Link {
-            std::os::unix::fs::symlink(OsStr::from_bytes(bytes), new)?;
-            let link = dir.entry(name)?.filter(|link| link.facts.is_symlink());
-            link.ok_or(ErrorKind::NotFound)?.set_access(&state.access)?;
-        } else {
-            let mut file = File::options()
-                .write(true)
-                .create_new(true)
-                .mode(0o600)
-                .open(new)?;
-            file.write_all(bytes)?;
-            Place::of(file.try_clone()?)?.set_access(&state.access)?;
-            file.sync_all()?;
+        match body {
+            Body::Link(target) => {
+                std::os::unix::fs::symlink(target, new)?;
+                let link = dir.entry(name)?.filter(|link| link.facts.is_symlink());
+                link.ok_or(ErrorKind::NotFound)?.set_access(access)?;
+            }
+            Body::File(bytes) => {
+                let mut file = File::options()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(new)?;
+                file.write_all(bytes)?;
+                Place::of(file.try_clone()?)?.set_access(access)?;
+                file.sync_all()?;
+            }
+            Body::Directory => return Err(ErrorKind::IsADirectory.into()),
         }
         Ok(draft)
     }
@@ -173,10 +195,10 @@ impl Drop for Draft<'_> {
 pub(in super::super) fn replace(
     data_dir: &Path,
     path: &Path,
-    state: &State,
-    bytes: &[u8],
+    access: &Access,
+    body: &Body,
 ) -> io::Result<()> {
-    Draft::write(data_dir, path, state, bytes)?.publish()
+    Draft::write(data_dir, path, access, body)?.publish()
 }
 
 pub(super) struct Installer<'a> {
@@ -215,13 +237,16 @@ impl Installer<'_> {
             .filter_map(|path| self.wanted.get_key_value(path))
         {
             let prepared = self.make_parents(path).and_then(|()| {
-                match (state.kind, contents.get(&state.sum)) {
+                match (state.kind, state.body_in(contents)) {
                     (Kind::Directory, _) => make_directory(path, &state.access)
                         .map(|()| adopt(files, self.wanted, path)),
                     (_, None) => Err(io::Error::other("its stored copy is damaged")),
-                    (_, Some(bytes)) => {
+                    (_, Some(body)) => {
                         self.refuse_exposure(path, state)?;
-                        drafts.insert(path, Draft::write(self.data_dir, path, state, bytes)?);
+                        drafts.insert(
+                            path,
+                            Draft::write(self.data_dir, path, &state.access, &body)?,
+                        );
                         Ok(())
                     }
                 }

@@ -24,8 +24,19 @@ pub(super) enum Role {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in super::super) struct Change {
     pub(in super::super) path: PathBuf,
-    pub(in super::super) before: Option<Sum>,
+    before: Option<Sum>,
+    /// Version 0.4.0 did not record this.
+    before_kind: Option<Kind>,
     pub(in super::super) after: State,
+}
+
+impl Change {
+    pub(in super::super) fn before(&self) -> Option<(Kind, Sum)> {
+        Some((
+            self.before_kind.unwrap_or(self.after.kind),
+            self.before.clone()?,
+        ))
+    }
 }
 
 /// The index of this host's store.
@@ -68,24 +79,26 @@ impl Ledger {
             .files
             .get(path)
             .filter(|_| !self.parked.contains_key(path));
-        let known = known.map(|state| state.sum.clone());
-        let is_continued = |earlier: &mut Change| {
-            earlier.path == path && Some(&earlier.after.sum) == known.as_ref()
-        };
+        let version = |state: &State| (state.kind, state.sum.clone());
+        let known = known.map(version);
+        let is_continued =
+            |earlier: &mut Change| earlier.path == path && Some(version(&earlier.after)) == known;
         let earlier = self.changes.extract_if(.., is_continued).next();
-        let before = earlier.map_or(known, |earlier| earlier.before);
+        let before = earlier.map_or(known, |earlier| earlier.before());
         if let Some(after) = after.cloned()
             && after.kind != Kind::Directory
-            && before.as_ref() != Some(&after.sum)
+            && before != Some(version(&after))
             && !class::is_leftover(path)
             && !self
                 .changes
                 .iter()
-                .any(|other| other.path == path && other.after.sum == after.sum)
+                .any(|other| other.path == path && version(&other.after) == version(&after))
         {
+            let (before_kind, before) = before.unzip();
             self.changes.push(Change {
                 path: path.to_owned(),
                 before,
+                before_kind,
                 after,
             });
         }

@@ -8,6 +8,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::ParsedCertificate;
 
+use crate::files::body::Body;
 use crate::files::class::is_leftover;
 use crate::files::state::{Contents, Kind, Tree};
 
@@ -57,16 +58,16 @@ pub(super) fn belong_together(one: &str, other: &str) -> bool {
 }
 
 /// Returns the contents to which a path leads within the tree.
-fn follow<'a>(path: &Path, files: &Tree, contents: &'a Contents) -> Option<&'a [u8]> {
+fn follow(path: &Path, files: &Tree, contents: &Contents) -> Option<Vec<u8>> {
     let mut path = path.to_owned();
     for _ in 0..LINKS_MAX {
-        let state = files.get(&path)?;
-        let bytes = contents.get(&state.sum)?;
-        if state.kind != Kind::Link {
-            return Some(bytes);
-        }
+        let target = match files.get(&path)?.body_in(contents)? {
+            Body::File(bytes) => return Some(bytes),
+            Body::Link(target) => target,
+            Body::Directory => return None,
+        };
         path.pop();
-        for name in Path::new(str::from_utf8(bytes).ok()?) {
+        for name in Path::new(&target) {
             match name == ".." {
                 true => drop(path.pop()),
                 false => path.push(name),
@@ -80,7 +81,7 @@ fn halves<'a>(files: &'a Tree, contents: &Contents) -> BTreeMap<&'a PathBuf, Hal
     let half = |path: &'a PathBuf| {
         Some((
             path,
-            Half::of(files[path].kind, follow(path, files, contents)?)?,
+            Half::of(files[path].kind, &follow(path, files, contents)?)?,
         ))
     };
     files

@@ -10,7 +10,7 @@ use repl_base::system::mounts;
 
 use super::Fault;
 use super::install::DRAFT_PREFIX;
-use crate::files::state::{Contents, Kind, Place, Tree};
+use crate::files::state::{Contents, Kind, Place, State, Tree};
 use crate::files::store::Store;
 
 /// The limits of one path of `carry`. Ten years of a certificate are 240 files.
@@ -92,9 +92,10 @@ fn read(root: &Path, table: &[Mount], watch: Option<&PathWatch>) -> io::Result<(
                 open.push(path.join(entry?.file_name()));
             }
         }
-        if let Some((state, bytes)) = place.read()? {
-            total_bytes += bytes.len();
-            contents.insert(state.sum.clone(), bytes);
+        if let Some(body) = place.body()? {
+            let (state, packed) = (State::of(&body, place.access()), body.pack());
+            total_bytes += packed.size_bytes();
+            contents.insert(state.sum.clone(), packed);
             files.insert(path, state);
         }
         if files.len() + open.len() > FILES_MAX || total_bytes > BYTES_MAX {

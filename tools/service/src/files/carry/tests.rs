@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use repl_base::system::paths::{below, paths_in};
 
 use super::*;
+use crate::files::body::Body;
 use crate::files::state::Sum;
 
 struct World {
@@ -94,7 +95,10 @@ impl World {
         let store = Store::open(&Ledger::dir(&self.path(&format!("data-{host}")))).unwrap();
         let changes = store.load::<Ledger>().unwrap().changes.into_iter();
         changes
-            .map(|change| String::from_utf8(store.get(&change.after.sum).unwrap()).unwrap())
+            .map(|change| match store.body(&change.after).unwrap() {
+                Body::File(bytes) => String::from_utf8(bytes).unwrap(),
+                other => format!("{other:?}"),
+            })
             .collect()
     }
 
@@ -363,4 +367,20 @@ fn a_changed_list_brings_back_no_old_file() {
         [world.read("a/dir/x"), world.read("b/dir/x")],
         ["new", "new"]
     );
+}
+
+#[test]
+fn a_link_with_the_text_of_a_file_is_an_edit_and_is_kept_as_a_link() {
+    let mut world = World::new(&["x"]);
+    world.write("a/x", "text");
+    world.write("b/x", "text");
+    world.start("a");
+    world.stand_by("b");
+    fs::remove_file(world.path("b/x")).unwrap();
+    symlink("text", world.path("b/x")).unwrap();
+    world.stand_by("b");
+    assert_eq!(world.edits("b"), [r#"Link("text")"#]);
+    world.start("b");
+    let kept = below(&world.path("data-b/replaced"), &world.path("etc"));
+    assert_eq!(Vec::from_iter(paths_in(&kept)), [kept.join("x.~link-1~")]);
 }

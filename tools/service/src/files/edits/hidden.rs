@@ -19,9 +19,10 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 use serde::{Deserialize, Serialize};
 
 use super::{Choice, EDITS_MAX, Edit};
+use crate::files::body::{Body, Fingerprint};
 use crate::files::class::{self, Site, is_below};
 use crate::files::footprint::named::is_setting;
-use crate::files::state::{Place, Sum};
+use crate::files::state::{Kind, Place, Sum};
 use crate::files::store::Store;
 use crate::systems::bound_directories;
 
@@ -183,9 +184,11 @@ impl Session {
     /// Takes a file as it is now for unchanged.
     fn accept(&mut self, path: &Path, place: &Place) -> io::Result<()> {
         let text = is_setting(path, &place.facts)
-            .then(|| place.bytes().ok())
+            .then(|| place.contents().ok())
             .flatten();
-        let sum = text.map(|bytes| self.store.put(&bytes)).transpose()?;
+        let sum = text
+            .map(|bytes| self.store.put(&Body::File(bytes).pack()))
+            .transpose()?;
         self.baseline
             .known
             .insert(path.to_owned(), (stamp(&place.facts), sum));
@@ -232,7 +235,7 @@ impl Session {
                     let old_text = known.and_then(|(_, sum)| sum);
                     match is_new
                         || old_text.is_some_and(|sum| {
-                            place.bytes().is_ok_and(|bytes| Sum::of(bytes) == sum)
+                            place.contents().is_ok_and(|bytes| Sum::of(bytes) == sum)
                         }) {
                         true => self.accept(&path, &place)?,
                         false => visit(self, &path, &place)?,
@@ -244,10 +247,18 @@ impl Session {
     }
 }
 
-pub(super) fn edits(site: Site<'_>, watch: Option<&PathWatch>) -> io::Result<Vec<Edit>> {
+fn fingerprint(place: &Place) -> Option<Fingerprint> {
+    Some(place.body().ok()??.fingerprint())
+}
+
+pub(super) fn edits(
+    site: Site<'_>,
+    watch: Option<&PathWatch>,
+    is_chosen: Choice<'_>,
+) -> io::Result<Vec<Edit>> {
     let (mut session, mut edits) = (Session::open(site.node)?, Vec::new());
     session.walk(site, watch, |session, path, place| {
-        if edits.len() < EDITS_MAX {
+        if edits.len() < EDITS_MAX && is_chosen(path, &|| fingerprint(place)) {
             let known = session
                 .baseline
                 .known
@@ -255,8 +266,12 @@ pub(super) fn edits(site: Site<'_>, watch: Option<&PathWatch>) -> io::Result<Vec
                 .and_then(|(_, sum)| session.store.get(sum.as_ref()?).ok());
             edits.push(Edit {
                 path: path.to_owned(),
-                before: known.unwrap_or_default(),
-                after: place.read().ok().flatten(),
+                before: known.map(|packed| Body::unpack(Kind::File, packed)),
+                after: place
+                    .body()
+                    .ok()
+                    .flatten()
+                    .map(|body| (place.access(), body)),
             });
         }
         Ok(())
@@ -268,7 +283,7 @@ pub(super) fn edits(site: Site<'_>, watch: Option<&PathWatch>) -> io::Result<Vec
 pub(super) fn settle(site: Site<'_>, is_chosen: Choice<'_>) -> io::Result<usize> {
     let (mut session, mut count) = (Session::open(site.node)?, 0);
     session.walk(site, None, |session, path, place| {
-        if is_chosen(path, &|| place.bytes().ok().map(Sum::of)) {
+        if is_chosen(path, &|| fingerprint(place)) {
             count += 1;
             session.accept(path, place)?;
         }

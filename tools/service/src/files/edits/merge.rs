@@ -8,17 +8,19 @@ use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
+use super::EditId;
+use crate::files::body::{Body, Fingerprint};
 use crate::files::class::is_job;
-use crate::files::state::Sum;
+use crate::files::state::{Kind, Sum};
 
 /// A larger edit is recognised only by its whole contents.
 const LINES_MAX: usize = 100;
 
 /// An edit without its contents, for another host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outline {
+pub(crate) struct Outline {
     pub path: PathBuf,
-    pub(super) sum: Option<Sum>,
+    sum: Option<Fingerprint>,
     added: BTreeSet<Line>,
     removed: BTreeSet<Line>,
 }
@@ -54,9 +56,23 @@ pub(super) fn is_empty_job(path: &Path, bytes: &[u8]) -> bool {
     is_job(path) && lines(path, bytes).is_empty()
 }
 
+fn fingerprint(contents: &[u8]) -> Fingerprint {
+    Fingerprint::of(Kind::File, &Sum::of(contents))
+}
+
 impl Outline {
-    pub(super) fn of(path: &Path, before: &[u8], after: Option<&[u8]>) -> Self {
-        let (old, new) = (lines(path, before), lines(path, after.unwrap_or(before)));
+    /// Returns an outline that only the same body matches.
+    pub(super) fn of_whole(path: &Path, after: Option<&Body>) -> Self {
+        Self {
+            path: path.to_owned(),
+            sum: after.map(Body::fingerprint),
+            added: BTreeSet::new(),
+            removed: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn of(path: &Path, before: &[u8], after: &[u8]) -> Self {
+        let (old, new) = (lines(path, before), lines(path, after));
         let changed = Some((&new - &old, &old - &new));
         // Without the old text, a removed line would go unnoticed.
         let is_known = !before.is_empty() || is_job(path);
@@ -65,17 +81,31 @@ impl Outline {
         let (added, removed) = changed.unwrap_or_default();
         Self {
             path: path.to_owned(),
-            sum: after.map(Sum::of),
+            sum: Some(fingerprint(after)),
             added,
             removed,
         }
     }
 
+    pub(super) fn id(&self) -> EditId {
+        EditId {
+            path: self.path.clone(),
+            fingerprint: self.sum.clone(),
+        }
+    }
+
+    pub(super) fn is_used_by(&self, present: &Body) -> bool {
+        match present {
+            Body::File(bytes) => self.is_in(bytes),
+            _ => self.sum == Some(present.fingerprint()),
+        }
+    }
+
     /// Whether a file with these contents has the edit.
-    pub(super) fn is_in(&self, bytes: &[u8]) -> bool {
+    fn is_in(&self, bytes: &[u8]) -> bool {
         let present = lines(&self.path, bytes);
         let has_lines = !self.added.is_empty() || !self.removed.is_empty();
-        self.sum == Some(Sum::of(bytes))
+        self.sum == Some(fingerprint(bytes))
             || has_lines && self.added.is_subset(&present) && self.removed.is_disjoint(&present)
     }
 }
@@ -120,7 +150,7 @@ pub(super) fn merged(
     before: &[u8],
     after: &[u8],
 ) -> io::Result<Vec<u8>> {
-    let outline = Outline::of(path, before, Some(after));
+    let outline = Outline::of(path, before, after);
     if outline.is_in(present) {
         return Ok(present.to_vec());
     } else if present == before {
@@ -140,12 +170,15 @@ pub(super) fn merged(
     let appended = tail
         .filter(|_| outline.added.is_disjoint(&lines(path, present)))
         .map(|tail| [present, tail].concat());
-    appended.filter(|bytes| outline.is_in(bytes)).ok_or_else(|| {
-        io::Error::other(
-            "the service's file differs in the same place. Make the change on the active host, or add \
-             --whole to replace that file",
-        )
-    })
+    appended
+        .filter(|bytes| outline.is_in(bytes))
+        .ok_or_else(|| conflict("the service's file differs in the same place"))
+}
+
+pub(super) fn conflict(why: &str) -> io::Error {
+    io::Error::other(format!(
+        "{why}. Make the change on the active host, or add --whole to replace that file"
+    ))
 }
 
 #[cfg(test)]
@@ -157,7 +190,7 @@ mod tests {
     #[test]
     fn an_edit_is_recognised_in_a_newer_file_but_not_in_another_section() {
         let edited = OLD.replace("one", "new");
-        let outline = Outline::of("/etc/x".as_ref(), OLD.as_bytes(), Some(edited.as_bytes()));
+        let outline = Outline::of("/etc/x".as_ref(), OLD.as_bytes(), edited.as_bytes());
         assert!(
             outline.is_in(
                 format!("\u{feff}{edited}[carol]\n")

@@ -479,7 +479,7 @@ impl Builder<'_> {
             return Vec::new();
         };
         let bytes = place
-            .bytes()
+            .contents()
             .ok()
             .filter(|bytes| !bytes.contains(&0) && !bytes.starts_with(b"-----BEGIN"));
         let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());

@@ -109,9 +109,7 @@ fn read(place: &Place) -> io::Result<Look> {
         None => return Ok(Look::Missing),
         Some(Kind::Directory) => return Ok(Look::Directory { owner, mode }),
         Some(Kind::Link) => {
-            return Ok(Look::Link(
-                String::from_utf8_lossy(&place.bytes()?).into_owned(),
-            ));
+            return Ok(Look::Link(place.target()?.to_string_lossy().into_owned()));
         }
         Some(Kind::File) => place
             .reader()?

@@ -10,12 +10,12 @@ use repl_base::system::programs::within;
 use repl_base::system::{step, systemd};
 
 use super::Brief;
-use crate::failover::declared::gate::quoted;
 use crate::failover::{Clock, Moment, say};
 use crate::protocols::freeswitch::SETTINGS_DIR;
 use crate::protocols::freeswitch::console::Console;
 use crate::protocols::freeswitch::settings::{self, Purpose, Settings};
 use crate::protocols::freeswitch::store::{Store, UNUSED};
+use repl_base::system::systemd::quoted;
 
 /// The environment variable with the hook's name. The argument is `run_dir`. Drop-ins outlive an
 /// upgrade, so this form must stay.

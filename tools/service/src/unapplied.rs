@@ -1,0 +1,101 @@
+//! Finds the edits of the config file that `repld` has not loaded.
+//!
+//! `repld` can only load the whole file. So a verb that is about one table must not ask for that
+//! while the file has other edits: the operator may have declined them.
+
+use std::collections::BTreeSet;
+
+use nbd_server::admin::client::Client;
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::{Request, Response};
+use nbd_server::running;
+use repl_base::Failure;
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use crate::adjust_output::Line;
+
+const PREVIEW_TIMEOUT_MS: u64 = 30_000;
+
+/// The edited keys, such as `undo.size`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unapplied(pub Vec<String>);
+
+impl Unapplied {
+    /// Fails if `repld` does not answer, or would refuse its file. Finds no key if `/proc` does not
+    /// show the config of `repld`, as in another container.
+    pub fn observe(node: &Node) -> Result<Self, Failure> {
+        let mut client = Client::connect_to(node)?;
+        let preview = Request::Adjust {
+            dry_run: true,
+            timeout_ms: PREVIEW_TIMEOUT_MS,
+            discard_points: false,
+        };
+        let text = match client.request(&preview)? {
+            Response::Done { notice } => notice.unwrap_or_default(),
+            other => return Err(Failure::of(other)),
+        };
+        // An edit may have no effect, such as the size that `resize` has already set.
+        let pid = client
+            .process()
+            .ok()
+            .filter(|_| Line::of(&text) != Line::Unchanged);
+        let keys = pid.and_then(|pid| {
+            let file = Config::text(&Config::read(&running::config_file(pid)?).ok()?)?;
+            let runs = running::published_text(pid, &node.name)?;
+            Some(differing(&runs.parse().ok()?, &file.parse().ok()?))
+        });
+        Ok(Self(keys.unwrap_or_default()))
+    }
+
+    /// Fails with the keys that are outside `table`.
+    pub fn require_only(&self, table: &str) -> Result<(), Failure> {
+        let keys = self.0.iter().map(String::as_str);
+        let others = Vec::from_iter(keys.filter(|key| key.split('.').next() != Some(table)));
+        if others.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::Failed(format!(
+            "repld would also load other edits of its config file: {}. replctl adjust --dry-run \
+             shows their effect. Apply them with replctl adjust, or take them back, and then \
+             repeat this command",
+            others.join(", ")
+        )))
+    }
+}
+
+fn differing(old: &Table, new: &Table) -> Vec<String> {
+    let mut found = Vec::new();
+    for key in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+        match (old.get(key), new.get(key)) {
+            (Some(Value::Table(old)), Some(Value::Table(new))) => {
+                found.extend(
+                    differing(old, new)
+                        .iter()
+                        .map(|inner| format!("{key}.{inner}")),
+                );
+            }
+            (old, new) if old != new => found.push(key.clone()),
+            _ => {}
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(new: &str) -> Result<(), Failure> {
+        let old = "a = 1\nundo.size = 2\nbackup.keep = 3".parse().unwrap();
+        Unapplied(differing(&old, &new.parse().unwrap())).require_only("backup")
+    }
+
+    #[test]
+    fn only_other_values_outside_the_table_count() {
+        check("a = 1 # why\r\n[undo]\nsize = 2").unwrap();
+        check("a = 1\nundo.size = 2\nbackup.keep = 4").unwrap();
+        let refusal = check("backups = 1\nundo.size = 1").unwrap_err().line();
+        repl_testing::assert_contains(&refusal, &[": a, backups, undo.size. "]);
+    }
+}
