@@ -1,5 +1,7 @@
 //! The context of every `replctl drbd` verb, and the runner of a list of actions.
 
+mod actions;
+
 use std::fs::File;
 use std::net::TcpStream;
 use std::time::Duration;
@@ -15,11 +17,11 @@ use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts, reports_of};
-use repl_base::procedure::actions::Subject;
 use repl_base::procedure::unchanged;
 use repl_base::system::drbd::drbdadm;
 use repl_base::system::programs::change;
 
+pub(super) use self::actions::Actions;
 use super::record::Record;
 use super::{Disk, Resource, State};
 
@@ -37,12 +39,6 @@ pub(super) struct Migration<'a> {
     /// Keeps a second `replctl drbd` out.
     _lock: File,
 }
-
-impl Subject for Migration<'static> {
-    type Of<'a> = Migration<'a>;
-}
-
-pub(super) type Actions = repl_base::procedure::actions::Actions<Migration<'static>>;
 
 impl<'a> Migration<'a> {
     pub(super) fn open(config: &'a Config, node: &'a Node, name: &str) -> Result<Self, Failure> {

@@ -8,7 +8,6 @@
 //! and takes the way back after a failure or a signal. After a kill or a power cut, the [`Rescue`]
 //! takes the same way back.
 
-pub mod actions;
 mod executor;
 mod lock;
 mod plan;

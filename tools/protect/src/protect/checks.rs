@@ -10,7 +10,6 @@ use repl_base::system::{anchor, mounts, programs};
 use repl_service::failover::watchers;
 use repl_service::protocols::asterisk::transports;
 use repl_service::{shares, systems};
-use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use super::job::Job;
 use super::{units, volume};
@@ -32,15 +31,10 @@ pub(super) fn programs(job: &Job<'_>, names: &[&str]) -> Result<(), Failure> {
 
 /// Returns those of the paths that not even root can rename or replace.
 pub(super) fn immutable(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Vec<PathBuf> {
-    let flags = StatxAttributes::IMMUTABLE | StatxAttributes::APPEND;
-    let has_flag = |path: &PathBuf| {
-        statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty())
-            .is_ok_and(|file| file.stx_attributes.intersects(flags))
-    };
     paths
         .into_iter()
         .map(|path| path.as_ref().to_owned())
-        .filter(has_flag)
+        .filter(|path| super::obstacles::is_locked(path))
         .collect()
 }
 

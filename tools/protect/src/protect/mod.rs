@@ -21,6 +21,7 @@ mod left_behind;
 mod local_dirs;
 mod network;
 mod observe;
+mod obstacles;
 mod plan;
 mod policy;
 mod probe_endpoint;

@@ -15,7 +15,7 @@ use repl_base::nodes::send::send;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::programs::{UNLIMITED, make_change, replctl, wait_until, within};
 use repl_base::system::systemd::{self, SYSTEMCTL};
-use repl_base::system::tree::{self, cannot};
+use repl_base::system::tree::cannot;
 use repl_base::system::watched::Watched;
 use repl_base::ui::when::Clock;
 use repl_service::hosts::Others;
@@ -31,7 +31,7 @@ use super::step::Action;
 use super::volumes::{self, Target};
 use super::{Restore, destination, settings};
 use crate::protect::job::{DAEMON_WAIT, Job, say};
-use crate::protect::{first, running};
+use crate::protect::{first, running, units};
 
 /// How long the service may take to stop or to start, and a mark to become a point.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -79,8 +79,7 @@ pub(super) fn apply(restore: &mut Restore<'_>, action: &Action) -> Result<(), Fa
         Action::ResetSupervisor => reset_supervisor(job),
         Action::EnableSupervisor => {
             job.failover(&["enable", "--now"])?;
-            // systemd does not make its link durable.
-            tree::sync(systemd::UNITS_DIR.as_ref())
+            units::sync_links()
         }
         Action::AwaitService => first::await_service(job),
         Action::Start => {

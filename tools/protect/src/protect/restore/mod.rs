@@ -10,7 +10,6 @@ mod destination;
 mod facts;
 mod host;
 mod observe;
-mod obstacles;
 mod plan;
 mod progress;
 mod salvage;
@@ -40,6 +39,7 @@ use repl_service::hosts::Others;
 
 use super::job::{Job, say};
 use super::record::Record;
+use super::{obstacles, warn};
 use args::Request;
 pub use args::RestoreArgs;
 use facts::{Backup, Facts};
@@ -126,12 +126,6 @@ impl Procedure for Restore<'_> {
             Goal::Restore(_) => "restore",
             Goal::Abandon => "restore --abandon",
         })
-    }
-}
-
-fn warn(warnings: &[String]) {
-    for warning in warnings {
-        say(&format!("Warning: {warning}\n"));
     }
 }
 

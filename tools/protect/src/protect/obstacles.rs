@@ -11,7 +11,10 @@ use repl_base::text;
 use repl_service::files::store::ON_VOLUME;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
-const LOCKS: StatxAttributes = StatxAttributes::IMMUTABLE.union(StatxAttributes::APPEND);
+/// Whether `chattr` has made the file immutable or append-only.
+pub(super) fn is_locked(path: &Path) -> bool {
+    has(path, StatxAttributes::IMMUTABLE | StatxAttributes::APPEND)
+}
 
 fn has(path: &Path, attributes: StatxAttributes) -> bool {
     let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
@@ -27,7 +30,7 @@ pub(super) fn locked_below(root: &Path) -> Vec<String> {
         let name = path.strip_prefix(root).unwrap_or(path);
         // The restore unlocks the store of the carried files itself.
         let is_store = name == Path::new(ON_VOLUME) && file.is_dir() && file.uid() == 0;
-        if !is_store && has(path, LOCKS) {
+        if !is_store && is_locked(path) {
             names.push(text::line(name.display()));
         }
         Ok(())
@@ -53,7 +56,7 @@ pub(super) fn of_file(path: &Path) -> Option<String> {
 }
 
 fn in_directory(file: &Path, dir: &Path) -> Option<String> {
-    if let Some(locked) = [file, dir].into_iter().find(|path| has(path, LOCKS)) {
+    if let Some(locked) = [file, dir].into_iter().find(|path| is_locked(path)) {
         let name = quoted(&text::line(locked.display()));
         Some(format!("chattr has locked it: run `chattr -ia {name}`"))
     } else if has(file, StatxAttributes::MOUNT_ROOT) {

@@ -1,39 +1,31 @@
 //! The list of actions of a command that can be interrupted and repeated.
 
-use crate::Failure;
-use crate::ui::output::print;
+use repl_base::Failure;
+use repl_base::ui::output::print;
 
-/// The state that actions work on. It may borrow the config, which the list itself does not.
-pub trait Subject {
-    type Of<'a>;
-}
+use super::Migration;
 
-type Run<S> = Box<dyn for<'a> Fn(&mut <S as Subject>::Of<'a>) -> Result<(), Failure>>;
+type Run = Box<dyn Fn(&mut Migration<'_>) -> Result<(), Failure>>;
 
 /// The actions of a command. Each looks at the host first, so that repeating it is harmless.
-pub struct Actions<S: Subject>(Vec<(String, Run<S>)>);
+#[derive(Default)]
+pub(crate) struct Actions(Vec<(String, Run)>);
 
-impl<S: Subject> Default for Actions<S> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
-}
-
-impl<S: Subject> Actions<S> {
-    pub fn add(
+impl Actions {
+    pub(crate) fn add(
         &mut self,
         text: impl Into<String>,
-        run: impl for<'a> Fn(&mut S::Of<'a>) -> Result<(), Failure> + 'static,
+        run: impl Fn(&mut Migration<'_>) -> Result<(), Failure> + 'static,
     ) {
         self.0.push((text.into(), Box::new(run)));
     }
 
-    pub fn texts(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(text, _)| text.as_str())
     }
 
     /// Returns the actions as a numbered list.
-    pub fn list(&self) -> String {
+    fn list(&self) -> String {
         let lines = (1..).zip(self.texts());
         lines
             .map(|(number, action)| format!("  {number}. {action}\n"))
@@ -41,17 +33,17 @@ impl<S: Subject> Actions<S> {
     }
 
     /// Prints the actions, and runs none.
-    pub fn show(&self) -> Result<(), Failure> {
+    pub(crate) fn show(&self) -> Result<(), Failure> {
         let heading = "All checks pass. Nothing was changed. The steps would be:";
         print(&format!("{heading}\n{}", self.list())).map(drop)
     }
 
     /// Runs the actions in their order, up to the first failure.
-    pub fn run(&self, subject: &mut S::Of<'_>) -> Result<(), Failure> {
+    pub(crate) fn run(&self, migration: &mut Migration<'_>) -> Result<(), Failure> {
         for (number, (text, run)) in (1..).zip(&self.0) {
             // A lost terminal must not leave the service stopped.
             let _ = print(&format!("[{number}/{}] {text}\n", self.0.len()));
-            run(subject)?;
+            run(migration)?;
         }
         Ok(())
     }
