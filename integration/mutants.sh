@@ -2,9 +2,10 @@
 # Mutation testing: changes the code in one place at a time, and checks that a unit test fails.
 # Exits with 0 only if no mutant survives or times out.
 #
-#   integration/mutants.sh                         both parts
+#   integration/mutants.sh                         all parts
 #   integration/mutants.sh supervisor              tools/supervisor
 #   integration/mutants.sh core                    the exemption (O1 to O3) and the drops (M6 to M8)
+#   integration/mutants.sh plans                   the executor, and the planners of the commands
 #   integration/mutants.sh supervisor --iterate    skips the mutants that earlier runs have caught
 #   integration/mutants.sh supervisor -f lease.rs  all options go to cargo-mutants
 #
@@ -24,13 +25,13 @@ program=$target/cargo-mutants/bin/cargo-mutants
 unset CARGO_TARGET_DIR
 
 case ${1-} in
-supervisor | core)
+supervisor | core | plans)
     parts=("$1")
     shift
     ;;
-'' | -*) parts=(supervisor core) ;;
+'' | -*) parts=(supervisor core plans) ;;
 *)
-    echo "usage: integration/mutants.sh [supervisor|core] [cargo-mutants options]" >&2
+    echo "usage: integration/mutants.sh [supervisor|core|plans] [cargo-mutants options]" >&2
     exit 2
     ;;
 esac
@@ -53,6 +54,10 @@ status=0
 for part in "${parts[@]}"; do
     case $part in
     supervisor) scope=(--package supervisor) ;;
+    plans)
+        scope=(--package=repl-{base,service,protect} --file=tools/base/src/procedure/{executor,plan}.rs)
+        scope+=(--file=tools/{protect/src,service/src/rollout}'/**/plan'{.rs,'/*.rs'})
+        ;;
     core)
         scope=(
             --package replicator --file '**/consensus/exemption.rs' --file '**/membership/planner.rs'
