@@ -41,7 +41,8 @@ save_machines() {
 load_machines() {
     local n bytes file
     for n in "${@:2}"; do
-        rm -rf --one-file-system "${T:?}/$n"/{changes,disk} && cp -a "$1/$n"/{changes,disk} "$T/$n" || return
+        # A disk can be a mount point.
+        find "${T:?}/$n"/{changes,disk} -xdev -mindepth 1 -delete && cp -a "$1/$n"/{changes,disk} "$T/$n" || return
         while read -r _ bytes file; do fallocate -l "$bytes" "$T/$n/disk/$file" || return; done < "$1/$n/reserved"
     done
 }

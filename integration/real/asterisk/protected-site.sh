@@ -10,6 +10,9 @@ build_protected_site() { boot_site; set_up_ssh pbx-a pbx-b; find_roles; }
 start_protected_site() {
     need_site
     make_site "$site_label" pbx-a pbx-b pbx-w
+    boot_protected_site
+}
+boot_protected_site() {
     start_saved_site asterisk build_protected_site "$bin"/{repld,replctl,repl-witness} "$tools"/{systemd,packages/witness}/* \
         "$here"/asterisk/{protected-site.sh,site.sh,installed.sh,cdr.sql,odbc.ini,etc/*}
 }

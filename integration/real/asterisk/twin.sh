@@ -11,8 +11,7 @@
 #   twin.sh [--kernel] NAME...   only these events
 #   twin.sh --list               the names
 . "$(dirname "$0")/../lib.sh"
-. "$here/asterisk/site.sh"
-. "$here/asterisk/events.sh"
+. "$here/asterisk/protected-site.sh"
 
 # The cluster may be silent for this much longer, which covers the noise of a busy machine.
 margin_seconds=3
@@ -37,6 +36,11 @@ at_both() {
     (T=$cluster PROCESSOR=${processors[-1]} "$@")
     code=$?
     wait $first && return $code
+}
+
+start_twin() {
+    if is_cluster && [ -z "$kernel" ]; then boot_protected_site && find_roles; else boot_site; fi
+    start_held_call
 }
 
 # Runs an event, and writes the fate of the call to $T/result. The call goes on from one event to the
@@ -96,7 +100,7 @@ else
     T=$single make_disks
     T=$cluster make_disks
 fi
-at_both start_site && at_both set_mark || exit 1
+at_both start_twin && at_both set_mark || exit 1
 [ -z "$kernel" ] || T=$cluster return_to_guest
 say "both sites hold a call"
 
