@@ -39,6 +39,8 @@ check_python() {
 
 # The package selections for the two test suites.
 core=(-p replicator -p simulator --features planted)
+# The short form of "core" shares the programs' libraries, because it has their features.
+core_short=(--lib -p replicator -p simulator -p integration)
 others=(--workspace --exclude replicator --exclude simulator)
 
 # build_tests NAME CARGO-ARGUMENT...
@@ -52,6 +54,7 @@ build_tests() {
         cargo test --no-run --locked --profile ci --tests "$@"
     fi
 }
+build_plain_tests() { RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/integration/runner/rustc.sh} build_tests "$@"; }
 # run_tests NAME FILTER CARGO-ARGUMENT...: runs the binaries from "build_tests NAME" that match
 # nextest's filter. nextest does not call cargo for this, because other parts are building meanwhile.
 # Without nextest, the arguments select those tests, or more.
@@ -72,6 +75,13 @@ run_tests() {
 # page with the programs, or that run backup, drbd, init, protect, restore or web.
 unit_tests='not (package(integration) | binary(reactor)) | binary(docs)'
 verb_tests="$unit_tests | binary(syncs) | test(/^(commands|contract|examples|failed_tools|metrics|needrestart|pages|programs|rewind::(interruptions|origins))::/)"
+# run_sample NAME CARGO-ARGUMENT...: the default run has each kind of test, but only a sample of the slow
+# binaries. integration/each-test.sh reads the same two patterns.
+run_sample() {
+    export SLOW_BINARIES='cluster|faults|power|reactor|simulator|verdicts'
+    export SAMPLE='^(failover|contract|pages|links|chunks|media|scenarios::(fencing|flushes|quorum_lost|write_leases))::|^every_power_cut'
+    run_tests "$1" "not binary(/^($SLOW_BINARIES)\$/) | test(/$SAMPLE/)" "${@:2}"
+}
 # Most tests wait for clusters. .config/nextest.toml limits how many run at a time.
 run_other_tests() { NEXTEST_TEST_THREADS=8 run_tests others "$1" --tests "${others[@]}" -- --skip verdicts_come_true; }
 
@@ -87,9 +97,11 @@ run() {
         # Use the same features as the tests, or everything would be built twice.
         build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches -p demo --features nbd-server/record ;;
         lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;
-        compile) RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/integration/runner/rustc.sh} build_tests others "${others[@]}" ;;
+        compile) build_plain_tests others "${others[@]}" ;;
+        core-short) build_plain_tests core "${core_short[@]}" && run_sample core "${core_short[@]}" ;;
         core) build_tests core "${core[@]}" && run_tests core 'all()' --tests "${core[@]}" ;;
         tests) run_other_tests 'not binary(verdicts)' ;;
+        tests-short) NEXTEST_TEST_THREADS=8 run_sample others --tests "${others[@]}" ;;
         tests-unit) run_other_tests "$unit_tests" ;;
         tests-verbs) run_other_tests "$verb_tests" ;;
         verdicts) run_tests others 'binary(verdicts)' --test verdicts "${others[@]}" ;;

@@ -36,7 +36,7 @@ ended() {
     case $name:$code in
         packages:0) say "installed the missing packages, $SECONDS s after the start" ;;
         packages:*) echo "could not install all packages:" && tail -n 5 "$log" ;;
-        core:* | tests*:* | verdicts:*) suite "$@" ;;
+        core*:* | tests*:* | verdicts:*) suite "$@" ;;
         *:0) pass "$name" "$seconds" ;;
         *:77) skip "$name" "$(sed -n 's/^SKIP: //p' "$log" | tail -n 1)" ;;
         *) fail "$name" "$log" ;;
@@ -51,7 +51,7 @@ suite() {
     good=$(count passed) bad=$(($(count failed) + $(count 'timed out') + $(count 'exec failed')))
     ignored=$(sed -nE '/^ *Summary /s/.* ([0-9]+) skipped.*/\1/p; /^test result: /s/.* ([0-9]+) ignored.*/\1/p' "$log" | awk '{ n += $1 } END { print n + 0 }')
     # nextest also calls the tests skipped that a filter leaves out. A real skip has a reason.
-    if [[ $name == tests-* ]] && grep -q '^ *Summary ' "$log"; then
+    if [[ $name == @(tests|core)-* ]] && grep -q '^ *Summary ' "$log"; then
         sed -i -E '/^ *SKIP /{ /\].* \[/!d }' "$log"
         ignored=$(grep '^ *SKIP ' "$log" | sort -u | wc -l)
     fi

@@ -39,7 +39,7 @@ begin() { # PART
     set -m
     {
         # Real clusters have timeouts, so they get the processor first.
-        ! is_in "$1" core lint scripts || renice -n 19 "$BASHPID" > /dev/null
+        ! is_in "$1" core core-short lint scripts || renice -n 19 "$BASHPID" > /dev/null
         # A guest runs a whole machine on one core, and needs priority to meet its timeouts.
         [[ ${kind_of[$1]:-} != guest && $1 != from-drbd ]] || renice -n -10 "$BASHPID" > /dev/null 2>&1 || :
         export TEST_SKIPS_FILE=$logs/$1.skips TEST_TIME_FILE=$logs/$1.time

@@ -90,12 +90,19 @@ chooses() {
 for path in 'a new file' tools/src/verbs/new/mod.rs integration/test.sh integration/real/lib.sh; do
     equals "$(choice want_affected "$path")" "$(choice want_run ci)"
 done
-chooses tools/web/src/view.rs build compile lint tests-verbs web web-move !tests !core !manual
-chooses tools/protect/src/protect/restore/plan.rs restore fire manual-backup !fire-short !protect
+chooses tools/web/src/view.rs build compile lint tests-verbs web web-move !tests !core !manual-short
+chooses tools/protect/src/protect/restore/plan.rs restore fire manual-short !protect
+chooses tools/protect/src/protect/plan/revert.rs tests-verbs protect protected manual-short !repository !twin-short !tests !fio
+chooses tools/protect/src/files/edits.rs tests-verbs protected !fio
+chooses tools/service/src/rollout/plan.rs tests adjust-all web vendors !fio !kernel !core
+chooses nbd-server/quorum/src/lib.rs core fio web
+equals "$(crate_dirs quorum | xargs)" "nbd-server/quorum replicator"
+! is_in tools/testing "$(crate_dirs repl-base | xargs)" || wrong "a crate of the tests counts as a part of the programs"
+equals "$( (add_paths @one +gone) 2> /dev/null; echo $?)" 2
 chooses tools/service/src/failover/tests.rs tests-unit !tests !service
 chooses tools/supervisor/src/lease.rs core tests verdicts twin !twin-short !fio
 chooses tools/supervisor/src/provider.rs cloud
-chooses replicator/src/lib.rs core tests fio kernel manual !oldest
+chooses replicator/src/lib.rs core tests fio kernel manual-short !oldest
 chooses docs/guides/cloud.md links tests-unit cloud !lint
 chooses integration/real/asterisk/protected/new.sh scripts protected !when-idle-short
 equals "$(choice want_affected .gitignore)" links

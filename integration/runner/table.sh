@@ -21,12 +21,31 @@ find_scripts() {
     done
 }
 
+# crate_dirs CRATE: prints its directory, and those of the workspace's crates that it is built from
+crate_dirs() {
+    awk -F '[ ."]+' -v wanted="$1" '
+        function visit(crate,   line, words, section) {
+            if (!(crate in dir) || seen[crate]++) return
+            print dir[crate]
+            while ((getline line < (dir[crate] "/Cargo.toml")) > 0) {
+                if (line ~ /^\[/) section = line
+                else if (section == "[dependencies]" && split(line, words)) visit(words[1])
+            }
+        }
+        $4 == "path" { dir[$1] = $6 }
+        END { visit(wanted) }' Cargo.toml | grep .
+}
+
 # add_paths PART-OR-GROUP WORD...: extends its pattern, whose alternatives each begin with "|"
 add_paths() {
-    local word
+    local word dirs
     for word in "${@:2}"; do
         case $word in
             '<'*) longer_of[$1]+=" ${word#<}" ;;
+            +*)
+                dirs=$(crate_dirs "${word#+}") || refuse "parts.txt: $1 names $word, but Cargo.toml has no such crate"
+                paths_of[$1]+="|@(${dirs//$'\n'/|})/src/*"
+                ;;
             @*)
                 [ -n "${paths_of[$word]:-}" ] || refuse "parts.txt: $1 names $word; define that group above it"
                 paths_of[$1]+=${paths_of[$word]}
