@@ -1,12 +1,12 @@
 //! The checks of the host that has the data, and the wait for its service.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use nbd_server::admin::client::status_of;
 use nbd_server::admin::service::Phase;
 use nbd_server::config::size;
 use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
-use repl_base::system::programs::within;
 use repl_base::system::tree::TreeStats;
 use repl_service::hosts::Others;
 use repl_service::local::Local;
@@ -24,6 +24,7 @@ use super::{
 
 /// The pause between two looks at a service that is starting.
 const PAUSE: Duration = Duration::from_millis(200);
+const NO_QUORUM: &str = "it waits for a quorum, and replctl status --all names the remedy";
 
 /// Refuses options that contradict the job's section, and adds the key of `--recover-calls`.
 pub(super) fn check_options(job: &mut Job<'_>, args: &ProtectArgs) -> Result<(), Failure> {
@@ -131,24 +132,29 @@ pub(super) fn await_service(job: &Job<'_>) -> Result<(), Failure> {
             "the service did not start: {why}; see `journalctl -u {unit}`"
         ))
     };
-    let mut shown = None;
+    let (mut shown, mut last_active) = (None, Instant::now());
     loop {
-        let report = within(DAEMON_WAIT, || {
-            let report = job
-                .report()
-                .ok_or_else(|| failed("auto-failover does not run"))?;
-            let is_idle = report.phase == Phase::Stopped && report.failure.is_none();
-            (!is_idle)
-                .then_some(report)
-                .ok_or_else(|| failed("auto-failover keeps it stopped"))
-        })?;
-        match report.failure {
-            _ if report.phase == Phase::Running => return Ok(()),
-            Some(why) => return Err(failed(&why)),
-            None => check_interrupt()?,
+        let has_no_quorum = || status_of(job.node).is_ok_and(|status| status.quorum == Some(false));
+        let (obstacle, news) = match job.report() {
+            None => (Some("auto-failover does not run"), None),
+            Some(report) => match (report.phase, report.failure) {
+                (Phase::Running, _) => return Ok(()),
+                (_, Some(why)) => return Err(failed(&why)),
+                (Phase::Stopped, None) if has_no_quorum() => {
+                    (Some(NO_QUORUM), Some(NO_QUORUM.to_owned()))
+                }
+                (Phase::Stopped, None) => (Some("auto-failover keeps it stopped"), None),
+                _ => (None, report.trouble),
+            },
+        };
+        match obstacle {
+            None => last_active = Instant::now(),
+            Some(why) if last_active.elapsed() > DAEMON_WAIT => return Err(failed(why)),
+            Some(_) => {}
         }
-        if let Some(trouble) = report.trouble.filter(|text| shown.as_ref() != Some(text)) {
-            say(&format!("      {}", shown.insert(trouble)));
+        check_interrupt()?;
+        if let Some(news) = news.filter(|text| shown.as_ref() != Some(text)) {
+            say(&format!("      {}", shown.insert(news)));
         }
         std::thread::sleep(PAUSE);
     }

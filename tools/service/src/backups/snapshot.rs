@@ -124,6 +124,18 @@ impl Snapshot {
         self.tag(MARK_PREFIX) == Some(name.strip_prefix(MARK_PREFIX).unwrap_or(name))
     }
 
+    /// Returns the time of the data, which is that of the mark. restic starts later.
+    pub fn data_time(&self) -> UnixMs {
+        let of_mark = || {
+            // Both times are in the zone of the host that made the backup.
+            let offset = &self.time[self.time.rfind(['Z', '+', '-'])?..];
+            let time: jiff::Timestamp =
+                format!("{}{offset}", self.tag(MARK_PREFIX)?).parse().ok()?;
+            time.as_millisecond().try_into().ok().map(UnixMs)
+        };
+        of_mark().unwrap_or(self.time()).min(self.time())
+    }
+
     pub fn is_described(&self) -> bool {
         self.tags.iter().any(|tag| tag == TAG)
     }
@@ -156,4 +168,23 @@ pub fn examples(text: &str) -> Vec<Snapshot> {
     let mut all = Vec::from_iter(text.split(',').map(example));
     all.sort_by_key(Snapshot::time);
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_data_is_as_old_as_its_mark() {
+        for offset in ["Z", "+02:00", "-05:00"] {
+            let mut snapshot = examples("a1=2020-01-05T02").remove(0);
+            snapshot.time = format!("2020-01-05T02:00:10{offset}");
+            snapshot.tags.clear();
+            assert_eq!(snapshot.data_time(), snapshot.time());
+            snapshot
+                .tags
+                .push(format!("{MARK_PREFIX}2020-01-05 02:00:00"));
+            assert_eq!(snapshot.time().0 - snapshot.data_time().0, 10_000);
+        }
+    }
 }

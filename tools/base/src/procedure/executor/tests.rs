@@ -208,3 +208,21 @@ fn the_rescue_stays_after_a_failed_way_back() {
     );
     assert!(log.ends_with("run `again`"), "{log}");
 }
+
+#[test]
+fn a_step_needs_no_rescue_by_default() {
+    #[derive(PartialEq)]
+    struct Harmless;
+    impl Step for Harmless {
+        fn line(&self) -> Option<String> {
+            None
+        }
+    }
+    assert!(!Harmless.needs_rescue());
+}
+
+#[test]
+fn a_refused_option_stays_a_usage_error() {
+    let failure = refused(Failure::Usage("no such volume".into()));
+    assert!(matches!(failure, Failure::Usage(_)));
+}

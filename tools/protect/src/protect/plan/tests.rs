@@ -410,11 +410,16 @@ fn a_complete_copy_is_given_up_only_after_a_failed_start() {
         stopped(Stage::Starting, |f| f.has_quorum = false),
     ] {
         assert_eq!(back(&facts), [Change::StartService, Change::Finish]);
+        assert!(
+            way_back(&facts, "")
+                .unwrap()
+                .outcome
+                .contains("nevertheless")
+        );
     }
     let plan = way_back(&stopped(Stage::Starting, |_| ()), "").unwrap();
     assert!(plan.summary.contains("Returning") && plan.outcome.contains("as before"));
-    let is_ready =
-        |change: &Change| matches!(change, Change::Record(progress) if progress.can_start);
+    let is_ready = |change: &Change| matches!(change, Change::Record(progress) if progress.can_start && progress.stage == Stage::Starting);
     assert!(
         changes(super::plan(&first(|_| ()), &PROTECT))
             .iter()
@@ -442,4 +447,17 @@ fn an_unused_copy_needs_no_quorum_for_the_way_back() {
         back(&stopped(Stage::Copying, |f| f.supervisor.is_in_use = true))
             .contains(&Change::CopyBack)
     );
+}
+
+#[test]
+fn a_finished_copy_is_repeated_only_if_the_volume_may_be_newer() {
+    for (has_section, is_shared) in [(true, true), (true, false), (false, true)] {
+        let facts = stopped(Stage::Returned, |f| {
+            (f.has_section, f.progress.is_shared) = (has_section, is_shared);
+        });
+        assert_eq!(
+            back(&facts).contains(&Change::CopyBack),
+            has_section && is_shared
+        );
+    }
 }

@@ -52,7 +52,11 @@ pub(in crate::protect) fn way_back(facts: &Facts, again: &str) -> Result<Plan, F
                 return Ok(resume(steps, true));
             }
             forward::add_start(facts, &mut steps);
-            Plan::new(steps.0, forward::outcome(facts))
+            let outcome = forward::outcome(facts);
+            Plan::new(
+                steps.0,
+                format!("The setup is complete nevertheless. {outcome}"),
+            )
         }
         Stage::Copying | Stage::Starting | Stage::Returning | Stage::Returned => to_local(facts)?,
     })

@@ -213,7 +213,7 @@ fn upgrade(job: &Job<'_>) -> Result<(), Failure> {
 fn set_mark(job: &mut Job<'_>, is_withdrawn: bool) -> Result<(), Failure> {
     // Another host may have been lost in the middle of a restore. That is no state to return to.
     let record = if is_withdrawn {
-        observe::marks(job).and_then(|mut all| all.pop())
+        observe::marks(job).and_then(|mut all| Some(all.pop()?.record))
     } else {
         let clock = Clock::system();
         let name = clock.format(clock.now(), &format!("{MARK_PREFIX}%Y-%m-%d %H:%M:%S"));

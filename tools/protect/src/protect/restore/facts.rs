@@ -42,8 +42,8 @@ pub(super) struct Facts {
     pub(super) is_rewinding: bool,
     /// How much can be written before a mark expires. `None` if this node cannot set marks.
     pub(super) undo_bytes: Option<u64>,
-    /// The records of the marks with which restores began, on any host. The latest is last.
-    pub(super) marks: Vec<String>,
+    /// The marks with which restores began, on any host. The latest is last.
+    pub(super) marks: Vec<Mark>,
     pub(super) volumes: Vec<OwnVolume>,
     pub(super) others: Vec<OtherHost>,
     /// One message for each host that has not answered.
@@ -141,6 +141,13 @@ pub(super) struct Setup {
     pub(super) not_loaded: Vec<String>,
     /// The reasons why the config cannot be written.
     pub(super) obstacles: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Mark {
+    pub(super) record: String,
+    /// The name has the date of the restore.
+    pub(super) name: String,
 }
 
 impl Facts {

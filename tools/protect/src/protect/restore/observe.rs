@@ -22,7 +22,7 @@ use repl_volume::undo::local;
 use replicator::internal::undo::{BOOKMARK_LEVEL, survivable_bytes};
 use toml::Value;
 
-use super::facts::{Backup, Facts, Mounted, OtherHost, OwnVolume, Setup, User};
+use super::facts::{Backup, Facts, Mark, Mounted, OtherHost, OwnVolume, Setup, User};
 use super::host::Fit;
 use super::plan::{self, Wanted};
 use super::progress::State;
@@ -69,14 +69,15 @@ pub(super) fn orders(job: &Job<'_>) -> Orders {
 }
 
 /// Returns [`Facts::marks`], or `None` if this node has no points.
-pub(super) fn marks(job: &Job<'_>) -> Option<Vec<String>> {
+pub(super) fn marks(job: &Job<'_>) -> Option<Vec<Mark>> {
     let (_, catalogue) = local::open(job.config, job.node).ok()?;
-    let points = catalogue.points.iter();
-    let own = points.filter(|p| {
-        p.bookmark
-            .is_some_and(|b| b.as_str().starts_with(MARK_PREFIX))
+    let marks = catalogue.points.iter().filter_map(|point| {
+        Some(Mark {
+            record: point.record.to_string(),
+            name: point.bookmark?.as_str().to_owned(),
+        })
     });
-    Some(own.map(|point| point.record.to_string()).collect())
+    Some(marks.filter(|m| m.name.starts_with(MARK_PREFIX)).collect())
 }
 
 pub(super) fn service_volumes(job: &Job<'_>) -> Vec<String> {
@@ -185,7 +186,7 @@ pub(super) fn backup(
     let mut backup = Backup {
         id: source.snapshot.id.clone(),
         short_id: source.snapshot.short_id.clone(),
-        time: source.time(),
+        time: Clock::system().time(source.snapshot.data_time()),
         text: format!("{}\n{}", source.text(), work.fit.renumbered),
         warnings,
         is_described: source.snapshot.is_described(),

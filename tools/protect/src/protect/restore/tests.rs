@@ -7,8 +7,15 @@ mod plans;
 use repl_base::Failure;
 
 use super::args::Request;
-use super::facts::{Backup, Facts, User};
+use super::facts::{Backup, Facts, Mark, User};
 use super::plan::{self, Course, Goal, Plan};
+
+fn mark(record: &str) -> Mark {
+    Mark {
+        record: record.into(),
+        name: "before restore 2026-03-01 10:00:00".into(),
+    }
+}
 
 /// A command, with all that it would observe.
 #[derive(Clone)]

@@ -35,10 +35,12 @@ pub(in crate::protect::restore) fn cluster(
     refuse(if let Some(why) = &facts.unfinished_elsewhere {
         why.clone()
     } else if let Some(host) = owner.filter(|host| *host != facts.me) {
-        format!(
-            "{host} is the active host: restore there. To make this host a standby, run `{}`",
-            facts.command("protect")
-        )
+        let mut text = format!("{host} is the active host: restore there");
+        if facts.phase.is_none() {
+            let protect = facts.command("protect");
+            text += &format!(". To make this host a standby, run `{protect}`");
+        }
+        text
     } else if start.state != State::Untouched && facts.active().is_some() {
         "the service has started meanwhile, and keeps running".into()
     } else if facts.is_rewinding {

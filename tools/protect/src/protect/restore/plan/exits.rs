@@ -5,7 +5,7 @@ use repl_base::Failure;
 
 use super::{Goal, Plan, end, is_supervised, refuse, start_and_end, take_volumes, texts};
 use crate::protect::restore::args::Request;
-use crate::protect::restore::facts::{Facts, User, aside};
+use crate::protect::restore::facts::{Facts, Mark, User, aside};
 use crate::protect::restore::progress::{Progress, State};
 use crate::protect::restore::step::{Action, Steps};
 
@@ -116,7 +116,7 @@ pub(super) fn start_only(facts: &Facts, progress: &Progress) -> Plan {
 /// Plans the end of a restore whose service runs again on `host`.
 pub(super) fn tidy(facts: &Facts, progress: &Progress, host: &str, goal: &Goal) -> Plan {
     const NOTHING: &str =
-        "This run has restored nothing. If you still need the backup, repeat the command.";
+        "This run has restored nothing. If you still need the backup, run replctl restore again.";
     const TOO_LATE: &str = "it is too late to abandon the restore, because the service has run \
         since. Only replctl rewind returns to the former data, and loses all later changes.";
     let mut steps = Steps::default();
@@ -196,8 +196,8 @@ pub(super) fn abandon(facts: &Facts, earlier: Option<&Progress>) -> Result<Plan,
     Ok(plan)
 }
 
-fn check_mark(facts: &Facts, mark: &String) -> Result<(), Failure> {
-    if facts.marks.contains(mark) {
+fn check_mark(facts: &Facts, mark: &str) -> Result<(), Failure> {
+    if facts.marks.iter().any(|known| known.record == mark) {
         return Ok(());
     }
     refuse(format!(
@@ -215,11 +215,17 @@ fn nothing_to_abandon(facts: &Facts) -> Plan {
         facts.download_dir(&Request::default()),
     )]);
     let mut text = "No restore is unfinished on this host.".to_owned();
-    if let Some(mark) = facts.marks.last() {
+    if facts.orders.stopped.is_on {
         text += &format!(
-            "\nIf the last restore has finished, or its host is lost, this returns to the data \
-             from before it, and loses all later changes:\n  {}",
-            facts.command(&format!("rewind --to {mark}"))
+            "\nA restore whose host was lost before its mark has written nothing. Then run `{}`.",
+            facts.command("service start")
+        );
+    }
+    if let Some(Mark { record, name }) = facts.marks.last() {
+        text += &format!(
+            "\nThe last mark of a restore is {name:?}. This returns to the data of that time, and \
+             loses all later changes:\n  {}",
+            facts.command(&format!("rewind --to {record}"))
         );
     }
     Plan::new(steps.list, text)

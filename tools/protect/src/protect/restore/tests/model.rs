@@ -166,7 +166,7 @@ impl Procedure for Host {
                 );
             }
             Action::Mark => {
-                facts.marks.push("1.7".into());
+                facts.marks.push(super::mark("1.7"));
                 assert!(self.all_are(&[Files::Old]));
                 self.progress().mark = Some("1.7".into());
             }
@@ -195,7 +195,7 @@ impl Procedure for Host {
             Action::Start => facts.orders.stopped = stopped.set(false, unix_ms),
             Action::Lift(own) => facts.orders.stopped = stopped.max(own.set(false, 0)),
             Action::Rewind { mark, volumes } => {
-                assert!(facts.marks.contains(mark));
+                assert!(facts.marks.contains(&super::mark(mark)));
                 assert_eq!(self.progress().state, State::Writing);
                 for name in volumes {
                     assert_eq!(*self.user(name), User::Nobody);

@@ -315,7 +315,40 @@ fn an_abandon_needs_its_mark_to_start_the_service() {
     plain.lacks("Start");
     plain.lacks("stays stopped");
     let idle = Scene::living().with(|s| s.abandons = true);
-    idle.gains("rewind --to 2.9", |s| s.facts.marks.push("2.9".into()));
+    idle.gains("rewind --to 2.9", |s| {
+        s.facts.marks.push(super::mark("2.9"))
+    })
+    .says("2026-03-01 10:00:00");
+    idle.gains("service start", |s| s.facts.orders.stopped.is_on = true);
+}
+
+#[test]
+fn an_abandon_asks_before_it_rewinds() {
+    let half = Scene::living().half_restored().with(|s| s.abandons = true);
+    let plan = half.plan().unwrap();
+    assert_eq!(plan.summary, "The restore of data was interrupted.");
+    assert_eq!(
+        plan.risks,
+        ["the volumes get the data from before the restore"]
+    );
+}
+
+#[test]
+fn a_repeated_command_still_knows_that_the_stop_is_its_own() {
+    let half = Scene::living().half_restored();
+    half.says("was_stopped: false, own_stop: Given");
+}
+
+#[test]
+fn only_a_host_that_is_no_standby_is_told_to_become_one() {
+    let standby = Scene::living().with(|s| {
+        (s.facts.phase, s.facts.others[0].phase) = (Some(Phase::Stopped), Some(Phase::Running));
+        s.facts.primary = Some(s.facts.others[0].name.clone());
+    });
+    assert!(standby.text().ends_with("restore there"));
+    standby
+        .with(|s| s.facts.phase = None)
+        .says("replctl protect");
 }
 
 #[test]
