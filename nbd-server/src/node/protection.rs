@@ -36,6 +36,13 @@ pub fn lock_path(node: &Node) -> PathBuf {
     node.data_dir.join("protect.lock")
 }
 
+/// Returns the file with a host's unfinished task of `adjust --all`. A `protect` that succeeds there
+/// ends each kind.
+#[must_use]
+pub fn task_path(config: &Config, node: &Node) -> PathBuf {
+    config.file.with_extension(format!("{}.pending", node.name))
+}
+
 /// Returns the step in the record.
 ///
 /// # Errors
@@ -199,6 +206,13 @@ fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding
         return finding.with_advice([Advice::manual(name, remedy)]);
     }
     let text = format!("replctl {verb} did not finish on {name}, so the service may be stopped");
+    // `protect` alone is refused once the standbys run again. `--yes` would accept other edits too.
+    if matches!(step, Step::Copying | Step::Starting) && task_path(config, node).exists() {
+        let remedy = format!("run replctl adjust --all on {name}");
+        let advice = Advice::replctl(config, name, "finish the change", "adjust --all");
+        return Finding::new(Code::Unprotected, Severity::Degraded, text, remedy)
+            .with_advice([advice]);
+    }
     if step != Step::Restoring {
         return next_command(config, name, &text, "finish it", verb);
     }

@@ -11,7 +11,8 @@ power_off "$active"
 wait_for 60 "the standby takes over" runs_service "$standby"
 power_on "$active"
 recovers
-run "$active" "replctl adjust --all --yes"
+has_verdict "$active" "finish the change +replctl adjust --all"
+run "$active" "replctl adjust --all --yes > plan && grep 'moves from $standby' plan"
 have_the_config pbx-a pbx-b
 find_roles
 run "$active" "grep hello /srv/pbx/opt/cut/one"

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use nbd_server::config::{Config, Node};
+use nbd_server::config::Config;
 use nbd_server::internal::admin::paths::PathStatus;
 use nbd_server::internal::config::History;
+pub use nbd_server::internal::protection::task_path;
 use serde::{Deserialize, Serialize};
 
 use super::companions::Companion;
@@ -89,11 +90,6 @@ pub(super) enum Task {
     Join,
     /// A new host creates its node.
     Create,
-}
-
-/// Returns the file with a host's unfinished task. A `protect` that succeeds there ends each kind.
-pub fn task_path(config: &Config, node: &Node) -> PathBuf {
-    config.file.with_extension(format!("{}.pending", node.name))
 }
 
 impl Task {

@@ -30,6 +30,14 @@ impl Planner<'_> {
                     .into(),
             );
         }
+        if let Some((from, to)) = self.facts.primary_host().zip(self.active())
+            && from.name != to.name
+        {
+            risks.push(format!(
+                "the service moves from {} to {}, which has the new files",
+                from.name, to.name
+            ));
+        }
         risks.extend(self.works.iter().flat_map(risks_of));
         // Without a question, each host's `adjust` prints the same lines a moment later.
         let shows_previews = match self.request.consent {

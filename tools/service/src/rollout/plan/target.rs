@@ -1,8 +1,9 @@
 //! Derives the files that all hosts get, and finds the edits that those would replace.
 
+use nbd_server::config::NodeRole;
 use nbd_server::internal::config::{Digest, History};
 
-use crate::rollout::facts::Facts;
+use crate::rollout::facts::{Facts, Host};
 use crate::rollout::{Request, edits};
 
 pub(in crate::rollout) struct Target {
@@ -33,6 +34,7 @@ impl Target {
             let is_known = |text: &str| is_ours(text) || history.covers(&past, Digest::of(text));
             if !is_known(&theirs)
                 && past.newest().is_none()
+                && !awaits_undo_size(host, request)
                 && let Some(texts) = edits::keep_undo_size(file, &host.name, &theirs, loaded, &text)
             {
                 (text, theirs) = texts;
@@ -54,4 +56,14 @@ impl Target {
             edited_hosts,
         }
     }
+}
+
+/// Whether a host lacks undo only because `protect` has not run there yet.
+fn awaits_undo_size(host: &Host, request: &Request) -> bool {
+    let Some(file) = host.config().filter(|file| file.service.is_none()) else {
+        return false;
+    };
+    let node = file.node(&host.name).ok().map(|(_, node)| node);
+    request.config.service.is_some()
+        && node.is_some_and(|node| node.role == NodeRole::Data && file.undo_file(node).is_none())
 }

@@ -554,3 +554,35 @@ fn a_new_directory_on_real_hosts_has_the_plan_of_the_model() {
     cluster.machines[0].write(&cluster.request.text);
     assert_eq!(cluster.steps_if(as_is), steps);
 }
+
+#[test]
+fn a_timer_without_a_repository_is_not_spread() {
+    let steps = new_key().steps_if(|facts| facts.hosts[0].has_backup_timer = true);
+    assert!(!steps.contains("backup"));
+}
+
+#[test]
+fn only_a_host_that_protect_has_not_reached_takes_the_common_undo_size() {
+    let no_undo = |text: &str| text.replace("[undo]\nsize = '2GiB'\n", "");
+    let (protected, plain) = (config("ab"), without_service("ab"));
+    for (ours, theirs, keeps_its_own) in [
+        (&protected, no_undo(&plain), false),
+        (&protected, plain.replace("2GiB", "1GiB"), true),
+        (&protected, no_undo(&protected), true),
+        (&plain, no_undo(&plain), true),
+    ] {
+        let mut cluster = change(ours, ours);
+        cluster.machines[1].write(&theirs);
+        let target = Target::of(&cluster.facts(), &cluster.request);
+        assert_eq!(target.text.contains("undo_size"), keeps_its_own, "{theirs}");
+    }
+}
+
+#[test]
+fn the_question_names_a_move_to_the_host_of_an_interrupted_copy() {
+    let mut cluster = new_directory("ab");
+    cluster.active = Some(1);
+    assert!(!cluster.plan_if(as_is).risks.concat().contains("moves"));
+    cluster.machines[0].task = Some(Task::Copy);
+    assert_contains(&cluster.plan_if(as_is).risks[0], &["moves from b to a"]);
+}
