@@ -62,6 +62,11 @@ pub mod admin {
         pub use crate::admin::lookup::*;
     }
 
+    pub mod offer {
+        pub use crate::admin::offer::*;
+        pub use crate::tls::served::{Certificate, Closing};
+    }
+
     pub mod paths {
         pub use crate::admin::paths::{PathState, PathStatus};
     }

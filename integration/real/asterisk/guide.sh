@@ -71,6 +71,8 @@ try_it() {
     [ "$(grep -c '^pbx-.: took over after an outage of' "$T/commands.log")" = 2 ] || die "the drill prints no outages"
     serves_on pbx-a
     run pbx-a "replctl status --all | grep 'last served: pbx-a now, pbx-b .* ago'"
+    run pbx-b "replctl status | grep 'last drill: passed'"
+    grep -q '^pbx-b: offers .* reached ports' "$T/commands.log" || die "the drill does not test the firewall"
     run pbx-a "replctl move pbx-b"
     serves_on pbx-b
     ! journal pbx-b -u asterisk | grep replicator-probe || die "Asterisk logs the probe, despite its endpoint"

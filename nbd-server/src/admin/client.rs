@@ -427,6 +427,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::PreviewConfig { .. }
         | Request::Inventory { .. }
         | Request::FileSummary { .. }
+        | Request::OfferRecord { .. }
         | Request::SetFindings { .. }
         | Request::Service { .. }
         | Request::Connect { .. }

@@ -69,10 +69,10 @@ pub fn summary_path(run_dir: &Path) -> PathBuf {
     run_dir.join("service-files.json")
 }
 
-/// Returns the next whole characters of that file. This can block.
-pub(crate) fn summary_part(run_dir: &Path, offset_bytes: u64) -> io::Result<String> {
+/// Returns the next whole characters of a file that another host fetches. This can block.
+pub(crate) fn text_part(file: &Path, offset_bytes: u64) -> io::Result<String> {
     let mut bytes = vec![0; PART_BYTES];
-    let length = File::open(summary_path(run_dir))?.read_at(&mut bytes, offset_bytes)?;
+    let length = File::open(file)?.read_at(&mut bytes, offset_bytes)?;
     let text = bytes[..length]
         .utf8_chunks()
         .next()
@@ -94,11 +94,11 @@ mod tests {
         std::fs::write(summary_path(dir.path()), &text).unwrap();
         let mut joined = String::new();
         for _ in 0..4 {
-            joined += &summary_part(dir.path(), joined.len() as u64).unwrap();
+            joined += &text_part(&summary_path(dir.path()), joined.len() as u64).unwrap();
         }
         assert_eq!(joined, text);
-        assert_eq!(summary_part(dir.path(), 2).unwrap(), "");
-        assert!(summary_part(dir.path(), u64::MAX).is_err());
+        assert_eq!(text_part(&summary_path(dir.path()), 2).unwrap(), "");
+        assert!(text_part(&summary_path(dir.path()), u64::MAX).is_err());
     }
 
     #[test]

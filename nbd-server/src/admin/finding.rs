@@ -13,6 +13,7 @@ use super::backup::BackupStatus;
 use super::facts::Facts;
 use super::file_system::FileSystem;
 use super::line::bounded_line;
+use super::offer::Drills;
 use super::paths::PathStatus;
 use super::placement::{Reach, Route};
 use super::service::{Phase, ServiceView};
@@ -368,12 +369,16 @@ pub struct ServiceState {
     pub calls: Option<u32>,
     /// Whether the server has stored its calls for a failover; null unless FreeSWITCH runs here.
     pub recovers_calls: Option<bool>,
+    /// How many of the present calls would return after a failover; null unless they are stored.
+    pub returning_calls: Option<super::service::CallShare>,
     /// Whether the gateway has stopped answering this host.
     pub gateway_lost: bool,
     /// The networks beside that of the phones that this host does not reach.
     pub lost_networks: Vec<String>,
     /// The Unix time at which `[service]` last worked on this host, to a minute; null if unknown.
     pub last_served_at: Option<u64>,
+    /// The results of the last drills; null if this host's `auto-failover` has no such record.
+    pub drills: Option<Drills>,
 }
 
 impl From<&ServiceView> for ServiceState {
@@ -385,6 +390,7 @@ impl From<&ServiceView> for ServiceState {
             ignores_orders: report.is_some_and(|report| report.orders.is_none()),
             calls: report.and_then(|report| report.calls.clone()?.result.ok()),
             recovers_calls: report.and_then(|report| report.recovers_calls),
+            returning_calls: report.and_then(|report| report.returning_calls),
             phase: report.map(|report| report.phase),
             down: report.is_some_and(|r| {
                 r.trouble.is_some()
@@ -399,6 +405,7 @@ impl From<&ServiceView> for ServiceState {
                 .map(|(name, _)| name.clone())
                 .collect(),
             last_served_at: None,
+            drills: report.and_then(|report| Some(report.offer.as_ref()?.drills)),
         }
     }
 }

@@ -30,6 +30,7 @@ pub(crate) mod last_host;
 pub mod lease;
 mod line;
 pub(crate) mod lookup;
+pub(crate) mod offer;
 pub(crate) mod paths;
 pub(crate) mod placement;
 pub(crate) mod points;

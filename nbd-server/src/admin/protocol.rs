@@ -197,6 +197,11 @@ pub enum Request {
         /// The length of the parts so far.
         offset_bytes: u64,
     },
+    /// Reads this host's record of the service's offer: [`Response::FileSummary`].
+    OfferRecord {
+        /// The length of the parts so far.
+        offset_bytes: u64,
+    },
     /// Holds writes; answers when the stores contain every acknowledged write. They do not change
     /// until the hold ends.
     SuspendIo {
@@ -345,6 +350,7 @@ impl Request {
             | Self::PreviewConfig { .. }
             | Self::Inventory { .. }
             | Self::FileSummary { .. }
+            | Self::OfferRecord { .. }
             | Self::SetFindings { .. }
             | Self::Service { .. }
             | Self::AwaitRestart => return None,

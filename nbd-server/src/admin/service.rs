@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::files::FilesReport;
 use super::impairment::Causes;
+use super::offer::{OfferReport, Task};
 use super::placement::{Attachments, Fitness, Orders, Route, Routing, Storage};
 
 /// A request about the service. The answer is always a [`ServiceView`].
@@ -34,6 +35,9 @@ pub enum ServiceRequest {
     /// Has the calls counted often, for a few seconds.
     #[doc(hidden)]
     AwaitCount,
+    /// Passes a task about the service's offer to this host's `replctl auto-failover`.
+    #[doc(hidden)]
+    Offer(Task),
 }
 
 /// A planned move of the service.
@@ -126,6 +130,9 @@ pub struct ServiceReport {
     /// Whether the server has stored its calls for a failover. `None` unless FreeSWITCH runs here.
     #[doc(hidden)]
     pub recovers_calls: Option<bool>,
+    /// How many of the present calls would return after a failover. `None` unless they are stored.
+    #[doc(hidden)]
+    pub returning_calls: Option<CallShare>,
     /// The first findings of this host's last audit.
     #[doc(hidden)]
     pub audit: Vec<AuditFinding>,
@@ -141,6 +148,9 @@ pub struct ServiceReport {
     /// The state of the service's files outside the volumes.
     #[doc(hidden)]
     pub files: FilesReport,
+    /// The state of the service's offer. `None` without `[service]`, and from an older version.
+    #[doc(hidden)]
+    pub offer: Option<OfferReport>,
     /// The hardware addresses with which this host could answer for a virtual address.
     #[doc(hidden)]
     pub hardware: Vec<super::hardware::HardwareAddress>,
@@ -165,6 +175,27 @@ impl CallCount {
             is_fresh: true,
         }
     }
+}
+
+/// A part of the server's calls.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallShare {
+    /// The calls in the part.
+    pub count: u32,
+    /// All calls.
+    pub total: u32,
+}
+
+/// The result of the call recovery after an [`Outage`].
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReturnedCalls {
+    /// Some phones can still answer. A later report has the result.
+    Counting,
+    /// The stored calls whose phones have all accepted the new INVITE.
+    Counted(CallShare),
 }
 
 /// A process or path of the service that is not protected as the config says.
@@ -209,6 +240,8 @@ pub struct Outage {
     pub remedy: Remedy,
     /// The cause, as a clause such as "pbx-a stopped answering".
     pub cause: String,
+    /// `None` if the server had no calls to recover, or if the result is unknown.
+    pub calls: Option<ReturnedCalls>,
 }
 
 /// The step that ended an [`Outage`].
@@ -230,9 +263,11 @@ impl ServiceReport {
     pub(crate) fn for_peers(self) -> Self {
         Self {
             calls: None,
+            returning_calls: None,
             audit: Vec::new(),
             outages: Vec::new(),
             hardware: Vec::new(),
+            offer: self.offer.map(OfferReport::for_peers),
             files: FilesReport {
                 stamp: self.files.stamp,
                 ..FilesReport::default()
@@ -278,6 +313,9 @@ pub struct ServiceView {
     /// Whether a command waits for the number of calls.
     #[doc(hidden)]
     pub awaits_count: bool,
+    /// The task for which a command waits.
+    #[doc(hidden)]
+    pub offer_task: Option<Task>,
     /// This node's copy of the operator's orders. `None` from a version without orders.
     #[doc(hidden)]
     pub orders: Option<Orders>,

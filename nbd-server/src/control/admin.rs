@@ -312,11 +312,13 @@ impl Origin {
                 | ServiceRequest::Begin(_)
                 | ServiceRequest::Cancel(_)
                 | ServiceRequest::AwaitCount
+                | ServiceRequest::Offer(_)
                 | ServiceRequest::Order(_) => has_data,
             },
             // A device that has followed the Primary is detached on another host.
             Request::ReleaseLease { .. } => has_data,
             Request::Inventory { .. } | Request::FileSummary { .. } => has_data,
+            Request::OfferRecord { .. } => has_data,
             Request::Facts { .. } | Request::Follow { .. } => self != Self::Network,
             Request::FollowService => true,
             _ => self == Self::Host,

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::admin::finding::ServiceState;
+use crate::admin::offer::Task;
 use crate::admin::placement::Reach;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{
@@ -37,6 +38,8 @@ const FIRST_START_GRACE: Duration = Duration::from_secs(30);
 const RESERVATION: Duration = Duration::from_secs(10);
 /// How long the calls are counted often after a request for that.
 const COUNT_AWAITED: Duration = Duration::from_secs(4);
+/// How long a task about the offer lasts. Its command repeats the request while it waits.
+const TASK_LIFETIME: Duration = Duration::from_secs(4);
 /// How long a move lasts beyond the time that the service may take to stop.
 const MOVE_MARGIN: Duration = Duration::from_secs(120);
 
@@ -59,6 +62,8 @@ struct State {
     report: Option<(Instant, ServiceReport)>,
     planned: Option<Planned>,
     count_awaited_until: Option<Instant>,
+    /// The latest task, and when it expires.
+    offer_task: Option<(Instant, Task)>,
 }
 
 #[derive(Debug)]
@@ -72,6 +77,7 @@ struct Planned {
 impl State {
     fn view(&mut self, now: Instant) -> ServiceView {
         self.planned.take_if(|planned| now >= planned.expires);
+        self.offer_task.take_if(|(expires, _)| now >= *expires);
         let fresh = self.report.as_ref();
         let fresh = fresh.filter(|(expires, _)| now < *expires);
         ServiceView {
@@ -79,6 +85,7 @@ impl State {
             planned: self.planned.as_ref().map(|planned| planned.what.clone()),
             begun: self.planned.as_ref().is_some_and(|planned| planned.begun),
             awaits_count: self.count_awaited_until.is_some_and(|until| now < until),
+            offer_task: self.offer_task.map(|(_, task)| task),
             ..ServiceView::default()
         }
     }
@@ -249,6 +256,9 @@ impl Service {
             ServiceRequest::Show => {}
             ServiceRequest::AwaitCount => {
                 lock(&self.state).count_awaited_until = Some(now + COUNT_AWAITED)
+            }
+            ServiceRequest::Offer(task) => {
+                lock(&self.state).offer_task = Some((now + TASK_LIFETIME, task));
             }
             ServiceRequest::Report(report) => {
                 if self.cx.config().service.is_some() && report.works() {

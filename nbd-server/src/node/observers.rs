@@ -88,6 +88,13 @@ pub(crate) fn in_memory(config: &Config, report: Option<&ServiceReport>) -> Fact
             .unwrap_or_default()),
     );
     facts.set(&topics::SUPERVISOR, Ok(report.map(Supervisor::of)));
+    let declared = report.filter(|report| report.storage_digest.is_some());
+    let offer = match declared.map(|report| &report.offer) {
+        Some(Some(offer)) => Ok(offer.findings.clone()),
+        Some(None) => Err("its version of auto-failover does not report them".to_owned()),
+        None => Ok(Vec::new()),
+    };
+    facts.set(&topics::OFFER, offer);
     let hardware = report.map(|report| report.hardware.clone());
     facts.set(&topics::HARDWARE, Ok(hardware.unwrap_or_default()));
     facts

@@ -27,6 +27,7 @@ pub mod identity;
 pub mod names;
 pub mod page;
 pub mod secret;
+pub(crate) mod served;
 #[cfg(test)]
 mod tests;
 

@@ -150,7 +150,7 @@ impl Local {
             .iter()
             .map(|(path, why)| repl_base::text::line(format!("  {path:width$}  {why}")) + "\n");
         format!(
-            "\nThese stay local. replctl status --all will report when a standby differs:\n{}  the packages, the accounts, and all else that the service reads\nThe firewall is not compared.\n",
+            "\nThese stay local. replctl status --all will report when a standby differs:\n{}  the packages, the accounts, and all else that the service reads\nThe firewall stays local too, and replctl drill tests it.\n",
             String::from_iter(lines)
         )
     }

@@ -11,6 +11,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use servers::{Phone, PhoneProtocol, Question};
 
+use crate::offer::Answers;
+
 /// Returns the value of `probe` that suits the server's settings.
 pub fn default_probe(phone: &Phone, ip: IpAddr) -> String {
     let sip = |port| format!("sip:{}", SocketAddr::new(ip, port));
@@ -38,6 +40,28 @@ pub(crate) fn call_console(phone: &Phone) -> Box<dyn CallConsole> {
         PhoneProtocol::Asterisk => Box::<asterisk::console::Console>::default(),
         PhoneProtocol::Freeswitch => Box::<freeswitch::console::Console>::default(),
     }
+}
+
+/// A lasting connection on which a phone server lists its trunks, modules and ports.
+pub(crate) trait OfferConsole {
+    /// Fails unless the server has finished its start, and has answered every question.
+    fn add_offer(&mut self, answers: &mut Answers) -> Result<(), String>;
+}
+
+/// Returns a console for each phone server among `units`.
+pub(crate) fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
+    let mut phones = Vec::from_iter(servers::among(units).filter_map(|own| own.phone.as_ref()));
+    phones.dedup();
+    let console = |phone: &Phone| -> Box<dyn OfferConsole> {
+        match phone.protocol {
+            PhoneProtocol::Asterisk => Box::new(asterisk::offer::Asker {
+                console: asterisk::console::Console::default(),
+                settings_dir: phone.pjsip_directory,
+            }),
+            PhoneProtocol::Freeswitch => Box::<freeswitch::console::Console>::default(),
+        }
+    };
+    phones.into_iter().map(console).collect()
 }
 
 /// Returns the number at the start of the last line that has one and contains `noun`.

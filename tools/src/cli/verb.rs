@@ -7,7 +7,7 @@ use repl_base::ui::help::seconds;
 use repl_drbd::DrbdArgs;
 use repl_service::relocate::MoveArgs;
 use repl_service::relocate::drill::DrillArgs;
-use repl_service::relocate::orders::{OnOff, OrderArgs, StopStart};
+use repl_service::relocate::orders::{OnOff, OrderArgs, ServiceOrder};
 use repl_volume::attach::{AttachArgs, DetachArgs, HoldArgs};
 
 use crate::verbs::certs::CertsArgs;
@@ -154,8 +154,9 @@ pub(super) enum Verb {
     Move(MoveArgs),
     /// Prove that every host can run the service
     ///
-    /// Moves the service of [service] to each standby and back, checks it on each host, and prints
-    /// each outage. A move can end all calls, so the command asks first. Run it on the host of any
+    /// Moves the service of [service] to each standby and back, and prints each outage. It fails if
+    /// a host lacks a port, certificate, trunk or module that worked before.
+    /// A move can end all calls, so the command asks first. Run it on the host of any
     /// data node. If you interrupt it, the service stays where the last move takes it.
     Drill(DrillArgs),
     /// Pause or resume automatic failover on all hosts
@@ -168,8 +169,9 @@ pub(super) enum Verb {
     ///
     /// A stopped service starts on no host, even after a reboot. The disk keeps its Primary and
     /// stays replicated. start also retries a failed service at once. Run it on the host of any
-    /// data node; it returns when the service has stopped, or runs.
-    Service(OrderArgs<StopStart>),
+    /// data node; it returns when the service has stopped, or runs. accept ends the finding
+    /// not-offered for the active host, and stops nothing.
+    Service(OrderArgs<ServiceOrder>),
     /// Make this node a Secondary
     ///
     /// The node stops serving its volumes. Unmount and detach them first: the command is refused

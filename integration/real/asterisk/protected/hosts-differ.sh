@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # A difference between the hosts changes the verdict on both, warns, and blocks nothing.
 run "$standby" "cp /etc/odbcinst.ini . && echo '; only a comment' >> /etc/odbcinst.ini"
-run "$active" "replctl status --all > verdict && grep '^pbx is ok' verdict && ! grep -E 'other-settings|not-compared' verdict"
+wait_for 10 "all is compared" on "$active" "replctl status --all > verdict && grep -q '^pbx is ok' verdict && ! grep -E 'other-settings|not-compared' verdict"
 run "$standby" "echo 'Port = 3307' >> /etc/odbcinst.ini"
 for n in pbx-a pbx-b; do has_verdict $n "^pbx is degraded.*differ in /etc/odbcinst.ini"; done
 run "$active" "replctl can-stop 2> warning && grep odbcinst.ini warning"

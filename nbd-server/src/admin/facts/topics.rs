@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Topic;
 use super::containers::Containers;
+use crate::admin::Finding;
 use crate::admin::files::FilesReport;
 use crate::admin::hardware::HardwareAddress;
 use crate::admin::inventory::{Servers, Step};
@@ -25,6 +26,8 @@ pub(crate) const LOADED: Topic<Loaded> = Topic::new("loaded", "settings", 0);
 pub(crate) const SUPERVISOR: Topic<Option<Supervisor>> = Topic::new("supervisor", "settings", 0);
 /// Empty while `auto-failover` does not run.
 pub(crate) const FOOTPRINT: Topic<FilesReport> = Topic::new("footprint", "local files", 0);
+/// Empty while `auto-failover` does not run.
+pub(crate) const OFFER: Topic<Vec<Finding>> = Topic::new("offer", "ports and trunks", 0);
 /// Empty while `auto-failover` does not run.
 pub(crate) const HARDWARE: Topic<Vec<HardwareAddress>> = Topic::new("hardware", "interfaces", 0);
 /// The units that `repld` would lack after a boot.

@@ -7,7 +7,7 @@ use crate::admin::{Code, Finding, Severity};
 pub(crate) enum Harm {
     /// The finding is a notice, such as a fact that cannot be compared.
     Unknown,
-    /// The service would run without alerts, backups, or an edit that it lacks now too.
+    /// The service would run without alerts, backups, or an edit or a renewal that it lacks now too.
     Unattended,
     /// The service would start, but may work differently.
     Drift,

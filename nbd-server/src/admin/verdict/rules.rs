@@ -6,6 +6,7 @@
 mod containers;
 mod footprint;
 mod local;
+mod offer;
 pub(crate) mod servers;
 pub(crate) mod settings;
 mod versions;
@@ -20,8 +21,9 @@ use crate::admin::{Advice, Code, Finding, Report, Severity};
 use crate::config::{Config, Node, NodeRole};
 
 /// The rules for each data host by itself.
-const OF_HOST: [fn(&Config, Host<'_>) -> Found; 3] = [
+const OF_HOST: [fn(&Config, Host<'_>) -> Found; 4] = [
     footprint::of_host,
+    offer::of_host,
     settings::not_loaded,
     settings::not_enabled,
 ];
@@ -35,8 +37,9 @@ const OF_STANDBY: [Rule; 4] = [
     settings::service,
 ];
 /// The further rules if both have a `[service]`, and the same release of its database.
-const OF_SERVICE: [Rule; 7] = [
+const OF_SERVICE: [Rule; 8] = [
     footprint::of_standby,
+    offer::of_standby,
     containers::containers,
     local::files,
     servers::files,

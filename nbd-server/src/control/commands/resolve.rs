@@ -117,6 +117,7 @@ impl Commands {
             | Request::PreviewConfig { .. }
             | Request::Inventory { .. }
             | Request::FileSummary { .. }
+            | Request::OfferRecord { .. }
             | Request::SetFindings { .. }
             | Request::Service { .. }
             | Request::TakeLease { .. }

@@ -7,7 +7,8 @@ use replicator::io::AdminCommand;
 
 use super::Daemon;
 use crate::admin::facts::Facts;
-use crate::admin::files::summary_part;
+use crate::admin::files::{summary_path, text_part};
+use crate::admin::offer::record_path;
 use crate::admin::protocol::{Request, Response};
 use crate::admin::service::{ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{AdminError, Report};
@@ -169,10 +170,12 @@ impl Daemon {
                 let preview = reload.adjust_to(text.as_bytes(), true, 0, false).await;
                 preview.map(Some).map(noted)
             }
-            Request::FileSummary { offset_bytes } => {
-                let run_dir = self.cx.node().run_dir.clone();
-                let job =
-                    move || summary_part(&run_dir, offset_bytes).map_err(|error| error.to_string());
+            Request::FileSummary { offset_bytes } | Request::OfferRecord { offset_bytes } => {
+                let file = match request {
+                    Request::OfferRecord { .. } => record_path(&self.cx.node()),
+                    _ => summary_path(&self.cx.node().run_dir),
+                };
+                let job = move || text_part(&file, offset_bytes).map_err(|error| error.to_string());
                 let answer = self.cx.worker.run(job).await;
                 Ok(Response::FileSummary(
                     answer.unwrap_or_else(|error| Err(error.to_string())),

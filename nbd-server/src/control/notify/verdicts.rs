@@ -77,10 +77,17 @@ impl Verdicts {
 
 fn key(cause: &Cause) -> String {
     // Many differences share these codes, and one must not hide the next.
-    let detail = [Code::OtherSettings, Code::NotCarried, Code::UnusedEdit]
-        .into_iter()
-        .any(|code| cause.is(code))
-        .then_some(&cause.text);
+    let detail = [
+        Code::OtherSettings,
+        Code::NotCarried,
+        Code::MissingFile,
+        Code::UnusedEdit,
+        Code::NotOffered,
+        Code::ServedCertificate,
+    ]
+    .into_iter()
+    .any(|code| cause.is(code))
+    .then_some(&cause.text);
     format!("{} {:?} {detail:?}", cause.code, cause.node)
 }
 

@@ -204,6 +204,7 @@ pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
         out.push_str(&format!("  {}\n", facts.join("; ")));
     }
     out.push_str(&served::calls([status]));
+    out.push_str(&served::drill([status]));
     out.push_str(&backup::line([status]));
 
     let mut rows = headings("VOLUME,SIZE,DISK,CLIENTS,URI");

@@ -14,7 +14,7 @@ use repl_service::files::carry::proposal::{self, RISK};
 use repl_service::files::carry::{self, Pass, RunId};
 use repl_service::files::class::{Site, is_below};
 use repl_service::files::edits::hidden;
-use repl_service::files::footprint::{Footprint, build};
+use repl_service::files::footprint::{Footprint, build, neighbours};
 use repl_service::files::lists::{self, List};
 use repl_service::files::store::{self, Store};
 
@@ -68,6 +68,14 @@ pub(super) fn text(job: &Job<'_>) -> String {
         .into_iter()
         .map(|text| format!("\nNotice: {text}.\n"));
     carried.into_iter().chain(others).collect()
+}
+
+/// Warns of the losses of a new standby's other servers.
+pub(super) fn losses(job: &Job<'_>) -> Vec<String> {
+    neighbours::notices(Site {
+        node: job.node,
+        service: &job.service,
+    })
 }
 
 /// Refuses to write `carry` while a host could not read it. Drops the `settings` that come with
@@ -164,9 +172,10 @@ pub(super) fn withdraw(mount: &VolumeMount) -> Result<(), Failure> {
     }
 }
 
-/// Removes what this host has recorded about the service's files.
+/// Removes what this host has recorded about the service's files and its offer.
 pub(super) fn forget(job: &Job<'_>) -> Result<(), Failure> {
     tree::remove(&Footprint::path(job.node))?;
+    tree::remove(&nbd_server::internal::admin::offer::record_path(job.node))?;
     tree::remove(&hidden::dir(&job.node.data_dir))?;
     carry::forget(job.node).map_err(cannot("clean", &job.node.data_dir))
 }

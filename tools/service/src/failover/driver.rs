@@ -242,7 +242,7 @@ impl<'a> Driver<'a> {
         self.peers.follow(self.config, self.node, status, now);
         let answers = self.peers.exchange(own, now);
         self.orders = Some(answers.orders);
-        self.service.follow(&answers);
+        self.service.follow(&answers, view.offer_task);
         answers
     }
 

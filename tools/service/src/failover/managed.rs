@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Failover, Node};
+use nbd_server::internal::admin::offer::Task;
 use nbd_server::internal::admin::placement::Attachments;
 use supervisor::{Action, End, Exposure, Run, ServiceView};
 
@@ -104,10 +105,10 @@ impl Managed {
         }
     }
 
-    /// Passes on the reports of the other hosts.
-    pub(super) fn follow(&self, answers: &super::peers::Answers) {
+    /// Passes on the reports of the other hosts, and a command's task.
+    pub(super) fn follow(&self, answers: &super::peers::Answers, task: Option<Task>) {
         if let Kind::Declared(service) = &self.kind {
-            service.follow(answers);
+            service.follow(answers, task);
         }
     }
 

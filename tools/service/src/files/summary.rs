@@ -3,9 +3,10 @@
 //! The file is too large for a report. So the report has only its checksum, and another data host reads
 //! the file through `repld` when that changes.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nbd_server::admin::client::Client;
 use nbd_server::config::{Config, Node};
@@ -28,6 +29,8 @@ pub(crate) struct Summary {
     pub edits: Vec<Outline>,
     /// The edits of other hosts that the service has too.
     pub used: Vec<Outline>,
+    /// The paths of a standby that would replace files which the active host has lost.
+    pub spares: BTreeSet<PathBuf>,
 }
 
 /// Replaces a file in `run_dir`, which only root and the account of `repld` can then read.
@@ -37,6 +40,27 @@ pub(crate) fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
     draft.write_all(bytes)?;
     fchown(draft.as_file(), Some(dir.metadata()?.uid()), None)?;
     Ok(draft.persist(file).map(drop)?)
+}
+
+/// Reads a file of another data host in parts. `request` gets the offset of each part.
+pub(crate) fn fetch_text(
+    config: &Config,
+    me: &Node,
+    peer: &str,
+    request: fn(u64) -> Request,
+) -> Result<String, Failure> {
+    let (mut client, mut text) = (
+        Client::connect_remote(config, me, config.node(peer)?.1)?,
+        String::new(),
+    );
+    while text.len() < BYTES_MAX {
+        match client.request(&request(text.len() as u64))? {
+            Response::FileSummary(Ok(part)) if part.is_empty() => break,
+            Response::FileSummary(part) => text += &part.map_err(Failure::Failed)?,
+            other => return Err(Failure::of(other)),
+        }
+    }
+    Ok(text)
 }
 
 impl Summary {
@@ -55,19 +79,9 @@ impl Summary {
         peer: &str,
         stamp: Stamp,
     ) -> Result<Self, Failure> {
-        let (mut client, mut text) = (
-            Client::connect_remote(config, me, config.node(peer)?.1)?,
-            String::new(),
-        );
-        while text.len() < BYTES_MAX {
-            match client.request(&Request::FileSummary {
-                offset_bytes: text.len() as u64,
-            })? {
-                Response::FileSummary(Ok(part)) if part.is_empty() => break,
-                Response::FileSummary(part) => text += &part.map_err(Failure::Failed)?,
-                other => return Err(Failure::of(other)),
-            }
-        }
+        let text = fetch_text(config, me, peer, |offset_bytes| Request::FileSummary {
+            offset_bytes,
+        })?;
         if Stamp::of(text.as_bytes()) != stamp {
             return Err(Failure::Failed("they keep changing".to_owned()));
         }

@@ -1,6 +1,7 @@
 //! Asterisk's console and settings.
 
 pub(super) mod console;
+pub(super) mod offer;
 pub mod transports;
 
 use std::path::{Path, PathBuf};

@@ -1,7 +1,14 @@
 //! FreeSWITCH, as its packages install it: its [`settings`], its [`console`] and its [`store`] of calls.
 
+mod bye;
 pub mod console;
+mod dialog;
+pub mod fusionpbx;
 pub mod loaded;
+mod offer;
+mod repair;
+pub(crate) mod returns;
+mod row;
 pub mod settings;
 pub mod store;
 mod xml;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use nbd_server::admin::service::{Outage, Remedy, ServiceReport};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::offer::Work;
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::system::programs::{wait_until, within};
@@ -13,7 +14,7 @@ use repl_base::ui::help::seconds;
 use repl_base::ui::output::say;
 
 use super::nodes::{Answers, NodeAnswer, Nodes};
-use super::{MoveArgs, calls, checks, first_answers, unchanged};
+use super::{MoveArgs, calls, checks, first_answers, offer, unchanged};
 use crate::{hosts, local};
 
 /// The default time limit of each move. FreePBX can take minutes to start.
@@ -44,17 +45,8 @@ pub fn run(
     let nodes = Nodes { config, here };
     let hosts = route(&nodes).map_err(unchanged)?;
     let home = hosts.last().expect("a route ends at home");
-    let mut differences = local::warnings(config, here, home);
-    // The route is free only if all hosts have lost the same networks.
-    let answers = nodes.ask();
-    let lost = lost_networks(&answers, home).into_iter();
-    differences.extend(lost.map(|name| format!("no host reaches the network {name}.")));
-    let warn = || {
-        for warning in &differences {
-            say(&format!("Warning: {warning}\n"));
-        }
-    };
-    warn();
+    let mut differences = warnings(&nodes, home);
+    warn(&differences);
     let when_idle = !args.now && nodes.ask().answering().all(calls::is_counted);
     if !when_idle && !args.now {
         say("The service does not count its calls, so no move waits for them.");
@@ -78,6 +70,8 @@ pub fn run(
             )));
         }
     }
+    offer::order(&nodes, home, Work::Record).map_err(unchanged)?;
+    let mut gaps = offer::await_comparison(&nodes, home, Duration::from_secs(args.timeout)).gaps;
     let back = format!("{} move {home}", replctl(config));
     let _guard = signals::warn_of_interrupt(
         format!(
@@ -90,13 +84,17 @@ pub fn run(
     let mut failed = Vec::new();
     // A failure does not end the route, whose last move brings the service home.
     for host in &hosts {
-        if let Err(why) = visit(&nodes, host, args.timeout, when_idle, !older.contains(host)) {
-            say(&format!("{host}: failed: {why}"));
-            failed.push(host.as_str());
-            await_failover(&nodes, host);
+        match visit(&nodes, host, args.timeout, when_idle, !older.contains(host)) {
+            Ok(more) => gaps.extend(more),
+            Err(why) => {
+                say(&format!("{host}: failed: {why}"));
+                failed.push(host.as_str());
+                await_failover(&nodes, host);
+            }
         }
     }
     if !failed.is_empty() {
+        note(&nodes, Work::NoteFailedDrill);
         return Err(Failure::Failed(format!(
             "the drill failed on {}: repair the faults above, and repeat it. replctl status --all \
              shows where the service runs",
@@ -108,14 +106,53 @@ pub fn run(
             "The service ran on every host, but was not audited on {}. Repeat the drill after the update.",
             older.join(" and ")
         ));
-    } else if differences.is_empty() {
+        return Ok(());
+    } else if !gaps.is_empty() {
+        say("The service ran on every host, but the drill is incomplete.\n");
+        gaps.sort();
+        gaps.dedup();
+        warn(&gaps);
+        return Ok(());
+    }
+    note(&nodes, Work::NotePassedDrill);
+    if !differences.is_empty() {
+        // A notice about a comparison in progress has ended by now.
+        let current = warnings(&nodes, home);
+        differences.retain(|warning| current.contains(warning));
+    }
+    if differences.is_empty() {
         say("The drill has passed: every host can run the service.");
     } else {
         // The probe cannot see the effect of a wrong odbc.ini, for example.
         say("The service ran on every host, but these warnings may affect its calls.\n");
-        warn();
+        warn(&differences);
     }
     Ok(())
+}
+
+fn warnings(nodes: &Nodes<'_>, home: &str) -> Vec<String> {
+    let mut warnings = local::warnings(nodes.config, nodes.here, home);
+    // The route is free only if all hosts have lost the same networks.
+    let lost = lost_networks(&nodes.ask(), home).into_iter();
+    warnings.extend(lost.map(|name| format!("no host reaches the network {name}.")));
+    warnings
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        say(&format!("Warning: {warning}\n"));
+    }
+}
+
+/// Records the drill's result for `status`.
+fn note(nodes: &Nodes<'_>, result: Work) {
+    let answers = nodes.ask();
+    let host = answers
+        .primary()
+        .map_or(nodes.here.name.as_str(), NodeAnswer::name);
+    if let Err(why) = offer::order(nodes, host, result) {
+        eprintln!("replctl: warning: status will not show this drill: {why}");
+    }
 }
 
 /// Waits while a failed service leaves `host`. That would end the next move, and blame its target.
@@ -182,13 +219,14 @@ fn last_move(answers: &Answers, host: &str) -> Option<Outage> {
         .cloned()
 }
 
+/// Moves the service to `host`, and judges it. Returns the parts of the offer that were not compared.
 fn visit(
     nodes: &Nodes<'_>,
     host: &str,
     timeout: u64,
     when_idle: bool,
     has_audit: bool,
-) -> Result<(), Failure> {
+) -> Result<Vec<String>, Failure> {
     // The previous move may have left this host behind for a moment.
     within(SETTLE, || {
         checks::cluster(nodes.config, &nodes.ask(), host).map(drop)
@@ -222,6 +260,15 @@ fn visit(
         ));
     }
     judged?;
+    let compared = offer::await_comparison(nodes, host, Duration::from_secs(timeout));
+    if !compared.losses.is_empty() {
+        for loss in &compared.losses {
+            say(&format!("Lost: {loss}"));
+        }
+        return Err(Failure::Failed("the service has lost these items".into()));
+    }
+    // The service may have failed during that wait.
+    within(SETTLE, || judge(nodes, host, has_audit))?;
     let has_probe = nodes
         .config
         .service
@@ -238,7 +285,7 @@ fn visit(
         "this older version has no audit"
     };
     say(&format!("{host}: {probe}, and {audit}"));
-    Ok(())
+    Ok(compared.gaps)
 }
 
 /// Waits until the audit of the running service has a result, or the service no longer runs there.

@@ -13,6 +13,7 @@ mod calls;
 mod checks;
 pub mod drill;
 mod nodes;
+mod offer;
 pub mod orders;
 
 use std::time::{Duration, Instant};

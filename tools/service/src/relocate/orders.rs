@@ -38,10 +38,18 @@ pub enum OnOff {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum StopStart {
+pub enum ServiceOrder {
     /// Stop the service, and keep it stopped
     Stop,
     /// Let it run again
+    Start,
+    /// Accept the loss of the ports, trunks and modules that status reports
+    Accept,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopStart {
+    Stop,
     Start,
 }
 
@@ -84,9 +92,17 @@ pub fn maintenance(config: &Config, here: &Node, args: &OrderArgs<OnOff>) -> Res
     .map(|effect| eprintln!("replctl: {effect}"))
 }
 
-pub fn service(config: &Config, here: &Node, args: &OrderArgs<StopStart>) -> Result<(), Failure> {
-    switch_service(config, here, args.order, args.timeout)
-        .map(|effect| eprintln!("replctl: {effect}"))
+pub fn service(
+    config: &Config,
+    here: &Node,
+    args: &OrderArgs<ServiceOrder>,
+) -> Result<(), Failure> {
+    match args.order {
+        ServiceOrder::Stop => switch_service(config, here, StopStart::Stop, args.timeout),
+        ServiceOrder::Start => switch_service(config, here, StopStart::Start, args.timeout),
+        ServiceOrder::Accept => super::offer::accept(&Nodes { config, here }),
+    }
+    .map(|effect| eprintln!("replctl: {effect}"))
 }
 
 /// Stops or starts the service, waits for the effect, and describes it.

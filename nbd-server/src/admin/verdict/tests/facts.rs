@@ -49,6 +49,7 @@ fn equal(names: &str) -> Scene {
         })),
     );
     facts.set(&NOT_ENABLED, Ok(Vec::new()));
+    facts.set(&OFFER, Ok(Vec::new()));
     facts.set(&FOOTPRINT, Ok(Default::default()));
     facts.set(&SHARES, Ok(["/spool/calls".to_owned()].into()));
     facts.set(
@@ -131,6 +132,37 @@ fn answers(verdict: &Judgement) -> String {
         verdict.health,
         verdict.handicap_of("b").unwrap()
     )
+}
+
+#[test]
+fn a_finding_about_the_offer_blocks_no_stop_and_no_move() {
+    let found = |code| Ok(vec![Finding::new(code, Severity::Degraded, "5061", "fix")]);
+    for (host, offer, expected, words) in [
+        (
+            "a",
+            found(Code::NotOffered),
+            "degraded yes yes no 0",
+            "5061",
+        ),
+        (
+            "a",
+            found(Code::ServedCertificate),
+            "degraded yes yes yes 0",
+            "5061",
+        ),
+        (
+            "b",
+            Err("older".into()),
+            "ok yes yes yes 0",
+            "trunks of b are not compared",
+        ),
+    ] {
+        let mut scene = equal("abw");
+        facts_of(&mut scene, host).set(&OFFER, offer);
+        let verdict = scene.verdict();
+        assert_eq!(answers(&verdict), expected);
+        assert!(verdict.text.contains(words), "{}", verdict.text);
+    }
 }
 
 #[test]

@@ -59,6 +59,7 @@ pub fn all(resource: &str, verdict: &Judgement, answers: &[Asked<'_>], colour: b
     let reports = answers.iter().filter_map(|answer| answer.said.ok());
     out.push_str(&super::served::calls(reports.clone()));
     out.push_str(&super::served::line(reports.clone()));
+    out.push_str(&super::served::drill(reports.clone()));
     out.push_str(&super::backup::line(reports));
     out.push_str(&progress(answers));
     out

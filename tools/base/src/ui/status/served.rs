@@ -15,10 +15,30 @@ pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String
             "  {} on {}{}\n",
             crate::ui::output::calls(service.calls?),
             r.node,
-            crate::ui::output::recovery(service.recovers_calls)
+            crate::ui::output::recovery(service.recovers_calls, service.returning_calls)
         ))
     };
     reports.into_iter().filter_map(line).collect()
+}
+
+/// Returns the line about the last drill. It is empty without `[service]`.
+pub(super) fn drill<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+    let all = reports
+        .into_iter()
+        .filter_map(|r| r.service_state.as_ref()?.drills);
+    let Some(drills) = all.max_by_key(|own| own.passed_at.max(own.failed_at)) else {
+        return String::new();
+    };
+    let now = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
+    let ago = |at| age(now.saturating_sub(at));
+    let failed_at = drills.failed_at.filter(|at| Some(*at) > drills.passed_at);
+    let text = match (failed_at.map(ago), drills.passed_at.map(ago)) {
+        (None, None) => "none has passed".to_owned(),
+        (None, Some(passed)) => format!("passed {passed} ago"),
+        (Some(failed), None) => format!("FAILED {failed} ago; none has passed"),
+        (Some(failed), Some(passed)) => format!("FAILED {failed} ago; one passed {passed} ago"),
+    };
+    format!("  last drill: {text}\n")
 }
 
 /// Returns one line for all hosts. It is empty unless one of them has a record.

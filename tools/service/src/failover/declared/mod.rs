@@ -19,6 +19,7 @@ mod inner_mounts;
 pub mod listeners;
 pub mod manifest;
 mod network;
+mod offer;
 mod probe;
 mod processes;
 mod readiness;
@@ -38,6 +39,7 @@ use std::time::Duration;
 use nbd_server::admin::service::{Phase, ServiceReport};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::impairment::Causes;
+use nbd_server::internal::admin::offer::Task as OfferTask;
 use nbd_server::internal::admin::placement::Attachments;
 use nbd_server::internal::config::Declared;
 use repl_base::system::step;
@@ -55,6 +57,7 @@ pub use files::is_set_up;
 pub use gate::install as update_drop_ins;
 use network::{Network, Seen};
 pub use network::{announce, interfaces, source};
+use offer::OfferWatch;
 use readiness::Readiness;
 pub use readiness::{missing_links, obstacles};
 use record::Record;
@@ -69,6 +72,7 @@ pub(super) struct DeclaredService {
     readiness: Readiness,
     audits: Watch,
     files: Arc<Files>,
+    offer: OfferWatch,
     counting: Option<Counting>,
     continuity: Continuity,
     network: Network,
@@ -102,6 +106,7 @@ impl DeclaredService {
             readiness: Readiness::watch(declared, &node.run_dir)?,
             audits: Watch::start(config, node, declared)?,
             files: Files::start(config, node, declared)?,
+            offer: OfferWatch::start(config, node, declared)?,
             network: Network::new(config, node, declared)?,
             counting: declared.calls.clone().map(Counting::start).transpose()?,
             continuity: Continuity::default(),
@@ -272,8 +277,9 @@ impl DeclaredService {
             .then_some(Passed::Stopped)
     }
 
-    pub(super) fn follow(&self, answers: &super::peers::Answers) {
+    pub(super) fn follow(&self, answers: &super::peers::Answers, task: Option<OfferTask>) {
         let reports = &answers.reports;
+        self.offer.follow(reports, task);
         self.continuity.note_order(answers.orders.stopped);
         for peer in reports.values() {
             self.continuity.note_report(&peer.report, peer.at);
@@ -299,7 +305,10 @@ impl DeclaredService {
         let call_store = running.and_then(|run| run.exchange.lock().call_store.clone());
         report.recovers_calls = running
             .filter(|run| servers::recovering_unit(&run.declared.units).is_some())
-            .map(|_| call_store == Some(Ok(())));
+            .map(|_| matches!(call_store, Some(Ok(_))));
+        report.returning_calls = call_store.clone().and_then(Result::ok);
+        let results = &self.continuity.results;
+        results.add_to(&mut report.outages, Moment::now());
         let mut causes = Causes {
             has_recovery_fault: matches!(call_store, Some(Err(_))),
             ..Causes::default()
@@ -340,6 +349,7 @@ impl DeclaredService {
             .chain(of_run)
             .chain(call_store.and_then(Result::err))
             .reduce(|first, second| format!("{first}; {second}"));
+        report.offer = Some(self.offer.exchange(report));
     }
 }
 

@@ -107,7 +107,7 @@ fn options(server: SocketAddr, cancel: Cancel<'_>) -> io::Result<u16> {
 
 /// Returns the address to send from. fail2ban counts each request without a password as an attack,
 /// but ignores loopback.
-fn source_for(server: SocketAddr) -> io::Result<IpAddr> {
+pub(super) fn source_for(server: SocketAddr) -> io::Result<IpAddr> {
     let (any, loopback) = match server {
         SocketAddr::V4(_) => ("0.0.0.0:0", Ipv4Addr::LOCALHOST.into()),
         SocketAddr::V6(_) => ("[::]:0", Ipv6Addr::LOCALHOST.into()),

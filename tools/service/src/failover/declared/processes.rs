@@ -143,7 +143,7 @@ fn is_group_frozen(group: &Path) -> bool {
 }
 
 /// Returns the processes of a control group, and of the groups below it.
-fn members(group: &Path) -> Vec<i32> {
+pub(super) fn members(group: &Path) -> Vec<i32> {
     let own = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     let below = entries_in(group).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     own.lines()

@@ -17,8 +17,17 @@ pub(crate) struct Console(Option<UnixStream>);
 impl Console {
     /// Returns the output of [`COMMAND`]. After a failure, the next call connects again.
     pub(super) fn show_channels(&mut self) -> Option<String> {
+        self.exchange(COMMAND)
+    }
+
+    /// Returns the output of any command. Its end has no mark, so a count follows it.
+    pub(super) fn ask(&mut self, command: &str) -> Option<String> {
+        self.exchange(&format!("{command}\0core show calls"))
+    }
+
+    fn exchange(&mut self, commands: &str) -> Option<String> {
         let mut stream = self.0.take().or_else(|| connect(SOCKET))?;
-        stream.write_all(format!("{COMMAND}\0").as_bytes()).ok()?;
+        stream.write_all(format!("{commands}\0").as_bytes()).ok()?;
         let shown = read_until(&stream, " processed\n")?;
         self.0 = Some(stream);
         Some(shown)

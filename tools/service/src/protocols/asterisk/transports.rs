@@ -1,10 +1,12 @@
-//! Reads the PJSIP transports of Asterisk, to find the address from which it answers.
+//! Reads the PJSIP transports of Asterisk, to find its ports and the address from which it answers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use repl_base::system::paths::{paths_in, settings_text};
+use repl_base::system::paths::{paths_in, real, settings_text};
+
+use crate::offer::{Answers, Item, tcp, udp};
 
 /// The most files that are read. This also ends a circle of `#include` lines.
 const FILES_MAX: usize = 1000;
@@ -26,6 +28,7 @@ struct Transport {
     /// The section and its file, for messages.
     place: String,
     is_udp: bool,
+    has_tls: bool,
     bind: SocketAddr,
     /// The addresses that it announces behind NAT, for SIP and for audio.
     external: [Option<String>; 2],
@@ -111,6 +114,10 @@ fn matching(pattern: &Path) -> Vec<PathBuf> {
 fn read(dir: &Path) -> Vec<Transport> {
     let mut reader = Reader::default();
     reader.read(dir, &dir.join("pjsip.conf"));
+    transports(&reader.sections)
+}
+
+fn transports(sections: &[Section]) -> Vec<Transport> {
     let transport = |section: &Section| {
         let key = |name| section.keys.get(name).map(String::as_str);
         key("type").filter(|kind| *kind == "transport" && !section.is_template)?;
@@ -130,6 +137,7 @@ fn read(dir: &Path) -> Vec<Transport> {
                 repl_base::text::line(section.file.display())
             ),
             is_udp,
+            has_tls: port == SIP_TLS_PORT,
             external: EXTERNAL_KEYS.map(|name| key(name).map(str::to_owned)),
             bind: bind
                 .parse()
@@ -137,7 +145,43 @@ fn read(dir: &Path) -> Vec<Transport> {
                 .ok()?,
         })
     };
-    reader.sections.iter().filter_map(transport).collect()
+    sections.iter().filter_map(transport).collect()
+}
+
+/// Adds the ports, trunks and registrations that the files in `dir` name. A file elsewhere does not
+/// count: its absence on another host must not look like a deleted setting.
+pub(super) fn add_configured(dir: &Path, answers: &mut Answers) {
+    let (mut reader, real_dir) = (Reader::default(), real(dir));
+    reader.read(dir, &dir.join("pjsip.conf"));
+    reader
+        .files
+        .retain(|file| !real(file).starts_with(&real_dir));
+    let Reader {
+        mut sections,
+        files: elsewhere,
+    } = reader;
+    sections.retain(|section| !section.is_template && !elsewhere.contains(&section.file));
+    for own in transports(&sections) {
+        answers.ports.insert(if own.is_udp {
+            udp(own.bind)
+        } else {
+            tcp(own.bind)
+        });
+        answers
+            .tls_ports
+            .extend(own.has_tls.then_some(own.bind.port()));
+    }
+    for Section { name, keys, .. } in sections {
+        answers
+            .configured
+            .extend(match keys.get("type").map(String::as_str) {
+                Some("aor") if keys.get("contact").is_some_and(|uri| !uri.is_empty()) => {
+                    Some(Item::Trunk(name))
+                }
+                Some("registration") => Some(Item::Registration(name)),
+                _ => None,
+            });
+    }
 }
 
 /// Returns the file to which a section `name` should be added. Returns `None` if that section exists,

@@ -1,0 +1,28 @@
+//! Rates the findings of `auto-failover` about the service's offer. The active host compares itself
+//! with the record, and reports the result.
+
+use super::{Difference, Found, Host, Pair};
+use crate::admin::facts::topics::OFFER;
+use crate::admin::verdict::harm::Harm;
+use crate::admin::{Code, Finding, Severity};
+use crate::config::Config;
+
+pub(super) fn of_host(_: &Config, host: Host<'_>) -> Found {
+    let rate = |finding: &Finding| Difference {
+        host: host.node.name.clone(),
+        finding: finding.bounded(),
+        harm: match (finding.severity, finding.code()) {
+            (Severity::Notice, _) => Harm::Unknown,
+            (_, Some(Code::ServedCertificate)) => Harm::Unattended,
+            _ => Harm::Aside,
+        },
+        keys: &[],
+    };
+    let findings = host.get(&OFFER).unwrap_or_default();
+    Ok(findings.iter().map(rate).collect())
+}
+
+/// Names a host whose version neither records nor compares the offer.
+pub(super) fn of_standby(pair: Pair<'_>) -> Found {
+    pair.get(&OFFER).map(|_| Vec::new())
+}

@@ -1,0 +1,194 @@
+//! The texts about the offer.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use nbd_server::admin::{Code, Finding, Severity};
+use nbd_server::config::Config;
+use nbd_server::internal::admin::Advice;
+use nbd_server::internal::admin::offer::Certificate;
+use repl_base::ui::output::counted;
+
+use super::{Item, Record};
+
+/// The most names in one text.
+const NAMES_MAX: usize = 6;
+/// The most certificates that get a finding each.
+const CERTIFICATES_MAX: usize = 2;
+/// The earliest warning. Clients renew a certificate of 90 days or more with 30 days left.
+const WARNING_SECONDS_MAX: u64 = 14 * 86_400;
+/// Clients renew a shorter one with at least a third of its lifetime left, so a sixth is overdue.
+const LIFETIME_DIVISOR: u64 = 6;
+
+/// The items that share a finding.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Port,
+    Reach,
+    Certificate,
+    Trunk,
+    Setting,
+}
+
+impl Kind {
+    fn of(item: &Item) -> Self {
+        match item {
+            Item::Port(_) => Self::Port,
+            Item::Reach(_) | Item::Audio(_) => Self::Reach,
+            Item::Certificate(_) => Self::Certificate,
+            Item::Trunk(_) | Item::Registration(_) => Self::Trunk,
+            Item::Phones | Item::Module(_) => Self::Setting,
+        }
+    }
+
+    /// Returns the text and the repair.
+    fn words(self, host: &str, former: &str, names: &str) -> (String, &'static str) {
+        let lacks = |who| format!("on {host} {who} {names}, which worked on {former}");
+        match self {
+            Self::Port => (
+                lacks("phones lack"),
+                "find in the server's log why it does not listen there",
+            ),
+            Self::Reach => (
+                format!(
+                    "a firewall may keep phones from {host}: no other host reaches {names} there, which worked on {former}"
+                ),
+                "open these ports in the firewall, and for audio the whole range",
+            ),
+            Self::Certificate => (
+                lacks("phones lack") + "; they get none, or an older or different one",
+                "restore the certificate and its key, and restart the server",
+            ),
+            Self::Trunk => (
+                lacks("outside calls lack")
+                    + "; an outage of the carrier during the start has the same effect",
+                "check the firewall, the routes and DNS, and that the carrier accepts this host",
+            ),
+            Self::Setting => (
+                lacks("the server lacks"),
+                "find the missing package, file or database in the server's log",
+            ),
+        }
+    }
+}
+
+/// Joins names: `a, b and c`, or `a, b and 7 more`.
+fn listed(names: impl IntoIterator<Item = impl Display>) -> String {
+    let mut names = Vec::from_iter(names.into_iter().map(|name| name.to_string()));
+    if names.len() > NAMES_MAX + 1 {
+        let rest = names.split_off(NAMES_MAX).len();
+        names.push(format!("{rest} more"));
+    }
+    match names.as_slice() {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        few => few.concat(),
+    }
+}
+
+/// Returns a finding for each kind of item that has not returned on `host`.
+pub(crate) fn losses(config: &Config, record: &Record, host: &str) -> Vec<Finding> {
+    let mut kinds = BTreeMap::<_, (&str, Vec<&Item>)>::new();
+    for (item, entry) in record.losses(host) {
+        let (_, items) = kinds
+            .entry(Kind::of(item))
+            .or_insert((&entry.host, Vec::new()));
+        items.push(item);
+    }
+    let finding = |(kind, (former, items)): (Kind, (&str, Vec<&Item>))| {
+        let (text, repair) = kind.words(host, former, &listed(items));
+        let run = |text: &str, arguments: &str| Advice::replctl(config, host, text, arguments);
+        let back = (former != host && config.node(former).is_ok()).then(|| {
+            run(
+                "or move the service back",
+                &format!("move {former} --when-idle"),
+            )
+        });
+        let back = back.filter(|_| config.service.iter().any(|own| own.calls.is_some()));
+        Finding::new(Code::NotOffered, Severity::Degraded, text, repair)
+            .with_advice([Advice::manual(host, repair)])
+            .with_advice(back)
+            .with_advice([run(
+                "or, if nobody needs that, accept the loss",
+                "service accept",
+            )])
+    };
+    kinds.into_iter().map(finding).collect()
+}
+
+/// Whether the certificate's renewal is overdue at the Unix time `now`.
+pub(crate) fn is_overdue(certificate: &Certificate, now: u64) -> bool {
+    let lifetime = certificate.ends_at.saturating_sub(certificate.begins_at);
+    now + WARNING_SECONDS_MAX.min(lifetime / LIFETIME_DIVISOR) >= certificate.ends_at
+}
+
+/// Returns a finding for each certificate that was overdue when the server presented it.
+pub(crate) fn endings(certificates: &BTreeMap<Item, Certificate>) -> Vec<Finding> {
+    let mut overdue = BTreeMap::new();
+    for (item, own) in certificates
+        .iter()
+        .filter(|(_, own)| is_overdue(own, own.read_at))
+    {
+        overdue.entry(own.ends_at).or_insert((item, own));
+    }
+    let finding = |(item, own): (&Item, &Certificate)| {
+        let verb = if own.read_at > own.ends_at {
+            "expired"
+        } else {
+            "expires"
+        };
+        let end = jiff::Timestamp::from_second(own.ends_at.cast_signed()).unwrap_or_default();
+        let subject = if own.subject.is_empty() {
+            "no subject"
+        } else {
+            &own.subject
+        };
+        let text = format!(
+            "{item} ({subject}) {verb} on {} UTC",
+            end.strftime("%F at %H:%M")
+        );
+        let remedy =
+            "renew the certificate, and have the server load it; then repair its automatic renewal";
+        Finding::new(Code::ServedCertificate, Severity::Degraded, text, remedy)
+    };
+    overdue
+        .into_values()
+        .take(CERTIFICATES_MAX)
+        .map(finding)
+        .collect()
+}
+
+/// Names the items that have no result on `host`.
+pub(crate) fn undecided(record: &Record, host: &str) -> String {
+    let (knocks, others): (Vec<_>, Vec<_>) =
+        record.undecided(host).partition(|item| item.needs_knock());
+    let firewall = knocks
+        .first()
+        .map(|_| "the way from a standby through the firewall".to_owned());
+    listed(others.iter().map(ToString::to_string).chain(firewall))
+}
+
+/// Counts the items that work on `host`.
+pub(crate) fn working(record: &Record, host: &str) -> String {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for item in record
+        .entries
+        .keys()
+        .filter(|item| !record.awaits(item, host))
+    {
+        let noun = match item {
+            Item::Port(_) => "open port",
+            Item::Reach(_) | Item::Audio(_) => "reached port",
+            Item::Certificate(_) => "certificate",
+            Item::Trunk(_) => "trunk",
+            Item::Registration(_) => "registration",
+            Item::Module(_) => "module",
+            Item::Phones => continue,
+        };
+        *counts.entry((Kind::of(item), noun)).or_default() += 1;
+    }
+    listed(
+        counts
+            .into_iter()
+            .map(|((_, noun), count)| counted(count, noun)),
+    )
+}
