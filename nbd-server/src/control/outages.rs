@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use crate::admin::bounded_line;
-use crate::admin::service::{Outage, Remedy};
+use crate::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
 use crate::control::common::news::{Ending, Recovery, Totals};
 use crate::control::common::{Context, resource_event};
 use crate::control::runtime;
@@ -66,6 +66,8 @@ impl Outages {
     /// Handles the new ones among the outages of a report.
     pub(super) fn note(self: &Rc<Self>, reported: &[Outage]) {
         let reported = &reported[reported.len().saturating_sub(OUTAGES_MAX)..];
+        let is_complete = |outage: &&Outage| outage.calls != Some(ReturnedCalls::Counting);
+        let reported = Vec::from_iter(reported.iter().take_while(is_complete));
         let mut ledger = self.ledger.borrow_mut();
         let new = Vec::from_iter(
             reported
@@ -78,7 +80,7 @@ impl Outages {
         ledger.known = reported.iter().map(|outage| outage.ended_ms).collect();
         for outage in new {
             let recovery = describe(&self.cx.node().name, outage);
-            self.record(&recovery);
+            self.record(&recovery, returned_calls(outage));
             let matters =
                 recovery.ending != Ending::Continued || recovery.length_ms >= NOTICEABLE_MS;
             if matters && self.cx.config().notify.is_some() {
@@ -94,21 +96,26 @@ impl Outages {
         runtime::spawn(async move { outages.save().await });
     }
 
-    fn record(&self, recovery: &Recovery) {
+    fn record(&self, recovery: &Recovery, calls: Option<CallShare>) {
         tracing::warn!("{}", recovery.text);
         let mut totals = self.totals.get();
         let total = &mut totals[recovery.ending as usize];
         total.count += 1;
         total.length_ms = total.length_ms.saturating_add(recovery.length_ms);
         self.totals.set(totals);
-        let changes = [
+        let mut changes = vec![
             ("service".to_owned(), recovery.ending.as_str().into()),
             ("outage".to_owned(), recovery.text.as_str().into()),
             ("outage_ms".to_owned(), recovery.length_ms.into()),
         ];
+        if let Some(calls) = calls {
+            changes.push(("calls_returned".to_owned(), calls.count.into()));
+            changes.push(("calls_stored".to_owned(), calls.total.into()));
+        }
+        let changes = changes.into_iter().collect();
         self.cx
             .history
-            .keep(resource_event(&self.cx.config().resource, changes.into()));
+            .keep(resource_event(&self.cx.config().resource, changes));
     }
 
     /// Returns the oldest outage that has yet to be notified, and marks it as notified.
@@ -135,6 +142,13 @@ impl Outages {
     }
 }
 
+fn returned_calls(outage: &Outage) -> Option<CallShare> {
+    match outage.calls? {
+        ReturnedCalls::Counting => None,
+        ReturnedCalls::Counted(share) => Some(share),
+    }
+}
+
 fn describe(node: &str, outage: &Outage) -> Recovery {
     let (ending, what) = match &outage.remedy {
         Remedy::Continued => (
@@ -156,8 +170,13 @@ fn describe(node: &str, outage: &Outage) -> Recovery {
     };
     let (length_ms, cause) = (outage.length_ms, &outage.cause);
     let seconds = Duration::from_millis(length_ms).as_secs_f64();
+    // The cause comes last, because a long line is cut.
+    let calls = returned_calls(outage).map_or_else(String::new, |CallShare { count, total }| {
+        let noun = if total == 1 { "call" } else { "calls" };
+        format!(" ({count} of {total} {noun} returned)")
+    });
     let text = bounded_line(&format!(
-        "{what} after an outage of {seconds:.1} s: {cause}"
+        "{what} after an outage of {seconds:.1} s{calls}: {cause}"
     ));
     Recovery {
         ending,
@@ -184,6 +203,7 @@ mod tests {
             length_ms,
             remedy,
             cause: "b\nfailed".into(),
+            calls: None,
         }
     }
 
@@ -227,6 +247,26 @@ mod tests {
                 crate::control::testing::until(|| Rc::strong_count(&outages) == 1).await;
             }
             assert_eq!(bench.recorded().await, ["outage outage_ms service"; 4]);
+        });
+    }
+
+    #[test]
+    fn an_outage_waits_for_the_count_of_its_calls() {
+        let bench = bench();
+        let with = |calls| Outage {
+            calls: Some(calls),
+            ..outage(100, Remedy::MovedFrom("b".into()))
+        };
+        bench.run(async {
+            let outages = Rc::new(Outages::load(&bench.cx));
+            outages.note(&[with(ReturnedCalls::Counting)]);
+            assert_eq!(outages.take_unsent().await, None);
+            let share = CallShare { count: 2, total: 3 };
+            outages.note(&[with(ReturnedCalls::Counted(share))]);
+            let text = outages.take_unsent().await.unwrap().text;
+            assert!(text.ends_with("0.1 s (2 of 3 calls returned): b failed"));
+            let keys = "calls_returned calls_stored outage outage_ms service";
+            assert_eq!(bench.recorded().await, [keys]);
         });
     }
 

@@ -1,6 +1,6 @@
 //! Runs one program of a start or stop. Any of them can hang on a device without a quorum.
 
-use std::io;
+use std::io::{self, Seek, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -84,13 +84,40 @@ pub fn run(command: &mut Command, limit: Duration, cancel: Cancel<'_>) -> Ended 
 
 /// Like [`run`], but fails if the program has not run to its end.
 pub fn attempt(command: &mut Command, limit: Duration, cancel: Cancel<'_>) -> io::Result<Ended> {
+    complete(
+        command.stdin(Stdio::null()),
+        limit,
+        cancel,
+        OUTPUT_BYTES_MAX,
+    )
+}
+
+/// Like [`attempt`], for a program that reads `input`, and whose output can be large.
+pub fn feed(
+    command: &mut Command,
+    input: &[u8],
+    limit: Duration,
+    output_bytes_max: u64,
+) -> io::Result<Ended> {
+    let mut file = programs::log()?;
+    file.write_all(input)?;
+    file.rewind()?;
+    complete(command.stdin(file), limit, &|| false, output_bytes_max)
+}
+
+fn complete(
+    command: &mut Command,
+    limit: Duration,
+    cancel: Cancel<'_>,
+    output_bytes_max: u64,
+) -> io::Result<Ended> {
     let cancelled = || io::Error::other("cancelled");
     if cancel() {
         return Err(cancelled());
     }
     // A daemon that the program starts would keep a pipe open.
     let log = programs::log()?;
-    command.stdin(Stdio::null()).process_group(0);
+    command.process_group(0);
     let mut program = priority::spawn(command.stdout(log.try_clone()?).stderr(log.try_clone()?))?;
     let waited = child::wait(&program, limit, cancel);
     if !child::has_ended(&program) {
@@ -103,7 +130,7 @@ pub fn attempt(command: &mut Command, limit: Duration, cancel: Cancel<'_>) -> io
         });
     }
     let code = program.wait()?.code();
-    let bytes = programs::contents(log, OUTPUT_BYTES_MAX)?;
+    let bytes = programs::contents(log, output_bytes_max)?;
     let output = String::from_utf8_lossy(&bytes).into_owned();
     Ok(Ended { code, output })
 }

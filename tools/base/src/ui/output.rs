@@ -2,6 +2,8 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use nbd_server::admin::service::CallShare;
+
 use crate::{Failure, text};
 
 /// Whether stdout still has a reader.
@@ -102,11 +104,18 @@ pub fn calls(count: u32) -> String {
 }
 
 /// Returns the clause that follows the number of calls, for a server that can recover them.
-pub fn recovery(recovers_calls: Option<bool>) -> &'static str {
-    match recovers_calls {
-        Some(true) => "; calls are stored for recovery",
-        Some(false) => "; calls would not be recovered",
-        None => "",
+pub fn recovery(recovers_calls: Option<bool>, returning: Option<CallShare>) -> String {
+    const STORED: &str = "; calls are stored for recovery";
+    match (recovers_calls, returning) {
+        (Some(true), Some(CallShare { count, total })) if count < total => {
+            format!("{STORED}, but only {count} of {total} can be expected to return")
+        }
+        (Some(true), Some(CallShare { count, total })) if total > 0 => {
+            format!("{STORED}, and {count} of {total} would return")
+        }
+        (Some(true), _) => STORED.to_owned(),
+        (Some(false), _) => "; calls would not be recovered".to_owned(),
+        (None, _) => String::new(),
     }
 }
 

@@ -22,6 +22,8 @@ use super::transfer;
 
 const RECOVERY_TEXT: &str = "A drop-in for its unit recovers the calls after each start. A move or a \
     shutdown kills the server, because a clean stop would hang up.\n";
+const PRIORITY_TEXT: &str = "A drop-in caps FreeSWITCH's real-time priority at 1, so that a busy server \
+    cannot cost the lease.\n";
 const STUN_WARNING: &str = "FreeSWITCH asks a STUN server at each start, so a failover without \
     Internet would leave no SIP. In vars.xml, change stun-set to set, with the public address.";
 
@@ -131,6 +133,7 @@ pub(super) fn preview(job: &Job<'_>) -> Result<(String, Vec<String>), Failure> {
              this host's name, and auto-restart to false."
         )),
     }
+    text += PRIORITY_TEXT;
     text += &match job.service.recovers_calls {
         true => recovery_text(job)?,
         false => "A failover ends its calls, unless you add --recover-calls.\n".to_owned(),

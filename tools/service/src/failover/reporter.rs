@@ -168,6 +168,7 @@ fn outage(outage: &supervisor::Outage) -> Outage {
             supervisor::Remedy::MovedFrom(node) => Remedy::MovedFrom(node),
         },
         cause: outage.cause.clone(),
+        calls: None,
     }
 }
 

@@ -77,7 +77,7 @@ fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
                 p.service { span class={ "dot " (class) } {} span.name { (verb) " on " (name(&node.name)) } }
             }
             @for (count, service) in hosts.iter().filter_map(|(_, service)| (*service)?.calls.zip(*service)) {
-                p #calls { (repl_base::ui::output::calls(count)) (repl_base::ui::output::recovery(service.recovers_calls)) }
+                p #calls { (repl_base::ui::output::calls(count)) (repl_base::ui::output::recovery(service.recovers_calls, service.returning_calls)) }
             }
             @if in_maintenance { p.why { "In maintenance: a failed service is neither restarted nor moved." } }
             @if active.is_empty() {

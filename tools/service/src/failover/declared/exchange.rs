@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use nbd_server::admin::service::CallShare;
 use repl_base::system::mutex::lock;
 
 use supervisor::{Check, Claim, Moment, Run};
@@ -47,8 +48,8 @@ pub(super) struct Shared {
     pub(super) is_still_starting: bool,
     /// The units that did not work at the last check.
     pub(super) failed_check: BTreeSet<String>,
-    /// Whether the server stores its calls, or why not. `None` without `recover_calls`.
-    pub(super) call_store: Option<Result<(), String>>,
+    /// The calls that would return, or why none is stored. `None` without `recover_calls`.
+    pub(super) call_store: Option<Result<CallShare, String>>,
     /// When the probe last passed.
     pub(super) answered_at: Option<Instant>,
     /// The units that a thread is starting, each with the value of `restarts` that names the thread.

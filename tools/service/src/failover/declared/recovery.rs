@@ -6,6 +6,7 @@
 //!
 //! systemd restarts the server too, so the steps themselves are [`hooks`] of its unit.
 
+pub(super) mod follow;
 pub(super) mod hooks;
 pub(super) mod watch;
 
@@ -34,13 +35,16 @@ struct Seen {
     worked_at: Option<Moment>,
 }
 
-/// The main loop's observations, which it shares with each run.
+/// The main loop's observations and the runs' results, which they share.
 #[derive(Clone, Default)]
-pub(super) struct Continuity(Arc<Mutex<Seen>>);
+pub(super) struct Continuity {
+    seen: Arc<Mutex<Seen>>,
+    pub(super) results: follow::Results,
+}
 
 impl Continuity {
     pub(super) fn note_order(&self, stopped: Switch) {
-        let mut seen = lock(&self.0);
+        let mut seen = lock(&self.seen);
         if seen.stopped != stopped {
             (seen.stopped, seen.worked_at) = (stopped, None);
         }
@@ -48,7 +52,7 @@ impl Continuity {
 
     /// Takes the report of any host, as it was `at` that time.
     pub(super) fn note_report(&self, report: &ServiceReport, at: Moment) {
-        let mut seen = lock(&self.0);
+        let mut seen = lock(&self.seen);
         if report.works() && !report.is_silenced && !seen.stopped.is_on {
             seen.worked_at = seen.worked_at.max(Some(at));
         }
@@ -62,7 +66,7 @@ impl Continuity {
                 .map(|address| address.ip)
                 .collect(),
             recovers_calls: declared.recovers_calls,
-            worked_at: lock(&self.0).worked_at,
+            worked_at: lock(&self.seen).worked_at,
             is_leaving,
         }
     }
@@ -86,6 +90,7 @@ impl Continuity {
     /// Turns the hooks off, before the unit can see this host's own files again.
     pub(super) fn withdraw(run_dir: &Path) {
         let _ = std::fs::remove_file(Brief::path(run_dir));
+        follow::Start::remove(run_dir);
     }
 }
 

@@ -16,6 +16,7 @@ use super::files::Files;
 use super::inner_mounts::InnerMounts;
 use super::record::Record;
 use super::recovery::Continuity;
+use super::recovery::follow::Follower;
 use super::recovery::watch::StoreWatch;
 use super::units::FAILED_GRACE;
 use super::{gate, processes, starts, storage, units, watchers};
@@ -133,6 +134,8 @@ impl Run {
     fn watch(&self) -> Result<(), String> {
         let watchers = watchers::Watchers::follow_start(&self.record.declared, &self.exchange);
         let mut checks = Checks::start(&self.record, &self.exchange)?;
+        let mut follower = Follower::default();
+        follower.poll(&self.node.run_dir, &self.continuity.results);
         let _calls = self.watch_calls()?;
         let _subscription = bus::subscribe();
         // An adopted run has its addresses, but the main loop has yet to confirm that.
@@ -144,6 +147,7 @@ impl Run {
                 self.inform_hooks(false);
                 continue;
             };
+            follower.poll(&self.node.run_dir, &self.continuity.results);
             let passes =
                 check.storage_fault.is_none() && matches!(check.probe, None | Some(Probe::Passes));
             if !passes {

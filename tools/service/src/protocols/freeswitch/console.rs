@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 
 use super::loaded::Loaded;
+use super::returns::Dump;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The list of channels has about 1 KiB for each one.
@@ -56,6 +57,12 @@ impl Console {
     pub(crate) fn legs(&mut self) -> Result<Legs, String> {
         legs(&self.ask("show channels as json")?)
             .ok_or_else(|| "FreeSWITCH does not list its channels".to_owned())
+    }
+
+    /// Returns the state of a leg, or `None` if it has ended.
+    pub(crate) fn dump(&mut self, id: &str) -> Result<Option<Dump>, String> {
+        self.ask(&format!("uuid_set_media_stats {id}"))?;
+        self.ask(&format!("uuid_dump {id}")).map(Dump::new)
     }
 
     /// Hangs up a waiting leg if it was recovered, and the other phone has hung up during the outage.

@@ -2,18 +2,21 @@
 //!
 //! The server writes `core.db` without a journal or a sync, and no setting changes that for all of
 //! its connections. So [`COPY`] makes it repeat each change of its table `recovery` in `calls.db`,
-//! with a journal and syncs. Before a start, [`Store::load`] takes the rows from there.
+//! with a journal and syncs. Before a start, `Store::load` takes the rows from there.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nbd_server::internal::host::account;
 use repl_base::nodes::queries::ask_each;
 use repl_base::system::anchor::Entry;
 use repl_base::system::paths::entries_in;
 use repl_base::system::{programs, step};
+
+use super::repair::Call;
+use super::row::Row;
 
 pub const PROGRAM: &str = "sqlite3";
 /// The server's own database, and the durable one.
@@ -23,6 +26,8 @@ const CALLS: &str = "calls.db";
 pub(crate) const UNUSED: &str = "unused";
 /// The unit allows 45 s for each step of its start.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// A leg has about 15 KiB.
+const OUTPUT_BYTES_MAX: u64 = 256 << 20;
 
 /// The parameters of `switch.conf` that run in each transaction of the server.
 pub(super) const COPY: [(&str, &str); 3] = [
@@ -44,6 +49,20 @@ pub(super) const COPY: [(&str, &str); 3] = [
 const APPEND: &str = "<RECORD_APPEND>true</RECORD_APPEND>";
 const COLUMNS: &str = "runtime_uuid TEXT, technology TEXT, profile_name TEXT, hostname TEXT, \
                        uuid TEXT, metadata TEXT";
+/// Keeps each leg's first route, which the server overwrites even within one transaction.
+const KEEP_ROUTE: &str = "
+    DROP TRIGGER IF EXISTS replctl_route;
+    CREATE TRIGGER replctl_route AFTER UPDATE ON recovery
+    WHEN instr(old.metadata, '<sip_invite_record_route>') AND instr(old.metadata, '<sip_invite_route_uri>')
+        AND NOT instr(new.metadata, '<replctl_route>')
+    BEGIN
+        UPDATE recovery SET metadata = replace(metadata, '</variables>', (
+            SELECT '<replctl_route>' || substr(rest, 1, instr(rest, '<')) || '/replctl_route></variables>'
+            FROM (SELECT substr(old.metadata, instr(old.metadata, tag) + length(tag)) AS rest
+                FROM (SELECT CASE WHEN instr(old.metadata, '<replctl_route>')
+                    THEN '<replctl_route>' ELSE '<sip_invite_route_uri>' END AS tag))))
+        WHERE rowid = new.rowid;
+    END";
 
 /// The server's directory of databases.
 pub struct Store {
@@ -69,10 +88,16 @@ impl Store {
             "-cmd",
             ".timeout 5000",
         ]);
-        step::run(command.arg(self.dir.join(name)).arg(sql), TIMEOUT, &|| {
-            false
-        })
-        .result()
+        command.arg(self.dir.join(name));
+        let ended = step::feed(
+            &mut command,
+            format!("{sql};\n").as_bytes(),
+            TIMEOUT,
+            OUTPUT_BYTES_MAX,
+        );
+        ended
+            .map_err(|error| format!("{PROGRAM}: {error}"))?
+            .result()
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -122,22 +147,49 @@ impl Store {
         remove().map_err(|error| format!("cannot delete {CALLS}: {error}"))
     }
 
-    /// Replaces the server's table of calls with the stored one. The server must be stopped.
-    pub fn load(&self) -> Result<(), String> {
+    /// Replaces the server's table of calls with the stored one, and returns those calls. The server
+    /// must be stopped.
+    pub(crate) fn load(&self) -> Result<Vec<Call>, String> {
         let calls = self.dir.join(CALLS);
         let sql = format!(
             "PRAGMA synchronous = OFF; ATTACH '{}' AS kept; PRAGMA kept.journal_mode = PERSIST;
              BEGIN;
              CREATE TABLE IF NOT EXISTS kept.legs ({COLUMNS}, UNIQUE (uuid));
              CREATE TABLE IF NOT EXISTS recovery ({COLUMNS});
+             {KEEP_ROUTE};
              DELETE FROM recovery;
              INSERT INTO recovery SELECT * FROM legs WHERE uuid != '{UNUSED}';
              UPDATE recovery SET metadata = replace(metadata, '</variables>', '{APPEND}</variables>');
              REPLACE INTO legs (uuid) VALUES ('{UNUSED}');
-             COMMIT",
+             COMMIT;
+             SELECT json_array(uuid, metadata) FROM recovery",
             calls.display()
         );
-        self.run(CORE, &sql).map(drop)
+        self.run(CORE, &sql).map(|output| calls_in(&output))
+    }
+
+    /// Repairs the calls that were just loaded. After a failure, the server finds them unchanged.
+    pub(crate) fn repair(&self, calls: &mut [Call]) -> Result<(), String> {
+        calls.iter_mut().for_each(Call::repair);
+        let legs = calls.iter().flat_map(|call| &call.legs);
+        let mut sql = "PRAGMA synchronous = OFF; BEGIN;\n".to_owned();
+        for leg in legs.filter(|leg| leg.dialog.is_some()) {
+            let [id, xml] = [&leg.row.id, &leg.row.xml].map(|text| text.replace('\'', "''"));
+            // The server recovers in the order of the rows.
+            sql += &format!(
+                "UPDATE recovery SET rowid = (SELECT max(rowid) + 1 FROM recovery), \
+                 metadata = '{xml}' WHERE uuid = '{id}';\n"
+            );
+        }
+        self.run(CORE, &(sql + "COMMIT")).map(drop)
+    }
+
+    /// Returns the stored calls.
+    pub(crate) fn calls(&self) -> Result<Vec<Call>, String> {
+        let output = self.run(CALLS, "SELECT json_array(uuid, metadata) FROM legs");
+        output
+            .map(|output| calls_in(&output))
+            .map_err(|why| format!("{CALLS} cannot be read ({why})"))
     }
 
     /// Returns the time of the last change, or `None` without a store.
@@ -157,6 +209,25 @@ impl Store {
         let ids = output.lines().filter_map(|line| line.strip_prefix("leg "));
         Ok(ids.map(str::to_owned).collect())
     }
+}
+
+/// Reads one JSON array for each row. The other lines are the results of pragmas.
+fn rows_in(output: &str) -> Vec<Row> {
+    let row = |line| {
+        let (id, xml): (_, Option<String>) = serde_json::from_str(line).ok()?;
+        Some(Row {
+            id,
+            xml: xml.unwrap_or_default(),
+        })
+    };
+    output.lines().filter_map(row).collect()
+}
+
+fn calls_in(output: &str) -> Vec<Call> {
+    Call::all(
+        rows_in(output),
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+    )
 }
 
 #[cfg(test)]

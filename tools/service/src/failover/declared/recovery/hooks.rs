@@ -10,9 +10,11 @@ use repl_base::system::programs::within;
 use repl_base::system::{step, systemd};
 
 use super::Brief;
+use super::follow::Start;
 use crate::failover::{Clock, Moment, say};
 use crate::protocols::freeswitch::SETTINGS_DIR;
 use crate::protocols::freeswitch::console::Console;
+use crate::protocols::freeswitch::returns::Attempt;
 use crate::protocols::freeswitch::settings::{self, Purpose, Settings};
 use crate::protocols::freeswitch::store::{Store, UNUSED};
 use repl_base::system::systemd::quoted;
@@ -24,12 +26,16 @@ const HOOK: &str = "REPLICATOR_FREESWITCH_HOOK";
 const CONSOLE_WAIT: Duration = Duration::from_secs(15);
 /// The calls go on meanwhile, but a failed service has only 5 s for its stop.
 const RECORDINGS_WAIT: Duration = Duration::from_secs(3);
+/// Keeps the server's threads at real-time priority 1, below those for the lease. With the
+/// capability, the server would lift that limit. It then cannot raise its limit of files either.
+const PRIORITY_CAP: &str = "CPUSchedulingPolicy=other\nLimitRTPRIO=1\n\
+    CapabilityBoundingSet=~CAP_SYS_RESOURCE\nLimitNOFILE=999999\n";
 
 /// Returns the lines for `[Service]` in the unit's drop-in.
 pub(crate) fn drop_in(program: &Path, run_dir: &Path, recovers_calls: bool) -> String {
     let [program, run_dir] = [program, run_dir].map(|path| quoted(&path.to_string_lossy()));
     let line = |key, hook| format!("{key}=-+/usr/bin/env {HOOK}={hook} {program} {run_dir}\n");
-    let mut text = line("ExecStartPre", "prepare");
+    let mut text = line("ExecStartPre", "prepare") + PRIORITY_CAP;
     if recovers_calls {
         // Another stop command would hang up first. SIGTERM is a clean stop too.
         text += &(line("ExecStartPost", "recover") + "ExecStop=\n" + &line("ExecStop", "leave"));
@@ -43,8 +49,8 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     let hook = std::env::var(HOOK).ok()?;
     let run_dir = PathBuf::from(std::env::args_os().nth(1)?);
     let results = match (hook.as_str(), Brief::load(&run_dir)) {
-        ("prepare", Some(brief)) => vec![update_settings(&brief), prepare_store(&brief)],
-        ("recover", Some(brief)) => vec![recover(&brief)],
+        ("prepare", Some(brief)) => vec![update_settings(&brief), prepare_store(&brief, &run_dir)],
+        ("recover", Some(brief)) => vec![recover(&brief, &run_dir)],
         ("leave", Some(brief)) => vec![leave(&brief)],
         ("ended", Some(_)) => vec![forget_ended_calls()],
         _ => Vec::new(),
@@ -66,7 +72,8 @@ fn update_settings(brief: &Brief) -> Result<(), String> {
     settings.save().and(stored.unwrap_or(Ok(())))
 }
 
-fn prepare_store(brief: &Brief) -> Result<(), String> {
+fn prepare_store(brief: &Brief, run_dir: &Path) -> Result<(), String> {
+    Start::remove(run_dir);
     let store = Store::installed();
     for message in store.set_damaged_aside() {
         say(&format!("warning: {message}"));
@@ -74,15 +81,27 @@ fn prepare_store(brief: &Brief) -> Result<(), String> {
     if !brief.keeps_calls(Moment::now()) && store.changed_at().is_some() {
         store.discard()?;
     }
-    match brief.recovers_calls {
-        true => store
-            .load()
-            .map_err(|why| format!("the stored calls are not loaded: {why}")),
-        false => Ok(()),
+    if !brief.recovers_calls {
+        return Ok(());
     }
+    let mut calls = store
+        .load()
+        .map_err(|why| format!("the stored calls are not loaded: {why}"))?;
+    if calls.is_empty() {
+        return Ok(());
+    }
+    let start = Start {
+        loaded_at: Moment::now(),
+        invited_at: None,
+        calls: calls.iter().map(Attempt::of).collect(),
+    };
+    let repaired = store
+        .repair(&mut calls)
+        .map_err(|why| format!("the stored calls are not repaired: {why}"));
+    start.save(run_dir).and(repaired)
 }
 
-fn recover(brief: &Brief) -> Result<(), String> {
+fn recover(brief: &Brief, run_dir: &Path) -> Result<(), String> {
     let mut console = Console::default();
     let mut ask = || {
         let command = match brief.keeps_calls(Moment::now()) {
@@ -95,9 +114,13 @@ fn recover(brief: &Brief) -> Result<(), String> {
         }
     };
     let answer = within(CONSOLE_WAIT, || ask().map_err(repl_base::Failure::Failed));
+    let noted = Start::load(run_dir).map_or(Ok(()), |mut start| {
+        start.invited_at = Some(Moment::now());
+        start.save(run_dir)
+    });
     let answer = answer.map_err(|why| format!("no call is recovered: {why}"))?;
     say(&format!("FreeSWITCH answers: {}", answer.trim()));
-    Ok(())
+    noted
 }
 
 /// A clean exit hangs up all calls, but the server's last deletions bypass the store.

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
+use nbd_server::admin::service::CallShare;
 use nbd_server::internal::admin::impairment;
 use repl_base::system::{programs, step};
 
 use crate::failover::declared::exchange::Exchange;
 
+use crate::protocols::CallConsole;
 use crate::protocols::freeswitch::console::{Console, Legs};
 use crate::protocols::freeswitch::settings;
 use crate::protocols::freeswitch::store::{self, Store};
@@ -34,12 +36,17 @@ impl StoreWatch {
             loop {
                 let result = judge(looks.next());
                 let is_well = result.is_ok();
+                let is_whole = result
+                    .as_ref()
+                    .is_ok_and(|calls| calls.count == calls.total);
+                // The first look can fall into the recovery.
+                let is_settled = is_whole || is_well && was_well;
                 if is_well || !was_well {
                     exchange.tell(|shared| shared.call_store = Some(result));
                     run.unpark();
                 }
                 was_well = is_well;
-                let pause = if is_well && looks.waiting.is_empty() {
+                let pause = if is_settled && looks.waiting.is_empty() {
                     PERIOD
                 } else {
                     CONFIRM_PERIOD
@@ -54,7 +61,7 @@ impl StoreWatch {
 }
 
 /// Adds the faults that the next start would meet, and the remedy. A start mends all other faults.
-fn judge(look: Result<(), String>) -> Result<(), String> {
+fn judge(look: Result<CallShare, String>) -> Result<CallShare, String> {
     let restart =
         |why| format!("{why}; at a moment without calls, run systemctl restart freeswitch");
     programs::require(&[store::PROGRAM])
@@ -69,6 +76,8 @@ struct Reading {
     at: Instant,
     changed_at: SystemTime,
     legs: BTreeSet<String>,
+    /// The legs of each call that would return.
+    returning: Vec<Vec<String>>,
 }
 
 #[derive(Default)]
@@ -82,12 +91,17 @@ struct Looks {
 }
 
 impl Looks {
-    fn next(&mut self) -> Result<(), String> {
+    /// Returns the calls that would return.
+    fn next(&mut self) -> Result<CallShare, String> {
         let (store, known) = (Store::installed(), self.reading.take());
         let live = self
             .console
             .legs()
             .map_err(|why| format!("{why}: let mod_event_socket accept this host"))?;
+        let shown = self.console.show_calls(false);
+        let total = shown
+            .and_then(|shown| self.console.count_in(&shown))
+            .ok_or("FreeSWITCH does not count its calls")?;
         self.end_abandoned(&live)?;
         let changed_at = store.changed_at().ok_or(NOT_WRITTEN)?;
         let is_current = |known: &Reading| {
@@ -99,17 +113,24 @@ impl Looks {
             Some(known) => known,
             None => {
                 self.check_profiles()?;
-                let (at, legs) = (Instant::now(), store.legs()?);
+                let (at, calls) = (Instant::now(), store.calls()?);
+                let returning = calls.iter().filter(|call| call.would_return());
                 Reading {
                     at,
                     changed_at,
-                    legs,
+                    legs: calls.iter().flat_map(|call| call.ids().cloned()).collect(),
+                    returning: returning
+                        .map(|call| call.ids().cloned().collect())
+                        .collect(),
                 }
             }
         };
         compare(&live, &reading.legs, &mut self.doubted)?;
+        let is_live = |ids: &&Vec<String>| ids.iter().all(|id| live.contains_key(id));
+        let count = u32::try_from(reading.returning.iter().filter(is_live).count())
+            .map_or(total, |count| count.min(total));
         self.reading = Some(reading);
-        Ok(())
+        Ok(CallShare { count, total })
     }
 
     fn end_abandoned(&mut self, live: &Legs) -> Result<(), String> {

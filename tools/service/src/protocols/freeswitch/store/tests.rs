@@ -18,6 +18,49 @@ fn transact(store: &Store, statements: &str) -> String {
 }
 
 #[test]
+fn a_leg_keeps_its_first_route_and_is_loaded_with_its_repairs() {
+    if !programs::is_in_path(PROGRAM) {
+        return skip::report_skip(&programs::missing(PROGRAM));
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o777)).unwrap();
+    let store = Store {
+        dir: dir.path().into(),
+    };
+    store.load().unwrap();
+    let legs = super::super::repair::tests::recorded("proxies").legs;
+    for leg in legs.iter().rev() {
+        let mut later = leg.row.clone();
+        later.set("sip_invite_route_uri", "<sip:partial;lr>");
+        later.xml = later.xml.replace("</cdr>", "O'Brien;\n.quit\n</cdr>");
+        let id = &leg.row.id;
+        let [first, later] = [&leg.row, &later].map(|row| row.xml.replace('\'', "''"));
+        let update = format!("UPDATE recovery SET metadata = '{later}' WHERE uuid = '{id}'");
+        transact(
+            &store,
+            &format!(
+                "INSERT INTO recovery (uuid, metadata) VALUES ('{id}', '{first}'); {update}; {update}"
+            ),
+        );
+    }
+    assert!(store.calls().unwrap()[0].would_return());
+    let mut calls = store.load().unwrap();
+    store.repair(&mut calls).unwrap();
+    let loaded = rows_in(
+        &store
+            .run(CORE, "SELECT json_array(uuid, metadata) FROM recovery")
+            .unwrap(),
+    );
+    for (at, leg) in legs.iter().enumerate() {
+        assert_eq!(loaded[at], calls[0].legs[at].row);
+        assert_eq!(
+            loaded[at].get("sip_invite_route_uri"),
+            leg.row.get("sip_invite_route_uri")
+        );
+    }
+}
+
+#[test]
 fn the_store_follows_the_server_and_outlives_its_database() {
     if !programs::is_in_path(PROGRAM) {
         return skip::report_skip(&programs::missing(PROGRAM));
