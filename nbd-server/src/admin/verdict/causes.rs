@@ -5,6 +5,7 @@ mod links;
 mod orders;
 mod revival;
 mod rewind;
+mod routing;
 mod votes;
 
 use replicator::internal::Ailment;
@@ -84,6 +85,7 @@ pub(super) fn find(
     for report in cluster.reports() {
         causes.retain(|cause| !is_part_of_protect(report, cause));
     }
+    routing::advise_move(cluster, primary, &mut causes);
     revival::put_first(cluster, service, &mut causes);
     causes.sort_by_key(|cause| cause.urgency);
     causes

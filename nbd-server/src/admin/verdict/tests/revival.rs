@@ -184,3 +184,42 @@ fn after_the_loss_of_the_active_host() {
         }
     }
 }
+
+#[test]
+fn a_service_that_cannot_get_its_address_is_moved_to_it() {
+    for (layout, route, without_access, dead, moves) in [
+        ("abw", Route::Elsewhere, "ab", None, "b"),
+        ("abc", Route::Elsewhere, "abc", None, "bc"),
+        ("abc", Route::Elsewhere, "ab", None, "c"),
+        ("abw", Route::Elsewhere, "ab", Some("b"), ""),
+        ("abw", Route::Elsewhere, "", None, ""),
+        ("abw", Route::Unconfirmed, "a", None, ""),
+        ("abw", Route::Here, "ab", None, ""),
+    ] {
+        let mut scene = Scene::with_failover(layout);
+        let hosts = [("a", route), ("b", Route::Unused), ("c", Route::Unused)];
+        for (name, route) in hosts.into_iter().filter(|(name, _)| layout.contains(name)) {
+            let access = match without_access.contains(name) {
+                true => Access::Fails("no answer".into()),
+                false => Access::Works,
+            };
+            let found = provider::findings(&scene.config, name, &Routing { route, access });
+            if let Some(first) = found.first() {
+                scene.finds(name, first.clone());
+            }
+            let report = scene.report(name);
+            report.findings = found;
+            report.service_state.get_or_insert_default().down = route == Route::Elsewhere;
+        }
+        if let Some(name) = dead {
+            scene.kill(name);
+        }
+        let verdict = scene.verdict();
+        let steps = verdict.causes.iter().flat_map(|cause| &cause.advice);
+        let targets = steps.filter_map(|step| Some(step.command.as_ref()?.split_once(" move ")?.1));
+        assert_eq!(String::from_iter(targets), moves, "{verdict:#?}");
+        if !moves.is_empty() {
+            assert_first(&scene, " move ");
+        }
+    }
+}
