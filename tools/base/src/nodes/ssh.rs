@@ -17,6 +17,21 @@ use tempfile::TempDir;
 use crate::Failure;
 use crate::system::programs::{self, ANSWER, CHANGE};
 
+/// The words of `sh` that run the command after them as root.
+const AS_ROOT: &str = "$([ $(id -u) = 0 ] || echo sudo -n)";
+
+/// Returns a line that any login shell passes on to `sh`, which runs `script` through `runner`.
+///
+/// Even in single quotes, tcsh acts on `!` and on the end of a line, and fish on a backslash. So
+/// those characters travel as escapes for `printf`.
+fn login_line(runner: &str, script: &str) -> String {
+    let escaped = String::from_iter(script.chars().map(|c| match c {
+        '\'' | '\\' | '!' | '\n' => format!(r"'\\'0{:03o}", u32::from(c)),
+        _ => c.to_string(),
+    }));
+    format!(r#"sh -c 'exec {runner} sh -c "$(printf %b "$1")"' sh '{escaped}'"#)
+}
+
 /// Returns the other nodes that have a config file.
 pub fn others<'a>(config: &'a Config, me: &'a Node) -> impl Iterator<Item = &'a Node> {
     let has_file = |node: &&Node| node.name != me.name && !node.runs_repl_witness();
@@ -155,11 +170,8 @@ impl<'a> Login<'a> {
         if self.is_local {
             command.args(["-c", &script]);
         } else {
-            let script = quoted(&script);
             command = self.ssh(&[]);
-            command.arg(format!(
-                "$([ $(id -u) = 0 ] || echo sudo -n) sh -c {script}"
-            ));
+            command.arg(login_line(AS_ROOT, &script));
         }
         command
     }
@@ -294,6 +306,25 @@ mod tests {
             ("hostname 10.0.0.2\nport 2222\nhostkeyalias b\n", "b"),
         ] {
             assert_eq!(super::key_name_in(settings).as_deref(), Some(name));
+        }
+    }
+
+    /// The situation `adjust-all/login-shells` has tcsh and fish.
+    #[test]
+    fn a_script_passes_the_login_shell_unchanged() {
+        let text = "it's !1 \\n\\\\7 \\c\n\"$HOME\" `id` %s * \u{e9}";
+        let line = super::login_line("env", &format!("printf %s {}; exit 7", super::quoted(text)));
+        assert!(
+            line.starts_with("sh ") && !line.contains(['!', '\n']),
+            "{line}"
+        );
+        for shell in ["sh", "bash"] {
+            let output = super::Command::new(shell)
+                .args(["-c", &line])
+                .output()
+                .unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), text);
+            assert_eq!(output.status.code(), Some(7));
         }
     }
 }
