@@ -105,3 +105,18 @@ is_killed_after_cut() {
     wait_for 60 "$1 unmounts the volume" on "$1" "! grep -q ' /srv/pbx ' /proc/mounts"
     serves "$2"
 }
+
+warns() { wait_for 30 "the status has '$1'" says "$active" "pbx is degraded*$1"; }
+
+install_compose_2() {
+    local n dir=${debian%/*}/compose-2
+    need micromamba
+    [ -x "$dir/bin/docker-compose" ] || micromamba create -qy -p "$dir" -c conda-forge docker-compose=2 > "$T/fetch.log" 2>&1 ||
+        skip "cannot fetch Compose 2"
+    for n in pbx-a pbx-b; do put $n /usr/local/bin "$dir/bin/docker-compose"; done
+    both "docker-compose version --short | grep '^2'"
+}
+
+# advised HOST FILE TEXT: runs the command at the end of the line with that text
+advised() { run "$1" "grep -F -- '$3' $2 | sed -E 's/.*[:,] (and )?run //; s/ *[[(]risky-host.*//' | tee advice && bash -e advice"; }
+has_no_warning() { run "$1" "(replctl check || :) > checked; grep ' service ' checked && ! grep '^WARN *service .*risky-host' checked"; }

@@ -43,7 +43,6 @@ adds_service() { run "$active" "cat >> $project && $compose up -d"; }
 runs() { [ "$(on "$1" "docker ps --format '{{.Names}}' | sort | xargs")" = "$2" ]; }
 pid_of() { on "$active" "docker inspect -f '{{.State.Pid}}' $1"; }
 moves() { move_to "$standby" && find_roles; }
-warns() { wait_for 30 "the status has '$1'" says "$active" "pbx is degraded*$1"; }
 
 # mends TEXT: waits for a finding, and runs the commands of the verdict
 mends() {
@@ -56,15 +55,6 @@ steps = {}
 json.load(sys.stdin, object_hook=lambda o: o.get("command") and not o.get("loses") and steps.setdefault((o["host"], o["command"])))
 for step in steps: print(*step)')
     serves "$active"
-}
-
-install_compose_2() {
-    local n dir=${debian%/*}/compose-2
-    need micromamba
-    [ -x "$dir/bin/docker-compose" ] || micromamba create -qy -p "$dir" -c conda-forge docker-compose=2 > "$T/fetch.log" 2>&1 ||
-        skip "cannot fetch Compose 2"
-    for n in pbx-a pbx-b; do put $n /usr/local/bin "$dir/bin/docker-compose"; done
-    both "docker-compose version --short | grep '^2'"
 }
 
 set_up() {

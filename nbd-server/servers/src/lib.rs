@@ -7,24 +7,45 @@
 #![forbid(unsafe_code)]
 
 mod account;
+mod bundle;
 mod places;
 mod profile;
 mod profiles;
 #[cfg(test)]
 mod tests;
+mod ties;
 mod unit;
 mod version;
 
 pub use account::{Account, Owner, Runner};
+pub use bundle::Bundle;
 pub use places::{Places, Source};
 pub use profile::{Joins, Phone, PhoneProtocol, Pooled, Probe, Profile, Question};
 pub use profiles::{asterisk, freeswitch};
+pub use ties::{Firewall, Licences, Ties};
 pub use unit::UnitName;
 pub use version::{OtherRelease, Program, Releases, VersionRule};
 
 /// Returns all profiles, in the order in which their units start.
 pub fn all() -> impl Iterator<Item = &'static Profile> + Clone {
     profiles::ALL.iter()
+}
+
+/// Returns the phone systems that come as containers.
+pub fn bundles() -> impl Iterator<Item = &'static Bundle> {
+    profiles::BUNDLES.iter()
+}
+
+/// Returns the directories in which each host keeps its own licences.
+pub fn licence_directories() -> impl Iterator<Item = &'static str> {
+    let licences = all().flat_map(|profile| profile.ties.licences);
+    licences.map(|licences| licences.local)
+}
+
+/// Returns the settings that should follow their server.
+pub fn carried_settings() -> impl Iterator<Item = &'static str> {
+    let settings = all().flat_map(|profile| profile.carried_settings);
+    settings.map(|(path, _)| *path)
 }
 
 /// Returns the profiles of the phone servers.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Account, Places, Program, UnitName};
+use crate::{Account, Places, Program, Ties, UnitName};
 
 type Names = &'static [&'static str];
 
@@ -37,6 +37,8 @@ pub struct Profile {
     pub carried_settings: &'static [(&'static str, &'static str)],
     /// Directories of settings that other services use too. They are copied, and not carried.
     pub shared_settings: Names,
+    /// The caches, licences and firewall on the server's host.
+    pub ties: Ties,
     /// The programs whose versions are compared.
     pub programs: &'static [Program],
     /// The form in which 0.4.0 compares this server. A new profile has none.
@@ -64,6 +66,7 @@ impl Profile {
         settings: &[],
         carried_settings: &[],
         shared_settings: &[],
+        ties: Ties::NONE,
         programs: &[],
         pooled: None,
         probe: None,

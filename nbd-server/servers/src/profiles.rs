@@ -4,11 +4,14 @@ pub mod asterisk;
 pub mod freeswitch;
 mod mariadb;
 mod mysql;
+mod portsip;
 mod postgresql;
 mod redis;
 mod web;
 
-use crate::Profile;
+use crate::{Bundle, Profile};
+
+pub(crate) static BUNDLES: &[Bundle] = &[portsip::PORTSIP];
 
 /// The units start in this order, so the databases come first.
 pub(crate) static ALL: &[Profile] = &[

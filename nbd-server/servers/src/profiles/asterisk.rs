@@ -1,8 +1,8 @@
 //! Asterisk, by itself and as FreePBX runs it.
 
 use crate::{
-    Account, OtherRelease, Owner, Phone, PhoneProtocol, Places, Pooled, Profile, Program, Runner,
-    Source, UnitName, VersionRule,
+    Account, Firewall, Licences, OtherRelease, Owner, Phone, PhoneProtocol, Places, Pooled,
+    Profile, Program, Runner, Source, Ties, UnitName, VersionRule,
 };
 
 /// Asterisk's own unit.
@@ -87,6 +87,24 @@ pub(super) const ASTERISK: Profile = Profile {
         ("/etc/freepbx.conf", "FreePBX's settings"),
         ("/etc/amportal.conf", "FreePBX's settings"),
     ],
+    ties: Ties {
+        licences: &[
+            Licences::at("/etc/sangoma"),
+            Licences::at("/etc/schmooze"),
+            Licences {
+                directory: "/var/lib/asterisk/licenses",
+                local: "/etc/asterisk-licenses",
+            },
+        ],
+        // Source: `drivers/Iptables.class.php` of FreePBX/firewall.
+        firewall: Some(Firewall {
+            flag_file: "/etc/asterisk/firewall.enabled",
+            trusted_chain: "zone-trusted",
+            trust_command: "fwconsole firewall add trusted",
+            start_command: "fwconsole firewall start",
+        }),
+        ..Ties::NONE
+    },
     programs: &[Program::new(
         PROGRAM,
         "-V",
@@ -123,6 +141,10 @@ pub(super) const FREEPBX: Profile = Profile {
     directories: DIRECTORIES,
     // Asterisk's settings and version are compared too, because its prefixes include this unit.
     settings: &[],
+    carried_settings: &[
+        ("/etc/apache2/pki", "the web interface's certificate"),
+        ("/etc/httpd/pki", "the web interface's certificate"),
+    ],
     programs: &[Program::new("php", "-v", VersionRule::USUAL)],
     pooled: Pooled::with_units(&["freepbx"]),
     ..ASTERISK

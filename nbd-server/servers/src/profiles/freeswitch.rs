@@ -1,7 +1,8 @@
 //! FreeSWITCH. Source: `debian/freeswitch-systemd.freeswitch.service` of signalwire/freeswitch.
 
 use crate::{
-    Account, Owner, Phone, PhoneProtocol, Pooled, Profile, Program, Runner, UnitName, VersionRule,
+    Account, Owner, Phone, PhoneProtocol, Pooled, Profile, Program, Runner, Ties, UnitName,
+    VersionRule,
 };
 
 /// The server's unit.
@@ -12,6 +13,10 @@ pub const SETTINGS_DIR: &str = "/etc/freeswitch";
 pub const DATABASE_DIR: &str = "/var/lib/freeswitch/db";
 /// The console's command that counts the calls.
 pub const COUNT_COMMAND: &str = "show calls count";
+/// FusionPBX's settings. Source: `debian/resources/fusionpbx` of fusionpbx/fusionpbx-install.sh.
+pub const FUSIONPBX_CONFIG: &str = "/etc/fusionpbx/config.conf";
+/// The directory from which FusionPBX serves gateways, ACLs, passwords and the dial plan.
+pub const FUSIONPBX_CACHE: &str = "/var/cache/fusionpbx";
 
 const STATE_DIR: &str = "/var/lib/freeswitch";
 
@@ -46,6 +51,11 @@ pub(super) const FREESWITCH: Profile = Profile {
         "/var/log/freeswitch",
         "/usr/share/freeswitch/scripts",
     ],
+    carried_settings: &[(FUSIONPBX_CONFIG, "FusionPBX's settings")],
+    ties: Ties {
+        caches: &[FUSIONPBX_CACHE],
+        ..Ties::NONE
+    },
     programs: &[Program::new("freeswitch", "-version", VersionRule::USUAL)],
     pooled: Pooled::with_units(&["freeswitch"]),
     phone: Some(Phone {

@@ -9,6 +9,7 @@ use repl_base::system::tree::TreeStats;
 use repl_base::system::{anchor, mounts, programs};
 use repl_service::failover::watchers;
 use repl_service::protocols::asterisk::transports;
+use repl_service::ties::{self, Data};
 use repl_service::{shares, systems};
 
 use super::job::Job;
@@ -104,9 +105,17 @@ pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<String> {
         ));
     }
     warnings.extend(repl_service::local::nat_warnings(&job.service));
+    let spares = Vec::from_iter(job.record.spares.values().flatten().copied());
+    warnings.extend(ties::warnings(
+        job.config,
+        &spares,
+        &job.service,
+        Data::Current,
+    ));
     // Packages install the same files on every host.
     let mut shared = job.directories();
     shared.extend(["/usr/share", "/usr/lib"].map(PathBuf::from));
+    shared.extend(servers::licence_directories().map(PathBuf::from));
     let outside = stats
         .links
         .iter()

@@ -14,7 +14,9 @@ use repl_service::protocols::freeswitch::console::Console;
 use repl_service::protocols::freeswitch::loaded::Loaded;
 use repl_service::protocols::freeswitch::settings::{Purpose, Settings};
 use repl_service::protocols::freeswitch::store::{self, Store};
-use repl_service::protocols::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT, is_part_of};
+use repl_service::protocols::freeswitch::{
+    DATABASE_DIR, SETTINGS_DIR, UNIT, fusionpbx, is_part_of,
+};
 use repl_service::required_settings::{RECOVERY_KEYS, keys_obstacle};
 
 use super::job::{DAEMON_WAIT, Job};
@@ -94,6 +96,9 @@ fn recovery_text(job: &Job<'_>) -> Result<String, Failure> {
                  packages, or leave out --recover-calls"
             )));
         }
+    }
+    if let Some(why) = fusionpbx::recovery_obstacle(&job.service) {
+        return Err(Failure::Failed(why));
     }
     let mut settings = Settings::read(SETTINGS_DIR.as_ref()).map_err(Failure::Failed)?;
     settings.store_calls().map_err(Failure::Failed)?;

@@ -11,6 +11,7 @@ use repl_service::failover::watchers;
 use repl_service::hosts::{Host, Others};
 use repl_service::local::Local;
 use repl_service::systems::bound_directories;
+use repl_service::ties::{self, Data};
 
 use super::args::ProtectArgs;
 use super::facts::{Facts, Survey};
@@ -67,7 +68,9 @@ pub(super) fn survey(
     }));
     dropped.retain(|dir| job.record.uncopied.directories.contains(dir));
     warnings.extend(no_sqlite);
+    warnings.extend(ties::warnings(job.config, &[], &job.service, Data::Unused));
     warnings.extend(super::local_dirs::warnings(job)?);
+    warnings.extend(carried::losses(job));
     warnings.extend(policy::choose(job, others, Some(model))?);
     warnings.extend(super::undo_file::choose(job, args.undo_size, Some(model))?);
     warnings.extend(spare_path::choose(

@@ -114,6 +114,7 @@ pub(super) fn copy_back(job: &mut Job<'_>) -> Result<(), Failure> {
 }
 
 pub(super) fn start_locally(job: &Job<'_>) -> Result<(), Failure> {
+    super::warn(&watchers::prepare(&job.service, &|| false));
     let restored = network::restore(&job.record.addresses).and(units::restore(&job.record.units));
     super::warn(watchers::refresh(&job.service).err().as_slice());
     restored

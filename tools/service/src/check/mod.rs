@@ -243,6 +243,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Line> {
         findings.extend(services::check_declared(declared));
         findings.extend(services::audit(declared, node));
         findings.extend(services::check_files(declared, node));
+        findings.extend(services::check_ties(config, declared, node));
         findings.extend(services::count(declared, node));
         findings.extend(call_loss::check(config));
         findings.extend(services::check_settings(config, node));

@@ -19,6 +19,7 @@ use crate::failover::{containers, is_set_up, listeners};
 use crate::files::carry::proposal;
 use crate::files::class::Site;
 use crate::files::footprint::Footprint;
+use crate::ties::{self, Data};
 
 pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
     let mut findings = Vec::new();
@@ -137,6 +138,20 @@ pub(super) fn check_files(service: &Declared, node: &Node) -> Vec<Line> {
         }));
     }
     lines
+}
+
+/// Names the settings of other programs that would spoil a failover.
+pub(super) fn check_ties(config: &Config, service: &Declared, node: &Node) -> Vec<Line> {
+    let data = if is_set_up(node) {
+        Data::Current
+    } else {
+        Data::Unused
+    };
+    let warn = |text: String| warning("service", Code::RiskyHost, text);
+    ties::faults(config, &[], service, data)
+        .into_iter()
+        .map(warn)
+        .collect()
 }
 
 /// Checks the settings of the service's servers.

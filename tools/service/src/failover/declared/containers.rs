@@ -21,14 +21,14 @@ use std::time::Duration;
 
 use nbd_server::internal::config::Declared;
 use repl_base::system::programs::UNLIMITED;
-use repl_base::system::{processes, step};
+use repl_base::system::{paths, processes, step};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub use fitness::obstacles;
 pub(super) use obstacle_cache::ObstacleCache;
-pub use project::files::project_files;
+pub use project::files::{project_files, skipped_hooks};
 pub use project::{Project, with_projects};
 pub use wrapper::wrappers;
 
@@ -40,7 +40,8 @@ const ID_BYTES: usize = 64;
 const SHORT_ID_BYTES: usize = 12;
 /// Docker's containers end with this unit, so they are all part of a service that lists it.
 pub(super) const DOCKER_UNIT: &str = "docker.service";
-/// Starts Podman's containers with the restart policy `always` at boot.
+/// Starts some of Podman's containers at boot.
+const PODMAN_RESTART_UNIT: &str = "podman-restart.service";
 const PODMAN_RESTART_LINK: &str = "/etc/systemd/system/default.target.wants/podman-restart.service";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -442,9 +443,17 @@ impl Container {
         self.label(&format!("com.docker.compose.{key}"))
     }
 
-    /// Whether `compose run` has created the container.
+    /// Whether `compose run` has created the container, or it is there only for a migration.
     pub fn is_one_off(&self) -> bool {
-        self.compose("oneoff") == Some("True")
+        self.compose("oneoff") == Some("True") || self.is_for_migration()
+    }
+
+    /// Whether a maker's script has created the container from the Compose file for its upgrades.
+    fn is_for_migration(&self) -> bool {
+        let files = self.compose("project.config_files").unwrap_or_default();
+        servers::bundles().any(|bundle| {
+            self.name.contains(bundle.container_prefix) && files.ends_with(bundle.migration_suffix)
+        })
     }
 
     /// Returns each service under `depends_on`, with its condition.
@@ -502,12 +511,23 @@ impl Container {
 
     /// Whether the container starts at boot, even after [`Self::disable`].
     pub(crate) fn starts_at_boot(&self) -> bool {
+        let command = || {
+            super::units::show("ExecStart", &[PODMAN_RESTART_UNIT.to_owned()])
+                .unwrap_or_else(|_| paths::settings_text(PODMAN_RESTART_LINK))
+        };
         self.engine == Engine::Podman
+            && Path::new(PODMAN_RESTART_LINK).is_file()
             && self
                 .restart_policy()
-                .is_some_and(|policy| policy == "always")
-            && Path::new(PODMAN_RESTART_LINK).is_file()
+                .is_some_and(|policy| podman_starts(&policy, command))
     }
+}
+
+/// Whether the `command` of Podman's boot unit covers a restart policy. Version 5.8 has a wider
+/// filter, and admins add one to older versions.
+fn podman_starts(policy: &str, command: impl FnOnce() -> String) -> bool {
+    let is_wide = |line: String| line.contains("should-start-on-boot") || line.contains(policy);
+    policy == "always" || (policy == "unless-stopped" && is_wide(command()))
 }
 
 #[cfg(test)]
@@ -536,6 +556,20 @@ mod tests {
                 json!({"Type": kind, "Name": name, "RW": is_writable, "Source": "/v/_data"});
             let found = from_value::<Mount>(mount).unwrap().directory(&volumes);
             assert_eq!(found, expected.map(PathBuf::from), "{kind} {name}");
+        }
+    }
+
+    #[test]
+    fn the_filter_of_podmans_unit_decides_which_containers_start_at_boot() {
+        for (policy, filter, starts) in [
+            ("always", "restart-policy=always", true),
+            ("unless-stopped", "restart-policy=always", false),
+            ("unless-stopped", "restart-policy=unless-stopped", true),
+            ("unless-stopped", "should-start-on-boot=true", true),
+            ("on-failure", "should-start-on-boot=true", false),
+        ] {
+            let command = || format!("podman start --all --filter {filter}");
+            assert_eq!(podman_starts(policy, command), starts, "{policy} {filter}");
         }
     }
 }

@@ -114,6 +114,9 @@ impl Run {
         self.exchange
             .tell(|shared| (shared.claims, shared.needs_addresses) = (claims, true));
         self.files.install(&self.record, &cancel);
+        for warning in watchers::prepare(&self.record.declared, &cancel) {
+            say(&format!("warning: {warning}"));
+        }
         self.await_addresses()?;
         self.inform_hooks(false);
         self.record.is_ready = true;

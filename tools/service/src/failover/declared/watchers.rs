@@ -1,8 +1,10 @@
 //! Makes the host's programs that watch the service's directories open them again.
 //!
 //! An open file and an inotify watch stay on the directory that a mount has covered. fail2ban would
-//! see no more wrong passwords. No start or stop of the service waits for these steps.
+//! see no more wrong passwords. A start of the service waits only for [`prepare`].
 
+mod caches;
+mod incron;
 mod others;
 
 use std::collections::BTreeMap;
@@ -15,7 +17,7 @@ use std::time::Duration;
 use nbd_server::internal::config::Declared;
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::real;
-use repl_base::system::step;
+use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::{SYSTEMCTL, property};
 
 use super::exchange::Exchange;
@@ -23,6 +25,8 @@ use crate::failover::say;
 use crate::systems::roots;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest that one step of [`prepare`] delays a start.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two repairs of fail2ban.
 const PERIOD: Duration = Duration::from_secs(5);
 /// How long a ban may wait in the queue of a jail, which fail2ban reads once a second.
@@ -34,7 +38,7 @@ const PROBE_SOURCES: [&str; 2] = ["127.0.0.1", "::1"];
 const DAEMONS: [(&str, &[&str]); 4] = [
     ("rsyslog.service", &["/etc/rsyslog.conf", "/etc/rsyslog.d"]),
     ("syslog-ng.service", &["/etc/syslog-ng"]),
-    ("incron.service", &["/etc/incron.d", "/var/spool/incron"]),
+    (incron::UNIT, incron::TABLES),
     (
         "crowdsec.service",
         &["/etc/crowdsec/acquis.yaml", "/etc/crowdsec/acquis.d"],
@@ -51,6 +55,42 @@ fn run(program: &str, args: &[&str]) -> Result<String, String> {
 fn is_affected(service: &Declared, path: &str) -> bool {
     let real = real(path.as_ref());
     roots(service).any(|root| real.starts_with(root))
+}
+
+/// Whether these files or directories of settings name a directory of the service.
+fn is_mentioned(service: &Declared, settings: &[&str]) -> bool {
+    let patterns = Vec::from_iter(roots(service).map(|root| root.to_string_lossy())).join("\n");
+    settings.iter().any(|path| Path::new(path).exists())
+        && run(
+            "grep",
+            &[&["-RqsF", "--", &patterns][..], settings].concat(),
+        )
+        .is_ok()
+}
+
+/// Takes the steps that the units need before they start. Returns a warning for each failure.
+pub fn prepare(service: &Declared, cancel: Cancel<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for dir in servers::among(&service.units).flat_map(|profile| profile.ties.caches) {
+        if let Err(why) = step::call(PREPARE_TIMEOUT, cancel, move || {
+            caches::empty(Path::new(dir))
+        }) {
+            warnings.push(format!(
+                "the cache {dir} may have old settings, so empty it, and restart the service: {why}"
+            ));
+        }
+    }
+    let service = service.clone();
+    let restart = move || incron::prepare(&service).map_err(std::io::Error::other);
+    if let Err(why) = step::call(PREPARE_TIMEOUT, cancel, restart) {
+        warnings.push(not_restarted(incron::UNIT, &why.to_string()));
+    }
+    warnings.retain(|_| !cancel());
+    warnings
+}
+
+fn not_restarted(unit: &str, why: &str) -> String {
+    format!("{unit} may watch old files, so restart it: {why}")
 }
 
 /// Looks after the watchers of a running service on a thread, until this value is dropped.
@@ -95,7 +135,7 @@ impl Watchers {
 pub(super) fn follow_stop(service: &Declared) {
     let service = service.clone();
     // A standby may lack the logs, and has no service to defend.
-    in_background(move || drop(refresh(&service)));
+    in_background(move || drop(refresh_if(&service, |_| true)));
 }
 
 fn in_background(work: impl FnOnce() + Send + 'static) {
@@ -104,28 +144,23 @@ fn in_background(work: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// Refreshes all watchers. Fails if fail2ban may not see the service's logs.
+/// Refreshes the watchers of a running service. Fails if fail2ban may not see the service's logs.
 pub fn refresh(service: &Declared) -> Result<(), String> {
+    refresh_if(service, |unit| {
+        unit != incron::UNIT || incron::gains_by_restart(service)
+    })
+}
+
+fn refresh_if(service: &Declared, may_restart: impl Fn(&str) -> bool) -> Result<(), String> {
     let mut units = path_units(service);
-    for (unit, settings) in DAEMONS
-        .iter()
-        .filter(|(_, files)| files.iter().any(|f| Path::new(f).exists()))
-    {
-        let patterns = Vec::from_iter(roots(service).map(|root| root.to_string_lossy())).join("\n");
-        if run(
-            "grep",
-            &[&["-RqsF", "--", &patterns][..], *settings].concat(),
-        )
-        .is_ok()
-        {
-            units.push((*unit).to_owned());
+    for (unit, settings) in DAEMONS {
+        if is_mentioned(service, settings) && may_restart(unit) {
+            units.push(unit.to_owned());
         }
     }
     for unit in units.iter().filter(|unit| !service.units.contains(unit)) {
         if let Err(why) = run(SYSTEMCTL, &["try-restart", "--no-block", "--", unit]) {
-            say(&format!(
-                "warning: {unit} may watch old files, so restart it: {why}"
-            ));
+            say(&format!("warning: {}", not_restarted(unit, &why)));
         }
     }
     refresh_fail2ban(service)

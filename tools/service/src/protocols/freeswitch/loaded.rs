@@ -21,7 +21,7 @@ pub(crate) struct Profile {
     udp_port: Option<u16>,
 }
 
-fn is_true(value: Option<&str>) -> bool {
+pub(super) fn is_true(value: Option<&str>) -> bool {
     let words = ["true", "yes", "on", "1", "enabled"];
     value.is_some_and(|value| words.iter().any(|word| word.eq_ignore_ascii_case(value)))
 }

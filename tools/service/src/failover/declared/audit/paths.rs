@@ -99,7 +99,7 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
         );
         findings.extend(container.starts_at_boot().then(|| finding(
             format!("the restart policy of the container {name} starts it at boot, on this host's own files"),
-            "create it without --restart always, or run systemctl disable podman-restart".to_owned(),
+            "create it without --restart, or run systemctl disable podman-restart".to_owned(),
         )));
     }
     findings.extend(without_mounts(scene));

@@ -106,6 +106,18 @@ pub(super) fn ids(path: &str) -> Result<Vec<String>, String> {
         .collect())
 }
 
+/// Returns the digests of an image's manifests. Only the containerd store has any.
+pub(super) fn manifests(image: &str) -> Result<Vec<String>, String> {
+    let found: Value = parse(stream(&format!(
+        "/images/{}/json?manifests=1",
+        escaped(image)
+    ))?)?;
+    let list = found["Manifests"].as_array().into_iter().flatten();
+    Ok(list
+        .filter_map(|item| Some(item["ID"].as_str()?.to_owned()))
+        .collect())
+}
+
 pub(super) fn post(path: &str, body: Option<&Value>) -> Result<(), String> {
     let body = body.map(Value::to_string).unwrap_or_default();
     accepted(exchange("POST", path, &body, CHANGE_TIMEOUT).map_err(no_answer)?).map(drop)

@@ -11,10 +11,12 @@ mod create;
 pub(super) mod files;
 mod outline;
 pub(super) mod unit;
+mod upkeep;
 
 use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Declared;
+use repl_base::system::step;
 use serde_json::json;
 
 use super::{Container, Engine, api, in_start_order, wrappers};
@@ -117,10 +119,20 @@ impl Project {
             return Ok(());
         }
         let (all, mut result) = (self.containers()?, Ok(()));
-        for container in in_start_order(all.iter().collect()).into_iter().rev() {
-            result = result.and(container.disable());
-            if container.is_running() {
-                result = result.and(container.name().stop());
+        for group in stop_groups(&all) {
+            let mut stops = Vec::new();
+            for container in group {
+                result = result.and(container.disable());
+                if container.is_running() {
+                    let name = container.name();
+                    match step::spawn("stop", move || name.stop()) {
+                        Ok(thread) => stops.push(thread),
+                        Err(_) => result = result.and(container.name().stop()),
+                    }
+                }
+            }
+            for thread in stops {
+                result = result.and(thread.join().expect("a stop does not panic"));
             }
         }
         result
@@ -149,6 +161,27 @@ impl Project {
             self.0
         )
     }
+}
+
+/// Returns the containers that stop together, in the order of their stop. One by one, many slow
+/// containers would use up the time of a planned stop before their database has its turn.
+fn stop_groups(all: &[Container]) -> Vec<Vec<&Container>> {
+    // Compose 1 records only the order.
+    let has_needs = all.iter().any(|one| one.needs().next().is_some());
+    let (mut left, mut groups) = (in_start_order(all.iter().collect()), Vec::new());
+    while !left.is_empty() {
+        let is_free = |one: &&Container| {
+            let mut needs = left.iter().flat_map(|other| other.needs());
+            has_needs && needs.all(|(service, _)| one.compose("service") != Some(service))
+        };
+        let (mut group, mut rest): (Vec<_>, Vec<_>) = left.iter().copied().partition(is_free);
+        if group.is_empty() {
+            group.extend(rest.pop());
+        }
+        groups.push(group);
+        left = rest;
+    }
+    groups
 }
 
 /// Returns the projects whose containers have their own units, and could have the project's unit.
@@ -204,4 +237,35 @@ pub fn with_projects(service: &Declared) -> Declared {
         }
     }
     new
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn containers_stop_together_unless_one_needs_the_other() {
+        for (needs, expected) in [
+            (["", "a", "a,b", "a"], "cd b a"),
+            (["", "", "", ""], "d c b a"),
+            (["b", "a", "a", "a"], "cd b a"),
+        ] {
+            let container = |(name, needs)| {
+                let labels = json!({
+                    "com.docker.compose.service": name,
+                    "com.docker.compose.depends_on": needs,
+                });
+                serde_json::from_value(json!({"Id": name, "Config": {"Labels": labels}})).unwrap()
+            };
+            let all: Vec<Container> = ["a", "b", "c", "d"]
+                .into_iter()
+                .zip(needs)
+                .map(container)
+                .collect();
+            let groups = stop_groups(&all).into_iter();
+            let ids =
+                groups.map(|group| String::from_iter(group.iter().map(|one| one.id.as_str())));
+            assert_eq!(Vec::from_iter(ids).join(" "), expected);
+        }
+    }
 }

@@ -32,9 +32,18 @@ const CRON_DIRECTORIES: [&str; 7] = [
 const SCHEDULERS: [&str; 3] = ["cron.service", "crond.service", "logrotate.service"];
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct FileId {
+pub(super) struct FileId {
     device: u64,
     inode: u64,
+}
+
+impl FileId {
+    pub(super) fn of(file: &fs::Metadata) -> Self {
+        Self {
+            device: file.dev(),
+            inode: file.ino(),
+        }
+    }
 }
 
 fn files(service: &Declared) -> BTreeMap<FileId, PathBuf> {
@@ -47,19 +56,13 @@ fn files(service: &Declared) -> BTreeMap<FileId, PathBuf> {
         if file.is_dir() {
             open.extend(paths_in(&path).take(FILES_MAX.saturating_sub(found.len() + open.len())));
         }
-        found.insert(
-            FileId {
-                device: file.dev(),
-                inode: file.ino(),
-            },
-            path,
-        );
+        found.insert(FileId::of(&file), path);
     }
     found
 }
 
 /// Reads one line of an inotify descriptor's `fdinfo`.
-fn watched(line: &str) -> Option<FileId> {
+pub(super) fn watched(line: &str) -> Option<FileId> {
     let number = |key| {
         u64::from_str_radix(line.split(' ').find_map(|word| word.strip_prefix(key))?, 16).ok()
     };

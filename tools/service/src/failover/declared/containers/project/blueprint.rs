@@ -25,12 +25,15 @@ pub(super) const ORIGIN_LABEL: &str = "replicator.origin";
 pub(super) const COPIED_LABEL: &str = "replicator.copied-at";
 /// The longest time from a request to the time that Docker gives the container.
 const REQUEST_SECONDS_MAX: u64 = 10;
-pub(super) const NETWORK_KEYS: [&str; 8] = [
+/// Older versions of Docker, and the records of 0.4.0, lack this setting of a network.
+pub(super) const IPV4_KEY: &str = "EnableIPv4";
+pub(super) const NETWORK_KEYS: [&str; 9] = [
     "Name",
     "Driver",
     "IPAM",
     "Internal",
     "Attachable",
+    IPV4_KEY,
     "EnableIPv6",
     "Options",
     "Labels",

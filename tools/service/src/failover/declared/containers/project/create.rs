@@ -11,7 +11,8 @@ use super::super::images;
 use super::super::{Container, Engine, Name, api, short_id};
 use super::Project;
 use super::blueprint::{
-    Blueprint, COPIED_LABEL, NETWORK_KEYS, ORIGIN_LABEL, Object, Part, REFERENCE_KEYS, Slot, pick,
+    Blueprint, COPIED_LABEL, IPV4_KEY, NETWORK_KEYS, ORIGIN_LABEL, Object, Part, REFERENCE_KEYS,
+    Slot, pick,
 };
 use crate::failover::say;
 
@@ -30,7 +31,7 @@ pub(super) fn all(project: &Project, blueprint: &Blueprint) -> Result<Vec<String
     };
     for old in present
         .iter()
-        .filter(|old| Slot::of(old).is_some() && !old.is_running())
+        .filter(|old| (Slot::of(old).is_some() || old.is_for_migration()) && !old.is_running())
     {
         let mut kept = blueprint
             .parts
@@ -90,13 +91,19 @@ fn volume(name: &str, settings: &Object, present: &[Container]) -> Result<(), St
     api::post("/volumes/create", Some(&request))
 }
 
+fn is_same_network(present: &Value, recorded: &Object) -> bool {
+    let (mut present, mut recorded) = (pick(present, &NETWORK_KEYS), recorded.clone());
+    let ipv4 = present.remove(IPV4_KEY).zip(recorded.remove(IPV4_KEY));
+    present == recorded && ipv4.is_none_or(|(one, other)| one == other)
+}
+
 fn network(project: &Project, name: &str, settings: &Object) -> Result<(), String> {
     if let Some(old) = api::inspect::<Value>("network", name)? {
         let is_own = old["Labels"]["com.docker.compose.project"] == project.0;
         let is_used = old["Containers"]
             .as_object()
             .is_some_and(|users| !users.is_empty());
-        if !is_own || is_used || pick(&old, &NETWORK_KEYS) == *settings {
+        if !is_own || is_used || is_same_network(&old, settings) {
             return Ok(());
         }
         api::delete("network", name)?;
@@ -131,6 +138,18 @@ fn choose_image(part: &Part, tag: &str, old: Option<&Container>) -> Result<Strin
     related
         .map(|image| image.id)
         .ok_or(format!("this host lacks the image {tag}"))
+}
+
+/// Returns the [`IMAGE_LABEL`] for a copy that runs `image`. Newer versions of Compose write the digest
+/// of one of the image's `manifests`, and older ones its id. So the label stays while it fits.
+fn image_label(
+    part: &Part,
+    image: &str,
+    manifests: impl FnOnce() -> Vec<String>,
+) -> Option<String> {
+    let recorded = part.original().label(IMAGE_LABEL)?.to_owned();
+    let fits = image == part.image_id || manifests().contains(&recorded);
+    Some(if fits { recorded } else { image.to_owned() })
 }
 
 /// Gives the recorded image its tag, unless that names a newer one. An image that was copied by its id
@@ -192,8 +211,11 @@ fn container(part: &Part, old: Option<&Container>) -> Result<(), String> {
     let image = choose_image(part, &tag, old)?;
     advance_tag(&tag, &part.image_id)
         .unwrap_or_else(|why| say(&format!("cannot set the tag {tag}: {why}")));
+    let label = image_label(part, &image, || api::manifests(&image).unwrap_or_default());
+    let has_image =
+        |old: &Container| old.image == image && old.label(IMAGE_LABEL) == label.as_deref();
     if let Some(old) = old
-        && (old.is_running() || (part.is_made_as(old) && old.image == image && is_intact(old)?))
+        && (old.is_running() || (part.is_made_as(old) && has_image(old) && is_intact(old)?))
     {
         return Ok(());
     }
@@ -210,7 +232,7 @@ fn container(part: &Part, old: Option<&Container>) -> Result<(), String> {
     if let Some(other) = &in_the_way {
         rename(other, &format!("{}_{}", short_id(&other.id), part.name))?;
     }
-    if let Err(why) = copy(part, &tag, &image) {
+    if let Err(why) = copy(part, &tag, &image, label) {
         return in_the_way
             .iter()
             .try_for_each(|other| rename(other, &part.name))
@@ -219,14 +241,12 @@ fn container(part: &Part, old: Option<&Container>) -> Result<(), String> {
     old.map_or(Ok(()), |old| api::delete("container", &old.id))
 }
 
-fn copy(part: &Part, tag: &str, image: &str) -> Result<(), String> {
+fn copy(part: &Part, tag: &str, image: &str, image_label: Option<String>) -> Result<(), String> {
     let mut labels = part.original().config.labels.unwrap_or_default();
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     labels.insert(COPIED_LABEL.to_owned(), now.as_secs().to_string());
     labels.insert(ORIGIN_LABEL.to_owned(), part.origin.clone());
-    labels
-        .entry(IMAGE_LABEL.to_owned())
-        .and_modify(|id| image.clone_into(id));
+    labels.extend(image_label.map(|value| (IMAGE_LABEL.to_owned(), value)));
     let mut request = Value::from(part.config.clone());
     request["Labels"] = json!(labels);
     request["HostConfig"] = part.host_config.clone().into();
@@ -251,4 +271,39 @@ fn copy(part: &Part, tag: &str, image: &str) -> Result<(), String> {
         )
     });
     connected.or_else(|why| api::delete("container", &part.name).and(Err(why)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_keeps_the_label_of_compose_unless_it_runs_another_image() {
+        for (recorded, image, manifest, expected) in [
+            ("index", "index", "amd64", "index"),
+            ("amd64", "index", "", "amd64"),
+            ("amd64", "rebuilt", "amd64", "amd64"),
+            ("amd64", "older", "other", "older"),
+        ] {
+            let part = json!({"image_id": "index", "config": {"Labels": {IMAGE_LABEL: recorded}}});
+            let part = serde_json::from_value(part).unwrap();
+            let label = image_label(&part, image, || vec![manifest.to_owned()]);
+            assert_eq!(label.as_deref(), Some(expected));
+        }
+        assert_eq!(image_label(&Part::default(), "index", Vec::new), None);
+    }
+
+    #[test]
+    fn a_network_differs_in_ipv4_only_if_both_sides_have_that_setting() {
+        let network = |ipv4: Option<bool>| json!({"Name": "inner", "EnableIPv4": ipv4});
+        for (present, recorded, is_same) in [
+            (Some(true), Some(false), false),
+            (Some(false), Some(false), true),
+            (Some(false), None, true),
+            (None, Some(true), true),
+        ] {
+            let record = pick(&network(recorded), &NETWORK_KEYS);
+            assert_eq!(is_same_network(&network(present), &record), is_same);
+        }
+    }
 }

@@ -19,6 +19,8 @@ use crate::systems::roots;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The most Compose files of one project, with the included ones.
 const FILES_MAX: usize = 32;
+/// Compose itself runs the commands under these keys of a service.
+const HOOKS: [&str; 3] = ["pre_start", "post_start", "pre_stop"];
 /// A container mounts these paths to see its host, so each host keeps its own.
 const OF_HOST: [&str; 27] = [
     "/bin",
@@ -113,6 +115,8 @@ impl Sources {
             .paths
             .extend(labelled(container, "project.environment_file"));
         found.paths.insert(dir.join(".env"));
+        let of_scripts = servers::bundles().flat_map(|bundle| bundle.settings);
+        found.paths.extend(of_scripts.map(|name| dir.join(name)));
         while let Some(file) = queue.pop() {
             let text = settings::read(&file, FILE_BYTES_MAX).ok();
             let Some(text) = text.filter(|_| found.outlines.len() < FILES_MAX) else {
@@ -176,23 +180,45 @@ impl Sources {
 
     /// Describes a setting that Compose carries out itself, so that Docker has no record of it.
     pub(super) fn only_for_compose(&self) -> Option<String> {
-        let is_at = |keys: &[&str]| {
-            matches!(
-                keys,
-                ["configs" | "secrets", _, "content" | "environment"]
-                    | ["services", _, "post_start"]
+        let file = self.file_with(|keys| {
+            matches!(keys, ["configs" | "secrets", _, "content" | "environment"])
+        });
+        let inline = file.map(|file| {
+            format!(
+                "{file} has a config or secret without a file, which a failover would leave out: use \
+                 a file instead"
             )
-        };
+        });
+        inline.or_else(|| self.skipped_hook())
+    }
+
+    fn skipped_hook(&self) -> Option<String> {
+        HOOKS.into_iter().find_map(|hook| {
+            let file =
+                self.file_with(|keys| matches!(keys, ["services", _, key] if *key == hook))?;
+            Some(format!(
+                "{file} has {hook}, which a move or a failover would leave out: use the entrypoint \
+                 instead"
+            ))
+        })
+    }
+
+    fn file_with(&self, is_at: impl Fn(&[&str]) -> bool) -> Option<String> {
         let (file, _) = self
             .outlines
             .iter()
-            .find(|(_, outline)| outline.has(is_at))?;
-        Some(format!(
-            "{} has post_start, or a config or secret without a file, which a failover would leave \
-             out: use a file or the entrypoint instead",
-            repl_base::text::line(file.display())
-        ))
+            .find(|(_, outline)| outline.has(&is_at))?;
+        Some(repl_base::text::line(file.display()))
     }
+}
+
+/// Describes the hooks in the Compose files of the service's containers. No unit runs them.
+pub fn skipped_hooks(service: &Declared) -> BTreeSet<String> {
+    let all = of_engines(&service.units).unwrap_or_default();
+    all.iter()
+        .filter(|container| container.unit_among(&service.units).is_some())
+        .filter_map(|container| Sources::of(container).skipped_hook())
+        .collect()
 }
 
 /// Returns the shell line that creates the containers of this one's project, without starting them.
@@ -327,5 +353,34 @@ mod tests {
         );
         fs::remove_file(&file).unwrap();
         assert_eq!(Sources::of(&container).listing("sip"), Listing::Unknown);
+    }
+
+    #[test]
+    fn each_setting_that_needs_compose_is_named() {
+        for (text, words) in [
+            (
+                "services:\n a:\n  pre_start:\n  - command: x",
+                Some("has pre_start"),
+            ),
+            (
+                "services:\n a:\n  post_start:\n  - command: x",
+                Some("has post_start"),
+            ),
+            (
+                "services:\n a:\n  pre_stop:\n  - command: x",
+                Some("has pre_stop"),
+            ),
+            ("configs:\n a:\n  content: x", Some("without a file")),
+            ("services:\n pre_start:\n  image: x", None),
+        ] {
+            let sources = Sources {
+                outlines: vec![("c.yml".into(), Outline::parse(text))],
+                ..Sources::default()
+            };
+            match (sources.only_for_compose(), words) {
+                (Some(found), Some(words)) => assert!(found.contains(words), "{found}"),
+                (found, _) => assert_eq!(found.as_deref(), words),
+            }
+        }
     }
 }

@@ -5,20 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
-use repl_base::system::processes;
 use repl_base::system::programs::poll;
 use repl_base::system::step::Cancel;
 use serde_json::json;
 
 use super::super::super::network::groups;
-use super::super::super::processes::{started_at, uptime};
+use super::super::super::processes::uptime;
 use super::super::api::{self, Event, Events};
 use super::super::unit::{self, RETRY_PAUSE, START_TIME, WATCH_PERIOD};
 use super::super::{Container, Engine};
 use super::blueprint::{Blueprint, ORIGIN_LABEL, Part, Slot};
 use super::condition::{Condition, Phase};
 use super::files::{Listing, Sources, directory};
-use super::{Project, create};
+use super::{Project, create, upkeep};
 use crate::failover::say;
 
 /// How long the service may be down after the last step of a change.
@@ -26,8 +25,6 @@ const CHANGE_TIME: Duration = Duration::from_secs(120);
 /// A container that stays removed for this long has left, if the files cannot show that. A missing
 /// server is created again earlier, after [`CHANGE_TIME`].
 const REMOVAL_TIME: Duration = Duration::from_secs(180);
-/// A command of Compose that has run for longer, such as `up` without `-d`, delays nothing.
-const COMMAND_TIME: Duration = Duration::from_secs(600);
 /// A container that is away for a shorter time is not reported.
 const REPORT_TIME: Duration = Duration::from_secs(10);
 /// How long a start waits for the conditions under `depends_on`, for all containers together.
@@ -41,9 +38,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const STABLE_TIME: Duration = Duration::from_secs(600);
 /// HUP, KILL, USR1 and USR2, with which no orderly stop begins.
 const OTHER_SIGNALS: [&str; 4] = ["1", "9", "10", "12"];
-const CHANGING_VERBS: [&str; 8] = [
-    "up", "down", "pull", "build", "create", "restart", "stop", "rm",
-];
 
 /// A series of crashes of one container.
 struct Crashes {
@@ -104,8 +98,7 @@ pub(in super::super) fn run(project: &Project, must_stop: Cancel<'_>) -> Result<
 }
 
 impl Keeper<'_> {
-    /// Whether a command of Compose may be about to change a container of this project.
-    fn is_compose_at_work(&self) -> bool {
+    fn is_operator_at_work(&self) -> bool {
         let newest = self
             .blueprint
             .parts
@@ -113,22 +106,7 @@ impl Keeper<'_> {
             .map(Part::original)
             .unwrap_or_default();
         let dir = directory(&newest).map(repl_base::system::paths::real);
-        let mut all = processes::all()
-            .filter(|pid| processes::name(*pid).as_deref() == Some("docker-compose"));
-        all.any(|pid| {
-            let line = processes::read(pid, "cmdline").unwrap_or_default();
-            let cwd = processes::dir(pid)
-                .join("cwd")
-                .read_link()
-                .unwrap_or_default();
-            let is_own = |word: &str| {
-                word == self.project.0 || dir.iter().any(|dir| cwd.join(word).starts_with(dir))
-            };
-            line.split('\0').any(|word| CHANGING_VERBS.contains(&word))
-                && line.split('\0').any(is_own)
-                && processes::stat(pid)
-                    .is_some_and(|stat| uptime() < started_at(&stat) + COMMAND_TIME)
-        })
+        upkeep::is_under_way(self.project, dir.as_deref())
     }
 
     fn save(&self) -> Result<(), String> {
@@ -404,7 +382,7 @@ impl Keeper<'_> {
                 .filter(|part| self.has_left(part, all))
                 .map(|part| part.slot.clone()),
         );
-        if (1..wanted.len()).contains(&left.len()) && !self.is_compose_at_work() {
+        if (1..wanted.len()).contains(&left.len()) && !self.is_operator_at_work() {
             for part in self
                 .blueprint
                 .parts
@@ -492,7 +470,7 @@ impl Keeper<'_> {
             }
         }
         if self.is_interrupted != was_interrupted
-            || (self.is_interrupted && self.is_compose_at_work())
+            || (self.is_interrupted && self.is_operator_at_work())
         {
             self.changed_at = Some(now);
         }

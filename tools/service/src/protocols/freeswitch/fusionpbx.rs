@@ -1,0 +1,131 @@
+//! Checks a FreeSWITCH that gets its SIP settings from FusionPBX's database. The lines that `protect`
+//! adds to the files have no effect there, so the running server is asked.
+
+use std::path::Path;
+
+use nbd_server::internal::config::Declared;
+use repl_base::system::paths::settings_text;
+use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG};
+
+use super::console::Console;
+use super::loaded::{Loaded, is_true};
+use super::xml::{self, Tag};
+
+const STAY: &str =
+    "set auto-restart to false in FusionPBX's Sofia Global Settings, and flush its cache";
+
+fn is_part_of(service: &Declared) -> bool {
+    super::is_part_of(service) && Path::new(FUSIONPBX_CONFIG).exists()
+}
+
+/// Returns each fault with its remedy.
+pub fn faults(service: &Declared) -> Vec<String> {
+    if !is_part_of(service) {
+        return Vec::new();
+    }
+    let mut found = Vec::from_iter(other_cache(&settings_text(FUSIONPBX_CONFIG)));
+    match Console::default().sip_settings() {
+        Ok(loaded) => {
+            found.extend(follows_address(&loaded).then(|| {
+                format!(
+                    "FreeSWITCH can end all calls when its address is away for a moment: {STAY}. \
+                     That counts from the next start"
+                )
+            }));
+            found.extend(untracked(&loaded).filter(|_| service.recovers_calls));
+        }
+        Err(why) => found.push(format!(
+            "FreeSWITCH's SIP settings are unknown ({why}): {STAY}"
+        )),
+    }
+    found
+}
+
+/// Describes why the server would store no calls.
+pub fn recovery_obstacle(service: &Declared) -> Option<String> {
+    let loaded = is_part_of(service).then(|| Console::default().sip_settings());
+    untracked(&loaded?.ok()?)
+}
+
+fn untracked(loaded: &Loaded) -> Option<String> {
+    let lacking = loaded
+        .profiles()
+        .into_iter()
+        .filter(|own| !own.tracks_calls);
+    let names = Vec::from_iter(lacking.map(|profile| profile.name)).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "call recovery needs track-calls = true: set and enable that in FusionPBX's SIP Profiles \
+             ({names}), and flush its cache"
+        )
+    })
+}
+
+/// Whether a profile restarts when the host's address changes. Both switches are on by default.
+fn follows_address(loaded: &Loaded) -> bool {
+    let tags = xml::tags(&loaded.0);
+    let is_on = |tags: &[Tag<'_>]| is_true(xml::param(tags, "auto-restart").or(Some("true")));
+    xml::elements(&tags, "global_settings")
+        .into_iter()
+        .all(is_on)
+        && xml::elements(&tags, "profile").into_iter().any(is_on)
+}
+
+/// Describes a cache that no start empties. The web server's account may be able to change the
+/// config, so root deletes nothing at a place that it names.
+fn other_cache(config: &str) -> Option<String> {
+    let value = |key: &str| {
+        let mut pairs = config.lines().filter_map(|line| line.split_once('='));
+        Some(pairs.rfind(|(name, _)| name.trim() == key)?.1.trim())
+    };
+    let is_usual = value("cache.method") == Some("file")
+        && value("cache.location").map(Path::new) == Some(Path::new(FUSIONPBX_CACHE));
+    (!is_usual).then(|| {
+        format!(
+            "after a failover, FusionPBX would serve old settings from that host's cache: in \
+             {FUSIONPBX_CONFIG}, set cache.method = file and cache.location = {FUSIONPBX_CACHE}"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_served_settings_decide() {
+        let stays = "<param name='auto-restart' value='false'/>";
+        let tracks = "<param name='track-calls' value='true'/>";
+        for (global, own, follows, is_untracked) in [
+            ("", "", true, true),
+            (
+                "<param name='auto-restart' value='true'/>",
+                tracks,
+                true,
+                false,
+            ),
+            (stays, tracks, false, false),
+            ("", stays, false, true),
+        ] {
+            let loaded = Loaded(format!(
+                "<configuration name='sofia.conf'><global_settings>{global}</global_settings>\
+                 <profile name='internal'>{own}</profile></configuration>"
+            ));
+            assert_eq!(follows_address(&loaded), follows, "{global} {own}");
+            assert_eq!(untracked(&loaded).is_some(), is_untracked, "{own}");
+        }
+    }
+
+    #[test]
+    fn a_cache_at_another_place_is_named() {
+        for (method, place, is_named) in [
+            ("file", "/var/cache/fusionpbx/", false),
+            ("file", "/tmp", true),
+            ("memcache", "/var/cache/fusionpbx", true),
+        ] {
+            let config =
+                format!("cache.method = {method}\r\ncache.location={place}\n#cache.method = x");
+            assert_eq!(other_cache(&config).is_some(), is_named, "{config}");
+        }
+    }
+}
