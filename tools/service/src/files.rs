@@ -6,17 +6,20 @@
 //! | give each path its class | [`class`], [`lists`] |
 //! | copy the carried files to the volume, and back | [`carry`], with [`state`], [`body`] and [`store`] |
 //! | find the changes that the service does not use | [`edits`] |
+//! | read certificates, and the settings of their renewal | [`pem`], [`certbot`] |
 //! | tell the other hosts | [`summary`] |
 //!
 //! All of this can block. `auto-failover` calls it from the threads of `declared/files.rs`.
 
 mod body;
 pub mod carry;
+mod certbot;
 pub mod class;
 pub mod edits;
 pub mod footprint;
 pub mod lists;
 mod packages;
+mod pem;
 mod state;
 pub mod store;
 pub(crate) mod summary;

@@ -34,14 +34,7 @@ fn rows(site: Site<'_>, footprint: &Footprint) -> Vec<Row> {
         .filter(|(_, item)| item.reason != Reason::Listed)
     {
         // A carried directory gets one line.
-        files.insert(
-            service
-                .carry
-                .iter()
-                .find(|root| path.starts_with(root))
-                .unwrap_or(path),
-            &item.reason,
-        );
+        files.insert(site.carried_root(path).unwrap_or(path), &item.reason);
     }
     let mut rows = Vec::new();
     let mut add = |class, kind, name: &str, reason| {
@@ -64,6 +57,14 @@ fn rows(site: Site<'_>, footprint: &Footprint) -> Vec<Row> {
             (Class::Local(why), _) => ("local", why.to_owned()),
         };
         add(class, "file", &path.to_string_lossy(), reason);
+    }
+    for (path, dir) in &footprint.directories {
+        add(
+            "compared",
+            "folder",
+            &path.to_string_lossy(),
+            format!("{}; must only exist", dir.reason),
+        );
     }
     for (name, package) in &footprint.packages {
         add("compared", "package", name, package.reason.to_string());

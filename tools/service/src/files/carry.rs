@@ -4,6 +4,8 @@
 //! it as of the last pass. A file that equals the ledger is at most old, and gets the volume's
 //! state. Any other has been changed here. That change goes to the volume if this host has had the
 //! service since the last pass, and is otherwise kept as an edit. No clock takes part.
+//!
+//! A file that the service has never had is the host's own. It stays, and does not go to the volume.
 
 mod index;
 pub(super) mod install;
@@ -122,6 +124,7 @@ impl Pass {
         ledger
             .files
             .retain(|path, _| is_below(path, ledger.roots.keys()));
+        ledger.shared.retain(|path| is_below(path, carry));
         let added = Vec::from_iter(
             scan.roots
                 .iter()
@@ -180,13 +183,54 @@ impl Pass {
         .run(&mut self.scan);
     }
 
+    fn has_service_had(&self, path: &Path, index: &Index) -> bool {
+        index.files.contains_key(path)
+            || self.ledger.shared.contains(path)
+            || index.removed.iter().any(|removed| removed == path)
+    }
+
+    /// Returns the service's files together with this host's own.
+    fn beside_own(&self, wanted: &Tree, index: &Index) -> Tree {
+        let mut all = wanted.clone();
+        for path in self.scan.files.keys() {
+            // `carry` names such a path as the service's, and its text is kept and reported.
+            let is_edited = || {
+                self.ledger
+                    .changes
+                    .iter()
+                    .any(|change| change.path == *path)
+            };
+            let is_claimed = self.scan.roots.contains(path) && ((self.is_job)(path) || is_edited());
+            if !is_claimed && !self.has_service_had(path, index) {
+                add_with_directories(&mut all, &self.scan.files, path);
+            }
+        }
+        scan::connected(all, &self.scan.roots)
+    }
+
+    /// Whether [`Self::note_shared`] could have an effect.
+    pub(crate) fn has_unshared(&self) -> bool {
+        self.ledger.unshared().next().is_some()
+            || self
+                .scan
+                .files
+                .keys()
+                .any(|path| !self.ledger.files.contains_key(path))
+    }
+
+    /// Records which files of this standby the active host has too.
+    pub(crate) fn note_shared(&mut self, is_shared: impl Fn(&Path) -> bool) {
+        let paths = self.own_files().into_keys().filter(|path| is_shared(path));
+        self.ledger.shared.extend(paths);
+    }
+
     /// Whether this host's change of a path is the newest one.
     fn leads(&self, path: &Path, index: &Index, run: &RunId) -> bool {
         let (root, role) = (self.ledger.roots.iter())
             .find(|(root, _)| path.starts_with(root))
             .expect("the path was scanned");
         // The volume is ahead after a rewind, a restore, or a failed installation.
-        index.files.get(path) == self.ledger.files.get(path)
+        (index.files.get(path) == self.ledger.files.get(path) || !self.has_service_had(path, index))
             && match role {
                 Role::Serving(known) => known == run,
                 Role::Stopped => {
@@ -208,7 +252,8 @@ impl Pass {
             .filter(is_stored)
         {
             if self.leads(&path, index, run) {
-                adopt(&mut wanted, &own, &path);
+                wanted.remove(&path);
+                add_with_directories(&mut wanted, &own, &path);
             } else if own.get(&path) != wanted.get(&path) {
                 self.ledger.note(&path, own.get(&path));
                 adopt(&mut self.ledger.files, &own, &path);
@@ -244,10 +289,18 @@ impl Pass {
         let (old, roots) = (volume.load::<Index>()?, self.scan.roots.clone());
         let (wanted, stored) = (self.merge(&old, run), within(&old.files, &roots));
         self.scan.load(volume, &stored);
-        if wanted != self.scan.files {
+        self.ledger
+            .shared
+            .extend(stored.keys().chain(wanted.keys()).cloned());
+        let present = self.beside_own(&wanted, &old);
+        let own = present
+            .iter()
+            .filter(|(path, state)| state.kind != Kind::Directory && !wanted.contains_key(*path));
+        self.ledger.own = own.map(|(path, _)| path.clone()).collect();
+        if present != self.scan.files {
             self.ledger.coming = wanted.clone();
             self.save()?;
-            self.install(&wanted, &old.parents);
+            self.install(&present, &old.parents);
             self.ledger.coming.clear();
         }
         let mut whole = wanted.clone();
@@ -270,11 +323,20 @@ impl Pass {
         let written = index.write(volume, &self.host, &self.scan, &whole);
         // A change that is not on the volume must still look like one in the next pass.
         let mut known = if written.is_ok() { whole } else { stored };
-        self.ledger.parked.retain(|path, _| {
-            !is_below(path, &roots)
-                || wanted.contains_key(path) && !self.scan.files.contains_key(path)
+        self.ledger.parked.retain(|path, state| match () {
+            () if !is_below(path, &roots) => true,
+            () if wanted.contains_key(path) && !self.scan.files.contains_key(path) => true,
+            () if wanted.get(path) == Some(&*state) => false,
+            // A job that the volume replaces stays parked until a copy of it is kept.
+            () => self
+                .store
+                .body(state)
+                .is_ok_and(|body| install::keep(&self.data_dir, path, body).is_err()),
         });
         let own = self.own_files();
+        self.ledger
+            .shared
+            .retain(|path| own.contains_key(path) || !is_below(path, &roots));
         for path in differing(&self.scan.files, &wanted) {
             adopt(&mut known, &own, &path);
         }
@@ -296,7 +358,7 @@ impl Pass {
             .for_each(|role| *role = Role::Stopped);
     }
 
-    /// Removes the jobs, and notes this host's changes. `is_relieved` is whether another host serves.
+    /// Removes the service's jobs, and notes this host's changes. `is_relieved` is whether another host serves.
     pub(crate) fn stand_by(&mut self, is_relieved: bool) -> io::Result<()> {
         for role in self.ledger.roots.values_mut() {
             if is_relieved || *role != Role::Stopped {
@@ -318,7 +380,9 @@ impl Pass {
         }
         let mut wanted = self.scan.files.clone();
         let jobs = wanted.extract_if(.., |path, state| {
-            is_job(path) && state.kind != Kind::Directory
+            is_job(path)
+                && state.kind != Kind::Directory
+                && (self.scan.roots.contains(path) || self.ledger.shared.contains(path))
         });
         self.ledger.parked.extend(jobs);
         self.save()?;
@@ -345,6 +409,16 @@ impl Pass {
         }
         self.save()?;
         Ok(self.scan.faults)
+    }
+}
+
+/// Fills the gaps of `tree` at and above a path, if `source` has that path.
+fn add_with_directories(tree: &mut Tree, source: &Tree, path: &Path) {
+    for (path, state) in path
+        .ancestors()
+        .map_while(|path| source.get_key_value(path))
+    {
+        tree.entry(path.clone()).or_insert_with(|| state.clone());
     }
 }
 

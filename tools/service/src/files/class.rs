@@ -17,12 +17,11 @@ const SCRATCH_DIRS: &[&str] = &[
     "/var/run",
     "/var/lock",
     "/var/tmp",
-    "/var/backups",
-    "/var/cache",
-    "/var/log",
     "/var/lib/sss",
     "/var/lib/sudo",
 ];
+/// The same holds for these, but the directories in them outlast a boot.
+const OUTPUT_DIRS: &[&str] = &["/var/backups", "/var/cache", "/var/log"];
 const SCRATCH_EXTENSIONS: &[&str] = &["log", "pid", "lock", "tmp"];
 /// Each host delivers its own mail. A mail program runs as a child of the service.
 const MAIL_QUEUES: &[&str] = &[
@@ -107,6 +106,16 @@ const MAIL_SETTINGS: &[&str] = &[
     "/etc/aliases",
     "/etc/aliases.db",
 ];
+/// The starts of the names of mail programs, and of their packages.
+const MAILERS: [&str; 7] = [
+    "exim",
+    "postfix",
+    "postdrop",
+    "sendmail",
+    "msmtp",
+    "ssmtp",
+    "nullmailer",
+];
 pub(super) const CRON_DIR: &str = "/etc/cron.d";
 pub(super) const RENEWAL_DIR: &str = "/etc/letsencrypt/renewal";
 const JOB_DIRS: &[&str] = &[
@@ -131,9 +140,25 @@ pub(super) fn has_extension(path: &Path, extensions: &[&str]) -> bool {
 /// Whether the path is of a log, a cache, a temporary file or waiting mail.
 pub(crate) fn is_scratch(path: &Path) -> bool {
     is_below(path, SCRATCH_DIRS)
+        || is_for_output(path)
         || servers::all().any(|profile| is_below(path, profile.scratch))
         || is_below(path, MAIL_QUEUES)
         || has_extension(path, SCRATCH_EXTENSIONS)
+}
+
+pub(super) fn is_for_output(path: &Path) -> bool {
+    is_below(path, OUTPUT_DIRS)
+}
+
+/// Whether a program, a package or a directory with this name belongs to a mail server.
+pub(super) fn is_mailer(name: &str) -> bool {
+    MAILERS.iter().any(|start| name.starts_with(start))
+}
+
+/// Whether the path is inside a directory of `local`, whose files can be countless.
+pub(super) fn is_in_local_directory(service: &Declared, path: &Path) -> bool {
+    path.parent()
+        .is_some_and(|dir| is_below(dir, &service.local))
 }
 
 /// Whether another host's copy could break this host's boot or network. Hosts may share their resolver.
@@ -186,6 +211,7 @@ pub(super) fn is_mail_setting(path: &Path) -> bool {
 pub(super) fn is_shared(path: &Path) -> bool {
     is_below(path, SHARED_DIRS)
         || servers::all().any(|profile| is_below(path, profile.shared_settings))
+            && !is_below(path, servers::carried_settings())
         || is_mail_setting(path)
 }
 
@@ -214,7 +240,15 @@ pub struct Site<'a> {
     pub service: &'a Declared,
 }
 
-impl Site<'_> {
+impl<'a> Site<'a> {
+    /// Returns the entry of `carry` that covers a path.
+    pub fn carried_root(self, path: &Path) -> Option<&'a PathBuf> {
+        self.service
+            .carry
+            .iter()
+            .find(|root| path.starts_with(root))
+    }
+
     pub fn class_of(self, path: &Path) -> Class {
         let (service, node) = (self.service, self.node);
         let is_own_program = ["replctl", "repld"].iter().any(|name| path.ends_with(name));
@@ -227,6 +261,7 @@ impl Site<'_> {
             () if is_below(path, &service.carry) => return Class::Carried,
             () if is_below(path, &service.local) => "listed under local",
             () if is_below(path, &service.compare) => return Class::Compared,
+            () if is_below(path, servers::licence_directories()) => "a licence for one machine",
             () if is_below(path, NAME_AND_NETWORK) => "the host's name and network",
             () if is_below(path, HOST_STATE) => "the host's own state",
             () if is_below(path, MAIL_QUEUES) => "the mail queue",

@@ -5,19 +5,26 @@
 //! it after a failover.
 
 mod accounts;
+mod active;
 pub mod build;
 pub mod compare;
+pub mod directories;
+mod disks;
+mod libraries;
 mod look;
 pub(crate) mod named;
+pub mod neighbours;
 pub(crate) mod opens;
 pub(crate) mod processes;
+mod references;
+mod series;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nbd_server::config::Node;
 use nbd_server::internal::host::durable;
@@ -25,15 +32,20 @@ use nbd_server::internal::protection::Kind;
 use repl_base::system::shortage;
 use serde::{Deserialize, Serialize};
 
+use super::class::Site;
 use super::packages::Packages;
 use accounts::Account;
+use directories::Directory;
 use look::{Look, Looks};
+use neighbours::Neighbours;
+use references::Reference;
 
 /// The most files in a footprint, and the most uses. A package counts as a few.
 const FILES_MAX: usize = 4000;
 const PATH_BYTES_MAX: usize = 400;
 
-/// Later versions must be able to read this.
+/// Later versions must be able to read this, and so must 0.4.0, which refuses a further variant of
+/// [`Reason`] or [`Look`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Footprint {
@@ -41,7 +53,7 @@ pub struct Footprint {
     pub host: String,
     /// The distribution of `host`.
     system: String,
-    /// The files that were opened. Each survey computes the other fields again.
+    /// The files that were opened.
     uses: BTreeMap<PathBuf, Use>,
     /// A package's files are left out, unless they are settings or have been changed.
     pub files: BTreeMap<PathBuf, Item>,
@@ -51,6 +63,18 @@ pub struct Footprint {
     owners: BTreeSet<(Kind, String)>,
     /// Whether a limit has left files out.
     pub(crate) is_cut: bool,
+    /// The directories to which the service writes.
+    pub directories: BTreeMap<PathBuf, Directory>,
+    /// The named files, as their settings spell them.
+    references: BTreeMap<PathBuf, Reference>,
+    /// The Unix time at which each carried certificate ends.
+    certificate_ends: BTreeMap<PathBuf, i64>,
+    /// The certificates of certbot that are not carried, each with the service's copy of its key.
+    pub(super) copied_lineages: BTreeMap<PathBuf, PathBuf>,
+    /// Whether the service has each path of `carry`. `files` also lists the missing ones.
+    carried_roots: BTreeMap<PathBuf, bool>,
+    /// The host's own files below a carried path that the service uses.
+    used_own_files: BTreeSet<PathBuf>,
 }
 
 /// One process's use of a file.
@@ -64,6 +88,14 @@ pub(crate) struct Sighting {
 }
 
 impl Sighting {
+    fn read_by(program: &str) -> Self {
+        Self {
+            program: program.to_owned(),
+            is_read: true,
+            is_written: false,
+        }
+    }
+
     /// Returns whether `other` has added anything.
     fn add(&mut self, other: &Self) -> bool {
         let before = (self.is_read, self.is_written);
@@ -147,6 +179,7 @@ impl fmt::Display for Reason {
 pub(crate) struct Examiner {
     packages: Packages,
     looks: Looks,
+    neighbours: Neighbours,
     /// Why the last survey or comparison could not read a file.
     unread: Option<String>,
     /// Whether the cause was a [`shortage`], which may have hidden other files too.
@@ -155,7 +188,7 @@ pub(crate) struct Examiner {
 
 impl Examiner {
     /// Returns `None` if the path cannot be read, which does not mean that it is missing.
-    fn look_at(&mut self, path: &std::path::Path) -> Option<Look> {
+    fn look_at(&mut self, path: &Path) -> Option<Look> {
         let look = self.looks.at(path);
         // A link in the path has no error number. Its target is compared instead.
         if let Err(error) = &look
@@ -179,6 +212,27 @@ impl Examiner {
 }
 
 impl Footprint {
+    fn is_written(&self, path: &Path) -> bool {
+        self.uses
+            .get(path)
+            .is_some_and(|used| used.sighting.is_written)
+    }
+
+    /// Whether the service has this carried file, if that is known.
+    pub(crate) fn has_carried(&self, site: Site<'_>, path: &Path) -> Option<bool> {
+        let root = site.carried_root(path)?;
+        match self.carried_roots.get(root) {
+            known if root == path => known.copied(),
+            // The footprint also lists a file that the service has used only on another host.
+            _ if self.files.contains_key(path) => Some(
+                self.uses
+                    .get(path)
+                    .is_none_or(|used| used.host == self.host),
+            ),
+            known => known.filter(|_| !self.is_cut).map(|_| false),
+        }
+    }
+
     /// Adds the new uses of an unreliable survey. A file may not be opened again for months.
     pub(crate) fn with_uses_of(mut self, other: Self) -> Self {
         for (path, used) in other.uses {

@@ -37,7 +37,7 @@ pub(super) struct Owner {
 
 impl Owner {
     /// Whether a file was written after its package was installed. A package has times in whole seconds.
-    pub(super) fn precedes(&self, file: &Metadata) -> bool {
+    fn precedes(&self, file: &Metadata) -> bool {
         self.list
             .as_deref()
             .and_then(modified)
@@ -213,6 +213,14 @@ impl Packages {
     /// Returns the result of [`Self::look_up`].
     pub(super) fn owner(&self, path: &Path) -> Option<&Owner> {
         self.owners.get(path)?.as_ref()
+    }
+
+    /// Whether a package's file has been changed since its installation.
+    pub(super) fn is_changed(&self, path: &Path) -> bool {
+        self.owner(path).is_some_and(|owner| {
+            path.symlink_metadata()
+                .is_ok_and(|file| file.is_file() && owner.precedes(&file))
+        })
     }
 
     /// Whether a package has brought these contents for `path`.

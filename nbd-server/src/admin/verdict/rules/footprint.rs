@@ -11,7 +11,7 @@ fn rated(host: Host<'_>, findings: &[Finding]) -> Vec<Difference> {
     let rate = |finding: &Finding| {
         let (harm, severity) = match (finding.severity, finding.code()) {
             (Severity::Notice, _) => (Harm::Unknown, Severity::Notice),
-            (_, Some(Code::UnusedEdit)) => (Harm::Unattended, Severity::Degraded),
+            (_, Some(Code::UnusedEdit | Code::OldCopy)) => (Harm::Unattended, Severity::Degraded),
             _ => (Harm::Drift, Severity::Degraded),
         };
         Difference {

@@ -237,7 +237,7 @@ impl Files {
 
     /// Observes the service's processes until the result is dropped.
     pub(super) fn observe(&self) -> Option<Opens> {
-        Opens::start(&self.inbox, &self.footprint_worker.bell)
+        Opens::start(&self.declared, &self.inbox, &self.footprint_worker.bell)
     }
 
     /// Installs the carried files before the units start. Nothing here can keep them from starting.

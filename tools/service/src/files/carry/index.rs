@@ -12,6 +12,8 @@ use crate::files::class::is_below;
 use crate::files::state::{Access, Place, Tree, differing};
 use crate::files::store::Store;
 
+const REMOVED_MAX: usize = 1000;
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Index {
     /// Each path of `carry`, with the host that has served with it last.
@@ -19,6 +21,9 @@ pub(super) struct Index {
     /// The directories above those paths.
     pub(super) parents: BTreeMap<PathBuf, Access>,
     pub(super) files: Tree,
+    /// The last paths that have left `files`, the oldest first. Version 0.4.0 drops this list.
+    #[serde(default)]
+    pub(super) removed: Vec<PathBuf>,
 }
 
 impl Index {
@@ -37,6 +42,10 @@ impl Index {
                 let _ = place.sync();
             }
         }
+        self.removed.extend(within(&self.files, roots).into_keys());
+        self.removed.retain(|path| !files.contains_key(path));
+        self.removed
+            .drain(..self.removed.len().saturating_sub(REMOVED_MAX));
         self.roots.retain(|root, _| !is_below(root, roots));
         self.files
             .retain(|path, _| is_below(path, self.roots.keys()) && !is_below(path, roots));
@@ -44,7 +53,8 @@ impl Index {
         self.roots
             .extend(roots.iter().map(|root| (root.clone(), host.to_owned())));
         // A directory that has kept a file from being installed must not become the model.
-        let behind = differing(files, &scan.files);
+        let mut behind = differing(files, &scan.files);
+        behind.retain(|path| files.contains_key(path));
         for dir in roots.iter().flat_map(|root| root.ancestors().skip(1)) {
             if !self.parents.contains_key(dir) || !behind.iter().any(|path| path.starts_with(dir)) {
                 self.parents

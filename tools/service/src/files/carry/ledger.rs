@@ -1,15 +1,16 @@
 //! What one host knows about its own carried files. Later versions must be able to read it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nbd_server::internal::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
 use super::RunId;
 use crate::files::class;
 use crate::files::state::{Kind, State, Sum, Tree};
-use crate::files::store::Store;
+use crate::files::store::{INDEX, Store};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -49,11 +50,35 @@ pub(in super::super) struct Ledger {
     /// The jobs that were removed from this host while it stands by.
     pub(super) parked: Tree,
     pub(in super::super) changes: Vec<Change>,
+    /// The paths of this host that the service is known to have had too.
+    #[serde(default)]
+    pub(super) shared: BTreeSet<PathBuf>,
+    /// The files that stayed beside the volume's when this host last served.
+    #[serde(default)]
+    pub(in super::super) own: BTreeSet<PathBuf>,
 }
 
 impl Ledger {
     pub(in super::super) fn dir(data_dir: &Path) -> PathBuf {
         data_dir.join("carried")
+    }
+
+    /// Returns the last saved ledger, without waiting for a pass. A pass reports a damaged one.
+    pub(in super::super) fn peek(data_dir: &Path, watch: &PathWatch) -> Self {
+        let file = Self::dir(data_dir).join(INDEX);
+        watch.add_file(&file);
+        serde_json::from_slice(&std::fs::read(file).unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// Returns the files and links that the service is not known to have had.
+    pub(in super::super) fn unshared(&self) -> impl Iterator<Item = &PathBuf> {
+        let files = self
+            .files
+            .iter()
+            .filter(|(_, state)| state.kind != Kind::Directory);
+        files
+            .map(|(path, _)| path)
+            .filter(|path| !self.shared.contains(*path))
     }
 
     pub(super) fn sums(&self) -> impl Iterator<Item = &Sum> {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::server::ParsedCertificate;
 
 use crate::files::body::Body;
 use crate::files::class::is_leftover;
+use crate::files::pem::{Certificate, PublicKey};
 use crate::files::state::{Contents, Kind, Tree};
 
 const LINKS_MAX: usize = 8;
@@ -19,7 +18,7 @@ struct Half {
     is_key: bool,
     /// certbot's links form one pair, and the files of each renewal form another.
     kind: Kind,
-    public_key: Vec<u8>,
+    public_key: PublicKey,
 }
 
 impl Half {
@@ -29,14 +28,8 @@ impl Half {
             PrivateKeyDer::from_pem_slice(pem),
             CertificateDer::from_pem_slice(pem),
         ) {
-            (Ok(key), Err(_)) => (true, any_supported_type(&key).ok()?.public_key()?.to_vec()),
-            (Err(_), Ok(first)) => (
-                false,
-                ParsedCertificate::try_from(&first)
-                    .ok()?
-                    .subject_public_key_info()
-                    .to_vec(),
-            ),
+            (Ok(_), Err(_)) => (true, PublicKey::of_private(pem)?),
+            (Err(_), Ok(_)) => (false, Certificate::first_in(pem)?.key),
             _ => return None,
         };
         Some(Self {

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use repl_base::system::paths::{paths_in, settings_text};
+use repl_base::system::paths::settings_text;
 
+use crate::files::certbot::{self, Lineage};
 use crate::files::class::{self, Class, Site, is_below};
 use crate::files::footprint::Footprint;
 
-const CERTBOT: &str = "/etc/letsencrypt";
 const CERTIFICATE_DIRS: [&str; 2] = ["/etc/ssl", "/etc/pki/tls"];
 
 /// The sentence that root reads before anything is carried.
@@ -19,39 +19,13 @@ pub const RISK: &str = "A host installs carried files as root, and obeys some, s
 /// Paths, each with the words for its kind.
 pub type Proposal = BTreeMap<PathBuf, &'static str>;
 
-/// Returns the name of the certbot certificate to which a path belongs.
-fn lineage(path: &Path) -> Option<&str> {
-    let mut names = path.strip_prefix(CERTBOT).ok()?.iter();
-    names
-        .next()
-        .filter(|dir| *dir == "live" || *dir == "archive")?;
-    names.next()?.to_str()
+fn lineage(path: &Path) -> Option<Lineage<'static>> {
+    Lineage::of(Path::new(certbot::DIR), path)
 }
 
 /// Returns all that certbot needs to renew the certificate at `path` on another host, or else `path`.
 pub(crate) fn with_renewal(path: &Path) -> Vec<PathBuf> {
-    let (Some(name), top) = (lineage(path), Path::new(CERTBOT)) else {
-        return vec![path.to_owned()];
-    };
-    let renewal = Path::new(class::RENEWAL_DIR).join(format!("{name}.conf"));
-    let text = settings_text(&renewal);
-    let id = text
-        .lines()
-        .find_map(|line| line.strip_prefix("account ="))
-        .map(str::trim);
-    let servers = paths_in(top.join("accounts")).flat_map(paths_in);
-    let accounts = servers
-        .flat_map(paths_in)
-        .filter(|dir| id.is_some_and(|id| dir.ends_with(id)));
-    let own = [
-        top.join("live").join(name),
-        top.join("archive").join(name),
-        renewal,
-        top.join("renewal-hooks"),
-    ];
-    own.into_iter()
-        .chain(accounts.flat_map(|dir| dir.canonicalize()))
-        .collect()
+    lineage(path).map_or_else(|| vec![path.to_owned()], |lineage| lineage.paths())
 }
 
 /// Returns the known kinds that are not carried yet. `project_files` are those of Compose.
@@ -92,7 +66,8 @@ pub fn propose(site: Site<'_>, footprint: &Footprint, project_files: Vec<PathBuf
         keys.iter()
             .any(|(_, key)| super::pairs::belong_together(text, key))
     });
-    for (path, _) in keys.iter().chain(certificates) {
+    let used = keys.iter().chain(certificates).map(|(path, _)| *path);
+    for path in used.chain(footprint.copied_lineages.keys()) {
         found.extend(
             with_renewal(path)
                 .into_iter()

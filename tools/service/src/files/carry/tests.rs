@@ -123,6 +123,7 @@ fn files_links_removals_and_modes_follow_but_no_setuid_bit() {
     for (name, text) in [
         ("a/x", "new"),
         ("b/x", "old"),
+        ("a/gone", "first"),
         ("b/gone", "own"),
         ("a/closed/dir/f", "f"),
     ] {
@@ -131,7 +132,9 @@ fn files_links_removals_and_modes_follow_but_no_setuid_bit() {
     symlink("f", world.path("a/closed/dir/link")).unwrap();
     world.chmod("a/x", 0o6750);
     world.chmod("a/closed", 0o710);
-    assert_eq!([world.start("a"), world.start("b")], [[], []]);
+    assert_eq!(world.start("a"), []);
+    fs::remove_file(world.path("a/gone")).unwrap();
+    assert_eq!([world.serve("a"), world.start("b")], [[], []]);
     assert_eq!(
         ["b/x", "b/gone", "b/closed/dir/link"].map(|name| world.read(name)),
         ["new", "missing", "f"]
@@ -383,4 +386,94 @@ fn a_link_with_the_text_of_a_file_is_an_edit_and_is_kept_as_a_link() {
     world.start("b");
     let kept = below(&world.path("data-b/replaced"), &world.path("etc"));
     assert_eq!(Vec::from_iter(paths_in(&kept)), [kept.join("x.~link-1~")]);
+}
+
+#[test]
+fn a_file_that_the_service_never_had_stays_on_its_host_until_it_is_changed_there() {
+    let mut world = World::new(&["hooks", "x"]);
+    let own = ["b/hooks/deploy/mail", "b/x"];
+    own.iter().for_each(|name| world.write(name, "own"));
+    world.stand_by("b");
+    for host in ["a", "b", "a", "b"] {
+        assert_eq!([world.start(host), world.serve(host)], [[], []]);
+        world.stop(host);
+    }
+    assert_eq!(own.map(|name| world.read(name)), ["own"; 2]);
+    assert!(paths_in(world.path("a")).next().is_none() && world.edits("b").is_empty());
+
+    world.start("b");
+    world.write("b/hooks/deploy/pbx", "new");
+    world.write("b/x", "changed");
+    world.serve("b");
+    world.start("a");
+    assert_eq!(
+        ["a/hooks/deploy/pbx", "a/hooks/deploy/mail", "a/x"].map(|name| world.read(name)),
+        ["new", "missing", "changed"]
+    );
+
+    fs::remove_dir_all(world.path("a/hooks")).unwrap();
+    world.serve("a");
+    assert_eq!(world.start("b"), []);
+    assert_eq!(
+        ["b/hooks/deploy/pbx", own[0]].map(|name| world.read(name)),
+        ["missing", "own"]
+    );
+}
+
+#[test]
+fn a_removal_follows_from_a_volume_that_has_no_list_of_removals() {
+    let mut world = World::new(&["dir"]);
+    world.write("a/dir/served", "");
+    for host in ["a", "b", "a"] {
+        world.start(host);
+    }
+    world.write("b/dir/listed", "");
+    world.pass("b", |pass, _| {
+        pass.note_shared(|path| path.ends_with("listed"))
+    });
+    fs::remove_file(world.path("a/dir/served")).unwrap();
+    world.serve("a");
+    let mut index = world.volume().load::<serde_json::Value>().unwrap();
+    index.as_object_mut().unwrap().remove("removed").unwrap();
+    world.write("volume/index.json", &index.to_string());
+    world.start("b");
+    assert_eq!(paths_in(world.path("b/dir")).count(), 0);
+}
+
+#[test]
+fn a_standby_keeps_its_own_job_in_a_carried_directory() {
+    let mut world = World::new(&["dir", "job"]);
+    let names = ["b/dir/mail/job", "b/dir/pbx/job", "b/job"];
+    for name in names.into_iter().chain(["a/dir/pbx/job"]) {
+        world.write(name, name);
+    }
+    world.start("a");
+    world.pass("b", |pass, _| {
+        pass.note_shared(|path| path.ends_with("pbx/job"))
+    });
+    for _ in 0..2 {
+        world.stand_by("b");
+        assert_eq!(
+            names.map(|name| world.read(name)),
+            [names[0], "missing", "missing"]
+        );
+        world.start("b");
+    }
+    assert!(world.has_kept("b", "b/job"));
+}
+
+#[test]
+fn a_certificate_without_extensions_fits_its_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let (key, file) = (pair().1, dir.path().join("key"));
+    fs::write(&file, &key).unwrap();
+    // OpenSSL 3.2 and later make version 1 only with that option.
+    let script = "openssl req -new -x509v1 -config /dev/null -subj /CN=pbx -key $0 || openssl x509 -new -subj /CN=pbx -key $0";
+    let made = std::process::Command::new("sh")
+        .args(["-c", script])
+        .arg(file)
+        .output();
+    let certificate = String::from_utf8(made.unwrap().stdout).unwrap();
+    assert!(pairs::belong_together(&certificate, &key), "{certificate}");
+    assert!(!pairs::belong_together(&certificate, &pair().1));
 }

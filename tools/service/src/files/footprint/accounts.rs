@@ -40,11 +40,19 @@ impl Account {
 
     /// Whether the account with this `name` can read a path that has no links.
     pub(super) fn can_read(&self, name: &str, path: &Path) -> bool {
+        self.has_right(name, path, 0o4)
+    }
+
+    pub(super) fn can_write(&self, name: &str, path: &Path) -> bool {
+        self.has_right(name, path, 0o2)
+    }
+
+    fn has_right(&self, name: &str, path: &Path, mode_bit: u32) -> bool {
         let allows = |(depth, path)| {
             let Ok(Some(place)) = Place::open(path) else {
                 return false;
             };
-            let bit = if depth == 0 { 0o4 } else { 0o1 };
+            let bit = if depth == 0 { mode_bit } else { 0o1 };
             std::os::unix::fs::MetadataExt::mode(&place.facts) & bit != 0 || {
                 let access = place.access();
                 let is_in_acl = access

@@ -1,5 +1,9 @@
 //! Builds the footprint on the host that runs the service.
 
+mod certificates;
+mod needs;
+mod settings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,20 +13,23 @@ use nbd_server::internal::admin::files::usual_paths;
 use nbd_server::internal::host::mount_table::Mount;
 use nbd_server::internal::host::path_watch::PathWatch;
 use nbd_server::internal::protection::{Kind, name_of};
-use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts;
 use repl_base::system::paths::{paths_in, settings_text};
 
 use super::accounts::Account;
+use super::disks::Disks;
 use super::look::{Look, effective_lines};
+use super::named::Mention;
 use super::processes::{Members, native_units};
 use super::{
-    Examiner, FILES_MAX, Footprint, Item, PATH_BYTES_MAX, Package, Reason, Sightings, Use, named,
+    Examiner, FILES_MAX, Footprint, Item, PATH_BYTES_MAX, Package, Reason, Sighting, Sightings,
+    Use, directories, libraries, named,
 };
+use crate::files::carry::Ledger;
 use crate::files::class::{self, Class, Site, is_below};
 use crate::files::packages;
 use crate::files::state::Place;
-use crate::systems::bound_directories;
+use crate::systems::{bound_directories, roots};
 
 const MONTH_SECONDS: u64 = 30 * 24 * 3600;
 /// A file that was not used for this long leaves the footprint. Some jobs run once a year.
@@ -31,9 +38,6 @@ const UNUSED_MONTHS_MAX: u64 = 14;
 const PACKAGE_USES_MAX: usize = 8;
 /// The most entries that are searched in a directory of the service, or in one that is named.
 const ENTRIES_MAX: usize = 1000;
-/// A settings file may name a script, which names its own settings.
-const NAMING_DEPTH: usize = 3;
-const TEXT_BYTES_MAX: u64 = 1 << 20;
 
 /// Returns the footprint as a command can see it: without the files that are open only briefly,
 /// unless `auto-failover` has seen those.
@@ -49,6 +53,15 @@ pub(super) fn is_in_open_list(path: &Path) -> bool {
     dir.ends_with(".d") || dir.ends_with("-enabled")
 }
 
+fn this_month() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / MONTH_SECONDS
+}
+
+fn has_plain_name(path: &Path) -> bool {
+    path.to_str()
+        .is_some_and(|name| name.len() <= PATH_BYTES_MAX && !name.contains(char::is_control))
+}
+
 struct Builder<'a> {
     site: Site<'a>,
     examiner: &'a mut Examiner,
@@ -57,6 +70,15 @@ struct Builder<'a> {
     table: Vec<Mount>,
     result: Footprint,
     found: BTreeMap<PathBuf, Reason>,
+    disks: Disks,
+    /// The host's own files below the carried paths.
+    own_files: BTreeSet<PathBuf>,
+    /// Each setting with a path that it names.
+    mentions: Vec<(PathBuf, PathBuf, Mention)>,
+    /// The directories to which the service is known to write.
+    outputs: BTreeMap<PathBuf, Reason>,
+    /// The directories that a start of the service creates.
+    made_at_start: Vec<PathBuf>,
 }
 
 impl Examiner {
@@ -75,21 +97,36 @@ impl Examiner {
             uses: last.uses.clone(),
             ..Footprint::default()
         };
+        let table = mounts::around_shares();
         let mut builder = Builder {
             site,
             examiner: self,
             watch,
-            table: mounts::around_shares(),
+            made_at_start: roots(site.service)
+                .map(|dir| mounts::point_for(&table, dir))
+                .collect(),
+            table,
             result,
             found: BTreeMap::new(),
+            disks: Disks::read(site.service),
+            own_files: Ledger::peek(&site.node.data_dir, watch).own,
+            mentions: Vec::new(),
+            outputs: BTreeMap::new(),
         };
         builder.add_units();
         builder.add_jobs();
-        builder.remember(sightings);
+        let plugins = builder.add_renewals();
+        builder.note_writes(&sightings);
+        builder.remember([sightings, plugins].concat());
         builder.add_uses();
         builder.add_enabling_links();
         builder.add_listed();
-        builder.add_named();
+        let settings = builder.replicated_settings();
+        builder.add_named(&settings);
+        builder.add_directories(last);
+        builder.add_references(last);
+        builder.add_certificate_ends();
+        builder.add_copied_lineages(&settings);
         builder.add_usual();
         builder.describe(last)
     }
@@ -108,11 +145,14 @@ impl Examiner {
 
 impl Builder<'_> {
     fn may_list(&self, path: &Path) -> bool {
-        path.to_str()
-            .is_some_and(|name| name.len() <= PATH_BYTES_MAX && !name.contains(char::is_control))
+        has_plain_name(path)
             && match self.site.class_of(path) {
                 Class::Replicated => false,
-                Class::Local(_) => !class::is_scratch(path) && !class::is_generated(path),
+                Class::Local(_) => {
+                    !class::is_scratch(path)
+                        && !class::is_generated(path)
+                        && !class::is_in_local_directory(self.site.service, path)
+                }
                 _ => true,
             }
             && !mounts::may_hang(&self.table, path)
@@ -121,6 +161,9 @@ impl Builder<'_> {
     fn add(&mut self, path: PathBuf, reason: &Reason) {
         if self.found.len() >= FILES_MAX {
             self.result.is_cut = true;
+        } else if self.own_files.contains(&path) && self.site.class_of(&path) == Class::Carried {
+            let is_used = !matches!(reason, Reason::Listed | Reason::Known);
+            self.result.used_own_files.extend(is_used.then_some(path));
         } else if !self.found.contains_key(&path) && self.may_list(&path) {
             self.found.insert(path, reason.clone());
         }
@@ -154,10 +197,9 @@ impl Builder<'_> {
                     .chain([file])
                 {
                     self.add_way(&file, &Reason::Unit(unit.clone()));
-                    for name in settings_text(file)
-                        .lines()
-                        .filter_map(|line| line.strip_prefix("User="))
-                    {
+                    let text = settings_text(file);
+                    self.made_at_start.extend(directories::made_by_unit(&text));
+                    for name in text.lines().filter_map(|line| line.strip_prefix("User=")) {
                         self.add_account(name.trim(), false);
                     }
                 }
@@ -205,25 +247,16 @@ impl Builder<'_> {
                 }
             }
         }
-        if self
-            .site
-            .service
-            .carry
-            .iter()
-            .any(|path| path.starts_with(class::RENEWAL_DIR) && path.exists())
-        {
-            self.add_way(
-                "/usr/bin/certbot".as_ref(),
-                &Reason::JobsOf("certbot".to_owned()),
-            );
-        }
+    }
+
+    /// Returns the file for which a cache stands. An account can give its own cache any name.
+    fn source_of(&self, cache: &Path) -> Option<PathBuf> {
+        let source = named::way_to(&self.table, &libraries::source_of(cache)?)?.pop()?;
+        (self.is_readable(&source) || named::is_fixed(cache)).then_some(source)
     }
 
     fn remember(&mut self, sightings: Sightings) {
-        let (me, month) = (
-            &self.site.node.name,
-            UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / MONTH_SECONDS,
-        );
+        let (me, month) = (&self.site.node.name, this_month());
         // A file that was removed on another host is needed again only if it is used again.
         self.result.uses.retain(|_, used| {
             month.saturating_sub(used.month) <= UNUSED_MONTHS_MAX
@@ -233,6 +266,10 @@ impl Builder<'_> {
         let is_file =
             |path: &Path| matches!(Place::open(path), Ok(Some(place)) if place.facts.is_file());
         for (path, sighting) in sightings {
+            let (path, sighting) = match self.source_of(&path) {
+                Some(source) => (source, Sighting::read_by(&sighting.program)),
+                None => (path, sighting),
+            };
             if self.result.uses.contains_key(&path) || self.may_list(&path) && is_file(&path) {
                 let used = self.result.uses.entry(path).or_insert_with(|| Use {
                     sighting: sighting.clone(),
@@ -248,17 +285,8 @@ impl Builder<'_> {
     fn is_packaged(&self, path: &Path) -> bool {
         !path.starts_with("/etc")
             && self.examiner.packages.owner(path).is_some()
-            && !self.is_changed(path)
+            && !self.examiner.packages.is_changed(path)
             && !is_below(path, &self.site.service.compare)
-    }
-
-    /// Whether a package's file has been changed since its installation.
-    fn is_changed(&self, path: &Path) -> bool {
-        let owner = self.examiner.packages.owner(path);
-        owner.is_some_and(|owner| {
-            path.symlink_metadata()
-                .is_ok_and(|file| file.is_file() && owner.precedes(&file))
-        })
     }
 
     /// An account must not be able to draw a file that it cannot read into the advice or the plan.
@@ -273,7 +301,10 @@ impl Builder<'_> {
 
     fn add_uses(&mut self) {
         let (mut uses, me) = (std::mem::take(&mut self.result.uses), &self.site.node.name);
-        uses.retain(|path, _| !mounts::may_hang(&self.table, path));
+        uses.retain(|path, _| {
+            !mounts::may_hang(&self.table, path)
+                && !class::is_in_local_directory(self.site.service, path)
+        });
         self.examiner.packages.look_up(uses.keys());
         let (mut counts, is_full) = (BTreeMap::<_, usize>::new(), uses.len() > FILES_MAX);
         for (path, mut used) in uses {
@@ -382,139 +413,6 @@ impl Builder<'_> {
         }
     }
 
-    /// Returns the settings and links in the service's directories.
-    fn replicated_settings(&self) -> Vec<PathBuf> {
-        let mut found = Vec::new();
-        for top in bound_directories(self.site.service).filter(|dir| !dir.starts_with("/var/log")) {
-            let top = mounts::point_for(&self.table, top);
-            let has_only_settings = top.starts_with("/etc");
-            let enters = |dir: &Path| match has_only_settings {
-                true => {
-                    self.watch.add_entries(dir);
-                    true
-                }
-                false => dir == top || dir.parent() == Some(&top),
-            };
-            let entries = named::walk(&self.table, &top, ENTRIES_MAX, enters).into_iter();
-            let settings = entries.filter(|(path, file)| {
-                named::is_setting(path, file) || has_only_settings && file.is_symlink()
-            });
-            found.extend(settings.map(|(path, _)| path));
-        }
-        found
-    }
-
-    fn add_named(&mut self) {
-        // A path in a container's settings refers to the container's own files.
-        if native_units(self.site.service).next().is_none() {
-            return;
-        }
-        let (mut sources, mut done) = (self.replicated_settings(), BTreeSet::new());
-        for _ in 0..NAMING_DEPTH {
-            self.examiner.packages.look_up(self.found.keys());
-            let has_settings = |(path, reason): &(&PathBuf, &Reason)| match reason {
-                Reason::Unit(_) => true,
-                Reason::WrittenBy(_) => false,
-                _ => {
-                    !self.is_packaged(path)
-                        && !class::is_mail_setting(path)
-                        && !matches!(self.site.class_of(path), Class::Local(_))
-                }
-            };
-            sources.extend(
-                self.found
-                    .iter()
-                    .filter(|(path, _)| done.insert((*path).clone()))
-                    .filter(has_settings)
-                    .map(|(path, _)| path.clone()),
-            );
-            let ways = Vec::from_iter(sources.drain(..).flat_map(|file| {
-                Vec::from_iter(
-                    self.named_in(&file)
-                        .into_iter()
-                        .map(|way| (file.clone(), way)),
-                )
-            }));
-            self.examiner
-                .packages
-                .look_up(ways.iter().flat_map(|(_, way)| way));
-            for (file, way) in ways {
-                let (target, reason) = (way[way.len() - 1].clone(), Reason::NamedIn(file.clone()));
-                if target.is_dir() && self.site.class_of(&target) != Class::Replicated {
-                    // A script names the directories to which it writes, and packages those of the host.
-                    let is_of_host = self.examiner.packages.owner(&target).is_some()
-                        || target.iter().count() <= 2
-                        || target.starts_with("/usr/local") && target.iter().count() <= 4;
-                    if is_of_host || self.site.class_of(&file) != Class::Replicated {
-                        continue;
-                    }
-                    self.add_entries(&target, &reason);
-                }
-                for path in way {
-                    if self.found.get(&path) == Some(&Reason::Listed) {
-                        self.found.remove(&path);
-                    }
-                    let is_own_link = path == file;
-                    self.add(
-                        path,
-                        &if is_own_link {
-                            Reason::LinkTo(target.clone())
-                        } else {
-                            reason.clone()
-                        },
-                    );
-                }
-            }
-        }
-    }
-
-    /// Returns the way to each existing path that a file names, or to which it is a link.
-    fn named_in(&self, file: &Path) -> Vec<Vec<PathBuf>> {
-        self.watch.add_file(file);
-        let Some(place) = Place::open(file)
-            .ok()
-            .flatten()
-            .filter(|place| place.facts.len() <= TEXT_BYTES_MAX)
-        else {
-            return Vec::new();
-        };
-        let bytes = place
-            .contents()
-            .ok()
-            .filter(|bytes| !bytes.contains(&0) && !bytes.starts_with(b"-----BEGIN"));
-        let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
-        let mut ways = Vec::new();
-        for path in if place.facts.is_symlink() {
-            [file].into()
-        } else {
-            named::paths(&text)
-        } {
-            let dir = path
-                .parent()
-                .and_then(|dir| named::way_to(&self.table, dir));
-            match named::way_to(&self.table, path) {
-                Some(way) => ways.push(way),
-                None if dir.is_some() && self.site.class_of(path) == Class::Compared => {
-                    self.watch.add_file(path);
-                    ways.extend(
-                        named::with_extensions(path)
-                            .filter_map(|path| named::way_to(&self.table, &path)),
-                    );
-                }
-                None => {}
-            }
-        }
-        let is_of_root = || {
-            !place.facts.is_symlink()
-                && Anchor::open(file).is_ok_and(|file| file.is_fixed() && file.is_closed())
-        };
-        ways.retain(|way| {
-            way.iter().any(|path| self.may_list(path))
-                && (self.is_readable(&way[way.len() - 1]) || is_of_root())
-        });
-        ways
-    }
-
     fn add_usual(&mut self) {
         // The kernel reports only the packaged file to which this link leads.
         self.add_way("/etc/localtime".as_ref(), &Reason::Known);
@@ -525,6 +423,10 @@ impl Builder<'_> {
         }
         for root in &self.site.service.carry {
             let is_there = matches!(Place::open(root), Ok(Some(_)));
+            self.watch.add_file(root);
+            self.result
+                .carried_roots
+                .insert(root.clone(), is_there && !self.own_files.contains(root));
             for dir in root
                 .ancestors()
                 .skip(1)
@@ -610,7 +512,7 @@ impl Builder<'_> {
                     .extend(places.flat_map(|place| place.access().accounts()));
             }
             let (is_edited, is_fixed) = (
-                path.starts_with("/etc") && self.is_changed(&path),
+                path.starts_with("/etc") && self.examiner.packages.is_changed(&path),
                 look.is_some() && named::is_fixed(&path),
             );
             self.result.files.insert(

@@ -1,5 +1,6 @@
 //! Compares a standby with the active host's footprint, and words the differences.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::{Code, Finding, Severity};
@@ -12,25 +13,17 @@ use repl_base::system::mounts;
 
 use super::accounts::Account;
 use super::build::is_in_open_list;
+use super::libraries::library_of;
 use super::look::Look;
-use super::{Examiner, Footprint, Item, Reason, named};
-use crate::files::class::{self, Class, Site};
+use super::series::Series;
+use super::{Examiner, Footprint, Item, Reason, directories, named};
+use crate::files::carry::Ledger;
+use crate::files::class::{self, Class, Site, is_mailer};
 use crate::files::packages;
-use crate::files::words::{arguments, some_of, word};
+use crate::files::words::{SEE_STATUS, arguments, some_of, word};
 
 const EFFECT: &str = "so the service may not work on one of them";
-const SEE_STATUS: &str = "replctl status --all has the commands";
 const CARRIED_AT_ONCE_MAX: usize = 12;
-/// The starts of the names of mail programs, and of their packages.
-const MAILERS: [&str; 7] = [
-    "exim",
-    "postfix",
-    "postdrop",
-    "sendmail",
-    "msmtp",
-    "ssmtp",
-    "nullmailer",
-];
 /// Every program loads those that the host's own settings name.
 const LOGIN_MODULES: [&str; 3] = ["libnss-", "libpam-", "sssd"];
 
@@ -54,6 +47,17 @@ impl Mismatch<'_> {
         ) && self.item.package.is_none()
             && self.item.reason != Reason::Listed
             && !class::is_shared(self.path)
+            && library_of(self.path).is_none()
+    }
+
+    /// Returns the file's library if this host lacks all of it. A script loads more files later.
+    fn missing_library(&self) -> Option<&Path> {
+        library_of(self.path).filter(|top| {
+            self.item.is_fixed
+                && self.item.package.is_none()
+                && top.symlink_metadata().is_err()
+                && named::is_fixed(top)
+        })
     }
 }
 
@@ -81,6 +85,9 @@ impl Examiner {
         };
         self.refresh(watch);
         let has_same_system = model.system == packages::system();
+        let of_others = self
+            .neighbours
+            .findings(site, model, &mut self.packages, watch);
         let mut comparison = Comparison {
             config,
             site,
@@ -94,7 +101,9 @@ impl Examiner {
             comparison.packages(),
             comparison.accounts(),
             comparison.owners(),
+            directories::findings(site, model, watch),
             comparison.files(watch),
+            of_others,
         ]
         .concat()
     }
@@ -122,7 +131,6 @@ impl<'a> Comparison<'a> {
 
     /// Whether another package may do the same work on the host that lacks this one.
     fn has_substitute(&self, name: &str) -> bool {
-        let is_mailer = |name: &str| MAILERS.iter().any(|start| name.starts_with(start));
         let sends_mail = is_mailer(name)
             || matches!(&self.model.packages[name].reason, Reason::ReadBy(program) if is_mailer(program));
         let has_version = name.starts_with("lib") || name.contains(|c: char| c.is_ascii_digit());
@@ -278,6 +286,7 @@ impl<'a> Comparison<'a> {
 
     fn files(&mut self, watch: &PathWatch) -> Vec<Finding> {
         let (table, mut grave, mut slight) = (mounts::around_shares(), Vec::new(), Vec::new());
+        let (series, mut tops) = (Series::of(self.model), BTreeSet::new());
         for (path, item) in &self.model.files {
             let Some((theirs, place)) = item
                 .look
@@ -291,6 +300,10 @@ impl<'a> Comparison<'a> {
             let own = self.examiner.look_at(&place).unwrap_or(Look::Missing);
             let versions = item.package.as_deref().map(|name| self.versions(name));
             if theirs.agrees_with(&own, &item.reason) || matches!(versions, Some((_, None))) {
+                continue;
+            }
+            if let Some(top) = series.top(path, item) {
+                tops.insert(top);
                 continue;
             }
             // Two builds of the same source differ.
@@ -325,8 +338,29 @@ impl<'a> Comparison<'a> {
                 remedy,
             ));
         }
+        found.extend(
+            tops.into_iter()
+                .map(|top| series.finding(self.config, self.site, top)),
+        );
         found.extend(self.own_drop_ins(watch));
+        found.extend(self.own_carried_settings(watch));
         found
+    }
+
+    /// A start leaves this host's own files in place, and a server would read some of them.
+    fn own_carried_settings(&self, watch: &PathWatch) -> Option<Finding> {
+        let ledger = Ledger::peek(&self.site.node.data_dir, watch);
+        let own = ledger.unshared().filter(|path| {
+            (is_in_open_list(path) || self.site.service.carry.contains(path))
+                && !class::is_job(path)
+                && !class::is_leftover(path)
+                && self.model.has_carried(self.site, path) == Some(false)
+        });
+        let (me, names) = (&self.site.node.name, some_of(own.map(word)));
+        let text = format!("only {me} has {names}, which the service may read there");
+        let remedy = "remove it, unless another server needs it";
+        (!names.is_empty())
+            .then(|| Finding::new(Code::OtherSettings, Severity::Notice, text, remedy))
     }
 
     /// The footprint cannot list a drop-in that only the standby has.
@@ -377,7 +411,7 @@ impl<'a> Comparison<'a> {
             arguments(
                 files
                     .iter()
-                    .filter(|file| is_chosen(file))
+                    .filter(|file| is_chosen(file) && file.missing_library().is_none())
                     .map(|file| file.path),
             )
         };
@@ -418,7 +452,16 @@ impl<'a> Comparison<'a> {
         // Outside a directory such as `conf.d`, a missing file stays listed only if the service needs it.
         let is_needed =
             |file: &Mismatch<'_>| *file.theirs == Look::Missing && !is_in_open_list(file.path);
+        let libraries = BTreeSet::from_iter(files.iter().filter_map(Mismatch::missing_library));
         let steps = [
+            arguments(libraries).map(|paths| {
+                let text = format!("install the same libraries on {}, or copy them", me.name);
+                Advice::run(
+                    &active.name,
+                    text,
+                    format!("rsync -aRK {paths} {}:/", me.copy_target()),
+                )
+            }),
             chosen(&|file| is_fixed(file) && is_needed(file)).map(|paths| copy(me, active, paths)),
             chosen(&is_carried).map(|paths| {
                 let text = if_right(active, "let them follow the service");

@@ -1,6 +1,6 @@
 //! Finds settings, and the paths that they name. No syntax of a server is known here.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::fs::Metadata;
 use std::path::{Path, PathBuf};
@@ -12,11 +12,31 @@ use repl_base::system::paths::entries_in;
 
 use super::look::effective_lines;
 use crate::files::class::{has_extension, is_leftover};
+use crate::files::state::Place;
 
 const SETTING_BYTES_MAX: u64 = 1 << 20;
 const SETTING_EXTENSIONS: [&str; 9] = [
     "conf", "cfg", "cnf", "ini", "toml", "yaml", "yml", "env", "agi",
 ];
+const SOUND_EXTENSIONS: [&str; 7] = ["wav", "gsm", "ulaw", "alaw", "g722", "sln", "sln16"];
+const TLS_EXTENSIONS: [&str; 5] = ["pem", "crt", "cer", "cert", "key"];
+/// After one of these texts, or one of these words, a line's file need not exist.
+const OPTIONAL_AFTER: [&str; 12] = [
+    "[ -",
+    "[ !",
+    "test -",
+    "=-",
+    "STAT(",
+    "Record(",
+    "Monitor(",
+    "Condition",
+    "Optional",
+    "tryinclude",
+    "exists",
+    "is_file",
+];
+const OPTIONAL_AFTER_WORDS: [&str; 7] =
+    ["rm", "mv", "touch", "unlink", "remove", "rename", "isfile"];
 const LINKS_MAX: usize = 16;
 const UNIT_DIRS: [&str; 3] = [
     "/etc/systemd/system",
@@ -32,14 +52,60 @@ pub(in super::super) fn is_setting(path: &Path, file: &Metadata) -> bool {
         && !is_leftover(path)
 }
 
+pub(super) fn is_sound(path: &Path) -> bool {
+    has_extension(path, &SOUND_EXTENSIONS)
+}
+
+/// Whether the name is that of a certificate or a key.
+pub(super) fn is_for_tls(path: &Path) -> bool {
+    has_extension(path, &TLS_EXTENSIONS)
+}
+
+/// Returns the contents of a small file whose path has no link.
+pub(super) fn own_contents(path: &Path) -> Option<Vec<u8>> {
+    let place = Place::open(path).ok()?;
+    place
+        .filter(|place| place.facts.len() <= SETTING_BYTES_MAX)?
+        .contents()
+        .ok()
+}
+
+/// Returns the contents of the small file to which a path leads.
+pub(super) fn contents(table: &[Mount], path: &Path) -> Option<Vec<u8>> {
+    own_contents(way_to(table, path)?.last()?)
+}
+
+/// The ways in which one text names a path.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Mention {
+    pub(super) is_input: bool,
+    /// A shell would write to the path.
+    pub(super) is_output: bool,
+    /// The text tests for the file, creates it or removes it.
+    pub(super) is_optional: bool,
+    /// The text creates directories.
+    pub(super) may_be_made: bool,
+}
+
 /// Returns the absolute paths in a text, except those to which a shell would write.
 pub(super) fn paths(text: &str) -> BTreeSet<&Path> {
-    let (mut found, ends_word) = (BTreeSet::new(), |c: char| {
+    let inputs = mentions(text)
+        .into_iter()
+        .filter(|(_, mention)| mention.is_input);
+    inputs.map(|(path, _)| path).collect()
+}
+
+pub(super) fn mentions(text: &str) -> BTreeMap<&Path, Mention> {
+    let may_be_made = ["mkdir", "makedirs", "install -d"]
+        .iter()
+        .any(|verb| text.contains(verb));
+    let (mut found, ends_word) = (BTreeMap::<_, Mention>::new(), |c: char| {
         c.is_whitespace() || "=<>(),;:\"'`&|[]".contains(c)
     });
     for line in effective_lines(text).filter(|line| line.contains('/')) {
         let line = line.split(" ;").next().unwrap_or(line);
-        let mut start = 0;
+        let marks = OPTIONAL_AFTER.iter().filter_map(|mark| line.find(mark));
+        let (mut start, mut optional_from) = (0, marks.min().unwrap_or(usize::MAX));
         for piece in line.split_inclusive(ends_word) {
             let before = line[..start].trim_end_matches([' ', '"']);
             // systemd puts marks before a path, and Asterisk assigns with an arrow.
@@ -48,8 +114,19 @@ pub(super) fn paths(text: &str) -> BTreeSet<&Path> {
                 .trim_start_matches(['-', '+', '@', '!', '#']);
             let is_output =
                 before.ends_with('>') && !before.ends_with("=>") && !piece.ends_with('<');
-            if word.starts_with('/') && !word.starts_with("//") && !is_output {
-                found.insert(Path::new(word));
+            if word.starts_with('/') && !word.starts_with("//") {
+                let mention = found.entry(Path::new(word)).or_default();
+                mention.is_input |= !is_output;
+                mention.is_output |= is_output;
+                mention.is_optional |= optional_from < start;
+                mention.may_be_made = may_be_made;
+            }
+            if word
+                .rsplit(['/', '.'])
+                .next()
+                .is_some_and(|verb| OPTIONAL_AFTER_WORDS.contains(&verb))
+            {
+                optional_from = optional_from.min(start);
             }
             start += piece.len();
         }
@@ -93,7 +170,7 @@ pub(super) fn is_fixed(path: &Path) -> bool {
 
 /// Returns the files that add an extension to `path`. A dial plan names a sound without one.
 pub(super) fn with_extensions(path: &Path) -> impl Iterator<Item = PathBuf> {
-    ["wav", "gsm", "ulaw", "alaw", "g722", "sln", "sln16"]
+    SOUND_EXTENSIONS
         .into_iter()
         .map(|end| path.with_added_extension(end))
 }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::mount_table::Mount;
 use nbd_server::internal::host::priority;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -21,6 +22,7 @@ use repl_base::system::mutex::lock;
 use repl_base::system::paths::below;
 use repl_base::system::{mounts, processes, step};
 
+use super::disks::Disks;
 use super::processes::Members;
 use super::{FILES_MAX, Footprint, PATH_BYTES_MAX, Sighting, Sightings};
 use crate::files::class;
@@ -77,7 +79,11 @@ impl Drop for Opens {
 
 impl Opens {
     /// Sees all opens after its return, or puts the reason into the inbox. Rings `bell` at each news.
-    pub(crate) fn start(inbox: &Arc<Mutex<Inbox>>, bell: &Arc<EventFd>) -> Option<Self> {
+    pub(crate) fn start(
+        service: &Declared,
+        inbox: &Arc<Mutex<Inbox>>,
+        bell: &Arc<EventFd>,
+    ) -> Option<Self> {
         if lock(inbox).members.is_empty() {
             return None;
         }
@@ -94,7 +100,9 @@ impl Opens {
                 File::open("/proc/self/mountinfo")?,
             );
             let (inbox, bell) = (Arc::clone(inbox), Arc::clone(bell));
-            let reader = Reader {
+            let mut reader = Reader {
+                service: service.clone(),
+                ignored: Vec::new(),
                 group,
                 inbox,
                 bell,
@@ -141,39 +149,66 @@ fn await_events(sources: &mut [PollFd<'_>], raised_at: &mut Option<Instant>) {
 }
 
 struct Reader {
+    service: Declared,
+    /// The mounts whose events are switched off. Doing that again would keep them busy for a moment.
+    ignored: Vec<(u64, PathBuf)>,
     group: Fanotify,
     inbox: Arc<Mutex<Inbox>>,
     bell: Arc<EventFd>,
-    /// The files that have been reported.
+    /// The files that have been reported. A directory stands for its logs and caches.
     known: HashMap<PathBuf, Sighting>,
     /// The recent processes, each with its name if it belongs to the service.
     callers: HashMap<i32, (Instant, Option<String>)>,
 }
 
 impl Reader {
-    /// Marks whole file systems, because a unit may have mounts of its own. An event keeps its mount
-    /// busy, so volumes, images, containers and the disks of the host's own state are left out.
-    fn mark_disks(&self) {
-        let (table, mut fault) = (mounts::table(), None);
-        for mount in table
+    /// Marks whole file systems, because a unit may have mounts of its own. An unread event keeps its
+    /// mount busy, so temporary disks, volumes, images, containers and the host's own state are left out.
+    fn mark_disks(&mut self) {
+        let (disks, mut fault) = (Disks::read(&self.service), None);
+        let visible = disks
+            .table
             .iter()
-            .filter(|mount| mounts::holding(&table, &mount.point) == Some(mount))
-        {
-            let is_disk = mounts::is_on_disk(mount)
-                && (!mount.kind.contains("overlay") || mount.point.parent() == Some("/".as_ref()))
-                && !mounts::may_be_volume(mount)
-                && !class::is_of_host(&mount.point);
-            if is_disk || mount.point == Path::new("/") {
-                let flags = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_FILESYSTEM;
-                let events = MaskFlags::FAN_OPEN | MaskFlags::FAN_OPEN_EXEC | MaskFlags::FAN_CLOSE;
-                let marked = self
-                    .group
-                    .mark(flags, events, rustix::fs::CWD, Some(&mount.point));
-                fault = fault.or(marked.err().map(|error| {
-                    format!("fanotify cannot watch {:?}: {}", mount.point, error.desc())
-                }));
+            .filter(|mount| mounts::holding(&disks.table, &mount.point) == Some(mount));
+        let (watched, others): (Vec<_>, Vec<_>) = visible.partition(|mount| {
+            mount.point == Path::new("/")
+                || mounts::is_on_disk(mount)
+                    && (!mount.kind.contains("overlay")
+                        || mount.point.parent() == Some("/".as_ref()))
+                    && !disks.is_temporary(mount)
+                    && !mounts::may_be_volume(mount)
+                    && (!class::is_of_host(&mount.point) || class::is_for_output(&mount.point))
+        });
+        let mark = |flags: MarkFlags, mount: &Mount| {
+            let events = MaskFlags::FAN_OPEN | MaskFlags::FAN_OPEN_EXEC | MaskFlags::FAN_CLOSE;
+            self.group.mark(
+                MarkFlags::FAN_MARK_ADD | flags,
+                events,
+                rustix::fs::CWD,
+                Some(&mount.point),
+            )
+        };
+        for mount in &watched {
+            let marked = mark(MarkFlags::FAN_MARK_FILESYSTEM, mount);
+            fault = fault.or(marked
+                .err()
+                .map(|error| format!("fanotify cannot watch {:?}: {}", mount.point, error.desc())));
+        }
+        // A bind mount or a snapshot of btrfs belongs to a marked file system.
+        let mut ignored = Vec::new();
+        for mount in others {
+            let flags = MarkFlags::FAN_MARK_MOUNT
+                | MarkFlags::FAN_MARK_IGNORED_MASK
+                | MarkFlags::FAN_MARK_IGNORED_SURV_MODIFY;
+            let key = (mount.id, mount.point.clone());
+            if disks.is_temporary(mount)
+                && watched.iter().any(|disk| disk.device == mount.device)
+                && (self.ignored.contains(&key) || mark(flags, mount).is_ok())
+            {
+                ignored.push(key);
             }
         }
+        self.ignored = ignored;
         lock(&self.inbox).fault = fault;
     }
 
@@ -193,7 +228,7 @@ impl Reader {
                 _ => {}
             }
             if count > EVENTS_PER_SECOND_MAX || second.elapsed().as_secs() > 0 {
-                std::thread::sleep(Duration::from_secs(1).saturating_sub(second.elapsed()));
+                self.rest(second + Duration::from_secs(1), mounts);
                 (second, count) = (Instant::now(), 0);
                 self.callers.retain(|_, (at, _)| at.elapsed() < MEMBER_TIME);
             }
@@ -210,6 +245,20 @@ impl Reader {
             count += events.len().max(1);
             events.iter().for_each(|event| self.identify(event));
             events.iter().for_each(|event| self.note(event));
+        }
+    }
+
+    /// Reads no events until `end`. A new mount must not collect any meanwhile.
+    fn rest(&mut self, end: Instant, mounts: &File) {
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            let limit = PollTimeout::try_from(left.as_millis() + 1).unwrap_or(PollTimeout::ZERO);
+            if poll(
+                &mut [PollFd::new(mounts.as_fd(), PollFlags::POLLPRI)],
+                limit,
+            ) == Ok(1)
+            {
+                self.mark_disks();
+            }
         }
     }
 
@@ -241,9 +290,7 @@ impl Reader {
             return;
         };
         let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok();
-        let Some(path) = path
-            .filter(|path| path.as_os_str().len() <= PATH_BYTES_MAX && !class::is_scratch(path))
-        else {
+        let Some(path) = path.filter(|path| path.as_os_str().len() <= PATH_BYTES_MAX) else {
             return;
         };
         let mut sighting = Sighting {
@@ -251,16 +298,28 @@ impl Reader {
             is_read: event.mask().contains(MaskFlags::FAN_CLOSE_NOWRITE),
             is_written: event.mask().contains(MaskFlags::FAN_CLOSE_WRITE),
         };
+        let is_disposable =
+            class::is_scratch(&path) || class::is_in_local_directory(&self.service, &path);
+        let key = match path.parent().filter(|_| is_disposable) {
+            None => path.as_path(),
+            Some(dir)
+                if sighting.is_written
+                    && (class::is_for_output(dir) || !class::is_scratch(dir)) =>
+            {
+                dir
+            }
+            Some(_) => return,
+        };
         if self
             .known
-            .get_mut(&path)
+            .get_mut(key)
             .is_some_and(|known| !known.add(&sighting))
         {
             return;
         } else if lock(&self.inbox).sightings.len() >= 4 * FILES_MAX {
             return self.note_loss();
         }
-        self.known.entry(path.clone()).or_insert(sighting.clone());
+        self.known.entry(key.to_owned()).or_insert(sighting.clone());
         sighting.program = processes::name(event.pid()).unwrap_or_else(|| name.clone());
         let own = own_path(file, &path);
         lock(&self.inbox)

@@ -7,9 +7,10 @@ use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mutex::lock;
 
 use super::{Files, IDLE_PERIOD, RETRY_PERIOD, Record, Upgrade, Volumes};
-use crate::files::carry::{self, Fault};
+use crate::files::carry::{self, Fault, Pass};
 use crate::files::class::Site;
 use crate::files::edits::{self, Edit, Outline};
+use crate::files::footprint::Footprint;
 use crate::systems::bound_directories;
 
 /// How long an operator may take to replace the second half of a pair.
@@ -96,6 +97,17 @@ impl Carrier {
     }
 }
 
+/// A standby cannot read the volume, so the footprint shows which of its files are the service's.
+fn note_shared(site: Site<'_>, pass: &mut Pass, watch: &PathWatch) {
+    if pass.has_unshared() {
+        watch.add_file(&Footprint::path(site.node));
+        if let Some(model) = Footprint::load(site.node).filter(|model| model.host != site.node.name)
+        {
+            pass.note_shared(|path| model.has_carried(site, path) == Some(true));
+        }
+    }
+}
+
 fn carry_changes(files: &Files, watch: &PathWatch) -> Vec<Fault> {
     if !carry::is_in_use(&files.node, &files.declared.carry) {
         return Vec::new();
@@ -109,7 +121,10 @@ fn carry_changes(files: &Files, watch: &PathWatch) -> Vec<Fault> {
                 pass.serve_running(&volumes.store()?, &volumes.run)
             }
             Some(_) => Ok(()),
-            None => pass.stand_by(is_relieved),
+            None => {
+                note_shared(files.site(), pass, watch);
+                pass.stand_by(is_relieved)
+            }
         }
     });
     passed.unwrap_or_else(|error| {

@@ -25,6 +25,8 @@ pub(super) struct FootprintWorker {
     /// The last footprint that this host has observed or received, once it is loaded.
     footprint: Option<Footprint>,
     is_unsaved: bool,
+    /// The findings of the last reliable survey.
+    faults: Vec<Finding>,
     /// Whether the last turn has found the service on this host.
     has_surveyed: bool,
     peers: BTreeMap<String, (Stamp, Summary)>,
@@ -67,6 +69,15 @@ impl FootprintWorker {
                     ..files.site()
                 };
                 let footprint = self.update_footprint(files, site, watch, &mut report.findings);
+                let mut spares = self
+                    .peers
+                    .iter()
+                    .map(|(name, (_, peer))| (name, &peer.spares));
+                let standby = spares.find(|(_, paths)| !paths.is_empty());
+                if self.examiner.is_reliable() {
+                    self.faults = footprint.findings(&files.config, site, standby, watch);
+                }
+                report.findings.extend(self.faults.clone());
                 let edits = self
                     .peers
                     .values()
@@ -105,6 +116,7 @@ impl FootprintWorker {
                     true => (Some(model.host.clone()), found),
                     false => (last.model, last.differences),
                 };
+                summary.spares = model.spares(files.site());
                 self.keep(model);
             }
             (record, _) => {

@@ -1,0 +1,73 @@
+//! Words the faults that the footprint shows on the active host itself.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use nbd_server::admin::{Code, Finding, Severity};
+use nbd_server::config::Config;
+use nbd_server::internal::admin::Advice;
+use nbd_server::internal::host::path_watch::PathWatch;
+
+use super::{Footprint, directories};
+use crate::files::class::Site;
+use crate::files::words::{SEE_STATUS, arguments, some_of, word};
+
+impl Footprint {
+    /// `standby` is a host with its [`Self::spares`].
+    pub(crate) fn findings(
+        &self,
+        config: &Config,
+        site: Site<'_>,
+        standby: Option<(&String, &BTreeSet<PathBuf>)>,
+        watch: &PathWatch,
+    ) -> Vec<Finding> {
+        let own = [
+            self.loss(site, standby),
+            self.local_renewal(config),
+            self.use_of_own_files(),
+        ];
+        own.into_iter()
+            .flatten()
+            .chain(directories::findings(site, self, watch))
+            .collect()
+    }
+
+    fn local_renewal(&self, config: &Config) -> Option<Finding> {
+        let (me, paths) = (&self.host, arguments(self.copied_lineages.keys())?);
+        let shown = self
+            .copied_lineages
+            .iter()
+            .map(|(live, copy)| format!("{} (copied to {})", word(live), word(copy)));
+        let text = format!(
+            "only {me} renews the certificate {}, so it would expire after a failover",
+            some_of(shown)
+        );
+        let advice = [
+            Advice::replctl(
+                config,
+                me,
+                "let the renewal follow the service",
+                &format!("files carry --yes {paths}"),
+            ),
+            Advice::manual(
+                me,
+                "if each host has its own renewal, use local instead of carry",
+            ),
+        ];
+        Some(
+            Finding::new(Code::NotCarried, Severity::Degraded, text, SEE_STATUS)
+                .with_advice(advice),
+        )
+    }
+
+    fn use_of_own_files(&self) -> Option<Finding> {
+        let (me, files) = (&self.host, &self.used_own_files);
+        let text = format!(
+            "the service uses {}, which {me} had before the service came, and which does not follow it",
+            some_of(files.iter().map(word))
+        );
+        let remedy = "remove the file, or change its contents or its mode, so that it follows";
+        (!files.is_empty())
+            .then(|| Finding::new(Code::NotCarried, Severity::Degraded, text, remedy))
+    }
+}
