@@ -9,6 +9,7 @@
 . "$here/asterisk/year/office.sh"
 . "$here/asterisk/year/admin.sh"
 . "$here/asterisk/year/upkeep.sh"
+. "$here/asterisk/year/unseen.sh"
 check_names "${kinds[*]}" "$@"
 
 # draw SEED DAYS: prints that many kinds. A new kind does not change the order of the others.

@@ -43,6 +43,10 @@ live_a_day() {
 # needs_no_advice CAUSE: the verdict must become ok by itself
 needs_no_advice() { (wait_for 12 "the cluster is ok" site_is_ok) 2> /dev/null || fault "$1 leaves: $(head -n 1 "$T/status.log")"; }
 
+verdict_has() { site_is_ok; tr -s '\n ' ' ' < "$T/status.log" | grep -qE -- "$1"; }
+# must_name PATTERN: the verdict must come to name this
+must_name() { (wait_for 6 "the verdict names it" verdict_has "$1") 2> /dev/null || fault "the verdict lacks '$1': $(head -n 1 "$T/status.log")"; }
+
 # Checks that the harmless days have raised no alert. A message of "ok" ends an earlier fault.
 end_quiet_days() {
     local n alerts

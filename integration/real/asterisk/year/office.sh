@@ -10,7 +10,7 @@ lineage=/etc/letsencrypt/live/pbx.example
 # open_office LABEL
 open_office() {
     local n
-    need openssl dpkg-deb dpkg-scanpackages
+    need nft openssl dpkg-deb dpkg-scanpackages
     need_site
     keep_in_memory
     make_site "$1" pbx-a pbx-b pbx-w
@@ -79,12 +79,23 @@ END
     use_certificate $lineage/{fullchain,privkey}.pem
 }
 
-# issue_certificate DOMAIN: certbot keeps the group and mode of the key at each renewal
+# issue_certificate DOMAIN [OPTION...]: certbot keeps the group and mode of the key at each renewal
 issue_certificate() {
-    at_active "certbot certonly -nq --agree-tos --register-unsafely-without-email --standalone --key-type rsa -d $1 &&
+    at_active "certbot certonly -nq --agree-tos --register-unsafely-without-email --standalone --key-type rsa -d $* &&
         cd /etc/letsencrypt && chgrp -R asterisk live archive && chmod -R g+rX live archive"
 }
 renew_certificates() { at_active "certbot renew -nq --force-renewal --no-random-sleep-on-renew"; }
+
+# sign_by_hand DIRECTORY DAYS: without extensions, OpenSSL 3.0 makes a certificate of version 1
+sign_by_hand() {
+    at_active "mkdir -p $1 && cd $1 && openssl req -new -newkey rsa:2048 -nodes -subj /CN=pbx.example -keyout pbx.key -out /tmp/request 2> /dev/null &&
+        openssl x509 -req -in /tmp/request -key pbx.key -days $2 -out pbx.crt && chown asterisk pbx.key"
+}
+# carry_from_both DIRECTORY: gives the standby a copy, as an earlier move would have
+carry_from_both() {
+    on "$active" "tar -cP $1" | run "$standby" "tar -xP" || exit
+    at_active "replctl files carry --yes $1"
+}
 
 # use_certificate CERTIFICATE KEY
 use_certificate() {

@@ -40,6 +40,70 @@ upkeep_bought_certificate() {
     use_certificate "/opt/tls-$day"/pbx.{crt,key}
 }
 
+kind renewal-by-hand advised
+upkeep_renewal_by_hand() {
+    upkeep_bought_certificate
+    at_active "replctl files carry --yes /opt/tls-$day"
+    night
+    sign_by_hand "/opt/tls-$day" 90
+    note_certificate
+    works "the renewal by hand" "wait_for 6 'the volume has it' on $active 'grep -rqF $(sed -n 6p "$T/newest.pem") /srv/pbx/.carried'"
+}
+
+kind copied-certificate reported
+upkeep_copied_certificate() {
+    local keys=/etc/asterisk/keys/$day
+    issue_certificate "copy$day.example" --deploy-hook "'install -D -o asterisk -t $keys \$RENEWED_LINEAGE/*.pem'"
+    use_certificate "$keys"/{fullchain,privkey}.pem
+    must_name "only $active renews the certificate"
+    effects[copied-certificate]="lineage=$keys can_renew"
+}
+
+kind renewal-plugin reported
+upkeep_renewal_plugin() {
+    local name=office$day tree=$T/plugin-$day
+    local site=$tree/usr/lib/python3/dist-packages
+    mkdir -p "$tree/DEBIAN" "$site/$name-1.egg-info"
+    printf '%s\n' "Package: certbot-$name" Version:\ 1 Architecture:\ all Maintainer:\ office Description:\ plugin > "$tree/DEBIAN/control"
+    printf '%s\n' "Name: $name" "Version: 1" > "$site/$name-1.egg-info/PKG-INFO"
+    printf '%s\n' "[certbot.plugins]" "$name = $name:Authenticator" > "$site/$name-1.egg-info/entry_points.txt"
+    echo "from certbot._internal.plugins.standalone import Authenticator" > "$site/$name.py"
+    dpkg-deb -b "$tree" "$T/mirror" > /dev/null || die "cannot pack the plugin"
+    update_indexes
+    apt_install "$active" "certbot-$name"
+    at_active "sed -i '/^authenticator/s/=.*/= $name/' /etc/letsencrypt/renewal/pbx.example.conf"
+    must_name "lacks the package certbot-$name"
+}
+
+kind deleted-certificate reported
+upkeep_deleted_certificate() {
+    upkeep_bought_certificate
+    carry_from_both "/opt/tls-$day"
+    wait_for 6 "the certificate is carried" on "$standby" "replctl files | grep '^carried .*/opt/tls-$day .*named in' > /dev/null"
+    at_active "rm -r /opt/tls-$day"
+    must_name "no longer has /opt/tls-$day/pbx.crt .named in /etc/asterisk/pjsip.conf"
+}
+
+# A web server on the standby uses a carried certificate, which only the active host renews.
+kind shared-certificate reported
+upkeep_shared_certificate() {
+    sign_by_hand "/opt/web-$day" 0
+    write "$standby" /etc/intranet.conf <<< "tls /opt/web-$day/pbx.crt /opt/web-$day/pbx.key"
+    carry_from_both "/opt/web-$day"
+    sign_by_hand "/opt/web-$day" 90
+    must_name "intranet.conf: the copy of /opt/web-$day/pbx.crt on $standby is valid only until"
+}
+
+kind own-hook disruptive
+upkeep_own_hook() {
+    local hook=/etc/letsencrypt/renewal-hooks/deploy/mail$day
+    write "$standby" "$hook" 755 <<< $'#!/bin/sh\ntrue'
+    must_name "does not use the change of $hook"
+    run "$standby" "replctl files drop $hook"
+    upkeep_move
+    on "$standby" "test -x $hook && ! grep $hook /srv/pbx/.carried/files/index.json" || fault "the standby's own hook is not its own after a move"
+}
+
 # --- The database
 
 kind database-password disruptive
@@ -83,6 +147,15 @@ kind cron-file advised
 upkeep_cron_file() {
     write "$active" /etc/cron.d/wake-up-calls <<< "* * * * * asterisk logger -t job wake$day"
     cron_jobs[cron-file]=wake$day
+}
+
+# The job runs too rarely to be seen, so only the crontab names its directory.
+kind job-directory reported
+upkeep_job_directory() {
+    at_active "install -d -o asterisk /var/backups/calls$day &&
+        { crontab -u asterisk -l; echo '0 0 29 2 * date > /var/backups/calls$day/all'; } > crontab.new; crontab -u asterisk crontab.new"
+    must_name "directory /var/backups/calls$day"
+    effect job-directory at_active "runuser -u asterisk touch /var/backups/calls$day/all"
 }
 
 # --- The dial plan, and the programs and files that it uses
@@ -136,6 +209,57 @@ upkeep_python_module() {
     at_active "chown -R asterisk /opt/billing"
     extension price '${SHELL(/opt/billing/price)}'
     effect python-module gives price $day
+}
+
+# pip compiles a library, so Python opens only the caches. The second module is used later.
+kind python-library reported
+upkeep_python_library() {
+    local dir
+    dir=$(on "$active" "python3 -c 'import site; print(site.getsitepackages()[0])'")/crm$day
+    at_active "mkdir -p $dir && touch $dir/{__init__,first,second}.py && python3 -m compileall -q $dir"
+    extension first '${SYSTEMSTATUS}' "System(python3 -c 'import crm$day.first')"
+    extension second '${SYSTEMSTATUS}' "System(python3 -c 'import crm$day.second')"
+    gives first SUCCESS
+    must_name "crm$day/first.py"
+    effects[python-library]="gives second SUCCESS"
+}
+
+# No text has the whole path, and the standby's directory has the wrong owner.
+kind log-directory reported
+upkeep_log_directory() {
+    both "mkdir /var/log/crm$day"
+    at_active "chown asterisk /var/log/crm$day"
+    extension note '${SYSTEMSTATUS}' "System(cd /var && sleep 0.1 >> log/crm$day/calls.log)"
+    effect log-directory gives note SUCCESS
+    must_name "/var/log/crm$day .written by .*closed to asterisk"
+}
+
+kind dated-directories harmless
+upkeep_dated_directories() {
+    both "install -d -o asterisk /var/cache/faxes"
+    extension archive '${SYSTEMSTATUS}' 'System(install -D /etc/hostname /var/cache/faxes/${UNIQUEID}/page)'
+    effect dated-directories gives archive SUCCESS
+}
+
+kind prompt-for-each-call disruptive
+upkeep_prompt_for_each_call() {
+    both "install -d -o asterisk /opt/tts$day/cache"
+    write "$active" /var/lib/asterisk/say 755 <<< $'#!/bin/sh\nhead -c 800 /dev/urandom > $1.ulaw; sleep 0.1; printf $1'
+    extension say '${PLAYBACKSTATUS}' "Playback(\${SHELL(/var/lib/asterisk/say /opt/tts$day/cache/\${UNIQUEID})})"
+    gives say SUCCESS
+    must_name "writes files to /opt/tts$day/cache"
+    follow_advice
+    effect prompt-for-each-call gives say SUCCESS
+}
+
+kind local-server harmless
+upkeep_local_server() {
+    at_active "systemd-run --unit crm$day python3 -m http.server -b 127.0.0.1 -d /var/empty 4573"
+    wait_for 6 "the server listens" on "$active" "ss -Hltn sport 4573 | grep -q ."
+    extension link '${SYSTEMSTATUS}' "System(bash -c 'cat < /dev/tcp/127.0.0.1/4573 &')"
+    gives link SUCCESS
+    on "$active" "grep -q 'connected to python3 (4573/tcp)' <(replctl check)" || fault "check does not name the local server"
+    at_active "systemctl stop crm$day"
 }
 
 kind temporary-files harmless
@@ -232,6 +356,25 @@ kind name-service harmless
 upkeep_name_service() {
     at_active "echo '192.0.2.1 printer$day' >> /etc/hosts && printf 'nameserver 127.0.0.1\nsearch floor$day.example\n' > /etc/resolv.conf"
     asterisk_do "core reload"
+}
+
+# A script reads a USB disk and a snapshot, and unmounts each at once. The reader of fanotify rests in a
+# flood of opens. A slow machine cannot make one, so the test pauses that thread.
+kind backup-disk harmless
+upkeep_backup_disk() {
+    put "$active" /root "$here/asterisk/year/pause_thread.py"
+    on "$active" "bash -e" > "$T/backup.log" 2>&1 << 'END' || fault "the backup script fails: $(tail -n 2 "$T/backup.log" | xargs)"
+reader=$(grep -lsx opens /proc/$(systemctl show -P MainPID replicator-failover@pbx)/task/*/comm | cut -d / -f 5)
+mkdir -p /mnt/usb /var/tmp/tree && touch /var/tmp/tree/file && mkfs.ext4 -qF -d /var/tmp/tree /var/tmp/disk 8M
+loop=$(losetup --show -f /var/tmp/disk)
+trap 'losetup -d $loop; rm -r /dev/sdz /var/tmp/{tree,disk}' EXIT
+cp -a $loop /dev/sdz
+for source in /dev/sdz '--bind /var/tmp/tree'; do
+    mount $source /mnt/usb
+    ./pause_thread.py $reader sh -c 'cat /mnt/usb/file && umount /mnt/usb' || { umount -l /mnt/usb; code=1; }
+done
+exit ${code:-0}
+END
 }
 
 kind ssh-keys harmless
