@@ -88,10 +88,7 @@ mod tests {
         assert_eq!(sentence("pbx-b may fail", &board), "pbx-b may fail");
         assert_eq!(sentence("if pbx-b fails", &board), "If pbx-b fails");
     }
-}
 
-#[cfg(test)]
-mod tests {
     #[test]
     fn a_step_that_can_lose_data_lacks_its_answer() {
         let config = repl_testing::Site::new("abc").config;

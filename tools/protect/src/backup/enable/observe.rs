@@ -76,7 +76,7 @@ fn config_file(config: &Config, node: &Node, file: &Path, former: Option<&Former
         .and_then(|real| require_replaceable(&real));
     match with_table(config, file, former).and(writable.map_err(cannot("write", &config.file))) {
         Ok(()) => ConfigFile::LacksTable,
-        Err(why) => ConfigFile::CannotGetTable(why.line()),
+        Err(why) => ConfigFile::Unwritable(why.line()),
     }
 }
 

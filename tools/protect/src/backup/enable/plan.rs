@@ -35,7 +35,7 @@ pub(super) struct Facts {
 pub(super) enum ConfigFile {
     HasTable,
     LacksTable,
-    CannotGetTable(String),
+    Unwritable(String),
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -136,7 +136,7 @@ pub(super) fn plan(facts: &Facts) -> Result<Plan<Step>, Failure> {
 fn check(facts: &Facts) -> Result<(), Failure> {
     let refusal = if facts.restic_version < (0, 14) {
         "restic is too old: install 0.14 or later".to_owned()
-    } else if let ConfigFile::CannotGetTable(why) = &facts.config_file {
+    } else if let ConfigFile::Unwritable(why) = &facts.config_file {
         why.clone()
     } else if let Some(why) = facts.timer.as_ref().and_then(timer_fault) {
         why

@@ -44,7 +44,7 @@ fn a_new_host_gets_the_former_retention_and_no_new_repository() {
 #[test]
 fn another_edit_or_a_step_that_must_fail_is_refused() {
     let unapplied = Unapplied(vec!["backup".into(), "undo.size".into()]);
-    let config_file = ConfigFile::CannotGetTable("chattr".into());
+    let config_file = ConfigFile::Unwritable("chattr".into());
     for (facts, words) in [
         (
             Facts {

@@ -34,6 +34,8 @@ const FIREWALL_START_TIME: Duration = Duration::from_secs(90);
 /// A gap in the comparison becomes a notice after this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);
 
+type Consoles = Vec<Box<dyn OfferConsole>>;
+
 /// The state of one run.
 pub(super) struct Survey {
     node: Node,
@@ -41,7 +43,7 @@ pub(super) struct Survey {
     comparison: Comparison,
     interruptions: u64,
     /// The units with their members, and their servers' consoles. `None` before the first look.
-    parts: Option<(Vec<String>, Vec<Box<dyn OfferConsole>>)>,
+    parts: Option<(Vec<String>, Consoles)>,
     /// The servers' last answers, with the probe's port.
     settings: Answers,
     /// When each socket was first seen, by inode.
