@@ -5,9 +5,12 @@ Each line of the input is a command for one phone:
 
     NUMBER register udp|tcp|tls [CERTIFICATE]    NUMBER hold      NUMBER hang_up
     NUMBER dial DESTINATION                      NUMBER resume    NUMBER forget      NUMBER mark
+    NUMBER refuse STATUS                         NUMBER garble
 
-A phone answers each call, sends a tone of its own, and never hangs up by itself. "forget" ends
-a call without a message, and "mark" resets the counters. The state file has one line per phone:
+A phone checks requests as RFC 3261 says. It answers each call, sends a tone of its own, and never
+hangs up by itself. "forget" ends a call without a message, and "mark" resets the counters. "refuse"
+sets the answer to each re-INVITE. "garble" offers SRTP, and sends audio that nobody can decrypt.
+The state file has one line per phone:
 
     NUMBER STATE HEARD-PHONE LONGEST-SILENCE-SECONDS RE-INVITES INVITES-OF-ENDED-CALLS
 """
@@ -32,11 +35,19 @@ TICK_SECONDS = 0.02
 RETRY_SECONDS = 0.5
 SAMPLES = 160
 LOUDEST = 16
+TONES = 100
+USERS = 20
 
 
 def find(pattern: str, message: str) -> str:
     """Returns the pattern's first group, or an empty string."""
     return "".join(re.findall(pattern, message, re.MULTILINE)[:1]).strip()
+
+
+def values(name: str, message: str) -> list[str]:
+    """Returns all values of a header that is a list."""
+    lines = re.findall(f"^{name}:(.*)", message, re.MULTILINE)
+    return [value.strip() for line in lines for value in line.split(",")]
 
 
 def tag(party: str) -> str:
@@ -61,6 +72,9 @@ class Dialog:
     remote_sequence: int = 0
     media: tuple[str, int] | None = None
     direction: str = "sendrecv"
+    remote_direction: str = "sendrecv"
+    version: int = 0
+    route: list[str] = field(default_factory=list)
 
 
 class Phone:
@@ -85,7 +99,14 @@ class Phone:
             self.send("")
         contact = next(iter(self.streams)) if transport == "tls" and not certificate else self.port
         self.own = f"{self.host}:{contact.getsockname()[1]}"
-        self.name = f"<sip:{number}@{server}>"
+        self.user = str(FIRST + number % USERS)
+        self.name = f"<sip:{self.user}@{server}>"
+        self.next_hop = server, 5060
+        self.profile, self.reinvite_status = "RTP/AVP 0", 200
+        self.responses: dict[tuple[str, str], str] = {}
+        # The CSeq of an accepted INVITE, whether it was a re-INVITE, and the response to repeat.
+        self.unacknowledged: tuple[int, bool, str] | None = None
+        self.repeat_at = 0.0
         self.state = "unregistered"
         self.call: Dialog | None = None
         self.pending: tuple[Dialog, str, float] | None = None
@@ -97,6 +118,14 @@ class Phone:
     def mark(self) -> None:
         """Resets the counters."""
         self.silence_seconds, self.reinvites, self.ghosts = 0.0, 0, 0
+
+    def refuse(self, status: str) -> None:
+        """Sets the answer to each re-INVITE."""
+        self.reinvite_status = int(status)
+
+    def garble(self) -> None:
+        """Offers SRTP from now on, without encrypting."""
+        self.profile = f"RTP/SAVP 0\r\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:{secrets.token_hex(20)}"
 
     def dial(self, destination: str) -> None:
         """Begins a call."""
@@ -123,12 +152,12 @@ class Phone:
 
     def forget(self) -> None:
         """Drops the call's state."""
-        self.call, self.state, self.heard = None, "idle", 0
+        self.call, self.state, self.heard, self.unacknowledged = None, "idle", 0, None
 
     def send(self, message: str) -> None:
         """Sends on the newest connection, or opens one."""
         if self.transport == "udp":
-            self.port.sendto(message.encode(), (self.server, 5060))
+            self.port.sendto(message.encode(), self.next_hop)
             return
         if not self.streams:
             stream = socket.create_connection((self.server, 5060 + (self.transport == "tls")), 2)
@@ -140,19 +169,23 @@ class Phone:
             self.streams[stream] = ""
         list(self.streams)[-1].sendall(message.encode())
 
-    def ending(self, call: Dialog | None) -> str:
+    def ending(self, call: Dialog | None, offered: str = "sendrecv") -> str:
         """Returns the last headers of a message, and the description of the call's audio."""
         contact = f"Contact: <sip:{self.number}@{self.own};transport={self.transport}>\r\n"
         if not call:
             return f"{contact}Content-Length: 0\r\n\r\n"
+        sends, receives = "recv" in offered, "send" in offered and "recv" in call.direction
+        direction = ["inactive", "recvonly", "sendonly", "sendrecv"][2 * sends + receives]
+        call.version += 1
         body = (
-            f"v=0\r\no=- 1 {call.sequence} IN IP4 {self.host}\r\ns=-\r\nc=IN IP4 {self.host}\r\n"
-            f"t=0 0\r\nm=audio {self.media.getsockname()[1]} RTP/AVP 0\r\na={call.direction}\r\n"
+            f"v=0\r\no=- 1 {call.version} IN IP4 {self.host}\r\ns=-\r\nc=IN IP4 {self.host}\r\n"
+            f"t=0 0\r\nm=audio {self.media.getsockname()[1]} {self.profile}\r\na={direction}\r\n"
         )
         return f"{contact}Content-Type: application/sdp\r\nContent-Length: {len(body)}\r\n\r\n{body}"
 
     def compose(self, dialog: Dialog, method: str, branch: str, headers: str) -> str:
         """Returns a request. `headers` has To and CSeq."""
+        headers += "".join(f"Route: {hop}\r\n" for hop in dialog.route)
         return (
             f"{method} {dialog.target} SIP/2.0\r\n"
             f"Via: SIP/2.0/{self.transport.upper()} {self.own};rport;branch={branch}\r\n"
@@ -168,9 +201,12 @@ class Phone:
         self.pending = dialog, self.compose(dialog, method, f"z9hG4bK{secrets.token_hex(8)}", headers), 0
 
     def connect_audio(self, call: Dialog, message: str) -> None:
-        """Takes the server's addresses from an offer or an answer."""
+        """Takes the server's addresses from a message. After an INVITE without an offer, the ACK has them."""
         call.target = find(r"^Contact:.*?<(.*?)>", message) or call.target
+        if "\nm=audio" not in message:
+            return
         call.media = find("^c=IN IP4 (.*)", message), int(find(r"^m=audio (\d+)", message))
+        call.remote_direction = find("^a=(sendonly|recvonly|inactive)", message) or "sendrecv"
         self.state = "talking" if call.direction == "sendrecv" else "holding"
 
     def on_response(self, status: int, message: str) -> None:
@@ -178,7 +214,9 @@ class Phone:
         sequence, method = find("^CSeq:(.*)", message).split()
         branch, to = find(r";branch=(\w+)", message), find("^To:(.*)", message)
         if method == "INVITE" and self.call and self.call.call_id in message:
-            if status == 200:
+            if status == 200 and int(sequence) == self.call.sequence:
+                if not tag(self.call.remote):
+                    self.call.route = values("Record-Route", message)[::-1]
                 self.call.remote = to
                 self.connect_audio(self.call, message)
             headers = f"To: {to}\r\nCSeq: {sequence} ACK\r\n"
@@ -188,50 +226,77 @@ class Phone:
         (dialog, sent, _), self.pending = self.pending, None
         if status in (401, 407) and "Authorization" not in sent:
             realm, nonce = find('realm="(.*?)"', message), find('nonce="(.*?)"', message)
-            proof = md5(md5(str(self.number), realm, PASSWORD), nonce, md5(method, dialog.target))
+            proof = md5(md5(self.user, realm, PASSWORD), nonce, md5(method, dialog.target))
             self.request(
                 dialog,
                 method,
-                f'{"Proxy-" * (status == 407)}Authorization: Digest username="{self.number}", '
+                f'{"Proxy-" * (status == 407)}Authorization: Digest username="{self.user}", '
                 f'realm="{realm}", nonce="{nonce}", uri="{dialog.target}", response="{proof}"\r\n',
             )
-        elif status != 200:
+        elif status >= 300:
             self.call, self.state = None, f"refused-{status}"
         elif method == "REGISTER":
             self.state = "idle"
 
-    def on_request(self, method: str, message: str) -> None:
-        """Answers a request. One within a call must have both tags, and be in order."""
+    def check(self, method: str, message: str) -> int:
+        """Returns the status for a request in a call. The numbers are sections of RFC 3261."""
         to, sender, call_id = (find(f"^{name}:(.*)", message) for name in ("To", "From", "Call-ID"))
-        sequence, status = int(find(r"^CSeq: (\d+)", message)), 200
-        if method == "INVITE" and not tag(to):
-            self.call = self.call or Dialog(f"{to};tag={secrets.token_hex(4)}", sender, "", call_id, 0, sequence)
-            to = self.call.local
-        call = self.call
-        if not tag(to):
-            pass
-        elif not call or (call.call_id, tag(call.local), tag(call.remote)) != (call_id, tag(to), tag(sender)):
-            status = 481
+        call, vias = self.call, values("Via", message)
+        if not call or (call.call_id, tag(call.local), tag(call.remote)) != (call_id, tag(to), tag(sender)):
             self.ghosts += method == "INVITE"
-        elif sequence < call.remote_sequence:
-            status = 500
-        elif method == "BYE":
+            return 481  # 12.2.2
+        # 8.1.1.7 and 18.2.1: the sender names itself and its transport, and only a receiver adds more.
+        if not re.match(rf"SIP/2.0/{self.transport.upper()} {self.server}\b.*;branch=z9hG4bK", vias[-1]):
+            return 400
+        if re.search(";(received|rport)=", vias[0]) or len(vias) <= len(call.route):  # 12.2.1.1
+            return 400
+        sequence = int(find(r"^CSeq: (\d+)", message))
+        if sequence <= call.remote_sequence:
+            return 500  # 12.2.2
+        call.remote_sequence = sequence
+        if method == "INVITE" and self.pending and self.pending[1].startswith("INVITE"):
+            return 491  # 14.2
+        return self.reinvite_status if method == "INVITE" else 200
+
+    def respond(self, method: str, message: str) -> str:
+        """Acts on a new request, and returns the response."""
+        to, sender, call_id = (find(f"^{name}:(.*)", message) for name in ("To", "From", "Call-ID"))
+        sequence, is_in_call = int(find(r"^CSeq: (\d+)", message)), bool(tag(to))
+        status = self.check(method, message) if is_in_call else 200
+        if method == "INVITE" and not is_in_call:
+            to, status = f"{to};tag={secrets.token_hex(4)}", 486 if self.call else 200
+            self.call = self.call or Dialog(to, sender, "", call_id, 0, sequence, route=values("Record-Route", message))
+        print(f"{time.strftime('%T')} {self.number} answers {method} with {status}", file=sys.stderr)
+        copied = "".join(re.findall(r"^(?:Via|Record-Route|From|Call-ID|CSeq):.*\n", message, re.MULTILINE))
+        response = f"SIP/2.0 {status} Answer\r\n{copied}To: {to}\r\n"
+        if self.call and (method, status) == ("INVITE", 200):
+            self.connect_audio(self.call, message)
+            response += self.ending(self.call, self.call.remote_direction)
+            self.unacknowledged, self.repeat_at = (sequence, is_in_call, response), time.monotonic() + RETRY_SECONDS
+            return response
+        if (method, status) == ("BYE", 200):
             self.forget()
-        elif method == "INVITE":
-            self.reinvites += sequence > call.remote_sequence
-            call.remote_sequence = sequence
-            self.connect_audio(call, message)
-        copied = "".join(re.findall(r"^(?:Via|From|Call-ID|CSeq):.*\n", message, re.MULTILINE))
-        ending = self.ending(call if (method, status) == ("INVITE", 200) else None)
-        print(f"{time.strftime('%T')} {self.number} answers {method} with {status}", flush=True)
-        self.send(f"SIP/2.0 {status} Answer\r\n{copied}To: {to}\r\n{ending}")
+        return response + self.ending(None)
+
+    def on_request(self, method: str, message: str) -> None:
+        """Answers a request. One with a known branch is a retransmission, whatever else it says."""
+        if method != "ACK":
+            transaction = method, find(r";branch=([^;,\s]+)", message)
+            if transaction not in self.responses:
+                self.responses[transaction] = self.respond(method, message)
+            self.send(self.responses[transaction])
+        elif self.unacknowledged and self.unacknowledged[0] == int(find(r"^CSeq: (\d+)", message)):
+            if self.call:
+                self.connect_audio(self.call, message)
+            self.reinvites += self.unacknowledged[1]
+            self.unacknowledged = None
 
     def on_message(self, message: str) -> None:
         """Handles a SIP message."""
         first, second = message.split()[:2]
-        if first not in ("SIP/2.0", "ACK"):
+        if first != "SIP/2.0":
             self.on_request(first, message)
-        elif first == "SIP/2.0" and int(second) >= 200:
+        elif int(second) >= 200:
             self.on_response(int(second), message)
 
     def on_readable(self, source: socket.socket, now: float) -> None:
@@ -239,7 +304,7 @@ class Phone:
         if source is self.media:
             audio = source.recv(2048)[12:]
             sender = (audio[0] & 0x7F) - LOUDEST
-            if self.call and len(set(audio)) == 2 and 0 <= sender < 20:
+            if self.call and len(set(audio)) == 2 and 0 <= sender < TONES:
                 if self.heard:
                     self.silence_seconds = max(self.silence_seconds, now - self.heard_at)
                 self.heard, self.heard_at = FIRST + sender, now
@@ -268,13 +333,16 @@ class Phone:
             text = text[length:]
 
     def tick(self, now: float) -> None:
-        """Sends the tone, and an unanswered request."""
+        """Sends the tone, and each message that lacks its answer."""
+        if self.unacknowledged and now >= self.repeat_at:
+            self.repeat_at = now + RETRY_SECONDS
+            self.send(self.unacknowledged[2])
         if self.pending and now >= self.pending[2]:
             self.pending = *self.pending[:2], now + RETRY_SECONDS
             self.send(self.pending[1])
-        if self.call and self.call.media and self.state == "talking":
+        if self.call and self.call.media and self.state == "talking" and "recv" in self.call.remote_direction:
             self.packets += 1
-            level = LOUDEST + self.number - FIRST
+            level = LOUDEST + self.number % TONES
             header = struct.pack("!BBHII", 0x80, 0, self.packets % 2**16, self.packets * SAMPLES, self.number)
             self.media.sendto(header + bytes([level] * 8 + [level | 0x80] * 8) * 10, self.call.media)
 

@@ -9,7 +9,8 @@ debian_packages=(
     libcurl4 libspeex1 libspeexdsp1 libtiff6 libsndfile1 libpq5 libedit2 libodbc2 libpng16-16 libfreetype6 libxml2
 )
 
-# boot_stock_site LABEL MACHINE...: installs FreeSWITCH and the product, and protects nothing
+# boot_stock_site LABEL MACHINE...: installs FreeSWITCH and the product, and protects nothing.
+# The machine $guest gets its own kernel.
 boot_stock_site() {
     local n
     [ -x "${FREESWITCH:-/nonexistent}/usr/bin/freeswitch" ] ||
@@ -18,6 +19,7 @@ boot_stock_site() {
     # A repository on the file system of the stores would be a finding.
     mount -t tmpfs -o X-mount.mkdir storage "$T/storage" && at_end "umount -l $T/storage" || skip "no tmpfs"
     make_site "$@"
+    [ -z "${guest:-}" ] || give_own_kernel "$guest"
     power_on "${@:2}"
     for n in "${@:2}"; do
         install_product "$n"
@@ -29,6 +31,7 @@ boot_stock_site() {
 # on, adds recorded extensions, and replaces the public STUN server, to which no route leads.
 install_freeswitch() {
     tar -cC "$FREESWITCH" --exclude include --exclude '*.a' etc usr | run "$1" "tar -xC / --keep-directory-symlink" || exit
+    put "$1" /etc/freeswitch/dialplan/default -m644 "$here/freeswitch/00_ports.xml"
     run "$1" "bash -e" << 'END'
 ldconfig
 useradd --system --uid 400 --user-group --home /var/lib/freeswitch freeswitch
@@ -67,6 +70,22 @@ fs() { on "$active" "fs_cli -p 'a&b' -x '$1'"; }
 find_roles() { wait_for 30 "the cluster is ok" site_is_ok; find_active; }
 # shows HOST TEXT: waits until that host's verdict has the text
 shows() { wait_for 20 "$1 shows '$2'" on "$1" "(replctl status --all || :) | tr -s ' \n' ' ' | grep -- '$2' > /dev/null"; }
+
+# Each of these two faults makes the standby the active host. mend_site must follow.
+lose_power() { swap_roles; power_off "$standby"; }
+move_service() { swap_roles; run "$active" "replctl move $active"; }
+swap_roles() {
+    read -r active standby <<< "$standby $active"
+    earlier_counts=$(returned_counts | wc -l)
+}
+mend_site() { has_power "$standby" || power_on "$standby"; find_roles; }
+returned_counts() { on "$active" "replctl events --since 1h" | grep -oE '[0-9]+ of [0-9]+ calls? returned'; }
+has_new_count() { [ "$(returned_counts | wc -l)" -gt "$earlier_counts" ]; }
+# reports_returned "N of M": checks the event of the last fault
+reports_returned() {
+    wait_for 20 "an event counts the calls" has_new_count
+    [[ $(returned_counts | tail -n 1) == "$1 "* ]] || die "not $1: $(returned_counts | tail -n 1)"
+}
 
 # --- The phones. desk_phones.py has their commands and their states.
 

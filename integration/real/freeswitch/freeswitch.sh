@@ -7,6 +7,7 @@
 #                    its own libraries, usr/lib/systemd/system/freeswitch.service, and the vanilla
 #                    settings in etc/freeswitch
 #   CUTS=N           the rounds of "power", "move" and "twice"; the default is 3
+#   CALLS=N AT_ONCE=N SEED=N   the calls of "histories"; the defaults are 50, 50 and 1
 . "$(dirname "$0")/../lib.sh"
 . "$here/freeswitch/freeswitch-site.sh"
 . "$here/situations.sh"
