@@ -14,7 +14,9 @@ use repl_service::protocols::freeswitch::console::Console;
 use repl_service::protocols::freeswitch::loaded::Loaded;
 use repl_service::protocols::freeswitch::settings::{Purpose, Settings};
 use repl_service::protocols::freeswitch::store::{self, Store};
-use repl_service::protocols::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT, is_part_of};
+use repl_service::protocols::freeswitch::{
+    DATABASE_DIR, SETTINGS_DIR, UNIT, fusionpbx, is_part_of,
+};
 use repl_service::required_settings::{RECOVERY_KEYS, keys_obstacle};
 
 use super::job::{DAEMON_WAIT, Job};
@@ -22,6 +24,8 @@ use super::transfer;
 
 const RECOVERY_TEXT: &str = "A drop-in for its unit recovers the calls after each start. A move or a \
     shutdown kills the server, because a clean stop would hang up.\n";
+const PRIORITY_TEXT: &str = "A drop-in caps FreeSWITCH's real-time priority at 1, so that a busy server \
+    cannot cost the lease.\n";
 const STUN_WARNING: &str = "FreeSWITCH asks a STUN server at each start, so a failover without \
     Internet would leave no SIP. In vars.xml, change stun-set to set, with the public address.";
 
@@ -93,6 +97,9 @@ fn recovery_text(job: &Job<'_>) -> Result<String, Failure> {
             )));
         }
     }
+    if let Some(why) = fusionpbx::recovery_obstacle(&job.service) {
+        return Err(Failure::Failed(why));
+    }
     let mut settings = Settings::read(SETTINGS_DIR.as_ref()).map_err(Failure::Failed)?;
     settings.store_calls().map_err(Failure::Failed)?;
     let lines = settings.additions(&[Purpose::Recovery]);
@@ -131,6 +138,7 @@ pub(super) fn preview(job: &Job<'_>) -> Result<(String, Vec<String>), Failure> {
              this host's name, and auto-restart to false."
         )),
     }
+    text += PRIORITY_TEXT;
     text += &match job.service.recovers_calls {
         true => recovery_text(job)?,
         false => "A failover ends its calls, unless you add --recover-calls.\n".to_owned(),
