@@ -2,7 +2,6 @@
 
 use nbd_server::internal::protection::Step as Stage;
 use repl_base::Failure;
-use repl_service::protocols::freeswitch;
 
 use super::{
     Plan, Request, Route, begin, begin_on_standby, check_orders, has_been_supervised,
@@ -206,7 +205,7 @@ pub(super) fn recover_calls(facts: &Facts) -> Result<Plan, Failure> {
         .line(configure_line(facts), Change::WriteSectionOnly)
         .then([RELOAD, Change::ReloadSupervisor, Change::AwaitRecoveryHooks]);
     steps
-        .line(format!("restart {}", freeswitch::UNIT), Change::AwaitIdle)
+        .line("restart FreeSWITCH", Change::AwaitIdle)
         .then([Change::RestartFreeswitch]);
     let risk = format!("FreeSWITCH restarts on {}, which ends its calls", facts.me);
     Ok(confirmed(facts, steps, risk, outcome(facts)))
