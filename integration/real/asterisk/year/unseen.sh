@@ -5,7 +5,7 @@
 # drill_finds PATTERN: the drill must name the fault, exit with 1, and bring the service home
 drill_finds() {
     local home=$active
-    drill_says 1 "$standby: failed:.*$1"
+    drill_says 1 "Lost: .*$1.*$standby: failed:"
     find_active
     [ "$active" = "$home" ] || die "the drill has left the service on $active"
 }
