@@ -180,6 +180,9 @@ pub(crate) struct Entry {
     /// The host on which the item has not returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     lost_on: Option<String>,
+    /// The hosts on which the item was lost, and has not worked since.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    lacking_hosts: BTreeSet<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     certificate: Option<Certificate>,
 }

@@ -10,6 +10,7 @@ names=("phones lack TCP port $address:5060" "reaches UDP port $address:5060, TCP
     "lack the certificate on TLS port $address:5061" 'lack the trunk "carrier" and the registration of the trunk "account"' 'lacks the module "app_echo.so"')
 drill_says 1 "${names[@]}" "the drill failed on $standby:"
 has_verdict "$active" 'last drill: FAILED'
+has_verdict "$active" "last ran on $standby, it lacked"
 
 run "$standby" "replctl move $standby"
 find_active

@@ -109,6 +109,8 @@ impl Comparison {
         if old.is_none() && record.entries.len() >= ENTRIES_MAX {
             return;
         }
+        let mut lacking_hosts = old.map(|old| old.lacking_hosts.clone()).unwrap_or_default();
+        lacking_hosts.remove(&self.host);
         let entry = Entry {
             host: self.host.clone(),
             is_configured: match &look.answers {
@@ -116,6 +118,7 @@ impl Comparison {
                 None => old.is_some_and(|old| old.is_configured),
             },
             lost_on: None,
+            lacking_hosts,
             certificate: look.certificates.get(&item).cloned(),
         };
         // An accepted certificate works too, but is not the one that was lost.
@@ -181,7 +184,10 @@ impl Comparison {
         let is_decided =
             misses >= MISSES_MIN && (now >= since + patience || record.is_lost(&item, &self.host));
         match record.entries.get_mut(&item).filter(|_| is_decided) {
-            Some(entry) if is_awaited => entry.lost_on = Some(self.host.clone()),
+            Some(entry) if is_awaited => {
+                entry.lost_on = Some(self.host.clone());
+                entry.lacking_hosts.insert(self.host.clone());
+            }
             Some(_) => drop(record.entries.remove(&item)),
             None => {}
         }

@@ -115,6 +115,28 @@ pub(crate) fn losses(config: &Config, record: &Record, host: &str) -> Vec<Findin
     kinds.into_iter().map(finding).collect()
 }
 
+/// Names the losses of a standby's last run. This is only a notice, because no test sees their repair.
+pub(crate) fn former_losses(record: &Record, host: &str) -> Option<Finding> {
+    let lacking = record
+        .entries
+        .iter()
+        .filter(|(_, entry)| entry.lacking_hosts.contains(host));
+    let names = listed(lacking.map(|(item, _)| item));
+    (!names.is_empty()).then(|| {
+        let text = format!("when the service last ran on {host}, it lacked {names}");
+        let remedy = "repair that before a failover needs this host, and run replctl drill";
+        Finding::new(Code::NotOffered, Severity::Notice, text, remedy)
+    })
+}
+
+/// Returns the end of the sentence of [`working`], about the `knocked` ports that are closed.
+pub(crate) fn blocked<'a>(record: &Record, knocked: impl Iterator<Item = &'a Item>) -> String {
+    match listed(knocked.filter(|item| !record.entries.contains_key(*item))).as_str() {
+        "" => String::new(),
+        names => format!("; closed to the other hosts, and so not compared: {names}"),
+    }
+}
+
 /// Whether the certificate's renewal is overdue at the Unix time `now`.
 pub(crate) fn is_overdue(certificate: &Certificate, now: u64) -> bool {
     let lifetime = certificate.ends_at.saturating_sub(certificate.begins_at);

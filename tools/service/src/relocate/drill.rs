@@ -71,12 +71,15 @@ pub fn run(
         }
     }
     offer::order(&nodes, home, Work::Record).map_err(unchanged)?;
-    let mut gaps = offer::await_comparison(&nodes, home, Duration::from_secs(args.timeout)).gaps;
+    // The last move would return to a host that is known to be worse.
+    let mut gaps = offer::await_comparison(&nodes, home, Duration::from_secs(args.timeout))
+        .require_all("the service lacks these items now: replctl status --all names the remedies")
+        .map_err(unchanged)?;
     let back = format!("{} move {home}", replctl(config));
     let _guard = signals::warn_of_interrupt(
         format!(
-            "the drill was interrupted. A move that has begun continues: if the service has left \
-             {home}, run: {back}"
+            "the drill was interrupted. A move that has begun continues, so wait for its end. If \
+             the service has left {home} then, run: {back}"
         )
         .leak(),
     );
@@ -84,8 +87,20 @@ pub fn run(
     let mut failed = Vec::new();
     // A failure does not end the route, whose last move brings the service home.
     for host in &hosts {
+        let epoch = epoch_if_movable(&nodes, host);
         match visit(&nodes, host, args.timeout, when_idle, !older.contains(host)) {
             Ok(more) => gaps.extend(more),
+            // Calls that go on say nothing about the host.
+            Err(why)
+                if failed.is_empty()
+                    && epoch.is_some()
+                    && epoch == epoch_if_movable(&nodes, host) =>
+            {
+                return Err(Failure::Failed(format!(
+                    "the drill has no result, because the move to {host} did not begin: {why}. \
+                     Repeat it later, or add --now. If the service has left {home}, run: {back}"
+                )));
+            }
             Err(why) => {
                 say(&format!("{host}: failed: {why}"));
                 failed.push(host.as_str());
@@ -128,6 +143,14 @@ pub fn run(
         warn(&differences);
     }
     Ok(())
+}
+
+/// Returns the epoch of the Primary, if its service works and could move to `host`.
+fn epoch_if_movable(nodes: &Nodes<'_>, host: &str) -> Option<u64> {
+    let answers = nodes.ask();
+    checks::cluster(nodes.config, &answers, host).ok()?;
+    let primary = answers.primary()?;
+    (primary.name() != host && primary.report()?.works()).then_some(primary.status.epoch)
 }
 
 fn warnings(nodes: &Nodes<'_>, home: &str) -> Vec<String> {
@@ -260,13 +283,8 @@ fn visit(
         ));
     }
     judged?;
-    let compared = offer::await_comparison(nodes, host, Duration::from_secs(timeout));
-    if !compared.losses.is_empty() {
-        for loss in &compared.losses {
-            say(&format!("Lost: {loss}"));
-        }
-        return Err(Failure::Failed("the service has lost these items".into()));
-    }
+    let gaps = offer::await_comparison(nodes, host, Duration::from_secs(timeout))
+        .require_all("the service has lost these items")?;
     // The service may have failed during that wait.
     within(SETTLE, || judge(nodes, host, has_audit))?;
     let has_probe = nodes
@@ -285,7 +303,7 @@ fn visit(
         "this older version has no audit"
     };
     say(&format!("{host}: {probe}, and {audit}"));
-    Ok(compared.gaps)
+    Ok(gaps)
 }
 
 /// Waits until the audit of the running service has a result, or the service no longer runs there.

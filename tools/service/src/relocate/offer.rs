@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nbd_server::admin::service::{Phase, ServiceReport, ServiceRequest};
-use nbd_server::admin::{Code, Finding};
+use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::internal::admin::offer::{OfferReport, Task, Work};
 use repl_base::Failure;
 use repl_base::system::programs::{poll, wait_until, within};
@@ -31,10 +31,9 @@ fn offer_of(node: &NodeAnswer) -> Option<&OfferReport> {
 }
 
 fn losses(offer: &OfferReport) -> impl Iterator<Item = &Finding> {
-    offer
-        .findings
-        .iter()
-        .filter(|found| found.code() == Some(Code::NotOffered))
+    offer.findings.iter().filter(|found| {
+        found.code() == Some(Code::NotOffered) && found.severity != Severity::Notice
+    })
 }
 
 /// Has `host` carry out a task, unless it runs an older version.
@@ -74,9 +73,22 @@ fn await_copies(nodes: &Nodes<'_>) {
 #[derive(Default)]
 pub(super) struct Compared {
     /// Each loss, with its repair.
-    pub(super) losses: Vec<String>,
+    losses: Vec<String>,
     /// A sentence for each part that was not compared.
-    pub(super) gaps: Vec<String>,
+    gaps: Vec<String>,
+}
+
+impl Compared {
+    /// Returns the gaps, or prints the losses and fails with `why`.
+    pub(super) fn require_all(self, why: &str) -> Result<Vec<String>, Failure> {
+        for loss in &self.losses {
+            say(&format!("Lost: {loss}"));
+        }
+        match self.losses.is_empty() {
+            true => Ok(self.gaps),
+            false => Err(Failure::Failed(why.to_owned())),
+        }
+    }
 }
 
 /// Waits for the comparison on `host`, and prints the items that work there.

@@ -137,6 +137,7 @@ impl Worker {
         let (record, survey) = (&self.copy.record, self.survey.as_ref());
         let mut found = findings::losses(&self.config, record, &self.node.name);
         found.extend(survey.into_iter().flat_map(Survey::findings));
+        found.extend(findings::former_losses(record, &self.node.name).filter(|_| !seen.own.runs));
         found.extend(self.copy.fault(&self.node).map(notice));
         let faults = found.iter().filter(|new| new.severity != Severity::Notice);
         for new in faults.filter(|new| !old.findings.contains(new)) {

@@ -331,3 +331,23 @@ fn the_record_of_a_later_version_keeps_its_known_items() {
     let read: Record = serde_json::from_str(&text.replace("trunk", "satellite")).unwrap();
     assert_eq!(read, record);
 }
+
+#[test]
+fn a_standby_is_named_until_its_lost_item_has_worked_there() {
+    let mut bench = Bench::new();
+    for (host, state, is_named) in [
+        ("pbx-b", State::Fails, true),
+        ("pbx-a", State::Works, true),
+        ("pbx-b", State::Works, false),
+    ] {
+        bench.run = Comparison::new(host);
+        bench.set(&trunk(), state);
+        bench.lost_after(90);
+        let notice = findings::former_losses(&bench.record, "pbx-b");
+        assert_eq!(
+            notice.is_some_and(|own| own.text.contains("carrier")),
+            is_named
+        );
+        assert!(findings::former_losses(&bench.record, "pbx-a").is_none());
+    }
+}

@@ -390,7 +390,8 @@ impl Survey {
             self.stirred = now;
         }
         self.outcome = Outcome {
-            working: findings::working(record, host),
+            working: findings::working(record, host)
+                + &findings::blocked(record, self.knocked.keys()),
             gaps,
         };
     }
