@@ -10,4 +10,3 @@ extern crate repl_base;
 pub mod backup;
 pub mod files;
 pub mod protect;
-mod recorded;

@@ -20,13 +20,13 @@ use repl_base::procedure::{self, Confirm, Consent, Plan, Procedure, Process, che
 use repl_base::system::systemd;
 use repl_base::system::tree::{cannot, rewrite};
 use repl_base::system::watched::Watched;
+use repl_base::ui::output::{print, to_json};
 use repl_service::backups::cause::Cause;
 use repl_service::backups::restic::Repository;
 use repl_service::unapplied::Unapplied;
 
 use super::processes::say;
 use super::{BackupArgs, storage};
-use crate::recorded;
 use plan::{Facts, Former, Settings, Step, TABLE};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let (facts, repository) = observe::facts(config, node)?;
     if args.facts {
-        return recorded::print(&facts);
+        return print(&to_json(&facts, true)?).map(drop);
     }
     let mut host = Host {
         config,

@@ -12,11 +12,10 @@ use nbd_server::config::Config;
 use repl_base::Failure;
 use repl_base::procedure::{self, Confirm, Consent, Plan, Procedure, Process};
 use repl_base::text::{line, lines};
-use repl_base::ui::output::{print, say};
+use repl_base::ui::output::{print, say, to_json};
 use repl_service::files::class::{Site, is_job};
 use repl_service::files::{edits, lists};
 
-use crate::recorded;
 use active::Active;
 pub(super) use active::receive;
 pub(super) use plan::Request;
@@ -73,7 +72,7 @@ pub(super) fn run(
     let mut active = Active::new(config, site);
     let facts = observe(site, &mut active, request, &spellings(paths)?)?;
     if preview.facts {
-        return recorded::print(&facts);
+        return print(&to_json(&facts, true)?).map(drop);
     }
     let mut hosts = Hosts {
         site,
