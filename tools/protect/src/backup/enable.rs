@@ -39,7 +39,7 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let (facts, repository) = observe::facts(config, node)?;
     if args.facts {
-        return print(&to_json(&facts, true)?).map(drop);
+        return print(&(to_json(&facts, true)? + "\n")).map(drop);
     }
     let mut host = Host {
         config,

@@ -72,7 +72,7 @@ pub(super) fn run(
     let mut active = Active::new(config, site);
     let facts = observe(site, &mut active, request, &spellings(paths)?)?;
     if preview.facts {
-        return print(&to_json(&facts, true)?).map(drop);
+        return print(&(to_json(&facts, true)? + "\n")).map(drop);
     }
     let mut hosts = Hosts {
         site,
