@@ -27,7 +27,7 @@ case $* in
 esac
 END
     for n in pbx-a pbx-b; do
-        put $n /opt/portsip "$here/audit/pbx_ctl.sh"
+        put $n /opt/portsip "$here/audit/stand-ins/pbx_ctl.sh"
         put $n /usr/local/bin "$T/firewall-cmd" "$here/audit/registry.py"
     done
     both "rm /usr/bin/podman && mkdir -p /etc/docker .docker/cli-plugins && ln -s /usr/local/bin/docker-compose .docker/cli-plugins &&
