@@ -340,14 +340,21 @@ impl Operator<'_> {
         }
     }
 
-    /// Checks that a terminal shows each command whole, on a line of its own.
+    /// Checks that a terminal shows each command on a line of its own. One that can lose data must
+    /// lack its answer.
     fn check_screen(&mut self, verdict: &Verdict) -> Outcome {
         let mut complaint = String::new();
         // The screen is another query, which can catch a passing state.
         for _ in 0..3 {
             let screen = verdict::screen(self.site.machine(verdict.seen_on));
             let is_shown = |command: &str| screen.lines().any(|line| line.trim() == command);
-            let mut commands = verdict.advice().filter_map(|a| a.command.as_deref());
+            let mut commands = verdict.advice().filter_map(|step| {
+                let line = step.command.as_deref()?;
+                Some(match step.can_lose {
+                    true => without_answers(line),
+                    false => line.to_owned(),
+                })
+            });
             match commands.find(|command| !is_shown(command)) {
                 Some(command) if self.still_stands(verdict)? => {
                     complaint = format!("`{command}` has no line of its own in:\n{screen}");
@@ -479,4 +486,11 @@ fn is_behind(fault: &Fault, cause: &Cause) -> bool {
         .filter(|advice| advice.command.is_none());
     let mut nodes = hosts.map(|advice| advice.host).chain(cause.node);
     nodes.any(|node| fault.concerns(node))
+}
+
+fn without_answers(line: &str) -> String {
+    let commands = line
+        .split(" && ")
+        .filter_map(|part| part.split(" | ").last());
+    Vec::from_iter(commands).join(" && ").replace(" --yes", "")
 }
