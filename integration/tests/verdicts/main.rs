@@ -49,7 +49,7 @@ use site::Site;
 /// maintenance, undo, `[service]`, a lost path or network, and outages beside a second fault.
 const SAMPLE: &str = "50001,40009,30000,30005,30018,30029,30035,20013,20577,256,25,122,139,52,53,6,7,1003,10003,10004";
 /// States mostly wait, so many more of them than processors can run at a time.
-const JOBS: usize = 10;
+const JOBS: usize = 5;
 /// The first argument of the process that runs one state in namespaces of its own.
 const ONE_STATE: &str = "--one-state";
 
