@@ -102,11 +102,26 @@ fault_partition() {
     cables mend "$1" replication phones
 }
 
-# Cuts only the replication network. Corosync has a second link, so all hosts stay in the cluster.
-fault_replication() {
+# Cuts only the replication network. Corosync and repld have a second one, so Pacemaker must not act.
+fault_cable() {
+    local before
+    before=$(noted)
     cables cut "$1" replication
+    wait_for 10 "$1 reports the lost path" reports_lost_path "$1"
+    wait_for 30 "the hosts are whole without the cable" settled
     goes_on
     cables mend "$1" replication
+    serves "$1" && ! noted_more "$before" || die "Pacemaker has acted on the loss of one cable"
+}
+reports_lost_path() { status_json "$1" | grep -q path-lost; }
+
+# Blocks replication on both networks, as a firewall would. All hosts stay in Corosync's cluster.
+fault_replication() {
+    local end
+    for end in sport dport; do on "$1" ip rule add ipproto tcp $end 7789 blackhole || die "no rule on $1"; done
+    goes_on
+    # A host that has reset itself has lost the rules.
+    for end in sport dport; do on "$1" ip rule del ipproto tcp $end 7789 blackhole 2> /dev/null; done
 }
 
 fault_freeze() {

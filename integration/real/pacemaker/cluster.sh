@@ -23,8 +23,8 @@
 . "$here/cluster-faults.sh"
 . "$here/pacemaker/cluster-compare.sh"
 
-all_faults=(power power-of-dc partition replication freeze repld slow-repld corosync controld move others-off others-off-long all-off flapping catch-up upgrade slow-start)
-short_list=(power partition freeze repld others-off catch-up)
+all_faults=(power power-of-dc cable partition replication freeze repld slow-repld corosync controld move others-off others-off-long all-off flapping catch-up upgrade slow-start)
+short_list=(cable power partition freeze repld others-off catch-up)
 faults=() hold='' compare=0 count=0 seed=${TEST_SEED:-$((RANDOM * 32768 + RANDOM))}
 witness=
 while [ $# -gt 0 ]; do
@@ -80,6 +80,7 @@ network
     for i in 1 2 3; do
         printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
             "${names[i - 1]}" $net $i "$T"
+        block toml spare | sed "s/$phones.1:/$phones.$i:/"
         [ "${names[i - 1]}" != "$witness" ] || echo 'role = "witness"'
     done
     printf '\n[[volume]]\nname = "data"\nsize = "640MiB"\n\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "64MiB"\n'
