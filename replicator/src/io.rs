@@ -556,6 +556,21 @@ pub enum DropReason {
     Failed,
 }
 
+impl DropReason {
+    pub(crate) const DAMAGED_BATCH: &'static str = "it sent a damaged batch";
+    pub(crate) const DAMAGED_BLOCKS: &'static str = "it sent damaged blocks";
+
+    /// Whether the peer's data has failed its checksum. This is no interface of the crate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(
+            self,
+            Self::Protocol(Self::DAMAGED_BATCH | Self::DAMAGED_BLOCKS)
+        )
+    }
+}
+
 /// An action for the driver. The driver must handle outputs in order.
 #[derive(Debug)]
 pub enum Output<B> {

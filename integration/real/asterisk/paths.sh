@@ -4,10 +4,12 @@
 #
 #   paths.sh [--list | NAME...]   the situations in paths/, or only the named ones
 #
-# CUTS is the number of faults in paths/cuts.sh, by default 200. TEST_SEED chooses them.
+# CUTS is the number of faults in paths/cuts.sh, by default 200. TEST_SEED chooses them. BAD_PATHS
+# lists its lasting faults, by default "damaging slow lossy".
 # shellcheck disable=SC2154,SC2034
 . "$(dirname "$0")/../lib.sh"
 . "$here/asterisk/protected-site.sh"
+. "$here/bad-networks.sh"
 
 file=/etc/replicator/pbx.toml
 # The first addresses of the hosts' two networks.

@@ -7,6 +7,7 @@
 //! the control thread: it only tries the snapshot's lock.
 
 mod admission;
+mod damage;
 mod error;
 mod messages;
 pub mod meters;
@@ -20,6 +21,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::admission::{Admission, EarlyStart, Opening, may_serve};
+pub use self::damage::DamageFlags;
 pub use self::error::{AdminError, ExitCode, UnknownExitCode};
 pub use self::messages::{
     AnswerReceiver, AnswerSender, Command, Granted, Stream, ToControl, ToData, UndoParams,
@@ -37,6 +39,8 @@ pub struct DataHandle {
     pub snapshot: Arc<Mutex<Snapshot>>,
     /// The data thread's counters.
     pub meters: Arc<Meters>,
+    /// The peers whose data has arrived damaged.
+    pub damage: Arc<DamageFlags>,
     /// The remedy for foreign stores, which is set at startup if there are any.
     pub stores_advice: Arc<OnceLock<String>>,
 }
@@ -84,6 +88,8 @@ pub struct DataEnd {
     pub snapshot: Arc<Mutex<Snapshot>>,
     /// The data thread's counters.
     pub meters: Arc<Meters>,
+    /// The peers whose data has arrived damaged.
+    pub damage: Arc<DamageFlags>,
     /// Unbounded, but only a handful of messages are ever sent for each connection or command.
     pub sender: mpsc::UnboundedSender<ToControl>,
 }
@@ -102,11 +108,13 @@ pub fn connect_with(bell: Arc<EventFd>, meters: Arc<Meters>) -> (ControlEnd, Dat
     let (to_data, receiver) = std::sync::mpsc::channel();
     let (sender, from_data) = mpsc::unbounded_channel();
     let snapshot = Arc::default();
+    let damage = Arc::default();
     let data = DataHandle {
         sender: to_data,
         bell: Arc::clone(&bell),
         snapshot: Arc::clone(&snapshot),
         meters: Arc::clone(&meters),
+        damage: Arc::clone(&damage),
         stores_advice: Arc::default(),
     };
     (
@@ -116,6 +124,7 @@ pub fn connect_with(bell: Arc<EventFd>, meters: Arc<Meters>) -> (ControlEnd, Dat
             bell,
             snapshot,
             meters,
+            damage,
             sender,
         },
     )

@@ -76,6 +76,7 @@ codes! {
     DiskFull "disk-full",
     VolumeFull "volume-full",
     PathLost "path-lost",
+    BadPath "bad-path",
     NoSparePath "no-spare-path",
     SlowLink "slow-link",
     SlowWrites "slow-writes",

@@ -17,7 +17,7 @@ use crate::config::{Config, Node};
 const TERM_ENDED: &str = "its process has ended that was Primary of epoch ";
 
 /// The tokens of the queries without an argument.
-const TOKENS: [(Query, &str); 5] = [
+const TOKENS: [(Query, &str); 6] = [
     (Query::Status, "it is only asked for its status"),
     (Query::Config, "it is only asked which config it has"),
     (Query::Mtu, "it is only tried whether large packets arrive"),
@@ -26,6 +26,7 @@ const TOKENS: [(Query, &str); 5] = [
         "it is only asked why there is no connection",
     ),
     (Query::Check, "replctl check only looks"),
+    (Query::Burst, "a burst only measures this path"),
 ];
 
 /// Why a connection was opened.
@@ -69,6 +70,8 @@ pub enum Query {
     Absence,
     /// Finds out whether a connection would be accepted, for `replctl check`.
     Check,
+    /// Measures the quality of a path. The bursts follow the hellos.
+    Burst,
 }
 
 impl Query {
@@ -160,7 +163,7 @@ mod tests {
     use super::*;
 
     /// The tokens as released versions send them. They must never change.
-    const RELEASED: [(Query, &str); 6] = [
+    const RELEASED: [(Query, &str); 7] = [
         (Query::Status, "it is only asked for its status"),
         (
             Query::TermEnded(Epoch(17)),
@@ -173,6 +176,7 @@ mod tests {
             "it is only asked why there is no connection",
         ),
         (Query::Check, "replctl check only looks"),
+        (Query::Burst, "a burst only measures this path"),
     ];
 
     fn hello() -> Hello {

@@ -17,10 +17,19 @@ pub struct PathStatus {
     pub in_use: bool,
     /// The result of the tests.
     pub state: PathState,
-    /// Whether the path has ever passed a test. A peer's first address always counts as such.
+    /// Whether the path has ever passed a test. On a data node, a peer's first address always
+    /// counts as such.
     pub has_worked: bool,
     /// The error of a path that does not work. Null if it works, or is only silent.
     pub reason: Option<String>,
+}
+
+impl PathStatus {
+    /// Whether the path leads into a network that a reporting witness is not part of.
+    #[must_use]
+    pub fn is_needless(&self, own_role: super::Role) -> bool {
+        own_role == super::Role::Witness && !self.has_worked && self.state == PathState::NoAnswer
+    }
 }
 
 /// The result of the tests of a path.
@@ -35,6 +44,14 @@ pub enum PathState {
     SmallPackets,
     /// The peer does not answer at this address.
     NoAnswer,
+    /// The path carries little data in a second.
+    Slow,
+    /// The round trip is far longer than on another path.
+    Delayed,
+    /// The path loses many packets of any size.
+    Lossy,
+    /// Data arrives with wrong checksums.
+    Damaging,
     /// There is no result yet. A state from a later version is read as this one.
     #[serde(other)]
     Untested,
@@ -49,8 +66,21 @@ impl PathState {
             Self::Unstable => "unstable",
             Self::SmallPackets => "loses large packets",
             Self::NoAnswer => "no answer",
+            Self::Slow => "slow",
+            Self::Delayed => "delays packets",
+            Self::Lossy => "loses packets",
+            Self::Damaging => "damages data",
             Self::Untested => "not tested yet",
         }
+    }
+
+    /// Whether the path carries data, but badly.
+    #[must_use]
+    pub const fn is_poor(self) -> bool {
+        matches!(
+            self,
+            Self::Slow | Self::Delayed | Self::Lossy | Self::Damaging
+        )
     }
 
     /// Whether the path needs a repair.

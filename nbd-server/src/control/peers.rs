@@ -9,18 +9,22 @@
 //! carries the admin protocol ([`crate::admin::remote`]).
 
 mod accept;
+mod bursts;
 mod connect;
 mod dial;
+mod doubts;
 mod greeting;
 mod link;
 mod monitor;
 mod pace;
 mod path_probes;
 mod paths;
+mod quality;
 mod queries;
 mod revive;
 #[cfg(test)]
 mod tests;
+mod traffic;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -33,7 +37,7 @@ use replicator::types::{Epoch, NODES_MAX, NodeId};
 use replicator::wire::hello::{HELLO_BYTES, Hello, HelloError};
 use tokio::sync::Notify;
 
-use self::link::Link;
+use self::link::{Ends, Link};
 use self::monitor::Proven;
 use self::paths::Route;
 use crate::admin::hello::{self, Purpose, Query, WrongAddress};
@@ -132,6 +136,7 @@ impl Peers {
 
     fn maintain(self: &Rc<Self>, peer: usize) {
         runtime::spawn(monitor::monitor(Rc::clone(self), peer));
+        runtime::spawn(doubts::watch(Rc::clone(self), peer));
         if self.dials(peer) {
             runtime::spawn(dial::dial(Rc::clone(self), peer));
         } else {
@@ -192,6 +197,7 @@ impl Peers {
             .link(peer)
             .filter(|link| link.connection_count.get() == given)
         {
+            self.collect_damage(usize::from(peer.0));
             link.down();
         }
     }
@@ -358,6 +364,7 @@ impl Peers {
             .admit(&socket, party)
             .map_err(PeerError::Refused)?;
         let (stream, tls) = socket.into_parts().ok_or(PeerError::HungUp)?;
+        self.collect_damage(peer);
         let mut way = String::new();
         if let Stream::Tcp(socket) = &stream {
             let (own, other) = (socket.local_addr()?, socket.peer_addr()?);
@@ -372,14 +379,16 @@ impl Peers {
             if self.has_spare_paths(peer) {
                 way = format!(" at {}", other.ip().to_canonical());
             }
-            self.links[peer].source.set(Some(other.ip().to_canonical()));
+            self.links[peer].ends.set(Some(Ends::of(socket)?));
             self.links[peer].socket.set(SocketId::of(socket));
             // Without a free descriptor, a stuck connection only ends later.
-            let dialled = self.dials(peer).then(|| socket.try_clone().ok());
-            self.links[peer].dialled.replace(dialled.flatten());
+            let is_watched = self.dials(peer) || !other.ip().is_loopback();
+            let watched = is_watched.then(|| socket.try_clone().ok());
+            self.links[peer].watched.replace(watched.flatten());
         }
         self.links[peer].route.set(route);
         self.links[peer].paths.borrow_mut().note_connected();
+        self.expect_bursts(peer);
         self.links[peer].test_wanted.notify_one();
         self.links[peer].encrypted.set(tls.is_some());
         self.links[peer].digest.set(Some(hello.digest));

@@ -1,6 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # Random faults of one path lose no write, drop no host and end no call. Half of them happen while
-# the host that dials is the active one. After the last one, the standby takes over.
+# the host that dials is the active one. After the last one, the standby takes over. Each half ends
+# with faults that last until the connection has left the path.
 spoils_site
 RANDOM=${TEST_SEED:-1}
 kinds=(cut outward inward large large-outward large-inward flap)
@@ -20,6 +21,25 @@ inject() {
     esac
 }
 
+# A recovery takes up to minutes, so the looks are rare.
+has_no_bad_path() { sleep 2; [ "$({ paths_of pbx-a; paths_of pbx-b; } | grep -cE ' (works|unstable)')" = 4 ]; }
+
+# leaves_bad_path KIND: spoils the path in use until the connection has left it, and status names it
+leaves_bad_path() {
+    local network=phones other=replication count began
+    wait_for 60 "both paths are sound" has_no_bad_path
+    ! uses replication || network=replication other=phones
+    count=$(count_writes) began=$SECONDS
+    spoil_network "$1" $network pbx-a pbx-b
+    wait_for 8 "the $1 path is left" uses $other
+    say "a $1 path in the network for $network is left after $((SECONDS - began)) s"
+    reports pbx-a "${prefix_of[$network]}2:7789 ${sign_of[$1]}"
+    await_writes 10
+    uses $other || die "the $1 path is in use again"
+    mend_networks
+    echo "$1 $(longest_write_since "$count")" >> "$T/pauses"
+}
+
 run_cuts() {
     local round kind network before count
     start_load
@@ -35,6 +55,7 @@ run_cuts() {
         repair
         [ "$network" != "$before" ] || echo "$kind $(longest_write_since "$count")" >> "$T/pauses"
     done
+    for kind in ${BAD_PATHS-damaging slow lossy}; do leaves_bad_path "$kind"; done
     has_no_harm "a fault of one path"
     say "$1 faults with $active active; the call's ends and longest silence: $(call_since "$mark")"
     run "$active" "find /var/spool/asterisk/monitor -name held.ulaw -newermt '-30 seconds' | grep ."

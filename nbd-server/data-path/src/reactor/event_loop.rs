@@ -491,6 +491,9 @@ impl<C: Core> Server<C> {
             if let Some(reason) = peer.over() {
                 let name = self.engine.core.name_of(node);
                 tracing::info!("the connection to {name} ended: {reason}");
+                if reason.is_damage() {
+                    self.control.damage.set(node);
+                }
             }
             self.engine.input(Input::PeerDown { conn });
             let is_replacement = |peer: &Peer| peer.node() == node && peer.over().is_none();

@@ -21,6 +21,7 @@ use super::link::{Link, LinkError, Sent};
 use super::pool::{Pool, PoolBuffer};
 use super::ring::{SEGMENTS_MAX, Segment};
 use super::tag::Tag;
+use crate::tls::RecordError;
 
 /// The maximum number of frames in the send queue. A peer that falls further behind is
 /// disconnected.
@@ -51,6 +52,19 @@ pub enum PeerError {
     /// The core requested the disconnect, for the given reason.
     #[error("{0}")]
     Dropped(replicator::io::DropReason),
+}
+
+impl PeerError {
+    /// Whether received data has failed a checksum or its authentication.
+    pub(super) fn is_damage(&self) -> bool {
+        use FrameError::{BodyChecksum, HeaderChecksum, Magic};
+        match self {
+            Self::Link(error) => *error == LinkError::Tls(RecordError::Tampered),
+            Self::Frame(error) => matches!(error, Magic | HeaderChecksum | BodyChecksum),
+            Self::Dropped(reason) => reason.is_damage(),
+            Self::Overflow => false,
+        }
+    }
 }
 
 /// A connection to a peer.

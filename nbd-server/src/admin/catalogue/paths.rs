@@ -1,4 +1,4 @@
-//! The findings about the paths between nodes that have several addresses.
+//! The findings about the paths between nodes.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -14,9 +14,9 @@ pub(crate) fn findings(node: &str, paths: &[PathStatus]) -> Vec<Finding> {
         own.any(|path| path.state != PathState::NoAnswer)
     };
     let faulty = |has_worked: bool| {
-        let faulty = paths
-            .iter()
-            .filter(|path| path.state.is_fault() && path.has_worked == has_worked);
+        let faulty = paths.iter().filter(|path| {
+            path.state.is_fault() && !path.state.is_poor() && path.has_worked == has_worked
+        });
         let texts = Vec::from_iter(faulty.filter(|path| is_reached(&path.peer)).map(describe));
         (!texts.is_empty()).then(|| texts.join(", and "))
     };
@@ -37,12 +37,37 @@ pub(crate) fn findings(node: &str, paths: &[PathStatus]) -> Vec<Finding> {
     lost.into_iter().chain(untried).collect()
 }
 
+/// Reports the paths of `node` that carry data badly. `paths` has each peer's first path first.
+pub(crate) fn poor(node: &str, paths: &[PathStatus]) -> Option<Finding> {
+    // A spare network or the only one may be slow by design. Writes that wait are `slow-link`.
+    let is_defect = |path: &PathStatus| {
+        let mut own = paths.iter().filter(|other| other.peer == path.peer);
+        matches!(path.state, PathState::Lossy | PathState::Damaging)
+            || own.next() == Some(path) && own.any(|spare| !spare.state.is_fault())
+    };
+    let poor = || paths.iter().filter(|path| path.state.is_poor());
+    poor().next()?;
+    let texts = Vec::from_iter(poor().map(describe));
+    let text = format!("{node} has a bad path: {}", texts.join(", and "));
+    let work = "check the cable, the switch, the interfaces and the other traffic of that network";
+    if !poor().any(is_defect) {
+        return Some(Finding::new(Code::BadPath, Severity::Notice, text, work));
+    }
+    let finding = Finding::new(Code::BadPath, Severity::Degraded, text, work);
+    Some(Finding {
+        spares_service: true,
+        ..finding.with_advice([Advice::manual(node, work)])
+    })
+}
+
 /// The text leaves the error out, because that varies while a cable is dead.
 fn describe(path: &PathStatus) -> String {
     let PathStatus { peer, address, .. } = path;
     match path.state {
         PathState::Unstable => format!("the path to {peer} at {address} keeps failing"),
         PathState::SmallPackets => format!("the path to {peer} at {address} loses large packets"),
+        PathState::Slow => format!("the path to {peer} at {address} is slow"),
+        state if state.is_poor() => format!("the path to {peer} at {address} {}", state.words()),
         _ => format!("{peer} does not answer at {address}"),
     }
 }
@@ -54,6 +79,14 @@ pub(crate) fn one_sided(node: &str, peer: &str, config_file: &Path) -> Finding {
         "add spare_addresses under {node} in {}, and run replctl adjust --all",
         config_file.display()
     );
+    Finding::new(Code::NoSparePath, Severity::Notice, text, remedy)
+}
+
+/// `peer` runs with a config that lacks a spare address which this node's config gives it.
+pub(crate) fn not_configured(peer: &str, address: &str) -> Finding {
+    let text =
+        format!("{peer} does not listen at {address}, because its config lacks that address");
+    let remedy = "finish protect or its revert on the other hosts, or run replctl adjust --all";
     Finding::new(Code::NoSparePath, Severity::Notice, text, remedy)
 }
 
@@ -77,6 +110,35 @@ pub(crate) fn not_listening(node: &str, error: impl std::fmt::Display) -> Findin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_path_that_may_be_slow_by_design_is_only_a_notice() {
+        use PathState::*;
+        for (states, expected) in [
+            (&[Works, Works][..], None),
+            (&[Slow], Some(Severity::Notice)),
+            (&[Slow, Slow], Some(Severity::Notice)),
+            (&[Works, Delayed], Some(Severity::Notice)),
+            (&[Slow, Works], Some(Severity::Degraded)),
+            (&[Works, Lossy], Some(Severity::Degraded)),
+            (&[Damaging], Some(Severity::Degraded)),
+        ] {
+            let paths = Vec::from_iter(states.iter().zip(1..).map(|(&state, port)| PathStatus {
+                peer: "b".into(),
+                address: format!("192.0.2.2:{port}"),
+                in_use: false,
+                state,
+                has_worked: true,
+                reason: None,
+            }));
+            assert_eq!(
+                poor("a", &paths).map(|f| f.severity),
+                expected,
+                "{states:?}"
+            );
+            assert!(findings("a", &paths).is_empty());
+        }
+    }
 
     #[test]
     fn only_the_loss_of_a_path_that_has_worked_to_a_running_peer_is_an_alert() {

@@ -26,6 +26,6 @@ pub(crate) struct LinkState {
     pub(crate) wrong_address: Option<String>,
     /// A warning about lost large packets, or about a different config.
     pub(crate) notice: Option<String>,
-    /// The paths to the peer, if there are several.
+    /// The paths to the peer, if there are several, or a single one that is bad.
     pub(crate) paths: Vec<PathStatus>,
 }

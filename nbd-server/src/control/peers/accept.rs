@@ -1,6 +1,9 @@
 //! Answers the connections that arrive at the replication address.
 
+use tokio::time::timeout;
+
 use super::connect::deadline;
+use super::quality::BURST_TIMEOUT;
 use super::*;
 use crate::channel::Stream;
 use crate::host::waiting::Ticket;
@@ -37,6 +40,13 @@ impl Peers {
                 Ok(hello) => self.validate_hello(&hello, &mut sender),
                 Err(error) => Err(error),
             };
+            if let (Err(PeerError::Asked(hello)), Some(peer)) = (&answer, sender)
+                && Purpose::of(hello) == Purpose::Query(Query::Burst)
+            {
+                // The sender judges a burst that fails.
+                let _ = timeout(BURST_TIMEOUT, self.answer_burst(peer, &socket)).await;
+                return Err(PeerError::Asked(hello.clone()));
+            }
             match answer {
                 Ok((peer, theirs)) => {
                     let hello = self.hello(&self.cx.node().name, &self.name_at(peer));
@@ -99,7 +109,9 @@ impl Peers {
                     self.links[peer].incoming_error.replace(None);
                 }
                 // These queries are automatic and frequent.
-                if let Purpose::Query(Query::Mtu | Query::Config) = Purpose::of(&hello) {
+                if let Purpose::Query(Query::Mtu | Query::Config | Query::Burst) =
+                    Purpose::of(&hello)
+                {
                     tracing::debug!("query from {from}: {why}");
                 } else {
                     tracing::info!("{from} says: {why}");

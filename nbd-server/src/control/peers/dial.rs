@@ -3,7 +3,7 @@
 
 use super::connect::attempt;
 use super::pace::{Pace, URGENT_PAUSE};
-use super::paths::Route;
+use super::paths::{Doubt, Route};
 use super::revive::Reviver;
 use super::*;
 
@@ -36,6 +36,10 @@ pub(super) async fn dial(peers: Rc<Peers>, peer: usize) {
                 pace.on_lost(Instant::now(), began.elapsed());
             }
             Err(error) => {
+                // A path that damages each handshake still answers probes.
+                if !is_absent && peers.has_spare_paths(peer) {
+                    link.paths.borrow_mut().doubt(Doubt::Weak);
+                }
                 let incoming_error = link.incoming_error.borrow().clone();
                 let incoming_error = incoming_error.map_or_else(String::new, |incoming_error| {
                     format!("; its incoming connection failed: {incoming_error}")

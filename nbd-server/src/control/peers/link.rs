@@ -1,17 +1,36 @@
 //! The state of the connection to one peer.
 
 use std::cell::{Cell, RefCell};
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use replicator::io::DropReason;
 use replicator::wire::numbers::Numbers;
 use tokio::sync::Notify;
 
+use super::bursts::Damage;
 use super::paths::{Paths, Route};
 use crate::config::{Config, Node};
 use crate::control::common::LinkState;
 use crate::host::send_queues::SocketId;
+use crate::reactor::tcp_info::{TcpCounters, TcpInfo};
+
+/// The IP addresses of a connection.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ends {
+    pub(super) own: IpAddr,
+    pub(super) peer: IpAddr,
+}
+
+impl Ends {
+    pub(super) fn of(stream: &TcpStream) -> io::Result<Self> {
+        Ok(Self {
+            own: stream.local_addr()?.ip().to_canonical(),
+            peer: stream.peer_addr()?.ip().to_canonical(),
+        })
+    }
+}
 
 /// The control thread's state of the connection to one peer.
 #[derive(Debug)]
@@ -24,8 +43,8 @@ pub(super) struct Link {
     pub(super) connection_count: Cell<u64>,
     /// The socket of the latest connection.
     pub(super) socket: Cell<Option<SocketId>>,
-    /// A second descriptor of the current connection, if this node has dialled it.
-    pub(super) dialled: RefCell<Option<std::net::TcpStream>>,
+    /// A second descriptor of the current connection, unless that was accepted on loopback.
+    pub(super) watched: RefCell<Option<TcpStream>>,
     /// Whether the current connection is encrypted.
     pub(super) encrypted: Cell<bool>,
     /// The latest reason why there is no connection.
@@ -40,8 +59,14 @@ pub(super) struct Link {
     pub(super) paths: RefCell<Paths>,
     /// The route of the latest connection, if this node has dialled it.
     pub(super) route: Cell<Option<Route>>,
-    /// The peer's IP address in the latest connection.
-    pub(super) source: Cell<Option<IpAddr>>,
+    /// The addresses of the latest connection.
+    pub(super) ends: Cell<Option<Ends>>,
+    /// The latest failed checksums of the peer's data, with their times.
+    pub(super) found_damage: RefCell<Vec<(Damage, Instant)>>,
+    /// The failed checksums in the peer's latest report.
+    pub(super) reported_damage: RefCell<Vec<Damage>>,
+    /// Wakes the task that sends bursts.
+    pub(super) damaged: Notify,
     /// When the latest incoming connection arrived.
     pub(super) accepted_at: Cell<Option<Instant>>,
     /// The config digest from the peer's latest hello.
@@ -67,7 +92,7 @@ impl Default for Link {
             up: Cell::new(false),
             connection_count: Cell::new(0),
             socket: Cell::new(None),
-            dialled: RefCell::default(),
+            watched: RefCell::default(),
             encrypted: Cell::new(false),
             reason: RefCell::default(),
             wrong_address: RefCell::default(),
@@ -75,7 +100,10 @@ impl Default for Link {
             incoming_error: RefCell::default(),
             paths: RefCell::default(),
             route: Cell::new(None),
-            source: Cell::new(None),
+            ends: Cell::new(None),
+            found_damage: RefCell::default(),
+            reported_damage: RefCell::default(),
+            damaged: Notify::new(),
             accepted_at: Cell::new(None),
             digest: Cell::new(None),
             numbers: Cell::new(None),
@@ -149,9 +177,24 @@ impl Link {
         }
     }
 
+    pub(super) fn tcp_info(&self) -> Option<TcpInfo> {
+        TcpInfo::of(self.watched.borrow().as_ref()?).ok()
+    }
+
+    /// Returns the number and the counters of the current connection.
+    pub(super) fn counters(&self) -> Option<(u64, TcpCounters)> {
+        Some((self.connection_count.get(), self.tcp_info()?.counters))
+    }
+
+    /// Returns the growth since a result of [`Self::counters`], unless that connection has ended.
+    pub(super) fn grown_since(&self, (number, before): (u64, TcpCounters)) -> Option<TcpCounters> {
+        let (current, counters) = self.counters()?;
+        (current == number).then(|| counters.since(before))
+    }
+
     pub(super) fn down(&self) {
         self.up.set(false);
-        self.dialled.take();
+        self.watched.take();
         self.changed.notify_one();
     }
 

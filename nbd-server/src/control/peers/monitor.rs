@@ -17,7 +17,7 @@ use crate::host::ticks::tick;
 /// The pause between two tests.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// The spare addresses that have ever answered. They are kept in a file, so that the alert about a
+/// The addresses that have ever answered. They are kept in a file, so that the alert about a
 /// dead cable outlasts a restart.
 #[derive(Debug)]
 pub(super) struct Proven {
@@ -48,7 +48,7 @@ impl Peers {
             .all(|&node| !config.nodes[node].spare_addresses().is_empty())
     }
 
-    /// Returns the state of each path, if there are several.
+    /// Returns the state of each path, if there are several, or of a single one that is bad.
     pub(super) fn path_statuses(&self, peer: usize) -> Vec<PathStatus> {
         let (config, link, now) = (self.cx.config(), &self.links[peer], Instant::now());
         let node = &config.nodes[peer];
@@ -56,7 +56,13 @@ impl Peers {
             let (state, reason) = link.paths.borrow().state(address, now);
             let in_use = match link.route.get() {
                 Some(route) => route.address == address,
-                None => link.source.get() == Some(address.ip().to_canonical()),
+                None => {
+                    !self.has_spare_paths(peer)
+                        || link
+                            .ends
+                            .get()
+                            .is_some_and(|ends| ends.peer == address.ip().to_canonical())
+                }
             };
             PathStatus {
                 peer: node.name.clone(),
@@ -68,25 +74,33 @@ impl Peers {
                 in_use: in_use && link.up.get(),
                 state,
                 has_worked: address == node.address
+                    && (self.needs_first_paths() || state != PathState::NoAnswer)
                     || self.proven.addresses.borrow().contains(&address),
                 reason,
             }
         };
-        let addresses = node.addresses().filter(|_| self.has_spare_paths(peer));
-        addresses.map(status).collect()
+        let is_listed = |path: &PathStatus| self.has_spare_paths(peer) || path.state.is_poor();
+        node.addresses().map(status).filter(is_listed).collect()
     }
 
-    /// Adds spare addresses that have answered, and forgets those that the config no longer has.
+    /// Whether this node must reach the first address of each peer. A witness need not, because
+    /// that may be on a direct cable between the hosts.
+    fn needs_first_paths(&self) -> bool {
+        self.cx.config().nodes[self.cx.me].role == NodeRole::Data
+    }
+
+    /// Adds addresses that have answered, and forgets those that the config no longer has.
     fn note_proven(self: &Rc<Self>, answered: impl Iterator<Item = SocketAddr>) {
         let config = self.cx.config();
-        let is_spare = |address: &SocketAddr| {
-            config
-                .nodes
-                .iter()
-                .any(|node| node.spare_addresses().contains(address))
+        let is_optional = |address: &SocketAddr| {
+            config.nodes.iter().any(|node| {
+                let spares = node.spare_addresses();
+                let is_first = node.address == *address && !spares.is_empty();
+                spares.contains(address) || is_first && !self.needs_first_paths()
+            })
         };
         let known = self.proven.addresses.take();
-        let all = BTreeSet::from_iter(known.iter().copied().chain(answered).filter(is_spare));
+        let all = BTreeSet::from_iter(known.iter().copied().chain(answered).filter(is_optional));
         let has_changed = all != known;
         self.proven.addresses.replace(all);
         if has_changed {

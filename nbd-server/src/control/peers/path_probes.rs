@@ -221,9 +221,11 @@ impl Peers {
         let answer = answer.map_err(|_| PeerError::Timeout(limit))??;
         hello::check_address(&config, me, node, &answer)?;
         let info = socket.tcp().and_then(|tcp| TcpInfo::of(tcp).ok());
-        self.links[peer]
-            .round_trip
-            .set(info.unwrap_or_default().round_trip);
+        let (link, info) = (&self.links[peer], info.unwrap_or_default());
+        link.round_trip.set(info.round_trip);
+        link.paths
+            .borrow_mut()
+            .note_round_trip(address, info.shortest_round_trip);
         Ok(())
     }
 }

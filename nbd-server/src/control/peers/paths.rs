@@ -1,9 +1,13 @@
 //! The record of the paths to one peer, and the choice among them. A path is the way to one of the
 //! peer's addresses. This file has no I/O and reads no clock.
 
+mod comparison;
+
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+pub(super) use self::comparison::Doubt;
+use super::quality::{Harm, Quality, Sign};
 use crate::admin::paths::PathState;
 
 /// How long a path must work before the connection returns to it. The time doubles with each
@@ -46,6 +50,9 @@ struct Path {
     is_suspect: bool,
     works_since: Option<Instant>,
     failures: u32,
+    /// The round-trip time of the latest probe.
+    round_trip: Option<Duration>,
+    quality: Quality,
 }
 
 impl Path {
@@ -56,6 +63,8 @@ impl Path {
             is_suspect: false,
             works_since: None,
             failures: 0,
+            round_trip: None,
+            quality: Quality::default(),
         }
     }
 
@@ -98,6 +107,12 @@ pub(super) struct Paths {
     all: Vec<Path>,
     /// Whether the latest test got no answer at all. That says nothing against any one path.
     is_peer_silent: bool,
+    /// Whether the peer is expected to answer bursts.
+    has_bursts: bool,
+    /// The strongest doubt since the start of the latest bursts.
+    doubt: Option<Doubt>,
+    /// The end of the latest bursts.
+    compared_at: Option<Instant>,
 }
 
 impl Paths {
@@ -141,10 +156,15 @@ impl Paths {
     }
 
     /// Returns the addresses in the order in which a new connection takes them: by preference, but
-    /// a path that has failed lately comes last.
+    /// a path that has failed lately comes later, and a bad one last.
     pub(super) fn order(&self, now: Instant) -> Vec<SocketAddr> {
         let mut all = Vec::from_iter(&self.all);
-        all.sort_by_key(|path| path.failures > 0 && !path.is_stable(now));
+        all.sort_by_key(|path| {
+            (
+                path.quality.harm(),
+                path.failures > 0 && !path.is_stable(now),
+            )
+        });
         all.iter().map(|path| path.address).collect()
     }
 
@@ -155,10 +175,27 @@ impl Paths {
         }
         let route = |address, is_small| Route { address, is_small };
         let own = self.get(current.address);
+        let harm = own.map_or(Harm::None, |path| path.quality.harm());
         let best = match own.map(|path| &path.outcome) {
+            // A bad path is left only for one that is far better.
+            _ if harm != Harm::None => {
+                let is_better = |path: &&Path| match harm {
+                    Harm::EndsConnections => path.quality.harm() < harm,
+                    _ => path.quality.is_good(now),
+                };
+                let all = self.order(now).into_iter().filter_map(|at| self.get(at));
+                route(
+                    all.filter(|path| path.works()).find(is_better)?.address,
+                    false,
+                )
+            }
             Some(None | Some(Outcome::Works)) => {
                 let earlier = self.all.iter().take_while(|p| p.address != current.address);
-                let mut choices = earlier.chain(own);
+                let is_sound = |path: &&Path| match self.has_bursts {
+                    true => path.quality.has_passed(now),
+                    false => path.quality.sign().is_none(),
+                };
+                let mut choices = earlier.filter(is_sound).chain(own);
                 let stable = choices.find(|path| path.works() && path.is_stable(now));
                 route(stable?.address, false)
             }
@@ -188,6 +225,12 @@ impl Paths {
             return (PathState::Untested, None);
         };
         let is_unstable = path.failures >= UNSTABLE_FAILURES && !path.is_stable(now);
+        // A single path is not tested periodically, so its silence may be out of date.
+        let is_silent = self.is_peer_silent && self.all.len() > 1
+            || matches!(path.outcome, Some(Outcome::Fails(_)));
+        if let Some(sign) = path.quality.sign().filter(|_| !is_silent) {
+            return (sign.state(), None);
+        }
         match &path.outcome {
             _ if self.is_peer_silent => (PathState::NoAnswer, None),
             None => (PathState::Untested, None),

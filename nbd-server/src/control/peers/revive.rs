@@ -5,6 +5,8 @@
 //! connection for 6 s. A connection is replaced only if it is still stuck after the peer has
 //! answered on a new one. So a slow link, a busy peer and a frozen process keep their connection.
 
+use std::net::SocketAddr;
+
 use tokio::time::{sleep, timeout};
 
 use super::pace::URGENT_PAUSE;
@@ -44,7 +46,7 @@ impl Reviver {
     /// replacement.
     pub(super) async fn next_route(&mut self, peers: &Peers, peer: usize) -> Route {
         let link = &peers.links[peer];
-        let info = || TcpInfo::of(link.dialled.borrow().as_ref()?).ok();
+        let info = || link.tcp_info();
         let stuck = || info().filter(is_stuck);
         let until = async |is_stuck: bool| {
             while stuck().is_some() != is_stuck {
@@ -72,7 +74,7 @@ impl Reviver {
             order.sort_by_key(|address| (Some(*address) == current) == is_lossy);
             let chosen = tokio::select! {
                 () = until(false) => continue,
-                chosen = peers.choose(peer, &order) => chosen,
+                chosen = choose(peers, peer, &order) => chosen,
             };
             let Ok(route) = chosen else {
                 sleep(URGENT_PAUSE).await;
@@ -110,6 +112,19 @@ impl Reviver {
     }
 }
 
+/// Returns the first path of `order` that answers. A path that is known to be bad is taken only if
+/// the current one stays silent, so that two lossy paths do not take turns.
+async fn choose(peers: &Peers, peer: usize, order: &[SocketAddr]) -> Result<Route, PeerError> {
+    let (link, chosen) = (&peers.links[peer], peers.choose(peer, order).await?);
+    let is_bad = link.paths.borrow().sign(chosen.address).is_some();
+    let left = link.route.get().filter(|r| r.address != chosen.address);
+    let Some(current) = left.filter(|_| is_bad) else {
+        return Ok(chosen);
+    };
+    let again = timeout(packets::TIMEOUT, peers.choose(peer, &[current.address])).await;
+    Ok(again.ok().and_then(Result::ok).unwrap_or(chosen))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -122,6 +137,7 @@ mod tests {
                 silence: Duration::from_millis(silence_ms),
                 has_unread_data,
                 round_trip: Duration::from_millis(round_trip_ms),
+                ..TcpInfo::default()
             })
         };
         assert!(judge(2, 0, 1, false) && !judge(1, 700, 1, false));

@@ -188,7 +188,7 @@ impl<B: Buffer> Follower<B> {
         } else {
             batch::verify(buffer.bytes())
         };
-        let header = header.map_err(|_| violation("it sent a damaged batch"))?;
+        let header = header.map_err(|_| violation(crate::io::DropReason::DAMAGED_BATCH))?;
         let volumes = disk.log().volumes_after(header.prev_id().seq);
         if volumes.is_some_and(|v| !records_are_valid(&header, buffer.bytes(), v)) {
             return Err(violation("it sent records that fit no volume"));

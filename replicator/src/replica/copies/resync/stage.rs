@@ -269,7 +269,7 @@ impl Transfer {
         } else {
             batch::read_header(buffer.bytes())
         };
-        let header = header.map_err(|_| "it sent a damaged batch")?;
+        let header = header.map_err(|_| crate::io::DropReason::DAMAGED_BATCH)?;
         if header.last() <= self.at.id.seq && self.next_record == 0 {
             return Ok(Staged::Done);
         }
@@ -427,7 +427,7 @@ impl Transfer {
             return Ok(Staged::Wait);
         }
         if !is_intact(answer, data, volume, &blocks) {
-            return Err("it sent damaged blocks");
+            return Err(crate::io::DropReason::DAMAGED_BLOCKS);
         }
         let own_sums = if is_direct {
             request.own_sums
