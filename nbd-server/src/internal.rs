@@ -10,7 +10,7 @@ pub mod admin {
     pub use crate::admin::last_host::LastHost;
     pub use crate::admin::primary::primary_among;
     pub use crate::admin::protocol::{Request, Response};
-    pub use crate::admin::quorums::{quorum_of, quorum_of_status};
+    pub use crate::admin::quorums::{plain_quorum_of, quorum_of};
     pub use crate::admin::silence::{Silence, SilenceKind};
     pub use crate::admin::verdict::{Cause, Judgement, Reply};
 

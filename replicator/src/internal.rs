@@ -8,7 +8,7 @@ pub use crate::meta::cautions::{
 };
 pub use crate::status::ailment::Ailment;
 pub use crate::view::contact::MajorityContact;
-pub use crate::view::votes::{LastHost, Votes, WitnessAhead};
+pub use crate::view::votes::{LastHost, Share, Votes, WitnessAhead};
 pub use crate::wire::frame::codec::{SHORT_BATCH_LEVEL, encode_short};
 pub use crate::wire::frame::vote::EXEMPTION_LEVEL;
 pub use crate::wire::frame::vote::{Presence, Session, Stance, VoteNote};

@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use arrayvec::{ArrayString, ArrayVec};
 
-use self::votes::{LastHost, Votes};
+use self::votes::{LastHost, Share, Votes};
 use crate::meta::config::{Name, Standing};
 use crate::status::{self, ailment::Ailment};
 pub use crate::status::{ConnectionState, DiskState, FindingKind, Health, ReplicationState, Role};
@@ -290,7 +290,7 @@ pub struct Diagnosis {
     /// The volumes that the stores need and cannot get.
     #[doc(hidden)]
     pub lacking_volumes: ArrayVec<Name, VOLUMES_MAX>,
-    /// Whether a confirmed stop of the other of two nodes would let this one be promoted (F3).
+    /// Whether a confirmed stop of the other of two nodes would let this one serve (F2, F3).
     #[doc(hidden)]
     pub can_succeed_alone: bool,
     /// The votes that do not count. This field is no interface.
@@ -299,6 +299,10 @@ pub struct Diagnosis {
     /// The exemption of the only member. This field is no interface.
     #[doc(hidden)]
     pub last_host: LastHost,
+    /// The nodes of the config file that count. Empty while this node knows no membership. This
+    /// field is no interface.
+    #[doc(hidden)]
+    pub shares: ArrayVec<(NodeId, Share), NODES_MAX>,
 }
 
 /// The progress of the log on this node and its peers. Cheap enough to query in every turn.

@@ -109,6 +109,22 @@ witness_and_kills() {
     have_spares
 }
 
+# Between the runs on two hosts, only one of them listens at its spare address.
+half_done() {
+    local since=$EPOCHSECONDS names_config="replctl status | grep 'does not listen at' > /dev/null"
+    two_hosts
+    run pbx-a "$protect"
+    wait_for 10 "pbx-a names the config of pbx-b" on pbx-a "$names_config"
+    run pbx-b "$join"
+    have_spares 192.0.2.1{1,2}
+    wait_for 10 "the spare path has worked" on pbx-a "grep -qsF 192.0.2.12 /var/lib/replicator/pbx/paths.json"
+    run pbx-b "$revert"
+    wait_for 10 "pbx-a names the config of pbx-b again" on pbx-a "$names_config"
+    run pbx-b "$join"
+    have_spares 192.0.2.1{1,2}
+    on_both "! journalctl -u repld@pbx --since @$since | grep -E 'path-lost|never worked'"
+}
+
 declined() {
     two_hosts
     killed pbx-a 1 "$protect"
@@ -168,7 +184,7 @@ ipv6() {
     run pbx-a "replctl service start"
 }
 
-[ $# != 0 ] || set -- three_hosts witness_and_kills declined one_network obstacles ipv6
+[ $# != 0 ] || set -- three_hosts witness_and_kills half_done declined one_network obstacles ipv6
 need_root
 scratch
 fetch_debian

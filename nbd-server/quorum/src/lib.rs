@@ -5,12 +5,14 @@
 //! `docs/internals/protocol.md`. The crate depends only on the core, so that the simulator's
 //! `scenarios/predictions.rs` can compare the two.
 //!
-//! The input is the [`Membership`] that a status shows, because nodes of all versions send it. It
-//! hides a pending change, and the former disks of a node that was created again: those count until
-//! `replace`, although the node shows as `out`.
+//! The input is the [`Membership`] that a status shows, because nodes of all versions send it. That
+//! word hides the former disks of a node that was created again, and whether a dropped node still
+//! votes. So [`Quorum::with_shares`] corrects it for a node that reports the core's own count. A
+//! pending change counts as complete.
 
 #![forbid(unsafe_code)]
 
+use replicator::internal::Share;
 use replicator::meta::config::majority;
 use replicator::status::{ConnectionState, Membership, Role};
 use replicator::types::NodeId;
@@ -43,6 +45,7 @@ pub struct Seat<N> {
     votes: bool,
     is_member: bool,
     is_dropped: bool,
+    is_witness: bool,
     presence: Presence,
 }
 
@@ -62,6 +65,7 @@ impl<N> Seat<N> {
             votes: is_full || is_dropped,
             is_member: is_full && !is_witness,
             is_dropped,
+            is_witness,
             presence,
         }
     }
@@ -74,6 +78,7 @@ impl<N> Seat<N> {
             votes,
             is_member,
             is_dropped: false,
+            is_witness: !is_member,
             presence: Presence::Absent,
         }
     }
@@ -140,7 +145,7 @@ impl Quorum<NodeId> {
             may_continue_alone: diagnosis.last_host.is_available,
             is_exempt: diagnosis.last_host.is_exempt,
         };
-        Self::new(listed.chain(unlisted), view.primary, rules)
+        Self::new(listed.chain(unlisted), view.primary, rules).with_shares(&diagnosis.shares)
     }
 }
 
@@ -149,8 +154,7 @@ impl<N: Copy + PartialEq> Quorum<N> {
     pub fn new(seats: impl IntoIterator<Item = Seat<N>>, primary: Option<N>, rules: Rules) -> Self {
         let mut seats = Vec::from_iter(seats);
         // One of two voters is dropped only after `confirm-stopped`, which also removes its vote
-        // (F2). A status has one word for both kinds of drop, so this is wrong if an operator adds
-        // or removes the third voter before the dropped node is back.
+        // (F2). This guess is wrong if an operator has added or removed the third voter since.
         if seats.iter().filter(|seat| seat.votes).count() == 2 {
             for seat in &mut seats {
                 seat.votes &= !seat.is_dropped;
@@ -161,6 +165,24 @@ impl<N: Copy + PartialEq> Quorum<N> {
             primary,
             rules,
         }
+    }
+
+    /// Replaces the guesses from the memberships with the core's list of the nodes that count. An
+    /// empty list is unknown, and changes nothing.
+    #[must_use]
+    pub fn with_shares(mut self, shares: &[(N, Share)]) -> Self {
+        if shares.is_empty() {
+            return self;
+        }
+        for seat in self.seats.iter_mut().filter(|seat| seat.node.is_some()) {
+            let found = shares.iter().find(|(node, _)| Some(*node) == seat.node);
+            let share = found.map(|(_, share)| *share).unwrap_or_default();
+            (seat.votes, seat.is_member) = (share.is_voter, share.is_member);
+            if share.has_other_disks {
+                seat.presence = Presence::Absent;
+            }
+        }
+        self
     }
 
     fn changed(&self, which: impl Fn(N) -> bool, change: impl Fn(&mut Seat<N>)) -> Self {
@@ -211,6 +233,15 @@ impl<N: Copy + PartialEq> Quorum<N> {
         seat.is_some_and(|seat| seat.is_member && seat.presence == Presence::Full)
     }
 
+    /// Returns the other node if only `node` and that one vote, and both are members. Only then can
+    /// `confirm-stopped` replace a vote (F2, F3).
+    pub fn partner_of(&self, node: N) -> Option<N> {
+        let mut voters = self.seats.iter().filter(|seat| seat.votes);
+        let other = voters.find(|seat| seat.node != Some(node))?;
+        let is_pair = self.votes().all == 2 && self.is_member(node) && other.is_member;
+        other.node.filter(|_| is_pair)
+    }
+
     /// Counts the voters.
     pub fn votes(&self) -> Count {
         let voters = || self.seats.iter().filter(|seat| seat.votes);
@@ -231,7 +262,7 @@ impl<N: Copy + PartialEq> Quorum<N> {
 
     /// The number of voters without data.
     pub fn witnesses(&self) -> usize {
-        let is_witness = |seat: &&Seat<N>| seat.votes && !seat.is_member && !seat.is_dropped;
+        let is_witness = |seat: &&Seat<N>| seat.votes && seat.is_witness;
         self.seats.iter().filter(is_witness).count()
     }
 

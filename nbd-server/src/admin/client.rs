@@ -1,7 +1,7 @@
 //! A blocking client for the admin protocol.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ pub use super::client_error::ClientError;
 use super::protocol::{Request, Response};
 use super::votes::{DECISION_TIMEOUT, Decision};
 use super::{
-    AdminError, ExitCode, Finding, LineBuffer, LineError, Report, Silence, Status, remote, to_line,
+    AdminError, ExitCode, Finding, LineBuffer, LineError, Report, Silence, Status, lookup, remote,
+    to_line,
 };
 use crate::config::{Config, Node};
 use crate::host::lock::{self, User};
@@ -65,8 +66,8 @@ pub struct Client {
     timeout: Option<Duration>,
     /// No wait for an answer is shorter than this, because the node may be far away.
     least_timeout: Duration,
-    /// Whether a new connection could take another path than this one.
-    pub(super) has_spare_path: bool,
+    /// The address of this connection, if a new one could take another path.
+    one_of_paths: Option<SocketAddr>,
     lines: LineBuffer,
     /// The expected node, until a status has confirmed it.
     expected: Option<ExpectedNode>,
@@ -116,9 +117,13 @@ impl Client {
     }
 
     fn connect_once(path: &Path) -> Result<Self, ClientError> {
-        let stream = unix::connect(path, Some(QUEUE_TIMEOUT));
+        Self::connect_within(path, QUEUE_TIMEOUT)
+    }
+
+    pub(super) fn connect_within(path: &Path, timeout: Duration) -> Result<Self, ClientError> {
+        let stream = unix::connect(path, Some(timeout));
         let stream = stream.map_err(|source| match source.kind() {
-            io::ErrorKind::WouldBlock => ClientError::Late(QUEUE_TIMEOUT),
+            io::ErrorKind::WouldBlock => ClientError::Late(timeout),
             _ => ClientError::Absent {
                 path: path.to_owned(),
                 source,
@@ -131,7 +136,7 @@ impl Client {
             stream: Stream::new(stream),
             timeout: None,
             least_timeout: Duration::ZERO,
-            has_spare_path: false,
+            one_of_paths: None,
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
@@ -165,16 +170,24 @@ impl Client {
     }
 
     fn remote(stream: Stream<TcpStream>, config: &Config, from: &Node, to: &Node) -> Self {
+        let address = stream.socket().peer_addr().ok();
         Self {
             stream: stream.map(|socket| UnixStream::from(OwnedFd::from(socket))),
             timeout: Some(remote::TIMEOUT),
             least_timeout: remote::least_timeout(config, from, to),
-            has_spare_path: !to.spare_addresses().is_empty(),
+            one_of_paths: address.filter(|_| !to.spare_addresses().is_empty()),
             lines: LineBuffer::default(),
             expected: None,
             refusal: None,
             last_report: None,
         }
+    }
+
+    /// Whether a new connection could take another path than this one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_spare_path(&self) -> bool {
+        self.one_of_paths.is_some()
     }
 
     /// Sends a request, unless the wrong node is connected. [`Client::receive`] reads the answers.
@@ -211,7 +224,13 @@ impl Client {
         if let Some(refusal) = self.refusal.take() {
             return Ok(refusal);
         }
-        let mut response: Response = serde_json::from_slice(&self.read_line(timeout)?)?;
+        let line = self.read_line(timeout);
+        if let (Err(ClientError::Late(_) | ClientError::Broken(_)), Some(address)) =
+            (&line, self.one_of_paths)
+        {
+            lookup::note_stall(address);
+        }
+        let mut response: Response = serde_json::from_slice(&line?)?;
         if let Response::Status(report) = &mut response {
             report.findings = report.findings.iter().map(Finding::bounded).collect();
             if let Some(expected) = &self.expected {

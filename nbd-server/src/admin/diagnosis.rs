@@ -1,8 +1,9 @@
 //! The codes behind a node's health reason, which the verdict uses in place of the text.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
-use replicator::internal::Ailment;
+use replicator::internal::{Ailment, Share};
 use replicator::types::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +16,21 @@ use super::last_host::LastHost;
 pub struct Diagnosis {
     ailment: Option<String>,
     outsiders: BTreeMap<String, String>,
-    /// Whether `confirm-stopped` is enough to promote this one of two nodes.
+    /// Whether `confirm-stopped` is enough for this one of two nodes to serve. A Primary without
+    /// `voters` does not set it.
     pub(crate) can_succeed_alone: bool,
+    /// The names that vote. Empty up to 0.4.0, and while the node knows no membership.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) voters: Vec<String>,
+    /// The voters whose journals count for commits.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) members: Vec<String>,
+    /// The voters that run with other disks than those that count.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) recreated: Vec<String>,
+    /// The node's own replication addresses in the config that it runs with. Empty up to 0.4.0.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) addresses: Vec<SocketAddr>,
     /// Whether the node has the requests `facts` and `follow`.
     pub(crate) can_push: bool,
     pub(crate) last_host: Option<LastHost>,
@@ -34,7 +48,15 @@ impl Diagnosis {
         name_of: impl Fn(NodeId) -> Option<String>,
     ) -> Self {
         let named = |(node, why): &(NodeId, Ailment)| Some((name_of(*node)?, why.to_string()));
+        let names = |which: fn(Share) -> bool| {
+            let shares = core.shares.iter().filter(|(_, share)| which(*share));
+            Vec::from_iter(shares.filter_map(|(node, _)| name_of(*node)))
+        };
         Self {
+            voters: names(|share| share.is_voter),
+            members: names(|share| share.is_member),
+            recreated: names(|share| share.has_other_disks),
+            addresses: Vec::new(),
             ailment: core.ailment.map(|ailment| ailment.to_string()),
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,

@@ -173,7 +173,7 @@ fn stream(
                     return false;
                 }
             }
-            Err(late @ ClientError::Late(_)) if !client.has_spare_path => {
+            Err(late @ ClientError::Late(_)) if !client.has_spare_path() => {
                 return deliver(Err(late.into()));
             }
             _ => break,

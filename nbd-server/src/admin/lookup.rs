@@ -5,6 +5,7 @@
 //! be interrupted. While DNS fails, the last known addresses are used. That is safe, because a node
 //! proves its identity in the handshake.
 
+mod choice;
 mod race;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,8 @@ use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub(super) use self::race::note_stall;
+pub use self::choice::Choice;
+pub use self::race::{connect as connect_to_any, note_stall};
 use crate::config::Node;
 
 /// How long a connection waits for a lookup if it could use the last known addresses.
@@ -102,14 +104,14 @@ pub(crate) fn note_failure(node: &Node, address: SocketAddr) {
 ///
 /// # Errors
 /// Returns the error of the lookup, or that of the first address.
-pub fn connect(node: &Node, timeout: Duration) -> io::Result<TcpStream> {
+pub fn connect(node: &Node, choice: &Choice, timeout: Duration) -> io::Result<TcpStream> {
     let spares = node.spare_addresses();
     let mut addresses = match resolve(node, timeout) {
         Err(_) if !spares.is_empty() => Vec::new(),
         found => found?,
     };
     addresses.extend(spares);
-    race::connect(&addresses, timeout)
+    race::connect(&addresses, choice, timeout)
 }
 
 #[cfg(test)]

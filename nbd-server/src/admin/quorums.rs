@@ -1,6 +1,7 @@
 //! Converts a node's report to the input of the crate `quorum`.
 
 use quorum::{Presence, Quorum, Rules, Seat};
+use replicator::internal::Share;
 
 use super::last_host::LastHost;
 use super::{Report, Role, Status, UnlistedNode};
@@ -9,23 +10,42 @@ use crate::config::Config;
 /// The quorum as the reporting node sees it. Each connected peer is fully present.
 #[must_use]
 pub fn quorum_of<'a>(config: &Config, report: &'a Report) -> Quorum<&'a str> {
-    let seats = listed_seats(report).chain(report.unlisted_nodes.iter().map(unlisted_seat));
-    Quorum::new(
-        seats,
-        report.primary.as_deref(),
-        rules(config, Some(report)),
-    )
+    with_rules(report, rules(config, Some(report)))
 }
 
-/// Like [`quorum_of`], for a caller that only counts the nodes of the config file. A status shows
-/// neither the policy nor an exemption.
+/// Like [`quorum_of`], for a caller that only counts, and relies on no drop and no exemption.
 #[must_use]
-pub fn quorum_of_status(status: &Status) -> Quorum<&str> {
+pub fn plain_quorum_of(report: &Report) -> Quorum<&str> {
+    with_rules(report, Rules::default())
+}
+
+fn with_rules(report: &Report, rules: Rules) -> Quorum<&str> {
+    let seats = listed_seats(report).chain(report.unlisted_nodes.iter().map(unlisted_seat));
+    Quorum::new(seats, report.primary.as_deref(), rules).with_shares(&shares(report))
+}
+
+/// The quorum as far as the memberships show it. That is too little for a guard or a verdict.
+pub(super) fn quorum_of_status(status: &Status) -> Quorum<&str> {
     Quorum::new(
         listed_seats(status),
         status.primary.as_deref(),
         Rules::default(),
     )
+}
+
+/// The nodes that the reporting node counts, if it reports them.
+pub(super) fn shares(report: &Report) -> Vec<(&str, Share)> {
+    let Some(diagnosis) = &report.diagnosis else {
+        return Vec::new();
+    };
+    Vec::from_iter(diagnosis.voters.iter().map(|name| {
+        let share = Share {
+            is_voter: true,
+            is_member: diagnosis.members.contains(name),
+            has_other_disks: diagnosis.recreated.contains(name),
+        };
+        (name.as_str(), share)
+    }))
 }
 
 fn listed_seats(status: &Status) -> impl Iterator<Item = Seat<&str>> {

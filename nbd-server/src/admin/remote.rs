@@ -16,6 +16,7 @@ use replicator::wire::numbers::NodeList;
 
 use super::client_error::ClientError;
 use super::hello::{self, Query, WrongAddress};
+use super::lookup::Choice;
 use super::roster::Roster;
 use super::{Silence, SilenceKind, lookup};
 use crate::config::{Config, Node, NodeRole};
@@ -52,7 +53,9 @@ pub fn tell_end(config: &Config, from: &Node, to: &Node, epoch: u64) -> Result<(
     let query = Query::TermEnded(Epoch(epoch));
     // This hello must pass the same checks as a peer's.
     let hello = query.mark(hello::between(config, &from.name, &to.name));
-    let (_, answer) = send_hello(config, from, to, &hello).map_err(|failed| failed.error)?;
+    // No `repld` is left to ask for its choice, and the failover waits for this report.
+    let (_, answer) =
+        send_hello(config, from, to, &hello, &Choice::default()).map_err(|failed| failed.error)?;
     let obstacle = query.obstacle(&answer);
     obstacle.map_or(Ok(()), |why| Err(failed(to, why.to_string())))
 }
@@ -106,10 +109,12 @@ pub fn greet(
     hello: &Hello,
     timeout: Duration,
 ) -> Result<(Stream<TcpStream>, Hello), GreetError> {
-    exchange_hellos(config, from, to, hello, timeout).map_err(|failure| match failure {
-        Failure::Socket(error) => GreetError::Socket(error),
-        Failure::Refused(why) | Failure::OtherSecret(why) => GreetError::Refused(why),
-        Failure::WrongAddress(wrong) => GreetError::Refused(wrong.to_string()),
+    exchange_hellos(config, from, to, hello, &Choice::of(from, to), timeout).map_err(|failure| {
+        match failure {
+            Failure::Socket(error) => GreetError::Socket(error),
+            Failure::Refused(why) | Failure::OtherSecret(why) => GreetError::Refused(why),
+            Failure::WrongAddress(wrong) => GreetError::Refused(wrong.to_string()),
+        }
     })
 }
 
@@ -137,6 +142,7 @@ fn exchange_hellos(
     from: &Node,
     to: &Node,
     hello: &Hello,
+    choice: &Choice,
     timeout: Duration,
 ) -> Result<(Stream<TcpStream>, Hello), Failure> {
     let identity = Identity::load(config, from).map_err(Failure::refused)?;
@@ -154,22 +160,31 @@ fn exchange_hellos(
             timeout,
         )
     };
-    let socket = lookup::connect(to, timeout)?;
     if to.spare_addresses().is_empty() {
-        return greet(socket, timeout);
+        return greet(lookup::connect(to, choice, timeout)?, timeout);
     }
-    // A path can accept a connection and then lose large packets, or lead to another machine.
-    let address = socket.peer_addr()?;
-    let (stream, answer) = match greet(socket, timeout / 4) {
-        Err(Failure::Socket(_) | Failure::WrongAddress(_)) => {
-            lookup::note_stall(address);
-            greet(lookup::connect(to, timeout)?, timeout * 3 / 4)?
+    // A path can accept a connection and then lose or damage packets, or lead to another machine.
+    // So there is one attempt for each address. The last one allows for a peer that is only busy.
+    let (mut attempts_left, mut refusal) = (to.spare_addresses().len(), None);
+    loop {
+        let socket = lookup::connect(to, choice, timeout)?;
+        let address = socket.peer_addr()?;
+        let quarters = if attempts_left == 0 { 3 } else { 1 };
+        match greet(socket, timeout * quarters / 4) {
+            Ok((stream, answer)) => {
+                stream.socket().set_read_timeout(Some(timeout))?;
+                stream.socket().set_write_timeout(Some(timeout))?;
+                return Ok((stream, answer));
+            }
+            Err(failure @ Failure::OtherSecret(_)) => return Err(failure),
+            // A refusal shows that the node runs, which a later silence must not hide.
+            Err(failure) if attempts_left == 0 => return Err(refusal.unwrap_or(failure)),
+            Err(failure @ Failure::Refused(_)) => refusal = Some(failure),
+            Err(Failure::Socket(_) | Failure::WrongAddress(_)) => {}
         }
-        other => other?,
-    };
-    stream.socket().set_read_timeout(Some(timeout))?;
-    stream.socket().set_write_timeout(Some(timeout))?;
-    Ok((stream, answer))
+        lookup::note_stall(address);
+        attempts_left -= 1;
+    }
 }
 
 fn greet_on(
@@ -226,10 +241,11 @@ fn send_hello(
     from: &Node,
     to: &Node,
     hello: &Hello,
+    choice: &Choice,
 ) -> Result<(Stream<TcpStream>, Hello), Box<Unanswered>> {
     let timeout = TIMEOUT.max(least_timeout(config, from, to));
     let refused = |why| Unanswered::new(SilenceKind::Refused, failed(to, why));
-    exchange_hellos(config, from, to, hello, timeout).map_err(|failure| match failure {
+    exchange_hellos(config, from, to, hello, choice, timeout).map_err(|failure| match failure {
         Failure::Socket(error) => Unanswered::new(
             SilenceKind::of_socket(&error),
             failed(to, unreachable(&error, to, timeout)),
@@ -274,7 +290,13 @@ fn open_status(
     from: &Node,
     to: &Node,
 ) -> Result<(Stream<TcpStream>, Hello), Box<Unanswered>> {
-    let (stream, answer) = send_hello(config, from, to, &status_query(config, from, to))?;
+    let (stream, answer) = send_hello(
+        config,
+        from,
+        to,
+        &status_query(config, from, to),
+        &Choice::of(from, to),
+    )?;
     let refused = |why: String| Err(Unanswered::new(SilenceKind::Refused, failed(to, why)));
     if let Some(why) = answer.refusal.filter(|_| to.runs_repl_witness()) {
         return refused(why.to_string());

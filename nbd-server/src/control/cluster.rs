@@ -3,6 +3,7 @@
 //! The verdict never enters this node's report, so the verdicts cannot feed each other. The lease
 //! does not depend on anything here.
 
+mod closed;
 mod feeds;
 mod hardware;
 mod repeated;
@@ -12,7 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::admin::{Judgement, Report, Silence, SilenceKind, Status};
+use crate::admin::{Judgement, Report, Silence, SilenceKind, Status, path_faults};
 use crate::control::common::Context;
 use crate::control::common::news::Sample;
 use crate::host::ticks::tick;
@@ -28,6 +29,7 @@ const REST: Duration = Duration::from_millis(100);
 pub(super) struct Cluster {
     cx: Rc<Context>,
     feeds: Feeds,
+    closed: RefCell<closed::Closed>,
     hardware: Rc<Hardware>,
     /// The latest verdict, and since when it has had its present faults.
     latest: RefCell<Option<(Sample, Instant)>>,
@@ -39,6 +41,7 @@ impl Cluster {
         Self {
             cx: Rc::clone(cx),
             feeds: Feeds::default(),
+            closed: RefCell::default(),
             hardware: Hardware::load(&cx.node()),
             latest: RefCell::default(),
             handicap: Cell::default(),
@@ -62,6 +65,42 @@ impl Cluster {
                 siblings::complete(own, report);
             }
         }
+    }
+
+    /// Returns the spare addresses at which a peer does not listen, or is yet to be asked about.
+    pub(super) fn closed_addresses(&self) -> Vec<String> {
+        let (config, replies, mut all) = (self.cx.config(), self.feeds.replies(), Vec::new());
+        for index in config.peers_of(self.cx.me) {
+            let (peer, reply) = (&config.nodes[index], replies.get(&index));
+            let report = reply.and_then(|(_, reply)| (**reply).as_ref().ok());
+            for &address in peer.spare_addresses() {
+                let is_lacking = report.is_some_and(|report| closed::lacks(report, address));
+                if self
+                    .closed
+                    .borrow_mut()
+                    .explains(address, is_lacking, Instant::now())
+                    || reply.is_none() && !peer.runs_repl_witness()
+                {
+                    all.push(address.to_string());
+                }
+            }
+        }
+        all
+    }
+
+    fn report_closed(&self, own: &Report, peers: &[&Report]) {
+        let (config, mut findings) = (self.cx.config(), Vec::new());
+        for report in peers {
+            let node = config.node(&report.node).into_iter();
+            let silent = node.flat_map(|(_, node)| closed::silent(own, node));
+            for address in silent.filter(|address| closed::lacks(report, *address)) {
+                findings.push(path_faults::not_configured(
+                    &report.node,
+                    &address.to_string(),
+                ));
+            }
+        }
+        self.cx.findings.set("closed addresses", findings);
     }
 
     /// Keeps the view current. `report` returns this node's report with its facts, and `on_peer`
@@ -92,6 +131,7 @@ impl Cluster {
             self.cx
                 .findings
                 .set("cluster", repeated::findings(&config, &own, &peers));
+            self.report_closed(&own, &peers);
             self.judge(&own, &replies);
             tokio::time::sleep(REST).await;
             tokio::select! {

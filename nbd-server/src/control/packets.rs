@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use nix::sys::socket::{getsockopt, setsockopt, sockopt};
 
-/// A TCP segment size that every network carries: IPv6 requires an MTU of 1280 bytes, headers
-/// included.
-pub(super) const SMALL_SEGMENT_BYTES: u32 = 1220;
+pub(super) use crate::host::net::SMALL_SEGMENT_BYTES;
 
 /// The time-out of one probe. By then TCP has retransmitted a packet that was lost by chance.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);

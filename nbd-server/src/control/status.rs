@@ -36,6 +36,8 @@ pub(super) struct Facts {
     /// The state or the last failure of the fence-peer handler.
     pub(super) fencing_note: Option<String>,
     pub(super) is_fencing: bool,
+    /// The addresses of peers whose silence is not known to be the fault of a network.
+    pub(super) closed_addresses: Vec<String>,
     /// The certificate that expires first.
     pub(super) expiry: Option<Expiry>,
     pub(super) verify: VerifyStatus,
@@ -365,6 +367,7 @@ mod tests {
             links: [false, false, true].map(link).into(),
             fencing_note: None,
             is_fencing: true,
+            closed_addresses: Vec::new(),
             expiry: None,
             verify: crate::admin::tests::example().verify,
             nbd_negotiating: 0,
@@ -428,6 +431,7 @@ mod tests {
             links: vec![LinkState::default(); 3],
             fencing_note: None,
             is_fencing: false,
+            closed_addresses: Vec::new(),
             expiry: None,
             verify: VerifyStatus::default(),
             nbd_negotiating: 0,

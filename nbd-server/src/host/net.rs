@@ -9,6 +9,10 @@ use nix::sys::socket::{
     self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, setsockopt, sockopt,
 };
 
+/// A TCP segment size that every network carries: IPv6 requires an MTU of 1280 bytes, headers
+/// included.
+pub(crate) const SMALL_SEGMENT_BYTES: u32 = 1220;
+
 /// Binds a TCP socket. `[::]` includes IPv4 whatever `net.ipv6.bindv6only` says, and also works on
 /// a host without IPv6.
 ///

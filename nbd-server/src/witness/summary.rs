@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::registry::{Entry, Registry};
 use super::status::report;
-use crate::admin::quorums::quorum_of_status;
-use crate::admin::{Connection, Health, Membership, Report, Status};
+use crate::admin::quorums::plain_quorum_of;
+use crate::admin::{Connection, Health, Membership, Report};
 
 /// One line of the list.
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl Summary {
             fingerprints: Vec::new(),
         };
         if let Ok(cluster) = entry
-            && let Some(Report { status, .. }) = report(registry, &cluster)
+            && let Some(status) = report(registry, &cluster)
         {
             let peers = status.peers.iter();
             let connected = peers.filter(|peer| peer.connection == Connection::Connected);
@@ -52,7 +52,7 @@ impl Summary {
             summary.health = status.health;
             summary.health_reason.clone_from(&status.health_reason);
             summary.add_absent_nodes(&status);
-            summary.primary = status.primary;
+            summary.primary.clone_from(&status.primary);
             summary.label.clone_from(&cluster.enrolment.borrow().label);
             summary.addresses = cluster.sources.borrow().clone();
             summary.fingerprints = cluster.trust.borrow().fingerprints();
@@ -62,10 +62,11 @@ impl Summary {
 
     /// The witness's own health is `ok` while it is part of a majority. Its operator has to know
     /// whether that majority would last without it.
-    fn add_absent_nodes(&mut self, status: &Status) {
+    fn add_absent_nodes(&mut self, status: &Report) {
+        let quorum = plain_quorum_of(status);
         let peers = status.peers.iter();
         let peers: Vec<_> = peers
-            .filter(|peer| peer.membership != Some(Membership::Out))
+            .filter(|peer| peer.membership != Some(Membership::Out) || quorum.is_voter(&peer.name))
             .collect();
         let absent = peers
             .iter()
@@ -73,6 +74,10 @@ impl Summary {
                 (Connection::Connected, Some(Membership::Dropped | Membership::Joining)) => Some(
                     format!("{} is behind, or does not reach the Primary", peer.name),
                 ),
+                (Connection::Connected, Some(Membership::Out)) => Some(format!(
+                    "{} has other disks than those that count",
+                    peer.name
+                )),
                 (Connection::Connected, _) => None,
                 _ => Some(format!("{} is not connected", peer.name)),
             });
@@ -86,7 +91,7 @@ impl Summary {
                 .iter()
                 .any(|p| p.name == name && p.membership == Some(Membership::Dropped))
         };
-        let certain = quorum_of_status(status).without(is_dropped);
+        let certain = quorum.without(is_dropped);
         self.needed = certain.needs_votes_of(|name| name == status.node);
         let mut reason = absent.join(", ");
         if self.needed {
@@ -181,7 +186,7 @@ mod tests {
                 "connected": Vec::from_iter(peers.matches(['m', 'b'])),
             }))
             .unwrap();
-            summary.add_absent_nodes(&status);
+            summary.add_absent_nodes(&status.into());
             assert_eq!(
                 (summary.health, summary.needed),
                 (health, needed),

@@ -14,6 +14,7 @@ use crate::replica::common::peer::{Exclusion, Feed, Peer};
 use crate::replica::common::peers::Peers;
 use crate::replica::common::role::RoleView;
 use crate::types::*;
+use crate::view::votes::Share;
 use crate::view::*;
 use crate::wire::frame::{Disks, Report};
 
@@ -116,6 +117,28 @@ impl<M: Memory> Status<'_, M> {
             ),
             None => Membership::Unknown,
         }
+    }
+
+    /// The nodes of the config file that vote or are members.
+    pub(crate) fn shares(&self) -> impl Iterator<Item = (NodeId, Share)> {
+        let entries = self
+            .effective_config()
+            .into_iter()
+            .flat_map(|c| &c.config.nodes);
+        entries.filter(|entry| entry.counts()).filter_map(|entry| {
+            let node = self.env.node_named(&entry.name)?;
+            let running = if node == self.env.me() {
+                Some(self.configs().own())
+            } else {
+                self.peers.get(node).and_then(Peer::incarnation)
+            };
+            let share = Share {
+                is_voter: entry.voter,
+                is_member: entry.member,
+                has_other_disks: running.is_some_and(|running| running != entry.incarnation),
+            };
+            Some((node, share))
+        })
     }
 
     pub(crate) fn peer_view(&self, peer: &Peer) -> PeerView {

@@ -40,3 +40,14 @@ pub struct LastHost {
     /// The node is Primary, and renews its lease without votes.
     pub is_exempt: bool,
 }
+
+/// The part of one node's name in the quorum. The node's membership does not always show it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Share {
+    /// The name has a vote.
+    pub is_voter: bool,
+    /// The name's journal counts for commits.
+    pub is_member: bool,
+    /// Both belong to other disks than the node has now, so they count as lost until `replace`.
+    pub has_other_disks: bool,
+}

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, Request, StatusCode};
-use futures_util::future::select_ok;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use nbd_server::config::Node;
+use nbd_server::internal::admin::lookup::{self, Choice};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -27,8 +27,6 @@ use super::trust::{Sealed, Trust, random};
 const EVERY: Duration = Duration::from_secs(1);
 /// The timeout for connecting, for fetching a nonce, and for fetching a report.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How long an address may take to accept a connection before the next one is tried too.
-const HEAD_START: Duration = Duration::from_millis(250);
 /// The timeout for a service action on another host, including the network round trip.
 const ACT_PATIENCE: Duration = Duration::from_secs(220);
 /// The maximum size of a response body.
@@ -131,19 +129,41 @@ pub(super) fn addresses(node: &Node) -> Vec<SocketAddr> {
     all
 }
 
-/// Connects to the first address that accepts. There must be at least one.
-pub(super) async fn dial(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let attempts = addresses.iter().zip(0..).map(|(address, place)| {
-        Box::pin(async move {
-            sleep(HEAD_START * place).await;
-            TcpStream::connect(address).await
-        })
-    });
-    select_ok(attempts).await.map(|(stream, _)| stream)
+/// Connects to the web server of `node`, on the path that replication takes.
+pub(super) async fn dial(me: &Node, node: &Node) -> io::Result<TcpStream> {
+    let (me, node) = (me.clone(), node.clone());
+    let connect =
+        move || lookup::connect_to_any(&addresses(&node), &Choice::of(&me, &node), PATIENCE);
+    let stream = tokio::task::spawn_blocking(connect).await??;
+    stream.set_nonblocking(true)?;
+    TcpStream::from_std(stream)
 }
 
 /// Sends an authenticated request to the web server of `node`, and verifies the response.
 async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Result<Answer, String> {
+    let mut attempts_left = addresses(node).len();
+    loop {
+        let mut reached = None;
+        let answer = ask_once(trust, (me, node), question, &mut reached).await;
+        let Some(address) = reached.filter(|_| answer.is_err()) else {
+            return answer;
+        };
+        // A bad path can accept a connection. An action is never sent twice.
+        lookup::note_stall(address);
+        attempts_left -= 1;
+        if attempts_left == 0 || matches!(question, Question::Act { .. }) {
+            return answer;
+        }
+    }
+}
+
+/// One attempt of [`ask`]. Sets `reached` to the address that has accepted the connection.
+async fn ask_once(
+    trust: &Trust,
+    (me, node): (&Node, &Node),
+    question: &Question,
+    reached: &mut Option<SocketAddr>,
+) -> Result<Answer, String> {
     let addresses = addresses(node);
     let Some(address) = addresses.first() else {
         return Err(format!(
@@ -162,7 +182,8 @@ async fn ask(trust: &Trust, me: &Node, node: &Node, question: &Question) -> Resu
         Question::Act { .. } => ACT_PATIENCE,
     };
     let connect = async {
-        let stream = dial(&addresses).await.map_err(|_| absent())?;
+        let stream = dial(me, node).await.map_err(|_| absent())?;
+        *reached = stream.peer_addr().ok();
         let (stream, channel): (Box<dyn Stream>, _) = if node.web_is_encrypted() {
             let connected = connect(stream, address.ip()).await;
             connected.map_err(|_| absent())?

@@ -33,7 +33,7 @@ impl Cluster {
     }
 
     /// Cuts the power of `node`, and restarts it with blank disks.
-    fn restart_wiped(&mut self, node: usize) {
+    pub(super) fn restart_wiped(&mut self, node: usize) {
         self.crash(node, POWER);
         self.wipe(node);
         self.restart(node);

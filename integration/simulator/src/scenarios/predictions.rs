@@ -114,6 +114,18 @@ fn compare(options: &Options, prepare: impl Fn(&mut Cluster)) {
             let continues = quorum.survives(|node| node == id) || quorum.can_release(id);
             assert_eq!(continues, commits(&mut c, A), "stop of {peer}: {quorum:?}");
         }
+        if first.up(peer) && !quorum.survives(|node| node == id) {
+            let mut c = cluster();
+            kill(&mut c, peer);
+            let is_accepted = c
+                .command(A, AdminCommand::ConfirmStopped { peer: id })
+                .is_ok();
+            assert_eq!(
+                quorum.partner_of(node_id(A)) == Some(id),
+                is_accepted && commits(&mut c, A),
+                "confirmed stop of {peer}: {quorum:?}"
+            );
+        }
         if quorum.is_voter(id) {
             let result = cluster().drop_node(A, peer);
             // An accepted drop can still wait for a hung journal.
@@ -227,6 +239,30 @@ fn a_node_whose_stop_was_confirmed_has_no_vote() {
                 bring_back_behind(c, B);
             }
             assert_membership(c, B, Membership::Dropped);
+        });
+    }
+}
+
+#[test]
+fn a_voter_that_is_added_after_a_confirmed_stop() {
+    compare(&options(2, 1), |c| {
+        assert_eq!(c.drop_node(A, W), Ok(()));
+        kill(c, B);
+        let confirm = AdminCommand::ConfirmStopped { peer: node_id(B) };
+        assert_eq!(c.command(A, confirm), Ok(()));
+        c.must_write(A, 0, 0, 1);
+        assert_eq!(c.return_node(A, W), Ok(()));
+        bring_back_behind(c, B);
+        assert_membership(c, B, Membership::Dropped);
+    });
+}
+
+#[test]
+fn a_node_that_was_created_again_counts_as_lost() {
+    for (nodes, witnesses, wiped) in [(2, 1, W), (3, 0, C), (4, 0, D)] {
+        compare(&options(nodes, witnesses), |c| {
+            c.restart_wiped(wiped);
+            assert_membership(c, wiped, Membership::Out);
         });
     }
 }

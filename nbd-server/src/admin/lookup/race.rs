@@ -1,4 +1,7 @@
 //! Connects to the first of several addresses that answers, without a thread.
+//!
+//! The connections carry only small packets, in both directions. Replication falls back to those if
+//! a network loses large ones, and a query is too short to gain from anything larger.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -9,7 +12,10 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage};
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
+
+use super::Choice;
+use crate::host::net::SMALL_SEGMENT_BYTES;
 
 /// The head start of each address over the next one.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -25,7 +31,7 @@ fn failed() -> MutexGuard<'static, BTreeMap<SocketAddr, Instant>> {
 }
 
 /// Records that this address has not answered in time, so that it is tried last.
-pub(in crate::admin) fn note_stall(address: SocketAddr) {
+pub fn note_stall(address: SocketAddr) {
     failed().insert(address, Instant::now());
 }
 
@@ -37,6 +43,9 @@ fn begin(address: SocketAddr) -> io::Result<TcpStream> {
     };
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let fd = socket::socket(family, SockType::Stream, flags, None)?;
+    if !address.ip().is_loopback() {
+        socket::setsockopt(&fd, sockopt::TcpMaxSeg, &SMALL_SEGMENT_BYTES)?;
+    }
     match socket::connect(fd.as_raw_fd(), &SockaddrStorage::from(address)) {
         Ok(()) | Err(Errno::EINPROGRESS) => Ok(fd.into()),
         Err(errno) => Err(errno.into()),
@@ -60,16 +69,22 @@ fn await_any(open: &[(SocketAddr, TcpStream)], until: Instant) -> io::Result<Opt
     }
 }
 
-/// Tries the addresses in their order, each after the previous one has failed or had its head start.
+/// Tries the addresses in turn, each after the previous one has failed or had its head start. The
+/// path of replication comes first, unless it has just stalled, and a faulty one comes last.
 ///
+/// # Errors
 /// Without a connection, a refusal is the error, because it shows that the host runs. Otherwise it
 /// is the error of the first address.
-pub(super) fn connect(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
-    if let [address] = addresses {
-        return TcpStream::connect_timeout(address, timeout);
-    }
+pub fn connect(
+    addresses: &[SocketAddr],
+    choice: &Choice,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
     let (mut waiting, failed) = (addresses.to_vec(), failed().clone());
-    waiting.sort_by_key(|address| failed.get(address));
+    waiting.sort_by_key(|address| {
+        let rank = choice.rank(*address);
+        (rank.is_faulty, failed.get(address), rank.is_unused)
+    });
     let (mut waiting, mut open, mut errors) = (waiting.into_iter(), Vec::new(), Vec::new());
     let (mut next_at, mut deadline) = (Instant::now(), Instant::now() + timeout);
     while Instant::now() < deadline && waiting.len() + open.len() > 0 {
@@ -129,6 +144,7 @@ mod tests {
     use nix::sys::socket::Backlog;
 
     use super::*;
+    use crate::admin::lookup::choice::Rank;
     use crate::host::net;
 
     const WAIT: Duration = Duration::from_secs(30);
@@ -147,17 +163,47 @@ mod tests {
     }
 
     #[test]
+    fn the_path_in_use_comes_first_until_it_stalls_and_a_faulty_one_comes_last() {
+        let [(_a, faulty), (_b, idle), (_c, used)] = [8; 3].map(open);
+        let all = [faulty, idle, used];
+        let choice = Choice(Vec::from(all.map(|address| {
+            (
+                Some(address),
+                Rank {
+                    is_faulty: address == faulty,
+                    is_unused: address != used,
+                },
+            )
+        })));
+        for expected in [used, idle, used] {
+            let stream = connect(&all, &choice, WAIT).unwrap();
+            assert_eq!(stream.peer_addr().unwrap(), expected);
+            note_stall(expected);
+        }
+    }
+
+    #[test]
     fn a_silent_or_closed_address_is_passed_over_and_a_stalled_one_is_tried_last() {
         let ((_silent, silent), (_closed, closed)) = (open(0), closed());
         // The kernel ignores connections to a full queue.
         let _queued = TcpStream::connect(silent).unwrap();
         let ((_first, first), (_second, second)) = (open(8), open(8));
-        let reached = |all: &[SocketAddr]| connect(all, WAIT).unwrap().peer_addr().unwrap();
+        let reached = |all: &[SocketAddr]| {
+            connect(all, &Choice::default(), WAIT)
+                .unwrap()
+                .peer_addr()
+                .unwrap()
+        };
         assert_eq!(reached(&[silent, closed, first, second]), first);
         note_stall(first);
         assert_eq!(reached(&[first, second]), second);
         assert_eq!(reached(&[first, closed]), first);
-        let error = connect(&[silent, closed], Duration::from_secs(1)).unwrap_err();
+        let error = connect(
+            &[silent, closed],
+            &Choice::default(),
+            Duration::from_secs(1),
+        )
+        .unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     }
 }

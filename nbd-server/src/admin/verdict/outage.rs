@@ -85,17 +85,24 @@ pub(super) fn heirs<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a R
     })
 }
 
-/// Returns the node with the longest log, and of several the first.
+/// Returns the node with the longest log, and of several the first member.
 fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
-    reports.min_by_key(|report| std::cmp::Reverse((report.epoch, report.seq.durable)))
+    reports.min_by_key(|report| {
+        let is_member = report.membership == Some(Membership::Member);
+        std::cmp::Reverse((report.epoch, report.seq.durable, is_member))
+    })
 }
 
 /// Returns an unreachable host that needs no votes, because the reachable ones are dropped (O1).
 pub(super) fn unseen_last_host<'a>(cluster: &ClusterView<'a>) -> Option<&'a str> {
     let mut hosts = cluster.reports().filter(|r| r.role != Role::Witness);
     let unseen = LastHost::unseen(cluster.config, hosts.clone().next()?);
-    let are_dropped =
-        hosts.all(|r| matches!(r.membership, Some(Membership::Dropped | Membership::Out)));
+    let are_dropped = hosts.all(|r| {
+        matches!(
+            r.membership,
+            Some(Membership::Dropped | Membership::Joining | Membership::Out)
+        )
+    });
     unseen
         .into_iter()
         .find(|name| are_dropped && cluster.is_away(name))
@@ -240,6 +247,18 @@ fn partial(cluster: &ClusterView<'_>, report: &Report) -> Option<Cause> {
     Some(cause.with([repairs::ask_all(cluster.config, name)]))
 }
 
+/// Returns the step with `confirm-stopped`, if the node of `report` would serve after it.
+fn confirmation(cluster: &ClusterView<'_>, report: &Report) -> Option<Advice> {
+    let (config, host) = (cluster.config, report.node.as_str());
+    let partner = quorum_of(config, report).partner_of(host)?;
+    let is_primary = report.role == Role::Primary;
+    let suffices = report.diagnosis.as_ref().is_none_or(|diagnosis| {
+        diagnosis.can_succeed_alone || is_primary && diagnosis.voters.is_empty()
+    });
+    (suffices && cluster.is_away(partner))
+        .then(|| repairs::confirm_stopped(config, host, partner, is_primary))
+}
+
 /// Returns the step that continues without the nodes that are gone, if there are any.
 fn last_resort(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Advice> {
     // Nodes that only lack their connections lose nothing once these are back.
@@ -269,12 +288,22 @@ fn last_resort(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Advice> {
     };
     let survivor = newest(cluster.reports().filter(has_image))?;
     let (config, host) = (cluster.config, survivor.node.as_str());
-    let diagnosis = survivor.diagnosis.as_ref();
-    let is_primary = survivor.role == Role::Primary;
-    if let ([other], 2) = (away.as_slice(), cluster.names().count())
-        && (is_primary || diagnosis.is_none_or(|diagnosis| diagnosis.can_succeed_alone))
+    // A node that does not count can have the longest log, so each one of that epoch is tried.
+    let mut current = cluster
+        .reports()
+        .filter(|r| has_image(r) && r.epoch == survivor.epoch);
+    if let Some(step) = current.find_map(|report| confirmation(cluster, report)) {
+        return Some(step);
+    }
+    // The absence of a node without a vote is no reason for the force. An only voter may still
+    // wait for the node whose drop is pending.
+    let quorum = quorum_of(config, survivor);
+    if blank.is_empty()
+        && quorum.is_member(host)
+        && quorum.votes().all > 1
+        && quorum.votes().present == quorum.votes().all
     {
-        return Some(repairs::confirm_stopped(config, host, other, is_primary));
+        return None;
     }
     let condition = match (away.as_slice(), blank.as_slice()) {
         ([], []) => return None,

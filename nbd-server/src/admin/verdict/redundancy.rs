@@ -2,11 +2,12 @@
 //! This module adds what only the other nodes' reports show: hung disks, and unfit successors.
 
 use quorum::{Presence, Quorum, Seat};
+use replicator::internal::Ailment;
 
-use super::cluster_view::{ClusterView, is_connected, peer};
+use super::cluster_view::{ClusterView, ailment, is_connected, peer};
 use super::fitness::{flaws, grave_findings};
 use super::older;
-use crate::admin::quorums::{rules, unlisted_seat};
+use crate::admin::quorums::{rules, shares, unlisted_seat};
 use crate::admin::{
     Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, UnlistedNode,
 };
@@ -106,9 +107,10 @@ impl<'a> Standing<'a> {
             _ => None,
         };
         let has_vote = is_connected && !is_silent && !hangs && !fails && !cannot_vote;
+        let is_blank = report.and_then(ailment) == Some(Ailment::NotAdmitted);
         let presence = match fault {
             None => Presence::Full,
-            Some(_) if has_vote => Presence::Vote,
+            Some(_) if has_vote && !is_blank => Presence::Vote,
             Some(_) => Presence::Absent,
         };
         Self {
@@ -182,10 +184,14 @@ impl<'a> Redundancy<'a> {
         };
         let own_seat = Seat::new(primary, false, Some(Membership::Member), presence);
         let seats = others.iter().map(|node| node.seat).chain([own_seat]);
+        // A node that is no member can lack the newest membership.
+        let current = informed.filter(|report| report.membership == Some(Membership::Member));
+        let shares = current.map(shares).unwrap_or_default();
         Self {
             cluster,
             primary,
-            quorum: Quorum::new(seats, Some(primary), rules(cluster.config, own)),
+            quorum: Quorum::new(seats, Some(primary), rules(cluster.config, own))
+                .with_shares(&shares),
             others,
             own_disk_hangs,
         }

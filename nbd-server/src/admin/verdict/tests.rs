@@ -3,6 +3,7 @@
 mod advice;
 mod facts;
 mod last_host;
+mod memberships;
 mod placement;
 mod revival;
 pub(crate) mod scene;

@@ -81,6 +81,7 @@ fn pace(config: &Config, me: &Node, own: &Report, peer: &Node) -> Option<Pace> {
         let is_compared = config.service.is_some() || me.backup().is_some();
         has_sibling && own.primary.as_ref() == Some(&peer.name)
             || is_compared && [me.role, peer.role] == [NodeRole::Data; 2]
+            || super::closed::silent(own, peer).next().is_some()
     };
     let pace = match config.notify.is_some() || me.metrics_listen.is_some() {
         true => FOR_ALERTS,

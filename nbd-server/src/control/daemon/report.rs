@@ -40,6 +40,7 @@ impl Daemon {
         let nodes = 0..self.cx.config().nodes.len();
         Facts {
             links: nodes.map(|node| self.peers.state(node)).collect(),
+            closed_addresses: self.cluster.closed_addresses(),
             fencing_note: self.fencing.note(),
             is_fencing: self.fencing.is_running(),
             expiry: self

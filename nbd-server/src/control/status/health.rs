@@ -50,8 +50,16 @@ impl StatusBuilder {
                 .map(|peer| &facts.links[peer])
         };
         let connected = links().filter(|link| link.is_up);
-        let paths = Vec::from_iter(connected.flat_map(|link| link.paths.clone()));
+        let mut paths = Vec::from_iter(connected.flat_map(|link| link.paths.clone()));
+        paths.retain(|path| {
+            let is_closed = path.state == admin::paths::PathState::NoAnswer
+                && facts.closed_addresses.contains(&path.address);
+            !is_closed && !path.is_needless(status.role)
+        });
         findings.extend(admin::path_faults::findings(&status.node, &paths));
+        // A bad path can be the reason why a peer is not connected.
+        let paths = Vec::from_iter(links().flat_map(|link| link.paths.clone()));
+        findings.extend(admin::path_faults::poor(&status.node, &paths));
         findings.extend(damage);
         if let Some(file) = self.cx.undo_file() {
             let view = self.cx.undo.view(snapshot);
@@ -68,7 +76,7 @@ impl StatusBuilder {
             holds_data: node.member,
         });
         report.unlisted_nodes = nodes.collect();
-        report.paths = links().flat_map(|link| link.paths.clone()).collect();
+        report.paths = paths;
         report.undo = Some(self.cx.undo_status(snapshot));
         report.votes = Votes::new(&diagnosis.votes, |node| Some(self.cx.name_of(node)));
         let name_of = |node: NodeId| Some(config.nodes.get(usize::from(node.0))?.name.clone());
@@ -76,6 +84,7 @@ impl StatusBuilder {
         let peers = config.peers_of(self.cx.me).into_iter().zip(&report.peers);
         let mut dialled = peers.filter(|(_, peer)| peer.connection == Connection::Connecting);
         codes.can_push = true;
+        codes.addresses = config.nodes[self.cx.me].addresses().collect();
         codes.wrong_address =
             dialled.find_map(|(index, _)| facts.links[index].wrong_address.clone());
         // Before its first turn and while it hangs, the data thread's diagnosis says nothing.

@@ -161,7 +161,14 @@ impl<M: Memory> Replica<M> {
             ailment: self.view_with_ailment().1,
             outsiders: self.peers.iter().filter_map(outsider).collect(),
             lacking_volumes: lacking.iter().copied().collect(),
-            can_succeed_alone: self.confirmation.could_replace_vote(&self.disk),
+            can_succeed_alone: if self.role().may_have_clients() {
+                // A confirmation replaces a vote only while no config in force has a third voter.
+                let mut in_force = Configs::of(&self.disk).in_force().iter();
+                in_force.all(|c| c.config.voters() <= 2)
+            } else {
+                self.confirmation.could_replace_vote(&self.disk)
+            },
+            shares: status.shares().collect(),
             unlisted: unlisted.copied().collect(),
             verifications_ended,
             damaged_nodes: damaged.bits(),

@@ -51,7 +51,7 @@ impl NodeLink {
     pub fn ask<T>(
         &mut self,
         config: &Config,
-        connect: impl FnOnce() -> Result<Client, Silence>,
+        connect: impl Fn() -> Result<Client, Silence>,
         facts: Option<Look>,
         more: impl Fn(&mut Client, &Report) -> Result<T, Silence>,
     ) -> ReplyWith<T> {
@@ -67,9 +67,15 @@ impl NodeLink {
             Ok((report, extra))
         };
         // `repld` closes a connection that was idle for long.
-        match open.map(&mut ask_on) {
-            Some(Ok(reply)) => Ok(reply),
-            _ => ask_on(connect()?),
+        if let Some(Ok(reply)) = open.map(&mut ask_on) {
+            return Ok(reply);
+        }
+        let client = connect()?;
+        let has_spare_path = client.has_spare_path();
+        match ask_on(client) {
+            // A bad path can pass the handshake. The next connection avoids it.
+            Err(_) if has_spare_path => ask_on(connect()?),
+            reply => reply,
         }
     }
 }

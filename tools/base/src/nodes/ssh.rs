@@ -9,6 +9,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::lookup::Choice;
 use nbd_server::shell::quoted;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -101,27 +102,25 @@ impl<'a> Login<'a> {
         }
         // A socket's path must be short, and ssh expands some characters in it.
         login.sockets = tempfile::tempdir_in("/tmp").ok();
-        let Err(first) = login.connect() else {
-            return Ok(login);
-        };
-        // After a refused login, another address would only ask for the password again.
-        let (mut is_cut_off, mut reasons) = (first.is_cut_off, vec![first.why]);
-        for spare in place.spare_addresses() {
-            if !is_cut_off {
-                break;
-            }
-            let alias = login
-                .key_name()
-                .map(|name| format!("-oHostKeyAlias={name}"));
-            login.detour = vec![format!("-oHostName={}", spare.ip().to_canonical())];
-            login.detour.extend(alias);
-            match login.connect() {
-                Ok(()) => return Ok(login),
-                Err(next) => {
-                    is_cut_off = next.is_cut_off;
-                    reasons.push(next.why);
+        let (mut is_refused, mut reasons) = (false, Vec::new());
+        for address in Choice::of(me, place).order(place) {
+            login.detour.clear();
+            if address != place.address {
+                // After a refused login, a spare address would only ask for the password again.
+                if is_refused {
+                    continue;
                 }
+                let alias = login
+                    .key_name()
+                    .map(|name| format!("-oHostKeyAlias={name}"));
+                login.detour = vec![format!("-oHostName={}", address.ip().to_canonical())];
+                login.detour.extend(alias);
             }
+            let Err(failure) = login.connect() else {
+                return Ok(login);
+            };
+            is_refused |= !failure.is_cut_off;
+            reasons.push(failure.why);
         }
         Err(reasons.join("; "))
     }

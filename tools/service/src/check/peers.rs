@@ -44,7 +44,7 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     let lines = ask_each(others, |other| {
         let paths = Vec::from_iter(other.addresses().map(|address| other.only_at(address)));
         let probes = ask_each(&paths, |path| probe_peer(config, node, path));
-        describe(&paths, &probes, running && !is_linked(&other.name))
+        describe(node, &paths, &probes, running && !is_linked(&other.name))
     });
     lines.into_iter().flatten().collect()
 }
@@ -53,13 +53,17 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
 type Probe = Result<Option<Problem>, Problem>;
 
 /// Returns a line for each of the `paths` to one peer. A fault of the peer itself appears once.
-fn describe(paths: &[Node], probes: &[Probe], lacks_link: bool) -> Vec<Line> {
+fn describe(me: &Node, paths: &[Node], probes: &[Probe], lacks_link: bool) -> Vec<Line> {
     let is_silent = |probe: &Probe| matches!(probe, Err((Code::Unreachable, _)));
     let line = |(at, (path, probe)): (usize, (&Node, &Probe))| {
         let about = |text: &str| format!("{} ({}): {text}", path.name, path.endpoint());
         let is_repeated = probes[..at].contains(probe);
         Some(match probe {
             Err((code, text)) if is_silent(probe) && !probes.iter().all(is_silent) => {
+                if !is_data_node(me) {
+                    let text = "does not answer, but a witness needs only one of its addresses";
+                    return Some(pass("peer", about(text)));
+                }
                 let text = format!("{text}; only another of its addresses answers");
                 warning("peer", *code, about(&text))
             }

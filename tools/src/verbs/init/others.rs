@@ -19,7 +19,9 @@ pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Fai
         .iter()
         .filter(|node| node.name != me.name && !node.runs_repl_witness());
     let listening = ask_each(others, |node| {
-        lookup::connect(node, TIMEOUT).is_ok().then_some(node)
+        lookup::connect(node, &lookup::Choice::default(), TIMEOUT)
+            .is_ok()
+            .then_some(node)
     });
     match listening.into_iter().flatten().next() {
         None => Ok(()),

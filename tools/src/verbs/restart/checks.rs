@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::report_of;
 use nbd_server::admin::service::{Phase, ServiceView};
-use nbd_server::admin::{ExitCode, Role, Status, Stopping};
+use nbd_server::admin::{ExitCode, Report, Role, Status, Stopping};
 use nbd_server::config::{Config, Node};
 use nbd_server::{pacemaker, running};
 use repl_base::Failure;
@@ -24,7 +24,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the Primary may take to count a node again that has just been restarted.
 const REJOIN_LAG: Duration = Duration::from_secs(2);
 
-pub(super) fn run(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
+pub(super) fn run(config: &Config, node: &Node, status: &Report) -> Result<(), Failure> {
     let running = running::find(&config.file, &node.name).map(|daemon| daemon.config);
     peers::check((config, running.as_ref()), node, status)?;
     if service_view(node)
@@ -48,7 +48,7 @@ pub(super) fn run(config: &Config, node: &Node, status: &Status) -> Result<(), F
 }
 
 /// Refuses if the Primary needs this node.
-fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), Failure> {
+fn check_majority(config: &Config, node: &Node, status: &Report) -> Result<(), Failure> {
     let Some(primary) = &status.primary else {
         return Ok(());
     };
@@ -66,7 +66,7 @@ fn check_majority(config: &Config, node: &Node, status: &Status) -> Result<(), F
             Some(Stopping::NotYet(why) | Stopping::Never(why)) => break format!(" ({why})"),
             Some(_) => return Ok(()),
             // Without a Primary that serves and answers, the connections are the only evidence.
-            None if keeps_majority(seen.map_or(status, |r| &r.status), &[&node.name]) => {
+            None if keeps_majority(seen.unwrap_or(status), &[&node.name]) => {
                 return Ok(());
             }
             None => break String::new(),
@@ -205,13 +205,13 @@ mod tests {
         for peer in &mut status.peers {
             peer.membership = Some(Membership::Member);
         }
-        assert!(!keeps_majority(&status, &["pbx-b"]));
-        assert!(keeps_majority(&status, &["pbx-c"]));
+        assert!(!keeps_majority(&status.clone().into(), &["pbx-b"]));
+        assert!(keeps_majority(&status.clone().into(), &["pbx-c"]));
         status.peers[1].connection = Connection::Connected;
-        assert!(keeps_majority(&status, &["pbx-b"]));
+        assert!(keeps_majority(&status.clone().into(), &["pbx-b"]));
         status.peers[1].membership = Some(Membership::Out);
-        assert!(!keeps_majority(&status, &["pbx-b"]));
-        assert!(keeps_majority(&status, &["pbx-c"]));
+        assert!(!keeps_majority(&status.clone().into(), &["pbx-b"]));
+        assert!(keeps_majority(&status.clone().into(), &["pbx-c"]));
     }
 
     #[test]
@@ -259,7 +259,7 @@ mod tests {
         ] {
             (status.membership, status.peers[0].membership) = (Some(own), Some(Membership::Member));
             (status.peers[1].membership, status.peers[1].connection) = (Some(third), connection);
-            let checked = check_majority(&site.config, site.node(), &status);
+            let checked = check_majority(&site.config, site.node(), &status.clone().into());
             assert_eq!(checked.is_ok(), may_restart, "{own}, {third}, {connection}");
         }
     }
@@ -273,7 +273,7 @@ mod tests {
         for (primary, may_restart) in [("pbx-a", true), ("pbx-b", false)] {
             status.primary = Some(primary.into());
             assert_eq!(
-                peers::check((&site.config, None), site.node(), &status).is_ok(),
+                peers::check((&site.config, None), site.node(), &status.clone().into()).is_ok(),
                 may_restart
             );
         }

@@ -10,7 +10,7 @@ mod peers;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
-use nbd_server::admin::client::{as_it_runs, status_of};
+use nbd_server::admin::client::{as_it_runs, report_of, status_of};
 use nbd_server::admin::{AdminError, ExitCode, Membership, Role, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::restart::{self, Options, RestartError};
@@ -52,7 +52,7 @@ enum Program {
 pub(crate) fn run(config: &Config, node: &Node, args: &RestartArgs) -> Result<(), Failure> {
     let node = &as_it_runs(node);
     let wanted = |program| args.only.is_none_or(|only| only == program);
-    let before = wanted(Program::Repld).then(|| status_of(node));
+    let before = wanted(Program::Repld).then(|| report_of(node));
     let before = before.transpose()?;
     if let Some(status) = before.as_ref().filter(|_| !args.force) {
         checks::run(config, node, status)?;

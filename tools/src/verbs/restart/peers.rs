@@ -2,9 +2,9 @@
 //! peers. The running `repld` may only have connections that are older than an edit.
 
 use nbd_server::admin::client::ClientError;
-use nbd_server::admin::{Connection, ExitCode, Membership, PeerStatus, Status, remote};
+use nbd_server::admin::{Connection, ExitCode, Membership, PeerStatus, Report, remote};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::quorum_of_status;
+use nbd_server::internal::admin::plain_quorum_of;
 use repl_base::Failure;
 use repl_base::nodes::queries::ask_each;
 
@@ -18,7 +18,7 @@ const QUERY_LEVEL: u16 = 2;
 pub(super) fn check(
     (file, running): (&Config, Option<&Config>),
     node: &Node,
-    status: &Status,
+    status: &Report,
 ) -> Result<(), Failure> {
     let is_needed = |peer: &&PeerStatus| {
         peer.connection == Connection::Connected && peer.membership != Some(Membership::Out)
@@ -54,9 +54,9 @@ pub(super) fn check(
 
 /// Whether the voters that are connected according to `status` suffice without `absent`. Before the
 /// first promotion there is no lease to lose.
-pub(super) fn keeps_majority(status: &Status, absent: &[&str]) -> bool {
+pub(super) fn keeps_majority(status: &Report, absent: &[&str]) -> bool {
     status.membership.is_none()
-        || !quorum_of_status(status).needs_votes_of(|name| absent.contains(&name))
+        || !plain_quorum_of(status).needs_votes_of(|name| absent.contains(&name))
 }
 
 fn try_peer(

@@ -83,7 +83,7 @@ async fn another_web_server_is_reached_at_its_spare_address() {
     node.web_listen = Some((Ipv4Addr::UNSPECIFIED, spare.port()).into());
     let addresses = crate::hosts::addresses(&node);
     assert_eq!(addresses, [(node.address.ip(), spare.port()).into(), spare]);
-    let stream = crate::hosts::dial(&addresses).await.unwrap();
+    let stream = crate::hosts::dial(&node, &node).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), spare);
     node.web_listen = Some(spare);
     assert_eq!(crate::hosts::addresses(&node), [spare]);

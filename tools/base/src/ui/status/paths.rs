@@ -10,7 +10,7 @@ use crate::ui::output::readable;
 pub(super) fn table<'a>(reports: impl IntoIterator<Item = &'a Report>, colour: bool) -> String {
     let (mut rows, mut errors) = (headings("PATH FROM,TO,ADDRESS,STATE"), String::new());
     for report in reports {
-        for path in &report.paths {
+        for path in report.paths.iter().filter(|p| !p.is_needless(report.role)) {
             let colour = match (path.state.is_fault(), path.in_use) {
                 (true, _) => Colour::Bad,
                 (false, true) => Colour::Good,
