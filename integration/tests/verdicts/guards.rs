@@ -3,7 +3,7 @@
 use integration::BOUND;
 
 use crate::faults::Fault;
-use crate::plan::{Layout, Node};
+use crate::plan::{Kind, Node};
 use crate::site::Site;
 use crate::verdict::{self, Health, Verdict};
 use crate::{Outcome, wait_for};
@@ -68,7 +68,7 @@ pub(crate) fn check_networks(site: &Site, active: Node) -> Outcome {
     };
     let is_fit = |host| lost(host).all(|network| lost(active).any(|own| own == network));
     let standbys = || site.layout.hosts().iter().filter(|host| **host != active);
-    let may_stop = site.layout != Layout::TwoAlone && standbys().any(|host| is_fit(*host));
+    let may_stop = site.layout.kind != Kind::TwoAlone && standbys().any(|host| is_fit(*host));
     let is_right = |verdict: &Verdict| {
         let causes = verdict.causes.iter().filter(|c| c.code == "no-network");
         (verdict.health, verdict.serves) == (Health::Degraded, Some(active))

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use integration::{BOUND, Rng};
 
 use crate::faults::Fault;
-use crate::plan::{Layout, Node, Plan, Step, pick};
+use crate::plan::{Kind, Node, Plan, Step, pick};
 use crate::site::{LEASE_MS, NO_SSH, Site};
 use crate::verdict::{self, Advice, Cause, Health, NOTICE, PAUSE, Verdict};
-use crate::{Outcome, alerts, guards, outputs, trace, wait_for};
+use crate::{Outcome, alerts, guards, memberships, outputs, trace, wait_for};
 
 /// How long a verdict has to stand before the operator acts on it.
 const STEADY: Duration = Duration::from_millis(LEASE_MS);
@@ -44,7 +44,7 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
     let mut operator = Operator {
         site,
         console: pick(&mut rng, plan.layout.with_repld()),
-        is_impatient: rng.in_eight(3),
+        is_impatient: rng.in_eight(3) || plan.has_memberships(),
         rng,
         faults_noticed: Instant::now() + NOTICE,
         last: None,
@@ -59,7 +59,7 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
     outputs::compare(operator.site, operator.console)?;
     alerts::expect_ended(operator.site, &plan.steps)?;
     operator.site.await_writes("although the verdict is ok")?;
-    if !operator.take_a_node_away(&healthy)? && plan.layout != Layout::TwoAlone {
+    if !operator.take_a_node_away(&healthy)? && plan.layout.kind != Kind::TwoAlone {
         return Err(format!("no node may go, although: {}", healthy.text));
     }
     operator.site.ledger.check()
@@ -287,6 +287,7 @@ impl Operator<'_> {
         let Some(advice) = risky.find(|advice| self.is_worth_trying(advice, verdict)) else {
             return Ok(false);
         };
+        memberships::expect_no_milder_remedy(self.site, verdict)?;
         // Discarding the data of another node, or of one that does not run, loses no write yet.
         let decides = !is_for_dead_node(advice);
         if decides && verdict.serves.is_none_or(|host| host == advice.host) {

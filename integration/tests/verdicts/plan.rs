@@ -3,9 +3,12 @@
 use std::fmt;
 
 use integration::Rng;
+use nbd_server::admin::Membership;
 
 /// From this seed on, a plan with `auto-failover` also has maintenance, a stopped service, or both.
 const FIRST_WITH_ORDERS: u64 = 1000;
+/// With these seeds, one node is no full member instead, and then a host is lost for good.
+const WITH_MEMBERSHIPS: std::ops::Range<u64> = 5000..10_000;
 /// From this seed on, the hosts have undo instead: a failed file, an unfinished rewind, or both.
 const FIRST_WITH_UNDO: u64 = 10_000;
 /// From this seed on, the hosts run a `[service]` instead, which gets one fault of its own.
@@ -14,6 +17,8 @@ const FIRST_DECLARED: u64 = 20_000;
 const FIRST_REVIVED: u64 = 30_000;
 /// With these seeds, the nodes have a spare path instead of a `[service]`, and lose one path first.
 const WITH_PATHS: std::ops::Range<u64> = 40_000..50_000;
+/// With these of them, the first network is a cable between the hosts, which no witness reaches.
+const WITH_DIRECT_CABLE: std::ops::Range<u64> = 45_000..50_000;
 /// From this seed on, the `[service]` has two more networks, and hosts lose some of them.
 const FIRST_WITH_NETWORKS: u64 = 50_000;
 
@@ -21,31 +26,48 @@ const FIRST_WITH_NETWORKS: u64 = 50_000;
 pub(crate) type Node = &'static str;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Layout {
+pub(crate) enum Kind {
     ThreeHosts,
     ReplWitness,
     RepldWitness,
     TwoAlone,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    pub(crate) kind: Kind,
+    names: &'static [Node],
+}
+
 impl Layout {
-    pub(crate) fn nodes(self) -> &'static [Node] {
-        match self {
-            Self::ThreeHosts => &["pbx-a", "pbx-b", "pbx-c"],
-            Self::ReplWitness | Self::RepldWitness => &["pbx-a", "pbx-b", "pbx-w"],
-            Self::TwoAlone => &["pbx-a", "pbx-b"],
+    /// Draws the names, because their order decides which node dials, and breaks ties.
+    fn new(kind: Kind, seed: u64) -> Self {
+        let mut rng = Rng::from_numbers(&[seed, 2]);
+        let mut left = vec![
+            "arbiter", "node10", "node9", "pbx-a", "pbx-a2", "pbx-w", "zeus",
+        ];
+        let count = if kind == Kind::TwoAlone { 2 } else { 3 };
+        let names = (0..count).map(|_| left.swap_remove(rng.below(left.len() as u64) as usize));
+        Self {
+            kind,
+            names: Vec::from_iter(names).leak(),
         }
+    }
+
+    /// Returns all nodes, the witness last.
+    pub(crate) fn nodes(self) -> &'static [Node] {
+        self.names
     }
 
     /// Returns the data nodes.
     pub(crate) fn hosts(self) -> &'static [Node] {
-        &self.nodes()[..if self == Self::ThreeHosts { 3 } else { 2 }]
+        &self.nodes()[..if self.kind == Kind::ThreeHosts { 3 } else { 2 }]
     }
 
     /// Returns the nodes that run `repld`, and so have `replctl`.
     pub(crate) fn with_repld(self) -> &'static [Node] {
-        match self {
-            Self::ReplWitness => self.hosts(),
+        match self.kind {
+            Kind::ReplWitness => self.hosts(),
             _ => self.nodes(),
         }
     }
@@ -106,6 +128,7 @@ pub(crate) enum Step {
     EditFile(Node),
     RemoveNotify(Node),
     // The remaining steps are histories that begin with a healthy cluster.
+    Become(Node, Membership),
     ForceAndReturn {
         forced: Node,
         is_cable_out: bool,
@@ -146,8 +169,9 @@ fn pick_other(rng: &mut Rng, all: &[Node], not: Node) -> Node {
 impl Plan {
     /// Any eight seeds in a row cover each layout with and without `auto-failover`.
     pub(crate) fn new(seed: u64) -> Self {
-        use Layout::{ReplWitness, RepldWitness, ThreeHosts, TwoAlone};
-        let layout = [ThreeHosts, ReplWitness, RepldWitness, TwoAlone][(seed % 4) as usize];
+        use Kind::{ReplWitness, RepldWitness, ThreeHosts, TwoAlone};
+        let kind = [ThreeHosts, ReplWitness, RepldWitness, TwoAlone][(seed % 4) as usize];
+        let layout = Layout::new(kind, seed);
         let mut rng = Rng::from_numbers(&[seed, 0]);
         let mut plan = Self {
             seed,
@@ -160,6 +184,10 @@ impl Plan {
             plan.steps = plan.lost_path(&mut rng);
             return plan;
         }
+        if plan.has_memberships() {
+            plan.steps = plan.memberships();
+            return plan;
+        }
         if plan.has_networks() {
             plan.steps = plan.lost_networks(&mut rng);
             return plan;
@@ -169,7 +197,7 @@ impl Plan {
             return plan;
         }
         let count = 1 + rng.below(3) as usize;
-        if rng.in_eight(if layout == ReplWitness { 4 } else { 2 }) {
+        if rng.in_eight(if kind == ReplWitness { 4 } else { 2 }) {
             plan.steps.push(plan.history(&mut rng));
         }
         let histories = plan.steps.len();
@@ -212,9 +240,50 @@ impl Plan {
         WITH_PATHS.contains(&self.seed)
     }
 
+    pub(crate) fn has_direct_cable(&self) -> bool {
+        WITH_DIRECT_CABLE.contains(&self.seed)
+    }
+
+    pub(crate) fn has_memberships(&self) -> bool {
+        WITH_MEMBERSHIPS.contains(&self.seed)
+    }
+
+    /// Any 48 seeds in a row cover each of these states in each layout.
+    fn memberships(&self) -> Vec<Step> {
+        use Membership::{Dropped, Joining, Out};
+        use Step::{Become, NewDisks, PowerOff};
+        let active = self.primary;
+        let nodes = self.layout.nodes().iter().copied();
+        let others = Vec::from_iter(nodes.filter(|node| *node != active));
+        let (standby, last) = (others[0], others[others.len() - 1]);
+        let mut all = vec![
+            vec![Become(last, Out), PowerOff(active)],
+            vec![Become(last, Out), PowerOff(last), PowerOff(standby)],
+            vec![Become(standby, Joining), PowerOff(last)],
+            // Of three hosts none is dropped automatically.
+            match self.layout.kind {
+                Kind::ThreeHosts => {
+                    vec![Become(last, Out), Become(standby, Dropped), PowerOff(last)]
+                }
+                _ => vec![Become(standby, Dropped), PowerOff(last)],
+            },
+            vec![NewDisks(last), PowerOff(standby)],
+            vec![Become(standby, Joining), PowerOff(active)],
+        ];
+        all.swap_remove(((self.seed - WITH_MEMBERSHIPS.start) / 8) as usize % all.len())
+    }
+
     /// Every second run of 8 seeds adds an ordinary step.
     fn lost_path(&self, rng: &mut Rng) -> Vec<Step> {
         let from = pick(rng, self.layout.hosts());
+        if self.has_direct_cable() {
+            let to = pick_other(rng, self.layout.hosts(), from);
+            return vec![Step::LosePath(PathFault {
+                from,
+                to,
+                is_spare: false,
+            })];
+        }
         let mut steps = vec![Step::LosePath(PathFault {
             from,
             to: pick_other(rng, self.layout.nodes(), from),
@@ -296,7 +365,7 @@ impl Plan {
             vec![RemoveNotify(standby), Maintenance(active), KillPhones],
             vec![LoseCarrier(standby), StopService(active)],
         ];
-        if self.layout == Layout::TwoAlone {
+        if self.layout.kind == Kind::TwoAlone {
             // Only a command that can lose data goes on without the other host.
             all.push(vec![WebFails(active), StopDaemon(standby)]);
         } else {
@@ -324,7 +393,7 @@ impl Plan {
         if self.layout.witness().is_some() {
             all.push(Step::RestoreWitness);
         }
-        if self.layout == Layout::ReplWitness {
+        if self.layout.kind == Kind::ReplWitness {
             all.extend([Step::CopyWitness(other), Step::TestRestore]);
         }
         pick(rng, &all)
@@ -361,14 +430,14 @@ impl Plan {
             Step::MoveTo(host),
             Step::RestartInPlace(host),
         ];
-        if layout != Layout::TwoAlone {
+        if layout.kind != Kind::TwoAlone {
             all.push(Step::SwapAddresses(host));
         }
         if self.has_failover {
             all.extend([Step::StopFailover(host); 3]);
         }
         all.extend(layout.witness().map(Step::DiskFails));
-        if layout == Layout::ReplWitness {
+        if layout.kind == Kind::ReplWitness {
             all.push(Step::RemoveFromWitness);
         }
         pick(rng, &all)
@@ -392,12 +461,12 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let with = if self.has_failover { "with" } else { "without" };
         let steps = format!("{:?}", self.steps).replace('"', "");
-        let (layout, primary) = (self.layout, self.primary);
+        let (kind, names, primary) = (self.layout.kind, self.layout.names.join(" "), self.primary);
         let what = if self.is_declared() {
             "[service]"
         } else {
             "auto-failover"
         };
-        write!(f, "{layout:?} {with} {what}, on {primary}: {steps}")
+        write!(f, "{kind:?} ({names}) {with} {what}, on {primary}: {steps}")
     }
 }

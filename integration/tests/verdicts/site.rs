@@ -10,7 +10,7 @@ use crate::faults::Fault;
 use crate::init::{Init, Unit};
 use crate::ledger::{Ledger, VOLUME_BYTES};
 use crate::machine::{self, Machine, on_router};
-use crate::plan::{Layout, Node, Plan};
+use crate::plan::{Kind, Layout, Node, Plan};
 use crate::{Outcome, alerts, declared, trace, verdict, wait_for};
 
 pub(crate) const CONFIG: &str = "/etc/replicator/pbx.toml";
@@ -30,6 +30,8 @@ pub(crate) struct Site {
     /// Whether the operator has told a node to go on without the others.
     pub(crate) has_forked: bool,
     has_paths: bool,
+    /// The witness, if it has only the second network.
+    far_witness: Option<Node>,
     has_undo: bool,
     is_declared: bool,
     has_networks: bool,
@@ -46,6 +48,7 @@ impl Site {
             faults: Vec::new(),
             has_forked: false,
             has_paths: plan.has_paths(),
+            far_witness: plan.layout.witness().filter(|_| plan.has_direct_cable()),
             has_undo: plan.has_undo(),
             is_declared: plan.is_declared(),
             has_networks: plan.has_networks(),
@@ -67,6 +70,11 @@ impl Site {
                 site.machine(node).add_spare_address();
             }
             site.machine(node).install_script("ssh", &site.ssh());
+        }
+        if let Some(witness) = site.far_witness {
+            on_router(&format!(
+                "ip rule add pref 6 iif {witness} to 10.77.0.0/25 blackhole"
+            ));
         }
         site
     }
@@ -132,9 +140,13 @@ impl Site {
     fn config(&self) -> String {
         let mut text = "resource = \"pbx\"\n".to_owned();
         for node in self.layout.nodes() {
-            let address = &self.machine(node).address;
+            let is_far = self.far_witness == Some(node);
+            let address = match is_far {
+                true => self.machine(node).spare_address(),
+                false => self.machine(node).address.clone(),
+            };
             text += &format!("\n[[node]]\nname = \"{node}\"\naddress = \"{address}:7789\"\n");
-            if self.has_paths {
+            if self.has_paths && !is_far {
                 let spare = self.machine(node).spare_address();
                 text += &format!("spare_addresses = [\"{spare}:7789\"]\n");
             }
@@ -180,10 +192,13 @@ impl Site {
         for init in &self.machines {
             init.start(init.daemon());
         }
-        if self.layout == Layout::ReplWitness {
+        if self.layout.kind == Kind::ReplWitness {
             self.demand(
                 primary,
-                "replctl certs witness | ssh pbx-w repl-witness add",
+                &format!(
+                    "replctl certs witness | ssh {} repl-witness add",
+                    self.witness()
+                ),
             )?;
         }
         self.demand(primary, "replctl promote")?;
@@ -194,6 +209,10 @@ impl Site {
             init.start_enabled();
         }
         self.await_writes("after the installation").map(drop)
+    }
+
+    pub(crate) fn witness(&self) -> Node {
+        self.layout.witness().expect("a layout with a witness")
     }
 
     pub(crate) fn init(&self, name: &str) -> &Init {

@@ -11,7 +11,7 @@ use crate::faults::{Fault, LAB, WITNESS_COPY};
 use crate::init::Unit;
 use crate::ledger::VOLUME_BYTES;
 use crate::machine::{Machine, on_router};
-use crate::plan::{Layout, Node, PathFault, Step};
+use crate::plan::{Kind, Node, PathFault, Step};
 use crate::site::{CONFIG, Site, copy};
 use crate::verdict::{self, Health, NOTICE};
 use crate::{Outcome, alerts, trace, wait_for};
@@ -110,7 +110,7 @@ impl Site {
                 alerts::note_start(self.machine(host));
             }
             Step::RemoveFromWitness => self.try_on(
-                "pbx-w",
+                self.witness(),
                 "repl-witness remove $(repl-witness list | grep -o 'pbx-[0-9a-f]\\{16\\}' | head -n 1)",
             ),
             Step::ForceAndReturn {
@@ -118,6 +118,7 @@ impl Site {
                 is_cable_out,
                 is_witness_off,
             } => self.force_and_return(forced, is_cable_out, is_witness_off)?,
+            Step::Become(node, membership) => self.give_membership(node, membership)?,
             Step::CopyWitness(host) => self.copy_witness(host),
             Step::RestoreWitness => self.restore_witness()?,
             Step::TestRestore => self.test_restore()?,
@@ -309,8 +310,8 @@ impl Site {
             return Ok(());
         }
         self.shut_down(forced);
-        let old = match self.layout {
-            Layout::TwoAlone => self.others(forced)[0],
+        let old = match self.layout.kind {
+            Kind::TwoAlone => self.others(forced)[0],
             _ => self.await_writes(&format!("without {forced}"))?,
         };
         self.inject(Fault::Off(old));
@@ -336,8 +337,12 @@ impl Site {
 
     /// A provider moves the witness by copying its directory. Only `host` gets to the new machine.
     fn copy_witness(&mut self, host: Node) {
-        let witness = self.init("pbx-w").clone();
-        let new = self.add_machine(WITNESS_COPY, "pbx-w", witness.machine.address.clone());
+        let witness = self.init(self.witness()).clone();
+        let new = self.add_machine(
+            WITNESS_COPY,
+            self.witness(),
+            witness.machine.address.clone(),
+        );
         witness.stop_all();
         copy(&witness.machine, &new.machine, WITNESS_DATA);
         self.inject(Fault::WitnessCopy(host));
@@ -349,7 +354,7 @@ impl Site {
 
     /// The witness's directory is restored from a backup that lacks its latest vote.
     fn restore_witness(&mut self) -> Outcome {
-        let (witness, data) = (self.init("pbx-w"), self.data_of("pbx-w"));
+        let (witness, data) = (self.init(self.witness()), self.data_of(self.witness()));
         witness.freeze();
         witness.machine.must(&format!("cp -a {data} /run/backup"));
         witness.thaw();

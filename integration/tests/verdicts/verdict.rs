@@ -129,7 +129,7 @@ fn parse(site: &Site, seen_on: Node, json: &Value) -> Option<Verdict> {
 pub(crate) fn await_health(site: &Site, health: Health) -> Outcome {
     let start = Instant::now();
     loop {
-        let verdict = read(site, "pbx-a")?;
+        let verdict = read(site, site.layout.hosts()[0])?;
         if verdict.health == health {
             return Ok(());
         }
