@@ -1,14 +1,14 @@
 //! Sends and answers bursts, which measure a path in both directions on a connection of their own.
 //! `docs/internals/format.md` has the exchange.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::LazyLock;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
-use super::link::Ends;
+use super::link::{Damage, Ends};
 use super::pace::URGENT_PAUSE;
 use super::paths::Doubt;
 use super::quality::{BURST_BYTES, BURST_TIMEOUT, Burst, Figures};
@@ -26,15 +26,6 @@ static PATTERN: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let bytes = std::iter::successors(Some(0), next).map(|x| x.to_le_bytes()[3]);
     bytes.take(BURST_BYTES).collect()
 });
-
-/// A failed checksum, as its finder reports it to the sender of the data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Damage {
-    /// The finder's address in the connection.
-    pub(super) at: IpAddr,
-    /// A random number, by which a repeated report is recognized.
-    pub(super) id: u32,
-}
 
 /// The message before a burst.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::bursts::{Damage, Opening};
-use super::link::Ends;
+use super::bursts::Opening;
+use super::link::{Damage, Ends};
 use super::paths::Doubt;
 use super::quality::{Burst, CONFIRM_PAUSE};
 use super::traffic::Traffic;

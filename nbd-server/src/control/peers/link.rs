@@ -7,14 +7,23 @@ use std::time::{Duration, Instant};
 
 use replicator::io::DropReason;
 use replicator::wire::numbers::Numbers;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::bursts::Damage;
 use super::paths::{Paths, Route};
 use crate::config::{Config, Node};
 use crate::control::common::LinkState;
 use crate::host::send_queues::SocketId;
 use crate::reactor::tcp_info::{TcpCounters, TcpInfo};
+
+/// A failed checksum, as its finder reports it to the sender of the data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Damage {
+    /// The finder's address in the connection.
+    pub(super) at: IpAddr,
+    /// A random number, by which a repeated report is recognized.
+    pub(super) id: u32,
+}
 
 /// The IP addresses of a connection.
 #[derive(Debug, Clone, Copy)]

@@ -35,8 +35,10 @@ const BAD_BURSTS: usize = 3;
 /// The good bursts that end a sign. The number doubles with each relapse.
 const GOOD_BURSTS: u32 = 4;
 const DOUBLINGS_MAX: u32 = 3;
-/// The bursts in a row that a path must pass before a working connection moves to it.
-const ENTRY_BURSTS: u32 = 2;
+/// The good bursts after which a path replaces a bad one. A lossy path has two by chance.
+const ENTRY_BURSTS: u32 = 3;
+/// The bursts in a row that a preferred path must pass before the connection returns to it.
+const RETURN_BURSTS: u32 = 2;
 /// How long a burst says something about the present.
 const FRESH_FOR: Duration = Duration::from_secs(15);
 /// Rare damage does not show in a burst, so its sign lasts at least this long. The time doubles
@@ -239,7 +241,7 @@ impl Quality {
 
     /// Whether the latest bursts allow a return to the path.
     pub(super) fn has_passed(&self, now: Instant) -> bool {
-        self.is_fresh_and_sound(now) && self.passed_in_row >= ENTRY_BURSTS
+        self.is_fresh_and_sound(now) && self.passed_in_row >= RETURN_BURSTS
     }
 
     /// Returns the pause after which the path needs another burst, if it needs one.
