@@ -25,7 +25,10 @@ fn options(nodes: usize, witnesses: usize) -> Options {
 
 fn prediction(c: &Cluster, node: usize) -> Quorum<NodeId> {
     let n = &c.nodes[node];
-    let diagnosis = n.replica.as_ref().expect("the node runs").diagnosis();
+    let mut diagnosis = n.replica.as_ref().expect("the node runs").diagnosis();
+    for (number, _) in &mut diagnosis.shares {
+        *number = node_id(n.numbering.index(*number));
+    }
     Quorum::of_view(
         node_id(node),
         &n.view,
