@@ -294,6 +294,7 @@ page_restore() {
     instead data=1GiB data=1536MiB
     text_steps fire
     works_on pbx-a
+    log_is_written_out pbx-a
     run pbx-b "[ \$(grep -c ^spare_addresses $config) = 2 ]"
 }
 

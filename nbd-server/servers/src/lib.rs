@@ -48,6 +48,17 @@ pub fn carried_settings() -> impl Iterator<Item = &'static str> {
     settings.map(|(path, _)| *path)
 }
 
+/// Whether `path` is a log that a database overwrites for each commit. All profiles count, because
+/// a database in a container has no unit.
+#[must_use]
+pub fn is_commit_log(path: &str) -> bool {
+    let mut starts = all().flat_map(|profile| profile.commit_logs);
+    starts.any(|start| {
+        let parts = path.rsplit_once(start);
+        parts.is_some_and(|(dir, rest)| dir.ends_with('/') && !rest.contains('/'))
+    })
+}
+
 /// Returns the profiles of the phone servers.
 pub fn phones() -> impl Iterator<Item = &'static Phone> {
     all().filter_map(|profile| profile.phone.as_ref())

@@ -29,6 +29,9 @@ pub struct Profile {
     pub directories: Names,
     /// The way to find further directories.
     pub places: Places,
+    /// The logs that a database overwrites in place for each commit. Each entry is the start of
+    /// a file's name, after its directory's name if that is fixed.
+    pub(crate) commit_logs: Names,
     /// Directories whose files the server can lose.
     pub scratch: Names,
     /// Text files, and directories of them, that stay on each host and must be equal.
@@ -62,6 +65,7 @@ impl Profile {
         account: None,
         directories: &[],
         places: Places::NONE,
+        commit_logs: &[],
         scratch: &[],
         settings: &[],
         carried_settings: &[],

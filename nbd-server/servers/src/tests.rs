@@ -156,3 +156,17 @@ fn redis_names_its_directory_without_an_equals_sign() {
         [Path::new("/data/my redis")]
     );
 }
+
+#[test]
+fn a_commit_log_is_known_by_its_name() {
+    for (path, is_log) in [
+        ("/var/lib/mysql/ib_logfile0", true),
+        ("/var/lib/mysql/#innodb_redo/#ib_redo12_tmp", true),
+        ("/srv/db/pg_wal/00000001000000000000000A", true),
+        ("/srv/db/pg_wal/archive_status/00000001.done", false),
+        ("/var/lib/mysql/old_ib_logfile0", false),
+        ("/var/lib/mysql/ib_logfiles/table.ibd", false),
+    ] {
+        assert_eq!(is_commit_log(path), is_log, "{path}");
+    }
+}

@@ -55,6 +55,7 @@ pub(super) const MARIADB: Profile = Profile {
         file_keys: &["log_bin", "log_bin_basename", "log_bin_index", "relay_log"],
         ..Places::NONE
     },
+    commit_logs: &["ib_logfile"],
     settings: &[
         "/etc/mysql/my.cnf",
         "/etc/mysql/conf.d",

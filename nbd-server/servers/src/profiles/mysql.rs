@@ -49,6 +49,7 @@ pub(super) const MYSQL: Profile = Profile {
         file_keys: &["log_bin", "log_bin_index", "relay_log", "keyring_file_data"],
         ..MARIADB.places
     },
+    commit_logs: &["ib_logfile", "#innodb_redo/#ib_redo"],
     // MariaDB's prefixes include these units, so `my.cnf` and `conf.d` are compared too.
     settings: &["/etc/mysql/mysql.conf.d"],
     programs: &[Program {

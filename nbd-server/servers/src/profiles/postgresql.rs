@@ -27,6 +27,8 @@ const POSTGRESQL: Profile = Profile {
         sources: &[Source::PostgresqlCluster],
         ..Places::NONE
     },
+    // The name of a segment begins with its timeline, in eight digits.
+    commit_logs: &["pg_wal/0000"],
     programs: &[
         Program {
             releases: Some(Releases {

@@ -8,6 +8,7 @@ mod apply;
 mod args;
 mod carried;
 mod checks;
+mod commit_logs;
 mod containers;
 mod facts;
 mod first;

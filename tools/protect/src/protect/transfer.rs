@@ -22,7 +22,7 @@ use repl_service::files::edits::hidden;
 use super::args::Keep;
 use super::job::{Job, say};
 use super::local_dirs::Return;
-use super::volume;
+use super::{commit_logs, volume};
 
 /// File times come from a coarse clock, and some file systems round them.
 const CLOCK_SLACK_SECONDS: i64 = 2;
@@ -229,8 +229,12 @@ pub(super) fn pass(job: &mut Job<'_>, is_live: bool) -> Result<(), Failure> {
                 .map(|dir| relative("/".as_ref(), dir)),
         );
         rsync.arg(confined::path(&drafts).join(""));
-        let paths = [&mount.directories[..], &[drafts]].concat();
+        let paths = [&mount.directories[..], std::slice::from_ref(&drafts)].concat();
         tree::copy(&mut rsync, &paths, job.lock.file(), is_live)?;
+        // A database changes its log when it stops, so the last pass copies that again.
+        if !is_live {
+            commit_logs::write_out(&drafts)?;
+        }
         tree::sync(&mount.point)?;
     }
     job.copied_seconds = Some(began - CLOCK_SLACK_SECONDS);

@@ -31,7 +31,7 @@ use super::observe::Work;
 use super::plan::checks;
 use super::{obstacles, site};
 use crate::protect::job::{Job, say};
-use crate::protect::volume;
+use crate::protect::{commit_logs, volume};
 
 /// Covers the signatures of file systems, LUKS and partition tables.
 const HEADER_BYTES: u64 = 1 << 20;
@@ -283,6 +283,7 @@ impl Target {
         {
             site::rebind_asterisk(&below(&draft, dir), dir, &work.moves)?;
         }
+        commit_logs::write_out(&draft)?;
         self.sync()
     }
 
