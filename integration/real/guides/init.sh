@@ -1,6 +1,7 @@
 #!/bin/bash
 # Runs the first commands of docs/guides/install.md: `replctl init --start` on one of three hosts,
 # the command that it prints on the others, and a promotion. A script stands in for systemd.
+# The first host reports 2 GiB of memory, so all get small buffers, with which a resync must work.
 . "$(dirname "$0")/../lib.sh"
 . "$here/namespaces.sh"
 need_root
@@ -24,7 +25,10 @@ chmod 755 "$T/bin/systemctl"
 # on HOST COMMAND...
 on() { (exec_on "$1" env PATH="$T/bin:$(realpath "$bin"):$PATH" "${@:2}"); }
 
-init=(replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --node pbx-c=10.0.0.3 --volume data=64MiB --start)
+sed 's/^MemTotal:.*/MemTotal: 2010000 kB/' /proc/meminfo > "$T/meminfo"
+on pbx-a mount --bind "$T/meminfo" /proc/meminfo || die "cannot make pbx-a small"
+
+init=(replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --node pbx-c=10.0.0.3 --volume data=128MiB --journal 32MiB --start)
 touch "$T/pbx-a/run/broken"
 on pbx-a "${init[@]}" > "$T/pbx-a.init.log" 2>&1 && die "init on pbx-a: it does not say that it failed"
 rm "$T/pbx-a/run/broken"
@@ -44,12 +48,30 @@ grep -q "use another port" "$T/fax.log" || die "it does not say that the address
 on pbx-a replctl promote || die "promote"
 say "three hosts, four commands: the volume is served"
 
-head -c 64M /dev/urandom > "$T/image"
+for n in "${names[@]}"; do
+    grep -qx 'default_memory = "64MiB"' "$T/$n/etc/replicator/pbx.toml" || die "$n has not got the first host's memory"
+done
+# memory_stays_below MIB WHEN: the program's code does not count, because its size depends on the build
+memory_stays_below() {
+    local n mib
+    for n in "${names[@]}"; do
+        mib=$(awk '/^Rss(Anon|Shmem)/ { kib += $2 } END { print int(kib / 1024) }' "/proc/$(< "$T/$n/run/$n.pid")/status")
+        say "$2, $n has $mib MiB of data"
+        ((mib > 64 && mib < $1)) || die "$n should have between 64 and $1 MiB"
+    done
+}
+memory_stays_below 110 "when idle"
+
+head -c 128M /dev/urandom > "$T/image"
 export="nbd+unix:///data?socket=$T"
+on pbx-a replctl disconnect pbx-c || die "disconnect"
 nbdcopy "$T/image" "$export/pbx-a/run/replicator/pbx/nbd.sock" || die "nbdcopy"
-# The image is as large as the journal, so pbx-c may still be in a resync.
+# The image is larger than the journal, so pbx-c needs a resync.
+on pbx-a replctl connect pbx-c || die "connect"
 is_healthy() { on pbx-a replctl status --all | grep -q "^pbx is ok"; }
 wait_for 30 "the cluster is healthy" is_healthy
+grep -qi resync "$T/pbx-c/run/pbx-c.log" || die "pbx-c had no resync"
+memory_stays_below 120 "after the resync"
 kill -KILL "$(cat "$T/pbx-a/run/pbx-a.pid")"
 on pbx-c replctl promote || die "promote on another host"
 nbdcopy "$export/pbx-c/run/replicator/pbx/nbd.sock" - | cmp - "$T/image" || die "pbx-c has something else"

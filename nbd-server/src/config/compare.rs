@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Config, Node};
+use super::{Config, Node, keys};
 
 /// Names the sections in which `file` differs from the config that runs. Volumes are left out,
 /// because `resize` and `add-volume` change them before the file is edited.
@@ -29,7 +29,10 @@ pub fn changed_sections(file: &Config, node: &Node, runs: &Config) -> Vec<&'stat
 
 /// Returns a checksum for each top-level key of a config. Comments and the order of keys do not count.
 pub(crate) fn checksums(text: &str) -> BTreeMap<String, u32> {
-    of_table(text.parse().unwrap_or_default())
+    let mut sums = of_table(text.parse().unwrap_or_default());
+    // A script that passes only the secret to the other hosts' `init` must get a healthy cluster.
+    sums.remove(keys::DEFAULT_MEMORY);
+    sums
 }
 
 /// Returns a checksum for each key of `[service]`.
@@ -56,6 +59,11 @@ fn of_table(table: toml::Table) -> BTreeMap<String, u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hosts_may_differ_in_their_default_memory() {
+        assert_eq!(checksums("x = 1"), checksums("x = 1\ndefault_memory = 2"));
+    }
 
     #[test]
     fn only_the_values_change_a_checksum() {

@@ -227,7 +227,7 @@ pub enum Refusal {
     JournalTooSmall(u64),
     /// `memory` is below the minimum.
     #[error(
-        "memory is {}, but the minimum is {}; set memory = \"64MiB\" or more",
+        "memory is {}, but the minimum is {}; set it to \"64MiB\" or more",
         size::texts(*.0, MEMORY_BYTES_MIN).0, size::text(MEMORY_BYTES_MIN)
     )]
     MemoryTooSmall(u64),

@@ -139,15 +139,27 @@ const BOOLEAN: Values = Values::Described("`true` or `false`");
 const SHELL_LINE: Values = Values::Described("a shell command line");
 const NONE: Unset = Unset::Described("none");
 
+pub(super) const DEFAULT_MEMORY: &str = "default_memory";
+
 pub(super) const TOP: Section = Section {
     header: "",
-    about: "This key comes before the first table.",
-    keys: &[Key {
-        name: "resource",
-        about: "The name of the cluster. It cannot change after `replctl create`.",
-        values: NAME,
-        unset: Unset::Required,
-    }],
+    about: "These keys come before the first table.",
+    keys: &[
+        Key {
+            name: "resource",
+            about: "The name of the cluster. It cannot change after `replctl create`.",
+            values: NAME,
+            unset: Unset::Required,
+        },
+        // Scripts append their own `[policy]` to the file of `init`, and TOML allows a table only once.
+        Key {
+            name: DEFAULT_MEMORY,
+            about: "The default of `[policy] memory`. `replctl init` writes it on a small host. \
+                    Hosts may differ in it.",
+            values: Values::BytesAtLeast(MEMORY_BYTES_MIN),
+            unset: Unset::Bytes(MEMORY_BYTES_DEFAULT),
+        },
+    ],
 };
 
 pub(super) const NODE: Section = Section {
@@ -372,7 +384,7 @@ pub(super) const POLICY: Section = Section {
             about: "The buffer memory that `repld` allocates and locks at its start. A change \
                     needs a restart of `repld`.",
             values: Values::BytesAtLeast(MEMORY_BYTES_MIN),
-            unset: Unset::Bytes(MEMORY_BYTES_DEFAULT),
+            unset: Unset::Described("`default_memory`"),
         },
     ],
 };

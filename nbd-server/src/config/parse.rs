@@ -191,7 +191,8 @@ fn policy(root: &Table<'_>) -> Result<Policy> {
         drop_after_ms: DROP_AFTER_MS_DEFAULT,
         disconnect_clients_after_ms: 0,
         resync_without_room: WithoutRoom::Wait,
-        memory_bytes: MEMORY_BYTES_DEFAULT,
+        memory_bytes: memory(root, keys::DEFAULT_MEMORY, "default_memory = \"64MiB\"")?
+            .unwrap_or(MEMORY_BYTES_DEFAULT),
     };
     let Some(table) = root.section("policy", "a table [policy]")? else {
         return Ok(policy);
@@ -271,13 +272,19 @@ fn policy(root: &Table<'_>) -> Result<Policy> {
         0,
     )?;
     policy.disconnect_clients_after_ms = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
-    if let Some(memory) = table.opt_size("memory", "memory = \"256MiB\"")? {
-        if memory.value < MEMORY_BYTES_MIN {
-            return table.refuse(&memory.span, Refusal::MemoryTooSmall(memory.value));
-        }
-        policy.memory_bytes = memory.value;
+    if let Some(bytes) = memory(&table, "memory", "memory = \"256MiB\"")? {
+        policy.memory_bytes = bytes;
     }
     Ok(policy)
+}
+
+fn memory(table: &Table<'_>, key: &'static str, example: &'static str) -> Result<Option<u64>> {
+    match table.opt_size(key, example)? {
+        Some(size) if size.value < MEMORY_BYTES_MIN => {
+            table.refuse(&size.span, Refusal::MemoryTooSmall(size.value))
+        }
+        size => Ok(size.map(|size| size.value)),
+    }
 }
 
 /// Parses `[metrics]` and sets each node's endpoint.

@@ -394,6 +394,7 @@ mod tests {
         let host = Host {
             name: "here".to_owned(),
             addresses: vec!["10.0.0.1".parse().unwrap()],
+            memory_bytes: None,
         };
         for (name, ips, given, expected) in [
             (Some("b"), &[2][..], "c=10.0.0.2", Some("b=10.0.0.2")),

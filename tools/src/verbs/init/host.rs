@@ -1,16 +1,18 @@
-//! The name and IP addresses of this host.
+//! The name, IP addresses and memory of this host.
 
 use std::net::IpAddr;
 
+use procfs::{Current, Meminfo};
 use repl_base::Failure;
 use repl_base::system::host::{addresses, host_name};
 
-/// This host, as other hosts address it.
+/// The facts about this host that shape a new config.
 #[derive(Debug)]
 pub(super) struct Host {
     pub(super) name: String,
     /// The addresses that other hosts can reach: neither loopback nor link-local.
     pub(super) addresses: Vec<IpAddr>,
+    pub(super) memory_bytes: Option<u64>,
 }
 
 impl Host {
@@ -23,6 +25,7 @@ impl Host {
             addresses: addresses
                 .filter(|ip| !ip.is_loopback() && !is_link_local(*ip))
                 .collect(),
+            memory_bytes: Meminfo::current().ok().map(|info| info.mem_total),
         })
     }
 

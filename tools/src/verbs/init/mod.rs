@@ -6,6 +6,7 @@
 
 mod from_drbd;
 mod host;
+mod memory;
 mod others;
 mod plan;
 mod questions;
@@ -18,7 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use nbd_server::atomic_file;
-use nbd_server::config::{Config, ConfigError, DEFAULT_FILE, Node};
+use nbd_server::config::{Config, ConfigError, DEFAULT_FILE, Node, size};
 use repl_base::Failure;
 use repl_base::nodes::secret;
 use repl_base::nodes::secret::HostSecret;
@@ -72,6 +73,9 @@ pub(crate) struct InitArgs {
     /// Its other name is --undo-size, as in replctl protect.
     #[arg(long, visible_alias = "undo-size", value_name = "SIZE")]
     undo: Option<String>,
+    /// Buffer memory of repld [default: 256MiB, less if the first host has under 6 GiB]
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
     /// Directory for the journal, metadata and store files [default: /var/lib/replicator/RESOURCE]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -125,6 +129,7 @@ pub(crate) fn init(
         Some(drbd) => drbd.plan(&mut args, &host, &file)?,
         None => Plan::new(&args, &host)?,
     };
+    args.memory = plan.memory_bytes.map(size::format);
     let text = plan.text();
     let config = Config::parse(&file, &text).map_err(|error| match error {
         // Omit the file name and line number, because the file does not exist yet.
@@ -256,6 +261,7 @@ impl InitArgs {
             ("--repl-witness", self.repl_witness.clone()),
             ("--journal", self.journal.clone()),
             ("--undo", self.undo.clone()),
+            ("--memory", self.memory.clone()),
             ("--data-dir", dir(&self.data_dir)),
             ("--run-dir", dir(&self.run_dir)),
         ] {

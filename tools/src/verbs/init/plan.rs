@@ -10,7 +10,7 @@ use nbd_server::config::{BLOCK_BYTES, JOURNAL_BYTES_MIN, size};
 use nbd_server::internal::config::UNDO_BYTES_MIN;
 
 use super::host::{Host, is_link_local};
-use super::{InitArgs, RESOURCE};
+use super::{InitArgs, RESOURCE, memory};
 use nbd_server::internal::host::net::split_name;
 
 use repl_base::Failure;
@@ -31,6 +31,7 @@ pub(super) struct Plan {
     volumes: Vec<(String, Storage)>,
     journal: Storage,
     undo_bytes: Option<u64>,
+    pub(super) memory_bytes: Option<u64>,
     data_dir: String,
     run_dir: String,
     me: String,
@@ -100,7 +101,7 @@ impl Plan {
             return Err(missing_arguments(resource, args, host));
         }
         check_addresses(&nodes)?;
-        let me = this_node(&nodes, host)?.name.clone();
+        let Node { name: me, kind, .. } = this_node(&nodes, host)?.clone();
         let all: u64 = volumes
             .iter()
             .map(|(_, storage)| storage.bytes)
@@ -132,6 +133,7 @@ impl Plan {
             volumes,
             journal,
             undo_bytes,
+            memory_bytes: memory::choose(args, host, kind == Kind::Data)?,
             me,
         })
     }
@@ -159,6 +161,9 @@ impl Plan {
             },
             toml(&self.resource)
         );
+        if let Some(bytes) = self.memory_bytes {
+            text += &format!("default_memory = {}\n", toml(&size::format(bytes)));
+        }
         for node in &self.nodes {
             text += &format!(
                 "\n[[node]]\nname     = {}\naddress  = {}\n",

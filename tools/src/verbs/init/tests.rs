@@ -11,6 +11,7 @@ fn host(name: &str) -> Host {
     Host {
         name: name.to_owned(),
         addresses: vec!["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()],
+        memory_bytes: None,
     }
 }
 
@@ -486,4 +487,33 @@ fn undo_is_on_only_on_request_and_then_on_every_host() {
         );
     }
     assert!(args.command().contains(" --undo 2G"));
+}
+
+#[test]
+fn the_first_data_host_chooses_the_memory_and_a_script_can_still_append_a_policy() {
+    let mib = |args: &InitArgs, total_mib: u64, appended: &str| {
+        let mut host = host("pbx-a");
+        host.memory_bytes = Some(total_mib << 20);
+        let text = Plan::new(args, &host).unwrap().text() + appended;
+        let config = Config::parse(Path::new(DEFAULT_FILE), &text).unwrap();
+        config.policy.memory_bytes >> 20
+    };
+    let mut typed = three(&["data=1G"]);
+    assert_eq!(
+        [1960, 3900, 7900].map(|total| mib(&typed, total, "")),
+        [64, 128, 256]
+    );
+    assert_eq!(mib(&typed, 1960, "[policy]\nlease_ms = 2000\n"), 64);
+    assert_eq!(mib(&typed, 1960, "[policy]\nmemory = '96M'\n"), 96);
+
+    let mut on_witness = typed.clone();
+    on_witness.witness.push(on_witness.node.remove(0));
+    assert_eq!(mib(&on_witness, 500, ""), 256);
+
+    typed.secret = Some("of the first host".to_owned());
+    assert_eq!(mib(&typed, 1960, ""), 256);
+    typed.memory = Some("64MiB".to_owned());
+    assert_eq!(mib(&typed, 7900, ""), 64);
+    typed.memory = Some("8MiB".to_owned());
+    refused(&typed, &host("pbx-a"), &["--memory", "at least 64MiB"]);
 }

@@ -1,0 +1,31 @@
+//! Chooses the buffer memory of `repld` by the size of the first host.
+
+use nbd_server::config::{MEMORY_BYTES_MIN, size};
+use repl_base::Failure;
+
+use super::InitArgs;
+use super::host::Host;
+
+/// A host with less memory than the first number gets the second. The limits lie between the usual
+/// sizes, because the kernel reports somewhat less than is installed.
+const SMALL_HOSTS: [(u64, u64); 2] = [(3 << 30, 64 << 20), (6 << 30, 128 << 20)];
+
+/// Returns the value of `default_memory`, if the config needs that key.
+pub(super) fn choose(args: &InitArgs, host: &Host, has_data: bool) -> Result<Option<u64>, Failure> {
+    let Some(text) = &args.memory else {
+        // A further host repeats the first one's config, and a witness says nothing about the others.
+        let total = host
+            .memory_bytes
+            .filter(|_| has_data && args.secret.is_none());
+        let small = total.and_then(|total| SMALL_HOSTS.iter().find(|(below, _)| total < *below));
+        return Ok(small.map(|(_, bytes)| *bytes));
+    };
+    match size::parse(text) {
+        Ok(bytes) if bytes >= MEMORY_BYTES_MIN => Ok(Some(bytes)),
+        Ok(_) => Err(Failure::Usage(format!(
+            "--memory: give at least {}",
+            size::format(MEMORY_BYTES_MIN)
+        ))),
+        Err(why) => Err(Failure::Usage(format!("--memory: {why}"))),
+    }
+}
