@@ -3,18 +3,19 @@
 # clock therefore counts instructions, whatever the host's load is. Source this file after lib.sh.
 
 # make_root MODULES PATH...: begins the guest's root in $T/root. It gets busybox, and the kernel
-# modules for encryption and below each PATH.
+# modules below each PATH. Those lose their type information and signatures, which are slow to check.
 make_root() {
     local version=${1##*/} module
-    need qemu-system-x86_64 busybox depmod xz
+    need qemu-system-x86_64 busybox depmod objcopy xz
     root=$T/root
     mkdir -p "$root"/{bin,sbin,dev,proc,run,sys,tmp} "$root/lib/modules/$version"
     add_programs "$(command -v busybox)"
     busybox --list | grep -vx busybox | while read -r word; do ln -s busybox "$root/bin/$word"; done
     ln -s ../bin/busybox "$root/sbin/modprobe"
-    (cd "$1/kernel" && find crypto lib arch/x86/crypto "${@:2}" -name '*.ko.xz') | while read -r module; do
+    (cd "$1/kernel" && find "${@:2}" -name '*.ko.xz') | while read -r module; do
         mkdir -p "$root/lib/modules/$version/kernel/${module%/*}"
         xz -dc "$1/kernel/$module" > "$root/lib/modules/$version/kernel/${module%.xz}"
+        objcopy -R .BTF "$root/lib/modules/$version/kernel/${module%.xz}"
     done
     depmod -b "$root" "$version" 2> /dev/null
 }
@@ -35,14 +36,26 @@ pack_root() {
     (cd "$root" && find . | busybox cpio -o -H newc) > "$T/initrd" 2> /dev/null
 }
 
-# emulate KERNEL WORK: boots the guest with $work set. The guest's lines that begin with "=> " go to
-# $T/WORK, and the last one must be "done".
+# unpacked_kernel VMLINUZ: prints the path of a kernel that the emulator need not decompress
+unpacked_kernel() {
+    local offset
+    offset=$(LC_ALL=C grep -abom 1 $'\x28\xb5\x2f\xfd' "$1" | head -n 1 | cut -d : -f 1)
+    # zstd complains about the bytes after its frame.
+    tail -c +$((offset + 1)) "$1" | zstd -dc > "$T/vmlinux" 2> /dev/null
+    if [ -s "$T/vmlinux" ]; then echo "$T/vmlinux"; else echo "$1"; fi
+}
+
+# emulate KERNEL WORK [QEMU-OPTION...]: boots the guest with $work set. The guest's lines that begin
+# with "=> " go to $T/WORK, and the last one must be "done". Those with "-> " are shown as progress.
 #
 # The emulator counts each byte of a "rep movsb" as an instruction. Without the features ERMS and FSRM,
-# the kernel and the C library copy in words and vectors.
+# the kernel and the C library copy in words and vectors. The calibration of the APIC timer would take
+# half of the boot, so the kernel uses the HPET. Without random addresses, a program is translated once.
 emulate() {
-    timeout 1200 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max,-erms,-fsrm -m 3G -nographic -no-reboot -nic none -kernel "$1" -initrd "$T/initrd" \
-        -append "console=ttyS0 quiet panic=-1 work=$2" < /dev/null > "$T/$2.log" 2>&1
+    local line
+    timeout --foreground 3600 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max,-erms,-fsrm,-la57 -m 3G -nographic -no-reboot -nic none \
+        -kernel "$1" -initrd "$T/initrd" -append "console=ttyS0 quiet panic=-1 cryptomgr.notests noapictimer no_timer_check norandmaps work=$2" "${@:3}" < /dev/null 2>&1 |
+        tee "$T/$2.log" | while IFS=$'\r' read -r line; do [[ $line != '-> '* ]] || say "${line#-> }" >&2; done
     tr -d '\r' < "$T/$2.log" | sed -n 's/^.*=> //p' > "$T/$2"
     grep -q '^done' "$T/$2" || die "$2: the guest did not get to its end"
 }

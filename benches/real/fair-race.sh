@@ -1,59 +1,67 @@
 #!/bin/bash
-# Counts all instructions of one request at depth 1, for DRBD and for repld: those of the client, of
-# both nodes and of the kernel. It also compares a trivial server behind NBD and behind ublk. A
-# second table adds a modelled disk and network. docs/internals/performance.md explains the method.
+# Races repld against DRBD in virtual time, and prints the table. docs/internals/performance.md
+# explains the method.
 #
-#   benches/real/fair-race.sh [--profile]
+#   benches/real/fair-race.sh [OPTION...] [ROW...]
 #
-# --profile counts nothing, and prints where the instructions of repld's write go.
+#   ROW             nvme sata cloud writers flush three copy silent resync write read mib call
+#                   The default is all of them. Only "call" needs root.
+#   --side SIDE     local, floor, drbd or repld; can be repeated. The default is all of them.
+#   --repld FILE    The repld under test, in place of the one in target/release.
+#   --rounds N      The rounds of a row that depends on chance. The default is 3.
+#   --results FILE  Appends the results to FILE, for race/report.py.
+#   --profile       Prints where the instructions of each row go, in place of the table.
 . "$(dirname "$0")/../../integration/real/lib.sh"
 benches=$(realpath "$(dirname "$0")")
 . "$benches/emulator.sh"
 . "$here/guest-kernel.sh"
-case $* in
-    '') work=count ;;
-    --profile) work=profile && need perf ;;
-    *) echo "usage: fair-race.sh [--profile]" >&2; exit 2 ;;
-esac
-need cc drbdmeta mkfs.ext4 nbd-client strip
-[ -e /usr/include/liburing.h ] || skip "no liburing.h; apt-get install liburing-dev"
+all_rows='nvme sata cloud writers flush three copy silent resync write read mib call'
+all_sides='local floor drbd repld'
+rows='' sides='' repld=$bin/repld rounds=3 results=/dev/null report=table
+usage() { sed -n 's/^#   //p' "$0" >&2; exit 2; }
+while [ $# -gt 0 ]; do
+    case $1:${2:-} in
+        --side:?*) [[ " $all_sides " == *" $2 "* ]] || usage; sides+=" $2" && shift ;;
+        --repld:?*) repld=$2 && shift ;;
+        --rounds:[1-9] | --rounds:[1-9][0-9]) rounds=$2 && shift ;;
+        --results:?*) results=$2 && shift ;;
+        --profile:*) report=profile ;;
+        *) [[ " $all_rows " == *" $1 "* ]] || usage; rows+=" $1" ;;
+    esac
+    shift
+done
+: "${rows:=$all_rows}" "${sides:=$all_sides}"
+: >> "$results" || die "cannot write $results"
+programs=(/lib/drbd/drbdsetup-84 drbdmeta mkfs.ext4 nbd-client tc)
+modules=(arch/x86/crypto/crc32c-intel crypto/crc32c_generic lib/{crc16,libcrc32c,lru_cache} net/sched/{cls_u32,sch_netem,sch_prio}
+    drivers/block/{drbd/drbd,nbd,null_blk/null_blk} fs/{configfs/configfs,ext4/ext4,jbd2/jbd2,mbcache})
+shares=()
+[ $report = table ] || programs+=(perf)
 scratch
-
-# The kernel of Debian 13 has DRBD, NBD and ublk.
-fetch_kernel trixie trixie-amd64 '?name(^linux-image-[0-9])?reverse-depends(?exact-name(linux-image-amd64))'
-make_root "$kernel_root"/usr/lib/modules/* drivers/block fs/{configfs,ext4,jbd2,mbcache.ko.xz}
-cc -O2 -Wall -Wextra -Werror -o "$T/race" "$benches/fair-race.c" -luring || die "cc"
-strip --strip-debug -o "$T/repld" "$bin/repld" && strip -o "$T/replctl" "$bin/replctl" || die "strip"
-# shellcheck disable=SC2046
-add_programs "$T"/{race,repld,replctl} /lib/drbd/drbdsetup-84 $(command -v drbdmeta mkfs.ext4 nbd-client)
-[ $work = count ] || add_programs "$(command -v perf)"
-pack_root "$benches/fair-race-guest.sh"
-emulate "$(echo "$kernel_root"/boot/vmlinuz-*)" $work
-
-if [ $work = profile ]; then
-    grep -vx 'done' "$T/profile"
-    exit
+if [[ $rows == *call* ]]; then
+    need_root
+    . "$here/asterisk/installed.sh"
+    fetch_debian
+    programs+=(sipp)
+    modules+=(fs/{9p/9p,netfs/netfs,overlayfs/overlay} net/9p/9pnet{,_virtio})
+    shares=(-virtfs "local,path=$debian,mount_tag=debian,security_model=none,readonly=on")
 fi
-awk '
-    # The time of a request in microseconds. A round trip carries the bytes of the loopback device.
-    function write_us(s, p) { return work[s, "write"] / per_us + disk_write[p] + (s == "disk" ? 0 : trip[p] + bytes[s] * 8 / bits_per_us[p]) }
-    function read_us(s, p) { return work[s, "read"] / per_us + disk_read[p] }
-    BEGIN {
-        per_us = 2000
-        name[1] = "NVMe, 10 Gbit/s"; disk_write[1] = 30; disk_read[1] = 80; trip[1] = 50; bits_per_us[1] = 10000
-        name[2] = "SATA, 1 Gbit/s"; disk_write[2] = 300; disk_read[2] = 150; trip[2] = 200; bits_per_us[2] = 1000
-    }
-    NF == 4 { work[$1, $2] = $3 }
-    $2 == "write" { order[++systems] = $1; bytes[$1] = $4 }
-    END {
-        print "| measured | instructions of a durable write | of a read | network bytes of a write |\n|---|--:|--:|--:|"
-        for (i = 1; i <= systems; i++) { s = order[i]; printf "| %s | %d | %d | %d |\n", s, work[s, "write"], work[s, "read"], bytes[s] }
-        print "\n| modelled | system | write, us | x DRBD | read, us | x DRBD |\n|---|---|--:|--:|--:|--:|"
-        for (p = 1; p <= 2; p++) for (i = 1; i <= systems; i++) if ((s = order[i]) ~ /^(disk|drbd|repld)/)
-            printf "| %s | %s | %.0f | %.2f | %.0f | %.2f |\n", name[p], s, write_us(s, p), write_us("drbd", p) / write_us(s, p), read_us(s, p), read_us("drbd", p) / read_us(s, p)
-        for (i = split("read write", jobs); i > 0; i--) {
-            saved = work["trivial-nbd", jobs[i]] - work["trivial-ublk", jobs[i]]
-            printf "\nublk saves %d instructions of a %s: %.0f %% of those of repld-tls-undo.", saved, jobs[i], 100 * saved / work["repld-tls-undo", jobs[i]]
-        }
-        print ""
-    }' "$T/count"
+need cc python3 strip zstd "${programs[@]}"
+
+fetch_kernel trixie trixie-amd64 '?name(^linux-image-[0-9])?reverse-depends(?exact-name(linux-image-amd64))'
+make_root "$kernel_root"/usr/lib/modules/* "${modules[@]/%/.ko.xz}"
+for program in load mirror; do cc -O2 -Wall -Wextra -Werror -o "$T/$program" "$benches/race/$program.c" || die "cc"; done
+strip --strip-debug -o "$T/repld" "$repld" && strip -o "$T/replctl" "$bin/replctl" || die "strip"
+# shellcheck disable=SC2046
+add_programs "$T"/{load,mirror,repld,replctl} $(command -v "${programs[@]}")
+mkdir "$root/race"
+cp -r "$benches"/race/*.sh "$here"/asterisk/{etc,call.xml,cdr.sql,odbc.ini} "$root/race"
+echo "rows='$rows' rounds=$rounds report=$report" > "$root/race/choice"
+pack_root "$benches/race/init.sh"
+kernel=$(unpacked_kernel "$kernel_root"/boot/vmlinuz-*)
+
+for side in $sides; do
+    emulate "$kernel" "$side" "${shares[@]}"
+    grep -vx 'done' "$T/$side" | tee -a "$results" >> "$T/results"
+done
+python3 "$benches/race/report.py" $report "$T/results"

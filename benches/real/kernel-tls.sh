@@ -15,7 +15,7 @@ kernel=$(ls "${1:?usage: kernel-tls.sh DIR}"/usr/lib/modules/*/vmlinuz) || die "
 need fio cargo
 scratch
 
-make_root "${kernel%/vmlinuz}" net/tls
+make_root "${kernel%/vmlinuz}" crypto lib arch/x86/crypto net/tls
 for crate in data-path nbd-server; do
     (cd "$here/../.." && cargo test --locked --profile ci -p $crate --lib --no-run) 2> "$T/build.log" || die "the tests do not build"
     cp "$here/../../$(sed -n 's/^ *Executable.*(\(.*\))$/\1/p' "$T/build.log")" "$T/$crate-tests"

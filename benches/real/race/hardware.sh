@@ -1,0 +1,67 @@
+# shellcheck shell=sh disable=SC2034
+# The disks and links of the race's hosts: a is active, b the standby, and c the witness or a third copy.
+
+port_a=7790 port_b=7791 port_c=7792
+disks=/sys/kernel/config/nullb
+
+set_up_kernel() {
+    for module in crc32c-intel ext4 nbd sch_netem sch_prio cls_u32; do must modprobe $module; done
+    must modprobe null_blk nr_devices=0
+    must mount -t configfs configfs /sys/kernel/config
+    # With these limits a small copy is written back like one that exceeds the memory.
+    quietly sysctl -w vm.dirty_background_bytes=$((16 << 20)) vm.dirty_bytes=$((64 << 20))
+}
+
+# add_disk HOST KIND: creates /dev/disk-HOST. Each command takes the same time. A disk with a cache
+# needs two for a durable write: the write, and a flush.
+add_disk() {
+    case $2 in
+        instant) command_us=0 cache_mib=0 ;;
+        nvme) command_us=30 cache_mib=0 ;;
+        sata) command_us=150 cache_mib=64 ;;
+        cloud) command_us=700 cache_mib=0 ;;
+        slow) command_us=2000 cache_mib=64 ;;
+        crawling) command_us=10000 cache_mib=64 ;;
+        *) fail "no disk $2" ;;
+    esac
+    mkdir "$disks/disk-$1"
+    for setting in size=1024 blocksize=4096 memory_backed=1 discard=1 fua=0 cache_size=$cache_mib \
+        irqmode=$((command_us > 0 ? 2 : 1)) completion_nsec=$((command_us * 1000)) power=1; do
+        echo "${setting#*=}" > "$disks/disk-$1/${setting%=*}" || fail "$setting"
+    done
+}
+
+has_cache() { grep -q 'write back' "/sys/block/disk-$1/queue/write_cache"; }
+
+# route BAND PRIORITY MATCH...
+route() {
+    band=$1 priority=$2
+    shift 2
+    for match; do
+        must tc filter add dev lo parent 1: prio "$priority" protocol ip u32 match ip "${match%=*}" "${match#*=}" 0xffff flowid "1:$band"
+    done
+}
+
+# add_link KIND: band 1 leads to the active host, band 2 away from it, and band 3 nowhere
+add_link() {
+    case $1 in
+        instant) return ;;
+        10gbit) one_way=25us rate=10gbit ;;
+        1gbit) one_way=100us rate=1gbit ;;
+        cloud) one_way=500us rate=5gbit ;;
+        *) fail "no link $1" ;;
+    esac
+    must tc qdisc add dev lo root handle 1: prio bands 3 priomap 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0
+    for band in 1 2; do must tc qdisc add dev lo parent 1:$band netem delay $one_way rate $rate limit 100000; done
+    must tc qdisc add dev lo parent 1:3 netem loss 100%
+    route 2 2 sport=$port_a dport=$port_b dport=$port_c
+}
+
+# drop_packets PORT...
+drop_packets() { for port; do route 3 1 "sport=$port" "dport=$port"; done; }
+pass_packets() { must tc filter del dev lo parent 1: prio 1; }
+
+remove_hardware() {
+    tc qdisc del dev lo root 2> /dev/null
+    must rmdir $disks/disk-*
+}

@@ -1,0 +1,279 @@
+/* The clients and the clocks of the race. Each result is a line "NAME VALUE".
+ *
+ *   load write|read FILE MIB COUNT             4 KiB at random in the first MIB, direct and durable
+ *   load fill FILE MIB                         direct writes of 1 MiB, and a sync
+ *   load copy FILE MIB                         the same through the page cache
+ *   load commit PAUSE_MS COUNT FILE...         one writer for each file, which must have 1 MiB
+ *   load beside PAUSE_MS FILE COMMAND...       commits for as long as the command runs
+ *   load syncs DIRECTORY                       syncs that file system each second
+ *   load count SECONDS COMMAND...              all instructions in that time from the command's start
+ *   load ask SOCKET REQUEST                    prints repld's answer
+ *   load await FILE|SOCKET TEXT                waits until the file or repld's status has the text
+ *   load check                                 fails if a copy counts one instruction for each byte
+ */
+#define _GNU_SOURCE
+#include <err.h>
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+#include <sys/wait.h>
+#include <time.h>
+#include <unistd.h>
+
+#define MUST(condition) do { if (!(condition)) err(1, "%s", #condition); } while (0)
+
+enum { BLOCK_BYTES = 4096, MIB = 1 << 20, RECORD_BYTES = 400, SAMPLES_MAX = 1 << 16, SECOND_NS = 1000000000 };
+enum { POLL_MS = 50, PATIENCE_MS = 40000 };
+
+static _Alignas(BLOCK_BYTES) char data[MIB];
+static uint64_t noise;
+
+/* The writers of one run share their latencies. */
+static struct { _Atomic long count; long ns[SAMPLES_MAX]; } *samples;
+
+static long now_ns(void) {
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return now.tv_sec * SECOND_NS + now.tv_nsec;
+}
+
+static void sleep_until(long ns) {
+    struct timespec end = {ns / SECOND_NS, ns % SECOND_NS};
+    MUST(clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &end, NULL) == 0);
+}
+
+static uint64_t next_random(uint64_t *state) {
+    *state ^= *state << 13;
+    *state ^= *state >> 7;
+    return *state ^= *state << 17;
+}
+
+/* Writes a random word at every step. One for each block keeps all written blocks different. */
+static void scramble(size_t bytes, size_t step_bytes) {
+    for (size_t at = 0; at < bytes; at += step_bytes) {
+        uint64_t word = next_random(&noise);
+        memcpy(data + at, &word, sizeof word);
+    }
+}
+
+static int open_file(const char *path, int flags) {
+    int fd = open(path, O_RDWR | flags, 0600);
+    if (fd < 0)
+        err(1, "%s", path);
+    return fd;
+}
+
+static pid_t start(char **command) {
+    pid_t child = fork();
+    MUST(child >= 0);
+    if (child == 0) {
+        execvp(*command, command);
+        err(1, "%s", *command);
+    }
+    return child;
+}
+
+static int has_ended(pid_t child, int flags) {
+    int status = 0;
+    pid_t ended = waitpid(child, &status, flags);
+    MUST(ended >= 0 && status == 0);
+    return ended > 0;
+}
+
+static void add_sample(long start_ns) {
+    long index = samples->count++;
+    MUST(index < SAMPLES_MAX);
+    samples->ns[index] = now_ns() - start_ns;
+}
+
+static int compare(const void *a, const void *b) {
+    return (*(const long *)a > *(const long *)b) - (*(const long *)a < *(const long *)b);
+}
+
+static void print_samples(void) {
+    long count = samples->count, *ns = samples->ns, sum_ns = 0;
+    MUST(count > 0);
+    qsort(ns, count, sizeof *ns, compare);
+    for (long n = 0; n < count; n++)
+        sum_ns += ns[n];
+    printf("count %ld\nmean_ns %ld\nmedian_ns %ld\np99_ns %ld\nmax_ns %ld\n", count, sum_ns / count,
+           ns[count / 2], ns[(count * 99 - 1) / 100], ns[count - 1]);
+}
+
+/* Every run chooses the same blocks. */
+static void scatter(const char *path, int is_write, long span_mib, long count) {
+    int fd = open_file(path, O_DIRECT | O_DSYNC);
+    uint64_t choice = 88172645463325252;
+    scramble(BLOCK_BYTES, sizeof noise);
+    long start_ns = now_ns();
+    for (long n = 0; n < count; n++) {
+        off_t at = next_random(&choice) % (span_mib * MIB / BLOCK_BYTES) * BLOCK_BYTES;
+        scramble(BLOCK_BYTES, BLOCK_BYTES);
+        MUST((is_write ? pwrite(fd, data, BLOCK_BYTES, at) : pread(fd, data, BLOCK_BYTES, at)) == BLOCK_BYTES);
+    }
+    if (count > 0)
+        printf("mean_ns %ld\n", (now_ns() - start_ns) / count);
+}
+
+static void stream(const char *path, int flags, long mib) {
+    int fd = open_file(path, flags);
+    scramble(MIB, sizeof noise);
+    long start_ns = now_ns();
+    for (long n = 0; n < mib; n++) {
+        scramble(MIB, BLOCK_BYTES);
+        MUST(write(fd, data, MIB) == MIB);
+    }
+    MUST(fsync(fd) == 0);
+    printf("mib_per_s %.2f\n", (double)mib * SECOND_NS / (now_ns() - start_ns));
+}
+
+/* Overwrites the next record of a log, as a database does. */
+static void commit(int fd, long number, long pause_ms) {
+    scramble(RECORD_BYTES, sizeof noise);
+    long start_ns = now_ns();
+    MUST(pwrite(fd, data, RECORD_BYTES, number % (MIB / RECORD_BYTES) * RECORD_BYTES) == RECORD_BYTES);
+    MUST(fdatasync(fd) == 0);
+    add_sample(start_ns);
+    if (pause_ms > 0)
+        usleep(pause_ms * 1000);
+}
+
+static void commit_to_each(long pause_ms, long count, char **paths) {
+    for (char **path = paths; *path; path++) {
+        pid_t child = fork();
+        MUST(child >= 0);
+        if (child == 0) {
+            int fd = open_file(*path, 0);
+            noise = now_ns();
+            for (long n = 0; n < count; n++)
+                commit(fd, n, pause_ms);
+            exit(0);
+        }
+    }
+    for (char **path = paths; *path; path++)
+        has_ended(-1, 0);
+    print_samples();
+}
+
+static void commit_beside(long pause_ms, const char *path, char **command) {
+    int fd = open_file(path, 0);
+    long number = 0, start_ns = now_ns();
+    pid_t child = start(command);
+    do
+        commit(fd, number++, pause_ms);
+    while (!has_ended(child, WNOHANG));
+    printf("total_ns %ld\n", now_ns() - start_ns);
+    print_samples();
+}
+
+static void sync_each_second(const char *directory) {
+    int fd = open(directory, O_RDONLY);
+    for (long due_ns = now_ns();; sleep_until(due_ns += SECOND_NS))
+        MUST(syncfs(fd) == 0);
+}
+
+/* The emulator's clock also advances while the CPU sleeps, so that time is subtracted. */
+static long instructions(void) {
+    FILE *timers = fopen("/proc/timer_list", "r");
+    char line[256];
+    long slept_ns = 0, ns;
+    MUST(timers);
+    while (fgets(line, sizeof line, timers))
+        if (sscanf(line, " .idle_sleeptime : %ld", &ns) == 1 || sscanf(line, " .iowait_sleeptime: %ld", &ns) == 1)
+            slept_ns += ns;
+    fclose(timers);
+    MUST(slept_ns > 0);
+    return now_ns() - slept_ns;
+}
+
+static void count_instructions(long seconds, char **command) {
+    long before = instructions(), end_ns = now_ns() + seconds * SECOND_NS;
+    has_ended(start(command), 0);
+    MUST(now_ns() < end_ns);
+    sleep_until(end_ns);
+    printf("instructions %ld\n", instructions() - before);
+}
+
+/* Leaves the answer in `data`. */
+static void ask(const char *path, const char *request) {
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
+    int fd = socket(AF_UNIX, SOCK_STREAM, 0);
+    strncpy(address.sun_path, path, sizeof address.sun_path - 1);
+    MUST(connect(fd, (struct sockaddr *)&address, sizeof address) == 0 && dprintf(fd, "%s\n", request) > 0);
+    FILE *answers = fdopen(fd, "r");
+    MUST(answers && fgets(data, MIB, answers));
+    fclose(answers);
+}
+
+/* A loop in the shell would start programs, which delays the commits beside it. */
+static void await(const char *path, const char *text) {
+    for (long waited_ms = 0; waited_ms < PATIENCE_MS; waited_ms += POLL_MS) {
+        FILE *file = fopen(path, "r");
+        if (file) {
+            data[fread(data, 1, MIB - 1, file)] = 0;
+            fclose(file);
+        } else {
+            ask(path, "{\"verb\":\"status\"}");
+        }
+        if (strstr(data, text))
+            return;
+        usleep(POLL_MS * 1000);
+    }
+    errx(1, "no %s in %s", text, data);
+}
+
+/* The C library copies the block, and the kernel copies it into a pipe and back. */
+static void check_copies(void) {
+    enum { COPIES = 500 };
+    void *(*volatile copy)(void *, const void *, size_t) = memcpy;
+    int ends[2];
+    MUST(pipe(ends) == 0);
+    long start_ns = now_ns();
+    for (int n = 0; n < COPIES; n++)
+        copy(data + BLOCK_BYTES, data, BLOCK_BYTES);
+    long in_library = (now_ns() - start_ns) / COPIES, through_pipe[2];
+    for (int is_block = 0; is_block < 2; is_block++) {
+        ssize_t bytes = is_block ? BLOCK_BYTES : 8;
+        start_ns = now_ns();
+        for (int n = 0; n < COPIES; n++)
+            MUST(write(ends[1], data, bytes) == bytes && read(ends[0], data, bytes) == bytes);
+        through_pipe[is_block] = (now_ns() - start_ns) / COPIES;
+    }
+    long in_kernel = (through_pipe[1] - through_pipe[0]) / 2;
+    printf("in_library %ld\nin_kernel %ld\n", in_library, in_kernel);
+    MUST(in_library < BLOCK_BYTES / 2 && in_kernel < BLOCK_BYTES / 2);
+}
+
+int main(int count, char **words) {
+#define IS(job, arguments_min) (count >= 2 + (arguments_min) && strcmp(words[1], job) == 0)
+    noise = now_ns();
+    samples = mmap(NULL, sizeof *samples, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    MUST(samples != MAP_FAILED);
+    if (IS("write", 3) || IS("read", 3))
+        scatter(words[2], IS("write", 3), atol(words[3]), atol(words[4]));
+    else if (IS("fill", 2))
+        stream(words[2], O_DIRECT, atol(words[3]));
+    else if (IS("copy", 2))
+        stream(words[2], O_CREAT, atol(words[3]));
+    else if (IS("commit", 3))
+        commit_to_each(atol(words[2]), atol(words[3]), words + 4);
+    else if (IS("beside", 3))
+        commit_beside(atol(words[2]), words[3], words + 4);
+    else if (IS("syncs", 1))
+        sync_each_second(words[2]);
+    else if (IS("count", 2))
+        count_instructions(atol(words[2]), words + 3);
+    else if (IS("ask", 2))
+        ask(words[2], words[3]), fputs(data, stdout);
+    else if (IS("await", 2))
+        await(words[2], words[3]);
+    else if (IS("check", 0))
+        check_copies();
+    else
+        errx(2, "unknown job, or too few arguments; load.c lists them");
+}

@@ -1,0 +1,203 @@
+#!/usr/bin/env python3
+"""Prints tables, comparisons and profiles from the results of fair-race.sh.
+
+report.py table FILE...    the Markdown table; a later file replaces the figures of an earlier one
+report.py publish FILE...  rewrites the tables of the README and of the figures page
+report.py compare OLD NEW  exits 1 if a figure differs by more than 3 %, beyond its rounds' range
+report.py profile FILE     the profiles of a run with --profile
+"""
+
+import re
+import sys
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+
+# The values of all rounds, by side and key.
+Results = dict[tuple[str, str], list[float]]
+
+ROOT = Path(__file__).resolve().parents[3]
+TOLERANCE = 0.03
+SIDES = {"local": "local disk", "floor": "NBD floor", "drbd": "DRBD", "repld": "`repld`"}
+US, MS, SECOND, MILLION, MIB = 1e3, 1e6, 1e9, 1e6, 1 << 20
+
+
+@dataclass(frozen=True)
+class Figure:
+    """A line of the table. One with a headline is also in the README."""
+
+    key: str
+    unit: float
+    label: str
+    headline: str = ""
+
+    @property
+    def row(self) -> str:
+        return re.split(r"[-.]", self.key)[0]
+
+
+FIGURES = [
+    Figure("nvme.mean_ns", US, "a commit, µs", "One commit on NVMe, µs"),
+    Figure("nvme-read.mean_ns", US, "a read, µs", "One uncached read on NVMe, µs"),
+    Figure("sata.mean_ns", US, "a commit, µs"),
+    Figure("cloud.mean_ns", US, "a commit, µs", "One commit in a cloud, µs"),
+    Figure("writers-one.mean_ns", MS, "a commit on slow disks, ms"),
+    Figure("writers.mean_ns", MS, "with 4 writers, ms", "A commit of 4 writers on slow disks, ms"),
+    Figure("three.mean_ns", US, "a commit on three hosts, one with a slow disk, µs"),
+    Figure("flush.median_ns", MS, "a commit, ms"),
+    Figure("flush-direct.mean_ns", MS, "a direct `O_DSYNC` write, ms"),
+    Figure("copy-alone.mib_per_s", 1, "a copy to fresh blocks, MiB/s", "A large copy, MiB/s"),
+    Figure("copy.mib_per_s", 1, "over old data beside commits, MiB/s", "... over old data, beside commits"),
+    Figure("copy.median_ns", MS, "those commits: median, ms", "A commit beside that copy: median, ms"),
+    Figure("copy.p99_ns", MS, "p99, ms", "... 99th percentile"),
+    Figure("silent.max_ns", SECOND, "the pause when the standby goes silent, s", "Pause when the standby goes silent, s"),
+    Figure("resync.total_ns", SECOND, "a resync of 64 MiB, s"),
+    Figure("resync.median_ns", MS, "commits beside it: median, ms"),
+    Figure("resync.p99_ns", MS, "p99, ms"),
+    Figure("write.instructions", 1, "instructions of a durable 4 KiB write"),
+    Figure("write.wire_bytes", 1, "its bytes on the wire"),
+    Figure("read.instructions", 1, "instructions of a 4 KiB read"),
+    Figure("mib-fresh.instructions", MILLION, "million instructions for a fresh MiB"),
+    Figure("mib.instructions", MILLION, "for a MiB over old data"),
+    Figure("mib.disk_written_bytes", MIB, "MiB that the standby writes for it"),
+    Figure("call.instructions", MILLION, "million instructions for a recorded call", "Million instructions for a recorded call"),
+]
+
+
+def read(paths: list[str]) -> Results:
+    results: Results = {}
+    for path in paths:
+        rounds: Results = defaultdict(list)
+        for line in Path(path).read_text().splitlines():
+            side, key, value = line.split()
+            rounds[side, key].append(float(value))
+        results |= rounds
+    return results
+
+
+def number(value: float) -> str:
+    """Formats a value with three significant digits."""
+    value = float(f"{value:.3g}")
+    return f"{value:,.{0 if value >= 100 or value == 0 else 1 if value >= 10 else 2}f}"
+
+
+def cell(figure: Figure, rounds: list[float]) -> str:
+    if not rounds:
+        return ""
+    low, middle, high = (number(value / figure.unit) for value in (min(rounds), median(rounds), max(rounds)))
+    return middle if low == high else f"{middle} ({low} to {high})"
+
+
+def agree(first: list[float], second: list[float]) -> bool:
+    """Whether the ranges of the rounds overlap, or come within the tolerance of each other."""
+    return max(min(first), min(second)) <= min(max(first), max(second)) * (1 + TOLERANCE)
+
+
+def markdown(head: list[str], rule: list[str], lines: list[list[str]]) -> str:
+    text = [f"| {' | '.join(cells)} |".replace("  ", " ") for cells in [head, *lines]]
+    return "\n".join([text[0], f"|{'|'.join(rule)}|", *text[1:]]) + "\n"
+
+
+def table(results: Results) -> str:
+    sides = [side for side in SIDES if any(side == found for found, _ in results)]
+    lines, row = [], ""
+    for figure in FIGURES:
+        cells = [cell(figure, results.get((side, figure.key), [])) for side in sides]
+        if any(cells):
+            lines.append(["" if figure.row == row else f"`{figure.row}`", figure.label, *cells])
+            row = figure.row
+    return markdown(["row", "", *(SIDES[side] for side in sides)], ["---"] * 2 + ["--:"] * len(sides), lines)
+
+
+def headlines(results: Results) -> str:
+    lines = []
+    for figure in (figure for figure in FIGURES if figure.headline):
+        drbd, repld = results["drbd", figure.key], results["repld", figure.key]
+        wins = (median(repld) > median(drbd)) == figure.key.endswith("_per_s")
+        better = "neither" if agree(drbd, repld) else SIDES["repld" if wins else "drbd"]
+        lines.append([figure.headline, cell(figure, [median(drbd)]), cell(figure, [median(repld)]), better])
+    return markdown(["", "DRBD", "`repld`", "better"], ["---", "--:", "--:", "---"], lines)
+
+
+def publish(results: Results) -> None:
+    missing = {
+        f"--side {side} {figure.row}"
+        for figure in FIGURES
+        for side in ("drbd", "repld")
+        if (side, figure.key) not in results and (side, figure.row) != ("drbd", "three")
+    }
+    if missing:
+        sys.exit(f"results are missing; run fair-race.sh with: {', '.join(sorted(missing))}")
+    for name, new in {"docs/reference/figures.md": table(results), "README.md": headlines(results)}.items():
+        head = new.splitlines()[0]
+        text, found = re.subn(rf"(?m)^{re.escape(head)}\n(\|.*\n)*", new, (ROOT / name).read_text())
+        if found != 1:
+            sys.exit(f"{name} has no table that begins with {head}; give the results of all sides")
+        (ROOT / name).write_text(text)
+
+
+def compare(old: Results, new: Results) -> bool:
+    lines = []
+    for side in SIDES:
+        for figure in FIGURES:
+            before, after = old.get((side, figure.key)), new.get((side, figure.key))
+            if before and after:
+                change = f"{100 * (median(after) / median(before) - 1):+.1f} %" if median(before) else ""
+                verdict = "" if agree(before, after) else "differs"
+                lines.append([side, f"{figure.row}: {figure.label}", cell(figure, before), cell(figure, after), change, verdict])
+    if not lines:
+        sys.exit("the two files have no figure in common")
+    print(markdown(["side", "", "old", "new", "change", ""], ["---"] * 2 + ["--:"] * 3 + ["---"], lines), end="")
+    return not any(line[-1] for line in lines)
+
+
+def print_profile(title: str, entries: dict[str, list[str]]) -> None:
+    hosts = dict(entry.split() for entry in entries["thread"])
+    units = int(entries["units"][0]) if entries["units"] else 1
+    sums: dict[str, Counter[str]] = defaultdict(Counter)
+    for entry in entries["sample"]:
+        instructions, task, file, symbol = (field.strip() for field in entry.split("|", 3))
+        thread, name = task.split(":", 1)
+        space = "kernel" if symbol.startswith("[k]") else "user"
+        owner = f"{hosts.get(thread, '')} {re.sub(r'(/.*|-[0-9]+)$', '', name)}".strip()
+        sums["threads"][f"{owner}, {space}"] += int(instructions)
+        sums["files"][file] += int(instructions)
+        sums[f"{space} functions"][f"unnamed in {file}" if symbol[4:6] == "0x" else symbol[4:]] += int(instructions)
+    total = sums["files"].total()
+    print(f"# {title}: {total // units:,} instructions, with the idle cost and the sampling")
+    for heading, counts in sums.items():
+        print(f"\n## {heading}: {counts.total() // units:,}")
+        for name, count in counts.most_common(60):
+            if count * 1000 >= total:
+                print(f"{100 * count / total:5.1f} % {count // units:13,}  {name}")
+    print()
+
+
+def print_profiles(path: str) -> None:
+    profiles: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for line in Path(path).read_text().splitlines():
+        side, key, entry = line.split(" ", 2)
+        row, kind = key.split(".")
+        profiles[f"{side}, {row}"][kind].append(entry)
+    for title, entries in profiles.items():
+        if entries["sample"]:
+            print_profile(title, entries)
+
+
+def main() -> None:
+    match sys.argv[1:]:
+        case ["table", *paths] if paths:
+            print(table(read(paths)), end="")
+        case ["publish", *paths] if paths:
+            publish(read(paths))
+        case ["compare", old, new]:
+            sys.exit(0 if compare(read([old]), read([new])) else 1)
+        case ["profile", path]:
+            print_profiles(path)
+        case _:
+            sys.exit(__doc__)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,97 @@
+# shellcheck shell=sh disable=SC2154
+# The rows of the race. Every side runs the same code.
+
+commit_pause_ms=10
+
+# start_database ARGUMENT...: a site with ext4 and a database's log
+start_database() {
+    start_site "$@"
+    make_ext4 "$device" /mnt "${volume_mib}M"
+    quietly load copy /mnt/log 1
+    settle
+}
+
+# commits LINK DISK...: they last longer than repld defers its write-back
+commits() {
+    start_database 32 "$@"
+    measure "$row-read" load read /mnt/log 1 200
+    measure "$row" load commit $commit_pause_ms 600 /mnt/log
+}
+row_nvme() { commits 10gbit nvme nvme; }
+row_sata() { commits 1gbit sata sata; }
+row_cloud() { commits cloud cloud cloud; }
+row_three() { commits 1gbit sata slow sata; }
+
+row_writers() {
+    start_database 32 1gbit slow slow
+    for n in 2 3 4; do quietly load copy /mnt/log$n 1; done
+    settle
+    measure writers-one load commit 0 200 /mnt/log
+    for _ in $(each_round); do
+        settle
+        measure writers load commit 0 200 /mnt/log*
+    done
+}
+
+# The standby's write takes 10 ms, and its flush 10 ms more. So a commit of less than 20 ms has not
+# waited for the flush. A write with O_DIRECT and O_DSYNC is the control, which must wait for both.
+row_flush() {
+    start_database 32 1gbit sata crawling
+    measure flush load commit 50 50 /mnt/log
+    must umount /mnt
+    settle
+    measure flush-direct load write "$device" 1 1
+}
+
+row_copy() {
+    start_database 128 1gbit nvme nvme
+    # A copy that is alone does not share the log with an earlier small write.
+    sleep 2
+    measure copy-alone load copy /mnt/copy 128
+    for _ in $(each_round); do
+        settle
+        measure copy load beside $commit_pause_ms /mnt/log load copy /mnt/copy 128
+    done
+}
+
+row_silent() {
+    start_database 32 1gbit sata sata
+    for _ in $(each_round); do
+        { sleep 0.5 && "${side}_lose_standby"; } &
+        measure silent load commit $commit_pause_ms 100 /mnt/log
+        "${side}_regain_standby"
+        await_sync
+        settle
+    done
+}
+
+# The standby misses more than the journal holds.
+row_resync() {
+    start_database 32 1gbit nvme nvme
+    for round in $(each_round); do
+        "${side}_lose_standby"
+        quietly load copy "/mnt/missed$((round % 3))" 64
+        settle
+        "${side}_regain_standby"
+        must load await "$status" "$resyncing"
+        measure resync load beside $commit_pause_ms /mnt/log load await "$status" "$in_sync"
+    done
+}
+
+# small_requests MIB
+small_requests() {
+    start_site 64 instant instant instant
+    quietly load fill "$device" "$1"
+    settle
+    count "$row" 10 1000 load "$row" "$device" "$1"
+}
+row_write() { small_requests 24; }
+row_read() { small_requests 4; }
+
+row_mib() {
+    start_site 128 instant instant instant
+    settle
+    count mib-fresh 10 48 load fill "$device"
+    settle
+    count mib 10 48 load fill "$device"
+}
