@@ -335,6 +335,12 @@ bugs! {
         PointBeforeWriteBack,
         /// The room of a dropped point is overwritten while the header still lists the point (U2).
         RingReusedTooEarly,
+        /// The hourly ring frees data that a recent point still needs (U11).
+        SharedRoomFreed,
+        /// The rings share data while an older version may still return (U11).
+        SharedBelowLevel,
+        /// A point from before the sharing is dropped as if it needed the whole hourly ring (U11).
+        UnsharedPointDisplaced,
         /// A later copy of a block replaces the first one (U3).
         LastCopyWins,
         /// A point is made while the stores may hold parts of later records (U3).

@@ -1,4 +1,4 @@
-//! The undo file, which keeps the old contents of overwritten blocks (U1 to U9).
+//! The undo file, which keeps the old contents of overwritten blocks (U1 to U9, U11).
 //!
 //! This module has the format and the code that reads it. `disk/undo` writes the file.
 //!

@@ -12,7 +12,7 @@
 # With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted.
 # That build has feature level 1, so the resource has no write leases and no restart in place until
 # `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
-# RELEASED=31148070 is 0.3.0, at level 6. RELEASED=1ebca25f is 0.4.0, which has today's level.
+# RELEASED=31148070 is 0.3.0, at level 6. RELEASED=1ebca25f is 0.4.0, at level 7.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 need nbdcopy
@@ -22,7 +22,7 @@ scratch
 build_released
 is_early_build() { [ "$commit" = c70ab7e ]; }
 is_early_build || ENCRYPTED=1
-level_now=7 old_level=1
+level_now=8 old_level=1
 [ "$commit" != 86447a2d ] || old_level=3
 [ "$commit" != 31148070 ] || old_level=6
 [ "$commit" != 1ebca25f ] || old_level=7

@@ -135,6 +135,9 @@ fn seeds(bug: Bug) -> u64 {
         Bug::StoreBeforeUndoFlush
         | Bug::HeaderBeforeChunks
         | Bug::RingReusedTooEarly
+        | Bug::SharedRoomFreed
+        | Bug::SharedBelowLevel
+        | Bug::UnsharedPointDisplaced
         | Bug::MergeNotSaved
         | Bug::LastChangedSkipsSave
         | Bug::UnfinishedPointKept

@@ -2,12 +2,14 @@
 //!
 //! Each index names the checksum of the one before it. A reader therefore notices a missing chunk,
 //! without which it would take a newer copy of a block for the first one.
+//!
+//! A chunk of the recent ring may *share* the data of an hourly chunk, instead of repeating it (U11).
 
 use arrayvec::ArrayVec;
 
 use super::header::{Generation, UNDO_VERSION};
-use crate::checksum::Seal;
-use crate::layout::{As, Field, List, Place as _};
+use crate::checksum::{Seal, SealError};
+use crate::layout::{As, Field, List, Place as _, Unless};
 use crate::store::sums::BlockSum;
 use crate::types::*;
 
@@ -16,6 +18,13 @@ const SEAL: Seal = Seal {
     version: UNDO_VERSION,
     checksum_at: 12,
 };
+
+/// The format of an index that shares data. An older reader refuses it, and so cannot look for that
+/// data in the wrong ring.
+const SHARING_VERSION: u16 = 2;
+
+/// The feature level from which the rings share data. An older node would free that data too early.
+pub const SHARING_LEVEL: u16 = 8;
 
 /// The most entries in an index.
 pub(crate) const ENTRIES_MAX: usize = 252;
@@ -52,6 +61,16 @@ impl Entry {
     }
 }
 
+/// The first entries of an index, whose data is in the hourly ring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Shared {
+    /// The position of their first data block. The others follow it.
+    pub(crate) position: u64,
+    pub(crate) entries: u16,
+}
+
+layout!(Shared: 16 { position: 0, entries: 8 });
+
 /// The first block of a chunk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Index {
@@ -61,6 +80,7 @@ pub(crate) struct Index {
     pub(crate) applied: Seq,
     /// The checksum of the previous index.
     pub(crate) previous: u32,
+    pub(crate) shared: Option<Shared>,
     pub(crate) entries: ArrayVec<Entry, ENTRIES_MAX>,
 }
 
@@ -69,6 +89,7 @@ layout!(Index: 4096 {
     position: 24,
     applied: 32,
     previous: 40,
+    shared: Unless(48, |shared: &Shared| shared.entries == 0),
     entries: List { length_at: 10, items_at: 64 },
 });
 
@@ -77,12 +98,29 @@ impl Index {
     pub(crate) fn encode(&self, block: &mut [u8]) -> u32 {
         block.fill(0);
         self.write(block);
-        SEAL.write(block)
+        let version = self.version();
+        Seal { version, ..SEAL }.write(block)
     }
 
     /// Returns the index in `block` with its checksum, if it is intact.
     pub(crate) fn decode(block: &[u8]) -> Option<(Self, u32)> {
-        SEAL.check(block).ok()?;
-        Some((Self::read(block)?, SEAL.checksum_at.get(block)?))
+        let version = match SEAL.check(block) {
+            Ok(()) => UNDO_VERSION,
+            Err(SealError::Version(version)) => version,
+            Err(_) => return None,
+        };
+        let index = Self::read(block).filter(|index| index.version() == version)?;
+        Some((index, SEAL.checksum_at.get(block)?))
+    }
+
+    /// Returns the length of the chunk in its own ring.
+    pub(crate) fn blocks(&self) -> u64 {
+        let shared = self.shared.map_or(0, |shared| shared.entries);
+        let own = self.entries.iter().skip(shared.into());
+        1 + own.filter(|entry| entry.has_data()).count() as u64
+    }
+
+    fn version(&self) -> u16 {
+        self.shared.map_or(UNDO_VERSION, |_| SHARING_VERSION)
     }
 }

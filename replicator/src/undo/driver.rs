@@ -127,7 +127,7 @@ pub struct RingView {
     pub range: Option<(UnixMs, UnixMs)>,
     /// The size of the ring.
     pub bytes: u64,
-    /// The bytes that the points need.
+    /// The bytes of this ring that its own points need.
     pub used_bytes: u64,
     /// The bytes that were appended since undo last started afresh.
     pub written_bytes: u64,

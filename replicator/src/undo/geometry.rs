@@ -107,6 +107,12 @@ impl Area {
         (self.start + position % self.blocks) * BLOCK_BYTES_U64
     }
 
+    /// Returns the blocks of the file that hold the ring from `position` on, without an end.
+    pub(crate) fn file_blocks(&self, position: u64) -> impl Iterator<Item = u64> + use<> {
+        let end = self.start + self.blocks;
+        (self.start + position % self.blocks..end).chain((self.start..end).cycle())
+    }
+
     /// Splits `blocks` blocks of the ring at its end. `position` counts across laps.
     pub(crate) fn parts(&self, position: u64, blocks: u32) -> impl Iterator<Item = Part> + use<> {
         split(self.start, self.blocks, position, blocks)

@@ -3,7 +3,7 @@
 use super::geometry::{Area, FILE_BYTES_MIN, HEADER_BLOCKS, RingId};
 use crate::checksum::Seal;
 use crate::io::disk::{BlockRead, DiskError};
-use crate::layout::Field;
+use crate::layout::{Field, Flag, Flagged};
 use crate::meta::bookmark::UnixMs;
 use crate::meta::superblock::Superblock;
 use crate::types::*;
@@ -34,7 +34,7 @@ pub(crate) struct Bounds {
     pub(crate) first: u64,
     /// The number of the next point.
     pub(crate) next: u64,
-    /// The position of the oldest chunk that a point needs.
+    /// The position of the oldest chunk that a point of either ring needs.
     pub(crate) tail: u64,
     /// The position of the next chunk.
     pub(crate) head: u64,
@@ -63,6 +63,8 @@ pub(crate) struct Header {
     pub(crate) written_time: UnixMs,
     /// The node's time of day at this write, without unexplained jumps (U8).
     pub(crate) clock: UnixMs,
+    /// The head of the hourly ring when the rings began to share data (U11).
+    pub(crate) shared_from: Option<u64>,
     pub(crate) rings: [Bounds; 2],
 }
 
@@ -75,6 +77,7 @@ layout!(Header: 256 {
     written_until: 64,
     written_time: 72,
     clock: 80,
+    shared_from: Flagged(Flag(10, 1), 88),
     rings: 128,
 } if is_valid);
 

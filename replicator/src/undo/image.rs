@@ -17,12 +17,13 @@ pub use self::zeroes::Stretch;
 use std::ops::Range;
 
 use self::copies::{Copies, Saved};
-use self::indexes::Indexes;
+use self::indexes::{Chunk, Indexes};
 use self::pages::Pages;
 use super::catalogue::{ATTEMPTS, PointError, superblock};
+use super::chunk::Shared;
 use super::contents::read_table;
 use super::files::{FileRead, NodeFile, NodeFiles, One};
-use super::geometry::HEADER_BLOCKS;
+use super::geometry::{HEADER_BLOCKS, RingId};
 use super::header::Header;
 use super::point::Point;
 use crate::io::disk::DiskError;
@@ -194,13 +195,12 @@ impl Image {
             result: Ok(()),
         }));
         assert_eq!(buffer.len(), wanted.len() * BLOCK_BYTES);
-        let (area, store) = (
-            self.header.area(self.point.ring),
-            NodeFile::Store(self.volume),
-        );
+        let store = NodeFile::Store(self.volume);
         let place = |wanted: &Wanted| match wanted.saved {
             None => Some((store, wanted.block * BLOCK_BYTES_U64)),
-            Some(Saved::Data { position, .. }) => Some((NodeFile::Undo, area.offset(position))),
+            Some(Saved::Data { file_block, .. }) => {
+                Some((NodeFile::Undo, file_block * BLOCK_BYTES_U64))
+            }
             Some(Saved::Zeroes | Saved::Lost) => None,
         };
         let is_adjacent = |a: &Wanted, b: &Wanted| {
@@ -280,6 +280,8 @@ impl Image {
             ..
         } = self.point;
         let bounds = self.header.rings[ring as usize];
+        let hourly = self.header.rings[RingId::Hourly as usize];
+        let is_kept = |shared: Shared| (hourly.tail..hourly.head).contains(&shared.position);
         let mut positions = vec![self.position];
         positions.extend(
             later
@@ -291,14 +293,10 @@ impl Image {
         while let Some(chunk) = indexes.next(files)?
             && (chunk.position, chunk.previous) == (self.position, self.chain)
             && chunk.applied >= record.seq
+            && chunk.shared.is_none_or(is_kept)
         {
-            (self.position, self.chain) = (self.position + 1, chunk.checksum);
-            for entry in &chunk.entries {
-                if entry.volume == self.volume {
-                    self.copies.add(entry, self.position);
-                }
-                self.position += u64::from(entry.has_data());
-            }
+            (self.position, self.chain) = (self.position + chunk.blocks, chunk.checksum);
+            self.add_copies(&chunk);
         }
         if (self.position, self.chain) != (bounds.head, bounds.chain) && !planted!(BrokenRingRead) {
             // The node may have dropped the point meanwhile, and reused its room.
@@ -306,6 +304,23 @@ impl Image {
             return Err(PointError::Damaged);
         }
         Ok(())
+    }
+
+    fn add_copies(&mut self, chunk: &Chunk) {
+        let shared = chunk
+            .shared
+            .map(|s| (RingId::Hourly, s.position, s.entries.into()));
+        let own = (self.point.ring, chunk.position + 1, usize::MAX);
+        let mut entries = chunk.entries.iter();
+        for (ring, position, count) in shared.into_iter().chain([own]) {
+            let mut file_blocks = self.header.area(ring).file_blocks(position);
+            for entry in entries.by_ref().take(count) {
+                let file_block = entry.has_data().then(|| file_blocks.next()).flatten();
+                if entry.volume == self.volume {
+                    self.copies.add(entry, file_block.unwrap_or(0));
+                }
+            }
+        }
     }
 }
 

@@ -45,6 +45,8 @@ pub struct Point {
     /// The position of the first chunk after the point, and the predecessor that this chunk names.
     pub(crate) position: u64,
     pub(crate) chain: u32,
+    /// The head of the hourly ring at the point, or 0 if the rings did not share data yet (U11).
+    pub(crate) hourly_head: u64,
 }
 
 layout!(Point: 512 {
@@ -58,6 +60,7 @@ layout!(Point: 512 {
     record: 48,
     time: 64,
     made_at: 72,
+    hourly_head: 80,
     sizes: 128,
     bookmark: 256,
 } if is_valid);
@@ -81,6 +84,7 @@ impl Point {
             number: 0,
             position: 0,
             chain: 0,
+            hourly_head: 0,
         }
     }
 

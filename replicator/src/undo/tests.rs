@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::catalogue::Catalogue;
-use super::chunk::{Entry, Index};
+use super::chunk::{Entry, Index, Shared};
 use super::geometry::{Area, FILE_BYTES_MIN, HEADER_BLOCKS, POINTS_PER_BLOCK, RingId};
 use super::header::{Bounds, Generation, Header};
 use super::point::Point;
@@ -16,7 +16,7 @@ use crate::types::*;
 fn golden(magic: &[u8; 8], length: usize, fields: &[(usize, u8)]) -> Vec<u8> {
     let mut bytes = vec![0; length];
     bytes[..8].copy_from_slice(magic);
-    for (at, value) in fields.iter().chain(&[(8, 1)]) {
+    for (at, value) in [(8, 1)].iter().chain(fields) {
         bytes[*at] = *value;
     }
     let checksum = crc32fast::hash(&bytes);
@@ -43,6 +43,7 @@ fn header(version: u64) -> Header {
         written_until: Seq(5),
         written_time: UnixMs(6),
         clock: UnixMs(7),
+        shared_from: None,
         rings: [Bounds::default(), hourly],
     }
 }
@@ -64,6 +65,7 @@ fn point(time: u64) -> Point {
         number: 9,
         position: 4,
         chain: 5,
+        hourly_head: 0,
     }
 }
 
@@ -89,12 +91,31 @@ fn the_encoding_matches_the_golden_bytes() {
 
     let entry = Entry { block: 6, volume: VolumeId(7), blocks: 8, sum: BlockSum::UNKNOWN };
     let (generation, entries) = (Generation(2), [entry].into_iter().collect());
-    let index = Index { generation, position: 3, applied: Seq(4), previous: 5, entries };
+    let index = Index { generation, position: 3, applied: Seq(4), previous: 5, shared: None, entries };
     let checksum = index.encode(&mut block);
     assert_eq!(block[..], golden(b"RPLUNDOC", BLOCK_BYTES, &[
         (10, 1), (16, 2), (24, 3), (32, 4), (40, 5), (64, 6), (72, 7), (74, 8), (76, 1),
     ]));
     assert_eq!(Index::decode(&block), Some((index, checksum)));
+}
+
+#[test]
+#[rustfmt::skip]
+fn shared_data_changes_the_format_of_an_index_only() {
+    let mut block = [0; BLOCK_BYTES];
+    Point { hourly_head: 3, ..point(8) }.encode(&mut block);
+    assert_eq!([block[512 + 8], block[512 + 80]], [1, 3]);
+    Header { shared_from: Some(3), ..header(1) }.encode(&mut block);
+    assert_eq!([block[8], block[10], block[88]], [1, 1, 3]);
+
+    let bytes = |format| golden(b"RPLUNDOC", BLOCK_BYTES, &[
+        (8, format), (10, 2), (48, 9), (56, 1), (74, 1), (76, 5), (80, 1), (90, 1), (92, 6),
+    ]);
+    let (index, _) = Index::decode(&bytes(2)).unwrap();
+    assert_eq!((index.shared, index.blocks()), (Some(Shared { position: 9, entries: 1 }), 2));
+    index.encode(&mut block);
+    assert_eq!(block[..], bytes(2));
+    assert_eq!([1, 3].map(|format| Index::decode(&bytes(format))), [None, None]);
 }
 
 struct Headers([u8; 4 * BLOCK_BYTES]);

@@ -22,7 +22,8 @@ pub const WIRE_VERSION: u16 = 3;
 /// listens. Level 4 adds the messages about votes that must not count, and a claim may name a
 /// committed record. Level 5 adds bookmarks and rewinds. Level 6 lets the only member continue
 /// without votes. From level 7 on, commands may write config keys that older versions refuse.
-pub const FEATURE_LEVEL: u16 = 7;
+/// Level 8 lets the two rings of an undo file share their data.
+pub const FEATURE_LEVEL: u16 = 8;
 
 /// The size of a hello in bytes.
 pub const HELLO_BYTES: usize = 512;

@@ -3,8 +3,16 @@
 spoils_site
 RELEASED=1ebca25f . "$here/release/released-build.sh"
 build_released
-bin=$released/ci install_product "$standby"
-run "$standby" "systemctl restart repld@pbx replicator-failover@pbx"
+# A released repld cannot join at this feature level, so the released programs make a new site.
+remove_machines
+need_site
+make_site offer-beside-released pbx-a pbx-b pbx-w
+bin=$released/ci boot_site
+set_up_ssh pbx-a pbx-b
+install_product pbx-b
+run pbx-b "replctl restart"
+wait_for 30 "the service moves" on pbx-b "replctl move pbx-b" >> "$T/commands.log" 2>&1
+find_roles
 has_verdict "$active" "^pbx is ok.*ports and trunks[a-z ]* of $standby are not compared"
 drill_says 0 "the drill is incomplete" "the older version on $standby does not test"
 find_roles

@@ -28,6 +28,7 @@ const ERASED_BLOCKS_MAX: u64 = 1 << 14;
 struct Kept {
     number: u64,
     position: u64,
+    hourly_head: u64,
     time: UnixMs,
     made_at: UnixMs,
 }
@@ -43,7 +44,10 @@ struct Cell {
 #[derive(Debug)]
 pub(super) struct Ring {
     area: Area,
+    /// The bounds that the ring's own points need.
     bounds: Bounds,
+    /// The position from which the other ring's points need this ring, as of the last commit.
+    lent_from: Option<u64>,
     /// The bounds in the last durable header. Only the room before its tail may be reused.
     durable: Bounds,
     points: VecDeque<Kept>,
@@ -65,6 +69,7 @@ impl Ring {
         let mut ring = Self {
             area,
             bounds,
+            lent_from: None,
             durable: bounds,
             points: VecDeque::with_capacity(area.points_max() as usize + 1),
             latest: VecDeque::with_capacity(Self::LATEST_MAX),
@@ -75,8 +80,23 @@ impl Ring {
         ring
     }
 
+    /// Returns the bounds for a header.
     pub(super) fn bounds(&self) -> Bounds {
-        self.bounds
+        let tail = self.lent_from.unwrap_or(u64::MAX).min(self.bounds.tail);
+        Bounds {
+            tail,
+            ..self.bounds
+        }
+    }
+
+    /// Keeps the chunks from `position` on for the other ring. Room that is free stays free.
+    pub(super) fn lend_from(&mut self, position: Option<u64>) {
+        self.lent_from = position.map(|position| position.max(self.durable.tail));
+    }
+
+    /// Returns the head that the hourly ring had at this ring's oldest point.
+    pub(super) fn oldest_hourly_head(&self) -> Option<u64> {
+        Some(self.points.front()?.hourly_head)
     }
 
     pub(super) fn blocks(&self) -> u64 {
@@ -122,6 +142,7 @@ impl Ring {
         self.points.push_back(Kept {
             number: point.number,
             position: point.position,
+            hourly_head: point.hourly_head,
             time: point.time,
             made_at: point.made_at,
         });
@@ -147,7 +168,7 @@ impl Ring {
         self.move_tail();
     }
 
-    fn displace_oldest(&mut self) {
+    pub(super) fn displace_oldest(&mut self) {
         if let Some(oldest) = self.points.pop_front() {
             self.bounds.displaced = oldest.made_at;
         }
@@ -160,15 +181,23 @@ impl Ring {
             oldest.map_or((bounds.next, bounds.head), |p| (p.number, p.position));
     }
 
+    /// Returns the position that `tail` should advance to, if it leaves no room for a chunk of
+    /// `blocks`.
+    pub(super) fn wanted_tail(&self, tail: u64, blocks: u32) -> Option<u64> {
+        let (end, size) = (self.bounds.head + u64::from(blocks), self.area.blocks);
+        (end > tail + size).then(|| end + size / SLACK_DIVISOR - size)
+    }
+
     /// Returns whether a chunk of `blocks` fits. If not, drops the oldest points. Their room is
     /// free once the next header is durable.
     pub(super) fn make_room(&mut self, blocks: u32) -> bool {
-        let (end, size) = (self.bounds.head + u64::from(blocks), self.area.blocks);
-        if end <= self.durable.tail + size {
+        if self.wanted_tail(self.durable.tail, blocks).is_none() {
             return true;
         }
-        while !self.is_empty() && end + size / SLACK_DIVISOR > self.bounds.tail + size {
-            self.displace_oldest();
+        if let Some(wanted) = self.wanted_tail(self.bounds.tail, blocks) {
+            while !self.is_empty() && self.bounds.tail < wanted {
+                self.displace_oldest();
+            }
         }
         planted!(RingReusedTooEarly) && !self.is_empty()
     }
@@ -230,7 +259,7 @@ impl Ring {
     }
 
     pub(super) fn on_header_durable(&mut self) {
-        self.durable = self.bounds;
+        self.durable = self.bounds();
     }
 
     /// Erases the next piece of the free room. Returns `false` if all of it is erased.

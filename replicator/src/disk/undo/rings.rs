@@ -1,4 +1,5 @@
-//! Both rings of an undo file: when each gets a point, and how changes become durable.
+//! Both rings of an undo file: when each gets a point, how long shared data stays, and how changes
+//! become durable.
 
 use super::clock::Clock;
 use super::queue::Queue;
@@ -71,6 +72,49 @@ impl<B: Buffer> Rings<B> {
 
     pub(super) fn ring(&self, id: RingId) -> &Ring {
         &self.each[id as usize]
+    }
+
+    /// Lets later chunks share data. The first header that lists such a chunk also records this, so
+    /// a file of an older version needs no other conversion.
+    pub(super) fn begin_sharing(&mut self) {
+        let head = self.ring(RingId::Hourly).bounds().head;
+        self.header.shared_from.get_or_insert(head);
+    }
+
+    /// Returns the position from which the recent points need the hourly ring (U11).
+    fn borrowed_from(&self) -> Option<u64> {
+        let shared_from = self
+            .header
+            .shared_from
+            .filter(|_| !planted!(SharedRoomFreed))?;
+        let oldest = self.ring(RingId::Recent).oldest_hourly_head()?;
+        if planted!(UnsharedPointDisplaced) {
+            return Some(oldest);
+        }
+        Some(
+            oldest
+                .max(shared_from)
+                .min(self.ring(RingId::Hourly).bounds().head),
+        )
+    }
+
+    /// Returns whether a chunk of `blocks` fits into a ring. If not, drops the points of both rings
+    /// that need its room, which is free after the next commit.
+    pub(super) fn make_room(&mut self, id: RingId, blocks: u32) -> bool {
+        if self.each[id as usize].make_room(blocks) {
+            return true;
+        }
+        // A ring that has lost its last point no longer takes the chunk.
+        if id == RingId::Hourly
+            && !self.ring(id).is_empty()
+            && let Some(from) = self.borrowed_from()
+            && let Some(wanted) = self.ring(id).wanted_tail(from, blocks)
+        {
+            while self.borrowed_from().is_some_and(|from| from < wanted) {
+                self.each[RingId::Recent as usize].displace_oldest();
+            }
+        }
+        false
     }
 
     /// Whether the stores are exactly the image of record `seq` once they have reached it (U3).
@@ -179,11 +223,13 @@ impl<B: Buffer> Rings<B> {
     }
 
     fn point(&self, ring: RingId, state: State<'_>, now: Time) -> Point {
+        let hourly_head = self.ring(RingId::Hourly).bounds().head;
         Point {
             made_at: self.clock.at(now),
             ring,
             sizes: std::array::from_fn(|slot| state.volumes.bytes(VolumeId(slot as u16))),
             generation: self.header.generation,
+            hourly_head: self.header.shared_from.map_or(0, |_| hourly_head),
             ..Point::labelled(state.record, self.header.written_time)
         }
     }
@@ -191,6 +237,8 @@ impl<B: Buffer> Rings<B> {
     /// Starts to make all changes durable. Nothing may change until [`Self::is_committed`].
     pub(super) fn commit<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, queue: &mut Queue<B>) {
         assert_eq!(self.commit, Commit::Idle);
+        let borrowed_from = self.borrowed_from();
+        self.each[RingId::Hourly as usize].lend_from(borrowed_from);
         let half = TABLE_WRITE_BLOCKS as usize * BLOCK_BYTES;
         let (first, second) = self.buffer.bytes_mut().split_at_mut(half);
         let tables = [

@@ -3,6 +3,9 @@
 //! The saver works on one *piece* at a time. It lists the blocks, reads them, checks them, and
 //! appends one chunk to each ring. The chunks are written while the next piece is read.
 //!
+//! The hourly chunk comes first, so that the recent one can share its data (U11). If one chunk has
+//! all data of a piece, it is written from the buffer of the reads, without a copy.
+//!
 //! While clients write, the saver is *paced*, because the journal may share the disk. It then
 //! begins a piece only when that is due, and never reads and writes at the same time.
 
@@ -23,7 +26,7 @@ use crate::memory::{Buffer, Memory, Purpose};
 use crate::store::block_set::BlockSet;
 use crate::store::sums::{BlockSum, GROUP_BLOCKS, SumTable, is_zero};
 use crate::types::*;
-use crate::undo::chunk::{ENTRIES_MAX, Entry, Index};
+use crate::undo::chunk::{ENTRIES_MAX, Entry, Index, Shared};
 use crate::undo::geometry::RingId;
 
 /// The most store reads in flight.
@@ -60,8 +63,15 @@ struct Old {
     entry: Entry,
     /// Whether each ring needs the blocks.
     needed: [bool; 2],
-    /// The block of the buffer that the contents are read into, unless they need no read.
+    /// The data block of the buffer that the contents are read into, unless they need no read.
     slot: Option<u32>,
+}
+
+impl Old {
+    /// Returns the slot, if a chunk has to store its contents.
+    fn data_slot(&self) -> Option<u32> {
+        self.slot.filter(|_| self.entry.has_data())
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,9 +87,13 @@ pub(super) struct Saver<B> {
     change: Option<Change>,
     step: Step,
     piece: ArrayVec<Old, ENTRIES_MAX>,
-    /// The volume and block for each block of the buffer.
+    /// The volume and block for each data block of the buffer.
     slots: ArrayVec<(VolumeId, u64), ENTRIES_MAX>,
+    /// A free block for an index, and then the slots.
     buffer: Option<B>,
+    may_share: bool,
+    /// The data of the piece's hourly chunk, if the recent chunk shares it.
+    shared: Option<Shared>,
     /// The slots whose read has not been issued.
     unread: BlockSet,
     /// The slots whose last read has failed. They are tried once more, one at a time.
@@ -91,13 +105,15 @@ pub(super) struct Saver<B> {
 }
 
 impl<B: Buffer> Saver<B> {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(may_share: bool) -> Self {
         Self {
             change: Some(Change::default()),
             step: Step::List,
             piece: ArrayVec::new(),
             slots: ArrayVec::new(),
             buffer: None,
+            may_share,
+            shared: None,
             unread: BlockSet::default(),
             failed: BlockSet::default(),
             read_blocks: 0,
@@ -116,15 +132,15 @@ impl<B: Buffer> Saver<B> {
             self.step = match step {
                 Step::List if self.change.is_none() => return cx.queue.in_flight == 0,
                 Step::List if self.is_piece_due(cx) && self.list(cx, changes) => Step::Read,
-                Step::Read if self.read(cx) => Step::Append(RingId::Recent),
-                Step::Append(id @ RingId::Recent) if self.append(cx, id) => {
-                    Step::Append(RingId::Hourly)
-                }
+                Step::Read if self.read(cx) => Step::Append(RingId::Hourly),
                 Step::Append(id @ RingId::Hourly) if self.append(cx, id) => {
+                    Step::Append(RingId::Recent)
+                }
+                Step::Append(id @ RingId::Recent) if self.append(cx, id) => {
                     self.read_blocks += self.slots.len() as u64;
                     self.piece.clear();
                     self.slots.clear();
-                    (self.buffer, self.failed) = (None, BlockSet::default());
+                    (self.buffer, self.shared, self.failed) = (None, None, BlockSet::default());
                     Step::List
                 }
                 _ => return false,
@@ -248,7 +264,7 @@ impl<B: Buffer> Saver<B> {
             && let Some(first) = self.unread.iter().next()
         {
             if self.buffer.is_none() {
-                self.buffer = cx.env.alloc(Purpose::Apply, self.slots.len() as u32);
+                self.buffer = cx.env.alloc(Purpose::Apply, 1 + self.slots.len() as u32);
             }
             let Some(buffer) = &self.buffer else {
                 cx.queue.resume_soon(cx.env.now());
@@ -262,7 +278,10 @@ impl<B: Buffer> Saver<B> {
             };
             let end = (first + 1..).take_while(continues).last().unwrap_or(first) + 1;
             (first..end).for_each(|slot| self.unread.remove(slot));
-            let (offset, buffer) = (block * BLOCK_BYTES_U64, buffer.slice(first, end - first));
+            let (offset, buffer) = (
+                block * BLOCK_BYTES_U64,
+                buffer.slice(1 + first, end - first),
+            );
             cx.env.issue(
                 For::OldBlocks { first, end },
                 DiskOp::StoreRead {
@@ -313,47 +332,84 @@ impl<B: Buffer> Saver<B> {
         }
     }
 
+    /// Whether the recent chunk lists these blocks as shared. That includes any that only the
+    /// hourly ring needs, so that the shared data has no gaps. A repeated save is harmless (U3).
+    fn is_shared(&self, old: &Old) -> bool {
+        self.shared.is_some() && old.needed[RingId::Hourly as usize]
+    }
+
+    /// Returns the blocks that a ring's chunk holds itself.
+    fn own(&self, id: RingId) -> impl Iterator<Item = &Old> {
+        self.piece
+            .iter()
+            .filter(move |old| old.needed[id as usize] && !self.is_shared(old))
+    }
+
     /// Appends the blocks that a ring needs. Returns `false` if that has to wait.
-    fn append<M: Memory<Buffer = B>>(&self, cx: &mut Context<'_, M>, id: RingId) -> bool {
-        let needed = || self.piece.iter().filter(|old| old.needed[id as usize]);
-        let slots = || needed().filter_map(|old| old.slot.filter(|_| old.entry.has_data()));
+    fn append<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>, id: RingId) -> bool {
         let chunks_max = if cx.pace.is_some() { 1 } else { CHUNKS_MAX };
         let blocks = loop {
             if !cx.rings.is_committed(cx.env, cx.queue) || cx.queue.in_flight >= chunks_max {
                 return false;
             }
-            let (ring, blocks) = (&mut cx.rings.each[id as usize], 1 + slots().count() as u32);
-            if ring.is_empty() || needed().next().is_none() {
+            if cx.rings.ring(id).is_empty() || !self.piece.iter().any(|old| old.needed[id as usize])
+            {
                 return true;
             }
-            if ring.make_room(blocks) {
+            let blocks = 1 + self.own(id).filter_map(Old::data_slot).count() as u32;
+            if cx.rings.make_room(id, blocks) {
                 break blocks;
             }
             cx.rings.commit(cx.env, cx.queue);
         };
-        let Some(mut chunk) = cx.env.alloc(Purpose::Apply, blocks) else {
+        let Some(chunk) = self.chunk(cx.env, id, blocks) else {
             cx.queue.resume_soon(cx.env.now());
             return false;
         };
-        if let Some(buffer) = &self.buffer {
-            let targets = chunk.bytes_mut()[BLOCK_BYTES..].chunks_exact_mut(BLOCK_BYTES);
-            for (target, slot) in targets.zip(slots()) {
-                target.copy_from_slice(block_of(buffer, slot));
-            }
-        }
         let bounds = cx.rings.ring(id).bounds();
+        let shared = self.piece.iter().filter(|old| self.is_shared(old));
         let index = Index {
             generation: cx.rings.header.generation,
             position: bounds.head,
             applied: cx.applied,
             previous: bounds.chain,
-            entries: needed().map(|old| old.entry).collect(),
+            shared: self.shared,
+            entries: shared.chain(self.own(id)).map(|old| old.entry).collect(),
         };
         cx.rings.each[id as usize].append(cx.env, cx.queue, &index, chunk);
+        if id == RingId::Hourly && self.may_share && blocks > 1 {
+            self.shared = Some(Shared {
+                position: index.position + 1,
+                entries: index.entries.len() as u16,
+            });
+        }
         true
+    }
+
+    /// Returns a ring's chunk of `blocks` without its index, or `None` if memory is short.
+    fn chunk<M: Memory<Buffer = B>>(
+        &mut self,
+        env: &mut Env<M>,
+        id: RingId,
+        blocks: u32,
+    ) -> Option<B> {
+        let is_last_use = id == RingId::Recent || self.may_share;
+        if let Some(buffer) = self.buffer.take_if(|b| is_last_use && b.blocks() == blocks) {
+            return Some(buffer);
+        }
+        let mut chunk = env.alloc(Purpose::Apply, blocks)?;
+        let targets = chunk.bytes_mut()[BLOCK_BYTES..].chunks_exact_mut(BLOCK_BYTES);
+        for (target, slot) in targets.zip(self.own(id).filter_map(Old::data_slot)) {
+            let buffer = self
+                .buffer
+                .as_ref()
+                .expect("no earlier chunk had all slots");
+            target.copy_from_slice(block_of(buffer, slot));
+        }
+        Some(chunk)
     }
 }
 
 fn block_of<B: Buffer>(buffer: &B, slot: u32) -> &[u8] {
-    &buffer.bytes()[slot as usize * BLOCK_BYTES..][..BLOCK_BYTES]
+    &buffer.bytes()[(1 + slot as usize) * BLOCK_BYTES..][..BLOCK_BYTES]
 }

@@ -16,6 +16,7 @@ use crate::meta::bookmark::UnixMs;
 use crate::meta::volumes::Volumes;
 use crate::store::sums::SumTable;
 use crate::types::*;
+use crate::undo::chunk::SHARING_LEVEL;
 
 /// The pause between two steps of erasing, in which write-backs can run.
 const ERASE_PAUSE_NS: u64 = 100 * MS_NS;
@@ -51,6 +52,13 @@ impl<M: Memory> Disk<M> {
             && (self.is_version_durable(self.undo.withdrawn_at) || planted!(StoreBeforeWithdrawal))
     }
 
+    /// Whether the rings may share data (U11). Only the durable, applied config is certain to keep
+    /// an older version from starting on these disks.
+    fn may_share_blocks(&self) -> bool {
+        let level = self.durable_state().config.as_ref().map(|c| c.config.level);
+        level >= Some(SHARING_LEVEL) || planted!(SharedBelowLevel)
+    }
+
     /// Saves the blocks that `stage` overwrites, or for `None` those of the planned write-back.
     fn save_old_blocks(
         &mut self,
@@ -58,6 +66,7 @@ impl<M: Memory> Disk<M> {
         stage: Option<Changes<'_>>,
         pace: Option<SavePace>,
     ) -> bool {
+        let may_share = self.may_share_blocks();
         let Some((active, file)) = self.undo.active.as_deref_mut().zip(self.undo.file) else {
             return self.are_points_withdrawn();
         };
@@ -65,7 +74,10 @@ impl<M: Memory> Disk<M> {
         let saver = active.saver.get_or_insert_with(|| {
             rings.add_due_points(env, stores, self.time_of_day, file.times);
             active.saved_stage = None;
-            Saver::new()
+            if may_share {
+                rings.begin_sharing();
+            }
+            Saver::new(may_share)
         });
         // A replay meets blocks that the crash left half written. Their first copies are intact.
         let is_replay = stores.record.seq < rings.header.written_until;

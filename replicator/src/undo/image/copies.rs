@@ -17,13 +17,13 @@ const LEAF_BLOCKS: u64 = 1024;
 pub(super) enum Saved {
     Zeroes,
     Lost,
-    Data { position: u64, sum: BlockSum },
+    Data { file_block: u64, sum: BlockSum },
 }
 
-/// Blocks that are consecutive in the volume, in the ring, and in [`Leaf::sums`].
+/// Blocks that are consecutive in the volume, in the undo file, and in [`Leaf::sums`].
 #[derive(Clone, Copy, Debug)]
 struct Run {
-    position: u64,
+    file_block: u64,
     first: u16,
     blocks: u16,
     first_sum: u16,
@@ -50,7 +50,7 @@ struct Leaf {
 
 impl Leaf {
     /// Adds `blocks` blocks from `at` on, which share one word of the bits.
-    fn add(&mut self, at: u16, blocks: u64, sum: BlockSum, position: u64) {
+    fn add(&mut self, at: u16, blocks: u64, sum: BlockSum, file_block: u64) {
         let word = usize::from(at / 64);
         let mut new = u64::MAX >> (64 - blocks) << (at % 64);
         if !planted!(LastCopyWins) {
@@ -62,12 +62,16 @@ impl Leaf {
             BlockSum::UNKNOWN => {}
             _ if new == 0 => {}
             _ => {
-                let end =
-                    |run: &Run| (run.first + run.blocks, run.position + u64::from(run.blocks));
+                let end = |run: &Run| {
+                    (
+                        run.first + run.blocks,
+                        run.file_block + u64::from(run.blocks),
+                    )
+                };
                 match self.runs.last_mut() {
-                    Some(run) if end(run) == (at, position) => run.blocks += 1,
+                    Some(run) if end(run) == (at, file_block) => run.blocks += 1,
                     _ => self.runs.push(Run {
-                        position,
+                        file_block,
                         first: at,
                         blocks: 1,
                         first_sum: self.sums.len() as u16,
@@ -90,7 +94,7 @@ impl Leaf {
             .iter()
             .rfind(|run| at.wrapping_sub(run.first) < run.blocks);
         Some(run.map_or(Saved::Lost, |run| Saved::Data {
-            position: run.position + u64::from(at - run.first),
+            file_block: run.file_block + u64::from(at - run.first),
             sum: self.sums[usize::from(run.first_sum + (at - run.first))],
         }))
     }
@@ -107,14 +111,14 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// Adds those blocks of an entry that have no earlier copy. Its data is at `position`.
-    pub(super) fn add(&mut self, entry: &Entry, position: u64) {
+    /// Adds those blocks of an entry that have no earlier copy. Its data is at `file_block`.
+    pub(super) fn add(&mut self, entry: &Entry, file_block: u64) {
         let mut block = entry.block;
         while block < entry.end() {
             let blocks = (64 - block % 64).min(entry.end() - block);
             let at = (block % LEAF_BLOCKS) as u16;
             self.leaf_mut(block / LEAF_BLOCKS)
-                .add(at, blocks, entry.sum, position);
+                .add(at, blocks, entry.sum, file_block);
             block += blocks;
         }
     }

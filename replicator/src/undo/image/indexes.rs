@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use crate::io::disk::DiskError;
 use crate::types::*;
-use crate::undo::chunk::{Entry, Index};
+use crate::undo::chunk::{Entry, Index, Shared};
 use crate::undo::files::{FileRead, NodeFile, NodeFiles};
 use crate::undo::geometry::Area;
 use crate::undo::header::Generation;
@@ -28,6 +28,8 @@ pub(super) struct Chunk {
     pub(super) applied: Seq,
     pub(super) previous: u32,
     pub(super) checksum: u32,
+    pub(super) blocks: u64,
+    pub(super) shared: Option<Shared>,
     pub(super) entries: Vec<Entry>,
 }
 
@@ -62,11 +64,7 @@ impl Lane {
         if (index.generation, index.position) != (generation, self.position) {
             return None;
         }
-        let blocks = 1 + index
-            .entries
-            .iter()
-            .filter(|entry| entry.has_data())
-            .count() as u64;
+        let blocks = index.blocks();
         self.repeats = if blocks == self.stride {
             self.repeats + 1
         } else {
@@ -78,6 +76,8 @@ impl Lane {
             applied: index.applied,
             previous: index.previous,
             checksum,
+            blocks,
+            shared: index.shared,
             entries: index.entries.to_vec(),
         });
         self.chunks.back().map(Chunk::memory_bytes)

@@ -93,6 +93,7 @@ impl Node {
             position: bounds.head,
             applied: Seq(1),
             previous: bounds.chain,
+            shared: None,
         };
         self.header.rings[0].chain =
             index.encode(self.block(NodeFile::Undo, area.offset(bounds.head)));

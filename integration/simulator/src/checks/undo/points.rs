@@ -1,5 +1,5 @@
 //! Checks which points a node offers: each write-back and bookmark makes one (U7, U9), a resync
-//! leaves a gap (U3), and no point is lost without a cause (U2, U5 to U8).
+//! leaves a gap (U3), and no point is lost without a cause (U2, U5 to U8, U11).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -182,16 +182,23 @@ impl Points {
         }
     }
 
-    /// Returns whether the writes since a point may have filled its ring or its table.
+    /// Returns whether the writes since a point may have filled its table, its ring, or the hourly
+    /// ring, which has the shared data.
     fn may_lack_room(&self, config: UndoConfig, point: &Point) -> bool {
-        let (ring, size) = (point.ring, |blocks: Range<u64>| blocks.end - blocks.start);
+        let size = |blocks: Range<u64>| blocks.end - blocks.start;
         let before = self.written_at.range(..=point.record.seq).next_back();
-        let before = before.map_or_else(Written::default, |(_, all)| all[ring as usize]);
-        let (now, room) = (self.written[ring as usize], size(config.ring(ring)));
+        let before: [Written; 2] = before.map_or_else(Default::default, |(_, all)| *all);
         let next_chunk = 1 + size(config.ring(RingId::Recent)) / 4;
+        let is_full = |ring: RingId| {
+            let (at, room) = (ring as usize, size(config.ring(ring)));
+            self.written[at].ring - before[at].ring + next_chunk + room / 32 > room
+        };
+        let at = point.ring as usize;
         // A block of the table has eight entries, and one write adds at most two.
-        now.ring - before.ring + next_chunk + room / 32 > room
-            || 2 * (now.table - before.table) >= 8 * (size(config.table(ring)) - 2)
+        is_full(point.ring)
+            || is_full(RingId::Hourly)
+            || 2 * (self.written[at].table - before[at].table)
+                >= 8 * (size(config.table(point.ring)) - 2)
     }
 
     fn check_gaps(&self, n: &Node, points: &[Point]) {
