@@ -1,6 +1,6 @@
 //! Random runs. A seed determines the cluster, its workload and its faults.
 
-use replicator::internal::undo::UndoTimes;
+use replicator::internal::undo::{SHARING_LEVEL, UndoTimes};
 use replicator::io::AdminCommand;
 use replicator::{AckPolicy, OnNoQuorum, WithoutRoom};
 
@@ -86,7 +86,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 9;
+const VARIATIONS: usize = 10;
 
 /// Returns whether the run of a seed has owners of write leases.
 pub(crate) fn has_owners(seed: u64) -> bool {
@@ -138,6 +138,11 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     // The resource then stays at level 1, without write leases and reservations.
     if variations < 5 || !c.options.owners && owners.chance(20) {
         c.nodes.iter_mut().for_each(|node| node.level = 1);
+    } else if variations >= 10 && c.options.has_undo() && Rng::stream(seed, "upgrade").chance(25) {
+        // The fault "upgrade" raises the level later.
+        c.nodes
+            .iter_mut()
+            .for_each(|node| node.level = SHARING_LEVEL - 1);
     }
     c.tracing = trace;
     c.trace(|| format!("{:?}", c.options));

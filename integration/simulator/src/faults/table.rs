@@ -190,6 +190,7 @@ pub(crate) const FAULTS: &[Fault] = &[
     fault("start without the undo file", 12, 25, start_without_undo).since(8),
     fault("change of the undo file", 15, 15, change_undo).since(8),
     fault("undo resumes", 100, 4, resume_undo).since(8),
+    fault("upgrade", 100, 3, upgrade).since(10),
     // The last host.
     fault("Primary left alone", 60, 15, leave_primary_alone).since(9),
     fault("contested change", 50, 12, contest_change).since(9),

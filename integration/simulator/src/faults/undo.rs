@@ -1,9 +1,10 @@
 //! Faults of the undo file and the time of day, and the users of points. They do nothing in runs
 //! without undo.
 
-use replicator::internal::undo::{RingId, UndoView};
-use replicator::io::DiskError;
+use replicator::internal::undo::{RingId, SHARING_LEVEL, UndoView};
+use replicator::io::{AdminCommand, DiskError};
 use replicator::types::BLOCK_BYTES;
+use replicator::wire::hello::FEATURE_LEVEL;
 
 use super::targets::*;
 use crate::model::disk::{EIO, ENOSPC, Fate};
@@ -27,6 +28,27 @@ pub(super) fn set_bookmark(c: &mut Cluster, rng: &mut Rng) -> bool {
         .or_else(|| running(c, rng))
         .filter(|_| c.options.has_undo());
     node.map(|node| c.begin_bookmark(node)).is_some()
+}
+
+/// Raises the level of a resource whose rings do not share data yet.
+pub(super) fn upgrade(c: &mut Cluster, _: &mut Rng) -> bool {
+    let Some(primary) = c
+        .primary()
+        .filter(|p| c.nodes[*p].view.level == SHARING_LEVEL - 1)
+    else {
+        return false;
+    };
+    if c.nodes[primary].level < FEATURE_LEVEL {
+        // A node announces its level when it connects.
+        for node in 0..c.nodes.len() {
+            c.nodes[node].level = FEATURE_LEVEL;
+            (0..node).for_each(|other| c.reset(other, node));
+        }
+        return false;
+    }
+    let deadline = c.deadline(primary, 2000 * MS);
+    c.admin(primary, AdminCommand::RaiseLevel { deadline });
+    true
 }
 
 pub(super) fn read_points(c: &mut Cluster, rng: &mut Rng) -> bool {

@@ -1,5 +1,8 @@
-//! The undo file (U1 to U9). One node has it, usually C. Every read of a point is compared with the
+//! The undo file (U1 to U9, U11). One node has it, usually C. Every read of a point is compared with the
 //! log.
+
+mod released;
+mod sharing;
 
 use replicator::internal::undo::*;
 use replicator::io::DiskError;
@@ -434,6 +437,18 @@ fn scenarios_find_the_planted_bugs_that_are_rare_in_random_runs() {
         (Bug::StoreBeforeUndoFlush, crashes),
         (Bug::HeaderBeforeChunks, crashes),
         (Bug::RingReusedTooEarly, crashes),
+        (
+            Bug::SharedRoomFreed,
+            sharing::shared_data_outlasts_its_hourly_point_and_is_then_erased,
+        ),
+        (
+            Bug::SharedBelowLevel,
+            sharing::an_old_block_is_written_once_from_the_sharing_level_on,
+        ),
+        (
+            Bug::UnsharedPointDisplaced,
+            sharing::an_upgrade_keeps_the_recent_points_beside_a_full_hourly_ring,
+        ),
         (
             Bug::MergeNotSaved,
             a_staged_resync_leaves_a_gap_and_the_older_points,

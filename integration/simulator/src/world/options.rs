@@ -83,7 +83,7 @@ impl Default for Options {
 
 impl Options {
     /// Returns the config of node `me`.
-    pub(super) fn config(&self, me: usize) -> ReplicaConfig {
+    pub(crate) fn config(&self, me: usize) -> ReplicaConfig {
         let data = &["ann", "bob", "cat", "dan", "eve"][..self.nodes];
         let witnesses = &["wes", "win", "wyn"][..self.witnesses];
         let names: Vec<Name> = data.iter().chain(witnesses).map(|n| name(n)).collect();

@@ -9,6 +9,7 @@ use replicator::memory::Buffer;
 use replicator::types::*;
 
 use super::cluster::Cluster;
+use crate::checks::undo::check_format;
 use crate::model::clock::{MS, SECOND};
 use crate::model::disk::block_at;
 use crate::model::disk_queue::{Flight, UNDO};
@@ -99,7 +100,8 @@ impl Cluster {
                 blocks.end <= block_at(config.bytes),
                 "node {node}: the undo file ends before {blocks:?}"
             );
-            if matches!(op, UndoOp::Write { .. }) {
+            if let UndoOp::Write { buffer, .. } = &op {
+                check_format(&self.nodes[node].disks, buffer.bytes());
                 self.checks.points[node].on_write(config, blocks);
             }
             let flight = Flight::on_undo(ticket, op, &self.nodes[node].disks, self.now);

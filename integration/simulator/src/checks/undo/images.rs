@@ -8,7 +8,7 @@ use replicator::types::*;
 
 use crate::checks::log::LogChecker;
 use crate::model::block::Block;
-use crate::model::disks::Files;
+use crate::model::disks::{Disks, Files};
 use crate::model::ids::volume_id;
 use crate::model::node::Node;
 
@@ -81,6 +81,21 @@ impl Reader {
             self.point.record,
             n.index,
             self.volume
+        );
+    }
+}
+
+/// Checks that a write to the undo file has the first format while an older version can still start
+/// on these disks (U11).
+pub(crate) fn check_format(disks: &Disks, bytes: &[u8]) {
+    if bytes.starts_with(b"RPLUNDO")
+        && bytes[8] != 1
+        && let Some(superblock) = disks.meta.superblock()
+    {
+        let level = superblock.config.as_ref().map(|c| c.config.level);
+        assert!(
+            level >= Some(SHARING_LEVEL) || disks.meta.corruptions() > 0,
+            "U11: the rings share data at the feature level {level:?}"
         );
     }
 }

@@ -3,5 +3,5 @@
 mod images;
 mod points;
 
-pub(crate) use images::{Reader, unerased_block};
+pub(crate) use images::{Reader, check_format, unerased_block};
 pub(crate) use points::Points;
