@@ -5,6 +5,7 @@
 //! in a FIFO queue, which durable writes bypass.
 
 mod active;
+mod timestamps;
 mod undo;
 
 use std::collections::VecDeque;
@@ -20,6 +21,7 @@ use replicator::memory::Buffer;
 use replicator::types::{BLOCK_BYTES_U64, Ticket, Time, VolumeId};
 
 use self::active::{Active, Counted, Next, Work, next_step, segments_after};
+use self::timestamps::{Tick, Timestamps};
 use super::backing_files::{BackingFiles, Moved, Movers, Wanted};
 use super::file::{DirectFile, OpenedFile};
 use super::pool::{Pool, PoolBuffer};
@@ -102,6 +104,7 @@ pub struct Disks {
     /// The paths of the files, which a resize needs.
     places: Option<BackingFiles>,
     movers: Movers,
+    timestamps: Timestamps,
 }
 
 impl Disks {
@@ -125,6 +128,7 @@ impl Disks {
             again_at: None,
             places: None,
             movers: Movers::new(None),
+            timestamps: Timestamps::default(),
         })
     }
 
@@ -334,8 +338,16 @@ impl Disks {
             return;
         };
         let tag = Tag::Disk(key);
-        let target = active.file.target();
-        let file = target.file.as_raw_fd();
+        let (file, properties) = (active.file.fd.as_raw_fd(), active.file.properties);
+        let may_block = match active.work {
+            Work::Read(_) => properties.records_access_time,
+            Work::Write { .. } | Work::WriteZeroes => {
+                properties.is_on_ext4 && self.timestamps.begin_write(file, key, Tick::now())
+            }
+            // io_uring always gives these to a worker.
+            Work::Deallocate | Work::ZeroRange | Work::Flush => false,
+        };
+        let target = active.file.target().on_worker_if(may_block);
         let offset = active.offset + active.done;
         let left = active.length - active.done;
         let recorder = &self.recorder;
@@ -411,6 +423,9 @@ impl Disks {
         if !matches!(active.work, Work::Read(_)) {
             let result = completion.result;
             self.recorder.note(|| Event::Ended { key, result });
+            if result.is_ok() {
+                self.timestamps.on_success(key);
+            }
         }
         let done = active.done;
         let next = match completion.result {

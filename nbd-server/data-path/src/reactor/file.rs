@@ -9,8 +9,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::libc;
 use nix::sys::stat::{self, SFlag, fstat};
+use nix::sys::statfs::{
+    BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC, fstatfs,
+};
 use nix::unistd::{Whence, lseek};
 use replicator::io::DiskError;
 use replicator::memory::Buffer;
@@ -99,6 +103,10 @@ pub(super) struct Properties {
     pub(super) can_deallocate: bool,
     /// The kind of storage behind the file.
     pub(super) medium: Medium,
+    /// Whether this is a file on ext4, where the submission of a write can wait for the disk.
+    pub(super) is_on_ext4: bool,
+    /// Whether a read may update the file's access time, and wait for the disk to do so.
+    pub(super) records_access_time: bool,
 }
 
 /// A [`DirectFile`] that can be sent between threads. Opening can block, so a helper thread may do
@@ -157,10 +165,14 @@ impl OpenedFile {
         }
         let metadata = file.metadata().map_err(other)?;
         let medium = medium_of(&file).map_err(|errno| other(errno.into()))?;
+        let file_system = fstatfs(&file).map_err(|errno| other(errno.into()))?;
+        let is_file_on_disk = metadata.is_file() && medium == Medium::Disk;
         let properties = Properties {
             device: metadata.file_type().is_block_device(),
             can_deallocate: can_deallocate(&metadata),
             medium,
+            is_on_ext4: is_file_on_disk && file_system.filesystem_type() == EXT4_SUPER_MAGIC,
+            records_access_time: is_file_on_disk && turn_off_access_time(&file).is_err(),
         };
         Ok(Self {
             file,
@@ -181,6 +193,12 @@ impl OpenedFile {
         self.bytes = self.file.seek(SeekFrom::End(0))?;
         Ok(self)
     }
+}
+
+/// Fails if the file belongs to another account.
+fn turn_off_access_time(file: &File) -> nix::Result<()> {
+    let flags = OFlag::from_bits_retain(fcntl(file, FcntlArg::F_GETFL)?);
+    fcntl(file, FcntlArg::F_SETFL(flags | OFlag::O_NOATIME)).map(drop)
 }
 
 fn read_write() -> OpenOptions {
@@ -312,9 +330,6 @@ pub fn syncs_writes(path: &Path) -> Option<bool> {
 /// asynchronous submission and honour RWF_DSYNC. FUSE (observed on Linux 6.18) and other file
 /// systems block the submitting thread.
 fn medium_of(file: &File) -> nix::Result<Medium> {
-    use nix::sys::statfs::{
-        BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC, fstatfs,
-    };
     let kind = SFlag::from_bits_truncate(fstat(file)?.st_mode) & SFlag::S_IFMT;
     if kind == SFlag::S_IFBLK {
         return Ok(Medium::Disk);

@@ -33,6 +33,9 @@ const ROOM_BYTES_MIN: usize = BULK_BYTES / 2;
 /// lands in the bulk buffer and has to be copied.
 const SHORT_RECEIVE_BYTES: usize = 1024;
 
+/// A bulk receive of less than this has brought a single small request or frame.
+const QUIET_BYTES: usize = 2 * BLOCK_BYTES;
+
 /// The reason why a connection ended.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LinkError {
@@ -69,6 +72,8 @@ pub struct Link {
     out: Segments,
     /// Whether the last payload was large.
     expect_large: bool,
+    /// Whether the last bulk receive was so small that the socket is probably empty.
+    is_quiet: bool,
 }
 
 /// The state of a send after a completion.
@@ -149,6 +154,7 @@ impl Link {
             closed: false,
             out: Segments::new(),
             expect_large: false,
+            is_quiet: false,
         })
     }
 
@@ -251,7 +257,11 @@ impl Link {
         );
         self.receiving = true;
         let into = (self.bulk.clone(), self.arrived, length);
-        ring.receive(tag, &self.fd, into, false);
+        if self.is_quiet && !self.expect_large {
+            ring.receive_when_ready(tag, &self.fd, into);
+        } else {
+            ring.receive(tag, &self.fd, into, false);
+        }
     }
 
     /// Handles the completion of [`Link::receive`], and decrypts the complete records.
@@ -260,6 +270,8 @@ impl Link {
     /// Any error means that the connection must be closed.
     pub fn received_bulk(&mut self, result: Result<u32, Errno>) -> Result<(), LinkError> {
         let bytes = self.received_direct(result)?;
+        // Kernel TLS also ends a receive at a control record.
+        self.is_quiet = bytes < QUIET_BYTES && !matches!(self.stage, Stage::Kernel(_));
         let new = self.end..self.arrived + bytes;
         let arrived = self.stage.open(&mut self.bulk.bytes_mut()[new])?;
         self.end += arrived.plain;

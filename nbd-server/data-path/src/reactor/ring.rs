@@ -34,6 +34,9 @@ const SEND_WAIT_MAX: Duration = Duration::from_millis(1);
 /// Only larger ones justify waking a kernel worker.
 const SYNC_WRITE_BYTES_MAX: usize = 64 << 10;
 
+/// IORING_RECVSEND_POLL_FIRST, which the library does not export.
+const POLL_FIRST: u16 = 1;
+
 /// The maximum number of segments in one operation.
 pub const SEGMENTS_MAX: usize = 32;
 
@@ -63,8 +66,8 @@ pub struct Target<'a> {
 /// The kind of storage behind a file. It determines how operations are submitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Medium {
-    /// A block device or a local disk file system. Submission does not block, and a write with
-    /// RWF_DSYNC is durable on completion.
+    /// A block device or a local disk file system. Submission does not wait for the transfer, and
+    /// a write with RWF_DSYNC is durable on completion.
     Disk,
     /// tmpfs. A small write is no slower than waking the kernel worker that would perform it.
     Memory,
@@ -181,6 +184,16 @@ impl<T> Slot<T> {
 }
 
 impl Target<'_> {
+    /// Forces the operation onto a kernel worker if its submission `may_block`.
+    pub(super) fn on_worker_if(self, may_block: bool) -> Self {
+        let medium = if may_block {
+            Medium::Other
+        } else {
+            self.medium
+        };
+        Self { medium, ..self }
+    }
+
     fn flagged(&self, entry: squeue::Entry) -> squeue::Entry {
         if self.medium == Medium::Other {
             entry.flags(squeue::Flags::ASYNC)
@@ -225,6 +238,7 @@ impl<T: Copy> Ring<T> {
             .map_err(RingError::Unavailable)?;
         for (code, name) in [
             (opcode::Recv::CODE, "RECV"),
+            (opcode::Send::CODE, "SEND"),
             (opcode::SendMsg::CODE, "SENDMSG"),
             (opcode::Read::CODE, "READ"),
             (opcode::Writev::CODE, "WRITEV"),
@@ -290,11 +304,33 @@ impl<T: Copy> Ring<T> {
         into: (PoolBuffer, usize, usize),
         wait_all: bool,
     ) {
-        let (slot, fd) = self.take(tag, file);
-        let (buffer, start, length) = into;
-        let filling = buffer.fill(start, length);
         let flags = if wait_all { libc::MSG_WAITALL } else { 0 };
-        let entry = opcode::Recv::new(fd, filling.pointer(), bytes32(length)).flags(flags);
+        self.queue_receive(tag, file, into, |entry| entry.flags(flags));
+    }
+
+    /// Like [`Ring::receive`], for a socket that is probably empty. The kernel skips the first
+    /// attempt to read.
+    pub(super) fn receive_when_ready(
+        &mut self,
+        tag: T,
+        file: &Rc<OwnedFd>,
+        into: (PoolBuffer, usize, usize),
+    ) {
+        // The flag is older than DEFER_TASKRUN.
+        let flags = if self.defers_work { POLL_FIRST } else { 0 };
+        self.queue_receive(tag, file, into, |entry| entry.ioprio(flags));
+    }
+
+    fn queue_receive(
+        &mut self,
+        tag: T,
+        file: &Rc<OwnedFd>,
+        (buffer, start, length): (PoolBuffer, usize, usize),
+        with_flags: impl FnOnce(opcode::Recv) -> opcode::Recv,
+    ) {
+        let (slot, fd) = self.take(tag, file);
+        let filling = buffer.fill(start, length);
+        let entry = with_flags(opcode::Recv::new(fd, filling.pointer(), bytes32(length)));
         self.slots[slot as usize].filled = Some(filling);
         self.push(slot, entry.build());
     }
@@ -306,11 +342,21 @@ impl<T: Copy> Ring<T> {
         let (index, fd) = self.take(tag, file);
         let slot = &mut self.slots[index as usize];
         let count = slot.hold(segments);
-        slot.message.msg_iov = slot.vectors.as_mut_ptr();
-        slot.message.msg_iovlen = count as _;
         let flags = libc::MSG_NOSIGNAL | if wait_all { libc::MSG_WAITALL } else { 0 };
-        let entry = opcode::SendMsg::new(fd, &raw const slot.message).flags(flags as u32);
-        self.push(index, entry.build());
+        let entry = if let [segment] = segments {
+            // The kernel need not copy a message header and its vectors.
+            let from = slot.vectors[0].iov_base.cast_const().cast();
+            opcode::Send::new(fd, from, bytes32(segment.length))
+                .flags(flags)
+                .build()
+        } else {
+            slot.message.msg_iov = slot.vectors.as_mut_ptr();
+            slot.message.msg_iovlen = count as _;
+            opcode::SendMsg::new(fd, &raw const slot.message)
+                .flags(flags as u32)
+                .build()
+        };
+        self.push(index, entry);
         let bytes = bytes_of(segments);
         self.sent_at_once += usize::from(bytes <= SENT_AT_ONCE_BYTES);
     }
