@@ -94,10 +94,11 @@ impl BlockSum {
 /// Whether a block is all zeroes.
 #[must_use]
 pub fn is_zero(bytes: &[u8]) -> bool {
-    // Compare in chunks, not byte by byte, because this runs on every read of a hole.
-    let (chunks, rest) = bytes.as_chunks::<64>();
-    let bits = |chunk: &[u8; 64]| chunk.iter().fold(0, |bits, byte| bits | byte);
-    chunks.iter().all(|chunk| bits(chunk) == 0) && rest.iter().all(|&b| b == 0)
+    // The C library compares with the widest instructions that the processor has.
+    static ZEROES: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
+    bytes
+        .chunks(BLOCK_BYTES)
+        .all(|chunk| *chunk == ZEROES[..chunk.len()])
 }
 
 /// The kind of a checksum table.

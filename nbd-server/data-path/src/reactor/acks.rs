@@ -32,14 +32,14 @@ impl Default for Acknowledgements {
 impl Acknowledgements {
     /// Updates the samples at the end of a turn. `log` is `None` if this node is not Primary.
     pub fn turn_ended(&mut self, now: Time, log: Option<Acknowledged>, meters: &Meters) {
-        let epoch = log.map_or(Epoch(0), |log| log.epoch);
+        let epoch = log.as_ref().map_or(Epoch(0), |log| log.epoch);
         if epoch != self.epoch {
             self.epoch = epoch;
             self.samples.iter_mut().for_each(VecDeque::clear);
         }
-        let Some(log) = log else { return };
-        for (node, (samples, durable)) in self.samples.iter_mut().zip(log.by).enumerate() {
-            let Some(durable) = durable else {
+        let Some(log) = &log else { return };
+        for (node, (samples, durable)) in self.samples.iter_mut().zip(&log.by).enumerate() {
+            let Some(durable) = *durable else {
                 samples.clear();
                 continue;
             };

@@ -7,6 +7,7 @@
 
 mod hung_disks;
 mod messages;
+mod partial_requests;
 mod undo;
 mod writers;
 
@@ -109,6 +110,8 @@ pub struct Server<C> {
     publisher: Publisher,
     acks: Acknowledgements,
     clock: TurnClock,
+    /// When the next turn is due even without a completion.
+    due_at: Time,
     completions: Vec<Completion<Tag>>,
     stop: Option<Stop>,
     summary: SummaryFile,
@@ -197,6 +200,7 @@ impl<C: Core> Server<C> {
             undo: Undo::default(),
             acks: Acknowledgements::default(),
             clock: TurnClock::default(),
+            due_at: Time(0),
             completions: Vec::with_capacity(super::OPERATIONS_MAX as usize),
             stop: None,
             summary: SummaryFile::new(summary, engine::now()),
@@ -260,6 +264,7 @@ impl<C: Core> Server<C> {
     /// Returns how long the ring may wait before the next turn is due.
     fn wait(&mut self) -> Duration {
         if self.has_work() {
+            self.due_at = self.engine.now;
             return Duration::ZERO;
         }
         let mut until = self.publisher.due();
@@ -275,6 +280,7 @@ impl<C: Core> Server<C> {
         if let Some(stop) = &self.stop {
             until = until.min(stop.deadline);
         }
+        self.due_at = until;
         self.clock.wait(self.engine.now, until, engine::now)
     }
 
@@ -291,6 +297,10 @@ impl<C: Core> Server<C> {
         self.engine.ring.reap(&mut completions);
         self.read_clocks();
         self.begin_turn();
+        let only_receives = self.only_receives_requests(&completions);
+        if only_receives {
+            self.publisher.postpone(self.engine.now);
+        }
         for completion in completions.drain(..) {
             self.dispatch(completion);
         }
@@ -300,6 +310,9 @@ impl<C: Core> Server<C> {
         }
         self.close_ended_writers();
         self.run_connections();
+        if only_receives && !self.has_news_for_core() {
+            return;
+        }
         self.resume_zeroing();
         self.close_ended_writers();
         self.sweep_peers();
@@ -626,6 +639,9 @@ impl<C: Core> Server<C> {
     fn start_disks(&mut self) {
         let now = self.engine.now;
         for (ticket, op) in self.disk_ops.drain(..) {
+            if matches!(op, DiskOp::JournalWrite { .. }) {
+                self.publisher.postpone(now);
+            }
             self.disks.start(&mut self.engine.ring, now, ticket, op);
         }
         self.start_undo_ops();
@@ -640,9 +656,11 @@ impl<C: Core> Server<C> {
         }
         let (about_to_wait, undo) = (!self.has_work(), self.undo_view());
         let core = &mut self.engine.core;
+        let both = core.replica().map(|replica| replica.view_and_diagnosis());
+        let (view, diagnosis) = both.unwrap_or_else(|| (core.view(), core.diagnosis()));
         let state = State {
-            view: core.view(),
-            diagnosis: core.diagnosis(),
+            view,
+            diagnosis,
             write_leases: core.replica().map(|r| r.write_leases()).unwrap_or_default(),
             contact: core
                 .replica()

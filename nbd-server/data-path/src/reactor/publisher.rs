@@ -93,6 +93,14 @@ impl Publisher {
         }
     }
 
+    /// Keeps the next view out of the way of a request that has just arrived. A view that is
+    /// already owed keeps its time.
+    pub(super) fn postpone(&mut self, now: Time) {
+        if !std::mem::replace(&mut self.is_behind, true) {
+            self.viewed_at = Some(now);
+        }
+    }
+
     /// Registers the end of a turn, and returns whether [`Publisher::publish`] should be called
     /// now. Set `has_answers` if a command's answer is ready, so that its caller sees the new
     /// state.
@@ -213,5 +221,12 @@ mod tests {
         assert_eq!(publisher.due(), Time(0).after(HEARTBEAT_NANOS));
         // A pending answer to a command bypasses the rate limit.
         assert!(publisher.turn_ended(first.after(VIEW_NANOS + 1), true));
+        // Requests postpone a view only once.
+        let request = first.after(10 * VIEW_NANOS);
+        for (after, is_viewed) in [(0, false), (VIEW_NANOS - 1, false), (VIEW_NANOS, true)] {
+            publisher.postpone(request.after(after));
+            assert_eq!(publisher.due(), request.after(VIEW_NANOS));
+            assert_eq!(publisher.turn_ended(request.after(after), false), is_viewed);
+        }
     }
 }

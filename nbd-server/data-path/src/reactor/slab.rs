@@ -4,6 +4,8 @@
 #[derive(Debug)]
 pub struct Slab<T> {
     slots: Vec<Slot<T>>,
+    /// The number of slots at the front that were ever occupied. A search ends there.
+    used: usize,
     free: Vec<u32>,
     index_bits: u32,
 }
@@ -25,6 +27,7 @@ impl<T> Slab<T> {
                     value: None,
                 })
                 .collect(),
+            used: 0,
             free: (0..count).rev().collect(),
             index_bits: count.next_power_of_two().ilog2().max(1),
         }
@@ -53,6 +56,7 @@ impl<T> Slab<T> {
     /// Inserts a value and returns its key. Returns `None` and drops the value if the slab is full.
     pub fn insert(&mut self, value: T) -> Option<u32> {
         let index = self.free.pop()?;
+        self.used = self.used.max(index as usize + 1);
         let slot = &mut self.slots[index as usize];
         slot.value = Some(value);
         Some(slot.generation << self.index_bits | index)
@@ -82,17 +86,19 @@ impl<T> Slab<T> {
 
     /// Iterates over all keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        (0_u32..).zip(&self.slots).filter_map(|(index, slot)| {
-            let value = slot.value.as_ref()?;
-            Some((slot.generation << self.index_bits | index, value))
-        })
+        (0_u32..)
+            .zip(&self.slots[..self.used])
+            .filter_map(|(index, slot)| {
+                let value = slot.value.as_ref()?;
+                Some((slot.generation << self.index_bits | index, value))
+            })
     }
 
     /// Iterates over all keys and mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u32, &mut T)> {
         let bits = self.index_bits;
         (0_u32..)
-            .zip(&mut self.slots)
+            .zip(&mut self.slots[..self.used])
             .filter_map(move |(index, slot)| {
                 let value = slot.value.as_mut()?;
                 Some((slot.generation << bits | index, value))

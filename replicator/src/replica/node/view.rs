@@ -146,6 +146,18 @@ impl<M: Memory> Replica<M> {
     /// The facts for the node's health that [`View`] does not have.
     #[must_use]
     pub fn diagnosis(&self) -> Diagnosis {
+        self.diagnosis_with(self.view_with_ailment().1)
+    }
+
+    /// Both snapshots, for the cost of [`Self::diagnosis`]. This method is no interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn view_and_diagnosis(&self) -> (View, Diagnosis) {
+        let (view, ailment) = self.view_with_ailment();
+        (view, self.diagnosis_with(ailment))
+    }
+
+    fn diagnosis_with(&self, ailment: Option<Ailment>) -> Diagnosis {
         let entries = self
             .disk
             .log()
@@ -158,7 +170,7 @@ impl<M: Memory> Replica<M> {
         let outsider = |peer: &Peer| Some((peer.node(), status.why_outside(peer)?));
         let lacking = self.volume_changes.lacking().unwrap_or_default();
         Diagnosis {
-            ailment: self.view_with_ailment().1,
+            ailment,
             outsiders: self.peers.iter().filter_map(outsider).collect(),
             lacking_volumes: lacking.iter().copied().collect(),
             can_succeed_alone: if self.role().may_have_clients() {

@@ -1,6 +1,7 @@
 //! The encoding of frames: the header, and the table of all frame kinds.
 
 use super::*;
+use crate::checksum::SHORT_BYTES;
 use crate::io::VolumeTrouble;
 use crate::layout::{As, Field, Place};
 use crate::meta::write_leases::WriteLeases;
@@ -270,7 +271,12 @@ pub fn encode(frame: &Frame, batch_blocks: u32, out: &mut [u8]) -> usize {
 pub fn encode_short(frame: &Frame, batch: &[u8], out: &mut [u8]) -> usize {
     const STEP_BYTES: usize = 64;
     assert!(matches!(frame, Frame::Append { .. }));
-    let (steps, _) = batch[..BLOCK_BYTES].as_chunks::<STEP_BYTES>();
+    // Most headers are short, and one long comparison costs less than many steps.
+    let ends = [SHORT_BYTES, 2 * SHORT_BYTES];
+    let end = ends
+        .into_iter()
+        .find(|end| is_zero(&batch[*end..BLOCK_BYTES]));
+    let (steps, _) = batch[..end.unwrap_or(BLOCK_BYTES)].as_chunks::<STEP_BYTES>();
     let last = steps.iter().rposition(|step| !is_zero(step));
     let head = &batch[..last.map_or(0, |last| (last + 1) * STEP_BYTES)];
     let omitted_bytes = u16::try_from(BLOCK_BYTES - head.len()).expect("at most a block");
