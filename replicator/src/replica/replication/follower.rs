@@ -132,6 +132,10 @@ impl<B: Buffer> Follower<B> {
         gate: &mut AppendGate,
         buffer: &B,
     ) -> Result<Offered, Fault> {
+        // A batch that waits is offered in every turn, and its payload should be summed only once.
+        if is_next_without_room(disk, buffer) {
+            return await_room(disk);
+        }
         let header = self.verify(disk, buffer)?;
         let superblock = disk.superblock();
         if (header.uuid, header.history) != (superblock.uuid, superblock.history) {
@@ -163,18 +167,6 @@ impl<B: Buffer> Follower<B> {
             return Err(Fault::Conflict(
                 "two batches have the same id but different contents",
             ));
-        }
-        if !disk
-            .log()
-            .has_room(header.blocks(), usize::from(header.records), 0)
-        {
-            if disk.merge_lacks_room() && Configs::of(disk).is_one_of_two() {
-                // The Primary of a two-node cluster can continue only once this node is gone.
-                let reason = "a store has no space for the resync data, and the journal is full";
-                return Err(Fault::fatal(reason));
-            }
-            disk.apply_now();
-            return Ok(Offered::Wait);
         }
         disk.append(&header, buffer.clone());
         self.extend_match(header.last());
@@ -223,6 +215,26 @@ impl<B: Buffer> Follower<B> {
             peers.send(env, conn, Frame::Ack { epoch, seq });
         }
     }
+}
+
+/// Whether the batch continues the log, but does not fit into the journal. Reads only its header.
+fn is_next_without_room<M: Memory>(disk: &Disk<M>, buffer: &M::Buffer) -> bool {
+    let (log, tail) = (disk.log(), disk.log().tail());
+    !log.has_room(buffer.blocks(), batch::DESCRIPTORS_MAX, 0)
+        && batch::read_header(buffer.bytes()).is_ok_and(|header| {
+            (header.prev_id(), header.prev_checksum) == (tail.id, tail.checksum)
+                && !log.has_room(header.blocks(), usize::from(header.records), 0)
+        })
+}
+
+fn await_room<M: Memory>(disk: &mut Disk<M>) -> Result<Offered, Fault> {
+    if disk.merge_lacks_room() && Configs::of(disk).is_one_of_two() {
+        // The Primary of a two-node cluster can continue only once this node is gone.
+        let reason = "a store has no space for the resync data, and the journal is full";
+        return Err(Fault::fatal(reason));
+    }
+    disk.apply_now();
+    Ok(Offered::Wait)
 }
 
 #[cfg(test)]

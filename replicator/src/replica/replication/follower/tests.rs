@@ -287,3 +287,17 @@ fn the_queue_is_bounded_and_a_requeued_batch_keeps_its_place() {
     follower.requeue(first);
     assert!(matches!(follower.dequeue(), Some(StreamItem::Batch(b)) if b.blocks() == 1));
 }
+
+#[test]
+fn the_payload_of_a_batch_is_not_summed_while_it_waits_for_room() {
+    let mut node = Node::new();
+    let write = [(Kind::Write, 0, 0, 8)];
+    while node.bench.rig.disk.log().has_room(9, 1, 0) {
+        let batch = node.chain.make(&write);
+        node.accept(&batch);
+    }
+    let (tail, mut damaged) = (node.tail(), node.chain.make(&write));
+    damaged.bytes[BLOCK_BYTES] ^= 1;
+    assert!(matches!(node.offer(&damaged), Ok(Offered::Wait)));
+    assert_eq!(node.tail(), tail);
+}
