@@ -120,7 +120,7 @@ impl Shares {
             *blocks -= u64::from(share.blocks);
         }
         if let Some((_, since)) = self.timed.take_if(|(blocks, _)| *blocks == 0) {
-            self.note_round_trip(now.since(since));
+            self.note_round_trip(share, now.since(since));
         }
         // Writes that commit together belong to one sample, so a sample ends only when time moves.
         let elapsed_ns = now.since(std::mem::replace(&mut self.sampled_until, now));
@@ -136,13 +136,19 @@ impl Shares {
     }
 
     /// Falls fast and rises slowly, because a large write or one stall says little about the next
-    /// small write.
-    fn note_round_trip(&mut self, ns: u64) {
+    /// small write. Only half of a large write's time can raise the value: much of that time is its
+    /// own transfer, and more data in flight would only queue behind it.
+    fn note_round_trip(&mut self, share: Share, ns: u64) {
         let old = self.round_trip_ns;
+        let waited_ns = if share.blocks >= LARGE_BLOCKS {
+            ns / 2
+        } else {
+            ns
+        };
         self.round_trip_ns = match old {
             0 => ns,
             _ if ns < old => old.midpoint(ns),
-            _ => old + (ns - old).min(old).div_ceil(16),
+            _ => old + waited_ns.saturating_sub(old).min(old).div_ceil(16),
         };
     }
 
