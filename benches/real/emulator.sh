@@ -45,6 +45,8 @@ unpacked_kernel() {
     if [ -s "$T/vmlinux" ]; then echo "$T/vmlinux"; else echo "$1"; fi
 }
 
+guest_lines() { tr -d '\r' < "$T/$1.log" | sed -n 's/^.*=> //p'; }
+
 # emulate KERNEL WORK [QEMU-OPTION...]: boots the guest with $work set. The guest's lines that begin
 # with "=> " go to $T/WORK, and the last one must be "done". Those with "-> " are shown as progress.
 #
@@ -56,6 +58,6 @@ emulate() {
     timeout --foreground 3600 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max,-erms,-fsrm,-la57 -m 3G -nographic -no-reboot -nic none \
         -kernel "$1" -initrd "$T/initrd" -append "console=ttyS0 quiet panic=-1 cryptomgr.notests noapictimer no_timer_check norandmaps work=$2" "${@:3}" < /dev/null 2>&1 |
         tee "$T/$2.log" | while IFS=$'\r' read -r line; do [[ $line != '-> '* ]] || say "${line#-> }" >&2; done
-    tr -d '\r' < "$T/$2.log" | sed -n 's/^.*=> //p' > "$T/$2"
+    guest_lines "$2" > "$T/$2"
     grep -q '^done' "$T/$2" || die "$2: the guest did not get to its end"
 }

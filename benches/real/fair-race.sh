@@ -6,7 +6,7 @@
 #
 #   ROW             nvme sata cloud writers flush three copy silent resync write read mib call
 #                   The default is all of them. Only "call" needs root.
-#   --side SIDE     local, floor, drbd or repld; can be repeated. The default is all of them.
+#   --side SIDE     floor, drbd or repld; can be repeated. The default is all of them.
 #   --repld FILE    The repld under test, in place of the one in target/release.
 #   --rounds N      The rounds of a row that depends on chance. The default is 3.
 #   --results FILE  Appends the results to FILE, for race/report.py.
@@ -16,7 +16,7 @@ benches=$(realpath "$(dirname "$0")")
 . "$benches/emulator.sh"
 . "$here/guest-kernel.sh"
 all_rows='nvme sata cloud writers flush three copy silent resync write read mib call'
-all_sides='local floor drbd repld'
+all_sides='floor drbd repld'
 rows='' sides='' repld=$bin/repld rounds=3 results=/dev/null report=table
 usage() { sed -n 's/^#   //p' "$0" >&2; exit 2; }
 while [ $# -gt 0 ]; do
@@ -60,8 +60,8 @@ echo "rows='$rows' rounds=$rounds report=$report" > "$root/race/choice"
 pack_root "$benches/race/init.sh"
 kernel=$(unpacked_kernel "$kernel_root"/boot/vmlinuz-*)
 
-for side in $sides; do
-    emulate "$kernel" "$side" "${shares[@]}"
-    grep -vx 'done' "$T/$side" | tee -a "$results" >> "$T/results"
-done
-python3 "$benches/race/report.py" $report "$T/results"
+# Also after a failure or a signal, the finished rows keep their results.
+print_results() { for side in $sides; do guest_lines "$side"; done | grep -vx 'done'; }
+[ $report = profile ] || at_end "print_results >> ${results@Q}"
+for side in $sides; do emulate "$kernel" "$side" "${shares[@]}"; done
+python3 "$benches/race/report.py" $report <(print_results)

@@ -16,10 +16,10 @@ mount_debian() {
     must mount -t overlay -o lowerdir=/share,upperdir=/tmp/upper,workdir=/tmp/work overlay /debian
     for dir in dev proc; do must mount --bind /$dir /debian/$dir; done
     for dir in $on_volume; do
-        mkdir -p "/mnt/$dir"
-        must mount --bind "/mnt/$dir" "/debian/var/$dir"
+        mkdir -p "/mnt/var/$dir"
+        must mount --bind "/mnt/var/$dir" "/debian/var/$dir"
     done
-    mkdir -p /debian/run/mysqld /debian/run/asterisk /mnt/spool/asterisk/monitor /mnt/log/asterisk/cdr-csv /etc
+    mkdir -p /debian/run/mysqld /debian/run/asterisk /mnt/var/spool/asterisk/monitor /mnt/var/log/asterisk/cdr-csv /etc
     hostname localhost
     echo '127.0.0.1 localhost' | tee /etc/hosts > /debian/etc/hosts
 }
@@ -55,7 +55,7 @@ row_call() {
     settle
     count call 20 100 sh -c "$dial"
     must [ "$(sql 'select count(*) from asteriskcdrdb.cdr')" = 105 ]
-    must [ "$(find /mnt/spool/asterisk/monitor -type f -size +4k | wc -l)" = 105 ]
+    must [ "$(find /mnt/var/spool/asterisk/monitor -type f -size +4k | wc -l)" = 105 ]
     for pid in $servers; do kill -KILL "$pid"; done
     for dir in $on_volume; do within 10 umount "/debian/var/$dir"; done
 }

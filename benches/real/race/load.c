@@ -28,7 +28,7 @@
 #define MUST(condition) do { if (!(condition)) err(1, "%s", #condition); } while (0)
 
 enum { BLOCK_BYTES = 4096, MIB = 1 << 20, RECORD_BYTES = 400, SAMPLES_MAX = 1 << 16, SECOND_NS = 1000000000 };
-enum { POLL_MS = 50, PATIENCE_MS = 40000 };
+enum { POLL_MS = 20, PATIENCE_MS = 40000 };
 
 static _Alignas(BLOCK_BYTES) char data[MIB];
 static uint64_t noise;
@@ -110,14 +110,15 @@ static void scatter(const char *path, int is_write, long span_mib, long count) {
     int fd = open_file(path, O_DIRECT | O_DSYNC);
     uint64_t choice = 88172645463325252;
     scramble(BLOCK_BYTES, sizeof noise);
-    long start_ns = now_ns();
     for (long n = 0; n < count; n++) {
         off_t at = next_random(&choice) % (span_mib * MIB / BLOCK_BYTES) * BLOCK_BYTES;
         scramble(BLOCK_BYTES, BLOCK_BYTES);
+        long start_ns = now_ns();
         MUST((is_write ? pwrite(fd, data, BLOCK_BYTES, at) : pread(fd, data, BLOCK_BYTES, at)) == BLOCK_BYTES);
+        add_sample(start_ns);
     }
     if (count > 0)
-        printf("mean_ns %ld\n", (now_ns() - start_ns) / count);
+        print_samples();
 }
 
 static void stream(const char *path, int flags, long mib) {

@@ -29,7 +29,8 @@ static _Noreturn void serve(int client, const char *path, int standby) {
     char *data = memory + BLOCK_BYTES;
     struct nbd_request request;
     struct nbd_reply reply = {.magic = htonl(NBD_REPLY_MAGIC)};
-    int disk = open(path, O_RDWR | O_DIRECT | O_DSYNC);
+    /* With O_DSYNC, a device without FUA would get two flushes for each write. */
+    int disk = open(path, O_RDWR | O_DIRECT);
     MUST(disk >= 0);
     while (recv(client, &request, sizeof request, MSG_WAITALL) == sizeof request) {
         ssize_t bytes = ntohl(request.len), reply_bytes = sizeof reply;
@@ -38,7 +39,7 @@ static _Noreturn void serve(int client, const char *path, int standby) {
             char *message = memcpy(data - sizeof request, &request, sizeof request);
             MUST(recv(client, data, bytes, MSG_WAITALL) == bytes);
             MUST(standby == NO_STANDBY || send(standby, message, sizeof request + bytes, 0) > 0);
-            MUST(pwrite(disk, data, bytes, be64toh(request.from)) == bytes);
+            MUST(pwrite(disk, data, bytes, be64toh(request.from)) == bytes && fdatasync(disk) == 0);
             MUST(standby == NO_STANDBY || recv(standby, &reply, sizeof reply, MSG_WAITALL) == sizeof reply);
         } else {
             MUST(pread(disk, data, bytes, be64toh(request.from)) == bytes);

@@ -19,7 +19,7 @@ Results = dict[tuple[str, str], list[float]]
 
 ROOT = Path(__file__).resolve().parents[3]
 TOLERANCE = 0.03
-SIDES = {"local": "local disk", "floor": "NBD floor", "drbd": "DRBD", "repld": "`repld`"}
+SIDES = {"floor": "NBD floor", "drbd": "DRBD", "repld": "`repld`"}
 US, MS, SECOND, MILLION, MIB = 1e3, 1e6, 1e9, 1e6, 1 << 20
 
 
@@ -38,21 +38,22 @@ class Figure:
 
 
 FIGURES = [
-    Figure("nvme.mean_ns", US, "a commit, µs", "One commit on NVMe, µs"),
-    Figure("nvme-read.mean_ns", US, "a read, µs", "One uncached read on NVMe, µs"),
-    Figure("sata.mean_ns", US, "a commit, µs"),
-    Figure("cloud.mean_ns", US, "a commit, µs", "One commit in a cloud, µs"),
+    Figure("nvme.median_ns", US, "a commit, µs", "One commit on NVMe, µs"),
+    Figure("nvme-read.median_ns", US, "a read, µs", "One uncached read on NVMe, µs"),
+    Figure("sata.median_ns", US, "a commit, µs"),
+    Figure("cloud.median_ns", US, "a commit, µs", "One commit in a cloud, µs"),
     Figure("writers-one.mean_ns", MS, "a commit on slow disks, ms"),
     Figure("writers.mean_ns", MS, "with 4 writers, ms", "A commit of 4 writers on slow disks, ms"),
-    Figure("three.mean_ns", US, "a commit on three hosts, one with a slow disk, µs"),
+    Figure("three.median_ns", US, "a commit on three hosts, one with a slow disk, µs"),
     Figure("flush.median_ns", MS, "a commit, ms"),
-    Figure("flush-direct.mean_ns", MS, "a direct `O_DSYNC` write, ms"),
-    Figure("copy-alone.mib_per_s", 1, "a copy to fresh blocks, MiB/s", "A large copy, MiB/s"),
+    Figure("flush-direct.median_ns", MS, "a direct `O_DSYNC` write, ms"),
+    Figure("copy-alone.mib_per_s", 1, "a copy of 64 MiB to fresh blocks, MiB/s", "A copy of 64 MiB, MiB/s"),
     Figure("copy.mib_per_s", 1, "over old data beside commits, MiB/s", "... over old data, beside commits"),
-    Figure("copy.median_ns", MS, "those commits: median, ms", "A commit beside that copy: median, ms"),
+    Figure("copy.mean_ns", MS, "those commits: mean, ms", "A commit beside that copy: mean, ms"),
+    Figure("copy.median_ns", MS, "median, ms"),
     Figure("copy.p99_ns", MS, "p99, ms", "... 99th percentile"),
     Figure("silent.max_ns", SECOND, "the pause when the standby goes silent, s", "Pause when the standby goes silent, s"),
-    Figure("resync.total_ns", SECOND, "a resync of 64 MiB, s"),
+    Figure("resync.total_ns", SECOND, "a resync of 24 MiB, s"),
     Figure("resync.median_ns", MS, "commits beside it: median, ms"),
     Figure("resync.p99_ns", MS, "p99, ms"),
     Figure("write.instructions", 1, "instructions of a durable 4 KiB write"),

@@ -11,11 +11,11 @@ start_database() {
     settle
 }
 
-# commits LINK DISK...: they last longer than repld defers its write-back
+# commits LINK DISK...
 commits() {
     start_database 32 "$@"
-    measure "$row-read" load read /mnt/log 1 200
-    measure "$row" load commit $commit_pause_ms 600 /mnt/log
+    measure "$row-read" load read /mnt/log 1 100
+    measure "$row" load commit $commit_pause_ms 150 /mnt/log
 }
 row_nvme() { commits 10gbit nvme nvme; }
 row_sata() { commits 1gbit sata sata; }
@@ -26,18 +26,15 @@ row_writers() {
     start_database 32 1gbit slow slow
     for n in 2 3 4; do quietly load copy /mnt/log$n 1; done
     settle
-    measure writers-one load commit 0 200 /mnt/log
-    for _ in $(each_round); do
-        settle
-        measure writers load commit 0 200 /mnt/log*
-    done
+    measure writers-one load commit 0 40 /mnt/log
+    for _ in $(each_round); do measure writers load commit 0 60 /mnt/log*; done
 }
 
 # The standby's write takes 10 ms, and its flush 10 ms more. So a commit of less than 20 ms has not
 # waited for the flush. A write with O_DIRECT and O_DSYNC is the control, which must wait for both.
 row_flush() {
     start_database 32 1gbit sata crawling
-    measure flush load commit 50 50 /mnt/log
+    measure flush load commit 50 20 /mnt/log
     must umount /mnt
     settle
     measure flush-direct load write "$device" 1 1
@@ -45,33 +42,32 @@ row_flush() {
 
 row_copy() {
     start_database 128 1gbit nvme nvme
-    # A copy that is alone does not share the log with an earlier small write.
+    # repld limits a copy for 10 s after a small write.
     sleep 2
-    measure copy-alone load copy /mnt/copy 128
+    measure copy-alone load copy /mnt/copy 64
     for _ in $(each_round); do
         settle
-        measure copy load beside $commit_pause_ms /mnt/log load copy /mnt/copy 128
+        measure copy load beside $commit_pause_ms /mnt/log load copy /mnt/copy 64
     done
 }
 
 row_silent() {
     start_database 32 1gbit sata sata
     for _ in $(each_round); do
-        { sleep 0.5 && "${side}_lose_standby"; } &
-        measure silent load commit $commit_pause_ms 100 /mnt/log
+        { sleep 0.1 && "${side}_lose_standby"; } &
+        measure silent load commit $commit_pause_ms 20 /mnt/log
         "${side}_regain_standby"
         await_sync
-        settle
     done
 }
 
 # The standby misses more than the journal holds.
 row_resync() {
-    start_database 32 1gbit nvme nvme
+    start_database 16 1gbit nvme nvme
     for round in $(each_round); do
         "${side}_lose_standby"
-        quietly load copy "/mnt/missed$((round % 3))" 64
-        settle
+        quietly load copy "/mnt/missed$((round % 8))" 24
+        sleep 1
         "${side}_regain_standby"
         must load await "$status" "$resyncing"
         measure resync load beside $commit_pause_ms /mnt/log load await "$status" "$in_sync"

@@ -7,8 +7,8 @@ volume_mib=256
 # takes_part ROW: DRBD 8.4 has only two hosts, and the floor serves one request at a time
 takes_part() {
     case $side:$1 in
-        drbd:three | floor:call) false ;;
-        drbd:* | repld:* | *:nvme | *:sata | *:cloud | *:write | *:read | *:mib | *:call) true ;;
+        drbd:three) false ;;
+        drbd:* | repld:* | *:nvme | *:sata | *:cloud | *:write | *:read | *:mib) true ;;
         *) false ;;
     esac
 }
@@ -38,15 +38,12 @@ make_ext4() {
 
 await_sync() { [ -z "${status:-}" ] || must load await "$status" "$in_sync"; }
 
-# Waits for the deferred writes. After a mark, undo must save every overwritten block for both rings.
+# Waits for the deferred writes. After a mark, undo must save every overwritten block again.
 settle() {
     sync
     [ "$side" != repld ] || must ask mark ',"name":"settled"'
     sleep 10
 }
-
-local_start() { device=/dev/disk-a; }
-local_stop() { :; }
 
 has_size() { [ "$(cat /sys/block/nbd0/size)" = $(($1 * 2048)) ]; }
 floor_start() {
