@@ -24,7 +24,7 @@ SITUATIONS = {
     "resync": "a resync",
     "copy-alone": "(the copy alone)",
 }
-SYSTEMS = {"drbd": "DRBD", "repld": "repld", "plain": "repld, by nbd-client"}
+SYSTEMS = {"repld": "repld"}
 LINKS = {"1gbit": "1 Gbit/s", "unshaped": "unshaped"}
 MIB = 1 << 20
 

@@ -8,7 +8,14 @@
 # The default is 3 rounds, with 2000 ms for each situation.
 . "$(dirname "$0")/../../integration/real/lib.sh"
 benches=$(realpath "$(dirname "$0")")
-. "$benches/day-jobs.sh"
+
+# A database commits 8 KiB, and pauses for 2 ms.
+commits=(--name=commits --rw=randwrite --bs=8k --size=16M --thinktime=2ms)
+# 100 calls are recorded: 3 MB/s in writes of 18 KiB on average.
+calls=(--name=calls --rw=write --bssplit=16k/50:20k/50 --size=32M --rate=3000000)
+# A copy writes as fast as it can, in the requests that the kernel's write-back sends.
+copy=(--name=copy --rw=write --bs=128k)
+
 arguments=("$@") rounds=3 ms=2000 links="1gbit unshaped" situations="alone copy-alone calls copy shared day zeroing verify catch-up resync"
 while [ $# -gt 0 ]; do
     case $1 in

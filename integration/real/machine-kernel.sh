@@ -16,15 +16,12 @@ give_own_kernel() {
     done
 }
 
-# boot_guest NAME: replaces this subshell with the guest. A vhost-user disk at $T/NAME/disk.socket
-# becomes its /dev/vda.
+# boot_guest NAME: replaces this subshell with the guest.
 boot_guest() {
-    local disks=("ubda=$T/$1/root.disk")
-    [ ! -S "$T/$1/disk.socket" ] || disks+=("virtio_uml.device=$T/$1/disk.socket:2")
     ln -s "$1/guest.log" "$T/$1-kernel.log"
     # One processor runs the whole host, so it needs priority to meet its time-outs.
     in_group "$1" nsenter -t "$(< "$T/switch")" -n nice -n -10 bash -c '. "$0/lib.sh"; . "$0/guest.sh"; T=$1; boot "${@:2}"; wait' \
-        "$here" "$T/$1" a 1G "$here/machine-guest.sh" "${disks[@]}" "NUMBER=${number_of[$1]}" selinux=0 \
+        "$here" "$T/$1" a 1G "$here/machine-guest.sh" "ubda=$T/$1/root.disk" "NUMBER=${number_of[$1]}" selinux=0 \
         "vec0:transport=tap,ifname=$1-0,depth=128,gro=1" "vec1:transport=tap,ifname=$1-1,depth=128,gro=1"
 }
 
