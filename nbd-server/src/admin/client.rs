@@ -117,13 +117,9 @@ impl Client {
     }
 
     fn connect_once(path: &Path) -> Result<Self, ClientError> {
-        Self::connect_within(path, QUEUE_TIMEOUT)
-    }
-
-    pub(super) fn connect_within(path: &Path, timeout: Duration) -> Result<Self, ClientError> {
-        let stream = unix::connect(path, Some(timeout));
+        let stream = unix::connect(path, Some(QUEUE_TIMEOUT));
         let stream = stream.map_err(|source| match source.kind() {
-            io::ErrorKind::WouldBlock => ClientError::Late(timeout),
+            io::ErrorKind::WouldBlock => ClientError::Late(QUEUE_TIMEOUT),
             _ => ClientError::Absent {
                 path: path.to_owned(),
                 source,

@@ -1,15 +1,17 @@
 //! The local `repld`'s choice among the paths to a node. Only that process tests the paths all the
 //! time, so every other connection from this host follows it.
 
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::admin::client::Client;
 use crate::admin::paths::PathStatus;
 use crate::admin::protocol::{Request, Response};
+use crate::admin::{LINE_BYTES_MAX, to_line};
 use crate::config::Node;
+use crate::host::unix;
 
 /// The wait for the local status. A `repld` that hangs must not keep its host from the others.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -81,10 +83,13 @@ impl Choice {
     }
 }
 
+/// The admin client cannot ask, because it depends on this choice.
 fn local_paths(node: &Node) -> Option<Vec<PathStatus>> {
-    let mut client = Client::connect_within(&node.admin_socket(), TIMEOUT).ok()?;
-    client.submit(&Request::Status).ok()?;
-    match client.receive(Some(TIMEOUT)).ok()? {
+    let mut stream = unix::connect(&node.admin_socket(), Some(TIMEOUT)).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
+    stream.write_all(&to_line(&Request::Status)?).ok()?;
+    let mut lines = BufReader::new(stream.take(LINE_BYTES_MAX as u64)).lines();
+    match serde_json::from_str(&lines.next()?.ok()?).ok()? {
         Response::Status(report) if report.node == node.name => Some(report.paths),
         _ => None,
     }
