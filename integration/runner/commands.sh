@@ -14,7 +14,7 @@ check_scripts() {
     done || return 1
     command -v shellcheck > /dev/null || { echo "SKIP: no program shellcheck"; return 77; }
     # Check one file at a time, because one call with all files is many times slower.
-    for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real}/*.sh tools/{package,packages/*}.sh .ci/run; do
+    for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real,real/race}/*.sh tools/{package,packages/*}.sh .ci/run; do
         needs_check "$file" || continue
         shellcheck -x -P SCRIPTDIR:integration/real -S warning "$file" || return 1
     done

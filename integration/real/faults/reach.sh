@@ -70,8 +70,11 @@ END
 for i in {1..8}; do printf '[[web.service]]\nname = "unit%d"\nstatus = "echo %0150d"\n' "$i" 0; done >> "$T/pbx-a$file"
 ctl pbx-a certs new > /dev/null || die "no secret"
 for n in pbx-b arbiter; do cp -a "$T/pbx-a/etc/replicator/." "$T/$n/etc/replicator"; done
-for n in "${names[@]}"; do ctl "$n" create > /dev/null && start "$n" || die "create of $n"; done
+for n in "${names[@]}"; do ctl "$n" create > /dev/null || die "create of $n"; done
+# The first promotion sets the feature level, which must let the released version return.
+start pbx-a && start pbx-b "$released/ci" && start arbiter
 promote pbx-a
+stop pbx-b && start pbx-b
 exec_on pbx-a "$bin/replctl" web >> "$T/web-a.log" 2>&1 &
 
 await_ok
