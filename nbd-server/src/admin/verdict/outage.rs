@@ -93,7 +93,7 @@ fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
     })
 }
 
-/// Returns an unreachable host that needs no votes, because the reachable ones are dropped (O1).
+/// Returns an unreachable host that needs no votes, because the reachable ones may be dropped (O1).
 pub(super) fn unseen_last_host<'a>(cluster: &ClusterView<'a>) -> Option<&'a str> {
     let mut hosts = cluster.reports().filter(|r| r.role != Role::Witness);
     let unseen = LastHost::unseen(cluster.config, hosts.clone().next()?);
@@ -103,9 +103,12 @@ pub(super) fn unseen_last_host<'a>(cluster: &ClusterView<'a>) -> Option<&'a str>
             Some(Membership::Dropped | Membership::Joining | Membership::Out)
         )
     });
+    // Two nodes can drop a host that reaches neither of them, without its knowledge.
+    let away = cluster.names().filter(|name| cluster.is_away(name));
+    let is_cut_off = cluster.reports().count() == 1 && away.count() > 1;
     unseen
         .into_iter()
-        .find(|name| are_dropped && cluster.is_away(name))
+        .find(|name| (are_dropped || is_cut_off) && cluster.is_away(name))
 }
 
 /// Returns the reason why nobody serves, in a few words.

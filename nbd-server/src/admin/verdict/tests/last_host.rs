@@ -57,3 +57,13 @@ fn a_dropped_standby_does_not_claim_that_nobody_serves() {
     let summary = scene.verdict().summary;
     assert!(summary.contains("a may serve alone"), "{summary}");
 }
+
+#[test]
+fn a_standby_that_reaches_no_node_does_not_claim_that_nobody_serves() {
+    let mut scene = pair(false);
+    scene.kill("a");
+    scene.kill("w");
+    scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+    let summary = scene.verdict().summary;
+    assert!(summary.contains("a may serve alone"), "{summary}");
+}
