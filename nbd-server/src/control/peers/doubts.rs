@@ -130,6 +130,11 @@ pub(super) async fn watch(peers: Rc<Peers>, peer: usize) {
         let sign = |address| Some((address, link.paths.borrow().sign(address)?));
         let signs = Vec::from_iter(config.nodes[peer].addresses().filter_map(sign));
         if signs != announced {
+            let name = &config.nodes[peer].name;
+            for (address, sign) in signs.iter().filter(|sign| !announced.contains(*sign)) {
+                let words = sign.state().words();
+                tracing::warn!("the path to {name} at {address} is bad: {words}");
+            }
             announced = signs;
             peers.cx.changes.announce();
             // The choice of a path follows each test.

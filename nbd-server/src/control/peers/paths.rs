@@ -228,7 +228,9 @@ impl Paths {
         // A single path is not tested periodically, so its silence may be out of date.
         let is_silent = self.is_peer_silent && self.all.len() > 1
             || matches!(path.outcome, Some(Outcome::Fails(_)));
-        if let Some(sign) = path.quality.sign().filter(|_| !is_silent) {
+        // A path without large packets gets no bursts, so nothing renews or ends its sign.
+        let is_stale = self.is_out(address) && path.quality.is_overdue(now);
+        if let Some(sign) = path.quality.sign().filter(|_| !is_silent && !is_stale) {
             return (sign.state(), None);
         }
         match &path.outcome {

@@ -229,6 +229,15 @@ impl Quality {
         self.fault.is_none() && is_within(self.graded_at, FRESH_FOR, now)
     }
 
+    /// Whether the sign has missed its regular burst.
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        !is_within(
+            self.graded_at.max(self.damaged_at),
+            self.pause(now).unwrap_or_default() + FRESH_FOR,
+            now,
+        )
+    }
+
     /// Whether a bad burst awaits its confirmation.
     pub(super) fn is_suspect(&self, now: Instant) -> bool {
         self.is_fresh_and_sound(now) && !self.bad.is_empty()

@@ -282,6 +282,11 @@ fn lost_packets(address: SocketAddr, probe: &[u8], timeout: Duration) -> Option<
         let stream = connect_with(address, *bytes);
         stream.is_ok_and(|stream| lost(stream, shorter_timeout).is_none())
     });
+    // A slow or lossy network also fails a single probe now and then.
+    lost(
+        TcpStream::connect_timeout(&address, timeout).ok()?,
+        shorter_timeout,
+    )?;
     let remedy = match arrives {
         Some(bytes) => format!(
             "packets of {bytes} bytes do: set the MTU of this host's interface to {bytes}, or \

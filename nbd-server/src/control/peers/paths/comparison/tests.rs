@@ -251,3 +251,23 @@ fn the_queue_tells_a_slow_path_from_a_lossy_one() {
         assert_eq!(quality::grade(burst, &[burst], None), Grade::Bad(sign));
     }
 }
+
+#[test]
+fn an_old_sign_does_not_hide_the_loss_of_large_packets() {
+    for mut model in models(2) {
+        model.run(30, &[Slow, Sound]);
+        assert_eq!(model.paths.state(address(0), model.now).0, PathState::Slow);
+        let tests = [
+            (address(0), Outcome::LosesLarge { packet_bytes: 1500 }),
+            (address(1), Outcome::Works),
+        ];
+        for _ in 0..40 {
+            model.now += Duration::from_secs(1);
+            model.paths.record(&tests, model.now);
+        }
+        assert_eq!(
+            model.paths.state(address(0), model.now).0,
+            PathState::SmallPackets
+        );
+    }
+}
