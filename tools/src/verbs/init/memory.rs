@@ -20,12 +20,17 @@ pub(super) fn choose(args: &InitArgs, host: &Host, has_data: bool) -> Result<Opt
         let small = total.and_then(|total| SMALL_HOSTS.iter().find(|(below, _)| total < *below));
         return Ok(small.map(|(_, bytes)| *bytes));
     };
-    match size::parse(text) {
-        Ok(bytes) if bytes >= MEMORY_BYTES_MIN => Ok(Some(bytes)),
-        Ok(_) => Err(Failure::Usage(format!(
-            "--memory: give at least {}",
-            size::format(MEMORY_BYTES_MIN)
+    let refuse = |why: String| Failure::Usage(format!("--memory: {why}"));
+    let bytes = size::parse(text).map_err(|why| refuse(why.to_string()))?;
+    if bytes < MEMORY_BYTES_MIN || !bytes.is_multiple_of(1 << 20) {
+        let least = size::format(MEMORY_BYTES_MIN);
+        return Err(refuse(format!("give whole MiB, and at least {least}")));
+    }
+    match host.memory_bytes {
+        Some(total) if has_data && total < bytes => Err(refuse(format!(
+            "this host has only {}; give less, or omit --memory",
+            size::text(total)
         ))),
-        Err(why) => Err(Failure::Usage(format!("--memory: {why}"))),
+        _ => Ok(Some(bytes)),
     }
 }

@@ -516,4 +516,10 @@ fn the_first_data_host_chooses_the_memory_and_a_script_can_still_append_a_policy
     assert_eq!(mib(&typed, 7900, ""), 64);
     typed.memory = Some("8MiB".to_owned());
     refused(&typed, &host("pbx-a"), &["--memory", "at least 64MiB"]);
+    typed.memory = Some("100001KiB".to_owned());
+    refused(&typed, &host("pbx-a"), &["--memory", "whole MiB"]);
+    let mut small = host("pbx-a");
+    small.memory_bytes = Some(2 << 30);
+    typed.memory = Some("64GiB".to_owned());
+    refused(&typed, &small, &["--memory", "has only 2"]);
 }
