@@ -14,6 +14,15 @@ for n in pbx-a pbx-b pbx-c; do
 done
 allow_slow_disks pbx-a pbx-b pbx-c
 
+page pbx-a readme-2 1 4
+run pbx-a "echo greeting > /srv/pbx/prompt"
+page pbx-a readme-2 5 '$'
+page pbx-c readme-2 1 2
+page pbx-c readme-2 4
+run pbx-c "grep -qx greeting /srv/pbx/prompt"
+page pbx-c readme-2 5 '$'
+say "the README's disk has moved from pbx-a to pbx-c"
+
 # Serve on pbx-b, which is killed later.
 page pbx-b eleven-2
 run pbx-b "dd if=/dev/urandom of=/srv/pbx/recording bs=1M count=16 conv=fsync status=none"

@@ -34,7 +34,7 @@ on pbx-c "replctl create && systemctl start repld@pbx"
 on pbx-a "echo pbx-c | replctl replace pbx-c"
 until_healthy pbx-a
 
-follow ../../README "Quick start"
+follow ../../README "A protected phone system"
 power_off pbx-c
 follow status "One node in detail"
 power_on pbx-c
