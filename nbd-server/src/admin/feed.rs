@@ -25,10 +25,10 @@ const RELEASED_RENEWAL: Duration = Duration::from_secs(5);
 /// A node's report, or the reason why there is none.
 pub type Reply = Result<Report, Silence>;
 
-/// The age of the facts in an answer.
+/// The age of the findings and facts in an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Look {
-    /// The observers run first, so the answer shows a change that the operator has just made.
+    /// All checks run first, so the answer shows a change that the operator has just made.
     Anew,
     /// The observers' latest results, for a caller that asks again and again.
     Latest,
@@ -75,22 +75,43 @@ pub fn add_facts(
     report: &mut Report,
     look: Look,
 ) -> Result<(), ClientError> {
-    if report.role == Role::Witness {
-        return Ok(());
-    }
-    report.facts = Some(if report.can_push() {
-        client.submit(&Request::Facts {
-            anew: look == Look::Anew,
-        })?;
-        match client.receive(Some(OBSERVERS_WAIT + LATE))? {
-            Response::Facts(facts) => facts,
-            // The node's config lacks the asking host.
-            _ => Facts::default(),
-        }
-    } else {
-        released::facts(config, client, report)
-    });
+    let has_facts = report.role != Role::Witness;
+    let facts = match look {
+        _ if !report.can_push() => has_facts.then(|| released::facts(config, client, report)),
+        Look::Anew => renew(client, report)?,
+        Look::Latest if has_facts => request_facts(client, false)?,
+        Look::Latest => None,
+    };
+    report.facts = has_facts.then(|| facts.unwrap_or_default());
     Ok(())
+}
+
+/// Has a node repeat its checks, and replaces `report` with the one that follows them. Returns the
+/// new facts, unless the node's version or config has none for this caller.
+///
+/// # Errors
+/// The reason why the node has stopped answering.
+pub fn renew(client: &mut Client, report: &mut Report) -> Result<Option<Facts>, ClientError> {
+    if !report.can_push() {
+        return Ok(None);
+    }
+    let facts = request_facts(client, true)?;
+    if facts.is_some() {
+        client.submit(&Request::Status)?;
+        if let Response::Status(new) = client.receive(Some(LATE))? {
+            *report = *new;
+        }
+    }
+    Ok(facts)
+}
+
+fn request_facts(client: &mut Client, anew: bool) -> Result<Option<Facts>, ClientError> {
+    client.submit(&Request::Facts { anew })?;
+    Ok(match client.receive(Some(OBSERVERS_WAIT + LATE))? {
+        Response::Facts(facts) => Some(facts),
+        // The node's config lacks the asking host.
+        _ => None,
+    })
 }
 
 /// The times of a stream.

@@ -124,9 +124,9 @@ pub enum Step {
     Joining,
     /// Nothing is left to do on this host.
     Protected,
-    /// `--undo` takes this host out, and another host keeps the service.
+    /// `--revert` takes this host out, and another host keeps the service.
     Leaving,
-    /// `--undo` copies the data from the volumes to the local directories.
+    /// `--revert` copies the data from the volumes to the local directories.
     Returning,
     /// The local directories have the newest data again, and the units are being started.
     Returned,
@@ -141,8 +141,7 @@ impl Step {
         match self {
             Self::Idle | Self::Protected => None,
             Self::Copying | Self::Starting | Self::Joining => Some("protect"),
-            // This advice is also for a host of a released version, which lacks `--revert`.
-            Self::Leaving | Self::Returning | Self::Returned => Some("protect --undo"),
+            Self::Leaving | Self::Returning | Self::Returned => Some("protect --revert"),
             Self::Restoring => Some("restore"),
         }
     }

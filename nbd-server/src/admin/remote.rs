@@ -246,10 +246,12 @@ fn send_hello(
     let timeout = TIMEOUT.max(least_timeout(config, from, to));
     let refused = |why| Unanswered::new(SilenceKind::Refused, failed(to, why));
     exchange_hellos(config, from, to, hello, choice, timeout).map_err(|failure| match failure {
-        Failure::Socket(error) => Unanswered::new(
-            SilenceKind::of_socket(&error),
-            failed(to, unreachable(&error, to, timeout)),
-        ),
+        Failure::Socket(error) => {
+            let whole = failed(to, unreachable(&error, to, timeout));
+            let mut unanswered = Unanswered::new(SilenceKind::of_socket(&error), whole);
+            unanswered.silence.cause = failed(to, cause_of(&error, to, timeout)).to_string().into();
+            unanswered
+        }
         Failure::Refused(why) => refused(why),
         Failure::OtherSecret(why) => {
             let mut unanswered = refused(why);
@@ -333,14 +335,30 @@ pub fn exchange(
 /// remedy.
 #[must_use]
 pub fn unreachable(error: &io::Error, node: &Node, timeout: Duration) -> String {
+    let (cause, name) = (cause_of(error, node, timeout), &node.name);
     match error.kind() {
-        io::ErrorKind::ConnectionRefused if node.runs_repl_witness() => format!(
-            "connection refused: repl-witness is not running there, or a firewall rejects the connection; on the host of {}: systemctl start repl-witness",
-            node.name
-        ),
+        io::ErrorKind::ConnectionRefused if node.runs_repl_witness() => {
+            format!("{cause}; on the host of {name}: systemctl start repl-witness")
+        }
+        io::ErrorKind::ConnectionRefused => {
+            format!(
+                "{cause}; on {name}: systemctl start repld@{}",
+                node.resource
+            )
+        }
+        _ => cause,
+    }
+}
+
+fn cause_of(error: &io::Error, node: &Node, timeout: Duration) -> String {
+    let program = if node.runs_repl_witness() {
+        "repl-witness"
+    } else {
+        "repld"
+    };
+    match error.kind() {
         io::ErrorKind::ConnectionRefused => format!(
-            "connection refused: repld is not running there, or a firewall rejects the connection; on {}: systemctl start repld@{}",
-            node.name, node.resource
+            "connection refused: {program} is not running there, or a firewall rejects the connection"
         ),
         io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => format!(
             "no answer within {} s; check the host, the network and the firewall",

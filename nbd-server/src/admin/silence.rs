@@ -39,6 +39,8 @@ pub struct Silence {
     pub kind: SilenceKind,
     /// The error message.
     pub why: String,
+    /// That message without any advice to start the node. Only a verdict knows whether it must stay off.
+    pub cause: Box<str>,
     /// Set if the kind is [`SilenceKind::Refused`] because another node has answered.
     pub wrong_address: Option<WrongAddress>,
     /// Whether the kind is [`SilenceKind::Refused`] because the hosts trust different authorities.
@@ -51,6 +53,7 @@ impl Silence {
     pub(super) fn new(kind: SilenceKind, why: String) -> Self {
         Self {
             kind,
+            cause: why.as_str().into(),
             why,
             wrong_address: None,
             has_other_secret: false,

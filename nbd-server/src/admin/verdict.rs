@@ -6,6 +6,7 @@
 //! - [`redundancy`] predicts what the loss of a node does.
 //! - [`rules`] compares the hosts' facts, and [`harm`] has the findings that each verb accepts.
 //! - [`fitness`] decides whether a node could run the service, and [`moving`] whether it may get it.
+//! - [`interruption`] has the state of a service that does not work.
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
 //! - [`older`] reads the reports of released nodes.
@@ -14,6 +15,7 @@ mod causes;
 mod cluster_view;
 pub(crate) mod fitness;
 mod harm;
+mod interruption;
 mod moving;
 mod older;
 mod outage;

@@ -57,7 +57,7 @@ impl Backups {
     /// Reads the results of this host's runs, and saves all results after a change.
     pub(super) async fn follow_host(self: Rc<Self>) {
         let (mut saved, mut has_warned) = (self.results.borrow().clone(), false);
-        let mut schedule = self.cx.check_schedule(TICK);
+        let (mut schedule, mut turn) = (self.cx.check_schedule(TICK), self.cx.looks.join());
         while !self.cx.is_stopping() {
             if self.period().is_some() {
                 match self.refresh(&mut saved).await {
@@ -66,7 +66,7 @@ impl Backups {
                     Err(error) => tracing::warn!("cannot save the date of the backup: {error}"),
                 }
             }
-            schedule.next(self.is_running.get()).await;
+            turn.pause(schedule.next(self.is_running.get())).await;
         }
     }
 
@@ -83,7 +83,11 @@ impl Backups {
             (observe(&node), Storage::load(&node))
         };
         let ((own, is_running), storage) = self.cx.worker.run(read).await?;
-        self.storage.replace(storage.filter(|_| has_restic));
+        let storage = storage.filter(|_| has_restic);
+        if self.storage.replace(storage.clone()) != storage {
+            // The Primary compares the hosts' repositories.
+            self.cx.changes.announce();
+        }
         self.is_running.set(is_running);
         self.results.borrow_mut().merge(own);
         self.results

@@ -16,7 +16,7 @@ use crate::control::common::{Context, Probes};
 
 /// Starts all checks. No client may have been served yet.
 pub(super) fn start(cx: &Rc<Context>, probes: &Probes) {
-    probes.follow(
+    probes.with_pauses().follow(
         "devices",
         devices::PERIOD,
         devices::paths,

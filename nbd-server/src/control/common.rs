@@ -8,6 +8,7 @@ mod findings;
 mod history;
 pub(crate) mod limits;
 mod link_state;
+mod looks;
 pub(crate) mod news;
 pub(crate) mod next_start;
 mod probes;

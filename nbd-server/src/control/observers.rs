@@ -6,10 +6,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use tokio::sync::watch;
-
 use crate::admin::facts::{Facts, Seen};
-use crate::admin::feed::OBSERVERS_WAIT;
 use crate::admin::service::ServiceReport;
 use crate::config::NodeRole;
 use crate::control::common::Context;
@@ -22,8 +19,6 @@ pub(super) struct Observers {
     cx: Rc<Context>,
     /// The latest result for each topic, and when that run began.
     results: RefCell<BTreeMap<&'static str, (Instant, Seen)>>,
-    wanted: watch::Sender<()>,
-    finished: watch::Sender<()>,
 }
 
 impl Observers {
@@ -31,8 +26,6 @@ impl Observers {
         Self {
             cx: Rc::clone(cx),
             results: RefCell::default(),
-            wanted: watch::Sender::new(()),
-            finished: watch::Sender::new(()),
         }
     }
 
@@ -57,10 +50,9 @@ impl Observers {
             .borrow_mut()
             .insert(topic, (Instant::now(), Err(NOT_YET.to_owned())));
         let (this, look) = (Rc::clone(self), Arc::new(Mutex::new(look)));
+        let mut turn = self.cx.looks.join();
         runtime::spawn(async move {
-            let mut wanted = this.wanted.subscribe();
             while !this.cx.is_stopping() {
-                wanted.mark_unchanged();
                 let (began, config, me, look) = (
                     Instant::now(),
                     this.cx.config(),
@@ -83,31 +75,9 @@ impl Observers {
                 if before.is_none_or(|(_, before)| before != seen) {
                     this.cx.changes.announce();
                 }
-                this.finished.send_replace(());
-                tokio::select! {
-                    _ = wanted.changed() => {}
-                    () = tick(period) => {}
-                }
+                turn.pause(tick(period)).await;
             }
         });
-    }
-
-    /// Makes all observers run again.
-    pub(super) fn wake(&self) {
-        self.wanted.send_replace(());
-    }
-
-    /// Makes all observers run again, and waits a moment for their results.
-    pub(super) async fn look_anew(&self) {
-        let (asked, mut finished) = (Instant::now(), self.finished.subscribe());
-        self.wake();
-        let are_new = |(): &()| {
-            self.results
-                .borrow()
-                .values()
-                .all(|(began, _)| *began >= asked)
-        };
-        let _ = tokio::time::timeout(OBSERVERS_WAIT, finished.wait_for(are_new)).await;
     }
 
     /// Returns this host's facts. `report` is that of the running `auto-failover`.
@@ -156,7 +126,7 @@ mod tests {
                     .map_or(0, |runs| runs.len())
             };
             for _ in (0..60).take_while(|_| count() < 2) {
-                observers.look_anew().await;
+                bench.cx.looks.renew().await;
             }
             assert!(count() >= 2);
             assert_eq!(observers.facts(None).get(&SHARES), Err(NOT_YET.to_owned()));

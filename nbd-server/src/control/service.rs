@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::admin::feed::OBSERVERS_WAIT;
 use crate::admin::finding::ServiceState;
 use crate::admin::offer::Task;
 use crate::admin::placement::Reach;
@@ -62,6 +63,8 @@ struct State {
     report: Option<(Instant, ServiceReport)>,
     planned: Option<Planned>,
     count_awaited_until: Option<Instant>,
+    /// Like `count_awaited_until`, but the first new count ends the wait.
+    one_count_until: Option<Instant>,
     /// The latest task, and when it expires.
     offer_task: Option<(Instant, Task)>,
 }
@@ -84,7 +87,7 @@ impl State {
             report: fresh.map(|(_, report)| report.clone()),
             planned: self.planned.as_ref().map(|planned| planned.what.clone()),
             begun: self.planned.as_ref().is_some_and(|planned| planned.begun),
-            awaits_count: self.count_awaited_until.is_some_and(|until| now < until),
+            awaits_count: self.count_awaited_until.max(self.one_count_until) > Some(now),
             offer_task: self.offer_task.map(|(_, task)| task),
             ..ServiceView::default()
         }
@@ -227,6 +230,28 @@ impl Service {
         self.view(Instant::now())
     }
 
+    /// Has the calls counted now, and waits a moment for their number and for the forecast of their
+    /// recovery. A count that fails or hangs is not awaited.
+    pub(super) async fn count_anew(&self) {
+        let is_old = |r: ServiceReport| r.calls.is_some_and(|c| c.result.is_ok() && !c.is_fresh);
+        let lacks_forecast =
+            |r: ServiceReport| r.recovers_calls == Some(true) && r.returning_calls.is_none();
+        if self.current().report.is_some_and(is_old) {
+            lock(&self.state).one_count_until = Some(Instant::now() + OBSERVERS_WAIT);
+            self.cx.changes.announce();
+        }
+        let mut changed = self.cx.changes.subscribe();
+        let renewed = async {
+            while self.current().report.is_some_and(is_old) {
+                let _ = changed.changed().await;
+            }
+            while self.current().report.is_some_and(lacks_forecast) {
+                let _ = changed.changed().await;
+            }
+        };
+        let _ = tokio::time::timeout(OBSERVERS_WAIT, renewed).await;
+    }
+
     /// Withdraws the report when its connection has ended, so that `can-stop` on another host does
     /// not count on this node for a few seconds more.
     pub(super) fn withdraw_report(&self) {
@@ -264,12 +289,15 @@ impl Service {
                 if self.cx.config().service.is_some() && report.works() {
                     self.served.note(&self.cx);
                 }
+                if report.calls.as_ref().is_some_and(|calls| calls.is_fresh) {
+                    lock(&self.state).one_count_until = None;
+                }
                 let findings = self.report_findings(&report);
                 self.register.merge(report.orders.unwrap_or_default());
                 lock(&self.state).report = Some((now + REPORT_LIFETIME, report));
                 self.cx.findings.set(SOURCE, Vec::new());
                 let lifetime_ms = u64::try_from(REPORT_LIFETIME.as_millis()).ok();
-                let source = "auto-failover".to_owned();
+                let source = SOURCE.to_owned();
                 self.cx
                     .findings
                     .set_of_program(source, &findings, lifetime_ms)?;

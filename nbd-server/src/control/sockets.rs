@@ -306,8 +306,10 @@ impl Sockets {
         // Spare sockets stay until `repld` ends, because programs may have remembered their paths.
         let mut spare: Option<Directory> = None;
         let (mut schedule, mut has_fault) = (self.cx.check_schedule(PERIOD), false);
+        let (mut turn, mut has_findings) = (self.cx.looks.join(), false);
         loop {
-            schedule.next(has_fault).await;
+            turn.pause_or_rest(has_findings, schedule.next(has_fault))
+                .await;
             let mut errors = Vec::new();
             if let Err(error) = run_dir.restore(&self).await {
                 errors.push(error);
@@ -331,9 +333,9 @@ impl Sockets {
                 .map(|error| faults::socket_lost(resource, name, error));
             let unbound = self.listen_at_spares().into_iter();
             let unbound = unbound.map(|error| path_faults::not_listening(name, error));
-            self.cx
-                .findings
-                .set("sockets", findings.chain(unbound).collect());
+            let findings = Vec::from_iter(findings.chain(unbound));
+            has_findings = !findings.is_empty();
+            self.cx.findings.set("sockets", findings);
         }
     }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::protection;
 use super::software::{Kind, Scope, ServerVersions, Versions};
+use super::{pacemaker, protection};
 use crate::admin::facts::containers::{self, Containers};
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
 use crate::admin::facts::{Facts, Seen, Topic, encode};
@@ -36,6 +36,7 @@ pub(crate) fn all() -> Vec<Observer> {
         observer(&topics::NOT_ENABLED, |config, _| {
             not_enabled(ENABLED_DIR.as_ref(), &config.resource)
         }),
+        observer(&topics::PACEMAKER, |_, node| Ok(pacemaker::manages(node))),
         observer(&topics::CONTAINERS, containers),
         of_service(&topics::FILES, |service| {
             Scope::of(service).files(Kind::Service)

@@ -133,7 +133,10 @@ fn text(
     let verdict = judge(config, replies);
     let asked = config.nodes.iter().zip(replies).map(|(node, reply)| Asked {
         node: &node.name,
-        said: reply.as_ref().map_err(|silence| silence.why.as_str()),
+        said: reply.as_ref().map_err(|silence| match screen.json {
+            true => silence.why.as_str(),
+            false => &*silence.cause,
+        }),
     });
     if screen.json {
         let nodes = asked.map(|asked| NodeJson {
@@ -167,6 +170,24 @@ fn text(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_json_repeats_the_advice_of_an_error() {
+        let mut config = repl_testing::Site::new("ab").config.clone();
+        // The port of a connection's client is taken, and refuses connections.
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = std::net::TcpStream::connect(server.local_addr().unwrap()).unwrap();
+        config.nodes[1].address = client.local_addr().unwrap();
+        let silence = connect(&config, &config.nodes[0], &config.nodes[1])
+            .err()
+            .unwrap();
+        let replies = [Ok(repl_testing::example_status().into()), Err(silence)];
+        for json in [false, true] {
+            let all = text(&config, &replies, &Screen::new(json), false).unwrap();
+            let line = all.lines().rfind(|line| line.contains("cannot be queried"));
+            assert_eq!(line.unwrap().contains("systemctl start"), json, "{all}");
+        }
+    }
 
     #[test]
     fn one_answer_is_enough() {

@@ -8,7 +8,7 @@ use nbd_server::admin::{Event, Report, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
 use nbd_server::internal::admin::undo::UndoStatus;
-use nbd_server::internal::admin::{Cause, FileSystem, Request, Response};
+use nbd_server::internal::admin::{Cause, FileSystem, Request, Response, feed};
 use repl_base::Failure;
 use repl_base::nodes::queries::{has_current_disks, report_within};
 use repl_base::nodes::send::{delay, report_in, send_with_bar};
@@ -227,8 +227,10 @@ pub(super) fn show_status(
         let table = status::table(status, &causes, screen.colour);
         Ok::<_, Failure>(table + &explain::hint_for(&causes, status.codes(config)))
     };
-    let (mut client, status) = first_status(node, named)?;
+    let (mut client, mut status) = first_status(node, named)?;
     if !watch {
+        // If `repld` stops now, its first answer is still worth showing.
+        let _ = feed::renew(&mut client, &mut status);
         return print_styled(&text(&status)?).map(drop);
     }
     client.submit(&Request::Watch)?;

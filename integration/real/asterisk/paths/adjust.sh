@@ -3,7 +3,7 @@
 # a path, even the one in use. It keeps the only path that works.
 start_load
 lose_both_ways replication
-has_verdict "$standby" "pbx is degraded: $active serves.* any one of the others may fail.*path-lost"
+has_verdict "$standby" "pbx is degraded: $active serves.* the cluster survives the loss of any one node.*path-lost"
 uses phones || die "the dead path is in use"
 run "$active" "replctl can-stop"
 fails "$active" "only at 192.0.2.1" "sed '/^spare_addresses/d' $file > new.toml && replctl --config new.toml adjust --all --yes"

@@ -4,7 +4,7 @@
 await_first_path
 own=10.0.0.${number_of[$standby]}
 run "$standby" "ip address del $own/24 dev eth0 && systemctl restart repld@pbx replicator-failover@pbx"
-has_verdict "$standby" "any one of the others may fail.*path-lost"
+has_verdict "$standby" "the cluster survives the loss of any one node.*path-lost"
 run "$standby" "replctl restart && ip address add $own/24 dev eth0"
 await_first_path
 

@@ -32,6 +32,8 @@ pub(crate) const OFFER: Topic<Vec<Finding>> = Topic::new("offer", "ports and tru
 pub(crate) const HARDWARE: Topic<Vec<HardwareAddress>> = Topic::new("hardware", "interfaces", 0);
 /// The units that `repld` would lack after a boot.
 pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "enabled units", 30);
+/// Whether Pacemaker manages the node.
+pub(crate) const PACEMAKER: Topic<bool> = Topic::new("pacemaker", "cluster managers", 30);
 /// The settings and crontabs that the service uses.
 pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);
 /// Further settings. Hosts may have good reasons to differ in them.

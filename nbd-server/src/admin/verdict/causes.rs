@@ -13,7 +13,7 @@ use replicator::internal::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
-use super::{Cause, Urgency, outage};
+use super::{Cause, Urgency, interruption, outage};
 use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
 use crate::admin::{
@@ -84,6 +84,10 @@ pub(super) fn find(
     }
     for report in cluster.reports() {
         causes.retain(|cause| !is_part_of_protect(report, cause));
+    }
+    // Any other fault may be the reason for the delay, and then waiting is the wrong advice.
+    if causes.iter().all(|cause| cause.urgency == Urgency::Notice) {
+        causes.extend(primary.and_then(|name| interruption::cause(cluster, name)));
     }
     routing::advise_move(cluster, primary, &mut causes);
     revival::put_first(cluster, service, &mut causes);

@@ -200,12 +200,26 @@ impl<'a> ClusterView<'a> {
                     .silence(name)
                     .is_some_and(|s| s.asked_by.as_deref() == Some(name))
         };
-        // The membership is unknown to a host that is locked out.
-        let seat = |name| Seat::new(name, self.is_witness(name), None, Presence::Full);
-        let all = Quorum::new(self.names().map(seat), None, Rules::default());
-        all.without(|name| !self.refuses(name)).keeps_lease()
+        self.is_majority(|name| self.refuses(name))
             && !self.names().any(refuses_itself)
             && self.service().serving().is_none()
+    }
+
+    /// Whether the nodes that may only be cut off from the asking host are a majority.
+    pub(super) fn has_unseen_majority(&self) -> bool {
+        self.is_majority(|name| {
+            self.is_away(name)
+                && self
+                    .silence(name)
+                    .is_some_and(|s| s.kind == SilenceKind::NoAnswer)
+        })
+    }
+
+    /// Counts all nodes of the config, because a host outside the majority lacks its membership.
+    fn is_majority(&self, which: impl Fn(&str) -> bool) -> bool {
+        let seat = |name| Seat::new(name, self.is_witness(name), None, Presence::Full);
+        let all = Quorum::new(self.names().map(seat), None, Rules::default());
+        all.without(|name| !which(name)).keeps_lease()
     }
 
     /// The state of a node that [is away](Self::is_away), worded to follow "NODE is".

@@ -264,6 +264,21 @@ impl<'a> Redundancy<'a> {
             .may_fail(&Vec::from_iter(connected.map(|n| n.name)))
     }
 
+    /// Like [`Self::may_fail`], but the Primary may be one of the lost nodes.
+    pub(super) fn survived_losses(&self) -> usize {
+        let connected = Vec::from_iter(self.others.iter().filter(|n| n.is_connected));
+        let stays = |lost: u32, name: &str| {
+            let index = connected.iter().position(|node| node.name == name);
+            index.is_none_or(|index| lost >> index & 1 == 0)
+        };
+        let fails_over_without = |others: &usize| {
+            let sets = 0..1u32 << connected.len();
+            sets.filter(|lost| lost.count_ones() as usize == *others)
+                .all(|lost| self.has_successor_among(|name| stays(lost, name)))
+        };
+        (0..self.may_fail()).take_while(fails_over_without).count()
+    }
+
     /// The nodes that add no redundancy, with the reasons.
     pub(super) fn faults(&self) -> Vec<(&'a str, String)> {
         let own = self

@@ -157,6 +157,11 @@ fn without_primary(cluster: &ClusterView<'_>, node: &str) -> Stopping {
     {
         return Stopping::NotYet(format!("a failover is under way, and needs {node}"));
     }
+    if cluster.has_unseen_majority() || outage::unseen_last_host(cluster).is_some() {
+        return Stopping::Degrades(format!(
+            "{node} serves nothing, and cannot tell whether an unreachable node does; if none does, the service may not start without {node}"
+        ));
+    }
     let newest = |is_own: bool| {
         let reports = cluster.reports();
         let data = reports.filter(|r| r.role != Role::Witness && (r.node == node) == is_own);

@@ -1,11 +1,12 @@
 //! Words the verdict's one line.
 
 use super::cluster_view::{ClusterView, Service};
+use super::interruption::Interruption;
 use super::redundancy::Redundancy;
 use super::words::{after, are, list};
 use super::{Cause, outage};
-use crate::admin::service::Phase;
-use crate::admin::{Code, Suspended};
+use crate::admin::facts::topics::PACEMAKER;
+use crate::admin::{Code, Report, Role, Suspended};
 
 /// Returns who serves, and the rest of the line.
 pub(super) fn summary(
@@ -28,25 +29,20 @@ pub(super) fn summary(
                 }
                 false => "",
             };
-            // Without an order, a stopped service is about to start.
-            let is_stopped = report.is_some_and(|report| {
-                (report.has(Code::Maintenance) || report.has(Code::ServiceStopped))
-                    && report
-                        .service_state
-                        .as_ref()
-                        .is_some_and(|s| s.phase == Some(Phase::Stopped))
-            });
-            let (what, stopped) = match is_stopped {
-                true => (" the disk", ", but the service is stopped"),
-                false if cluster.is_service_down(primary) => {
-                    (" the disk", ", but the service does not answer")
-                }
-                false => ("", ""),
-            };
-            (
-                format!("{primary} serves{what}"),
-                format!("{held}{stopped}; {}", outlook(redundancy)),
-            )
+            match Interruption::of(cluster, primary) {
+                Some(state) => (
+                    format!("{primary} serves the disk"),
+                    format!(
+                        "{held}, but the service {}; {}",
+                        state.words(),
+                        outlook(cluster, redundancy, "the disk")
+                    ),
+                ),
+                None => (
+                    format!("{primary} serves"),
+                    format!("{held}; {}", outlook(cluster, redundancy, "the cluster")),
+                ),
+            }
         }
         _ if cluster.is_locked_out() => {
             let running = Vec::from_iter(cluster.names().filter(|name| cluster.refuses(name)));
@@ -63,7 +59,7 @@ pub(super) fn summary(
             format!(": {host} may serve alone, if it is only cut off; run replctl status there"),
         ),
         _ => (
-            if cluster.has_refusing_host() {
+            if cluster.has_refusing_host() || cluster.has_unseen_majority() {
                 "no reachable node serves"
             } else {
                 "nobody serves"
@@ -74,17 +70,31 @@ pub(super) fn summary(
     }
 }
 
-/// Says which further failure the cluster survives.
-fn outlook(redundancy: &Redundancy<'_>) -> String {
+/// Says which further failure `subject` survives. The failure of the Primary counts too.
+fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str) -> String {
     let connected = redundancy.others.iter().filter(|node| node.is_connected);
     let needed = connected.clone().filter(|node| redundancy.needs(node.name));
     let needed: Vec<_> = needed.map(|node| node.name).collect();
     let (faults, weaknesses) = (list(&redundancy.faults()), list(&redundancy.weaknesses()));
-    let names = needed.join(" or ");
+    let primary = (!redundancy.has_successor()).then_some(redundancy.primary);
+    let names = [primary.as_slice(), &needed].concat().join(" or ");
+    let is_pair = redundancy.quorum.partner_of(redundancy.primary).is_some();
     if redundancy.own_disk_hangs && !redundancy.can_commit_with(|_| true) {
         format!("writes wait, because the other copies are not a majority: {faults}")
     } else if redundancy.others.is_empty() {
         "it is the only node".to_owned()
+    } else if is_pair && faults.is_empty() {
+        match (&cluster.config.fence_peer, weaknesses.as_str()) {
+            (None, _) => {
+                "if either node fails, I/O stops until it is confirmed to be off".to_owned()
+            }
+            // `auto-failover` promotes only with a quorum, which one of two nodes lacks.
+            (Some(_), "") => format!(
+                "{subject} survives the loss of either node if the power fence works; {}",
+                outside_failover(cluster)
+            ),
+            (Some(_), _) => format!("no other node can take over now: {weaknesses}"),
+        }
     } else if !needed.is_empty() && faults.is_empty() {
         format!("if {names} fails, I/O stops: there is no majority without it")
     } else if !needed.is_empty() && needed.len() == connected.count() {
@@ -98,10 +108,32 @@ fn outlook(redundancy: &Redundancy<'_>) -> String {
         )
     } else {
         let despite = after(", although ", &weaknesses);
-        match redundancy.may_fail() {
-            1 => format!("any one of the others may fail{despite}"),
-            count => format!("any {count} of the others may fail{despite}"),
+        let nodes = match redundancy.survived_losses() {
+            1 => "one node".to_owned(),
+            count => format!("{count} nodes"),
+        };
+        let survives = format!("{subject} survives the loss of any {nodes}{despite}");
+        match has_auto_failover(cluster) {
+            true => survives,
+            false => format!("{survives}; {}", outside_failover(cluster)),
         }
+    }
+}
+
+/// Whether a standby runs `auto-failover`. The asking host's config decides only if none reports that.
+fn has_auto_failover(cluster: &ClusterView<'_>) -> bool {
+    let standbys = cluster.reports().filter(|r| r.role == Role::Secondary);
+    let runs = standbys.filter_map(|r| Some(r.service_state.as_ref()?.phase.is_some()));
+    runs.max().unwrap_or(cluster.config.failover.is_some())
+}
+
+/// Says who promotes a node if `auto-failover` does not.
+fn outside_failover(cluster: &ClusterView<'_>) -> &'static str {
+    let has_pacemaker = |report: &Report| report.facts.as_ref()?.get(&PACEMAKER).ok();
+    match cluster.reports().filter_map(has_pacemaker).max() {
+        Some(true) => "failover is up to Pacemaker",
+        Some(false) => "failover needs replctl promote",
+        None => "failover needs replctl promote or Pacemaker",
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod advice;
 mod facts;
+mod first_line;
 mod last_host;
 mod memberships;
 mod placement;
@@ -19,6 +20,9 @@ use crate::admin::{
 };
 use scene::Scene;
 
+/// The summary of sound nodes without `auto-failover` and without facts.
+const SURVIVES_ONE: &str = "a serves; the cluster survives the loss of any one node; failover needs replctl promote or Pacemaker";
+
 fn fault(code: Code) -> Finding {
     Finding::new(code, Severity::Degraded, "a fault", "repair it")
 }
@@ -26,7 +30,7 @@ fn fault(code: Code) -> Finding {
 #[test]
 fn of_three_data_nodes_one_may_fail() {
     let mut scene = Scene::new("abc");
-    scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
+    scene.is(Health::Ok, 1, SURVIVES_ONE);
     scene.kill("c");
     let text = "a serves; if another node fails now, I/O stops: c is down";
     scene.is(Health::Degraded, 0, text);
@@ -36,21 +40,21 @@ fn of_three_data_nodes_one_may_fail() {
 fn a_node_in_a_resync_adds_no_redundancy() {
     let mut scene = Scene::new("abc");
     scene.resync("c", Membership::Member);
-    let text = "a serves; if b fails now, I/O stops: c is in a resync";
+    let text = "a serves; if a or b fails now, I/O stops: c is in a resync";
     scene.is(Health::Degraded, 0, text);
     scene.resync("c", Membership::Joining);
     scene.peer("a", "c").replication = Replication::Behind;
-    let text = "a serves; if b fails now, I/O stops: c is still joining";
+    let text = "a serves; if a or b fails now, I/O stops: c is still joining";
     scene.is(Health::Degraded, 0, text);
 }
 
 #[test]
 fn two_data_nodes_and_a_witness_tolerate_any_one_failure() {
     let mut scene = Scene::new("abw");
-    scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
+    scene.is(Health::Ok, 1, SURVIVES_ONE);
     let config = scene.config.clone();
     scene.config.policy.drop_after_ms = 0;
-    let text = "a serves; if b fails, I/O stops: there is no majority without it";
+    let text = "a serves; if a or b fails, I/O stops: there is no majority without it";
     scene.is(Health::Ok, 0, text);
     scene.config = config;
     // b was dropped, has come back, and is being resynced.
@@ -65,7 +69,7 @@ fn two_data_nodes_and_a_witness_tolerate_any_one_failure() {
 #[test]
 fn two_data_nodes_alone_need_each_other() {
     let mut scene = Scene::new("ab");
-    let text = "a serves; if b fails, I/O stops: there is no majority without it";
+    let text = "a serves; if either node fails, I/O stops until it is confirmed to be off";
     scene.is(Health::Ok, 0, text);
     // An operator has confirmed that b is off.
     scene.kill("b");
@@ -81,12 +85,12 @@ fn two_data_nodes_alone_need_each_other() {
 #[test]
 fn of_five_data_nodes_two_may_fail() {
     let mut scene = Scene::new("abcde");
-    scene.is(Health::Ok, 2, "a serves; any 2 of the others may fail");
+    scene.is(Health::Ok, 2, "a serves; the cluster survives the loss of any 2 nodes; failover needs replctl promote or Pacemaker");
     scene.kill("e");
     scene.is(
         Health::Degraded,
         1,
-        "a serves; any one of the others may fail, although e is down",
+        "a serves; the cluster survives the loss of any one node, although e is down; failover needs replctl promote or Pacemaker",
     );
     scene.kill("d");
     let text = "a serves; if another node fails now, I/O stops: d and e are down";
@@ -200,7 +204,7 @@ fn a_copy_on_a_hung_disk_does_not_count() {
     };
     let text = "a serves; if another node fails now, I/O stops: a is waiting for its disk";
     hangs("abc", "a").is(Health::Degraded, 0, text);
-    let text = "a serves; if c fails now, I/O stops: b is waiting for its disk";
+    let text = "a serves; if a or c fails now, I/O stops: b is waiting for its disk";
     hangs("abc", "b").is(Health::Degraded, 0, text);
     assert_eq!(hangs("abcde", "a").verdict().may_fail, Some(1));
     assert!(hangs("abw", "a").verdict().summary.contains("writes wait"));
@@ -285,7 +289,7 @@ fn a_witness_that_cannot_store_a_vote_does_not_count() {
     scene.is(
         Health::Degraded,
         0,
-        "a serves; if b fails now, I/O stops: x is unable to vote",
+        "a serves; if a or b fails now, I/O stops: x is unable to vote",
     );
 }
 
@@ -341,7 +345,7 @@ fn of_two_primaries_the_newer_epoch_counts_unless_they_have_forked() {
     let old = scene.of("b");
     (old.role, old.epoch) = (Role::Primary, 2);
     old.primary = Some("b".into());
-    scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
+    scene.is(Health::Ok, 1, SURVIVES_ONE);
     scene.peer("b", "a").connection = Connection::StandAlone;
     let text = "a and b both serve, with different data since a forced promotion";
     scene.is(Health::Degraded, 0, text);
@@ -353,11 +357,7 @@ fn of_two_primaries_the_newer_epoch_counts_unless_they_have_forked() {
 fn an_unreachable_primary_serves_if_the_others_are_connected_to_it() {
     let mut scene = Scene::new("abc");
     scene.silence("a", SilenceKind::NoAnswer);
-    scene.is(
-        Health::Degraded,
-        1,
-        "a serves; any one of the others may fail",
-    );
+    scene.is(Health::Degraded, 1, SURVIVES_ONE);
     assert_eq!(scene.codes(), ["unreachable"]);
     // The peers of a host without power also count it as connected, until a time-out.
     let text = &scene.verdict().causes[0].text;
@@ -371,7 +371,7 @@ fn an_unreachable_primary_serves_if_the_others_are_connected_to_it() {
 fn a_version_without_remote_status_is_no_fault() {
     let mut scene = Scene::new("abc");
     scene.silence("c", SilenceKind::Older);
-    scene.is(Health::Ok, 1, "a serves; any one of the others may fail");
+    scene.is(Health::Ok, 1, SURVIVES_ONE);
 }
 
 #[test]
@@ -425,7 +425,7 @@ fn a_reservation_bars_a_successor_until_it_is_released() {
 fn a_primary_that_holds_writes_still_serves() {
     let mut scene = Scene::new("abc");
     scene.of("a").suspended = Suspended::User;
-    let text = "a serves, with writes held until replctl resume-io; any one of the others may fail";
+    let text = "a serves, with writes held until replctl resume-io; the cluster survives the loss of any one node; failover needs replctl promote or Pacemaker";
     scene.is(Health::Ok, 1, text);
 }
 

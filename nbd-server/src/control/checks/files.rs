@@ -29,9 +29,11 @@ const ENOUGH_BYTES: u64 = 1 << 30;
 /// Starts the periodic checks. They are separate, so that one hung disk does not hide other faults.
 pub(super) fn watch(probes: &Probes) {
     let mut open = OpenFiles::default();
-    probes.follow("data-files", DATA_PERIOD, watch_data, move |s| {
-        open.check(s)
-    });
+    probes
+        .with_pauses()
+        .follow("data-files", DATA_PERIOD, watch_data, move |s| {
+            open.check(s)
+        });
     let mut full = BTreeSet::new();
     probes.start("space", SPACE_PERIOD, move |s| space(s, &mut full));
     let mut start = StartFiles::default();

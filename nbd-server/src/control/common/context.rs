@@ -15,6 +15,7 @@ use super::check_schedule::{CheckSchedule, HostWatch};
 use super::deadlines::{deadline_mut, time_until};
 use super::findings::Findings;
 use super::history::History;
+use super::looks::Looks;
 use super::readiness::{BRIEF, Delay, POLL, WORK_MIN, delay};
 use super::undo::UndoOrders;
 use crate::admin::undo::UndoStatus;
@@ -40,6 +41,7 @@ pub(crate) struct Context {
     pub(crate) findings: Findings,
     pub(crate) history: History,
     pub(crate) host: HostWatch,
+    pub(crate) looks: Looks,
     pub(crate) worker: Worker,
     pub(crate) undo: UndoOrders,
     is_stopping: Cell<bool>,
@@ -61,6 +63,7 @@ impl Context {
             changes,
             history: History::new(&config.resource, events),
             host: HostWatch::start(),
+            looks: Looks::default(),
             worker: Worker::default(),
             undo: UndoOrders::default(),
             is_stopping: Cell::new(false),

@@ -25,10 +25,12 @@ pub(crate) struct Subject {
     pub(crate) status: Status,
 }
 
-/// Starts probes.
+/// Starts probes. Each also runs when an operator asks for the status.
+#[derive(Clone)]
 pub(crate) struct Probes {
     cx: Rc<Context>,
     report: Rc<dyn Fn() -> Report>,
+    needs_pauses: bool,
 }
 
 impl Probes {
@@ -37,6 +39,16 @@ impl Probes {
         Self {
             cx: Rc::clone(cx),
             report: Rc::new(report),
+            needs_pauses: false,
+        }
+    }
+
+    /// For a check that reports a fault only if two runs agree. A request would bring those runs too
+    /// close together, so it repeats the check only while that has findings.
+    pub(crate) fn with_pauses(&self) -> Self {
+        Self {
+            needs_pauses: true,
+            ..self.clone()
         }
     }
 
@@ -86,6 +98,7 @@ impl Probes {
     ) {
         let (cx, report) = (Rc::clone(&self.cx), Rc::clone(&self.report));
         let check = Arc::new(Mutex::new(check));
+        let (mut turn, needs_pauses) = (cx.looks.join(), self.needs_pauses);
         runtime::spawn(async move {
             let mut has_warned = false;
             while !cx.is_stopping() {
@@ -112,7 +125,8 @@ impl Probes {
                         );
                     }
                 }
-                pause(has_findings).await;
+                turn.pause_or_rest(has_findings || !needs_pauses, pause(has_findings))
+                    .await;
             }
         });
     }

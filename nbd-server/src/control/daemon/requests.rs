@@ -74,7 +74,7 @@ impl Parts for Daemon {
     }
 
     fn follow_config(&self, before: &Config) {
-        self.observers.wake();
+        self.cx.looks.wake();
         self.scrub.follow_config();
         self.peers.follow_config(before);
     }
@@ -128,7 +128,7 @@ impl Daemon {
             }
             Request::Facts { anew } => {
                 if anew {
-                    self.observers.look_anew().await;
+                    tokio::join!(self.cx.looks.renew(), self.service.count_anew());
                 }
                 Ok(Response::Facts(self.facts().bounded()))
             }

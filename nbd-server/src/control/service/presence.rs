@@ -17,7 +17,7 @@ const UNEXPECTED_PERIOD: Duration = Duration::from_secs(60);
 
 pub(super) async fn watch(cx: Rc<Context>, state: Arc<Mutex<State>>) {
     let mut changed = cx.changes.subscribe();
-    let mut absent_since = None;
+    let (mut absent_since, mut turn) = (None, cx.looks.join());
     let expiry = || lock(&state).report.as_ref().map(|(expires, _)| *expires);
     while !cx.is_stopping() {
         let (config, node, view) = (cx.config(), cx.node(), cx.snapshot().view);
@@ -35,11 +35,16 @@ pub(super) async fn watch(cx: Rc<Context>, state: Arc<Mutex<State>>) {
             faults::no_auto_failover(severity, &node.resource, &node.name, is_primary)
         });
         cx.findings.set(SOURCE, Vec::from_iter(finding));
+        if config.failover.is_none() && valid_for.is_none() {
+            // The findings of the last report would outlast a revert. Clearing cannot fail.
+            let _ = cx.findings.set_of_program(SOURCE.to_owned(), &[], None);
+        }
         if is_absent || is_excused {
-            tokio::time::sleep(ABSENT_PERIOD).await;
+            turn.pause(tokio::time::sleep(ABSENT_PERIOD)).await;
         } else {
             let limit = valid_for.unwrap_or(UNEXPECTED_PERIOD);
-            let _ = tokio::time::timeout(limit, changed.changed()).await;
+            turn.pause(tokio::time::timeout(limit, changed.changed()))
+                .await;
         }
     }
 }

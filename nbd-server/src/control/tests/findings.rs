@@ -45,3 +45,29 @@ fn a_finding_reaches_other_hosts_until_it_is_cleared_or_expires() {
     set_findings(a, "test", &found, Some(Duration::ZERO)).unwrap();
     assert!(!report_of(a).unwrap().has(Code::DiskFull));
 }
+
+#[test]
+fn a_renewed_report_shows_each_step_of_protect_at_once() {
+    use crate::admin::feed::{self, Look};
+    use crate::node::protection::{lock_path, record_path};
+
+    let dir = TempDir::new().unwrap();
+    let config = config(&dir, 2);
+    let (daemon, node) = (Daemon::start(&config, 0), &config.nodes[0]);
+    healthy(&daemon);
+    let shows = |words: &str| {
+        let mut client = Client::connect_to(node).unwrap();
+        let report = feed::ask(&config, &mut client, Look::Anew).unwrap();
+        report.health_reason.contains(words)
+    };
+    assert!(!shows("protect"));
+    std::fs::create_dir_all(&node.data_dir).unwrap();
+    let lock = std::fs::File::create(lock_path(node)).unwrap();
+    lock.lock().unwrap();
+    std::fs::write(record_path(node), r#"{"step":"leaving"}"#).unwrap();
+    assert!(shows("protect --revert is running"));
+    lock.unlock().unwrap();
+    assert!(shows("protect --revert did not finish"));
+    std::fs::remove_file(record_path(node)).unwrap();
+    assert!(!shows("protect"));
+}

@@ -241,7 +241,10 @@ impl<'a> Login<'a> {
         arguments: &[&str],
         check: fn() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut command = self.command(&format!("exec {}", self.replctl(arguments)));
+        let mut command = self.command(&format!(
+            "export {NESTED}=1; exec {}",
+            self.replctl(arguments)
+        ));
         let status = programs::lock_as_input().and_then(|input| {
             let mut program = command.stdin(input).spawn()?;
             while program.try_wait()?.is_none() {
@@ -269,6 +272,14 @@ impl Drop for Login<'_> {
             let _ = programs::finish(&mut self.ssh(&["-Oexit"]), ANSWER);
         }
     }
+}
+
+/// Marks a verb that [`Login::watch`] has started. A released version would refuse an option.
+const NESTED: &str = "REPLICATOR_NESTED";
+
+/// Whether this process is one step of another command, which also takes the next steps.
+pub fn is_nested() -> bool {
+    std::env::var_os(NESTED).is_some()
 }
 
 /// Reads the output of `ssh -G`.

@@ -12,6 +12,9 @@ pub(super) struct Facts {
     /// The beginning of each command in a message.
     pub(super) replctl: String,
     pub(super) config_file: PathBuf,
+    /// Whether `adjust --all` runs this command, and goes on to the other hosts by itself.
+    #[serde(default)]
+    pub(super) is_nested: bool,
     pub(super) progress: Progress,
     /// Whether an unfinished run may have given its copies their final names.
     pub(super) has_published: bool,

@@ -103,6 +103,7 @@ fn state(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failure> {
         me: job.node.name.clone(),
         replctl: replctl(job.config),
         config_file: job.config.file.clone(),
+        is_nested: repl_base::nodes::ssh::is_nested(),
         progress: record.progress(),
         has_published: !record.copies.is_empty(),
         has_section,

@@ -342,7 +342,7 @@ fn an_unfinished_revert_has_one_command_and_shows_the_outage() {
             (file.step, file.storage_digest) = (Step::Leaving, None);
             file.not_loaded.insert("[service]".into())
         });
-        let finish = Advice::replctl(&scene.config, host, "finish it", "protect --undo --yes");
+        let finish = Advice::replctl(&scene.config, host, "finish it", "protect --revert --yes");
         let unfinished = Finding::new(Code::Unprotected, Severity::Degraded, "unfinished", "");
         let stopped = faults::no_auto_failover(Severity::Degraded, "pbx", host, host == "a");
         scene.finds(host, stopped);
@@ -353,7 +353,7 @@ fn an_unfinished_revert_has_one_command_and_shows_the_outage() {
         (scene.report(host).facts, scene.config.service) = (Some(facts), None);
         assert_eq!(
             scene.commands(),
-            [format!("{host}# replctl protect --undo --yes")]
+            [format!("{host}# replctl protect --revert --yes")]
         );
         assert_eq!(scene.verdict().health, health);
     }

@@ -37,7 +37,8 @@ fn in_maintenance_nobody_takes_over() {
 #[test]
 fn the_start_of_a_stopped_service_is_advised_only_with_a_primary() {
     let mut scene = ordered(faults::service_stopped, Phase::Stopped);
-    let summary = "a serves the disk, but the service is stopped; any one of the others may fail";
+    let summary =
+        "a serves the disk, but the service is stopped; the disk survives the loss of any one node";
     scene.is(Health::Degraded, 1, summary);
     assert_eq!(scene.commands(), ["a# replctl service start"]);
     scene.kill("a");
@@ -145,8 +146,7 @@ fn a_service_that_waits_for_its_next_attempt_is_down() {
         faults::service_retried(&scene.config, "a", "it hangs", 20),
     );
     scene.report("a").service_state.get_or_insert_default().down = true;
-    let summary =
-        "a serves the disk, but the service does not answer; any one of the others may fail";
+    let summary = "a serves the disk, but the service does not answer; the disk survives the loss of any one node";
     scene.is(Health::Down, 1, summary);
     assert_eq!(scene.commands().last().unwrap(), "a# replctl service start");
     scene.kill("w");
@@ -167,7 +167,7 @@ fn an_impairment_is_named_beside_a_dead_host_and_bars_nothing() {
         scene.is(
             Health::Degraded,
             1,
-            "a serves; any one of the others may fail",
+            "a serves; the cluster survives the loss of any one node",
         );
         assert!(scene.verdict().move_to("b").is_ok() && fitness::is_ready(scene.report("b")));
     }

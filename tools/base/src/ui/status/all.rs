@@ -135,18 +135,7 @@ fn unreachable_remarks(name: &str, why: &str, answers: &[Asked<'_>]) -> Vec<Stri
         format!("{node} says {}{reason}", peer.connection)
     };
     let others = views(name, answers).map(say);
-    [without_start(why).to_owned()]
-        .into_iter()
-        .chain(others)
-        .collect()
-}
-
-/// Removes an error's advice to start the node. Only the verdict knows whether it must stay off.
-fn without_start(error: &str) -> &str {
-    match error.rsplit_once("; ") {
-        Some((cause, advice)) if advice.contains("systemctl start") => cause,
-        _ => error,
-    }
+    [why.to_owned()].into_iter().chain(others).collect()
 }
 
 /// Returns the table of volumes, with the number of clients on each node.
@@ -205,18 +194,6 @@ fn progress(answers: &[Asked<'_>]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_remark_does_not_advise_the_start_of_a_node() {
-        let site = repl_testing::Site::new("ab");
-        let refused = std::io::ErrorKind::ConnectionRefused.into();
-        let why = nbd_server::admin::remote::unreachable(&refused, site.node(), Default::default());
-        let remarks = unreachable_remarks("a", &why, &[]).concat();
-        assert!(
-            remarks.contains("refused") && !remarks.contains("start"),
-            "{remarks}"
-        );
-    }
 
     /// Returns the reports of the Secondary pbx-b and the Primary pbx-a. Both are connected to pbx-c.
     fn reports() -> [Report; 2] {

@@ -270,13 +270,16 @@ fn configure_line(facts: &Facts) -> String {
 }
 
 fn drill_offer(facts: &Facts) -> String {
+    if facts.is_nested {
+        return String::new();
+    }
     let drill = facts.command("drill");
     format!("\n\nWhen all hosts are set up, prove that each can take over:\n  {drill}")
 }
 
 pub(super) fn outcome(facts: &Facts) -> String {
     let mut text = format!("The service on {} uses the replicated disk.", facts.me);
-    for peer in &facts.peers {
+    for peer in facts.peers.iter().filter(|_| !facts.is_nested) {
         if peer.service == Service::Unsupervised || !peer.has_same_section {
             let (name, protect) = (&peer.name, facts.command("protect"));
             text += &format!("\n\nNow on {name}, so that it can take over:\n  {protect}");

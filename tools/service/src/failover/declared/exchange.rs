@@ -1,7 +1,8 @@
 //! The state that the main loop shares with the threads of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,9 @@ use nbd_server::admin::service::CallShare;
 use repl_base::system::mutex::lock;
 
 use supervisor::{Check, Claim, Moment, Run};
+
+/// A younger forecast is not renewed, because that reads the server's store.
+const FORECAST_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The main loop's order to a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +54,10 @@ pub(super) struct Shared {
     pub(super) failed_check: BTreeSet<String>,
     /// The calls that would return, or why none is stored. `None` without `recover_calls`.
     pub(super) call_store: Option<Result<CallShare, String>>,
+    /// When the forecast in `call_store` was made. `None` while it is being renewed.
+    pub(super) forecast_at: Option<Instant>,
+    /// Requests that renewal.
+    pub(super) forecaster: Weak<Sender<()>>,
     /// When the probe last passed.
     pub(super) answered_at: Option<Instant>,
     /// The units that a thread is starting, each with the value of `restarts` that names the thread.
@@ -61,6 +69,26 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// Has the forecast renewed, unless it says that all of the `calls` just counted would return.
+    pub(super) fn follow_count(&mut self, calls: u32) {
+        if let Some(Ok(share)) = self.call_store
+            && (share.count, share.total) != (calls, calls)
+            && self
+                .forecast_at
+                .is_some_and(|at| at.elapsed() >= FORECAST_LIFETIME)
+            && self
+                .forecaster
+                .upgrade()
+                .is_some_and(|requests| requests.send(()).is_ok())
+        {
+            self.forecast_at = None;
+        }
+    }
+
+    pub(super) fn forecast(&self) -> Option<CallShare> {
+        self.forecast_at.and(self.call_store.clone()?.ok())
+    }
+
     pub(super) fn faulty_units(&self) -> BTreeSet<String> {
         &self.failed_check | &self.unstarted
     }
@@ -104,6 +132,8 @@ impl Exchange {
             is_still_starting: false,
             failed_check: BTreeSet::new(),
             call_store: None,
+            forecast_at: None,
+            forecaster: Weak::new(),
             answered_at: None,
             restarting: BTreeMap::new(),
             restarts: 0,
@@ -131,5 +161,26 @@ impl Exchange {
 
     pub(super) fn is_cancelled(&self) -> bool {
         self.order() != Order::Continue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forecast_that_the_count_puts_in_doubt_is_withheld_and_renewed_once() {
+        for (count, calls, is_renewed) in [(1, 1, false), (1, 2, true), (0, 1, true)] {
+            let (sender, requests) = std::sync::mpsc::channel();
+            let (sender, exchange) = (Arc::new(sender), Exchange::new(Run::Started, Vec::new()));
+            let mut shared = exchange.lock();
+            shared.call_store = Some(Ok(CallShare { count, total: 1 }));
+            shared.forecast_at = Some(Instant::now() - FORECAST_LIFETIME);
+            shared.forecaster = Arc::downgrade(&sender);
+            shared.follow_count(calls);
+            shared.follow_count(calls);
+            assert_eq!(requests.try_iter().count(), usize::from(is_renewed));
+            assert_eq!(shared.forecast().is_none(), is_renewed);
+        }
     }
 }

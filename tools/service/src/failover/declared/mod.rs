@@ -226,6 +226,9 @@ impl DeclaredService {
         }
         if let Some(current) = &self.current {
             let mut shared = current.exchange.lock();
+            if let Some(Ok(calls)) = view.count {
+                shared.follow_count(calls);
+            }
             (view.run, view.start_epoch) = (shared.progress(), current.start_epoch);
             (view.claims, view.check) = (shared.claims.clone(), shared.check.take());
             view.end = shared.failure.take().map(|how| End {
@@ -306,7 +309,7 @@ impl DeclaredService {
         report.recovers_calls = running
             .filter(|run| servers::recovering_unit(&run.declared.units).is_some())
             .map(|_| matches!(call_store, Some(Ok(_))));
-        report.returning_calls = call_store.clone().and_then(Result::ok);
+        report.returning_calls = running.and_then(|run| run.exchange.lock().forecast());
         let results = &self.continuity.results;
         results.add_to(&mut report.outages, Moment::now());
         let mut causes = Causes {

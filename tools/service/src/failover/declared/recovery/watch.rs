@@ -2,6 +2,7 @@
 //! Also ends the calls of which only one side was recovered.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -24,12 +25,14 @@ const FULL_LOOK: Duration = Duration::from_secs(60);
 
 /// Looks on a thread, until this value is dropped.
 pub(crate) struct StoreWatch {
-    _running: Sender<()>,
+    _running: Arc<Sender<()>>,
 }
 
 impl StoreWatch {
     pub(crate) fn start(exchange: &Exchange) -> Result<Self, String> {
-        let ((_running, ended), exchange) = (channel(), exchange.clone());
+        let ((sender, requests), exchange) = (channel(), exchange.clone());
+        let _running = Arc::new(sender);
+        exchange.lock().forecaster = Arc::downgrade(&_running);
         let run = std::thread::current();
         step::spawn("calls", move || {
             let (mut looks, mut was_well) = (Looks::default(), false);
@@ -42,7 +45,7 @@ impl StoreWatch {
                 // The first look can fall into the recovery.
                 let is_settled = is_whole || is_well && was_well;
                 if is_well || !was_well {
-                    exchange.tell(|shared| shared.call_store = Some(result));
+                    publish(&exchange, Some(result));
                     run.unpark();
                 }
                 was_well = is_well;
@@ -51,13 +54,30 @@ impl StoreWatch {
                 } else {
                     CONFIRM_PERIOD
                 };
-                if ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
-                    return;
+                // A request must not hasten the next look, which can end a waiting leg.
+                let due = Instant::now() + pause;
+                while let Some(left) = due.checked_duration_since(Instant::now()) {
+                    match requests.recv_timeout(left) {
+                        Ok(()) => {
+                            let forecast = is_well.then(|| looks.forecast());
+                            publish(&exchange, forecast.filter(Result::is_ok));
+                        }
+                        Err(RecvTimeoutError::Timeout) => break,
+                        Err(RecvTimeoutError::Disconnected) => return,
+                    }
                 }
             }
         })?;
         Ok(Self { _running })
     }
+}
+
+/// Without a `result`, the previous one stays.
+fn publish(exchange: &Exchange, result: Option<Result<CallShare, String>>) {
+    exchange.tell(|shared| {
+        shared.call_store = result.or(shared.call_store.take());
+        shared.forecast_at = Some(Instant::now());
+    });
 }
 
 /// Adds the faults that the next start would meet, and the remedy. A start mends all other faults.
@@ -80,6 +100,15 @@ struct Reading {
     returning: Vec<Vec<String>>,
 }
 
+impl Reading {
+    fn share_of(&self, live: &Legs, total: u32) -> CallShare {
+        let is_live = |ids: &&Vec<String>| ids.iter().all(|id| live.contains_key(id));
+        let count = u32::try_from(self.returning.iter().filter(is_live).count())
+            .map_or(total, |count| count.min(total));
+        CallShare { count, total }
+    }
+}
+
 #[derive(Default)]
 struct Looks {
     console: Console,
@@ -91,9 +120,26 @@ struct Looks {
 }
 
 impl Looks {
-    /// Returns the calls that would return.
+    /// Compares the server with its store, and returns the calls that would return.
     fn next(&mut self) -> Result<CallShare, String> {
-        let (store, known) = (Store::installed(), self.reading.take());
+        let known = self.reading.take();
+        let (live, total) = self.live_calls()?;
+        self.end_abandoned(&live)?;
+        let reading = self.read_store(known)?;
+        compare(&live, &reading.legs, &mut self.doubted)?;
+        Ok(self.reading.insert(reading).share_of(&live, total))
+    }
+
+    /// Like [`Self::next`], but ends no call and doubts no leg.
+    fn forecast(&mut self) -> Result<CallShare, String> {
+        let known = self.reading.take();
+        let (live, total) = self.live_calls()?;
+        let reading = self.read_store(known)?;
+        Ok(self.reading.insert(reading).share_of(&live, total))
+    }
+
+    /// Returns the server's legs, and its number of calls.
+    fn live_calls(&mut self) -> Result<(Legs, u32), String> {
         let live = self
             .console
             .legs()
@@ -102,14 +148,18 @@ impl Looks {
         let total = shown
             .and_then(|shown| self.console.count_in(&shown))
             .ok_or("FreeSWITCH does not count its calls")?;
-        self.end_abandoned(&live)?;
+        Ok((live, total))
+    }
+
+    fn read_store(&mut self, known: Option<Reading>) -> Result<Reading, String> {
+        let store = Store::installed();
         let changed_at = store.changed_at().ok_or(NOT_WRITTEN)?;
         let is_current = |known: &Reading| {
             known.changed_at == changed_at
                 && known.at.elapsed() < FULL_LOOK
                 && self.doubted.is_empty()
         };
-        let reading = match known.filter(is_current) {
+        Ok(match known.filter(is_current) {
             Some(known) => known,
             None => {
                 self.check_profiles()?;
@@ -124,13 +174,7 @@ impl Looks {
                         .collect(),
                 }
             }
-        };
-        compare(&live, &reading.legs, &mut self.doubted)?;
-        let is_live = |ids: &&Vec<String>| ids.iter().all(|id| live.contains_key(id));
-        let count = u32::try_from(reading.returning.iter().filter(is_live).count())
-            .map_or(total, |count| count.min(total));
-        self.reading = Some(reading);
-        Ok(CallShare { count, total })
+        })
     }
 
     fn end_abandoned(&mut self, live: &Legs) -> Result<(), String> {
