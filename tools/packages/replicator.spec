@@ -24,6 +24,11 @@ fence agent fence_repl; resource agents for Pacemaker are included.
 cp -a %{tree}/. %{buildroot}
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 
+%post
+if [ "$1" -gt 1 ]; then
+    echo 'replicator: running programs are not replaced. Run "replctl check" for the remaining steps of this update.'
+fi
+
 %files
 %license LICENSE-MIT LICENSE-APACHE
 %dir /etc/replicator

@@ -1,12 +1,13 @@
 #!/bin/bash
-# Protects Asterisk with a released version, and updates one machine after the other with "replctl
-# restart". The active host is a guest with the kernel's NBD client. A call with audio must outlive
+# Protects Asterisk with a released version, and updates one machine after the other as "replctl
+# check" says. The active host is a guest with the kernel's NBD client. A call with audio must outlive
 # the update, and an outage of the switch afterwards. RELEASED names the released commit.
 . "$(dirname "$0")/../lib.sh"
 . "$here/asterisk/site.sh"
 . "$here/asterisk/events.sh"
 RELEASED=${RELEASED:-1c358ee0}
 . "$here/release/released-build.sh"
+. "$here/release/update-steps.sh"
 
 # keeps_call LABEL COMMAND...
 keeps_call() {
@@ -20,6 +21,29 @@ keeps_call() {
     say "$1: the call is kept; longest silence $silence s"
 }
 runs_no_old_program() { on "$1" "! grep '/repl.* (deleted)' <(ls -l /proc/[0-9]*/exe 2> /dev/null)" >> "$T/commands.log"; }
+is_before_0_4() { [[ $commit == @(1c358ee0|31148070) ]]; }
+
+follow_check() {
+    install_product pbx-b
+    list_steps pbx-b
+    has_step "pbx-w runs an older version.*systemctl restart repl-witness"
+    install_product pbx-w
+    run pbx-w "systemctl restart repl-witness"
+    settle_site
+    take_step "running repld"
+    settle_site
+    install_product pbx-a
+    list_steps pbx-a
+    lacks_step "runs an older version"
+    has_step "holes"
+    [ "$commit" != 1c358ee0 ] || has_step "restart --only attach && replctl restart"
+    if is_before_0_4; then
+        grep -q "files carry" "$T/check.log" || die "check names no file to carry"
+        has_step 'spare_addresses = ."192.0.2.11:7789"'
+        take_step "endpoint for the probe"
+    fi
+    take_step "running repld"
+}
 
 need_site
 build_released
@@ -38,13 +62,23 @@ run pbx-a "grep '^/dev/nbd.* /var/lib/mysql ' /proc/mounts"
 say "$commit holds a call"
 
 mark=$(call_mark)
-keeps_call update update_site
+keeps_call update follow_check
 for n in pbx-a pbx-b pbx-w; do wait_for 5 "$n runs only the new programs" runs_no_old_program $n; done
-run pbx-a "grep 'need feature level 7' <(replctl files carry --yes 2>&1)"
-keeps_call feature-level run pbx-a "replctl upgrade"
-run pbx-a "replctl protect --yes && ! grep carry /etc/replicator/pbx.toml && grep /etc/odbc.ini <(replctl files carry --dry-run)"
+! is_before_0_4 || run pbx-a "grep 'need feature level 7' <(replctl files carry --yes 2>&1)"
+list_steps pbx-a
+take_step "feature level"
+keeps_call feature-level take_step "holes"
+! is_before_0_4 || run pbx-a "replctl protect --yes && ! grep carry /etc/replicator/pbx.toml && grep /etc/odbc.ini <(replctl files carry --dry-run)"
+run pbx-a "asterisk -rx 'pjsip show endpoints' | grep replicator-probe"
 # The units were started by the old version, and the new one must be able to silence them.
 keeps_call switch switch_off 6
+# The guest's kernel has refused real-time priority beside the old units. This step ends the call.
+if is_before_0_4; then
+    take_step "real-time priority"
+    wait_for 10 "Asterisk has its priority" on pbx-a "ps -o cls= -C asterisk | grep RR > /dev/null"
+    wait_for 30 "the cluster is ok" site_is_ok
+fi
+for n in pbx-a pbx-b; do has_no_steps $n; done
 
 run pbx-a "replctl move pbx-b"
 settle_site

@@ -43,7 +43,9 @@ DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/
 packages=$T/packages
 deb=$(echo "$packages"/replicator_*.deb)
 if [ -n "${SUITE:-}" ]; then
-    [ -z "$(rpm -qp --scripts "$packages"/*.rpm)" ] || die "the .rpm has scripts"
+    rpm -qp --scripts "$packages"/*.rpm > "$T/scripts"
+    grep -q "replctl check" "$T/scripts" || die "the .rpm does not point to replctl check"
+    ! grep -vxE "postinstall scriptlet .*|if . ..1. -gt 1 .; then| *echo '[^']*'|fi|" "$T/scripts" || die "the .rpm does more than that"
     said=$(lintian --allow-root "$deb" 2>&1) && [ -z "$said" ] || die "lintian: $said"
     say "packages are built, lintian has nothing to say"
 fi
@@ -128,6 +130,7 @@ echo "# mine" >> "$root/etc/replicator/example.toml"
 dpkg --install /next.deb
 [ "$("${inside[@]}" dpkg-query -W -f '${Version}' replicator)" = 99-1 ] || die "it was not upgraded"
 nothing_started "upgrading"
+grep -q "replctl check" "$T/dpkg.log" || die "the upgrade does not point to replctl check"
 goes_on "upgraded"
 ready || die "the new replctl does not get on with the old repld"
 tail -n 1 "$root/etc/replicator/example.toml" | grep -qx "# mine" || die "the upgrade lost what was changed in the config"

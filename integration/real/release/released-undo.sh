@@ -3,7 +3,7 @@
 # After each step, that version reads every point, and compares it with the image that was written.
 #
 #   RELEASED=COMMIT   the older version; the default is 0.4.0
-#   PACK=FILE         also packs that version's files, for integration/simulator/released
+#   PACK=FILE         only packs the files of the current version, for integration/simulator/released
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 [[ -w /dev/fuse && -w /dev/loop-control ]] || skip "no FUSE or no loop devices"
@@ -11,8 +11,10 @@ need nbdfuse
 scratch
 
 RELEASED=${RELEASED:-1ebca25f} . "$here/release/released-build.sh"
-build_released
+. "$here/release/update-steps.sh"
 names=(pbx-a) new=$bin old=$released/ci round=0
+if [ -n "${PACK:-}" ]; then old=$new; else build_released; fi
+on() { as_node "$@"; }
 
 # points KEY: prints that key of each point, oldest first
 points() {
@@ -90,6 +92,7 @@ kill9 pbx-a
 if [ -n "${PACK:-}" ]; then
     while read -r seq; do image_at "$seq"; done < "$T/points" > "$T/images"
     tar -cJSf "$PACK" -C "$T" points images -C pbx-a/data meta journal sums db.img undo.rings || die "tar"
+    exit
 fi
 
 start_with "$new"
@@ -100,9 +103,17 @@ kill9 pbx-a
 start_with "$old"
 overwrite 2 4
 check_points "back on $commit"
+install_programs "$old"
+bin=$T/sbin ctl pbx-a attach db "$T/device" --at "$(tail -n 1 "$T/before")" >> "$T/commands.log" 2>&1 || die "no point"
+install_programs "$new"
 kill9 pbx-a
 start_with "$new"
-ctl pbx-a upgrade || die "upgrade"
+list_steps pbx-a
+lacks_step ": run .*upgrade"
+take_step "serves the point"
+list_steps pbx-a
+take_step "feature level"
+has_no_steps pbx-a
 overwrite 4 4
 shares_data || die "the rings share no data after replctl upgrade"
 check_points "after replctl upgrade"

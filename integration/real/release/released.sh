@@ -2,7 +2,7 @@
 # Tests that released and current nodes form one cluster, so that hosts can be upgraded one by one.
 # Clients write throughout, and must find every acknowledged write.
 #
-# 1. All three nodes are upgraded, the Primary after moving the service.
+# 1. All three nodes are upgraded as `replctl check` says, the Primary after moving the service.
 # 2. Released nodes follow a new Primary, and then new nodes follow a released one. Each time, a
 #    node misses more data than the journal holds, all copies are verified, a node is fenced, and
 #    the Primary is killed.
@@ -19,6 +19,7 @@ need nbdcopy
 scratch
 
 . "$here/release/released-build.sh"
+. "$here/release/update-steps.sh"
 build_released
 is_early_build() { [ "$commit" = c70ab7e ]; }
 is_early_build || ENCRYPTED=1
@@ -165,13 +166,26 @@ with_undo() {
 saves() { ctl "$1" status --json | grep -q '"state": "saving"'; }
 too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version"; }
 
-by old cluster 16MiB db=24MiB
+on() { as_node "$@"; }
+systemctl() { [ "$*" = "restart repld@pbx" ] && install new "$checked"; }
+
+install_programs "$released/ci"
+bin=$T/sbin cluster 16MiB db=24MiB
 by old promote pbx-a
 begin_load
 goes_on "at the start"
-install new pbx-c
-install new pbx-b
+list_steps pbx-c
+has_step "repld runs from $T/sbin/repld, which is an older version"
+install_programs "$bin"
+for n in pbx-c pbx-b; do
+    list_steps $n
+    take_step "running repld"
+    has_everything $n
+done
 move pbx-b
+list_steps pbx-b
+has_step "pbx-a runs an older version"
+lacks_step 'running repld\|pbx-c\|: run '
 refuses_upgrade pbx-a
 is_early_build || wait_for 30 "old and new nodes encrypt" encrypts pbx-b
 with_undo install new pbx-a
@@ -197,7 +211,9 @@ has_everything pbx-a
 wait_for 30 "pbx-a has undo points again" saves pbx-a
 say "a new node has taken over from it"
 
-ctl pbx-b upgrade || die "upgrade"
+list_steps pbx-b
+take_step "feature level"
+has_no_steps pbx-b
 take_lease | grep -q '"export":"db@' || die "no write lease after the upgrade"
 ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q '"done"' || die "no restart after the upgrade"
 wait_for 120 "pbx-b has restarted in place" has_restarted

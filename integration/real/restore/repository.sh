@@ -61,7 +61,10 @@ released() {
     a backup
     count_is 4
     refused "nothing was changed" backup --adopt unknown
+    ctl pbx-a check > "$T/said.log" 2>&1
+    says "backup --adopt unknown .update-step"
     a backup --adopt unknown <<< pbx
+    ! grep "adopt unknown" <(ctl pbx-a check 2>&1) || die "check still asks for the adoption"
     a backup
     count_is 3
 }

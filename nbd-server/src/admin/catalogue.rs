@@ -165,6 +165,7 @@ codes! {
     NotConnected "not-connected",
     LostPackets "lost-packets",
     PartlyEncrypted "partly-encrypted",
+    UpdateStep "update-step",
 }
 
 impl Code {

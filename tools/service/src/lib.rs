@@ -25,3 +25,4 @@ pub mod systems;
 pub mod ties;
 pub mod unapplied;
 pub mod uncopied;
+mod update_step;

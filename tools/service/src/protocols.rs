@@ -9,9 +9,11 @@ pub(crate) mod postgresql;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 
+use nbd_server::internal::config::Declared;
 use servers::{Phone, PhoneProtocol, Question};
 
 use crate::offer::Answers;
+use crate::update_step::Step;
 
 /// Returns the value of `probe` that suits the server's settings.
 pub fn default_probe(phone: &Phone, ip: IpAddr) -> String {
@@ -62,6 +64,26 @@ pub(crate) fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
         }
     };
     phones.into_iter().map(console).collect()
+}
+
+/// Returns the steps that the service's phone servers need after an update. The kernel is known to
+/// grant real-time priority from `real_time_since_ms` after the boot.
+pub(crate) fn update_steps(
+    service: &Declared,
+    is_active: bool,
+    real_time_since_ms: Option<u64>,
+) -> Vec<Step> {
+    let mut phones =
+        Vec::from_iter(servers::among(&service.units).filter_map(|own| own.phone.as_ref()));
+    phones.dedup();
+    let steps = |phone: &Phone| match (&phone.protocol, phone.pjsip_directory) {
+        (PhoneProtocol::Asterisk, Some(dir)) if is_active => {
+            asterisk::update::steps(service, dir.as_ref(), real_time_since_ms)
+        }
+        (PhoneProtocol::Asterisk, _) => Vec::new(),
+        (PhoneProtocol::Freeswitch, _) => freeswitch::update::steps(is_active),
+    };
+    phones.into_iter().flat_map(steps).collect()
 }
 
 /// Returns the number at the start of the last line that has one and contains `noun`.

@@ -7,22 +7,13 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Probe;
 use repl_base::system::anchor::Anchor;
-use repl_service::protocols::asterisk::transports;
+use repl_service::protocols::asterisk::transports::{
+    self, PROBE_ENDPOINT as NAME, PROBE_SECTION as SECTION,
+};
 use repl_service::systems;
 
 use super::job::Job;
 use super::transfer;
-
-const NAME: &str = "replicator-probe";
-/// The context does not exist, so the endpoint cannot make calls.
-const SECTION: &str = "
-; Added by replctl protect, so that Asterisk does not log its probe.
-[replicator-probe]
-type = endpoint
-context = replicator-probe
-deny = 0.0.0.0/0,::/0
-permit = 127.0.0.1,::1
-";
 
 fn directories(job: &Job<'_>) -> impl Iterator<Item = PathBuf> {
     systems::pjsip_directories(&job.service.units).map(Path::to_owned)

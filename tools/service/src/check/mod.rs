@@ -19,6 +19,7 @@ mod services;
 mod start;
 mod tls;
 mod undo;
+mod update;
 
 use std::fmt;
 use std::io::IsTerminal;
@@ -130,6 +131,7 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         ),
     )];
     findings.extend(tls::check(config, node));
+    let mut adoption = None;
     // A test write to a hung disk would never return.
     if !report
         .as_ref()
@@ -142,7 +144,10 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             running,
         ));
         findings.extend(undo::check(config, node, report.as_ref()));
-        findings.extend(repository::check(config, node));
+        if let Some((line, step)) = repository::check(config, node) {
+            findings.push(line);
+            adoption = step;
+        }
     }
     if let Some(text) = repl_base::system::host::denial(&node.admin_socket()) {
         // The program that has this node's addresses may be its own `repld`.
@@ -158,16 +163,21 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         replies.join().unwrap_or_default()
     });
     findings.extend(cluster::check(config, node, &replies, &findings));
+    let mut steps = update::steps(config, node, report.as_ref(), &replies);
+    steps.extend(adoption);
 
-    let mut text: String = findings
-        .iter()
-        .map(|finding| format!("{finding}\n"))
-        .collect();
+    let is_terminal = std::io::stdout().is_terminal();
+    let mut text = readable(String::from_iter(
+        findings.iter().map(|finding| format!("{finding}\n")),
+    ));
+    text.extend(steps.iter().map(|step| update::shown(step, is_terminal)));
     // Only a terminal gets the hint: scripts expect every line to be a finding.
-    if std::io::stdout().is_terminal() {
-        text += &explain::hint_for(&[], findings.iter().filter_map(|f| f.code));
+    if is_terminal {
+        let codes = findings.iter().filter_map(|f| f.code);
+        let codes = codes.chain(steps.first().map(|_| Code::UpdateStep));
+        text += &readable(explain::hint_for(&[], codes));
     }
-    print(&readable(text))?;
+    print(&text)?;
     match texts(&findings, Mark::Fail).as_slice() {
         [] => Ok(()),
         [only] => Err(Failure::Failed(only.clone())),

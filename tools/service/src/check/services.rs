@@ -18,7 +18,7 @@ use crate::failover::audit::Subject;
 use crate::failover::{containers, is_set_up, listeners};
 use crate::files::carry::proposal;
 use crate::files::class::Site;
-use crate::files::footprint::Footprint;
+use crate::files::footprint::{Footprint, build};
 use crate::ties::{self, Data};
 
 pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
@@ -126,7 +126,10 @@ pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Line> {
 pub(super) fn check_files(service: &Declared, node: &Node) -> Vec<Line> {
     let others = listeners::notices(service).into_iter();
     let mut lines = Vec::from_iter(others.map(|text| warning("service", Code::OtherServer, text)));
-    if let Some(footprint) = Footprint::load(node).filter(|_| is_set_up(node)) {
+    if is_set_up(node) {
+        // The `auto-failover` of 0.3.0 records no footprint.
+        let footprint =
+            Footprint::load(node).unwrap_or_else(|| build::at_present(Site { node, service }));
         let known = proposal::propose(
             Site { node, service },
             &footprint,

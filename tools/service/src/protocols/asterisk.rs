@@ -3,6 +3,7 @@
 pub(super) mod console;
 pub(super) mod offer;
 pub mod transports;
+pub(super) mod update;
 
 use std::path::{Path, PathBuf};
 

@@ -11,6 +11,7 @@ pub(crate) mod returns;
 mod row;
 pub mod settings;
 pub mod store;
+pub(super) mod update;
 mod xml;
 
 use nbd_server::internal::config::Declared;

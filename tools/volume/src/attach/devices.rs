@@ -14,6 +14,9 @@ use super::holder::{self, control};
 use super::state::State;
 use super::{Method, server};
 
+const NO_LEASE: &str =
+    "has no write lease: run replctl upgrade, then detach it and attach it again";
+
 /// Returns the attached devices of the `repld` at `socket`, each with its volume.
 pub(super) fn records(socket: &Path) -> impl Iterator<Item = (State, String)> {
     State::all().filter_map(move |state| {
@@ -73,6 +76,14 @@ pub fn devices(socket: &Path) -> Vec<Device> {
     working_devices(records(socket))
 }
 
+/// Returns the devices that cannot reconnect only because they were attached below feature level 2.
+pub fn without_lease(socket: &Path) -> Vec<PathBuf> {
+    let states = records(socket).map(|(state, _)| state);
+    let found =
+        states.filter(|state| state.failure().is_none() && obstacle(state) == Some(NO_LEASE));
+    found.map(|state| state.device().to_owned()).collect()
+}
+
 fn working_devices(records: impl Iterator<Item = (State, String)>) -> Vec<Device> {
     let working = records.filter(|(state, _)| state.failure().is_none());
     let describe = |(state, volume): (State, String)| Device {
@@ -97,7 +108,7 @@ fn obstacle(state: &State) -> Option<&'static str> {
         None if Attachment::of(state).is_some() => {
             "cannot reconnect, because the kernel has no NBD over netlink here: detach it"
         }
-        None => "has no write lease: run replctl upgrade, then detach it and attach it again",
+        None => NO_LEASE,
     })
 }
 

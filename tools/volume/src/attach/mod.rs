@@ -67,6 +67,7 @@ pub use choice::{device_for, fail, lease_number, reconnects, why_fuse, works};
 pub use detach::{DetachArgs, detach};
 pub use devices::{
     Attached, attached, devices, fail_waiting, holder_obstacles, in_use, replace_holders,
+    without_lease,
 };
 pub use growth::{check_growable, follow_resize};
 pub use holder::{HoldArgs, hold};

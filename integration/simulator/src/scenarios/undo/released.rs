@@ -251,14 +251,15 @@ impl<'a> Host<'a> {
 
 #[test]
 fn the_points_of_each_release_survive_a_power_cut_at_every_operation_of_an_upgrade() {
-    // These are the preview of 0.3.0, 0.3.0 and 0.4.0. Earlier releases have no undo file.
-    for commit in ["1ebca25f", "1c358ee0", "31148070"] {
+    // These are the preview of 0.3.0 and all later releases. Earlier releases have no undo file.
+    for commit in ["1ebca25f", "1c358ee0", "31148070", "0.5.0"] {
         let release = Release::unpack(commit);
         let mut whole = Host::new(&release, u64::MAX);
         whole.check_points();
         whole.upgrade().unwrap();
         whole.check_points();
-        assert_eq!(whole.sharing_chunks, 2);
+        // The rings of 0.5.0 share the data of the first write too.
+        assert_eq!(whole.sharing_chunks, 2 + u64::from(commit == "0.5.0"));
         for completions in in_shard(0..u64::MAX - whole.completions_left) {
             println!("{commit}: the power fails after {completions} operations");
             let mut host = Host::new(&release, completions);

@@ -184,6 +184,17 @@ pub(super) fn add_configured(dir: &Path, answers: &mut Answers) {
     }
 }
 
+pub const PROBE_ENDPOINT: &str = "replicator-probe";
+/// The context does not exist, so the endpoint cannot make calls.
+pub const PROBE_SECTION: &str = "
+; Added by replctl protect, so that Asterisk does not log its probe.
+[replicator-probe]
+type = endpoint
+context = replicator-probe
+deny = 0.0.0.0/0,::/0
+permit = 127.0.0.1,::1
+";
+
 /// Returns the file to which a section `name` should be added. Returns `None` if that section exists,
 /// or if PJSIP has no transport.
 pub fn file_for_section(dir: &Path, name: &str) -> Option<PathBuf> {

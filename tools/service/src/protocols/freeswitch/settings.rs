@@ -231,7 +231,16 @@ impl Settings {
                 vars.set_variable(Purpose::Address, name, &ip.to_string())?;
             }
         }
-        // A silenced server would notice that its address is gone, and end all calls to take another.
+        self.keep_address()
+    }
+
+    /// Whether the files lack the setting of [`Self::keep_address`].
+    pub(super) fn follows_address(mut self) -> bool {
+        self.keep_address().is_ok() && self.files.iter().any(|file| file.text != file.saved)
+    }
+
+    /// A silenced server would notice that its address is gone, and end all calls to take another.
+    fn keep_address(&mut self) -> Result<(), String> {
         let stays = ("auto-restart", "false");
         if !self
             .file(SOFIA)?

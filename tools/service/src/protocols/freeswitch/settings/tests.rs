@@ -141,3 +141,14 @@ fn a_link_that_another_account_could_make_is_not_followed() {
         FILES[3].1
     );
 }
+
+#[test]
+fn only_settings_without_the_lines_of_protect_need_an_update() {
+    let dir = site(|text| text.into());
+    let read = || Settings::read(dir.path()).unwrap();
+    assert!(read().follows_address());
+    let mut settings = read();
+    settings.listen_on(&[]).unwrap();
+    settings.save().unwrap();
+    assert!(!read().follows_address());
+}

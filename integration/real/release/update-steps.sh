@@ -1,0 +1,33 @@
+# shellcheck shell=bash disable=SC2154
+# Follows the steps that `replctl check` prints after an update. The script that sources this file
+# defines `on HOST COMMAND`.
+
+# list_steps HOST: the other functions use this list
+list_steps() {
+    checked=$1
+    on "$1" "replctl check" > "$T/check.log" 2>&1 || die "check fails on $1: $(cat "$T/check.log")"
+    sed -n 's/^WARN  update *\(.*\) \[update-step\]$/\1/p' "$T/check.log" | tee -a "$T/commands.log" > "$T/steps"
+}
+has_step() { grep -q -- "$1" "$T/steps" || die "$checked has no step '$1': $(cat "$T/steps")"; }
+lacks_step() { ! grep -- "$1" "$T/steps" || die "$checked still has these steps"; }
+has_no_steps() { list_steps "$1" && lacks_step .; }
+
+# take_step PATTERN: runs the command of that step, as it was printed
+take_step() {
+    local command
+    has_step "$1.*: run "
+    command=$(sed -n "/$1/s/.*: run //p" "$T/steps")
+    say "$checked# $command"
+    on "$checked" "$command" >> "$T/commands.log" 2>&1 || die "that step has failed"
+}
+
+# For nodes that share one machine. install_programs DIRECTORY replaces the files in $T/sbin, as a
+# package does.
+install_programs() { command install -D -t "$T/sbin" "$1"/{repld,replctl} || die "install"; }
+# as_node NODE COMMAND: runs a printed command for that node
+as_node() {
+    local node=$1
+    # shellcheck disable=SC2317
+    replctl() { [ "$1" != --config ] || shift 2; ctl "$node" "$@"; }
+    eval "$2"
+}
