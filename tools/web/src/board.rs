@@ -74,9 +74,11 @@ impl Board {
         }
         viewed.until = now + VIEW_LASTS;
         self.viewed.send_replace(viewed);
-        let is_known = |info: &NodeInfo| info.disk.is_some() && info.host.is_some();
+        let is_known = |(node, info): (&Node, &NodeInfo)| {
+            info.disk.is_some() && (info.host.is_some() || node.runs_repl_witness())
+        };
         let mut infos = self.infos.subscribe();
-        let known = infos.wait_for(|infos| infos.iter().all(is_known));
+        let known = infos.wait_for(|infos| self.config.nodes.iter().zip(infos).all(is_known));
         // Slower answers come with a later update.
         let _ = timeout_at(viewed.since + FIRST_ANSWERS, known).await;
         self.infos.borrow().clone()

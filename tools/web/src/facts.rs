@@ -86,6 +86,22 @@ pub(super) struct Line {
     pub(super) time: String,
     pub(super) weight: Weight,
     pub(super) text: String,
+    /// The length of the service's outage whose end this line reports. 0.4.0 does not send it.
+    pub(super) outage_ms: Option<u64>,
+    /// How long the reported state lasted, if it has ended. 0.4.0 does not send it.
+    pub(super) lasted_ms: Option<u64>,
+}
+
+impl Line {
+    pub(super) fn new(time: String, weight: Weight, text: String) -> Self {
+        Self {
+            time,
+            weight,
+            text,
+            outage_ms: None,
+            lasted_ms: None,
+        }
+    }
 }
 
 /// The severity of a history entry, in ascending order.
@@ -96,7 +112,7 @@ pub(super) enum Weight {
     Note,
     /// A problem has cleared.
     Good,
-    /// A node became Primary.
+    /// A node became Primary, or the service was moved as planned.
     Move,
     /// Redundancy was lost, or I/O is suspended.
     Warn,

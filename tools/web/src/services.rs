@@ -210,7 +210,12 @@ fn by_systemd(name: &str, answer: &str, now_us: u64) -> Service {
     Service {
         name: name.to_owned(),
         state,
-        detail: format!("{active} ({sub})"),
+        detail: match (active, sub) {
+            ("active", "running") => "running".to_owned(),
+            ("inactive", "dead") => "stopped".to_owned(),
+            ("failed", "failed") => "failed".to_owned(),
+            _ => format!("{active} ({sub})"),
+        },
         seconds: (since > 0).then(|| now_us.saturating_sub(since) / 1_000_000),
         actions: actions(state, true, true),
     }
@@ -332,7 +337,7 @@ mod tests {
         let runs = service("active", "running");
         assert_eq!(
             (runs.state, runs.detail.as_str(), runs.seconds),
-            (State::Runs, "active (running)", Some(60))
+            (State::Runs, "running", Some(60))
         );
         assert_eq!(runs.actions, [Action::Restart, Action::Stop]);
         assert_eq!(service("inactive", "dead").actions, [Action::Start]);

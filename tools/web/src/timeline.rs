@@ -63,13 +63,20 @@ fn lines(events: &[Event]) -> impl DoubleEndedIterator<Item = Line> + use<> {
     lines.into_iter().flatten()
 }
 
+/// Tells a planned move from a failure. A stored event has the cause only as text.
+fn outage_weight(text: &str) -> Weight {
+    match text.ends_with(": a planned move") {
+        true => Weight::Move,
+        false => Weight::Warn,
+    }
+}
+
 impl Past {
     fn tell(&mut self, event: &Event, lines: &mut Vec<Option<Line>>) {
         let text = |key: &str| event.changes.get(key).and_then(Value::as_str);
         let number = |key: &str| event.changes.get(key).and_then(Value::as_u64);
         let mut say = |weight, words: String| {
-            let (time, text) = (event.time.clone(), words);
-            lines.push(Some(Line { time, weight, text }));
+            lines.push(Some(Line::new(event.time.clone(), weight, words)));
         };
         match event.what {
             EventObject::Resource => {
@@ -86,9 +93,6 @@ impl Past {
                             None => format!("command {command}: {outcome}"),
                         },
                     );
-                }
-                if let Some(outage) = text("outage") {
-                    say(Weight::Warn, outage.to_owned());
                 }
                 if let Some(role) = text("role") {
                     let is_primary = role == Role::Primary.as_str();
@@ -127,6 +131,12 @@ impl Past {
                 }
                 if let Some(result) = text("verified") {
                     say(Weight::Note, format!("verification finished: {result}"));
+                }
+                if let Some(outage) = text("outage") {
+                    lines.push(Some(Line {
+                        outage_ms: number("outage_ms"),
+                        ..Line::new(event.time.clone(), outage_weight(outage), outage.to_owned())
+                    }));
                 }
                 if let Some(epoch) = number("epoch") {
                     self.is_new = epoch == 0;
@@ -210,6 +220,9 @@ impl Past {
         let lasted = now
             .zip(last.since)
             .and_then(|(now, since)| now.duration_since(since).ok());
+        if let Some(line) = last.line.and_then(|index| lines[index].as_mut()) {
+            line.lasted_ms = lasted.and_then(|time| time.as_millis().try_into().ok());
+        }
         let before = match (lasted, last.line) {
             (Some(lasted), Some(line)) if lasted < BRIEF => {
                 lines[line] = None;
@@ -221,8 +234,7 @@ impl Past {
         // does not.
         let is_news = (weight != before || weight != Weight::Good) && !words.is_empty();
         let line = is_news.then(|| {
-            let (time, text) = (event.time.clone(), words);
-            lines.push(Some(Line { time, weight, text }));
+            lines.push(Some(Line::new(event.time.clone(), weight, words)));
             lines.len() - 1
         });
         let trouble = Trouble {
@@ -375,6 +387,30 @@ mod tests {
         };
         assert!(pause(1).is_empty());
         assert_eq!(pause(2), ["I/O is suspended (quorum)", "I/O resumed"]);
+    }
+
+    #[test]
+    fn outages_and_ended_states_have_their_length() {
+        let outage = |second, text| {
+            let mut event = change(second, "outage", text);
+            event.changes.insert("outage_ms".into(), 900.into());
+            event
+        };
+        let lines = timeline(&[
+            change(0, "health", "degraded"),
+            change(3, "health", "down"),
+            outage(4, "moved: a planned move"),
+            outage(9, "moved: pbx-a stopped answering"),
+        ]);
+        assert_eq!(
+            Vec::from_iter(lines.iter().map(|l| (l.weight, l.outage_ms, l.lasted_ms))),
+            [
+                (Weight::Warn, Some(900), None),
+                (Weight::Move, Some(900), None),
+                (Weight::Bad, None, None),
+                (Weight::Warn, None, Some(3000))
+            ]
+        );
     }
 
     #[test]

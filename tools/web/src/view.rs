@@ -11,13 +11,15 @@ mod phones;
 mod service;
 #[cfg(test)]
 mod tests;
+mod text;
 mod undo;
 mod verdict;
 
 use maud::{DOCTYPE, Markup, html};
-use nbd_server::admin::Status;
+use nbd_server::admin::{Report, Status};
 use nbd_server::internal::admin::primary_among;
 
+use self::text::name;
 use super::board::{Board, NodeInfo};
 use super::sessions::{IDLE, Session};
 
@@ -37,14 +39,16 @@ fn status(info: &NodeInfo) -> Option<&Status> {
     Some(info.disk.as_ref()?.as_ref().ok()?)
 }
 
+/// Returns the reports of the nodes that answered.
+fn reports(infos: &[NodeInfo]) -> impl Iterator<Item = &Report> {
+    infos
+        .iter()
+        .filter_map(|info| info.disk.as_ref()?.as_deref().ok())
+}
+
 /// Returns the Primary's status.
 fn primary(infos: &[NodeInfo]) -> Option<&Status> {
     primary_among(infos.iter().filter_map(status), |status| status)
-}
-
-/// Renders user-supplied text, with its text direction isolated.
-fn name(text: &str) -> Markup {
-    html! { bdi { (text) } }
 }
 
 /// Renders a UTC timestamp. The script converts it to the browser's time zone.
@@ -68,8 +72,8 @@ pub(super) fn parts(
         ("verdict", verdict::part(board, infos)),
         ("nodes", nodes::part(board, infos, controls)),
         ("service", service::part(board, infos, controls)),
-        ("charts", charts::part(infos)),
         ("disk", disk::part(board, infos)),
+        ("charts", charts::part(infos)),
         ("history", history::part(board, infos)),
         ("undo", undo::part(&board.config, infos)),
         ("phones", phones::part(board, infos)),

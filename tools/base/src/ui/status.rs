@@ -22,6 +22,8 @@ mod tests;
 mod top;
 mod undo;
 pub use all::{Asked, all};
+pub use backup::line as backup_line;
+pub use served::drill as drill_line;
 pub use top::{latency, number, top};
 
 #[derive(Clone, Copy)]

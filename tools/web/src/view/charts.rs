@@ -1,4 +1,5 @@
-//! Renders the last hour as small bar charts, with one bar for each minute.
+//! Renders the last hour as small bar charts, with one bar for each minute. After a start, the
+//! charts cover only the measured time.
 //!
 //! The nodes' minutes are added up by their age. So a chart continues across a move of the service,
 //! and needs no common clock.
@@ -15,6 +16,8 @@ use crate::board::NodeInfo;
 const HEIGHT: f64 = 100.0;
 /// The height of a bar for zero. A minute without a measurement has no bar.
 const BAR_MIN: f64 = 2.0;
+/// The shortest period of a chart, which limits the width of a bar.
+const MINUTES_MIN: usize = 5;
 
 struct Chart {
     title: &'static str,
@@ -71,11 +74,13 @@ pub(super) fn part(infos: &[NodeInfo]) -> Markup {
         let nodes = infos.iter().filter_map(|info| info.last_hour.get(age));
         Vec::from_iter(nodes.filter(|minute| minute.time_ms > 0).copied())
     }));
+    let Some(oldest) = minutes.iter().rposition(|nodes| !nodes.is_empty()) else {
+        return html! {};
+    };
+    let minutes = &minutes[..MINUTES_MIN.max(oldest + 1)];
     html! {
-        @if minutes.iter().any(|nodes| !nodes.is_empty()) {
-            h2 { "Last hour" }
-            div.charts { @for chart in &CHARTS { (figure(chart, &minutes)) } }
-        }
+        h2 { "Disk load " span.count { "last " (minutes.len()) " minutes" } }
+        div.charts { @for chart in &CHARTS { (figure(chart, minutes)) } }
     }
 }
 
@@ -87,12 +92,12 @@ fn figure(chart: &Chart, minutes: &[Vec<Minute>]) -> Markup {
     html! {
         figure {
             figcaption { span { (chart.title) } strong { (text(values[0])) } }
-            svg viewBox={ "0 0 " (MINUTES) " " (HEIGHT) } preserveAspectRatio="none" role="img"
-                aria-label={ (chart.title) " in the last hour, peak " (text(peak)) } {
+            svg viewBox={ "0 0 " (values.len()) " " (HEIGHT) } preserveAspectRatio="none" role="img"
+                aria-label={ (chart.title) ", peak " (text(peak)) } {
                 @for (age, value) in values.iter().enumerate() {
                     @if let Some(value) = *value {
                         @let height = (value / top * HEIGHT).round().max(BAR_MIN);
-                        rect x=(MINUTES - 1 - age) y=(HEIGHT - height) width="0.8" height=(height) {
+                        rect x=(values.len() - 1 - age) y=(HEIGHT - height) width="0.8" height=(height) {
                             title { (age) " min ago: " (text(Some(value))) }
                         }
                     }
@@ -127,6 +132,14 @@ mod tests {
         for (age, height, rate) in [(0, 25, 1), (1, 50, 2), (2, 100, 4)] {
             let bar = format!("height=\"{height}\"><title>{age} min ago: {rate}/s");
             assert!(page.contains(&bar), "{page}");
+        }
+        for (measured, shown) in [(1, 5), (9, 9), (61, 60)] {
+            let page = part(&[node(&vec![1; measured])]).into_string();
+            let (title, newest) = (
+                format!("last {shown} minutes"),
+                format!(" x=\"{}\"", shown - 1),
+            );
+            repl_testing::assert_contains(&page, &[&title, &newest, &format!("0 0 {shown} 100")]);
         }
         assert!(!page.contains("3 min ago") && !page.contains("NaN"));
         assert_eq!(part(&[node(&[])]).into_string(), "");

@@ -1,12 +1,14 @@
-//! Renders the disk section: volumes, attached clients, replication state and verifications.
+//! Renders the disk section: volumes, attached clients, replication, backups and verifications.
 
 use maud::{Markup, html};
 use nbd_server::admin::{Connection, DiskState, PeerStatus, Replication, Status, VerifyStatus};
 use nbd_server::config::size;
 use nbd_server::internal::admin::FileSystem;
+use repl_base::ui::status::backup_line;
 
 use super::nodes::disk_class;
-use super::{name, primary, status, time};
+use super::text::status_line;
+use super::{name, primary, reports, status, time};
 use crate::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
@@ -25,6 +27,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
             Some(told) => {
                 (volumes(told, seen.is_some(), board, infos))
                 @if let Some(primary) = seen { (replication(primary)) }
+                (status_line(&backup_line(reports(infos))))
                 (verification(&told.verify, infos))
             }
         }
@@ -50,8 +53,10 @@ fn volumes(told: &Status, is_primary: bool, board: &Board, infos: &[NodeInfo]) -
                             Some(count) => { (count) " clients on " (name(&told.node)) }
                         }
                         @for attached in attached.iter().filter(|attached| attached.volume == volume.name) {
-                            ": " (attached.device)
-                            @if let Some(place) = attached.mounted.first() { " at " (name(place)) }
+                            @match attached.mounted.first() {
+                                Some(place) => span title=(attached.device) { ", mounted at " (name(place)) },
+                                None => { ": " (attached.device) }
+                            }
                             @if attached.mounted.len() > 1 { " and " (attached.mounted.len() - 1) " more" }
                         }
                     }
@@ -65,8 +70,9 @@ fn volumes(told: &Status, is_primary: bool, board: &Board, infos: &[NodeInfo]) -
 
 /// Renders the use of each file system that is mounted from a volume, on any host.
 fn usage(volume: &str, infos: &[NodeInfo]) -> Markup {
-    let reports = infos.iter().flat_map(|info| &info.disk).flatten();
-    let all = reports.flat_map(|report| &report.file_systems).flatten();
+    let all = reports(infos)
+        .flat_map(|report| &report.file_systems)
+        .flatten();
     let mounted = Vec::from_iter(all.filter(|used| used.volume == volume));
     let class = |percent| match percent {
         FileSystem::FULL_PERCENT.. => "bad",
@@ -78,8 +84,9 @@ fn usage(volume: &str, infos: &[NodeInfo]) -> Markup {
             span class={ "usage " (class(used.percent())) } {
                 (bar("use", used.percent().into()))
                 @if mounted.len() > 1 { (name(&used.mount_point)) ": " }
-                (size::text(used.used_bytes)) " used (" (used.bytes_percent()) "%), "
-                (size::text(used.available_bytes)) " free, " (used.inodes_percent()) "% of the inodes used"
+                span.word { (size::text(used.used_bytes)) " used (" (used.bytes_percent()) "%)," } " "
+                span.word { (size::text(used.available_bytes)) " free" }
+                @if used.inodes_percent() > used.bytes_percent() { ", " (used.inodes_percent()) "% of the inodes used" }
             }
         }
     }
@@ -142,9 +149,9 @@ fn link(primary: &Status, peer: &PeerStatus) -> Markup {
             (peer.connection.as_str())
             @if peer.connection == Connection::Connected {
                 ", " (peer.replication.as_str())
-                @if let Some(behind) = peer.behind_bytes.filter(|bytes| *bytes > 0) { ", " (size::text(behind)) " behind" }
+                @if let Some(behind) = peer.behind_bytes.filter(|bytes| *bytes > 0) { ", " span.word { (size::text(behind)) " behind" } }
             }
-            @if let Some(reason) = &peer.connection_reason { ": " (reason) }
+            @if let Some(reason) = &peer.connection_reason { ": " (name(reason)) }
         }
         @if let Some(left) = peer.sync_left_bytes { (resync(peer, left)) }
     }
@@ -155,8 +162,8 @@ fn resync(peer: &PeerStatus, left: u64) -> Markup {
     html! {
         (bar("resync", percent))
         span.progress {
-            "resync " (format!("{percent:.1}%")) ", " (size::text(left)) " left"
-            @if let Some(pace) = peer.sync_bytes_per_second { ", " (size::text(pace)) " per second" }
+            "resync " (format!("{percent:.1}%")) ", " span.word { (size::text(left)) " left" }
+            @if let Some(pace) = peer.sync_bytes_per_second { ", " span.word { (size::text(pace)) " per second" } }
             @if let Some(s) = peer.sync_seconds_left { ", " (format!("{}:{:02}:{:02}", s / 3600, s / 60 % 60, s % 60)) " to go" }
         }
     }

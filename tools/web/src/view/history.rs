@@ -1,4 +1,5 @@
-//! Renders the merged history of all hosts, newest first.
+//! Renders the merged history of all hosts, newest first. A move or a failover is one entry, which
+//! opens to show its steps.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,10 +12,12 @@ use crate::board::{Board, NodeInfo};
 use crate::facts::{Line, Weight};
 
 /// The number of lines that are visible at first. Older lines are in a collapsed list.
-const LINES_SHOWN: usize = 20;
+const LINES_SHOWN: usize = 8;
 const LINES_MAX: usize = 300;
 /// Identical lines from different nodes within this interval are merged into one entry.
 const TOGETHER: Duration = Duration::from_secs(5);
+/// The steps of an outage may lie this far outside its measured time.
+const MARGIN: Duration = Duration::from_secs(2);
 /// The period that the summary of recent events covers.
 const NEWS: Duration = Duration::from_secs(86_400);
 
@@ -23,6 +26,43 @@ struct Told<'a> {
     line: &'a Line,
     at: Option<SystemTime>,
     nodes: Vec<&'a str>,
+    /// The entries during the outage that this entry reports.
+    steps: Vec<Self>,
+}
+
+impl Told<'_> {
+    /// Whether `other` is a step of this outage. A problem that outlasts the outage is not.
+    fn includes(&self, other: &Self) -> bool {
+        let is_within = || {
+            let length = Duration::from_millis(self.line.outage_ms?);
+            let (from, to) = (self.at?.checked_sub(length + MARGIN)?, self.at? + MARGIN);
+            let lasted = match other.line.weight {
+                Weight::Warn | Weight::Bad => Duration::from_millis(other.line.lasted_ms?),
+                Weight::Note | Weight::Good | Weight::Move => Duration::ZERO,
+            };
+            Some(from <= other.at? && other.at?.checked_add(lasted)? <= to)
+        };
+        is_within().unwrap_or(false)
+    }
+}
+
+/// Moves the steps of each outage into its entry.
+fn fold(all: Vec<Told<'_>>) -> Vec<Told<'_>> {
+    let (mut entries, others): (Vec<_>, Vec<_>) = all
+        .into_iter()
+        .partition(|told| told.line.outage_ms.is_some());
+    let outages = entries.len();
+    for other in others {
+        match entries[..outages]
+            .iter_mut()
+            .find(|outage| outage.includes(&other))
+        {
+            Some(outage) => outage.steps.push(other),
+            None => entries.push(other),
+        }
+    }
+    entries.sort_by_key(|told| std::cmp::Reverse(told.at));
+    entries
 }
 
 /// Merges the histories of all hosts, newest first.
@@ -57,13 +97,14 @@ fn told<'a>(board: &'a Board, infos: &'a [NodeInfo]) -> Vec<Told<'a>> {
             line,
             at,
             nodes: vec![node],
+            steps: Vec::new(),
         });
     }
     all.iter_mut().for_each(|told| told.nodes.sort_unstable());
-    all
+    fold(all)
 }
 
-/// Renders the number of faults and promotions in the last 24 hours.
+/// Renders the number of notable entries of each kind in the last 24 hours.
 pub(super) fn news(board: &Board, infos: &[NodeInfo]) -> Markup {
     let since = timestamp(
         SystemTime::now()
@@ -71,23 +112,27 @@ pub(super) fn news(board: &Board, infos: &[NodeInfo]) -> Markup {
             .unwrap_or(SystemTime::UNIX_EPOCH),
     );
     let told = told(board, infos);
-    let lately = || {
-        told.iter()
-            .filter(|told| told.line.time >= since)
-            .map(|told| told.line.weight)
-    };
-    let faults = lately().filter(|weight| *weight >= Weight::Warn).count();
-    let moves = lately().filter(|weight| *weight == Weight::Move).count();
-    let count = |count: usize, what: &str| (count > 0).then(|| counted(count as u64, what));
-    let all: Vec<_> = [count(faults, "fault"), count(moves, "promotion")]
-        .into_iter()
-        .flatten()
-        .collect();
+    let lately = told.iter().filter(|told| told.line.time >= since);
+    let kinds = [
+        (Weight::Warn, true, "outage"),
+        (Weight::Bad, false, "fault"),
+        (Weight::Warn, false, "warning"),
+        (Weight::Move, true, "planned move"),
+        (Weight::Move, false, "promotion"),
+    ];
+    let all = Vec::from_iter(kinds.into_iter().filter_map(|(weight, is_outage, noun)| {
+        let count = lately
+            .clone()
+            .filter(|told| told.line.weight == weight && told.line.outage_ms.is_some() == is_outage)
+            .count();
+        (count > 0).then(|| counted(count as u64, noun))
+    }));
     html! {
         p.news {
             a href="#history" {
                 "Last 24 hours: "
-                @if all.is_empty() { "no faults" } @else { (all.join(", ")) }
+                @if all.is_empty() { "no faults" }
+                @for (index, text) in all.iter().enumerate() { @if index > 0 { ", " } span.word { (text) } }
             }
         }
     }
@@ -109,7 +154,7 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
         ol.lines { @for told in shown { (row(told)) } }
         @if !older.is_empty() {
             details #older {
-                summary { "Older events" }
+                summary.quiet { "Older events" }
                 ol.lines { @for told in older { (row(told)) } }
             }
         }
@@ -135,7 +180,14 @@ fn row(told: &Told<'_>) -> Markup {
                     (name(node))
                 }
             }
-            span.text { (name(&told.line.text)) }
+            @if told.steps.is_empty() {
+                span.text { (name(&told.line.text)) }
+            } @else {
+                details.text id={ "outage-" (told.line.time) } {
+                    summary { (name(&told.line.text)) " " span.quiet.word { (counted(told.steps.len() as u64, "step")) } }
+                    ol.lines { @for step in &told.steps { (row(step)) } }
+                }
+            }
         }
     }
 }

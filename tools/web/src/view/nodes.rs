@@ -44,7 +44,7 @@ fn card(
             }
             @if let Some(status) = own { (disk(status)) }
             @if let Some(Err(why)) = &info.disk {
-                p.why { (why) }
+                p.why { (name(&why.to_string())) }
                 @if seen.is_some_and(|status| is_reached(status, node)) {
                     p.facts { "The Primary is connected to this node. Check the network between this node and the host that serves this page." }
                 }
@@ -76,10 +76,12 @@ fn disk(status: &Status) -> Markup {
     let all = volumes.first().map(|first| first.disk_state);
     let all = all.filter(|state| volumes.iter().all(|volume| volume.disk_state == *state));
     html! {
-        @if !status.health_reason.is_empty() { p.why { (status.health_reason) } }
-        @if !status.notice.is_empty() { p.why { (status.notice) } }
+        @if !status.health_reason.is_empty() { p.why { (name(&status.health_reason)) } }
+        @if !status.notice.is_empty() { p.why { (name(&status.notice)) } }
         p.facts {
-            @if let Some(state) = all {
+            @if status.role == Role::Witness {
+                span { "Votes, and has no copy" }
+            } @else if let Some(state) = all {
                 span class=(disk_class(state)) { (state.as_str()) }
             } @else {
                 @for volume in volumes {
@@ -116,7 +118,9 @@ fn services(
 ) -> Markup {
     match &info.host {
         None => html! {},
-        Some(Err(why)) => html! { p.quiet { "Service status unavailable: " (why) } },
+        // The advice to start the web server would mislead while the whole host is off.
+        Some(Err(_)) if matches!(info.disk, Some(Err(_))) => html! {},
+        Some(Err(why)) => html! { p.quiet { "Service status unavailable: " (name(why)) } },
         Some(Ok(facts)) => html! {
             @if !facts.services.is_empty() {
                 ul.services id={ "services-" (node.name) } {

@@ -25,7 +25,13 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
         .into_iter()
         .filter_map(|(node, found)| Some((node, found.as_ref().ok()?)));
     let known: Vec<_> = known.collect();
-    let is_complete = known.len() == infos.len();
+    // `repl-witness` has no web server, and no phones.
+    let hosts = board
+        .config
+        .nodes
+        .iter()
+        .filter(|node| !node.runs_repl_witness());
+    let is_complete = known.len() == hosts.count();
     let known: Vec<_> = known
         .into_iter()
         .filter(|(_, table)| !table.rows.is_empty())

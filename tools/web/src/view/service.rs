@@ -5,8 +5,10 @@ use maud::{Markup, html};
 use nbd_server::admin::service::Phase;
 use nbd_server::config::{Node, NodeRole, Service};
 use nbd_server::internal::config::Declared;
+use repl_base::ui::status::drill_line;
 
-use super::{Controls, name, primary, status};
+use super::text::status_line;
+use super::{Controls, name, primary, reports, status};
 use crate::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<'_>>) -> Markup {
@@ -26,12 +28,11 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<
     html! {
         h2 { "Service" }
         (state(board, infos))
-        dl {
-            @match (&board.config.service, &failover.service) {
-                (Some(declared), _) => (parts(declared)),
-                (None, Service::Unit(unit)) => (entry("Unit", [unit])),
-                (None, Service::Command(command)) => (entry("Command", [command.display()])),
-            }
+        (status_line(&drill_line(reports(infos))))
+        @match (&board.config.service, &failover.service) {
+            (Some(declared), _) => (parts(declared)),
+            (None, Service::Unit(unit)) => dl { (entry("Unit", [unit])) },
+            (None, Service::Command(command)) => dl { (entry("Command", [command.display()])) },
         }
         @if let Some(controls) = controls {
             @if board.node().role == NodeRole::Witness {
@@ -93,13 +94,20 @@ fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
 fn parts(declared: &Declared) -> Markup {
     let mounts = declared.mounts.iter();
     html! {
-        (entry("Address", &declared.addresses))
-        (entry("Units", &declared.units))
-        (entry("Mounts", mounts.clone().map(|m| format!("{} at {}", m.volume, m.point.display()))))
-        (entry("Directories", mounts.flat_map(|m| &m.directories).map(|d| d.display())))
-        (entry("Probe", declared.probe.iter().map(probe)))
-        (entry("Gateway", declared.gateways()))
-        (entry("Preferred", &declared.prefer))
+        dl {
+            (entry("Address", &declared.addresses))
+            (entry("Units", &declared.units))
+        }
+        details #settings {
+            summary.quiet { "More settings" }
+            dl {
+                (entry("Mounts", mounts.clone().map(|m| format!("{} at {}", m.volume, m.point.display()))))
+                (entry("Directories", mounts.flat_map(|m| &m.directories).map(|d| d.display())))
+                (entry("Probe", declared.probe.iter().map(probe)))
+                (entry("Gateway", declared.gateways()))
+                (entry("Preferred", &declared.prefer))
+            }
+        }
     }
 }
 

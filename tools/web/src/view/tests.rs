@@ -25,11 +25,7 @@ fn facts(text: &str) -> Facts {
         seconds: Some(61),
         actions: vec![Action::Stop],
     };
-    let line = Line {
-        time: "2026-01-31T02:00:00.000Z".into(),
-        weight: Weight::Bad,
-        text: text.into(),
-    };
+    let line = Line::new("2026-01-31T02:00:00.000Z".into(), Weight::Bad, text.into());
     let table = Table {
         columns: vec![text.into()],
         rows: vec![vec![text.into()]],
@@ -140,12 +136,15 @@ fn a_resync_has_a_bar_and_the_page_says_who_serves() {
         markup.clone().into_string()
     };
     assert!(
-        part("verdict").contains("<bdi>pbx-a</bdi> serves"),
+        part("verdict").contains("pbx-a</span> serves</bdi></h1>"),
         "{}",
         part("verdict")
     );
     let disk = part("disk");
-    assert_contains(&disk, &["value=\"25.0\"", "3 GiB left, 0:51:12 to go"]);
+    assert_contains(
+        &disk,
+        &["value=\"25.0\"", "3 GiB left</span>, 0:51:12 to go"],
+    );
     assert!(part("nodes").contains("connecting"));
 }
 
@@ -164,7 +163,7 @@ fn a_split_brain_is_red_and_has_its_commands() {
     let banner = verdict::part(&board, &infos).into_string();
     let expected = [
         "verdict bad",
-        "<h1>Split brain</h1>",
+        "<h1><bdi>Split brain<",
         "<pre><code>replctl demote",
     ];
     assert_contains(&banner, &expected);
@@ -208,10 +207,9 @@ fn host(facts: Facts) -> NodeInfo {
 
 /// Returns a host whose history has these lines: seconds before `now`, weight and text.
 fn past(now: SystemTime, lines: &[(u64, Weight, &str)]) -> NodeInfo {
-    let line = |&(seconds, weight, text): &(u64, Weight, &str)| Line {
-        time: nbd_server::admin::timestamp(now - Duration::from_secs(seconds)),
-        weight,
-        text: text.into(),
+    let line = |&(seconds, weight, text): &(u64, Weight, &str)| {
+        let time = nbd_server::admin::timestamp(now - Duration::from_secs(seconds));
+        Line::new(time, weight, text.into())
     };
     host(Facts {
         history: lines.iter().map(line).collect(),
@@ -309,7 +307,7 @@ fn each_volume_shows_its_own_devices_and_copies() {
         &words(disk::part(&three_nodes(), &infos)),
         &[
             "1 client on pbx-bUpToDate on pbx-a, pbx-brec",
-            "2 clients on pbx-b: nbd7 at /x and 1 moreUpToDate on pbx-bOutdated on pbx-a",
+            "2 clients on pbx-b, mounted at /x and 1 moreUpToDate on pbx-bOutdated on pbx-a",
         ],
     );
 }
@@ -404,12 +402,12 @@ fn the_history_begins_with_the_newest_lines_and_folds_or_drops_the_oldest() {
         &three_nodes(),
         &[past(SystemTime::now(), &lines)],
     ));
-    assert_contains(&text, &["#19;Older events"]);
+    assert_contains(&text, &["#7;Older events"]);
     assert!(text.ends_with("#299;"), "{text}");
 }
 
 #[test]
-fn the_news_count_warnings_as_faults_and_cover_one_day() {
+fn the_news_count_each_kind_and_cover_one_day() {
     let news = |lines: &[_]| {
         words(history::news(
             &three_nodes(),
@@ -425,7 +423,48 @@ fn the_news_count_warnings_as_faults_and_cover_one_day() {
         (80_000, Weight::Bad, "f"),
     ];
     assert_eq!(news(&lines[..3]), "Last 24 hours: no faults");
-    assert_eq!(news(&lines), "Last 24 hours: 2 faults, 1 promotion");
+    assert_eq!(
+        news(&lines),
+        "Last 24 hours: 1 fault, 1 warning, 1 promotion"
+    );
+}
+
+#[test]
+fn an_outage_hides_its_steps_but_no_problem_that_outlasts_it() {
+    let now = SystemTime::now();
+    let lines = [
+        (0, Weight::Note, "after", None, None),
+        (9, Weight::Good, "step", None, None),
+        (10, Weight::Move, "moved", Some(6000), None),
+        (11, Weight::Bad, "lasting", None, None),
+        (12, Weight::Warn, "longer", None, Some(9000)),
+        (14, Weight::Warn, "step", None, Some(4000)),
+        (15, Weight::Move, "step", None, None),
+        (17, Weight::Warn, "failed", Some(100), None),
+        (30, Weight::Note, "before", None, None),
+    ];
+    let history = lines.map(|(seconds, weight, text, outage_ms, lasted_ms)| Line {
+        time: nbd_server::admin::timestamp(now - Duration::from_secs(seconds)),
+        weight,
+        text: text.into(),
+        outage_ms,
+        lasted_ms,
+    });
+    let infos = [host(Facts {
+        history: history.into(),
+        ..Facts::default()
+    })];
+    let html = history::part(&three_nodes(), &infos).into_string();
+    let folded = html.split("details").nth(1).unwrap();
+    assert_eq!(
+        ["<li ", ">step<"].map(|text| folded.matches(text).count()),
+        [3, 3],
+        "{html}"
+    );
+    assert_eq!(
+        words(history::news(&three_nodes(), &infos)),
+        "Last 24 hours: 1 outage, 1 fault, 1 warning, 1 planned move"
+    );
 }
 
 #[test]

@@ -10,6 +10,7 @@ use nbd_server::internal::admin::undo::UndoState;
 use repl_volume::undo::list::{Row, attach_command, marks, omissions};
 
 use super::name;
+use super::text::command;
 use crate::board::NodeInfo;
 
 /// The width of a time line in its own coordinates.
@@ -35,7 +36,7 @@ pub(super) fn part(config: &Config, infos: &[NodeInfo]) -> Markup {
     let marks = Vec::from_iter(marks(&rows).into_iter().rev());
     let (newest, older) = marks.split_at(marks.len().min(MARKS_SHOWN));
     html! {
-        h2 { "Undo" }
+        h2 { "Undo points" }
         @for row in &rows {
             div.points {
                 p {
@@ -58,7 +59,7 @@ pub(super) fn part(config: &Config, infos: &[NodeInfo]) -> Markup {
                 }
             }
             p.quiet { "To look at a point, run this on a node that has it:" }
-            pre { code { (attach_command(config, "10m ago")) } }
+            (command(&attach_command(config, "10m ago")))
         }
     }
 }
@@ -144,8 +145,12 @@ fn facts(listing: &Listing) -> Markup {
         gaps,
         ..
     } = listing;
+    // At first the recent points cover all hourly ones.
+    let older = hourly
+        .range
+        .filter(|range| recent.range.is_none_or(|r| range.from_ms < r.from_ms));
     html! {
-        @if let Some(range) = hourly.range { span.key.hourly { "hourly since " (time(range.from_ms)) } }
+        @if let Some(range) = older { span.key.hourly { "hourly since " (time(range.from_ms)) } }
         @if let Some(range) = recent.range { span.key.recent { "every few seconds since " (time(range.from_ms)) } }
         @if let Some(gap) = gaps.last() {
             span.key.gap {
@@ -169,7 +174,7 @@ fn mark_row(config: &Config, mark: &Mark, nodes: &[&str]) -> Markup {
         details id={ "mark-" (mark.record) } {
             summary { span.key.pin.quiet { (time(mark.time_ms)) } " " (name(&mark.name)) }
             p.quiet { "On " (name(&nodes.join(" or "))) ":" }
-            pre { code { (attach_command(config, &mark.record)) } }
+            (command(&attach_command(config, &mark.record)))
         }
     }
 }
@@ -217,8 +222,8 @@ mod tests {
             (r#""gap" x="600" width="50""#, 2),
             (r#""pin" x="750""#, 2),
             ("<bdi>&lt;/title&gt;&lt;script&gt;</bdi>", 1),
-            ("pbx-a or pbx-b", 1),
-            ("--at 1.7", 1),
+            (r#"pbx-a</span> or <span class="word">pbx-b"#, 1),
+            ("--at</span> 1.7", 1),
             ("<script>", 0),
             ("pbx-w", 0),
         ] {

@@ -7,7 +7,7 @@ use nbd_server::internal::admin::{Cause, Judgement};
 use repl_base::ui::advice::shown_command;
 
 use super::history::news;
-use super::name;
+use super::text::{self, capitalised, name};
 use crate::board::{Board, NodeInfo};
 
 pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
@@ -24,37 +24,43 @@ pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
         Health::Degraded if !found.is_split() => "warn",
         Health::Degraded | Health::Down => "bad",
     };
+    let (headline, rest) = lines(&found);
     html! {
         div class={ "verdict " (class) } {
-            @if found.is_split() {
-                h1 { "Split brain" }
-                p.may { (found.summary) }
-            } @else {
-                h1 {
-                    @match &found.serves {
-                        Some(_) if found.health == Health::Down => "The service is down",
-                        Some(node) => { (name(node)) " serves" }
-                        None if found.is_locked_out => "This host is locked out",
-                        None => "Nobody serves",
-                    }
-                }
-                p.may { (sentence(&found.outlook, board)) }
+            header {
+                h1 { @if found.serves.is_some() { (name(headline)) } @else { (name(&capitalised(headline))) } }
+                @if !found.is_locked_out { span class={ "health " (class) } { (found.health.as_str()) } }
             }
+            p.may { (name(&sentence(rest, board))) }
             @for found in &found.causes { (cause(found)) }
             (news(board, infos))
         }
     }
 }
 
-/// Renders a cause and its steps. A command is a block that is never wrapped.
+/// Returns the headline, and the line below it.
+fn lines(found: &Judgement) -> (&str, &str) {
+    if found.is_split() {
+        ("Split brain", &found.summary)
+    } else if found.serves.is_some() && found.health == Health::Down {
+        ("The service is down", &found.summary)
+    } else if found.serves.is_none() && found.is_locked_out {
+        ("This host is locked out", &found.outlook)
+    } else {
+        let head = found.summary.split([':', ';', ',']).next();
+        (head.unwrap_or_default(), &found.outlook)
+    }
+}
+
+/// Renders a cause and its steps.
 fn cause(cause: &Cause) -> Markup {
     html! {
         div.cause {
-            p { strong { (name(&cause.text)) } " " span.quiet { "[" (cause.code) "]" } }
+            p { strong { (name(&cause.text)) } " " span.quiet.word { "[" (cause.code) "]" } }
             @for step in &cause.advice {
                 p.step { "On " (name(&step.host)) ": " (name(&step.text)) }
                 @if let Some(loses) = &step.loses { p.loses { "This can lose " (name(loses)) } }
-                @if let Some(command) = shown_command(step) { pre { code { (command) } } }
+                @if let Some(command) = shown_command(step) { (text::command(&command)) }
             }
         }
     }
@@ -70,9 +76,7 @@ fn sentence(text: &str, board: &Board) -> String {
     {
         return text.to_owned();
     }
-    let mut chars = text.chars();
-    let first = chars.next().map(|c| c.to_uppercase().to_string());
-    first.unwrap_or_default() + chars.as_str()
+    capitalised(text)
 }
 
 #[cfg(test)]
@@ -101,6 +105,6 @@ mod tests {
                 .losing("writes"),
         ];
         let html = super::cause(&found).into_string();
-        repl_testing::assert_contains(&html, &["<code>replctl promote --force<"]);
+        repl_testing::assert_contains(&html, &["<code>replctl promote ", ">--force</span></code>"]);
     }
 }

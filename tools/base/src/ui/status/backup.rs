@@ -3,7 +3,7 @@
 use nbd_server::admin::Report;
 
 /// Returns the line about the newest good backup in these reports. It is empty without `[backup]`.
-pub(super) fn line<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+pub fn line<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
     let all = Vec::from_iter(
         reports
             .into_iter()

@@ -22,7 +22,7 @@ pub(super) fn calls<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String
 }
 
 /// Returns the line about the last drill. It is empty without `[service]`.
-pub(super) fn drill<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
+pub fn drill<'a>(reports: impl IntoIterator<Item = &'a Report>) -> String {
     let all = reports
         .into_iter()
         .filter_map(|r| r.service_state.as_ref()?.drills);
