@@ -1,4 +1,4 @@
-"""A browser for web.sh: reads what to do from stdin, a line each with tabs between its words, and answers each with ok or the reason why not.
+"""The browser of browser.sh: reads what to do from stdin, a line each with tabs between its words, and answers each with ok or the reason why not.
 
 What is to be seen is waited for. Nothing is reached but this host.
 """
@@ -6,6 +6,7 @@ What is to be seen is waited for. Nothing is reached but this host.
 import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException, WebDriverException
@@ -25,13 +26,16 @@ FLAGS = [
     "--disable-component-update",
     "--disable-background-networking",
     "--ignore-certificate-errors",
-    "--host-resolver-rules=MAP pbx.example.com 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    "--hide-scrollbars",
+    "--disable-lcd-text",
 ]
+LAYOUT = Path(__file__).with_name("web-layout.js")
 
 
-def start(profile: str) -> webdriver.Chrome:
+def start(profile: str, server: str = "127.0.0.1") -> webdriver.Chrome:
     options = webdriver.ChromeOptions()
-    for flag in [*FLAGS, f"--user-data-dir={profile}"]:
+    only = f"--host-resolver-rules=MAP pbx.example.com {server}, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+    for flag in [*FLAGS, only, f"--user-data-dir={profile}"]:
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     return webdriver.Chrome(service=Service("/usr/bin/chromedriver"), options=options)
@@ -52,8 +56,8 @@ def wait(what: str, is_so: Callable[[], bool]) -> None:
 class Browser:
     """Each method is a command."""
 
-    def __init__(self, profile: str) -> None:
-        self.driver = start(profile)
+    def __init__(self, profile: str, server: str = "127.0.0.1") -> None:
+        self.driver = start(profile, server)
 
     def texts(self, selector: str) -> list[str]:
         return [found.text for found in self.driver.find_elements(By.CSS_SELECTOR, selector)]
@@ -109,17 +113,17 @@ class Browser:
         assert not answer, answer
 
     def shot(self, file: str, width: str, height: str, theme: str) -> None:
-        """A picture of the whole page, which is no wider than the screen."""
+        """Saves a picture of the whole page, and checks its layout."""
         emulate = self.driver.execute_cdp_cmd
         size = {"width": int(width), "height": int(height), "deviceScaleFactor": 1, "mobile": int(width) < 600}
         emulate("Emulation.setDeviceMetricsOverride", size)
         emulate("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": theme}]})
-        wide = self.driver.execute_script("return document.documentElement.scrollWidth")
+        faults = self.driver.execute_script(LAYOUT.read_text(), int(width))
         high = self.driver.execute_script("return document.documentElement.scrollHeight")
         emulate("Emulation.setDeviceMetricsOverride", {**size, "height": max(int(height), high)})
         self.driver.save_screenshot(file)
         emulate("Emulation.clearDeviceMetricsOverride", {})
-        assert wide <= int(width), f"the page is {wide} wide, and the screen {width}"
+        assert not faults, faults
 
     def clean(self) -> None:
         """Everything came from this host, and the browser had nothing to complain of but lost connections."""
@@ -133,7 +137,7 @@ class Browser:
 
 
 def main() -> None:
-    browser = Browser(sys.argv[1])
+    browser = Browser(*sys.argv[1:])
     try:
         print("ok", flush=True)
         for line in sys.stdin:

@@ -15,6 +15,7 @@ packages=(
     dh:debhelper mmdebstrap:mmdebstrap arping:iputils-arping fuser:psmisc shellcheck:shellcheck /usr/share/cluster/relaxng/metadata.rng:fence-agents pcs:pcs
     /usr/lib/python3/dist-packages/psycopg2:python3-psycopg2 cryptsetup:cryptsetup-bin dmsetup:dmsetup
     chromium:chromium chromedriver:chromium-driver /usr/lib/python3/dist-packages/selenium:python3-selenium curl:curl nginx:nginx-light
+    pngquant:pngquant /usr/share/fonts/truetype/roboto/unhinted:fonts-roboto-unhinted
     kamailio:kamailio /usr/share/doc/kamailio-postgres-modules:kamailio-postgres-modules rtpengine:rtpengine-daemon redis-server:redis-server sipp:sip-tester
     setfacl:acl setfattr:attr baresip:baresip-core dnsmasq:dnsmasq-base drbdadm:drbd-utils corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd
 )

@@ -2,13 +2,14 @@
 # Tests the web page of three nodes in a real browser. The page must name the serving node, and
 # follow a failover without a reload. Also tests the login, stopping a service from another host,
 # the escaping of users' text, and the loss of the page's host. The last part runs behind nginx,
-# with many tabs and the back button.
+# with many tabs and the back button. Each screenshot also checks the layout.
 #
 #   integration/real/clients/web.sh
 #   SHOTS=DIR integration/real/clients/web.sh      keeps screenshots in DIR
 . "$(dirname "$0")/../lib.sh"
-need /usr/bin/python3 chromium chromedriver curl nbdcopy nginx openssl
-/usr/bin/python3 -c 'import selenium' 2> /dev/null || skip "no selenium for Python"
+. "$here/browser.sh"
+need_browser
+need curl nbdcopy nginx openssl
 scratch
 shots=${SHOTS:-$T}
 mkdir -p "$shots"
@@ -37,21 +38,7 @@ for n in "${names[@]}"; do serve_page "$n"; done
 page() { case $1 in pbx-a) echo "http://127.0.0.1:$port" ;; pbx-b) echo "http://127.0.0.1:$((port + 1))" ;; *) echo "http://127.0.0.1:$((port + 2))" ;; esac; }
 for n in "${names[@]}"; do wait_for 10 "the page of $n" curl -sfo /dev/null "$(page "$n")/"; done
 
-coproc BROWSER { exec /usr/bin/python3 "$here/web.py" "$T/profile" 2>> "$T/browser.log"; }
-at_end "exec {BROWSER[1]}>&-; wait $BROWSER_PID"
-answered() {
-    local answer='no answer'
-    IFS= read -r -t 300 answer <&"${BROWSER[0]}"
-    [ "$answer" = ok ] || die "$1: $answer"
-}
-answered "the browser starts"
-# browser COMMAND WORD...: sends a command to web.py, and fails the test unless it succeeds
-browser() {
-    local IFS=$'\t'
-    printf '%s\n' "$*" >&"${BROWSER[1]}"
-    answered "$*"
-}
-shot() { browser shot "$shots/$1.png" "$2" "$3" "${4:-light}"; }
+start_browser exec
 
 # --- Access control for viewing and for actions.
 
@@ -88,7 +75,9 @@ browser click "[id='service-pbx-b-asterisk'] summary"
 browser holds "window.menu = document.activeElement"
 kill9 pbx-a
 browser see "#node-pbx-a .mark" "no answer"
+browser see "#verdict .health" down
 shot lost 1280 800 dark
+shot lost-phone 390 844
 promote pbx-b
 browser see "#verdict h1" "pbx-b serves"
 browser see "#history" "is Primary now"

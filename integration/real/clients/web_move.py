@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 BOUND_S = 180
 DESKTOP = (1280, 800)
 PHONE = (390, 844)
+LAYOUT = Path(__file__).parent.parent / "web-layout.js"
 FLAGS = [
     "--headless=new",
     "--no-sandbox",
@@ -75,14 +76,14 @@ class Page:
         element.click()
 
     def shot(self, name: str) -> None:
-        """Saves the whole page, which must be no wider than the screen."""
+        """Saves the whole page, and checks its layout."""
         size = self.size
-        script = "const all = document.documentElement; return [all.scrollWidth, all.scrollHeight]"
-        width, height = self.driver.execute_script(script)
+        faults = self.driver.execute_script(LAYOUT.read_text(), size[0])
+        height = self.driver.execute_script("return document.documentElement.scrollHeight")
         self.resize((size[0], height))
         self.driver.save_screenshot(str(self.shots / f"{name}.png"))
         self.resize(size)
-        assert width <= size[0], f"{name} is {width} pixels wide"
+        assert not faults, f"{name}: {faults}"
 
     def move(self, node: str, screen: str) -> None:
         """Moves the service with two clicks, and waits until the page shows it there."""
