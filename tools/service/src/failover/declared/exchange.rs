@@ -11,7 +11,7 @@ use repl_base::system::mutex::lock;
 
 use supervisor::{Check, Claim, Moment, Run};
 
-/// A younger forecast is not renewed, because that reads the server's store.
+/// A younger forecast is renewed only for another number of calls, because that reads the store.
 const FORECAST_LIFETIME: Duration = Duration::from_secs(1);
 
 /// The main loop's order to a run.
@@ -75,7 +75,7 @@ impl Shared {
             && (share.count, share.total) != (calls, calls)
             && self
                 .forecast_at
-                .is_some_and(|at| at.elapsed() >= FORECAST_LIFETIME)
+                .is_some_and(|at| share.total != calls || at.elapsed() >= FORECAST_LIFETIME)
             && self
                 .forecaster
                 .upgrade()
@@ -170,12 +170,14 @@ mod tests {
 
     #[test]
     fn a_forecast_that_the_count_puts_in_doubt_is_withheld_and_renewed_once() {
-        for (count, calls, is_renewed) in [(1, 1, false), (1, 2, true), (0, 1, true)] {
+        for (count, calls, lifetimes, is_renewed) in
+            [(1, 1, 1, false), (1, 2, 0, true), (0, 1, 1, true)]
+        {
             let (sender, requests) = std::sync::mpsc::channel();
             let (sender, exchange) = (Arc::new(sender), Exchange::new(Run::Started, Vec::new()));
             let mut shared = exchange.lock();
             shared.call_store = Some(Ok(CallShare { count, total: 1 }));
-            shared.forecast_at = Some(Instant::now() - FORECAST_LIFETIME);
+            shared.forecast_at = Some(Instant::now() - FORECAST_LIFETIME * lifetimes);
             shared.forecaster = Arc::downgrade(&sender);
             shared.follow_count(calls);
             shared.follow_count(calls);

@@ -23,6 +23,10 @@ const CONFIRM_PERIOD: Duration = Duration::from_secs(5);
 /// How long the profiles, and a store without a change, count as read.
 const FULL_LOOK: Duration = Duration::from_secs(60);
 
+/// The rest after a requested forecast, as a multiple of its duration. A wait for a moment without
+/// calls counts them often, and must not keep the store of a busy server locked.
+const REST_FACTOR: u32 = 9;
+
 /// Looks on a thread, until this value is dropped.
 pub(crate) struct StoreWatch {
     _running: Arc<Sender<()>>,
@@ -32,7 +36,8 @@ impl StoreWatch {
     pub(crate) fn start(exchange: &Exchange) -> Result<Self, String> {
         let ((sender, requests), exchange) = (channel(), exchange.clone());
         let _running = Arc::new(sender);
-        exchange.lock().forecaster = Arc::downgrade(&_running);
+        let running = Arc::downgrade(&_running);
+        exchange.lock().forecaster = running.clone();
         let run = std::thread::current();
         step::spawn("calls", move || {
             let (mut looks, mut was_well) = (Looks::default(), false);
@@ -59,12 +64,21 @@ impl StoreWatch {
                 while let Some(left) = due.checked_duration_since(Instant::now()) {
                     match requests.recv_timeout(left) {
                         Ok(()) => {
+                            let began = Instant::now();
                             let forecast = is_well.then(|| looks.forecast());
                             publish(&exchange, forecast.filter(Result::is_ok));
+                            let rest = began.elapsed() * REST_FACTOR;
+                            std::thread::sleep(
+                                rest.min(due.saturating_duration_since(Instant::now())),
+                            );
                         }
                         Err(RecvTimeoutError::Timeout) => break,
                         Err(RecvTimeoutError::Disconnected) => return,
                     }
+                }
+                // The run may have ended during a rest.
+                if running.strong_count() == 0 {
+                    return;
                 }
             }
         })?;
