@@ -34,7 +34,6 @@ on pbx-c "replctl create && systemctl start repld@pbx"
 on pbx-a "echo pbx-c | replctl replace pbx-c"
 until_healthy pbx-a
 
-follow ../../README "A protected phone system"
 power_off pbx-c
 follow status "One node in detail"
 power_on pbx-c
@@ -73,6 +72,7 @@ edit_configs "\$a[failover]\ncommand = \"$T/bin/service\""
 for n in "${names[@]}"; do on "$n" "replctl adjust && systemctl start replicator-failover@pbx"; done
 for n in "${names[@]}"; do wait_for 30 "auto-failover reports on $n" service_report "$n" report; done
 wait_for 30 "the service runs on pbx-a" service_report pbx-a 'report["phase"] == "running"'
+follow ../../README "A protected phone system"
 follow operate "Move the service"
 # An adopted disk starts at feature level 0.
 on pbx-b "replctl upgrade"

@@ -181,7 +181,9 @@ mod tests {
         let silence = connect(&config, &config.nodes[0], &config.nodes[1])
             .err()
             .unwrap();
-        let replies = [Ok(repl_testing::example_status().into()), Err(silence)];
+        let mut status = repl_testing::example_status();
+        status.peers[0].connection = nbd_server::admin::Connection::Connecting;
+        let replies = [Ok(status.into()), Err(silence)];
         for json in [false, true] {
             let all = text(&config, &replies, &Screen::new(json), false).unwrap();
             let line = all.lines().rfind(|line| line.contains("cannot be queried"));
