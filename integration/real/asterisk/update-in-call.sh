@@ -35,7 +35,6 @@ follow_check() {
     install_product pbx-a
     list_steps pbx-a
     lacks_step "runs an older version"
-    has_step "holes"
     [ "$commit" != 1c358ee0 ] || has_step "restart --only attach && replctl restart"
     if is_before_0_4; then
         grep -q "files carry" "$T/check.log" || die "check names no file to carry"
@@ -66,8 +65,7 @@ keeps_call update follow_check
 for n in pbx-a pbx-b pbx-w; do wait_for 5 "$n runs only the new programs" runs_no_old_program $n; done
 ! is_before_0_4 || run pbx-a "grep 'need feature level 7' <(replctl files carry --yes 2>&1)"
 list_steps pbx-a
-take_step "feature level"
-keeps_call feature-level take_step "holes"
+keeps_call feature-level take_step "feature level"
 ! is_before_0_4 || run pbx-a "replctl protect --yes && ! grep carry /etc/replicator/pbx.toml && grep /etc/odbc.ini <(replctl files carry --dry-run)"
 run pbx-a "asterisk -rx 'pjsip show endpoints' | grep replicator-probe"
 # The units were started by the old version, and the new one must be able to silence them.

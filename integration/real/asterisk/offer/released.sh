@@ -32,7 +32,6 @@ take_step "has to leave this host"
 find_roles
 list_steps pbx-b
 take_step "feature level"
-take_step "holes"
 find_roles
 takes_calls updated
 for n in pbx-a pbx-b; do has_no_steps $n; done

@@ -3,7 +3,6 @@
 //! The daemons may still be those of any release, so only their status, `/proc` and files are read.
 //! Each module observes in its function `steps`, and decides in functions without I/O.
 
-mod commit_logs;
 mod copies;
 mod pacemaker;
 mod programs;
@@ -45,7 +44,6 @@ pub(super) fn steps(
             real_time_since_ms,
         ));
         if active.is_some() {
-            steps.extend(commit_logs::steps(config, service));
             steps.extend(section::steps(config, node, service));
         }
     }
