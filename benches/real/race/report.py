@@ -55,7 +55,7 @@ FIGURES = [
     Figure("silent.max_ns", SECOND, "the pause when the standby goes silent, s", "Pause when the standby goes silent, s"),
     Figure("resync.total_ns", SECOND, "a resync of 24 MiB, s"),
     Figure("resync.median_ns", MS, "commits beside it: median, ms"),
-    Figure("resync.p99_ns", MS, "p99, ms"),
+    Figure("resync.max_ns", MS, "the longest, ms"),
     Figure("write.instructions", 1, "instructions of a durable 4 KiB write"),
     Figure("write.wire_bytes", 1, "its bytes on the wire"),
     Figure("read.instructions", 1, "instructions of a 4 KiB read"),

@@ -70,7 +70,8 @@ row_resync() {
         sleep 1
         "${side}_regain_standby"
         must load await "$status" "$resyncing"
-        measure resync load beside $commit_pause_ms /mnt/log load await "$status" "$in_sync"
+        # The resync is short. With longer pauses, most rounds would miss its worst moment.
+        measure resync load beside 1 /mnt/log load await "$status" "$in_sync"
     done
 }
 
