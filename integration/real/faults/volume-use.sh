@@ -45,7 +45,7 @@ wait_for 10 "a notice" shows "^pbx is ok" "data is running low on space" "data .
 wait_for 10 "the JSON agrees with df" agrees in_json
 wait_for 10 "the metrics agree with df" agrees in_metrics
 fill 95
-wait_for 10 "a warning" shows "^pbx is degraded: pbx-a serves; the cluster survives" "almost out of space.*volume-full"
+wait_for 10 "a warning" shows "^pbx is degraded: pbx-a serves; the disk survives" "almost out of space.*volume-full"
 cat "$T/status.log"
 bash -c "$(grep '^    du ' "$T/status.log")" | grep -qF "$files" || die "the advice does not list the mount"
 for n in pbx-a pbx-b; do wait_for 10 "$n may stop" ctl $n can-stop; done

@@ -16,7 +16,7 @@ fn status_all_works_on_any_host_even_without_a_local_daemon() {
     let all = ask(&scene, &["status", "--all"]);
     assert_eq!(all.code, exit::DONE, "{}", all.message());
     let first = all.stdout.lines().next().expect("a verdict");
-    let verdict = "pbx is ok: pbx-a serves; the cluster survives the loss of any one node; failover needs replctl promote";
+    let verdict = "pbx is ok: pbx-a serves; the disk survives the loss of any one node; failover needs replctl promote";
     assert_eq!(first, verdict, "{}", all.stdout);
     let rows = all.stdout.lines().filter(|l| l.starts_with("  pbx-"));
     assert_eq!(rows.count(), 3, "{}", all.stdout);

@@ -85,8 +85,9 @@ pub(crate) fn one_sided(node: &str, peer: &str, config_file: &Path) -> Finding {
 /// `peer` runs with a config that lacks a spare address which this node's config gives it.
 pub(crate) fn not_configured(peer: &str, address: &str) -> Finding {
     let text =
-        format!("{peer} does not listen at {address}, because its config lacks that address");
-    let remedy = "finish protect or its revert on the other hosts, or run replctl adjust --all";
+        format!("{peer} does not listen at {address}, because it runs with a config that lacks it");
+    let remedy =
+        "run replctl adjust --all; during protect or its revert, finish that on the other hosts";
     Finding::new(Code::NoSparePath, Severity::Notice, text, remedy)
 }
 

@@ -403,7 +403,10 @@ fn of_fence(
         .filter(|r| r.role != Role::Witness && r.quorum == Some(true));
     let host = primary_among(hosts.clone(), |report| report).or_else(|| hosts.next());
     let step = host.map(|host| repairs::unfence(cluster.config, &host.node, name));
-    let text = format!("{name} is fenced, so it cannot be promoted");
+    let mut text = format!("{name} is fenced, so it cannot be promoted");
+    if cluster.has_pacemaker() == Some(true) {
+        text += "; with provides=unfencing, Pacemaker lifts the fence when that host rejoins";
+    }
     Some(Cause::new(Code::Fenced, Some(name), Urgency::Fault, text).with(step))
 }
 

@@ -5,6 +5,7 @@ use replicator::internal::Ailment;
 
 use super::rules::{self, Difference, Host};
 use super::{Reply, older};
+use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::primary::{primary_among, serves};
 use crate::admin::{
     Code, Connection, Membership, PeerStatus, Report, Role, Severity, Silence, SilenceKind, Status,
@@ -140,6 +141,15 @@ impl<'a> ClusterView<'a> {
     /// Whether any node has the order for maintenance, which then spreads to the others.
     pub(super) fn in_maintenance(&self) -> bool {
         self.reports().any(|report| report.has(Code::Maintenance))
+    }
+
+    /// Whether Pacemaker manages the resource, if any node tells. Its files do not count beside a
+    /// running `auto-failover`, because they may be left over.
+    pub(super) fn has_pacemaker(&self) -> Option<bool> {
+        let is_supervised =
+            |r: &Report| r.service_state.as_ref().is_some_and(|s| s.phase.is_some());
+        let has_files = |report: &Report| report.facts.as_ref()?.get(&PACEMAKER).ok();
+        Some(self.reports().filter_map(has_files).max()? && !self.reports().any(is_supervised))
     }
 
     /// Whether a node reports that its service does not answer. Its disk may still be served.

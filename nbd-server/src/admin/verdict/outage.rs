@@ -160,7 +160,11 @@ pub(super) fn cause(
     if let Some(best) = newest(heirs(cluster)).or_else(|| newest(candidates(cluster)))
         && !matches!(service, Service::Stalled(primary) if primary.quorum == Some(true))
     {
-        let (text, step) = if config.failover.is_none() || is_new(cluster) {
+        let (text, step) = if cluster.has_pacemaker() == Some(true) && !is_new(cluster) {
+            let text = "wait for Pacemaker; if that lasts, look for a standby, a ban or a failure";
+            let step = Advice::run(&best.node, text, "crm_mon -1rfL");
+            ("no node is Primary", Some(step))
+        } else if config.failover.is_none() || is_new(cluster) {
             let text = "promote this node, unless a cluster manager does that";
             let step = Advice::replctl(config, &best.node, text, "promote");
             ("no node is Primary", Some(step))

@@ -5,8 +5,7 @@ use super::interruption::Interruption;
 use super::redundancy::Redundancy;
 use super::words::{after, are, list};
 use super::{Cause, outage};
-use crate::admin::facts::topics::PACEMAKER;
-use crate::admin::{Code, Report, Role, Suspended};
+use crate::admin::{Code, Role, Suspended};
 
 /// Returns who serves, and the rest of the line.
 pub(super) fn summary(
@@ -22,12 +21,20 @@ pub(super) fn summary(
         ),
         (Service::Served(primary), Some(redundancy)) => {
             let report = cluster.report(primary);
+            let is_its_silence = |cause: &Cause| {
+                cause.is(Code::Unreachable) && cause.node.as_deref() == Some(primary)
+            };
             let held = match report.is_some_and(|report| report.suspended == Suspended::User) {
                 true => ", with writes held until replctl resume-io",
                 false if causes.iter().any(|cause| cause.is(Code::Rewinding)) => {
                     ", except for the volumes of an unfinished rewind"
                 }
+                false if causes.iter().any(is_its_silence) => ", unless it has just failed",
                 false => "",
+            };
+            let subject = match has_auto_failover(cluster) {
+                true => "the cluster",
+                false => "the disk",
             };
             match Interruption::of(cluster, primary) {
                 Some(state) => (
@@ -38,9 +45,14 @@ pub(super) fn summary(
                         outlook(cluster, redundancy, "the disk")
                     ),
                 ),
+                // Only Pacemaker knows whether the service runs, and whether another host may get it.
+                None if cluster.has_pacemaker() == Some(true) => (
+                    format!("{primary} serves the disk"),
+                    format!("{held}; {}", outlook(cluster, redundancy, "the disk")),
+                ),
                 None => (
                     format!("{primary} serves"),
-                    format!("{held}; {}", outlook(cluster, redundancy, "the cluster")),
+                    format!("{held}; {}", outlook(cluster, redundancy, subject)),
                 ),
             }
         }
@@ -129,9 +141,8 @@ fn has_auto_failover(cluster: &ClusterView<'_>) -> bool {
 
 /// Says who promotes a node if `auto-failover` does not.
 fn outside_failover(cluster: &ClusterView<'_>) -> &'static str {
-    let has_pacemaker = |report: &Report| report.facts.as_ref()?.get(&PACEMAKER).ok();
-    match cluster.reports().filter_map(has_pacemaker).max() {
-        Some(true) => "failover is up to Pacemaker",
+    match cluster.has_pacemaker() {
+        Some(true) => "for the service and its failover, see crm_mon -1",
         Some(false) => "failover needs replctl promote",
         None => "failover needs replctl promote or Pacemaker",
     }

@@ -21,7 +21,7 @@ use crate::admin::{
 use scene::Scene;
 
 /// The summary of sound nodes without `auto-failover` and without facts.
-const SURVIVES_ONE: &str = "a serves; the cluster survives the loss of any one node; failover needs replctl promote or Pacemaker";
+const SURVIVES_ONE: &str = "a serves; the disk survives the loss of any one node; failover needs replctl promote or Pacemaker";
 
 fn fault(code: Code) -> Finding {
     Finding::new(code, Severity::Degraded, "a fault", "repair it")
@@ -85,12 +85,12 @@ fn two_data_nodes_alone_need_each_other() {
 #[test]
 fn of_five_data_nodes_two_may_fail() {
     let mut scene = Scene::new("abcde");
-    scene.is(Health::Ok, 2, "a serves; the cluster survives the loss of any 2 nodes; failover needs replctl promote or Pacemaker");
+    scene.is(Health::Ok, 2, "a serves; the disk survives the loss of any 2 nodes; failover needs replctl promote or Pacemaker");
     scene.kill("e");
     scene.is(
         Health::Degraded,
         1,
-        "a serves; the cluster survives the loss of any one node, although e is down; failover needs replctl promote or Pacemaker",
+        "a serves; the disk survives the loss of any one node, although e is down; failover needs replctl promote or Pacemaker",
     );
     scene.kill("d");
     let text = "a serves; if another node fails now, I/O stops: d and e are down";
@@ -357,13 +357,15 @@ fn of_two_primaries_the_newer_epoch_counts_unless_they_have_forked() {
 fn an_unreachable_primary_serves_if_the_others_are_connected_to_it() {
     let mut scene = Scene::new("abc");
     scene.silence("a", SilenceKind::NoAnswer);
-    scene.is(Health::Degraded, 1, SURVIVES_ONE);
+    let text = SURVIVES_ONE.replace("serves", "serves, unless it has just failed");
+    scene.is(Health::Degraded, 1, &text);
     assert_eq!(scene.codes(), ["unreachable"]);
     // The peers of a host without power also count it as connected, until a time-out.
     let text = &scene.verdict().causes[0].text;
     assert!(text.starts_with("a has just gone down, or"), "{text}");
     scene.kill("b");
-    let text = "a serves; if another node fails now, I/O stops: b is down";
+    let text =
+        "a serves, unless it has just failed; if another node fails now, I/O stops: b is down";
     scene.is(Health::Degraded, 0, text);
 }
 
@@ -425,7 +427,7 @@ fn a_reservation_bars_a_successor_until_it_is_released() {
 fn a_primary_that_holds_writes_still_serves() {
     let mut scene = Scene::new("abc");
     scene.of("a").suspended = Suspended::User;
-    let text = "a serves, with writes held until replctl resume-io; the cluster survives the loss of any one node; failover needs replctl promote or Pacemaker";
+    let text = "a serves, with writes held until replctl resume-io; the disk survives the loss of any one node; failover needs replctl promote or Pacemaker";
     scene.is(Health::Ok, 1, text);
 }
 

@@ -197,6 +197,7 @@ fn lost_networks(answers: &Answers, host: &str) -> Vec<String> {
 fn route(nodes: &Nodes<'_>) -> Result<Vec<String>, Failure> {
     let refuse = |text: &str| Err(Failure::Failed(text.to_owned()));
     if nodes.config.service.is_none() {
+        checks::manager(nodes.config, nodes.here, &nodes.ask(), "HOST")?;
         return refuse(
             "the config has no [service]: run replctl protect first, or test with replctl move",
         );

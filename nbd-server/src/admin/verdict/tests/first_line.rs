@@ -18,7 +18,7 @@ fn set_phase(scene: &mut Scene, name: &str, phase: Option<Phase>) {
 fn the_line_says_who_fails_over() {
     const FENCED: &str = "either node if the power fence works";
     const BY_HAND: &str = "; failover needs replctl promote";
-    const MANAGED: &str = "; failover is up to Pacemaker";
+    const MANAGED: &str = "; for the service and its failover, see crm_mon -1";
     for (names, more, is_supervised, has_pacemaker, loss, failover) in [
         ("abc", "", true, false, "any one node", ""),
         ("abx", "", true, false, "any one node", ""),
@@ -42,8 +42,25 @@ fn the_line_says_who_fails_over() {
             .facts
             .get_or_insert_default()
             .set(&PACEMAKER, Ok(has_pacemaker));
-        let expected = format!("a serves; the cluster survives the loss of {loss}{failover}");
+        let head = match has_pacemaker {
+            true => "a serves the disk; the disk",
+            false if is_supervised => "a serves; the cluster",
+            false => "a serves; the disk",
+        };
+        let expected = format!("{head} survives the loss of {loss}{failover}");
         assert_eq!(scene.verdict().summary, expected);
+    }
+}
+
+#[test]
+fn no_advice_promotes_a_node_that_pacemaker_manages() {
+    for (has_pacemaker, command) in [(false, "replctl promote"), (true, "crm_mon")] {
+        let mut scene = Scene::new("abc");
+        scene.kill("a");
+        let facts = scene.report("b").facts.get_or_insert_default();
+        facts.set(&PACEMAKER, Ok(has_pacemaker));
+        let commands = scene.commands();
+        assert!(commands[0].contains(command), "{commands:?}");
     }
 }
 
