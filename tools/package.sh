@@ -175,7 +175,7 @@ witness_deb() {
     gzip -9n "$tree"/usr/share/man/man8/*
     install -D -m 644 "$work/pages/completions/bash/repl-witness.bash" "$tree/usr/share/bash-completion/completions/repl-witness"
     put 644 usr/share/doc/repl-witness docs/guides/witness.md tools/packages/debian/copyright "$work/libraries.txt"
-    install -D -m 755 tools/packages/debian/replicator.postinst "$tree/DEBIAN/postinst"
+    install -D -m 755 tools/packages/witness/postinst "$tree/DEBIAN/postinst"
     control tools/packages/witness/control | sed "s/@VERSION@/$version-1/; s/@ARCHITECTURE@/$1/" > "$tree/DEBIAN/control"
     quietly dpkg-deb --root-owner-group --build "$tree" "$work/$file"
     rm -f "$out"/repl-witness_*_"$1".deb

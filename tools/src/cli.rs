@@ -302,11 +302,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let bar = Waiting::start("suspend-io", timeout_ms);
             send_with_bar(bar, node, &Request::SuspendIo { timeout_ms })
         }
-        Verb::Upgrade { timeout } => {
-            let timeout_ms = timeout * 1000;
-            let bar = Waiting::start("upgrade", timeout_ms);
-            send_with_bar(bar, node, &Request::Upgrade { timeout_ms })
-        }
+        Verb::Upgrade { timeout } => requests::upgrade(node, timeout * 1000),
         Verb::ResumeIo { hold: Some(id), .. } => storage::end_hold(node, id),
         Verb::ResumeIo { expect_hold, .. } => storage::resume_io(node, expect_hold),
         Verb::Verify { stop: true, .. } => send(node, &Request::StopVerify),

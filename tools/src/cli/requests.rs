@@ -16,6 +16,7 @@ use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::output::{Reader, print, print_styled, readable, to_json};
 use repl_base::ui::{explain, status};
 use repl_service::unapplied::Unapplied;
+use replicator::wire::hello::FEATURE_LEVEL;
 use serde::Serialize;
 
 /// Fails if the `repld` at this node's admin socket belongs to another node.
@@ -59,6 +60,23 @@ pub(super) fn adjust(
         Response::Done { notice } => Ok(notice.unwrap_or_default()),
         other => Err(Failure::of(other)),
     }
+}
+
+/// Raises the feature level. An older `repld` takes its own level for the highest, and says nothing.
+pub(super) fn upgrade(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
+    let bar = Waiting::start("upgrade", timeout_ms);
+    send_with_bar(bar, node, &Request::Upgrade { timeout_ms })?;
+    if let Some(report) = optional_report(node)
+        && report.version != env!("CARGO_PKG_VERSION")
+        && let Some(level) = report.feature_level.filter(|level| *level < FEATURE_LEVEL)
+    {
+        eprintln!(
+            "replctl: the feature level is only {level} of {FEATURE_LEVEL}, because {} still runs \
+             repld {}; replctl check names the remaining steps",
+            node.name, report.version
+        );
+    }
+    Ok(())
 }
 
 /// Fails if a running node would load more than its secret and `[tls]`.

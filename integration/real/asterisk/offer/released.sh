@@ -26,7 +26,9 @@ find_roles
 run pbx-a "replctl move pbx-a"
 find_roles
 install_product pbx-a
+run pbx-a "replctl upgrade 2>&1 | grep 'only 7 of .* still runs repld 0.4.0'"
 list_steps pbx-a
+has_step "move --when-idle pbx-b"
 # These hosts use nbdfuse.
 take_step "has to leave this host"
 find_roles

@@ -7,7 +7,7 @@ run "$active" "(replctl check || :) > check; grep 'has 1 call' check && grep 'nb
 fails "$standby" "nothing was stopped.*1 call" "replctl move $standby --when-idle --timeout 2"
 fails "$active" "1 call" "replctl can-stop --when-idle"
 fails "$active" "1 call" "replctl drill --yes --timeout 1"
-reports "$active" "last drill: none has passed"
+reports "$active" "last drill: none is recorded"
 run "$standby" "replctl can-stop --when-idle"
 on "$active" "echo \$\$ > mover; exec env --default-signal replctl move $standby --when-idle" > "$T/mover.log" 2>&1 &
 wait_for 20 "the move waits" grep -q 'waiting .* 1 call' "$T/mover.log"

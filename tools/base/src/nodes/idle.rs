@@ -26,6 +26,8 @@ pub struct IdleWait {
     shown: String,
     /// What follows a wait that has reached its limit.
     pub remedy: &'static str,
+    /// Whether the service stops at the limit, even with calls.
+    ends_calls: bool,
 }
 
 impl IdleWait {
@@ -35,6 +37,15 @@ impl IdleWait {
             limit,
             shown: String::new(),
             remedy: "try again later, or with a longer --timeout",
+            ends_calls: false,
+        }
+    }
+
+    /// Returns the wait before a stop that the operator has already accepted.
+    pub fn before_certain_stop(limit: Duration) -> Self {
+        Self {
+            ends_calls: true,
+            ..Self::new(limit)
         }
     }
 
@@ -67,7 +78,14 @@ impl IdleWait {
         };
         if state != self.shown {
             let left = left.as_secs_f64().ceil();
-            eprintln!("replctl: waiting for up to {left} s for a moment without calls: {state}");
+            let then = if self.ends_calls {
+                "; after that time, the calls are ended"
+            } else {
+                ""
+            };
+            eprintln!(
+                "replctl: waiting for up to {left} s for a moment without calls: {state}{then}"
+            );
             self.shown = state;
         }
         Ok(false)

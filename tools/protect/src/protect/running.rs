@@ -67,7 +67,7 @@ fn findings(subject: &Subject) -> Vec<String> {
 /// Waits for a moment without calls. The operator has accepted their end, so the limit only ends the
 /// wait. So does a count that fails, as it does for a service that is stopped.
 pub(super) fn await_idle(job: &Job<'_>) -> Result<(), Failure> {
-    let mut wait = IdleWait::new(Duration::from_secs(idle::LIMIT_SECS));
+    let mut wait = IdleWait::before_certain_stop(Duration::from_secs(idle::LIMIT_SECS));
     let counter = job.service.calls.as_ref().filter(|_| job.awaits_idle);
     while let Some(count) = counter.map(count_calls).filter(Result::is_ok) {
         check_interrupt()?;

@@ -59,13 +59,14 @@ fn describe(me: &Node, paths: &[Node], probes: &[Probe], lacks_link: bool) -> Ve
         let about = |text: &str| format!("{} ({}): {text}", path.name, path.endpoint());
         let is_repeated = probes[..at].contains(probe);
         Some(match probe {
-            Err((code, text)) if is_silent(probe) && !probes.iter().all(is_silent) => {
+            Err((code, _)) if is_silent(probe) && !probes.iter().all(is_silent) => {
                 if !is_data_node(me) {
                     let text = "does not answer, but a witness needs only one of its addresses";
                     return Some(pass("peer", about(text)));
                 }
-                let text = format!("{text}; only another of its addresses answers");
-                warning("peer", *code, about(&text))
+                let text = "only another of its addresses answers; check this network and the \
+                            firewall, or run replctl adjust there if the address is new";
+                warning("peer", *code, about(text))
             }
             Err((code, text)) if is_silent(probe) || !is_repeated => {
                 fail("peer", *code, about(text))

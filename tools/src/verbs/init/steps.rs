@@ -161,7 +161,7 @@ pub(super) fn text(
             )],
         );
         steps.add(
-            &format!("Or mount the volumes yourself. {heading}"),
+            &format!("Or format and mount the volumes, on only one host. {heading}"),
             commands,
         );
     }

@@ -185,7 +185,7 @@ On every host:
 For Asterisk, FreePBX or FreeSWITCH, on the host that has its data:
   replctl protect --address VIRTUAL_IP/PREFIX
 
-Or mount the volumes yourself. On this host, once repld runs on all hosts:
+Or format and mount the volumes, on only one host. On this host, once repld runs on all hosts:
   replctl promote
   modprobe nbd
   replctl attach data /dev/nbd0

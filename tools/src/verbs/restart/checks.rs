@@ -93,7 +93,7 @@ fn check_devices(node: &Node) -> Result<(), Failure> {
         return Ok(());
     }
     let text = format!(
-        "{}. Or move the service to another host first",
+        "{}. Or move the service to another host first, which can end its calls",
         obstacles.join(". ")
     );
     Err(refusal(ExitCode::InUse, &text))

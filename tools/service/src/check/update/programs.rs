@@ -75,8 +75,10 @@ pub(super) fn observe(config: &Config, node: &Node, report: &Report, replies: &[
         successor: report
             .peers
             .iter()
-            .find(is_current)
+            .filter(is_current)
+            .min_by_key(|seen| peer(config, seen, replies).is_older != Some(false))
             .map(|peer| peer.name.clone()),
+        counts_calls: config.service.as_ref().is_some_and(|s| s.calls.is_some()),
         has_fragile_device: devices.iter().any(|device| device.obstacle.is_some()),
         unleased: attach::without_lease(&socket)
             .into_iter()

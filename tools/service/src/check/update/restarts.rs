@@ -68,8 +68,10 @@ pub(super) struct Facts {
     pub(super) unchanged_file: Option<String>,
     pub(super) old: Vec<Program>,
     pub(super) is_primary: bool,
-    /// A data node that is up to date.
+    /// A data node that is up to date, and has the installed version if any has.
     pub(super) successor: Option<String>,
+    /// Whether a move can wait for a moment without calls.
+    pub(super) counts_calls: bool,
     /// Whether a device would not survive a restart of `repld`.
     pub(super) has_fragile_device: bool,
     /// The devices without a write lease.
@@ -122,7 +124,7 @@ fn other_node(peer: &Peer) -> Step {
         false => "replctl check",
     };
     Step::by_hand(format!(
-        "{} runs an older version: install {INSTALLED} there, and run {command} there",
+        "{} runs an older version: once {INSTALLED} is installed there, run {command} there",
         peer.name
     ))
 }
@@ -185,7 +187,12 @@ fn daemon(facts: &Facts) -> Step {
     let command = match (facts.manager, &facts.successor) {
         _ if is_in_place && !must_move => restart,
         (Manager::Supervisor, Some(host)) if is_in_place => {
-            format!("{replctl} move {host} && {restart}")
+            let wait = if facts.counts_calls {
+                " --when-idle"
+            } else {
+                ""
+            };
+            format!("{replctl} move{wait} {host} && {restart}")
         }
         (_, None) if must_move && !facts.peers.is_empty() => {
             return Step::by_hand(text + ": repeat this check when another host is up to date");
@@ -301,6 +308,11 @@ mod tests {
                 "0.4.0",
                 |f| f.has_fragile_device = true,
                 "r move b && r restart",
+            ),
+            (
+                "0.4.0",
+                |f| (f.has_fragile_device, f.counts_calls) = (true, true),
+                "r move --when-idle b && r restart",
             ),
             ("0.4.0", |f| f.level = Some(1), "r move b && r restart, -"),
             ("0.4.0", |f| f.unchanged_file = Some("/r".into()), "-"),
