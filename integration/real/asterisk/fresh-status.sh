@@ -7,7 +7,7 @@
 
 file=/etc/replicator/pbx.toml stale=0
 ok="serves; the cluster survives the loss of any one node~"
-by_hand="${ok%\~}; failover needs replctl promote~"
+by_hand="serves; the disk survives the loss of any one node; failover needs replctl promote~"
 
 # after HOST COMMAND WANTED [UNWANTED]: the patterns apply to `status --all` and `status` together,
 # with a ~ for each end of a line
