@@ -26,6 +26,8 @@ const OOM_SCORE: &CStr = c"/proc/self/oom_score_adj";
 /// New threads and processes inherit neither these policies nor a negative niceness.
 const REAL_TIME: libc::c_int = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
 const TIME_SHARING: libc::c_int = libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK;
+/// Only [`lend`] uses this policy, so that it can tell a loan from a thread's own choice.
+const LENT: libc::c_int = libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK;
 /// Above Asterisk's 10, and below the 50 of the kernel's interrupt threads.
 const REAL_TIME_PRIORITY: libc::c_int = 20;
 /// The substitute on a host that refuses real-time priority.
@@ -109,6 +111,23 @@ pub(super) fn lower(thread: Pid) {
     let _ = set_policy(thread, libc::SCHED_OTHER, 0) || set_policy(thread, TIME_SHARING, 0);
 }
 
+/// Lets an ordinary thread of any process run ahead of the phone server for `time`, and sleeps as
+/// long. The caller must be raised, or it could not end the loan.
+pub fn lend(thread: Pid, time: Duration) {
+    let own = match policy(thread) {
+        // An earlier lender was killed.
+        LENT => libc::SCHED_OTHER,
+        own @ (libc::SCHED_OTHER | TIME_SHARING) => own,
+        _ => return,
+    };
+    if set_policy(thread, LENT, REAL_TIME_PRIORITY - 1) {
+        std::thread::sleep(time);
+        if policy(thread) == LENT {
+            set_policy(thread, own, 0);
+        }
+    }
+}
+
 /// Exempts the process from the out-of-memory killer, and locks its memory. Skips each step that
 /// the host forbids.
 pub fn protect_memory() {
@@ -158,6 +177,13 @@ pub fn spawn(command: &mut Command) -> io::Result<Child> {
         lower(gettid());
     }
     child
+}
+
+/// Returns -1 if the thread has ended.
+fn policy(thread: Pid) -> libc::c_int {
+    // SAFETY: this call takes integers only. musl has no working wrapper.
+    let policy = unsafe { libc::syscall(libc::SYS_sched_getscheduler, thread.as_raw()) };
+    policy.try_into().unwrap_or(-1)
 }
 
 fn set_policy(thread: Pid, policy: libc::c_int, priority: libc::c_int) -> bool {

@@ -8,6 +8,7 @@
 //! The main loop sleeps between two renewals of the lease. A guard that needs an order sooner writes
 //! a byte to its standard output, which wakes that loop. So does the guard's exit.
 
+mod lender;
 mod process;
 
 use std::io::{self, Read};

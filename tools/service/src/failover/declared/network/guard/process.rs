@@ -9,6 +9,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nbd_server::admin::Role;
@@ -24,6 +25,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_si
 
 use super::super::filter::{self, Filter};
 use super::super::{addresses, groups, log};
+use super::lender::Lender;
 use super::{ADMIN_SOCKET, Order, SOCKET, Stage, TOKEN};
 use crate::failover::{Clock, Moment, say};
 
@@ -56,7 +58,8 @@ fn serve(admin_socket: &Path) -> io::Result<()> {
     priority::enable();
     priority::raise_thread();
     let run_dir = admin_socket.parent().unwrap_or(admin_socket);
-    let mut inbox = Inbox::open(admin_socket)?;
+    let lender = Lender::start()?;
+    let mut inbox = Inbox::open(admin_socket, Arc::clone(&lender))?;
     let mut duty: Option<Duty> = None;
     let (mut is_demoted, mut overdue) = (false, Duration::ZERO);
     loop {
@@ -89,6 +92,9 @@ fn serve(admin_socket: &Path) -> io::Result<()> {
                     filter::remove_all(run_dir);
                     return Ok(());
                 }
+            }
+            if let Some(sender) = order.sender.filter(|_| now < order.until) {
+                lender.on_order(sender, order.until.since(now));
             }
             (duty, overdue) = (Some(Duty::new(order, now, is_demoted)), Duration::ZERO);
         }
@@ -197,10 +203,10 @@ struct Inbox {
 }
 
 impl Inbox {
-    fn open(admin_socket: &Path) -> io::Result<Self> {
+    fn open(admin_socket: &Path, lender: Arc<Lender>) -> io::Result<Self> {
         let ((demotions, sender), watched) = (UnixDatagram::pair()?, admin_socket.to_owned());
         demotions.set_nonblocking(true)?;
-        std::thread::Builder::new().spawn(move || watch_role(&watched, &sender))?;
+        std::thread::Builder::new().spawn(move || watch_role(&watched, &sender, &lender))?;
         umask(Mode::from_bits_truncate(0o077));
         // A process id has at most seven digits, so this name is shorter than the final one.
         let draft = admin_socket.with_file_name(format!("g{}", std::process::id()));
@@ -269,7 +275,7 @@ impl Inbox {
 }
 
 /// Sends 1 at the end of a term, except during a restart in place, and 0 at the start of one.
-fn watch_role(admin_socket: &Path, demotions: &UnixDatagram) {
+fn watch_role(admin_socket: &Path, demotions: &UnixDatagram, lender: &Lender) {
     priority::raise_thread();
     let run_dir = admin_socket.parent().unwrap_or(admin_socket);
     let mut was_primary = true;
@@ -283,7 +289,7 @@ fn watch_role(admin_socket: &Path, demotions: &UnixDatagram) {
     };
     loop {
         // A `repld` that is too old for news sends its status every second.
-        if follow_news(admin_socket, &mut note).is_some()
+        if follow_news(admin_socket, lender, &mut note).is_some()
             && let Ok(mut client) = Client::connect(admin_socket)
             && client.submit(&Request::Watch).is_ok()
         {
@@ -298,8 +304,13 @@ fn watch_role(admin_socket: &Path, demotions: &UnixDatagram) {
 
 /// Passes on whether the node is Primary. Returns the answer with which `repld` refuses that, or
 /// `None` when the connection ends.
-fn follow_news(admin_socket: &Path, note: &mut impl FnMut(bool)) -> Option<Response> {
+fn follow_news(
+    admin_socket: &Path,
+    lender: &Lender,
+    note: &mut impl FnMut(bool),
+) -> Option<Response> {
     let mut client = Client::connect(admin_socket).ok()?;
+    lender.set_repld(client.process().unwrap_or_default());
     loop {
         client
             .submit(&Request::AwaitNews {
