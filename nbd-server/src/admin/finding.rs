@@ -257,7 +257,12 @@ impl Report {
     #[doc(hidden)]
     #[must_use]
     pub fn state_reason(&self) -> String {
-        let mut rest = format!("{}; ", self.health_reason);
+        self.without_findings(&self.health_reason)
+    }
+
+    /// Undoes [`Report::merge`] for the health reason or the notice.
+    pub(super) fn without_findings(&self, merged: &str) -> String {
+        let mut rest = format!("{merged}; ");
         for finding in &self.findings {
             rest = rest.replacen(&format!("{finding}; "), "", 1);
         }

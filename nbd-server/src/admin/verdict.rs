@@ -9,6 +9,7 @@
 //! - [`interruption`] has the state of a service that does not work.
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
+//! - [`notices`] chooses the nodes' hints that are shown beside them.
 //! - [`older`] reads the reports of released nodes.
 
 mod causes;
@@ -17,6 +18,7 @@ pub(crate) mod fitness;
 mod harm;
 mod interruption;
 mod moving;
+mod notices;
 mod older;
 mod outage;
 mod redundancy;

@@ -105,20 +105,34 @@ fn is_part_of_move(cluster: &ClusterView<'_>, cause: &Cause) -> bool {
     cause.code == Code::NotAdmitted.name() || cause.node.as_deref().is_some_and(is_awaited)
 }
 
-/// Whether an unfinished `replctl protect` on the host of `report` explains the cause. That command
-/// sets the host's config, files and units, and the usual repairs would work against it.
-fn is_part_of_protect(report: &Report, cause: &Cause) -> bool {
-    const EFFECTS: [Code; 3] = [Code::NoAutoFailover, Code::OtherSettings, Code::UnusedEdit];
-    let is_there = |advice: &[Advice]| advice.iter().any(|step| step.host == report.node);
-    let unfinished = report.findings.iter().find(|finding| {
+/// The findings on a host whose `replctl protect` is unfinished. That command sets the host's config,
+/// files and units, and the usual repairs would work against it.
+pub(super) const EFFECTS_OF_PROTECT: [Code; 4] = [
+    Code::NoAutoFailover,
+    Code::NoSparePath,
+    Code::OtherSettings,
+    Code::UnusedEdit,
+];
+
+pub(super) fn unfinished_protect(report: &Report) -> Option<&Finding> {
+    report.findings.iter().find(|finding| {
         finding.code() == Some(Code::Unprotected)
             && !finding.spares_service
-            && is_there(&finding.advice)
-    });
-    unfinished.is_some_and(|unfinished| match cause.is(Code::Unprotected) {
+            && has_step_on(report, &finding.advice)
+    })
+}
+
+fn has_step_on(report: &Report, advice: &[Advice]) -> bool {
+    advice.iter().any(|step| step.host == report.node)
+}
+
+/// Whether an unfinished `replctl protect` on the host of `report` explains the cause.
+fn is_part_of_protect(report: &Report, cause: &Cause) -> bool {
+    let is_effect = EFFECTS_OF_PROTECT.iter().any(|code| cause.is(*code));
+    unfinished_protect(report).is_some_and(|unfinished| match cause.is(Code::Unprotected) {
         // The Primary also reports a standby that is not set up.
-        true => is_there(&cause.advice) && cause.advice != unfinished.advice,
-        false => cause.node.as_ref() == Some(&report.node) && EFFECTS.iter().any(|c| cause.is(*c)),
+        true => has_step_on(report, &cause.advice) && cause.advice != unfinished.advice,
+        false => cause.node.as_ref() == Some(&report.node) && is_effect,
     })
 }
 

@@ -156,8 +156,8 @@ pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     if !causes.is_empty() {
         out += &(paragraphs(causes, colour) + "\n");
     }
-    if !status.notice.is_empty() {
-        let notice = cell(&status.notice, Colour::Warn);
+    for notice in status.notices_beside(causes) {
+        let notice = cell(notice, Colour::Warn);
         out.push_str(&format!("  {}\n", paint(&notice, 0, colour)));
     }
 

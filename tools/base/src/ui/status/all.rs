@@ -33,7 +33,7 @@ pub fn all(resource: &str, verdict: &Judgement, answers: &[Asked<'_>], colour: b
     let mut said = BTreeSet::new();
     for answer in answers {
         let remarks = match answer.said {
-            Ok(status) => remarks(status),
+            Ok(status) => remarks(status, &verdict.causes),
             // The errors blame the other side, and the causes have the right steps.
             Err(_) if verdict.is_locked_out => Vec::new(),
             Err(why) => unreachable_remarks(answer.node, why, answers),
@@ -119,10 +119,10 @@ fn is_connected(peer: &PeerStatus) -> bool {
 }
 
 /// Returns the remarks about a node that answered.
-fn remarks(report: &Report) -> Vec<String> {
+fn remarks(report: &Report, causes: &[Cause]) -> Vec<String> {
     // The verdict can only infer the state of a released node, so its own words are shown too.
     let reason = report.diagnosis.is_none().then(|| report.state_reason());
-    let texts = reason.into_iter().chain([report.notice.clone()]);
+    let texts = reason.into_iter().chain(report.notices_beside(causes));
     let texts = texts.chain(integrity(&report.integrity));
     texts.filter(|text| !text.is_empty()).collect()
 }
@@ -284,8 +284,8 @@ mod tests {
     fn only_a_node_without_a_diagnosis_is_quoted() {
         let [mut report, _] = reports();
         report.status.notice = "note".into();
-        assert_eq!(remarks(&report), ["pbx-c can not be reached", "note"]);
+        assert_eq!(remarks(&report, &[]), ["pbx-c can not be reached", "note"]);
         report.diagnosis = Some(nbd_server::internal::admin::Diagnosis::default());
-        assert_eq!(remarks(&report), ["note"]);
+        assert_eq!(remarks(&report, &[]), ["note"]);
     }
 }

@@ -1,0 +1,68 @@
+//! Chooses the notices to show beside the causes. A node words a notice without regard to the rest of
+//! the cluster, so its advice can contradict the verdict's.
+
+use super::Cause;
+use super::causes::{EFFECTS_OF_PROTECT, unfinished_protect};
+use crate::admin::{Code, Finding, Report, Severity};
+
+/// The core of every version sends this notice as text only.
+const NO_PRIMARY: &str =
+    "nobody serves: no node is Primary; run replctl promote on the node that is to serve";
+
+impl Report {
+    /// The parts of the notice on which the verdict, with these `causes`, has not decided.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn notices_beside(&self, causes: &[Cause]) -> Vec<String> {
+        let whole = self.without_findings(&self.notice);
+        let own = whole
+            .strip_prefix(NO_PRIMARY)
+            .filter(|_| causes.iter().any(|cause| cause.is(Code::NoPrimary)))
+            .map_or(whole.as_str(), |rest| rest.trim_start_matches("; "));
+        // A missing `auto-failover` is a cause wherever its start is the right advice.
+        let is_decided = |code| {
+            code == Code::NoAutoFailover
+                || EFFECTS_OF_PROTECT.contains(&code) && unfinished_protect(self).is_some()
+        };
+        let findings = self.findings.iter().filter(|finding| {
+            finding.severity == Severity::Notice && !finding.code().is_some_and(is_decided)
+        });
+        std::iter::once(own.to_owned())
+            .chain(findings.map(Finding::to_string))
+            .filter(|text| !text.is_empty())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Urgency;
+    use super::*;
+    use crate::admin::Advice;
+    use crate::admin::tests::example;
+
+    #[test]
+    fn no_notice_advises_against_the_verdict() {
+        let mut status = example();
+        status.notice = format!("{NO_PRIMARY}; expires");
+        let notices = [Code::NoAutoFailover, Code::NoSparePath, Code::BadAddress]
+            .map(|code| Finding::new(code, Severity::Notice, code.name(), "act"));
+        let mut report = Report::merge(status.clone(), notices.into());
+        assert_eq!(
+            report.notices_beside(&[]),
+            [
+                status.notice.as_str(),
+                "no-spare-path; act",
+                "bad-address; act"
+            ]
+        );
+        let unfinished = Finding::new(Code::Unprotected, Severity::Degraded, "killed", "finish");
+        let step = Advice::manual(&status.node, "finish");
+        report.findings.push(unfinished.with_advice([step]));
+        let outage = Cause::new(Code::NoPrimary, None, Urgency::First, "wait");
+        assert_eq!(
+            report.notices_beside(&[outage]),
+            ["expires", "bad-address; act"]
+        );
+    }
+}
