@@ -4,6 +4,7 @@ use std::path::Path;
 
 use nbd_server::internal::config::{Declared, Probe};
 use nbd_server::shell::quoted;
+use repl_base::system::anchor::Anchor;
 use repl_base::system::processes;
 use servers::asterisk::{FREEPBX_UNIT, PROGRAM};
 
@@ -25,8 +26,9 @@ pub(crate) fn steps(service: &Declared, dir: &Path, real_time_since_ms: Option<u
             .any(|own| own == dir)
         && let Some(file) = transports::file_for_section(dir, PROBE_ENDPOINT)
         && !file.is_symlink()
+        && Anchor::open(dir).is_ok_and(|own| own.is_fixed() && own.real() == dir)
     {
-        // Unlike `>>`, this `dd` follows no link that the service's account has made.
+        // Unlike `>>`, this `dd` follows no link that the service's account has made in `dir`.
         steps.push(Step::run(
             "Asterisk has no endpoint for the probe, so it logs each request, which wears the disks",
             format!(
