@@ -131,7 +131,7 @@ share_package() {
     cp /var/lib/dpkg/status "$share/dpkg/"
     dpkg-query -W -f '${db:Status-Abbrev}${binary:Package}\n' | while read -r _ name; do : > "$share/dpkg/info/$name.list"; done
     # Compression would take half of the build time.
-    DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb "$@" > "$T/package.log" 2>&1 || die "tools/package.sh"
+    DPKG_DEB_COMPRESSOR_TYPE=none CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb "$@" > "$T/package.log" 2>&1 || die "tools/package.sh"
     mv "$T"/packages/replicator_*.deb "$share/source/"
     [ $# = 0 ] || mv "$T"/packages/repl-witness_*.deb "$share/source/"
 }

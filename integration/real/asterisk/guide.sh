@@ -31,7 +31,7 @@ before_the_guide() {
 
 build_packages() {
     # Compression would take half of the build time.
-    DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb witness > "$T/package.log" 2>&1 ||
+    DPKG_DEB_COMPRESSOR_TYPE=none CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" deb witness > "$T/package.log" 2>&1 ||
         die "tools/package.sh"
 }
 
