@@ -79,7 +79,7 @@ kind deleted-certificate reported
 upkeep_deleted_certificate() {
     upkeep_bought_certificate
     carry_from_both "/opt/tls-$day"
-    wait_for 6 "the certificate is carried" on "$standby" "replctl files | grep '^carried .*/opt/tls-$day .*named in' > /dev/null"
+    wait_for 6 "the certificate is carried" on "$standby" "replctl files | grep -E '^carried .*/opt/tls-$day .*(named in|used by)' > /dev/null"
     at_active "rm -r /opt/tls-$day"
     must_name "no longer has /opt/tls-$day/pbx.crt .named in /etc/asterisk/pjsip.conf"
 }
