@@ -4,9 +4,10 @@
 cluster() { crm_mon -1 --output-as=xml 2> /dev/null | xmllint --xpath "$1" - 2> /dev/null; }
 # Poll slowly, because crm_mon takes processor time from the cluster.
 is_whole() {
-    sleep 2
+    sleep 5
     [ "$(cluster 'concat(count(//resource[@id="repl" and @role="Unpromoted"]), " ", //resource[@id="pbx" and @role="Started"]/node/@name)')" = "2 pbx-a" ]
 }
+is_mounted() { sleep 2 && mountpoint -q /srv/pbx; }
 # actions: prints the start, stop, promote and demote operations that Pacemaker has run last
 actions() { cibadmin --query --scope status | grep -oE 'id="[^"]*_last_0" operation_key="[^"]*"|last-rc-change="[0-9]*"' | paste -sd' ' | grep -oE 'operation_key="[^"]*" last-rc-change="[0-9]*"' | sort; }
 is_undisturbed() {
@@ -36,7 +37,9 @@ for n in "${hosts[@]}"; do
 done
 for n in "${hosts[@]}"; do run "$n" "rm -f /etc/systemd/system/{corosync,pacemaker}.service && systemctl daemon-reload && systemctl start corosync"; done
 for n in "${hosts[@]}"; do run "$n" "systemctl start pacemaker"; done
-within 90 is_whole
+within 60 is_mounted
+say "Pacemaker has mounted the volume"
+within 30 is_whole
 start_client
 before=$(actions)
 say "Pacemaker runs PostgreSQL on pbx-a"

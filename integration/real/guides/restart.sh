@@ -44,7 +44,7 @@ else
     # D-Bus, and IPsrcaddr, which cannot stop on an interface with two networks. Three hosts on one
     # emulated processor need longer timeouts and fewer monitors. crm is slow in the guest, so it
     # runs here, with the package's agents.
-    block crm | sed -E 's/systemd:asterisk|IPsrcaddr params.*=24/Dummy/; s/timeout=[2-4]0s/timeout=120s/g; s/interval=(5|10)s/interval=20s/g' > "$T/cluster.crm"
+    block crm | sed -E 's/systemd:asterisk|IPsrcaddr params.*=24/Dummy/; s/timeout=[2-4]0s/timeout=120s/g; s/interval=(5|10)s/interval=60s/g' > "$T/cluster.crm"
     echo 'location kernel_client ms_repl role=Promoted 1000: pbx-a' >> "$T/cluster.crm"
     empty_cib > "$share/cib.xml"
     # shellcheck disable=SC2016
