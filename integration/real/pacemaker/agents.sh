@@ -13,7 +13,9 @@ need ocf-tester ocft xmllint nbdfuse losetup fusermount3 crm crm_resource crm_ve
 [ -e /usr/lib/ocf/lib/heartbeat/ocf-shellfuncs ] || skip "no resource agents (package resource-agents)"
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
-agents=$(realpath "$here/../../tools/ocf")
+# ocf-tester also runs the agents as nobody, who may have no access to the checkout.
+agents=$T/agents
+cp -r "$here/../../tools/ocf" "$agents" || die "cannot copy the agents"
 dtd=/usr/share/resource-agents/ra-api-1.dtd
 ocf_rng=/usr/share/pcs/data/ocf-1.1.rng
 fence_rng=/usr/share/cluster/relaxng/metadata.rng
