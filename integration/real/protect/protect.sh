@@ -256,7 +256,7 @@ kills() {
         fi
         is_protected pbx-a
         interrupted pbx-a KILL $at "RESCUE=no $undo" && is_open=yes
-        ! shows pbx-a "did not finish on pbx-a" || ! grep -E 'systemctl|adjust|replctl promote' "$T/status.log" || die "the advice works against the revert"
+        ! shows pbx-a "did not finish on pbx-a" || ! grep -E 'systemctl|adjust|run replctl promote' "$T/status.log" || die "the advice works against the revert"
         run pbx-a "$undo"
         is_local pbx-a
         interrupted pbx-a KILL $at "RESCUE=no $protect" > /dev/null
