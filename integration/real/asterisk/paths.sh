@@ -75,7 +75,8 @@ has_no_harm() {
     local n
     has_no_end "$1"
     for n in pbx-a pbx-b; do
-        ! journal $n --since "$began_at" -u repld@pbx -u replicator-failover@pbx |
+        # A new connection can time out on the faulty path, while the old one stays.
+        ! journal $n --since "$began_at" -u repld@pbx -u replicator-failover@pbx | grep -v 'cannot replace the connection' |
             grep -iE 'changes the membership|resync|lease has expired|silenc|promot|timed out' || die "$1 has disturbed $n"
     done
 }
