@@ -72,6 +72,9 @@ run pbx-a "asterisk -rx 'pjsip show endpoints' | grep replicator-probe"
 keeps_call switch switch_off 6
 # The guest's kernel has refused real-time priority beside the old units. This step ends the call.
 if is_before_0_4; then
+    # The step appears once repld has asked for the priority again, after the old guard has ended.
+    names_priority() { list_steps pbx-a && grep -q "real-time priority" "$T/steps"; }
+    wait_for 10 "check names Asterisk's priority" names_priority
     take_step "real-time priority"
     wait_for 10 "Asterisk has its priority" on pbx-a "ps -o cls= -C asterisk | grep RR > /dev/null"
     wait_for 30 "the cluster is ok" site_is_ok
