@@ -39,7 +39,7 @@ copy_of_this_system() {
 kinds=(deb)
 [ -z "${SUITE:-}" ] || kinds+=(rpm)
 # Compression would take half of the build time.
-DPKG_DEB_COMPRESSOR_TYPE=none CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" "${kinds[@]}" > "$T/package.log" 2>&1 || die "tools/package.sh"
+DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" "${kinds[@]}" > "$T/package.log" 2>&1 || die "tools/package.sh"
 packages=$T/packages
 deb=$(echo "$packages"/replicator_*.deb)
 if [ -n "${SUITE:-}" ]; then
