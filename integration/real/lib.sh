@@ -123,19 +123,22 @@ scratch() {
     die "no directory that can do O_DIRECT"
 }
 
+is_listening() { (exec 3<> "/dev/tcp/127.0.0.1/$1") 2> /dev/null; }
+
 # free_ports COUNT: prints the first of COUNT consecutive free ports.
-# The ports are not reserved until the nodes start. So scripts that run in parallel each need their
-# own range of 300 ports, which starts at PORTS.
+# A port looks free until its server starts. So scripts that run in parallel each need their own range
+# of 100 ports, which starts at PORTS, and each call continues after the ports of the last call.
+# A file keeps that position, because callers run this function in a subshell.
 free_ports() {
-    local base port
-    while :; do
-        if [ -n "${PORTS:-}" ]; then base=$((PORTS + RANDOM % 290)); else base=$((12000 + RANDOM % 7990)); fi
-        for ((port = base; port < base + $1; port++)); do
-            (exec 3<> "/dev/tcp/127.0.0.1/$port") 2> /dev/null && continue 2
-        done
-        break
+    local range=${PORTS:-$((12000 + SRANDOM % 7900))} size=100 offset=0 found=0 tries
+    [ ! -e "$T/.ports" ] || read -r range offset < "$T/.ports"
+    for ((tries = 0; found < $1; tries++, offset++)); do
+        [ $tries -lt $((2 * size)) ] || die "no $1 free ports from $range on; set PORTS to another range"
+        [ "$offset" -lt $size ] || offset=0 found=0
+        if is_listening $((range + offset)); then found=0; else found=$((found + 1)); fi
     done
-    echo "$base"
+    echo "$range $offset" > "$T/.ports"
+    echo $((range + offset - $1))
 }
 
 # volume_lines NAME SIZE: prints the config table of a volume
@@ -155,7 +158,6 @@ volume_lines() {
 cluster() {
     local journal=$1 n i=0 volume port address=127.0.0.1
     shift
-    # Choose all ports in one call. Separate calls could overlap, because no node listens yet.
     port=$(free_ports ${#names[@]})
     config=$T/pbx.toml
     {

@@ -50,8 +50,8 @@ begin() { # PART
     } 2>> "$logs/$1.time" &
     running[$1]=$!
     set +m
-    # The kernel gives the ports from 32768 on to outgoing connections.
-    PORTS=$((PORTS < 32000 ? PORTS + 300 : 12000))
+    # The demo and the Rust tests take their ports from 20000 on.
+    PORTS=$((PORTS < 19900 ? PORTS + 100 : 12000))
 }
 
 # fewer_than COUNT KIND...: whether fewer parts of these kinds are running

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Tests the runner: that parts.txt matches the scripts, which parts a change chooses, the schedule, and
-# the results of situations. It starts no cluster.
+# Tests the runner: that parts.txt matches the scripts, which parts a change chooses, the schedule, the
+# ports, and the results of situations. It starts no cluster.
 # shellcheck disable=SC2034,SC2317
 set -u
 cd "$(dirname "$0")/../.." || exit 1
@@ -145,6 +145,22 @@ equals "$(paste -sd , "$work/repeated")" "FAILED: fio,    FAILED: why"
 equals "$(paste -sd , "$work/starts")" "build,qemu,copy qemu,copy fio qemu,pbx,manual"
 equals "$(schedule build build compile lint fio tests)" "1 passed, 1 failed"
 equals "$(schedule tests build tests kernel mount)" "3 passed, 1 failed"
+
+# --- Ports.
+
+# given_ports CALLS COUNT: prints each port that so many calls of free_ports give to one script
+given_ports() (
+    . "$root/integration/real/lib.sh"
+    T=$(mktemp -d -p "$work")
+    is_listening() { [ "$1" = 12007 ]; }
+    for _ in $(seq "$1"); do
+        first=$(free_ports "$2") || exit
+        seq "$first" $((first + $2 - 1))
+    done
+)
+for range in 12000 ''; do equals "$(PORTS=$range given_ports 18 5 | sort -u | grep -cvx 12007)" 90; done
+equals "$(PORTS=12000 given_ports 20 7 | grep -c '^120..$')" 140
+equals "$(PORTS=12000 given_ports 1 99 2> /dev/null; echo $?)" 1
 
 # --- Situations.
 

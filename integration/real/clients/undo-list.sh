@@ -5,12 +5,11 @@
 need /usr/bin/python3 nbdcopy curl
 scratch
 
-# The nodes may draw the same ports, so the page uses another address.
 port=$(free_ports 3)
 ENCRYPTED=1 MORE_CONFIG="[undo]
 size = \"64MiB\"
 [web]
-listen = \"127.0.0.2:$port\"
+listen = \"127.0.0.1:$port\"
 read = \"anyone\"
 [web.passwords]
 $(echo "a secret" | "$bin/replctl" web --hash-password anna)" cluster 16MiB data=4MiB
@@ -55,7 +54,7 @@ wait_for 30 "pbx-b has no undo" lists pbx-a 'b["state"] == "off"'
 
 "$bin/replctl" --config "$config" --node pbx-a web > "$T/web.log" 2>&1 < /dev/null &
 at_end "kill $!"
-page=http://127.0.0.2:$port/
+page=http://127.0.0.1:$port/
 shows() { curl -sf --noproxy '*' "$page" | grep -qF "$1"; }
 for text in '<rect class="gap"' '<bdi>&lt;b&gt;büro&lt;/b&gt; &amp; co</bdi>' '<bdi>missed</bdi>' 'undo is off'; do
     wait_for 30 "the page shows $text" shows "$text"

@@ -23,14 +23,13 @@ trap 'kill \$!; umount "\$own/files"; ctl detach "\$own/disk"; exit 0' TERM
 wait
 END
 chmod +x "$T/serve"
-# The nodes may draw the same ports, so the pages use another address.
 port=$(free_ports 3)
 MORE_CONFIG="lease_ms = 10000
 [failover]
 command = \"$T/serve\"
 stop_timeout_ms = 60000
 [web]
-listen = \"127.0.0.2:$port\"
+listen = \"127.0.0.1:$port\"
 [web.passwords]
 $(echo "a secret" | "$bin/replctl" web --hash-password anna)" cluster 16MiB data=32MiB
 promote pbx-a
@@ -47,7 +46,7 @@ for n in "${names[@]}"; do
     done
 done
 at_end "kill ${pids[*]}; wait ${pids[*]}"
-page=http://127.0.0.2:$((port + 2))/
+page=http://127.0.0.1:$((port + 2))/
 wait_for 30 "the service has mounted the volume" mountpoint -q "$T/pbx-a/files"
 wait_for 10 "the page of pbx-c" curl -sfo /dev/null "$page"
 
