@@ -17,7 +17,7 @@ mod verdict;
 
 use maud::{DOCTYPE, Markup, html};
 use nbd_server::admin::{Report, Status};
-use nbd_server::internal::admin::primary_among;
+use nbd_server::internal::admin::{Judgement, primary_among};
 
 use self::text::name;
 use super::board::{Board, NodeInfo};
@@ -34,16 +34,29 @@ pub(super) struct Controls<'a> {
     pub(super) token: &'a str,
 }
 
-/// Returns the status that a node reported, if it answered.
+/// Returns a node's report, if it answered.
+fn report(info: &NodeInfo) -> Option<&Report> {
+    info.disk.as_ref()?.as_deref().ok()
+}
+
+/// Returns the status in that report.
 fn status(info: &NodeInfo) -> Option<&Status> {
-    Some(info.disk.as_ref()?.as_ref().ok()?)
+    Some(report(info)?)
 }
 
 /// Returns the reports of the nodes that answered.
 fn reports(infos: &[NodeInfo]) -> impl Iterator<Item = &Report> {
-    infos
+    infos.iter().filter_map(report)
+}
+
+/// Returns the verdict, or `None` until the first poll of a node has ended.
+fn judge(board: &Board, infos: &[NodeInfo]) -> Option<Judgement> {
+    let replies = infos
         .iter()
-        .filter_map(|info| info.disk.as_ref()?.as_deref().ok())
+        .map(|info| info.disk.as_ref().map(Result::as_deref));
+    let replies: Vec<_> = replies.collect();
+    let has_reply = replies.iter().any(Option::is_some);
+    has_reply.then(|| Judgement::new(&board.config, &replies))
 }
 
 /// Returns the Primary's status.
@@ -68,9 +81,11 @@ pub(super) fn parts(
     infos: &[NodeInfo],
     controls: Option<Controls<'_>>,
 ) -> Vec<Part> {
+    let found = judge(board, infos);
+    let causes = found.as_ref().map_or(&[][..], |found| &found.causes);
     vec![
-        ("verdict", verdict::part(board, infos)),
-        ("nodes", nodes::part(board, infos, controls)),
+        ("verdict", verdict::part(board, infos, found.as_ref())),
+        ("nodes", nodes::part(board, infos, causes, controls)),
         ("service", service::part(board, infos, controls)),
         ("disk", disk::part(board, infos)),
         ("charts", charts::part(infos)),

@@ -1,20 +1,26 @@
 //! Renders a card for each node, with its role, its health, any advice, and its host's services.
 
 use maud::{Markup, html};
-use nbd_server::admin::{Connection, DiskState, Health, Role, Status};
+use nbd_server::admin::{Connection, DiskState, Health, Report, Role, Status};
 use nbd_server::config::{Node, NodeRole};
+use nbd_server::internal::admin::Cause;
 
-use super::{Controls, name, primary, status};
+use super::{Controls, name, primary, report, status};
 use crate::board::{Board, NodeInfo};
 use crate::facts::{Service, State};
 
-pub(super) fn part(board: &Board, infos: &[NodeInfo], controls: Option<Controls<'_>>) -> Markup {
+pub(super) fn part(
+    board: &Board,
+    infos: &[NodeInfo],
+    causes: &[Cause],
+    controls: Option<Controls<'_>>,
+) -> Markup {
     let seen = primary(infos);
     html! {
         h2 { "Nodes" }
         div.cards {
             @for (node, info) in board.config.nodes.iter().zip(infos) {
-                (card(node, info, seen, controls))
+                (card(node, info, seen, causes, controls))
             }
         }
     }
@@ -24,6 +30,7 @@ fn card(
     node: &Node,
     info: &NodeInfo,
     seen: Option<&Status>,
+    causes: &[Cause],
     controls: Option<Controls<'_>>,
 ) -> Markup {
     let own = status(info);
@@ -42,7 +49,7 @@ fn card(
                 span class={ "role" @if is_primary { " primary" } } { (role(node, own)) }
                 span class={ "mark " (class) } { (health(info)) }
             }
-            @if let Some(status) = own { (disk(status)) }
+            @if let Some(report) = report(info) { (disk(report, causes)) }
             @if let Some(Err(why)) = &info.disk {
                 p.why { (name(&why.to_string())) }
                 @if seen.is_some_and(|status| is_reached(status, node)) {
@@ -70,14 +77,14 @@ fn health(info: &NodeInfo) -> &'static str {
     }
 }
 
-/// Renders a node's health reason, its notice, and the state of its volumes.
-fn disk(status: &Status) -> Markup {
+/// Renders a node's health reason, its notices, and the state of its volumes.
+fn disk(status: &Report, causes: &[Cause]) -> Markup {
     let volumes = &status.volumes;
     let all = volumes.first().map(|first| first.disk_state);
     let all = all.filter(|state| volumes.iter().all(|volume| volume.disk_state == *state));
     html! {
         @if !status.health_reason.is_empty() { p.why { (name(&status.health_reason)) } }
-        @if !status.notice.is_empty() { p.why { (name(&status.notice)) } }
+        @for notice in status.notices_beside(causes) { p.why { (name(&notice)) } }
         p.facts {
             @if status.role == Role::Witness {
                 span { "Votes, and has no copy" }

@@ -160,7 +160,7 @@ fn a_split_brain_is_red_and_has_its_commands() {
         reporting(status)
     };
     let infos = [info("a", "b"), info("b", "a")];
-    let banner = verdict::part(&board, &infos).into_string();
+    let banner = verdict::part(&board, &infos, judge(&board, &infos).as_ref()).into_string();
     let expected = [
         "verdict bad",
         "<h1><bdi>Split brain<",
@@ -235,8 +235,29 @@ fn a_card_names_its_volumes_only_if_their_states_differ() {
         (DiskState::Failed, "db UpToDate rec Failed"),
     ] {
         let info = answer("pbx-a", Role::Primary, |s| add_volume(s, state));
-        assert_contains(&words(nodes::part(&three_nodes(), &[info], None)), &[text]);
+        assert_contains(
+            &words(nodes::part(&three_nodes(), &[info], &[], None)),
+            &[text],
+        );
     }
+}
+
+#[test]
+fn no_card_advises_a_promotion_beside_the_verdict() {
+    let infos = ["pbx-a", "pbx-b", "pbx-c"].map(|node| {
+        answer(node, Role::Secondary, |status| {
+            status.primary = None;
+            status.notice = "nobody serves: no node is Primary; run replctl promote on the node \
+                             that is to serve; another notice"
+                .into();
+        })
+    });
+    let parts = parts(&three_nodes(), &infos, None);
+    let text = |id| words(parts.iter().find(|part| part.0 == id).unwrap().1.clone());
+    assert_contains(&text("verdict"), &["[no-primary]"]);
+    let cards = text("nodes");
+    assert_contains(&cards, &["another notice"]);
+    assert!(!cards.contains("replctl promote"), "{cards}");
 }
 
 #[test]
@@ -245,7 +266,7 @@ fn only_a_silent_node_that_the_primary_reaches_is_blamed_on_the_network() {
         let mut infos = vec![NodeInfo::default(); 3];
         infos[0] = answer("pbx-a", Role::Primary, |_| ());
         infos[silent].disk = Some(Err("late".to_owned().into()));
-        let text = words(nodes::part(&three_nodes(), &infos, None));
+        let text = words(nodes::part(&three_nodes(), &infos, &[], None));
         assert_eq!(text.contains("Check the network"), is_reached, "{text}");
     }
 }
@@ -258,7 +279,7 @@ fn a_stopped_service_is_a_warning_only_on_the_primary() {
         let mut info = answer("pbx-a", role, |_| ());
         info.host = host(facts.clone()).host;
         assert_contains(
-            &nodes::part(&three_nodes(), &[info], None).into_string(),
+            &nodes::part(&three_nodes(), &[info], &[], None).into_string(),
             &[class],
         );
     }
@@ -277,7 +298,7 @@ fn the_age_of_a_state_is_rounded_down_to_its_unit() {
     ] {
         let mut facts = facts("sip");
         facts.services[0].seconds = Some(seconds);
-        let text = words(nodes::part(&three_nodes(), &[host(facts)], None));
+        let text = words(nodes::part(&three_nodes(), &[host(facts)], &[], None));
         assert!(text.ends_with(&format!(", for {age}")), "{text}");
     }
 }

@@ -10,21 +10,16 @@ use super::history::news;
 use super::text::{self, capitalised, name};
 use crate::board::{Board, NodeInfo};
 
-pub(super) fn part(board: &Board, infos: &[NodeInfo]) -> Markup {
-    let replies = infos
-        .iter()
-        .map(|info| info.disk.as_ref().map(Result::as_deref));
-    let replies: Vec<_> = replies.collect();
-    if replies.iter().all(Option::is_none) {
+pub(super) fn part(board: &Board, infos: &[NodeInfo], found: Option<&Judgement>) -> Markup {
+    let Some(found) = found else {
         return html! { div.verdict { h1 { "Connecting to the nodes" } } };
-    }
-    let found = Judgement::new(&board.config, &replies);
+    };
     let class = match found.health {
         Health::Ok => "good",
         Health::Degraded if !found.is_split() => "warn",
         Health::Degraded | Health::Down => "bad",
     };
-    let (headline, rest) = lines(&found);
+    let (headline, rest) = lines(found);
     html! {
         div class={ "verdict " (class) } {
             header {
