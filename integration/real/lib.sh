@@ -130,7 +130,9 @@ is_listening() { (exec 3<> "/dev/tcp/127.0.0.1/$1") 2> /dev/null; }
 # of 100 ports, which starts at PORTS, and each call continues after the ports of the last call.
 # A file keeps that position, because callers run this function in a subshell.
 free_ports() {
-    local range=${PORTS:-$((12000 + SRANDOM % 7900))} size=100 offset=0 found=0 tries
+    local range=${PORTS:-$((12000 + SRANDOM % 7900))} size=100 found=0 tries
+    # The first position is random, because two runs of test.sh on one machine have the same ranges.
+    local offset=$((SRANDOM % size))
     [ ! -e "$T/.ports" ] || read -r range offset < "$T/.ports"
     for ((tries = 0; found < $1; tries++, offset++)); do
         [ $tries -lt $((2 * size)) ] || die "no $1 free ports from $range on; set PORTS to another range"
@@ -158,7 +160,7 @@ volume_lines() {
 cluster() {
     local journal=$1 n i=0 volume port address=127.0.0.1
     shift
-    port=$(free_ports ${#names[@]})
+    port=$(free_ports ${#names[@]}) || exit
     config=$T/pbx.toml
     {
         echo 'resource = "pbx"'

@@ -161,6 +161,7 @@ given_ports() (
 for range in 12000 ''; do equals "$(PORTS=$range given_ports 18 5 | sort -u | grep -cvx 12007)" 90; done
 equals "$(PORTS=12000 given_ports 20 7 | grep -c '^120..$')" 140
 equals "$(PORTS=12000 given_ports 1 99 2> /dev/null; echo $?)" 1
+[ "$(for _ in {1..10}; do PORTS=12000 given_ports 1 1; done | sort -u | wc -l)" != 1 ] || wrong "all runs begin at the same port"
 
 # --- Situations.
 

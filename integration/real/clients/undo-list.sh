@@ -5,7 +5,7 @@
 need /usr/bin/python3 nbdcopy curl
 scratch
 
-port=$(free_ports 3)
+port=$(free_ports 3) || exit
 ENCRYPTED=1 MORE_CONFIG="[undo]
 size = \"64MiB\"
 [web]

@@ -23,7 +23,7 @@ trap 'kill \$!; umount "\$own/files"; ctl detach "\$own/disk"; exit 0' TERM
 wait
 END
 chmod +x "$T/serve"
-port=$(free_ports 3)
+port=$(free_ports 3) || exit
 MORE_CONFIG="lease_ms = 10000
 [failover]
 command = \"$T/serve\"

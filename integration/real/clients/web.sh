@@ -15,7 +15,7 @@ shots=${SHOTS:-$T}
 mkdir -p "$shots"
 
 password=$(echo "a secret" | "$bin/replctl" web --hash-password anna) || die "no hash"
-port=$(free_ports 5)
+port=$(free_ports 5) || exit
 touch "$T"/asterisk-pbx-{a,b}
 printf 'Phone\tName\tAddress\n100\tFront desk\t10.0.0.100\n101\t<img src=x onerror=alert(1)> "R&D"\t10.0.0.101\n102\t\xe2\x80\xaeksed\t10.0.0.102\n' > "$T/phones"
 MORE_CONFIG="[web]

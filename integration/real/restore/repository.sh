@@ -307,7 +307,7 @@ append_only() {
     need_rclone
     new_cluster pbx-a
     mount_volume
-    port=$(free_ports 1)
+    port=$(free_ports 1) || exit
     rclone serve restic --config "" --append-only --addr "127.0.0.1:$port" "$repo" > "$T/rclone.log" 2>&1 &
     node_pid["rclone"]=$!
     wait_for 20 "the server listens" grep -q Serving "$T/rclone.log"
