@@ -1,12 +1,13 @@
 # shellcheck shell=bash
 # Finds and installs missing Debian packages. Sourced by tools/package.sh and integration/test.sh.
 
-# missing_packages NEED:PACKAGE...: prints each package whose program or absolute path is missing
+# missing_packages NEED:PACKAGE...: prints each package whose program or absolute path is missing.
+# A path can be a pattern.
 missing_packages() {
     local pair
     for pair in "$@"; do
         case $pair in
-            /*) [ -e "${pair%%:*}" ] ;;
+            /*) compgen -G "${pair%%:*}" > /dev/null ;;
             *) command -v "${pair%%:*}" > /dev/null ;;
         esac || echo "${pair#*:}"
     done | sort -u
@@ -27,6 +28,17 @@ disable_new_links() {
     done
 }
 
+# apt_install PACKAGE...: installs as many of them as possible, and fails unless that is all
+apt_install() {
+    local package left_out=() apt=(apt-get -q -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold)
+    # One broken source fails the update, but the others may have the packages.
+    "${apt[@]}" update || :
+    apt+=(install -y --no-install-recommends)
+    ! "${apt[@]}" "$@" || return 0
+    for package in "$@"; do "${apt[@]}" "$package" || left_out+=("$package"); done
+    [ ${#left_out[@]} = 0 ] || { echo "not installed: ${left_out[*]}" >&2; return 1; }
+}
+
 # install_packages PACKAGE...: installs them, without starting their daemons or enabling them at boot
 install_packages() (
     policy=/usr/sbin/policy-rc.d clusters=/etc/postgresql-common/createcluster.conf
@@ -43,6 +55,5 @@ install_packages() (
     fi
     # After a plain "su", root's PATH lacks programs that dpkg needs.
     export DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 PATH=$PATH:/usr/sbin:/sbin
-    apt=(apt-get -q -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold)
-    "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@"
+    apt_install "$@"
 )
