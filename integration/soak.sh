@@ -10,8 +10,9 @@
 # order of the faults, but not their timing. The script needs root, and removes its namespaces,
 # mounts and loop devices at the end. The last line is a summary. After a failure the logs are kept
 # in target/soak-logs.
-[ -n "${SOAK_NAMESPACES:-}" ] || [ "$(id -u)" != 0 ] || SOAK_NAMESPACES=1 exec unshare --net --mount -- "$0" "$@"
 . "$(dirname "$0")/real/lib.sh"
+need_root
+[ -n "${SOAK_NAMESPACES:-}" ] || SOAK_NAMESPACES=1 exec unshare --net --mount -- "$0" "$@"
 
 seconds=600 seed=$((RANDOM * 32768 + RANDOM)) only=
 while [ $# -gt 0 ]; do

@@ -13,6 +13,8 @@ need_guest() {
     need linux.uml unshare pgrep cc
     ls /usr/lib/uml/modules/*/kernel/drivers/block/nbd.ko > /dev/null 2>&1 || skip "no nbd.ko for User-mode Linux"
     unshare --pid --fork --mount-proc true 2> /dev/null || skip "no PID namespaces"
+    # User-mode Linux traces its processes. Request 0 is PTRACE_TRACEME.
+    /usr/bin/python3 -Sc 'import ctypes, sys; sys.exit(ctypes.CDLL(None).ptrace(0, 0, 0, 0))' || skip "ptrace is forbidden here"
 }
 
 # boot NAME MEMORY INIT ARGUMENT...: starts the guest, which logs to $T/guest.log.

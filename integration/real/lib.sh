@@ -43,18 +43,38 @@ confirmations() {
     fi
 }
 
-# need PROGRAM...: skips the whole script if a program is missing
+# need PROGRAM...: skips the whole script if a program is missing, or cannot use its device
 need() {
     local program
     for program in "$@"; do
         command -v "$program" > /dev/null || skip "no program $program"
+        case $program in
+            fusermount3 | nbdfuse) need_fuse ;;
+            losetup) [ -w "$(losetup -f 2> /dev/null)" ] || skip "needs loop devices, and root" ;;
+        esac
     done
+    need_build
+}
+
+need_build() {
+    local program
     for program in repld replctl; do
         [ -x "$bin/$program" ] || die "no $bin/$program; build it with: cargo build --release"
     done
 }
 
-need_root() { [ "$(id -u)" = 0 ] || skip "needs root"; }
+# Root in a container usually may not mount or change a network, and the scripts need root for that.
+need_root() {
+    [ "$(id -u)" = 0 ] || skip "needs root"
+    need_mounts
+    unshare --net sh -c '! command -v ip || ip link set lo up' > /dev/null 2>&1 || skip "root may not set up a network namespace here"
+}
+need_mounts() { unshare --mount mount -t tmpfs probe /tmp 2> /dev/null || skip "root may not mount here; a container needs CAP_SYS_ADMIN"; }
+
+need_fuse() {
+    [ -c /dev/fuse ] && (: <> /dev/fuse) 2> /dev/null || skip "cannot open /dev/fuse"
+    [ "$(id -u)" != 0 ] || need_mounts
+}
 
 # check_names "KNOWN..." ARGUMENT...: ends the script unless each argument is a known name. With
 # --list, prints those names instead.

@@ -2,11 +2,11 @@
 # Tests "replctl attach" with nbdfuse: a volume has only one device on a host, however that device
 # was created. Also tests the detection of a dead server, and a forced detach under a mounted file
 # system. kernel.sh tests the same with the kernel's client.
-# Use a private mount namespace. Otherwise a process that copies all mounts would keep ours busy.
-[ -n "${ATTACH_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || ATTACH_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
-need nbdfuse fusermount3 losetup mkfs.ext4 findmnt pgrep
 need_root
+# Use a private mount namespace. Otherwise a process that copies all mounts would keep ours busy.
+[ -n "${ATTACH_NAMESPACE:-}" ] || ATTACH_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
+need nbdfuse fusermount3 losetup mkfs.ext4 findmnt pgrep
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 mkdir "$T/files"

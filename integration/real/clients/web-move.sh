@@ -3,10 +3,10 @@
 # mounts a volume that is almost full, which the page must show, and which must not prevent a move.
 #
 #   SHOTS=DIR integration/real/clients/web-move.sh      keeps screenshots in DIR
-[ -n "${OWN_MOUNTS:-}" ] || [ "$(id -u)" != 0 ] || OWN_MOUNTS=1 exec unshare --mount -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
-need /usr/bin/python3 chromium chromedriver curl nbdfuse fusermount3 losetup mkfs.ext4 nbdcopy
 need_root
+[ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount -- "$0" "$@"
+need /usr/bin/python3 chromium chromedriver curl nbdfuse fusermount3 losetup mkfs.ext4 nbdcopy
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 /usr/bin/python3 -c 'import selenium' 2> /dev/null || skip "no selenium for Python"
 scratch

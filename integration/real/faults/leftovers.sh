@@ -1,9 +1,9 @@
 #!/bin/bash
 # auto-failover removes the devices and mounts that a killed command has left, and no others.
-[ -n "${OWN_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || OWN_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
-need nbdfuse fusermount3 losetup mkfs.ext4 findmnt fsfreeze nbdcopy debugfs
 need_root
+[ -n "${OWN_NAMESPACE:-}" ] || OWN_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
+need nbdfuse fusermount3 losetup mkfs.ext4 findmnt fsfreeze nbdcopy debugfs
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 

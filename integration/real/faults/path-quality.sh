@@ -5,8 +5,9 @@
 #
 # OVERLOAD_SECONDS is the length of the case "overload", by default 90. TEST_SEED chooses its stalls.
 # shellcheck disable=SC2154,SC2034
-[ -n "${OWN_MOUNTS:-}" ] || [ "$(id -u)" != 0 ] || OWN_MOUNTS=1 exec unshare --mount -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
+need_root
+[ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount -- "$0" "$@"
 . "$here/namespaces.sh"
 . "$here/bad-networks.sh"
 RELEASED=${RELEASED:-1ebca25f} . "$here/release/released-build.sh"
@@ -14,7 +15,6 @@ RELEASED=${RELEASED:-1ebca25f} . "$here/release/released-build.sh"
 cases=(one_way single_path beside_released overload)
 check_names "${cases[*]}" "$@"
 need nft tc nbdcopy fsfreeze mkfs.ext4 /usr/bin/python3
-need_root
 declare -A programs_of=()
 
 ctl() { (exec_on "$1" "${programs_of[$1]:-$bin}/replctl" --config "$config" --node "$@"); }

@@ -1,10 +1,10 @@
 #!/bin/bash
 # Limits the links to the Secondaries to 2 Mbit/s each. Status and top must name a link, and the
 # warning must end with the limit. A bulk copy and a frozen peer must not be blamed on a link.
-[ -n "${OWN_NETWORK:-}" ] || [ "$(id -u)" != 0 ] || OWN_NETWORK=1 exec unshare --net -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
-need ip tc qemu-io /usr/bin/python3
 need_root
+[ -n "${OWN_NETWORK:-}" ] || OWN_NETWORK=1 exec unshare --net -- "$0" "$@"
+need ip tc qemu-io /usr/bin/python3
 ip link set lo up mtu 1500 gso_max_size 1500 || die "no loopback"
 tc qdisc add dev lo root handle 1: htb || skip "the kernel cannot limit a link"
 scratch

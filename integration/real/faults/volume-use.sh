@@ -1,10 +1,10 @@
 #!/bin/bash
 # Fills a mounted volume with data, and then with files. Status and metrics must agree with df and
 # warn in time. The warning must not hold a shutdown, and the measurement must not hold the mount.
-[ -n "${OWN_MOUNTS:-}" ] || [ "$(id -u)" != 0 ] || OWN_MOUNTS=1 exec unshare --mount -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
-need nbdfuse fusermount3 losetup mkfs.ext4 fallocate curl /usr/bin/python3
 need_root
+[ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount -- "$0" "$@"
+need nbdfuse fusermount3 losetup mkfs.ext4 fallocate curl /usr/bin/python3
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 

@@ -4,11 +4,11 @@
 # - their metadata, against the schemas of OCF, pcs and the fence agents
 # - their actions, with ocf-tester and ocft on a real repld cluster
 # - the configurations in docs/guides/pacemaker.md, with crm_verify
-# A private mount namespace lets the test overlay its agents on the installed ones.
-[ -n "${AGENTS_NAMESPACE:-}" ] || [ "$(id -u)" != 0 ] || AGENTS_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
 . "$(dirname "$0")/../lib.sh"
-. "$here/cluster-page.sh"
 need_root
+# A private mount namespace lets the test overlay its agents on the installed ones.
+[ -n "${AGENTS_NAMESPACE:-}" ] || AGENTS_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
+. "$here/cluster-page.sh"
 need ocf-tester ocft xmllint nbdfuse losetup fusermount3 crm crm_resource crm_verify pcs
 [ -e /usr/lib/ocf/lib/heartbeat/ocf-shellfuncs ] || skip "no resource agents (package resource-agents)"
 [ -e /dev/fuse ] || skip "no /dev/fuse"

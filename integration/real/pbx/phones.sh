@@ -4,9 +4,9 @@
 #
 #   integration/real/pbx/phones.sh
 . "$(dirname "$0")/../lib.sh"
-postgres=/usr/lib/postgresql/15/bin
+postgres=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -n 1)
 need_root
-need psql setpriv unshare $postgres/initdb
+need psql setpriv unshare "$postgres/initdb"
 id kamailio > /dev/null 2>&1 || skip "no user kamailio"
 # The script uses the standard socket folder, so the test needs a private one.
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount --propagation private "$0"

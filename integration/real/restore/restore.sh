@@ -2,12 +2,12 @@
 # Tests the built-in backup and replctl restore without a service, on three volumes: ext4, XFS and
 # raw data. fire.sh tests them with a phone system.
 # shellcheck disable=SC2154,SC2016,SC2034
-# The test covers /etc/passwd, so it always takes a mount namespace of its own.
-[ "$(id -u)" != 0 ] || [ "${1:-}" = --inside ] || exec unshare --mount "$0" --inside
 . "$(dirname "$0")/../lib.sh"
+need_root
+# The test covers /etc/passwd, so it always takes a mount namespace of its own.
+[ "${1:-}" = --inside ] || exec unshare --mount "$0" --inside
 . "$here/restore/commands.sh"
 . "$here/restore/programs.sh"
-need_root
 need_restic
 need rsync nbdfuse nbdcopy mkfs.ext4 mkfs.xfs debugfs setfacl setfattr chattr
 [ -c /dev/fuse ] && [ -c /dev/loop-control ] || skip "no /dev/fuse or no loop devices"
