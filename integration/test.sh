@@ -9,13 +9,12 @@
 #   integration/test.sh ci               every check that a change must pass
 #   integration/test.sh all              before a release: every part, by default with SWEEP=all
 #   integration/test.sh PART...          only these parts. PART/NAME is one situation; PART/ names them
-#   integration/test.sh --dry-run ...    only prints the chosen parts
+#   integration/test.sh --dry-run ...    only prints the chosen parts, and their packages
 #   integration/test.sh --help           this text, and the parts of each run
 #
 # Environment variables:
 #
-#   SWEEP=N        runs the Nth sixth of the long sweeps, or all of them with "all". The default is
-#                  1. Sweeps 3 and 5 add the part "released", and 2, 4 and 6 add "oldest".
+#   SWEEP=N        runs the Nth sixth of the long sweeps, or all of them with "all". The default is 1.
 #   TEST_SEED=N    seeds the tests' random choices. The default follows from SWEEP.
 #   LINUX=VERSION  chooses the guests' kernel: 6.1 (the default), 6.12 or newest
 #   NO_INSTALL=1   installs nothing
@@ -26,8 +25,8 @@
 #   TMPDIR=DIR     keeps the clusters' files there. Without it, root with 16 GiB of free memory gets
 #                  an ext4 in memory, except with KEEP
 #
-# As root, the script installs missing Debian packages without starting or enabling any service.
-# Otherwise it lists them, and skips the parts that need them.
+# As root, the script installs the Debian packages of the chosen parts, without starting or enabling any
+# service. A test that lacks a package or a right is skipped, with the reason.
 #
 # Logs are in target/test-logs. The file "times" has each part's processor time, which limits the speed
 # of a run. The last line is "N passed, N failed, N skipped". Each test of a suite counts as one, and so
@@ -95,19 +94,22 @@ sort_wanted $order
 if [ -n "$only_prints" ] || [ $order = quickest ]; then
     for name in "${wanted[@]}"; do printf '%-20s %s\n' "$name" "${reason_of[$name]//[[:cntrl:]]/?}"; done
 fi
-[ -z "$only_prints" ] || exit 0
+if [ -n "$only_prints" ]; then
+    say "packages: $(packages_for "${wanted[@]}" | xargs)"
+    exit 0
+fi
 
 mkdir -p "$logs" && : > "$logs/times" || exit 1
 link_cache
 say "seed $TEST_SEED, sweep $SWEEP of 6"
-mapfile -t missing < <(missing_packages "${packages[@]}")
+mapfile -t missing < <(missing_for "${wanted[@]}")
 if [ ${#missing[@]} != 0 ] && may_install; then
     say "installing ${missing[*]}"
     begin packages
 fi
 run_wanted
 sort -rn -o "$logs/times" "$logs/times"
-mapfile -t missing < <(missing_packages "${packages[@]}")
+mapfile -t missing < <(missing_for "${wanted[@]}")
 [ ${#missing[@]} = 0 ] || echo "missing packages: ${missing[*]} (apt-get install ${missing[*]})"
 
 repeat_failures

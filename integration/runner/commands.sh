@@ -12,7 +12,6 @@ check_scripts() {
     git ls-files -z -co --exclude-standard ':!*.md' | xargs -0 grep -lE '^#!/bin/(ba)?sh|^# shellcheck shell=' -- | while read -r file; do
         bash -n "$file" || exit 1
     done || return 1
-    command -v shellcheck > /dev/null || { echo "SKIP: no program shellcheck"; return 77; }
     # Check one file at a time, because one call with all files is many times slower.
     for file in integration/*.sh integration/{real,real/*,real/*/*,runner,fuzz}/*.sh integration/real/kernel/newer-nbd-client benches/{src,real,real/race}/*.sh tools/{package,packages/*}.sh .ci/run; do
         needs_check "$file" || continue
@@ -75,11 +74,15 @@ run_tests() {
 # page with the programs, or that run backup, drbd, init, protect, restore or web.
 unit_tests='not (package(integration) | binary(reactor)) | binary(docs)'
 verb_tests="$unit_tests | binary(syncs) | test(/^(commands|contract|examples|failed_tools|metrics|needrestart|pages|programs|rewind::(interruptions|origins))::/)"
+# A test that cannot run has its reason before its name.
+sample='(^| )(failover|contract|pages|links|chunks|media|scenarios::(fencing|flushes|quorum_lost|write_leases))::|^every_power_cut'
+# The tests of each short form that can be ignored with a reason. The report leaves out all others.
+declare -A skips_of=([tests-short]=$sample [tests-verbs]=' failed_tools::')
 # run_sample NAME CARGO-ARGUMENT...: the default run has each kind of test, but only a sample of the slow
 # binaries. integration/each-test.sh reads the same two patterns.
 run_sample() {
     export SLOW_BINARIES='cluster|faults|power|reactor|simulator|verdicts'
-    export SAMPLE='^(failover|contract|pages|links|chunks|media|scenarios::(fencing|flushes|quorum_lost|write_leases))::|^every_power_cut'
+    export SAMPLE=$sample
     run_tests "$1" "not binary(/^($SLOW_BINARIES)\$/) | test(/$SAMPLE/)" "${@:2}"
 }
 # Most tests wait for clusters. .config/nextest.toml limits how many run at a time.
@@ -88,6 +91,7 @@ run_other_tests() { NEXTEST_TEST_THREADS=8 run_tests others "$1" --tests "${othe
 # run PART
 run() {
     local words
+    has_packages "$1" || return 77
     case $1 in
         packages) install_packages "${missing[@]}" ;;
         format) cargo fmt --all --check ;;

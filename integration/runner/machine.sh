@@ -2,23 +2,23 @@
 # Prepares this machine for a run: its packages, the downloads of earlier runs, and a disk in memory.
 . tools/packages/prerequisites.sh
 
-# Each entry is a required program or file, and the Debian package that provides it.
-packages=(
-    nbdcopy:libnbd-bin nbdfuse:libnbd-bin fusermount3:fuse3 nbd-client:nbd-client fio:fio restic:restic sqlite3:sqlite3 rsync:rsync
-    qemu-img:qemu-utils qemu-storage-daemon:qemu-system-common nbdsh:python3-libnbd stress-ng:stress-ng
-    mkfs.ext4:e2fsprogs mkfs.xfs:xfsprogs unshare:util-linux losetup:mount ip:iproute2 pgrep:procps insmod:kmod
-    patchelf:patchelf nbdkit:nbdkit nft:nftables linux.uml:user-mode-linux /lib/systemd/systemd-udevd:udev debugfs:e2fsprogs /usr/bin/python3:python3
-    /usr/lib/python3.11/ensurepip:python3-venv
-    /usr/lib/python3/dist-packages/prometheus_client:python3-prometheus-client promtool:prometheus
-    /usr/lib/postgresql/15/bin/postgres:postgresql-15
-    corosync:corosync pacemakerd:pacemaker crm_mon:pacemaker-cli-utils crm:crmsh ocf-tester:resource-agents xmllint:libxml2-utils
-    dh:debhelper mmdebstrap:mmdebstrap arping:iputils-arping fuser:psmisc shellcheck:shellcheck /usr/share/cluster/relaxng/metadata.rng:fence-agents pcs:pcs
-    /usr/lib/python3/dist-packages/psycopg2:python3-psycopg2 cryptsetup:cryptsetup-bin dmsetup:dmsetup
-    chromium:chromium chromedriver:chromium-driver /usr/lib/python3/dist-packages/selenium:python3-selenium curl:curl nginx:nginx-light
-    pngquant:pngquant /usr/share/fonts/truetype/roboto/unhinted:fonts-roboto-unhinted
-    kamailio:kamailio /usr/share/doc/kamailio-postgres-modules:kamailio-postgres-modules rtpengine:rtpengine-daemon redis-server:redis-server sipp:sip-tester
-    setfacl:acl setfattr:attr baresip:baresip-core dnsmasq:dnsmasq-base drbdadm:drbd-utils corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd
-)
+# missing_for PART...: prints the packages of these parts that this machine lacks
+missing_for() {
+    local package files pairs=()
+    for package in $(packages_for "$@"); do
+        read -ra files <<< "${files_of[$package]}"
+        pairs+=("${files[@]/%/:$package}")
+    done
+    missing_packages "${pairs[@]}"
+}
+
+# has_packages PART: prints the reason for a skip if not. Rust tests report their own skips, one by one.
+has_packages() {
+    local absent
+    [[ ${kind_of[$1]:-cargo} != @(cargo|suite) ]] || return 0
+    absent=$(missing_for "$1" | xargs)
+    [ -z "$absent" ] || { echo "SKIP: missing packages: $absent"; return 1; }
+}
 
 # Debian roots, kernels and released versions take minutes to make, and do not depend on the commit. So
 # all checkouts share them. A checkout that already has its own keeps them.

@@ -2,6 +2,7 @@
 # Counts and prints the results of the parts.
 
 passed=0 failed=0 skipped=0 failed_parts=()
+declare -A skips_of
 
 say() { echo "== $*"; }
 pass() { passed=$((passed + 1)); echo "passed: $1 ($2 s)"; }
@@ -53,6 +54,8 @@ suite() {
     # nextest also calls the tests skipped that a filter leaves out. A real skip has a reason.
     if [[ $name == @(tests|core)-* ]] && grep -q '^ *Summary ' "$log"; then
         sed -i -E '/^ *SKIP /{ /\].* \[/!d }' "$log"
+        # A test outside the filter has a reason too, because nothing was installed for it.
+        sed -i -E "/^ *SKIP /{ /${skips_of[$name]:-.}/!d }" "$log"
         ignored=$(grep '^ *SKIP ' "$log" | sort -u | wc -l)
     fi
     passed=$((passed + good)) skipped=$((skipped + ignored))

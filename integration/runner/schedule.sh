@@ -85,9 +85,10 @@ begin_what_fits() {
         [ -z "${begun[$name]:-}" ] || continue
         case ${kind_of[$name]}:$is_blocked in
             lint:*) if is_done packages && fewer_than 2 lint; then begin "$name"; fi ;;
-            cargo:*) if fewer_than 1 cargo; then begin "$name"; fi ;;
+            cargo:*) if fewer_than 1 cargo && { [ -z "${packages_of[$name]:-}" ] || is_done packages; }; then begin "$name"; fi ;;
             alone: | suite:)
-                if fewer_than 1 guest site script; then begin "$name"; fi
+                # The clusters of "verdicts" lose their leases beside the simulator.
+                if fewer_than 1 guest site script && [[ $name != verdicts || -z ${running[core]:-} ]]; then begin "$name"; fi
                 is_blocked=yes
                 ;;
             guest:) if fewer_than "$at_once" guest site script; then begin_guest "$name"; fi ;;

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Tests the runner: that parts.txt matches the scripts, which parts a change chooses, the schedule, the
-# ports, and the results of situations. It starts no cluster.
+# Tests the runner: that parts.txt matches the scripts, the budget of ci, the packages, which parts a change
+# chooses, the schedule, skips, the ports, and the results of situations. It starts no cluster.
 # shellcheck disable=SC2034,SC2317
 set -u
 cd "$(dirname "$0")/../.." || exit 1
@@ -74,6 +74,84 @@ check_short_forms() {
 check_rows
 check_patterns
 check_short_forms
+for name in "${without_row[@]}"; do wrong "${script[$name]} has no row in parts.txt"; done
+equals "$(script=([new]=new.sh); find_scripts() { :; }; table_rows() { :; }; without_row=(); read_table; echo "${without_row[*]} ${run_of[new]}")" "new all"
+
+# --- The budget. A cold run of ci must end within 45 minutes, so its estimate must be at most 40.
+
+# of_run RUN COMMAND...: runs the command with the parts of that run
+of_run() (want_run "$1"; complete_choice; "${@:2}" "${wanted[@]}")
+budget=2400 estimate=$(of_run ci cold_seconds)
+echo "ci takes about $estimate s of its $budget s"
+[ "$estimate" -le $budget ] || wrong "ci is $((estimate - budget)) s over its budget; move a script from ci to all in parts.txt"
+equals "$(add_part fio one ci script 100; add_part fio two ci alone 100; of_run ci cold_seconds)" $((estimate + 150))
+for name in lint core tests verdicts mount cluster manual-short; do is_in_run $name ci || wrong "ci must keep $name"; done
+
+# --- Packages.
+
+# sourced_by FILE...: prints the files, and all that they always source
+sourced_by() {
+    local more
+    printf '%s\n' "$@"
+    mapfile -t more < <(sed -nE 's,^(\w+=\S+ )?\. "(\$here|\$\(dirname "\$0"\)/\.\.)/([a-z/-]+\.sh)".*,integration/real/\3,p' "$@" | grep -v /lib.sh)
+    [ ${#more[@]} = 0 ] || sourced_by "${more[@]}"
+}
+# undeclared PART: prints each program that its script or a situation needs, and that its packages lack
+undeclared() {
+    local files package program
+    # Every Debian has the first two lines. The third has the build's tools, and one that Debian lacks.
+    local known='apt apt-get awk cmp dpkg-deb sha256sum shred'
+    known+=' blkid fallocate findmnt flock fsfreeze fstrim nsenter runuser setpriv taskset unshare wipefs'
+    known+=' cargo cc git rustc micromamba'
+    for package in ${packages_of[$1]:-}; do known+=" ${files_of[$package]}"; done
+    mapfile -t files < <(compgen -G "${script_of[$1]%.sh}/*.sh")
+    for program in $(sourced_by "${script_of[$1]}" "${files[@]}" | xargs sed -n ':a; /\\$/{ N; s/\\\n//; ba }; s/^ *need //p'); do
+        [[ $program == *'$'* ]] || is_in "$program" "$known" || echo "$program"
+    done
+}
+for name in "${!script_of[@]}"; do
+    for program in $(undeclared "$name"); do wrong "$name needs $program; add its %PACKAGE to the row in parts.txt"; done
+done
+equals "$(packages_of[mount]=${packages_of[mount]//user-mode-linux/}; undeclared mount)" linux.uml
+equals "$(packages_for "${parts[@]}" | xargs)" "$(printf '%s\n' "${!files_of[@]}" | sort | xargs)"
+! grep -E '^[a-z].*([-/][0-9]|[0-9]\.[0-9])' integration/runner/packages.txt || wrong "packages.txt names a version"
+! git grep -E '/usr/lib/(postgresql/|python3\.)[0-9]' -- 'integration/*.sh' 'integration/*.py' || wrong "a script has a path with a version"
+equals "$(of_run default packages_for | xargs)" "iproute2 nftables openssl procps python3 sqlite3"
+equals "$(want_named audit/revert; packages_for audit.revert)" "$(packages_for audit)"
+equals "$( (add_paths @one %unknown) 2> /dev/null; echo $?)" 2
+(
+    . integration/runner/machine.sh
+    . integration/runner/commands.sh
+    files_of+=([present]='sh /bi*/sh' [absent]='sh /no*/file') packages_of+=([links]='present absent' [tests]=absent)
+    equals "$(run links; echo $?)" $'SKIP: missing packages: absent\n77'
+    has_packages tests || wrong "one missing package skips all Rust tests"
+    apt-get() { ! is_in update "$@" && ! is_in gone "$@" && echo "${*: -1}"; }
+    equals "$({ apt_install a gone b 2>&1; echo $?; } | xargs)" "a b not installed: gone 1"
+)
+
+# --- Skips.
+
+# Root in a container: the scripts that enter namespaces of their own must skip before they try.
+mkdir "$work/container"
+printf '#!/bin/sh\necho 0\n' > "$work/container/id" && chmod +x "$work/container/id"
+printf '#!/bin/sh\nexit 1\n' > "$work/container/unshare" && chmod +x "$work/container/unshare"
+for file in $(grep -lE 'exec (env \S+ )?unshare' integration/soak.sh integration/real/*/*.sh); do
+    is_in "$file" "${script[@]}" || continue
+    output=$(PATH=$work/container:$PATH "$file" 2>&1)
+    [[ $?:$output == '77:SKIP: root may not mount'* ]] || wrong "$file is not skipped in a container: $output"
+done
+(
+    . integration/runner/report.sh
+    . integration/runner/commands.sh
+    logs=$work
+    printf ' SKIP [ ] integration::faults %s\n' '[needs nft] links::in' '[needs nbdkit] disks::out' full::out > "$logs/tests-short.log"
+    echo ' Summary [1s] 1 test run: 1 passed, 3 skipped' >> "$logs/tests-short.log"
+    equals "$(suite tests-short 1 0 | grep ^skipped)" "skipped: links::in (needs nft)"
+)
+install -D .ci/run "$work/ci/.ci/run" && mkdir "$work/ci/integration"
+printf '#!/bin/sh\necho "$1"\n' > "$work/ci/integration/test.sh" && chmod +x "$work/ci/integration/test.sh"
+ci_code() { EXPECTED_SKIPS='' "$work/ci/.ci/run" "$1" > /dev/null 2>&1; echo $?; }
+equals "$(ci_code 'passed: mount (1 s)') $(ci_code 'skipped: mount (needs root)')" "0 1"
 
 # --- The choice.
 
@@ -94,15 +172,20 @@ chooses tools/web/src/view.rs build compile lint tests-verbs web web-move !tests
 chooses tools/protect/src/protect/restore/plan.rs restore fire manual-short !protect
 chooses tools/protect/src/protect/plan/revert.rs tests-verbs protect protected manual-short !repository !twin-short !tests !fio
 chooses tools/protect/src/files/edits.rs tests-verbs protected !fio
-chooses tools/service/src/rollout/plan.rs tests adjust-all web vendors !fio !kernel !core
-chooses nbd-server/quorum/src/lib.rs core fio web
+chooses tools/service/src/rollout/plan.rs tests adjust-all paths-short !web !fio !kernel !core
+chooses nbd-server/quorum/src/lib.rs core tests mount !web
 equals "$(crate_dirs quorum | xargs)" "nbd-server/quorum replicator"
 ! is_in tools/testing "$(crate_dirs repl-base | xargs)" || wrong "a crate of the tests counts as a part of the programs"
 equals "$( (add_paths @one +gone) 2> /dev/null; echo $?)" 2
 chooses tools/service/src/failover/tests.rs tests-unit !tests !service
 chooses tools/supervisor/src/lease.rs core tests verdicts twin !twin-short !fio
 chooses tools/supervisor/src/provider.rs cloud
-chooses replicator/src/lib.rs core tests fio kernel manual-short !oldest
+chooses replicator/src/lib.rs core tests mount cluster manual-short !fio !twin-short !oldest
+chooses replicator/src/replica/copies/resync.rs resync full flips
+chooses replicator/src/wire/mod.rs released-final update-in-call
+chooses nbd-server/data-path/src/nbd/transmission.rs fio qemu kernel tests-plain-short
+chooses nbd-server/data-path/src/reactor/ring.rs tests-plain oldest soak !tests-plain-short
+chooses tools/service/src/failover/declared/run.rs protected audit-short twin-short year-short !protected-short
 chooses docs/guides/cloud.md links tests-unit cloud !lint
 chooses integration/real/asterisk/protected/new.sh scripts protected !when-idle-short
 equals "$(choice want_affected .gitignore)" links
@@ -110,7 +193,7 @@ equals "$(choice want_named audit/revert)" "audit.revert build"
 for name in audit/typo fire/reboot service/any manual/--list; do equals "$(choice want_named $name 2> /dev/null; echo $?)" 2; done
 equals "$( (add_part gone gone ci script 1) 2> /dev/null; echo $?)" 2
 ! is_in twin-short "$(choice want_run all)" || wrong "all has a short form beside its long one"
-is_in oldest "$(SWEEP=2 choice want_run ci)" || wrong "sweep 2 lacks the oldest kernel"
+equals "$(SWEEP=2 choice want_run ci)" "$(choice want_run ci)"
 
 changes() (find_changes "$@" > /dev/null 2>&1; IFS=,; echo "${changed_paths[*]}")
 commit() { git add -A && git -c user.name=test -c user.email=test@example.org commit -qm test; }

@@ -1,9 +1,10 @@
 # shellcheck shell=bash disable=SC2034
 # Reads integration/parts.txt, and chooses the parts of a run. Source this file in the checkout's root.
 
-parts=() wanted=() changed_paths=()
+parts=() wanted=() changed_paths=() without_row=()
 declare -A run_of=() kind_of=() seconds_of=() paths_of=() longer_of=() command_of=() script_of=() reason_of=()
-declare -A script=([compare]=benches/real/compare.sh [soak]=integration/soak.sh [runner]=integration/runner/self-test.sh)
+declare -A packages_of=() files_of=()
+declare -A script=([debian-root]=integration/runner/debian-root.sh [compare]=benches/real/compare.sh [soak]=integration/soak.sh [runner]=integration/runner/self-test.sh)
 
 is_in() { [[ " ${*:2} " == *" $1 "* ]]; }
 refuse() { echo "test.sh: $*" >&2; exit 2; }
@@ -36,19 +37,23 @@ crate_dirs() {
         END { visit(wanted) }' Cargo.toml | grep .
 }
 
-# add_paths PART-OR-GROUP WORD...: extends its pattern, whose alternatives each begin with "|"
+# add_paths PART-OR-GROUP WORD...: extends its pattern, whose alternatives each begin with "|", and its packages
 add_paths() {
     local word dirs
     for word in "${@:2}"; do
         case $word in
             '<'*) longer_of[$1]+=" ${word#<}" ;;
+            %*)
+                [ -n "${files_of[${word#%}]:-}" ] || refuse "parts.txt: $1 names $word; add that package to runner/packages.txt"
+                packages_of[$1]+=" ${word#%}"
+                ;;
             +*)
                 dirs=$(crate_dirs "${word#+}") || refuse "parts.txt: $1 names $word, but Cargo.toml has no such crate"
                 paths_of[$1]+="|@(${dirs//$'\n'/|})/src/*"
                 ;;
             @*)
-                [ -n "${paths_of[$word]:-}" ] || refuse "parts.txt: $1 names $word; define that group above it"
-                paths_of[$1]+=${paths_of[$word]}
+                [ -n "${paths_of[$word]:-}${packages_of[$word]:-}" ] || refuse "parts.txt: $1 names $word; define that group above it"
+                paths_of[$1]+=${paths_of[$word]:-} packages_of[$1]+=${packages_of[$word]:-}
                 ;;
             *)
                 word=${word/#real\//integration/real/} word=${word//\{/@(} word=${word//\}/)}
@@ -61,7 +66,7 @@ add_paths() {
 # add_part COMMAND NAME RUN KIND SECONDS PATH...
 add_part() {
     local name=$2 word file
-    [[ "${*:3:3}" =~ ^(default|ci|ci:[1-6]+|all|changed)\ (lint|cargo|alone|guest|site|script|suite)\ [0-9]+$ ]] ||
+    [[ "${*:3:3}" =~ ^(default|ci|all|changed)\ (lint|cargo|alone|guest|site|script|suite)\ [0-9]+$ ]] ||
         refuse "parts.txt: $name needs a run, a kind and its seconds"
     [ -z "${run_of[$name]:-}" ] || refuse "parts.txt: $name has two rows; remove one"
     parts+=("$name") run_of[$name]=$3 kind_of[$name]=$4 seconds_of[$name]=$5
@@ -71,6 +76,7 @@ add_part() {
         if [ -n "$file" ] && [ -z "${script_of[$name]:-}" ]; then
             script_of[$name]=$file word=$file
             add_paths "$name" "${file%.sh}{.sh,-guest.sh,/*}"
+            [ "$4" = lint ] || add_paths "$name" @basics
         fi
         command_of[$name]+=" $word"
     done
@@ -86,6 +92,7 @@ table_rows() {
 read_table() {
     local row words name
     find_scripts
+    while read -r name row; do files_of[$name]=$row; done < <(grep '^[a-z]' integration/runner/packages.txt | tr -d '\r')
     while read -r row; do
         read -ra words <<< "${row%% = *}"
         case $row in
@@ -94,9 +101,9 @@ read_table() {
             ?*) add_part "${words[0]}" "${words[@]}" ;;
         esac
     done < <(table_rows)
-    # No test can be forgotten.
+    # A new script can run at once, but the part "runner" fails until it has a row.
     for name in "${!script[@]}"; do
-        [ -n "${run_of[$name]:-}" ] || add_part "$name" "$name" ci script 60 @product
+        [ -n "${run_of[$name]:-}" ] || { add_part "$name" "$name" all script 60; without_row+=("$name"); }
     done
 }
 
@@ -108,7 +115,6 @@ is_in_run() {
     case ${run_of[$1]}/$2 in
         changed/*) false ;;
         default/* | ci/ci | */all) true ;;
-        ci:*/ci) [[ $SWEEP == all || ${run_of[$1]} == *$SWEEP* ]] ;;
         *) false ;;
     esac
 }
@@ -137,6 +143,7 @@ want_named() {
         [ "${kind_of[$part]}" = site ] && known=$(situations_of "$part") && [ -n "$known" ] || refuse "$part has no situations; leave out /${1#*/}"
         is_in "${1#*/}" "$known" || refuse "no situation $1; choose from: $known"
         add_part "$(basename "${script_of[$part]}" .sh) ${1#*/}" "$name" changed site 60
+        packages_of[$name]=${packages_of[$part]}
     fi
     want "$name"
 }
@@ -145,8 +152,7 @@ want_named() {
 can_affect() {
     has_path "$2" "$1" || return
     # Unit tests are not compiled into the programs.
-    [[ $1 != */src/?(*/)tests@(.rs|/*) || ${kind_of[$2]} == @(lint|cargo) || $2 == tests-unit ]] || return
-    [[ ${run_of[$2]} != ci:* || $1 == integration/* ]] || is_in_run "$2" ci
+    [[ $1 != */src/?(*/)tests@(.rs|/*) || ${kind_of[$2]} == @(lint|cargo) || $2 == tests-unit ]]
 }
 
 # want_affected PATH...
@@ -194,9 +200,26 @@ complete_choice() {
     done
 }
 
+# packages_for PART...: prints the Debian packages of these parts
+packages_for() {
+    local name
+    for name in "$@"; do echo "${packages_of[$name]:-}"; done | tr ' ' '\n' | grep . | sort -u
+}
+
+# cold_seconds PART...: estimates a run on two cores. A build, a suite or a part that runs alone has the
+# whole machine, and any other part has one core. The packages take a minute.
+cold_seconds() {
+    local name cores total=0
+    for name in "$@"; do
+        [[ ${kind_of[$name]} == @(cargo|alone|suite) ]] && cores=2 || cores=1
+        total=$((total + cores * ${seconds_of[$name]}))
+    done
+    echo $((60 + total / 2))
+}
+
 print_runs() {
     local run name
-    for run in 'default=The default run has' 'ci*="ci" adds (some only in other sweeps)' 'all="all" adds' 'changed="changed" also has these short forms'; do
+    for run in 'default=The default run has' 'ci="ci" adds' 'all="all" adds' 'changed="changed" also has these short forms'; do
         printf '\n%s:\n' "${run#*=}"
         for name in "${parts[@]}"; do [[ ${run_of[$name]} != @(${run%=*}) ]] || echo "  $name"; done | fmt -w 100
     done
