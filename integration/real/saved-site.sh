@@ -6,7 +6,7 @@
 # The site is built again when one of the files has changed. A test gets a copy either way, so it
 # always begins as after a power cut of all machines.
 start_saved_site() {
-    local saved=${CARGO_TARGET_DIR:-$here/../../target}/sites/$1 machines=() inputs n
+    local saved=${CARGO_TARGET_DIR:-$here/../../target}/sites/$1${DEBIAN:+-$DEBIAN} machines=() inputs n
     for n in "${!number_of[@]}"; do [ ! -d "$T/$n" ] || machines+=("$n"); done
     inputs=$({ stat -c %y "$T/debian/complete"; cat "$here"/{lib,machine*,namespaces,saved-site}.sh "${@:3}"; } | cksum)
     mkdir -p "${saved%/*}"

@@ -6,7 +6,7 @@ rounds=0
 
 # keep_logs [NAME]: copies the logs to target/test-logs/NAME
 keep_logs() {
-    local n to=${CARGO_TARGET_DIR:-$here/../../target}/test-logs/${1:-asterisk}
+    local n to=${CARGO_TARGET_DIR:-$here/../../target}/test-logs/${1:-asterisk${DEBIAN:+-$DEBIAN}}
     rm -rf "$to" && mkdir -p "$to" && cp "$T"/*.log "$T/addresses" "$to/"
     for n in pbx-a pbx-b pbx-w; do journal $n > "$to/journal-$n.log"; done
 }

@@ -1,32 +1,31 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # The phone system that a reader of docs/guides/asterisk.md already has: Debian with Asterisk and
 # MariaDB. Source this file after machines.sh.
-#
-#   ASTERISK=16       Debian 12, with the Asterisk of Debian 11; the default
-#   ASTERISK=newest   Debian unstable, in a root of its own; for asterisk.sh
+. "$here/machine-debian.sh"
 
 debian_packages=(
     systemd systemd-sysv dbus iproute2 procps kmod iputils-ping e2fsprogs rsync libnbd-bin fuse3
     nbd-client mariadb-server odbc-mariadb asterisk asterisk-modules
 )
-case ${ASTERISK:-16} in
-    # Debian 12 has no Asterisk, and Debian 11's C library is too old for repld.
-    16) debian_suites=(bookworm bullseye) debian_packages+=(asterisk-voicemail) mariadb_data=/var/lib/mysql mariadb_run=/run/mysqld ;;
-    newest) debian_suites=(unstable) mariadb_data=/var/lib/mariadb mariadb_run=/run/mariadbd ;;
-    *) die "ASTERISK must be 16 or newest" ;;
-esac
+if [ "$debian_release" = sid ]; then
+    # Its ssh server does not depend on the client, which set_up_ssh needs.
+    debian_packages+=(openssh-client) mariadb_data=/var/lib/mariadb mariadb_run=/run/mariadbd
+else
+    # Debian 12 and 13 have no Asterisk, so they get Asterisk 16 from Debian 11. That of sid does not
+    # install on them, and Debian 11's own C library is too old for repld.
+    debian_suites+=(bullseye) debian_packages+=(asterisk-voicemail) mariadb_data=/var/lib/mysql mariadb_run=/run/mysqld
+fi
 
 # bootstrap DIRECTORY
 bootstrap() {
-    local to=$1 mirror suite sources=() expires=true
-    mirror=$(debian_mirror) || return
-    for suite in "${debian_suites[@]}"; do sources+=("deb $mirror $suite main"); done
-    rm -rf --one-file-system "$to"
-    # The index of unstable expires after a week. Follow this machine's apt, whose mirror may be older.
-    eval "$(apt-config shell expires Acquire::Check-Valid-Until/b)"
-    unshare --mount mmdebstrap --mode=root --variant=apt --dpkgopt=force-unsafe-io \
-        --aptopt="Acquire::Check-Valid-Until $expires" --include="${debian_packages[*]}" \
-        "${debian_suites[0]}" "$to" "${sources[@]}" && echo "${debian_packages[*]}" > "$to/complete"
+    rm -rf --one-file-system "$1"
+    make_debian "$1" --variant=apt --include="${debian_packages[*]}" && echo "${debian_packages[*]}" > "$1/complete"
+}
+
+# Whether $debian has the packages. A root of sid must also be less than a week old.
+root_is_current() {
+    grep -qsxF "${debian_packages[*]}" "$debian/complete" || return
+    [ "${debian_suites[0]}" != sid ] || [ -n "$(find "$debian/complete" -mtime -7)" ]
 }
 
 # Sets $debian to a root with the packages. The root is kept in target/roots for the next run.
@@ -36,9 +35,13 @@ fetch_debian() {
     mkdir -p "${debian%/*}"
     (
         flock 9
-        grep -qsxF "${debian_packages[*]}" "$debian/complete" || bootstrap "$debian"
-    ) 9> "$debian.lock" > "$T/debian.log" 2>&1 || skip "cannot fetch Debian with Asterisk: $(tail -n 1 "$T/debian.log")"
+        root_is_current || bootstrap "$debian"
+    ) 9> "$debian.lock" > "$T/debian.log" 2>&1 || skip "cannot fetch Debian ${debian_suites[0]}: $(tail -n 1 "$T/debian.log")"
+    need_libc_of "$debian"
 }
+
+# Prints the major version of the PostgreSQL in $debian, which is part of its paths and its unit's name.
+postgresql_version() { ls "$debian/usr/lib/postgresql"; }
 
 # without_phone_system NAME: keeps Asterisk and MariaDB from starting on a machine that is still off
 without_phone_system() {

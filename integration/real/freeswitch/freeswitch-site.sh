@@ -3,7 +3,7 @@
 . "$here/asterisk/site.sh"
 . "$here/asterisk/events.sh"
 
-debian_name=freeswitch debian_suites=(bookworm)
+debian_name=freeswitch debian_suites=("${debian_suites[0]}")
 debian_packages=(
     systemd systemd-sysv dbus iproute2 procps kmod iputils-ping e2fsprogs rsync libnbd-bin fuse3 nbd-client restic sqlite3 openssl
     libcurl4 libspeex1 libspeexdsp1 libtiff6 libsndfile1 libpq5 libedit2 libodbc2 libpng16-16 libfreetype6 libxml2

@@ -3,9 +3,9 @@
 #
 #   freeswitch.sh [--list | NAME...]   the situations in freeswitch/, or only the named ones
 #
-#   FREESWITCH=DIR   FreeSWITCH for Debian 12, laid out as its packages install it: usr/bin/freeswitch,
-#                    its own libraries, usr/lib/systemd/system/freeswitch.service, and the vanilla
-#                    settings in etc/freeswitch
+#   FREESWITCH=DIR   FreeSWITCH for the hosts' Debian, laid out as its packages install it:
+#                    usr/bin/freeswitch, its own libraries, usr/lib/systemd/system/freeswitch.service,
+#                    and the vanilla settings in etc/freeswitch
 #   CUTS=N           the rounds of "power", "move" and "twice"; the default is 3
 #   CALLS=N AT_ONCE=N SEED=N   the calls of "histories"; the defaults are 50, 50 and 1
 . "$(dirname "$0")/../lib.sh"

@@ -1,10 +1,11 @@
 #!/bin/bash
-# Runs tools/package.sh on a minimal Debian 12 that has only this machine's Rust. As root, it must
-# install its tools, enable no service, and build every package.
+# Runs tools/package.sh on a minimal Debian that has only this machine's Rust. As root, it must
+# install its tools, enable no service, and build every package. DEBIAN chooses the release.
 #
 #   fresh-debian.sh           packs the programs that are built already
 #   fresh-debian.sh --build   also compiles them there, as the README's command does
 . "$(dirname "$0")/../lib.sh"
+. "$here/machine-debian.sh"
 need_root
 need mmdebstrap unshare rustc git
 scratch
@@ -12,9 +13,9 @@ root=$T/root
 programs=/programs
 [ "${1:-}" != --build ] || programs=
 
-mirror=$(debian_mirror) && unshare --mount mmdebstrap --mode=root --variant=apt --dpkgopt=force-unsafe-io \
-    --aptopt='Acquire::Check-Valid-Until false' --include=ca-certificates bookworm "$root" "deb $mirror bookworm main" > "$T/debian.log" 2>&1 ||
+make_debian "$root" --variant=apt --include=ca-certificates > "$T/debian.log" 2>&1 ||
     skip "mmdebstrap made no Debian: $(tail -n 1 "$T/debian.log")"
+[ -z "$programs" ] || need_libc_of "$root"
 # The new system reaches the mirror in the same way as this one.
 cp -L --parents --remove-destination /etc/{hosts,resolv.conf,ssl/certs/ca-certificates.crt} "$root"
 apt-config dump | grep -i '^Acquire::https\?::proxy' > "$root/etc/apt/apt.conf.d/proxy"
@@ -52,4 +53,4 @@ for package in 'replicator_.*deb' 'repl-witness_.*deb' 'replicator-[0-9].*rpm'; 
 done
 inside PATH=/usr/sbin:/usr/bin sh -c 'apt-get install -y --no-install-recommends ./target/packages/replicator_*.deb && replctl --version' ||
     die "the package does not work there"
-say "one command has built all packages, and the .deb installs"
+say "one command has built all packages on Debian $debian_release, and the .deb installs"

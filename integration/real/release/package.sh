@@ -3,21 +3,25 @@
 # must start and enable nothing, and the demo must run. A serving node must survive an upgrade and a
 # purge, and keep its data.
 #
-#   integration/real/release/package.sh                on this machine's Debian release; uses a copy of
-#                                              this system if the release cannot be downloaded
-#   SUITE=trixie integration/real/release/package.sh   on that release; also runs lintian and builds the
-#                                              .rpm
+#   package.sh          on the release that DEBIAN chooses. Without that setting, a copy of this system
+#                       replaces a release that cannot be downloaded
+#   package.sh --lint   also runs lintian, and checks the .rpm
 . "$(dirname "$0")/../lib.sh"
+. "$here/machine-debian.sh"
+case $* in
+    '' | --lint) lint=$* ;;
+    *) echo "usage: package.sh [--lint]" >&2; exit 2 ;;
+esac
 need_root
 need dh unshare nbdcopy mmdebstrap
-[ -z "${SUITE:-}" ] || need rpmbuild eu-strip lintian
+[ -z "$lint" ] || need rpmbuild eu-strip lintian
 scratch
 root=$T/root
-# shellcheck source=/dev/null
-suite=${SUITE:-$(. /etc/os-release && echo "$VERSION_CODENAME")}
 
-timeout 300 mmdebstrap --variant=essential --include=usr-is-merged --hook-dir=/usr/share/mmdebstrap/hooks/merged-usr --dpkgopt=force-unsafe-io \
-    "$suite" "$root" > "$T/debian.log" 2>&1 &
+options=(--variant=essential)
+# Debian 12 would otherwise install Perl, only to merge /usr.
+[ "$debian_release" != 12 ] || options+=(--include=usr-is-merged --hook-dir=/usr/share/mmdebstrap/hooks/merged-usr)
+debian_timeout=300 make_debian "$root" "${options[@]}" > "$T/debian.log" 2>&1 &
 debian=$!
 
 copy_of_this_system() {
@@ -37,12 +41,12 @@ copy_of_this_system() {
 }
 
 kinds=(deb)
-[ -z "${SUITE:-}" ] || kinds+=(rpm)
+[ -z "$lint" ] || kinds+=(rpm)
 # Compression would take half of the build time.
 DPKG_DEB_COMPRESSOR_LEVEL=0 CARGO_TARGET_DIR=$T REPLICATOR_PROGRAMS=$bin "$here/../../tools/package.sh" "${kinds[@]}" > "$T/package.log" 2>&1 || die "tools/package.sh"
 packages=$T/packages
 deb=$(echo "$packages"/replicator_*.deb)
-if [ -n "${SUITE:-}" ]; then
+if [ -n "$lint" ]; then
     rpm -qp --scripts "$packages"/*.rpm > "$T/scripts"
     grep -q "replctl check" "$T/scripts" || die "the .rpm does not point to replctl check"
     ! grep -vxE "postinstall scriptlet .*|if . ..1. -gt 1 .; then| *echo '[^']*'|fi|" "$T/scripts" || die "the .rpm does more than that"
@@ -72,8 +76,9 @@ check_release() {
 check_release
 
 if wait $debian; then
-    say "a bare Debian $suite is there"
-elif [ -n "${SUITE:-}" ]; then
+    need_libc_of "$root"
+    say "a bare Debian $debian_release is there"
+elif [ -n "${DEBIAN:-}" ]; then
     skip "mmdebstrap made no Debian: $(tail -n 1 "$T/debian.log")"
 else
     say "a copy of this system has to do: $(tail -n 1 "$T/debian.log")"
