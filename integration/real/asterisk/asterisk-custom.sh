@@ -12,7 +12,7 @@
 . "$here/asterisk/checks.sh"
 
 debian_name=custom
-debian_packages+=(fail2ban python3-pyinotify nftables rsyslog logrotate cron postgresql-15 incron)
+debian_packages+=(fail2ban python3-pyinotify nftables rsyslog logrotate cron postgresql incron)
 mailbox=/data/spool/voicemail/default/102/INBOX
 own_files="/usr/share/asterisk/sounds/custom/welcome.gsm /usr/share/asterisk/agi-bin/route"
 file=/etc/replicator/pbx.toml
@@ -85,12 +85,12 @@ set_up_site() {
     set_up_trunks
     run pbx-a "systemd-run -u reader tail -f /var/log/asterisk/note &&
         systemd-run -u uploader python3 -m pyinotify -e IN_CREATE /data/spool/monitor"
-    run pbx-a "systemctl stop asterisk mariadb postgresql@15-main && mv /var/lib/mysql /data/ && mkdir /var/lib/mysql &&
+    run pbx-a "systemctl stop asterisk mariadb postgresql@$postgresql-main && mv $mariadb_data /data/mysql && mkdir $mariadb_data &&
         printf '[mysqld]\ndatadir = /data/mysql\n' > /etc/mysql/mariadb.conf.d/90-site.cnf &&
-        mv /var/lib/postgresql/15/main/pg_wal /data/ && ln -s /data/pg_wal /var/lib/postgresql/15/main/ &&
+        mv /var/lib/postgresql/$postgresql/main/pg_wal /data/ && ln -s /data/pg_wal /var/lib/postgresql/$postgresql/main/ &&
         mkdir /opt/music && printf '[own]\nmode = files\ndirectory = /opt/music\n' >> /etc/asterisk/musiconhold.conf &&
         touch $own_files && echo '@daily ls /data/spool' | tee jobs | crontab -u asterisk - && crontab jobs && ip address add $address/24 dev eth1 &&
-        systemctl start mariadb postgresql@15-main asterisk"
+        systemctl start mariadb postgresql@$postgresql-main asterisk"
     run pbx-b "echo 'Port = 1' >> /etc/odbc.ini && printf '#!/bin/sh\necho psql 14.1\n' | install /dev/stdin /usr/local/bin/psql"
     # The standby's own Asterisk has never written this log.
     run pbx-b "systemctl stop asterisk && rm /var/log/asterisk/messages && systemctl restart fail2ban"
@@ -106,7 +106,7 @@ move_spool() {
 the_plan_names_the_local_parts() {
     said '"/data/pg_wal",'
     said '/opt/music +named in /etc/asterisk/musiconhold.conf'
-    said 'psql has version 15.* on pbx-a, but 14.1 on pbx-b'
+    said "psql has version $postgresql.* on pbx-a, but 14.1 on pbx-b"
     said 'jail asterisk of fail2ban can ban the probe'
     said 'reader.service watches "/var/log/asterisk/note"'
     said 'uploader.service watches "/data/spool/monitor"'
@@ -120,9 +120,9 @@ the_plan_names_the_local_parts() {
     said "differ in /opt/music"
     run pbx-b "rm /usr/local/bin/psql && mkdir /opt/music"
     wait_for 30 "the hosts are equal" on pbx-a "replctl status --all | grep '^pbx is ok' > /dev/null"
-    run pbx-b "mv /usr/lib/postgresql/15/bin/postgres ."
-    wait_for 20 "the verdict misses PostgreSQL" on pbx-a "replctl status --all | grep 'postgres has version 15.* but none on pbx-b' > /dev/null"
-    run pbx-b "mv postgres /usr/lib/postgresql/15/bin/"
+    run pbx-b "mv /usr/lib/postgresql/$postgresql/bin/postgres ."
+    wait_for 20 "the verdict misses PostgreSQL" on pbx-a "replctl status --all | grep 'postgres has version $postgresql.* but none on pbx-b' > /dev/null"
+    run pbx-b "mv postgres /usr/lib/postgresql/$postgresql/bin/"
     wait_for 30 "PostgreSQL is back" on pbx-a "replctl status --all | grep '^pbx is ok' > /dev/null"
     run pbx-a "replctl protect > again && ! grep Warning again && ! replctl check | grep other-settings"
 }
@@ -167,6 +167,7 @@ need_root
 need openssl sipp dh journalctl ss /usr/bin/python3
 scratch
 fetch_debian
+postgresql=$(postgresql_version)
 build_packages
 make_machines "$debian" pbx-a pbx-b pbx-w
 move_spool || die "cannot move the spool"

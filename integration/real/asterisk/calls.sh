@@ -33,5 +33,5 @@ leave_voicemail() { dial 902 3000 "$1"; }
 
 # log_is_written_out HOST: checks that no commit of MariaDB has to allocate a block
 log_is_written_out() {
-    run "$1" "cd /var/lib/mysql && ((\$(stat -c '%b * %B >= %s' ib_logfile0))) && filefrag -v ib_logfile0 > /tmp/extents && ! grep unwritten /tmp/extents"
+    run "$1" "cd $mariadb_data && ((\$(stat -c '%b * %B >= %s' ib_logfile0))) && filefrag -v ib_logfile0 > /tmp/extents && ! grep unwritten /tmp/extents"
 }

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Follows "Upgrade the database" in docs/guides/operate.md, from MariaDB 10.5 to 10.11. It has a
-# Debian of its own.
+# Follows "Upgrade the database" in docs/guides/operate.md, from MariaDB 10.5 to the release of the
+# hosts' Debian. It has a root of its own.
 #
 #   database-upgrade.sh [--list | NAME...]   the situations in database-upgrade/, or only the named ones
 # shellcheck disable=SC2154,SC2034
@@ -14,10 +14,13 @@ debian_name=old-database debian_packages=("${debian_packages[@]/mariadb-server/m
 install_new="DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ./mariadb-server/*.deb"
 
 set_up() {
+    [ "$debian_release" != sid ] || skip "sid has no MariaDB 10.5"
     need_site
     make_site "$site_label" pbx-a pbx-b pbx-w
     boot_site
     offer_package mariadb-server pbx-a pbx-b
+    new_release=$(on pbx-a "dpkg-deb -f mariadb-server/mariadb-server_*.deb Version" | grep -oP '^\d+:\K\d+\.\d+') ||
+        die "the new MariaDB has no version"
     find_roles
     takes_calls old
 }
@@ -38,6 +41,6 @@ survives_a_power_cut() {
     power_off pbx-a
     active=pbx-b
     wait_for 30 "pbx-b has both records" has_records ___ 2 2> /dev/null
-    run pbx-b "mariadb -e 'select version()' | grep -F 10.11"
+    run pbx-b "mariadb -e 'select version()' | grep -F $new_release"
 }
 run_situations "$@"

@@ -151,7 +151,7 @@ thaw_disk() { fsfreeze -u "$T/$1/disk"; }
 stall_disk() { freeze_disk "$active"; sleep "$1"; thaw_disk "$active"; }
 stall_all_disks() { each_host freeze_disk; sleep "$1"; each_host thaw_disk; }
 # The open directory lets the backup thaw the file system even if it was unmounted meanwhile.
-freeze_file_system() { at_active "cd /var/lib/mysql && mountpoint . && fsfreeze -f . && sleep $1 && fsfreeze -u ."; }
+freeze_file_system() { at_active "cd $mariadb_data && mountpoint . && fsfreeze -f . && sleep $1 && fsfreeze -u ."; }
 # fill DIRECTORY SECONDS: ext4 keeps the blocks of a failed fallocate
 fill() { at_active "mountpoint $1 && ! fallocate -l 7G $1/filler && df --output=avail $1 | grep -w 0 && sleep $2 && rm -f $1/filler"; }
 

@@ -98,7 +98,7 @@ set_up_single_host() {
     run pbx-a "bash -e" << END
 cd /
 systemctl stop asterisk mariadb
-for directory in /var/lib/mysql /var/{lib,log,spool}/asterisk; do
+for directory in $mariadb_data /var/{lib,log,spool}/asterisk; do
     cp -a --parents \$directory /var/lib/replicator
     echo "/var/lib/replicator\$directory \$directory none bind" >> /etc/fstab
 done

@@ -59,7 +59,7 @@ set_mark() { call_mark > "$T/mark"; }
 return_to_guest() {
     find_active
     [ "$active" = pbx-a ] || { run pbx-b "replctl move pbx-a"; settle_site; set_mark; }
-    ! is_cluster || run pbx-a "grep '^/dev/nbd.* /var/lib/mysql ' /proc/mounts"
+    ! is_cluster || run pbx-a "grep '^/dev/nbd.* $mariadb_data ' /proc/mounts"
 }
 
 fate() { if [ "$1" = 0 ]; then echo kept; else echo "**ended**"; fi; }

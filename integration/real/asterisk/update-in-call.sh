@@ -57,7 +57,7 @@ for n in pbx-b pbx-a; do run $n "grep lease_ms /etc/replicator/pbx.toml || { pri
 settle_site
 run pbx-b "replctl move pbx-a"
 settle_site
-run pbx-a "grep '^/dev/nbd.* /var/lib/mysql ' /proc/mounts"
+run pbx-a "grep '^/dev/nbd.* $mariadb_data ' /proc/mounts"
 say "$commit holds a call"
 
 mark=$(call_mark)

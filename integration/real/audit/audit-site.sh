@@ -3,13 +3,16 @@
 . "$here/machines.sh"
 . "$here/asterisk/installed.sh"
 debian_name=containers
-debian_packages+=(docker.io docker-compose podman busybox-static postgresql-15)
+debian_packages+=(docker.io docker-compose podman busybox-static postgresql)
+# Since Debian 13, Docker only recommends its client.
+[ "$debian_release" = 12 ] || debian_packages+=(docker-cli)
 address=192.0.2.10
 file=/etc/replicator/pbx.toml
 
 both() { run pbx-a "$1" && run pbx-b "$1"; }
 
-# set_up_hosts UNIT...: boots the machines with these units masked, and creates the replicated disk
+# set_up_hosts UNIT...: boots the machines with these units masked, and creates the replicated disk.
+# "postgresql" includes the unit of its cluster.
 set_up_hosts() {
     local n unit init="replctl init pbx --volume data=384MiB --start"
     init+=" --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
@@ -25,7 +28,10 @@ set_up_hosts() {
     for n in pbx-a pbx-b; do
         put $n /usr/sbin "$bin"/{repld,replctl}
         put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/*
-        for unit in "$@"; do run $n "systemctl mask $unit"; done
+        for unit in "$@"; do
+            [ "$unit" != postgresql ] || unit+=" postgresql@$(postgresql_version)-main"
+            run $n "systemctl mask $unit"
+        done
         # `die` prints the end of this log.
         ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"
         printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
@@ -41,8 +47,8 @@ set_up_site() {
     set_up_hosts "$@"
     both "(echo '[modules]'; printf 'load = res_%s.so\n' pjproject sorcery_{config,memory,astdb} pjsip) > /etc/asterisk/modules.conf"
     both "printf '[udp]\ntype=transport\nbind=0.0.0.0\n' > /etc/asterisk/pjsip.conf"
-    both "rm /var/lib/mysql/ib_logfile0 && printf '[mysqld]\ninnodb_log_file_size=8M\n' > /etc/mysql/conf.d/small.cnf"
-    both "rm -r /var/lib/mysql/* && mariadb-install-db --user=mysql > /dev/null"
+    both "rm $mariadb_data/ib_logfile0 && printf '[mysqld]\ninnodb_log_file_size=8M\n' > /etc/mysql/conf.d/small.cnf"
+    both "rm -r ${mariadb_data:?}/* && mariadb-install-db --user=mysql > /dev/null"
 }
 
 says() { [[ $(on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | tr -s ' \n' ' ') == *$2* ]]; }

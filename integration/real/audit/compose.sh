@@ -4,7 +4,7 @@
 #
 #   [COMPOSE=2] compose.sh [--list | NAME...]   the situations in compose/, or only the named ones
 #
-# The default is Debian's Compose 1. COMPOSE=2 needs micromamba.
+# The default is Debian's Compose, which is version 1 on Debian 12. COMPOSE=2 needs micromamba.
 # shellcheck disable=SC2154
 . "$(dirname "$0")/../lib.sh"
 . "$here/audit/audit-site.sh"
@@ -59,7 +59,7 @@ for step in steps: print(*step)')
 
 set_up() {
     need curl
-    set_up_hosts asterisk mariadb postgresql postgresql@15-main
+    set_up_hosts asterisk mariadb postgresql
     set_up_ssh pbx-a pbx-b
     [ "${COMPOSE:-1}" = 1 ] || install_compose_2
     both "rm /usr/bin/podman && mkdir -p /etc/docker && echo '{\"storage-driver\": \"vfs\"}' > /etc/docker/daemon.json"

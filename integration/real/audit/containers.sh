@@ -39,7 +39,7 @@ start_containers() {
     for n in pbx-a pbx-b; do put $n /root/pbx -m644 "$here/audit/compose.yaml"; done
     both "docker run -d --name other --restart always $plain $idle"
     both "podman run -d --name notes --pids-limit=0 --ulimit nofile=1024 --ulimit nproc=1024 -v notes:/notes $plain $idle"
-    run pbx-a "$compose up --no-start && cp -a /var/lib/mysql/. /var/lib/docker/volumes/pbx_rows/_data && $compose start"
+    run pbx-a "$compose up --no-start && cp -a $mariadb_data/. /var/lib/docker/volumes/pbx_rows/_data && $compose start"
     wait_for 60 "the database answers" sql pbx-a "create database d; create table d.t (n int)"
     wait_for 60 "Asterisk answers" answers_sip 192.0.2.11
     echo 0 > "$T/rows"
@@ -48,7 +48,7 @@ start_containers() {
 }
 
 set_up() {
-    set_up_site asterisk mariadb postgresql postgresql@15-main
+    set_up_site asterisk mariadb postgresql
     start_containers
     # With a local file, each container gets its own unit. compose.sh tests the unit of a project.
     run pbx-a "replctl protect --yes --address $address/24 --container notes --local /root/pbx/compose.yaml"

@@ -17,7 +17,7 @@ answers_with() { [ "$(outside curl -q -sf --noproxy '*' -m 10 "http://$address:7
 set_up() {
     local n
     need curl
-    set_up_hosts asterisk mariadb postgresql postgresql@15-main
+    set_up_hosts asterisk mariadb postgresql
     install_compose_2
     cat > "$T/firewall-cmd" << 'END'
 #!/bin/sh

@@ -149,7 +149,7 @@ with_kills() {
         [ $code = 137 ] || break
         await_rescue
         if on "$active" "grep -qs '\"writing\"' /var/lib/replicator/pbx/protect.json"; then
-            run "$active" "! mountpoint /var/lib/mysql"
+            run "$active" "! mountpoint $mariadb_data"
             wait_for 20 "status names the restore" shows "$active" "restore did not finish on $active"
         else
             wait_for 60 "the phones come back by themselves" has_phones

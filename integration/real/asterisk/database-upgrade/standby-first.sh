@@ -7,7 +7,7 @@ fails pbx-a "another release" "replctl can-stop"
 fails pbx-a "could not move back" "replctl drill --yes"
 
 # The installed programs are equal, but the old server still runs.
-run pbx-a "cp /usr/sbin/mariadbd . && printf '#!/bin/sh\necho mariadbd Ver 10.11.0\n' | install /dev/stdin /usr/sbin/mariadbd"
+run pbx-a "cp /usr/sbin/mariadbd . && printf '#!/bin/sh\necho mariadbd Ver $new_release.0\n' | install /dev/stdin /usr/sbin/mariadbd"
 has_verdict pbx-a "no other node can take over.*version 10.5.*restart MariaDB on pbx-a"
 run pbx-a "install mariadbd /usr/sbin/"
 

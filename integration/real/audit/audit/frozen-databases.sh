@@ -5,7 +5,7 @@ run "$active" "mariadb -e \"alter user root@localhost identified by 'test'\" && 
 refusals() { on "$active" "journalctl -b _PID=\$(pidof mariadbd) | grep -c 'Access denied.*root'"; }
 wait_for 30 "MariaDB refuses the login" refusals > /dev/null
 serves "$active"
-units="mariadb postgresql@15-main"
+units="mariadb postgresql@$(postgresql_version)-main"
 run "$active" "systemctl kill -s STOP $units"
 for unit in $units; do
     wait_for 90 "the verdict names $unit" says "$active" "pbx is degraded*the database $unit.service does not answer"

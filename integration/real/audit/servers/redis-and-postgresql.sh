@@ -1,38 +1,39 @@
 # shellcheck shell=bash disable=SC2154
 # Redis moves only on request. PostgreSQL runs in the places of its own packages for RHEL.
 spoils_site
+version=$(postgresql_version)
 offer_package redis-server pbx-a pbx-b
 both "dpkg -i redis-server/*.deb > /dev/null &&
     printf '%s\n' 'appendonly yes' 'appendfsync always' 'unixsocket /run/redis/redis.sock' >> /etc/redis/redis.conf &&
     systemctl enable redis-server && systemctl restart redis-server"
-cat > "$T/postgresql-15.service" << 'END'
+cat > "$T/postgresql-$version.service" << END
 [Service]
 Type=notify
 User=postgres
 Environment=PGDATA=/opt/pgdata
-ExecStart=/usr/pgsql-15/bin/postgres -D ${PGDATA}
+ExecStart=/usr/pgsql-$version/bin/postgres -D \${PGDATA}
 KillMode=mixed
 KillSignal=SIGINT
 [Install]
 WantedBy=multi-user.target
 END
-for n in pbx-a pbx-b; do put $n $units -m644 "$T/postgresql-15.service"; done
-both "rm -r /etc/postgresql/15 /etc/init.d/postgresql $units/postgresql{,@}.service && ln -s lib/postgresql/15 /usr/pgsql-15 &&
+for n in pbx-a pbx-b; do put $n $units -m644 "$T/postgresql-$version.service"; done
+both "rm -r /etc/postgresql/$version /etc/init.d/postgresql $units/postgresql{,@}.service && ln -s lib/postgresql/$version /usr/pgsql-$version &&
     install -d -m700 -o postgres -g postgres /var/lib/pgsql /opt/pgdata && systemctl daemon-reload"
 postgres="cd / && runuser -u postgres --"
-run pbx-a "$postgres /usr/pgsql-15/bin/initdb /opt/pgdata && systemctl enable --now postgresql-15"
+run pbx-a "$postgres /usr/pgsql-$version/bin/initdb /opt/pgdata && systemctl enable --now postgresql-$version"
 
-plans "" 'units = ["postgresql-15.service", "asterisk.service"]' '"/opt/pgdata",' 'Redis stays on each host'
+plans "" 'units = ["postgresql-'"$version"'.service", "asterisk.service"]' '"/opt/pgdata",' 'Redis stays on each host'
 run pbx-a "! grep /var/lib/redis plan"
-plans "--unit redis" 'units = ["postgresql-15.service", "redis-server.service", "asterisk.service"]' '"/var/lib/redis",'
+plans "--unit redis" 'units = ["postgresql-'"$version"'.service", "redis-server.service", "asterisk.service"]' '"/var/lib/redis",'
 protect_both "--unit redis"
 run pbx-a "$protect --unit redis"
 
-run pbx-a "systemctl kill -s STOP redis-server postgresql-15"
-for unit in redis-server postgresql-15; do
+run pbx-a "systemctl kill -s STOP redis-server postgresql-$version"
+for unit in redis-server "postgresql-$version"; do
     wait_for 90 "the verdict names $unit" says pbx-a "pbx is degraded*the database $unit.service does not answer"
 done
-run pbx-a "systemctl kill -s CONT redis-server postgresql-15"
+run pbx-a "systemctl kill -s CONT redis-server postgresql-$version"
 serves pbx-a
 
 run pbx-a "redis-cli set phone 101 && $postgres psql -c 'create table cdr as select 102'"
