@@ -16,9 +16,7 @@ programs=/programs
 make_debian "$root" --variant=apt --include=ca-certificates > "$T/debian.log" 2>&1 ||
     skip "mmdebstrap made no Debian: $(tail -n 1 "$T/debian.log")"
 [ -z "$programs" ] || need_libc_of "$root"
-# The new system reaches the mirror in the same way as this one.
-cp -L --parents --remove-destination /etc/{hosts,resolv.conf,ssl/certs/ca-certificates.crt} "$root"
-apt-config dump | grep -i '^Acquire::https\?::proxy' > "$root/etc/apt/apt.conf.d/proxy"
+share_mirror_with "$root"
 mkdir "$root"/{checkout,rust,cargo,programs}
 (cd "$here/../.." && git ls-files -z -co --exclude-standard | tar -c --null --ignore-failed-read -T -) | tar -x -C "$root/checkout"
 (cd "$here/../.." && cargo fetch -q --locked --target "$(rustc --print host-tuple)") || die "cargo fetch"
@@ -35,7 +33,8 @@ inside() {
 }
 # refuses WORDS COMMAND...
 refuses() { ! inside "${@:2}" && grep -q "$1" "$T/messages.log" || die "no refusal with '$1' from: ${*:2}"; }
-enabled() { find "$root"/etc/systemd "$root"/etc/rc?.d -type l | sort; }
+# A link that begins with K marks a disabled service.
+enabled() { find "$root"/etc/systemd "$root"/etc/rc?.d -type l ! -name 'K[0-9]*' | sort; }
 
 refuses 'apt-get install .*debhelper.* rpm' setpriv --reuid nobody tools/package.sh
 refuses 'apt-get install .*debhelper.* rpm' NO_INSTALL=1 tools/package.sh
@@ -45,7 +44,7 @@ say "without root, with NO_INSTALL and without Rust, the script names everything
 
 before=$(enabled)
 inside tools/package.sh || die "tools/package.sh"
-[ "$(enabled)" = "$before" ] || die "the installation has enabled a service"
+[ "$(enabled)" = "$before" ] || die "the installation has enabled a service: $(enabled | diff <(echo "$before") -)"
 [ ! -e "$root/usr/sbin/policy-rc.d" ] || die "later packages could not start their daemons"
 while read -r path; do [ -s "$root$path" ] || die "the output has more than the packages' paths: $path"; done < "$T/paths"
 for package in 'replicator_.*deb' 'repl-witness_.*deb' 'replicator-[0-9].*rpm'; do
