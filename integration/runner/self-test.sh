@@ -86,6 +86,9 @@ echo "ci takes about $estimate s of its $budget s"
 [ "$estimate" -le $budget ] || wrong "ci is $((estimate - budget)) s over its budget; move a script from ci to all in parts.txt"
 equals "$(add_part fio one ci script 100; add_part fio two ci alone 100; of_run ci cold_seconds)" $((estimate + 150))
 for name in lint core tests verdicts mount cluster manual-short; do is_in_run $name ci || wrong "ci must keep $name"; done
+for name in "${!script_of[@]}"; do
+    [[ ${command_of[$name]} != *@(DEBIAN=sid|LINUX=newest)* ]] || ! is_in_run "$name" ci || wrong "$name uses Debian unstable; move it to all in parts.txt"
+done
 
 # --- Packages.
 
