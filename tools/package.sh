@@ -159,7 +159,7 @@ make_deb() {
 }
 
 make_rpm() {
-    install -D -m 644 -t "$work/rpm/BUILD" LICENSE-*
+    install -D -m 644 -t "$work/rpm/SOURCES" LICENSE-*
     quietly rpmbuild -bb --define "_topdir $work/rpm" --define "_rpmdir $work" --define "_rpmfilename %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm" \
         --define "version $version" --define "tree $tree" tools/packages/replicator.spec
     made+=("$work"/*.rpm)

@@ -21,6 +21,8 @@ replctl is the operator's command, repl-fence the fencing helper, also as the
 fence agent fence_repl; resource agents for Pacemaker are included.
 
 %install
+# The licenses must be in the build directory, whose path depends on the version of rpm.
+cp -p %{_sourcedir}/LICENSE-* .
 cp -a %{tree}/. %{buildroot}
 mv %{buildroot}/usr/share/zsh/vendor-completions %{buildroot}/usr/share/zsh/site-functions
 
