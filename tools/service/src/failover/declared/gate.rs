@@ -9,6 +9,8 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::FileTypeExt;
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf, absolute};
 use std::sync::LazyLock;
 
@@ -187,11 +189,29 @@ pub(super) fn run_if_asked() -> Option<u8> {
         containers::unit::note_node(&unit, &run_dir);
         return Some(0);
     }
-    say(&format!(
-        "{unit} may not start here: its files are on the replicated disk, which is not mounted on \
+    log_for(
+        &unit,
+        &format!(
+            "{unit} may not start here: its files are on the replicated disk, which is not mounted on \
          this host. auto-failover starts it on the Primary; run replctl status --all to see where"
-    ));
+        ),
+    );
     Some(1)
+}
+
+/// Puts a line into the unit's journal, also if the unit discards its output or sends it to a file.
+fn log_for(unit: &str, line: &str) {
+    say(line);
+    // systemd connects a unit's output to the journal with a socket.
+    if fs::metadata("/proc/self/fd/2").is_ok_and(|stderr| stderr.file_type().is_socket()) {
+        return;
+    }
+    // This process may end before journald has looked up its unit.
+    let entry = format!("SYSLOG_IDENTIFIER=replctl\nOBJECT_SYSTEMD_UNIT={unit}\nMESSAGE={line}\n");
+    let _ = UnixDatagram::unbound().and_then(|socket| {
+        socket.set_nonblocking(true)?;
+        socket.send_to(entry.as_bytes(), "/run/systemd/journal/socket")
+    });
 }
 
 #[cfg(test)]
