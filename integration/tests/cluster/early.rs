@@ -78,20 +78,29 @@ fn early_writes_reach_every_store_after_the_promotion() {
     let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 200);
     let streams = scene.kill_under_load(0, load);
-    let _claim = claim(&mut scene, 1);
-    let load = scene.start_load(1, streams);
+    // The kill can fall between the sends to the two peers, and a node that is behind does not serve.
+    let [b, c] = [1, 2].map(|node| {
+        scene.await_peer_down(node, 0);
+        scene.await_status(node, "its log is durable", |s| {
+            s.seq.durable == s.seq.admitted
+        });
+        scene.cluster.status(node).expect("a status").seq.durable
+    });
+    let (next, other) = if b >= c { (1, 2) } else { (2, 1) };
+    let _claim = claim(&mut scene, next);
+    let load = scene.start_load(next, streams);
     scene.await_writes(&load, 200);
     // The clients stay connected across the promotion.
-    scene.promote(1);
-    await_early(&mut scene, 1, true);
+    scene.promote(next);
+    await_early(&mut scene, next, true);
     scene.await_writes(&load, 1);
     scene.stop_load(load);
-    scene.verify(1);
+    scene.verify(next);
     scene.cluster.start(0).expect("it starts again");
-    for node in [0, 2] {
-        scene.await_caught_up(node, 1);
+    for node in [0, other] {
+        scene.await_caught_up(node, next);
     }
-    scene.stop_and_compare(1);
+    scene.stop_and_compare(next);
 }
 
 #[test]
