@@ -7,7 +7,10 @@ use repl_volume::attach;
 
 use super::{Line, warning};
 
+/// `docs/guides/install.md` states these two requirements.
 const LINUX_MIN: (u32, u32) = (6, 1);
+/// The kernel of RHEL 9.3. RHEL 9 stays at Linux 5.14, and adds newer features to its builds.
+const RHEL_9_MIN: [u32; 4] = [5, 14, 0, 362];
 
 /// `has_service` tells whether this host can get the service of `[service]`.
 pub(super) fn check(has_service: bool) -> Vec<Line> {
@@ -29,18 +32,11 @@ fn of_kernel(root: &Path) -> Vec<Line> {
             .to_owned()
     };
     let (release, mut findings) = (read("proc/sys/kernel/osrelease"), Vec::new());
-    let mut numbers = release.split(['.', '-']).map(|part| part.parse().ok());
-    if numbers
-        .next()
-        .flatten()
-        .zip(numbers.next().flatten())
-        .is_some_and(|version| version < LINUX_MIN)
-    {
+    if is_too_old(&release) {
         let (major, minor) = LINUX_MIN;
-        let text = format!(
-            "Linux {release} is older than {major}.{minor}, and is not tested: install a newer kernel, \
-             on Ubuntu 22.04 linux-generic-hwe-22.04"
-        );
+        let remedy = kernel_remedy(&read("etc/os-release"));
+        let text =
+            format!("Linux {release} is older than {major}.{minor}, and is not tested: {remedy}");
         findings.push(warning("kernel", Code::RiskyHost, text));
     }
     if read("sys/fs/selinux/enforce") == "1" {
@@ -51,12 +47,61 @@ fn of_kernel(root: &Path) -> Vec<Line> {
     findings
 }
 
+fn is_too_old(release: &str) -> bool {
+    let numbers = Vec::from_iter(
+        release
+            .split(['.', '-'])
+            .map_while(|part| part.parse::<u32>().ok()),
+    );
+    match numbers[..] {
+        _ if release.contains(".el9") => numbers[..] < RHEL_9_MIN[..],
+        [major, minor, ..] => (major, minor) < LINUX_MIN,
+        _ => false,
+    }
+}
+
+/// Returns the way to a newer kernel on the distribution with this `/etc/os-release`.
+fn kernel_remedy(os_release: &str) -> &'static str {
+    let has = |keys: &[&str], word: &str| {
+        let pairs = os_release.lines().filter_map(|line| line.split_once('='));
+        let mut values = pairs.filter(|(key, _)| keys.contains(key));
+        values.any(|(_, value)| value.split([' ', '"', '\'']).any(|own| own == word))
+    };
+    if has(&["ID", "ID_LIKE"], "rhel") {
+        "update this host to version 9.3 or later of its distribution, and reboot"
+    } else if has(&["UBUNTU_CODENAME"], "jammy") {
+        "run apt install linux-generic-hwe-22.04, and reboot"
+    } else {
+        "install a newer kernel, and reboot"
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
+    fn the_way_to_a_newer_kernel_suits_the_distribution() {
+        for (os_release, expected) in [
+            ("ID=\"rhel\"\nID_LIKE=\"fedora\"", "9.3"),
+            ("ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"", "9.3"),
+            ("ID=ubuntu\nUBUNTU_CODENAME=jammy", "hwe-22.04"),
+            ("ID=ubuntu\nUBUNTU_CODENAME=focal", "a newer kernel"),
+            ("ID=debian", "a newer kernel"),
+        ] {
+            assert!(
+                super::kernel_remedy(os_release).contains(expected),
+                "{os_release}"
+            );
+        }
+    }
+
+    #[test]
     fn an_old_kernel_and_an_enforcing_selinux_are_named() {
         for (release, enforce, expected) in [
-            ("5.14.0-427.el9.x86_64", "1", "kernel selinux"),
+            ("5.14.0-284.11.1.el9_2.x86_64", "1", "kernel selinux"),
+            ("5.14.0-362.8.1.el9_3.x86_64", "0", ""),
+            ("5.14.0-427.el9.x86_64", "1", "selinux"),
+            ("4.18.0-553.el8_10.x86_64", "0", "kernel"),
+            ("5.15.0-1080-aws", "0", "kernel"),
             ("6.0.19\n", "0", "kernel"),
             ("6.1.0-40-amd64", "0", ""),
             ("7.0-rc1", "1", "selinux"),
