@@ -42,7 +42,11 @@ fetch_kernel() {
 choose_kernel() {
     local suite kernel_root libraries
     case ${LINUX:=6.1} in
-        6.1) uml=linux.uml uml_modules=/usr/lib/uml/modules && return ;;
+        6.1)
+            # Only Debian 12 installs this version.
+            uml=linux.uml uml_modules=/usr/lib/uml/modules suite=bookworm
+            ! compgen -G "$uml_modules/6.1.*" > /dev/null || return 0
+            ;;
         6.12) suite=trixie ;;
         newest) suite=unstable ;;
         *) die "LINUX must be 6.1, 6.12 or newest" ;;
@@ -50,6 +54,8 @@ choose_kernel() {
     need patchelf
     fetch_kernel $suite $suite user-mode-linux libc6
     uml=$T/linux.uml uml_modules=$kernel_root/usr/lib/uml/modules libraries=$kernel_root/usr/lib/x86_64-linux-gnu
+    # Debian 12's packages have their libraries outside /usr.
+    [ -e "$libraries/libc.so.6" ] || libraries=$kernel_root/lib/x86_64-linux-gnu
     patchelf --set-interpreter "$libraries/ld-linux-x86-64.so.2" --set-rpath "$libraries" \
         --output "$uml" "$kernel_root/usr/bin/linux.uml" || die "patchelf"
     chmod 755 "$uml"
