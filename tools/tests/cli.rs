@@ -490,8 +490,8 @@ fn auto_failover_exits_cleanly_on_hup_int_and_term() {
         let mut line = String::new();
         stderr.read_line(&mut line).expect("a line");
         assert!(line.contains("watching node a of resource r"), "{line}");
-        let mut kill = Command::new("kill");
-        kill.args(["-s", signal, &child.id().to_string()]);
+        let mut kill = Command::new("sh");
+        kill.args(["-c", "kill -s $0 $1", signal, &child.id().to_string()]);
         assert!(kill.status().expect("kill runs").success());
         assert_eq!(child.wait().expect("it ends").code(), Some(0), "{signal}");
     }

@@ -6,6 +6,8 @@
 
 pub mod model;
 mod repld;
+#[path = "../../../integration/src/skip.rs"]
+mod skip;
 
 use std::path::PathBuf;
 
@@ -14,6 +16,7 @@ use repl_base::system::port::Port;
 use tempfile::TempDir;
 
 pub use repld::{MockRepld, add_volume, example_status, verified, write_lease};
+pub use skip::report_skip;
 
 /// The resource `pbx`, with the volume `db` of 4 MiB. Nothing listens at its addresses.
 pub struct Site {

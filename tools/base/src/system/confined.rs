@@ -121,7 +121,18 @@ mod tests {
             })
         });
         // Without the right to mount, no program runs at all.
-        let may_mount = ask("unshare", &["--mount", "true"]).is_ok();
+        let may_mount = ask(
+            "unshare",
+            &[
+                "--mount",
+                "mount",
+                "-t",
+                "tmpfs",
+                "x",
+                root.to_str().unwrap(),
+            ],
+        )
+        .is_ok();
         assert_eq!(checked.ok(), may_mount.then_some([true, false, false]));
     }
 }

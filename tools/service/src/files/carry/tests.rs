@@ -464,6 +464,9 @@ fn a_standby_keeps_its_own_job_in_a_carried_directory() {
 
 #[test]
 fn a_certificate_without_extensions_fits_its_key() {
+    if !repl_base::system::programs::is_in_path("openssl") {
+        return repl_testing::report_skip("needs openssl");
+    }
     let dir = tempfile::tempdir().unwrap();
     let (key, file) = (pair().1, dir.path().join("key"));
     fs::write(&file, &key).unwrap();

@@ -191,9 +191,10 @@ mod tests {
 
     #[test]
     fn a_knock_is_seen_beside_the_server_which_gets_no_connection() {
-        // Raw sockets need root.
-        if !nix::unistd::geteuid().is_root() {
-            return;
+        let probe = tcp(([127, 0, 0, 1], 1).into());
+        let denied = |error: std::io::Error| error.kind() == std::io::ErrorKind::PermissionDenied;
+        if Receiver::open([127, 0, 0, 1].into(), probe.transport, 61001).is_err_and(denied) {
+            return repl_testing::report_skip("needs raw sockets");
         }
         for listener in ["127.0.0.1:0", "[::1]:0"]
             .into_iter()

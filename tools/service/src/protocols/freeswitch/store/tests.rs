@@ -2,10 +2,6 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-#[path = "../../../../../../integration/src/skip.rs"]
-#[allow(unreachable_pub, reason = "the other crate exports it")]
-mod skip;
-
 /// Runs statements as FreeSWITCH's queue does. Returns the settings of the store meanwhile.
 fn transact(store: &Store, statements: &str) -> String {
     let dir = store.dir.to_str().unwrap();
@@ -20,7 +16,7 @@ fn transact(store: &Store, statements: &str) -> String {
 #[test]
 fn a_leg_keeps_its_first_route_and_is_loaded_with_its_repairs() {
     if !programs::is_in_path(PROGRAM) {
-        return skip::report_skip(&programs::missing(PROGRAM));
+        return repl_testing::report_skip(&programs::missing(PROGRAM));
     }
     let dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o777)).unwrap();
@@ -63,7 +59,7 @@ fn a_leg_keeps_its_first_route_and_is_loaded_with_its_repairs() {
 #[test]
 fn the_store_follows_the_server_and_outlives_its_database() {
     if !programs::is_in_path(PROGRAM) {
-        return skip::report_skip(&programs::missing(PROGRAM));
+        return repl_testing::report_skip(&programs::missing(PROGRAM));
     }
     let dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o777)).unwrap();

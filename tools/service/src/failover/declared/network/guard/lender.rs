@@ -97,7 +97,7 @@ mod tests {
     fn a_late_order_lends_priority_to_either_program_and_takes_it_back() {
         let trial = Command::new("chrt").args(["20", "true"]).output();
         if !trial.is_ok_and(|trial| trial.status.success()) {
-            return;
+            return repl_testing::report_skip("needs real-time priority");
         }
         priority::enable();
         let (lender, own) = (Lender::start().unwrap(), Pid::this().as_raw());
