@@ -76,8 +76,9 @@ unit_tests='not (package(integration) | binary(reactor)) | binary(docs)'
 verb_tests="$unit_tests | binary(syncs) | test(/^(commands|contract|examples|failed_tools|metrics|needrestart|pages|programs|rewind::(interruptions|origins))::/)"
 # A test that cannot run has its reason before its name.
 sample='(^| )(failover|contract|pages|links|chunks|media|scenarios::(fencing|flushes|quorum_lost|write_leases))::|^every_power_cut'
+plain_sample='(^| )(failover::killing|chunks::|allocations::requests_allocate|every_command_|disks::a_(journal|store)_that_(fails|hangs)_on_the_primary)|^every_power_cut'
 # The tests of each short form that can be ignored with a reason. The report leaves out all others.
-declare -A skips_of=([tests-short]=$sample [tests-verbs]=' failed_tools::')
+declare -A skips_of=([tests-short]=$sample [tests-plain]=. [tests-plain-short]=$plain_sample [tests-verbs]=' failed_tools::')
 # run_sample NAME CARGO-ARGUMENT...: the default run has each kind of test, but only a sample of the slow
 # binaries. integration/each-test.sh reads the same two patterns.
 run_sample() {
@@ -87,6 +88,16 @@ run_sample() {
 }
 # Most tests wait for clusters. .config/nextest.toml limits how many run at a time.
 run_other_tests() { NEXTEST_TEST_THREADS=8 run_tests others "$1" --tests "${others[@]}" -- --skip verdicts_come_true; }
+
+# run_plain_tests PATTERN: runs the tests of the data path where io_uring is refused. Of the slow
+# binaries it runs only the tests that match.
+run_plain_tests() {
+    isolated+=(/usr/bin/python3 integration/real/sandbox.py)
+    export SLOW_BINARIES='cluster|faults|nbd|power|reactor' SAMPLE=$1 NEXTEST_TEST_THREADS=8
+    local quick='(kind(lib) & test(/^(reactor|control)::/))'
+    run_tests others "($quick | (binary(/^($SLOW_BINARIES)\$/) & test(/$SAMPLE/))) - test(/^engines::/)" \
+        --lib --test={reactor,cluster,faults,nbd,power} "${others[@]}" -- --skip engines::
+}
 
 # run PART
 run() {
@@ -106,6 +117,8 @@ run() {
         core) build_tests core "${core[@]}" && run_tests core 'all()' --tests "${core[@]}" ;;
         tests) run_other_tests 'not binary(verdicts)' ;;
         tests-short) NEXTEST_TEST_THREADS=8 run_sample others --tests "${others[@]}" ;;
+        tests-plain) run_plain_tests . ;;
+        tests-plain-short) run_plain_tests "$plain_sample" ;;
         tests-unit) run_other_tests "$unit_tests" ;;
         tests-verbs) run_other_tests "$verb_tests" ;;
         verdicts) run_tests others 'binary(verdicts)' --test verdicts "${others[@]}" ;;

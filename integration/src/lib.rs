@@ -8,6 +8,8 @@ mod build;
 mod checked_io;
 mod device;
 mod disk;
+#[doc(hidden)]
+pub mod machine;
 mod network;
 pub mod pages;
 mod reader;

@@ -114,7 +114,9 @@ pub mod control_thread {
 }
 
 pub mod data_thread {
-    pub use crate::reactor::launch::{MemorySource, Params, start, start_replica};
+    pub use crate::reactor::launch::{
+        MemorySource, Params, open_replica, recover_data_node, start, start_replica,
+    };
 }
 
 pub mod holder {

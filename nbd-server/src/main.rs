@@ -28,7 +28,7 @@ use nbd_server::{running, startup, stores};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use replicator::meta::superblock::META_BYTES;
-use replicator::recover::{RecoverError, Recovered, Summary, recover_with, recover_witness};
+use replicator::recover::{RecoverError, Recovered, Summary, recover_witness};
 use replicator::store::recognition::Strange;
 use replicator::store::sums::{Found, SUMMARY_FILE};
 use replicator::{Replica, ReplicaConfig};
@@ -346,7 +346,7 @@ fn open_core(
     });
     let recovered = match (&mut journal, &mut sums) {
         (Some(journal), Some(sums)) => {
-            recover_with(summary, &mut meta, journal, sums, &replica_config)
+            data_thread::recover_data_node(summary, &mut meta, journal, sums, &replica_config)
         }
         _ => recover_witness(&mut meta, &replica_config),
     };
@@ -376,15 +376,20 @@ fn open_core(
     }
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("cannot get random numbers: {error}"))?;
-    let mut replica = Replica::open(replica_config, recovered, pool, now, seed);
     let supervised = replicator::internal::Event::Supervised {
         starts_early: config.failover.as_ref().is_some_and(|f| f.early),
         promotes: config.failover.is_some(),
     };
-    replica.on_event(now, supervised);
     let setting = replicator::internal::Event::ContinueAlone(config.continues_alone);
-    replica.on_event(now, setting);
-    Ok(replica)
+    let events = vec![supervised, setting];
+    Ok(data_thread::open_replica(
+        replica_config,
+        recovered,
+        pool,
+        now,
+        seed,
+        events,
+    ))
 }
 
 /// Returns the foreign stores: those whose content this node did not write. Puts the remedy into

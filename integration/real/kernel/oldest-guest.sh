@@ -85,8 +85,8 @@ for n in "${names[@]}"; do
 done
 for n in "${names[@]}"; do within 30 answers "$n"; done
 must ctl pbx-a promote
-grep -q 'io_uring uses SINGLE_ISSUER' $disk/pbx-a.log || fail "the ring is not the one that this kernel has"
-say "three repld on Linux $(uname -r), $(sed -n 's/.*\(io_uring works.*\)/\1/p' $disk/pbx-a.log)"
+grep -q 'io_uring, with SINGLE_ISSUER' $disk/pbx-a.log || fail "the ring is not the one that this kernel has"
+say "three repld on Linux $(uname -r), $(sed -n 's/.*\(the I\/O engine is.*\)/\1/p' $disk/pbx-a.log)"
 
 attach pbx-a /dev/nbd0 -C 2
 # Disable lazy initialization, whose kernel thread would still be writing when the device dies.

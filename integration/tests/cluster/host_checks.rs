@@ -8,24 +8,9 @@ use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use integration::machine::{SANDBOX, has_sandbox};
 use integration::{BOUND, Scene, small};
 use tools::cluster::{Finished, Spec, exit};
-
-/// Forbids io_uring_setup (number 425 on every architecture) by seccomp, then runs the rest of its
-/// arguments.
-const WITHOUT_IO_URING: &str = "
-import ctypes, os, struct, sys
-libc = ctypes.CDLL(None, use_errno=True)
-code = b''.join(struct.pack('HBBI', *i) for i in
-    [(0x20, 0, 0, 0), (0x15, 0, 1, 425), (0x06, 0, 0, 0x50001), (0x06, 0, 0, 0x7fff0000)])
-memory = ctypes.create_string_buffer(code)
-class Program(ctypes.Structure):
-    _fields_ = [('length', ctypes.c_ushort), ('code', ctypes.c_void_p)]
-program = Program(4, ctypes.addressof(memory))
-assert libc.prctl(38, 1, 0, 0, 0) == 0
-assert libc.prctl(22, 2, ctypes.byref(program), 0, 0) == 0
-os.execv(sys.argv[1], sys.argv[1:])
-";
 
 /// A node that is created but not running. The tests start it under different restrictions.
 struct Host {
@@ -116,15 +101,11 @@ fn a_failed_start_names_the_responsible_setting() {
         &["sh", "-c", &shell("-n 60"), "sh"],
         &["RLIMIT_NOFILE is 60", "LimitNOFILE"],
     );
-    let python = ["python3", "-c", WITHOUT_IO_URING];
-    host.expect(
-        &python,
-        &[
-            "io_uring is not available",
-            "seccomp",
-            "kernel.io_uring_disabled",
-        ],
-    );
+    if has_sandbox() {
+        // A lack of memory must not select the plain engine.
+        let no_memory = [SANDBOX, ["--errno", "ENOMEM"]].concat();
+        host.expect(&no_memory, &["Cannot allocate memory", "LimitMEMLOCK"]);
+    }
 
     let read_only = "mount --bind \"$0\" \"$0\" && mount -o remount,ro,bind \"$0\"";
     host.expect_with_mount(read_only, &host.run_dir(), &["run_dir"]);
@@ -265,4 +246,27 @@ fn check_passes_a_good_cluster_and_leaves_nothing_behind() {
         refused.message()
     );
     fs::write(&config, good).expect("restored");
+}
+
+#[test]
+fn check_names_the_plain_engine_and_its_reason_before_a_start() {
+    if !has_sandbox() {
+        return;
+    }
+    let host = Host::new();
+    let check = host.run(
+        &SANDBOX,
+        &host.scene.cluster.programs().replctl,
+        &["check"],
+        BOUND,
+    );
+    let line = check
+        .stdout
+        .lines()
+        .find(|line| line.starts_with("ok    io_uring"));
+    let line = line.expect(&check.stdout);
+    assert!(
+        line.contains("engine is plain") && line.contains("not permitted"),
+        "{line}"
+    );
 }

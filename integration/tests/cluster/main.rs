@@ -17,6 +17,7 @@ mod damage;
 mod data;
 mod early;
 mod encryption;
+mod engines;
 mod examples;
 mod failover;
 mod fence_peer;

@@ -322,6 +322,9 @@ impl Drop for Stopped {
 
 #[test]
 fn metrics_are_served_while_the_data_thread_is_stopped() {
+    if !integration::machine::has_ptrace() {
+        return;
+    }
     let (scene, dir) = scene();
     scene.promote(0);
     let before = wait_for(&dir, "pbx-a", "it is well", |page| {

@@ -7,11 +7,12 @@ mod votes;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use integration::machine::SANDBOX;
 use integration::{BOUND, MEMORY, Scene, programs, roomy};
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{Request, Response, Status};
@@ -49,8 +50,8 @@ impl Witness {
     }
 
     fn start(&mut self) {
-        let child = Command::new("/usr/bin/python3")
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("real/sandbox.py"))
+        let child = Command::new(SANDBOX[0])
+            .args([SANDBOX[1], "--as-nobody"])
             .args([self.dir.path(), &program()])
             .args([
                 "serve",

@@ -15,6 +15,7 @@ pub(crate) fn at_risk(calls: &[Call], root: &Path) -> Vec<PathBuf> {
     for call in calls {
         match call {
             Call::Change(file) => _ = contents.insert(file),
+            Call::DurableWrite(_) => {}
             Call::Create(path) | Call::Remove(path) => {
                 contents.remove(path);
                 names.insert(path);

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use integration::machine::{SANDBOX, has_ptrace, has_sandbox};
 use integration::{BOUND, Scene, programs, small};
 use tempfile::TempDir;
 use tools::cluster::{Port, Spec};
@@ -82,6 +83,9 @@ impl Host {
 
 #[test]
 fn a_node_s_metadata_appears_only_after_all_its_other_files_are_durable() {
+    if !has_ptrace() {
+        return;
+    }
     let host = Host::new();
     let (meta, store) = (host.root.join("lib/a/meta"), host.root.join("disks/db.img"));
     for verb in [
@@ -104,6 +108,9 @@ fn a_node_s_metadata_appears_only_after_all_its_other_files_are_durable() {
 
 #[test]
 fn old_metadata_is_durably_gone_before_a_wipe_touches_the_store() {
+    if !has_ptrace() {
+        return;
+    }
     let host = Host::new();
     host.replctl("a", &["create"]);
     let calls = host.replctl("a", &["create", "--wipe"]);
@@ -115,6 +122,9 @@ fn old_metadata_is_durably_gone_before_a_wipe_touches_the_store() {
 
 #[test]
 fn secrets_and_certificates_are_replaced_in_one_durable_step() {
+    if !has_ptrace() {
+        return;
+    }
     let host = Host::new();
     let client = host.root.join("clients/backup");
     for (verb, file) in [
@@ -133,6 +143,9 @@ fn secrets_and_certificates_are_replaced_in_one_durable_step() {
 
 #[test]
 fn repld_syncs_the_metadata_of_its_predecessor_and_its_own_records() {
+    if !has_ptrace() {
+        return;
+    }
     let host = Host::new();
     host.replctl("a", &["create"]);
     let (repld, data_dir) = (
@@ -147,8 +160,50 @@ fn repld_syncs_the_metadata_of_its_predecessor_and_its_own_records() {
     assert!(before_rename(&calls, &dates).contains(&Call::Sync(data_dir.join("meta"))));
 }
 
+/// `power` sees the syncs that the reactor asks for. This test sees them arrive in the kernel.
+#[test]
+fn the_plain_engine_syncs_the_journal_and_the_store() {
+    if !has_ptrace() || !has_sandbox() {
+        return;
+    }
+    let scene = Scene::configured(Spec {
+        nodes: vec!["a".into()],
+        ..small()
+    });
+    scene.cluster.create(0).expect("created");
+    let (program, config) = (text(&programs().repld), text(scene.cluster.config()));
+    let repld = Traced::start(
+        SANDBOX[0].as_ref(),
+        &[SANDBOX[1], program, "--config", config, "--node", "a"],
+    );
+    until("repld answers", || scene.cluster.status(0).is_ok());
+    scene.promote(0);
+    scene.write(&mut scene.open(0, "db"), "db", 0..8192, false);
+
+    let data_dir = scene.cluster.data_dir(0).canonicalize().expect("it exists");
+    let (journal, store) = (data_dir.join("journal"), data_dir.join("db.img"));
+    let calls = repld.calls();
+    // On overlayfs a plain write and a sync take the place of RWF_DSYNC.
+    let writes = [Call::DurableWrite, Call::Change].map(|call| call(journal.clone()));
+    assert!(
+        writes.iter().any(|write| calls.contains(write)),
+        "{calls:?}"
+    );
+    until("the journal is durable", || {
+        !at_risk(&repld.calls(), &data_dir).contains(&journal)
+    });
+
+    repld.terminate();
+    let calls = repld.finish();
+    assert!(calls.contains(&Call::Change(store.clone())), "{calls:?}");
+    assert!(!at_risk(&calls, &data_dir).contains(&store), "{calls:?}");
+}
+
 #[test]
 fn the_way_back_to_drbd_records_each_step_and_retires_the_node_before_drbd_starts() {
+    if !has_ptrace() {
+        return;
+    }
     let host = Host::new();
     host.replctl("a", &["create"]);
     let (root, data_dir) = (host.root.display(), host.root.join("lib/a"));
@@ -264,6 +319,9 @@ fn ask(dir: &Path, verb: &[&str]) -> Option<String> {
 
 #[test]
 fn each_command_of_the_witness_is_durable_when_it_is_answered() {
+    if !has_ptrace() {
+        return;
+    }
     let witness = Witness::enrolled();
     let (root, state, enrolment) = (&witness.root, witness.file("state"), witness.file("toml"));
     let calls = witness.traced.calls();
@@ -293,6 +351,9 @@ fn each_command_of_the_witness_is_durable_when_it_is_answered() {
 
 #[test]
 fn a_restarted_witness_syncs_its_state_before_it_uses_it() {
+    if !has_ptrace() {
+        return;
+    }
     let witness = Witness::enrolled();
     let state = witness.file("state");
     drop(witness.traced);
@@ -307,6 +368,9 @@ fn a_restarted_witness_syncs_its_state_before_it_uses_it() {
 
 #[test]
 fn the_witness_gives_no_vote_before_its_sync_has_returned() {
+    if !has_ptrace() {
+        return;
+    }
     let mut witness = Witness::enrolled();
     let cluster = &mut witness.scene.cluster;
     cluster.create_and_start().expect("the nodes start");

@@ -21,6 +21,8 @@ use nix::unistd::Pid;
 pub(crate) enum Call {
     Create(PathBuf),
     Change(PathBuf),
+    /// A write with RWF_DSYNC. It does not sync earlier changes.
+    DurableWrite(PathBuf),
     Rename(PathBuf, PathBuf),
     Remove(PathBuf),
     Sync(PathBuf),
@@ -75,6 +77,11 @@ impl Traced {
     /// Returns all calls so far.
     pub(crate) fn calls(&self) -> Vec<Call> {
         self.shared.calls.lock().expect("no panic").clone()
+    }
+
+    /// Asks the program to stop.
+    pub(crate) fn terminate(&self) {
+        kill(self.pid, Signal::SIGTERM).expect("it runs");
     }
 
     /// Waits for the program's success, and returns all its calls.
@@ -167,7 +174,11 @@ fn call_of(thread: Pid) -> Option<Call> {
         ))
     };
     match number {
+        libc::SYS_pwritev2 if args.get(5)? & libc::RWF_DSYNC as u64 != 0 => {
+            file().map(Call::DurableWrite)
+        }
         libc::SYS_write
+        | libc::SYS_pwritev2
         | libc::SYS_writev
         | libc::SYS_pwrite64
         | libc::SYS_pwritev

@@ -27,7 +27,7 @@ pub use self::messages::{
     AnswerReceiver, AnswerSender, Command, Granted, Stream, ToControl, ToData, UndoParams,
 };
 use self::meters::Meters;
-pub use self::snapshot::{Queues, Snapshot, Trouble, Usage};
+pub use self::snapshot::{IoEngine, Queues, Snapshot, Trouble, Usage};
 
 /// The control thread's handle to the data thread.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`reactor`] | the thread that drives the core with one io_uring |
+//! | [`reactor`] | the thread that drives the core with one ring |
 //! | [`channel`] | one queue to that thread; events and a snapshot from it |
 //! | [`nbd`] | the server's side of the NBD protocol, without I/O |
 //! | [`tls`] | the encryption of a connection after its handshake |

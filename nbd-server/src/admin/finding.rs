@@ -221,6 +221,11 @@ pub struct Report {
     #[doc(hidden)]
     #[serde(default)]
     pub paths: Vec<PathStatus>,
+    /// The name of the data thread's engine. Null from `repl-witness`, and from a version that has
+    /// only io_uring. This field is no interface.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub io_engine: Option<String>,
     /// The facts of the node's host, if they were asked for. They travel in a message of their own.
     #[doc(hidden)]
     #[serde(skip)]
@@ -317,6 +322,7 @@ impl From<Status> for Report {
             diagnosis: None,
             majority_contact_ms: None,
             paths: Vec::new(),
+            io_engine: None,
             facts: None,
         }
     }

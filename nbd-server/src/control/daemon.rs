@@ -55,7 +55,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum ControlError {
     /// The runtime cannot be created.
     #[error(
-        "the control thread cannot start: {0}; io_uring may be disabled, see kernel.io_uring_disabled"
+        "the control thread cannot start: {0}; free some memory, or raise LimitMEMLOCK and LimitNOFILE"
     )]
     Runtime(std::io::Error),
     /// The listening sockets cannot be registered with the runtime.

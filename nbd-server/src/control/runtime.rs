@@ -1,5 +1,5 @@
-//! The control thread's asynchronous runtime. Only this file depends on tokio-uring, a
-//! current-thread tokio runtime whose sockets use io_uring.
+//! The control thread's asynchronous runtime, and its sockets. `engine` runs them on tokio-uring, or on
+//! plain tokio where the host refuses io_uring.
 //!
 //! tokio-uring has two cancellation hazards:
 //!
@@ -9,19 +9,21 @@
 //! - A dropped accept loses its connection. So listening and connecting use tokio's own sockets,
 //!   which are safe to cancel.
 
+mod engine;
+
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::net::UnixStream;
+use std::pin::Pin;
 
 use nix::sys::socket::{MsgFlags, send, setsockopt, sockopt};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
-use tokio_uring::net::UnixStream as UringStream;
 
+use self::engine::{Executor, Transport};
 use super::packets::packet_bytes;
 use crate::channel::Stream;
 use crate::tls::identity::Presented;
@@ -40,15 +42,15 @@ const KEEP_COUNT: u32 = 3;
 const UNCONFIRMED_MS: u32 = (KEEP_IDLE_SECONDS + KEEP_COUNT * KEEP_INTERVAL_SECONDS) * 1000;
 
 /// A runtime that runs futures on the thread that created it.
-pub struct Runtime(tokio_uring::Runtime);
+pub struct Runtime(Executor);
 
 impl Runtime {
     /// Creates a runtime for this thread.
     ///
     /// # Errors
-    /// Fails if the kernel refuses to create an io_uring.
+    /// Fails if the kernel lacks the memory or the descriptors for it.
     pub fn new() -> io::Result<Self> {
-        tokio_uring::Runtime::new(&tokio_uring::builder()).map(Self)
+        Executor::new().map(Self)
     }
 
     /// Runs `future` and the tasks that it spawns, until `future` completes.
@@ -59,7 +61,12 @@ impl Runtime {
 
 /// Spawns a task that runs until it completes or the runtime ends.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
-    tokio_uring::spawn(task);
+    spawn_boxed(Box::pin(task));
+}
+
+/// Tasks are boxed, so that tokio's large code for a task is compiled only once.
+fn spawn_boxed(task: Pin<Box<dyn Future<Output = ()>>>) {
+    tokio::task::spawn_local(task);
 }
 
 /// Runs a function that may block on another thread. Returns `None` if the runtime is ending.
@@ -99,7 +106,7 @@ fn keep_alive(stream: &std::net::TcpStream) -> io::Result<()> {
 
 /// A connected stream socket, encrypted or not.
 pub struct Socket {
-    uring: UringStream,
+    transport: Transport,
     /// A second descriptor of the same socket; `None` once it was handed over.
     stream: Option<Stream>,
     in_flight: Cell<usize>,
@@ -136,8 +143,7 @@ impl Socket {
             }
         };
         Ok(Self {
-            // Reads and writes work the same for TCP, so one stream type serves both.
-            uring: UringStream::from_std(UnixStream::from(twin)),
+            transport: Transport::new(twin)?,
             stream: Some(stream),
             in_flight: Cell::new(0),
             tls: RefCell::default(),
@@ -235,9 +241,7 @@ impl Socket {
     }
 
     async fn read_bytes(&self, max: usize) -> io::Result<Vec<u8>> {
-        let (result, mut bytes) = self.counted(self.uring.read(Vec::with_capacity(max))).await;
-        bytes.truncate(result?);
-        Ok(bytes)
+        self.counted(self.transport.read(max)).await
     }
 
     /// Reads exactly `count` bytes.
@@ -268,7 +272,7 @@ impl Socket {
 
     async fn write_bytes(&self, bytes: Vec<u8>) -> io::Result<()> {
         self.writing.set(true);
-        self.counted(self.uring.write_all(bytes)).await.0?;
+        self.counted(self.transport.write_all(bytes)).await?;
         self.writing.set(false);
         Ok(())
     }

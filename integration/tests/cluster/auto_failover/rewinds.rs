@@ -7,6 +7,9 @@ use crate::rewind::{await_undo, expect};
 
 #[test]
 fn the_service_waits_for_the_end_of_a_rewind_and_the_primary_can_move_meanwhile() {
+    if !integration::machine::has_ptrace() {
+        return;
+    }
     let mut guarded = Guarded(Failover::with_nodes(|mut spec| {
         spec.more += "[undo]\nsize = \"16MiB\"\n";
         let mut scene = Scene::serving(spec);

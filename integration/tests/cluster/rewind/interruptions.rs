@@ -74,6 +74,9 @@ fn first_advice(scene: &Scene, at: usize) -> serde_json::Value {
 
 #[test]
 fn a_command_that_is_killed_at_any_step_is_finished_or_abandoned() {
+    if !integration::machine::has_ptrace() {
+        return;
+    }
     let (scene, good) = marked();
     let (finish, abandon) = ("rewind --yes --finish", "rewind --yes --abandon");
     let cases = [
@@ -112,6 +115,9 @@ fn a_command_that_is_killed_at_any_step_is_finished_or_abandoned() {
 
 #[test]
 fn a_failed_copy_unlocks_and_a_damaged_file_is_not_applied() {
+    if !integration::machine::has_ptrace() {
+        return;
+    }
     let (mut scene, good) = marked();
     let bad = change(&scene, A, DATA, 2);
     let paused = Paused::before(&scene, A, REWIND, Step::Sync, 1);
@@ -153,6 +159,9 @@ fn a_failed_copy_unlocks_and_a_damaged_file_is_not_applied() {
 
 #[test]
 fn a_new_primary_finishes_as_advised_and_the_old_file_is_never_applied() {
+    if !integration::machine::has_ptrace() {
+        return;
+    }
     let (mut scene, good) = marked();
     change(&scene, A, DATA, 2);
     fail_over(&mut scene, (A, B), REWIND, &good[0]);
@@ -199,6 +208,9 @@ fn a_new_primary_finishes_as_advised_and_the_old_file_is_never_applied() {
 
 #[test]
 fn after_a_failover_the_old_host_finishes_from_its_file_or_the_new_one_abandons() {
+    if !integration::machine::has_ptrace() {
+        return;
+    }
     let (mut scene, good) = marked();
     change(&scene, A, DATA, 2);
     fail_over(&mut scene, (A, B), REWIND, &good[0]);

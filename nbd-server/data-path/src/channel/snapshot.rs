@@ -32,6 +32,8 @@ pub struct Snapshot {
     pub volumes: Arc<Volumes>,
     /// NBD connections in transmission, per volume.
     pub nbd_clients: [u32; VOLUMES_MAX],
+    /// The engine of the ring; `None` before the first snapshot.
+    pub io_engine: Option<IoEngine>,
     /// Whether the memory of the data path is locked.
     pub memory_locked: bool,
     /// Whether the buffers are registered with the ring.
@@ -57,6 +59,25 @@ impl Snapshot {
         let is_holder = |holder: NodeId| usize::from(holder.0) == node;
         self.reservation
             .filter(|r| r.holder.is_some_and(is_holder) && !r.is_ending)
+    }
+}
+
+/// The means by which the data thread makes its system calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum IoEngine {
+    /// io_uring, the default.
+    IoUring,
+    /// epoll and threads, where the host lacks or refuses io_uring.
+    Plain,
+}
+
+impl IoEngine {
+    /// Returns the name in the log and the status.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::IoUring => "io_uring",
+            Self::Plain => "plain",
+        }
     }
 }
 

@@ -254,7 +254,7 @@ impl Supply {
 pub struct Engine<C> {
     /// The replication state machine.
     pub core: C,
-    /// The io_uring of the data thread.
+    /// The ring of the data thread.
     pub ring: Ring<Tag>,
     /// The requests that are pending in the core. The key is the request id.
     pub asked: Slab<InWork>,

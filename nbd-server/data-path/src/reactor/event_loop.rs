@@ -2,7 +2,7 @@
 //! operations.
 //!
 //! A turn reaps all completions, reads the clock, passes the inputs to the core, ends the core's
-//! turn, and performs its outputs. One system call then submits the new operations and waits for
+//! turn, and performs its outputs. The ring then submits the new operations and waits for
 //! the next turn.
 
 mod hung_disks;
@@ -161,6 +161,7 @@ impl<C: Core> Server<C> {
         let volumes = Arc::new(core.volumes().clone());
         let bell = Rc::new(control.bell.as_fd().try_clone_to_owned()?);
         let connections = CLIENTS_MAX + PEERS_MAX;
+        let io_engine = ring.engine();
         let engine = Engine {
             core,
             ring,
@@ -179,7 +180,8 @@ impl<C: Core> Server<C> {
                 pool.clone(),
                 Arc::clone(&control.snapshot),
                 control.sender.clone(),
-            ),
+            )
+            .with_engine(io_engine),
             pool,
             volumes,
             clients: Slab::new(CLIENTS_MAX),

@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
-use replicator::Replica;
+use replicator::internal::Event;
+use replicator::recover::{RecoverError, Recovered, Summary, recover_with};
 use replicator::store::sums;
+use replicator::types::Time;
+use replicator::{Replica, ReplicaConfig};
 
 use super::backing_files::BackingFiles;
 use super::disk::{Disks, Files};
@@ -14,7 +17,7 @@ use super::engine::{self, Core};
 use super::event_loop::{Parts, Server};
 use super::file::{BlockingReader, DirectFile, OpenError};
 use super::holes::Mapper;
-use super::pool::Pool;
+use super::pool::{Pool, PoolBuffer};
 use super::record::Recorder;
 use super::ring::{Ring, RingError};
 use super::{Ground, MEMORY_BYTES_MIN, OPERATIONS_MAX, ReactorError, data_path_bytes, sizes};
@@ -66,13 +69,7 @@ pub fn prepare<C: Core>(
         standby.free_first_pieces();
     }
     let ring = Ring::new(OPERATIONS_MAX)?;
-    if ring.defers_work() {
-        tracing::info!("io_uring uses SINGLE_ISSUER and DEFER_TASKRUN");
-    } else {
-        tracing::info!(
-            "io_uring runs without SINGLE_ISSUER and DEFER_TASKRUN, which this kernel lacks"
-        );
-    }
+    tracing::info!("{}", ring.describe_engine());
     let journal = params
         .journal
         .as_deref()
@@ -208,7 +205,7 @@ pub fn start<C: Core + 'static>(
 pub type OpenReplica = Box<dyn FnOnce(Ground<'_>) -> Result<Replica<Pool>, String> + Send>;
 
 /// [`start`] for the real core. This function is not generic, so the event loop and the core are
-/// compiled in this crate's single codegen unit, and not with each build of `repld`.
+/// compiled in this crate, which is fully optimized. The crate of `repld` is not.
 ///
 /// # Errors
 /// See [`start`].
@@ -219,4 +216,38 @@ pub fn start_replica(
     open: OpenReplica,
 ) -> Result<JoinHandle<Result<(), RingError>>, ReactorError> {
     start(params, standby, open)
+}
+
+/// Scans a data node's journal and checksums. Like [`start_replica`], this function keeps generic code
+/// in this crate.
+///
+/// # Errors
+/// See [`recover_with`].
+#[inline(never)]
+pub fn recover_data_node(
+    summary: Option<Summary<'_>>,
+    meta: &mut BlockingReader<'_>,
+    journal: &mut BlockingReader<'_>,
+    sums: &mut BlockingReader<'_>,
+    config: &ReplicaConfig,
+) -> Result<Recovered, RecoverError> {
+    recover_with(summary, meta, journal, sums, config)
+}
+
+/// Opens the core, and gives it its first `events`. Like [`start_replica`], this function keeps generic
+/// code in this crate.
+#[inline(never)]
+pub fn open_replica(
+    config: ReplicaConfig,
+    recovered: Recovered,
+    pool: Pool,
+    now: Time,
+    seed: [u8; 32],
+    events: Vec<Event<'_, PoolBuffer>>,
+) -> Replica<Pool> {
+    let mut replica = Replica::open(config, recovered, pool, now, seed);
+    for event in events {
+        replica.on_event(now, event);
+    }
+    replica
 }

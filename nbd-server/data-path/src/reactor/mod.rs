@@ -1,4 +1,4 @@
-//! The data path: one thread that drives the core with one io_uring. All unsafe code is here.
+//! The data path: one thread that drives the core with one ring. All unsafe code is here.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! | [`summary`] | the checksum summary, which speeds up the next start |
 //! | [`holes`] | allocation maps for BLOCK_STATUS |
 //! | [`engine`] | the state that all connections share |
-//! | [`ring`], [`tag`], [`slab`] | operations in flight |
+//! | [`ring`], [`tag`], [`slab`] | operations in flight, on io_uring or the plain engine |
 //! | [`pool`], [`runs`] | buffer memory |
 //! | `publisher`, [`admin`] | snapshots for, and commands from, the control thread |
 //! | [`acks`], [`queues`] | peer latency and queue depths |
@@ -114,7 +114,7 @@ pub struct Ground<'a> {
 /// The reason why the data path cannot start or continue.
 #[derive(Debug, thiserror::Error)]
 pub enum ReactorError {
-    /// io_uring is unavailable or has failed.
+    /// The ring cannot be created, or has failed.
     #[error(transparent)]
     Ring(#[from] RingError),
     /// The buffer pool cannot be allocated.

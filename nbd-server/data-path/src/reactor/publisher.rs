@@ -13,7 +13,7 @@ use replicator::write_lease::LeaseView;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::pool::Pool;
-use crate::channel::{Queues, Snapshot, ToControl, Trouble};
+use crate::channel::{IoEngine, Queues, Snapshot, ToControl, Trouble};
 
 /// The maximum age of the snapshot while the data thread is running. The heartbeats of the default
 /// lease are more frequent, so the snapshot needs no wake-up of its own.
@@ -78,6 +78,12 @@ impl Publisher {
             viewed_at: None,
             is_behind: false,
         }
+    }
+
+    /// Names `engine` in all snapshots.
+    pub(super) fn with_engine(mut self, engine: IoEngine) -> Self {
+        self.last.io_engine = Some(engine);
+        self
     }
 
     /// Returns the view of the last snapshot.

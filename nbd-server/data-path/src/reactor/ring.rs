@@ -1,27 +1,35 @@
-//! A thin, safe layer over io_uring that keeps memory alive while the kernel uses it.
+//! Asynchronous system calls, with their memory kept alive while the kernel uses it.
 //!
 //! Each operation in flight owns a slot with the caller's tag, the file descriptor, the buffer
-//! handles and the iovecs. Nothing in a slot is freed or moved until the completion is reaped. Both
-//! queues have at least as many entries as there are slots, so neither can overflow. Timers are not
-//! operations: [`Ring::enter`] takes a timeout.
+//! handles and the iovecs. Nothing in a slot is freed or moved until the completion is reaped. Timers
+//! are not operations: [`Ring::enter`] takes a timeout.
+//!
+//! An *engine* makes the calls: io_uring, or the plain engine where the host lacks or refuses
+//! io_uring. Both get the same calls with the same flags, so the code above does not tell them apart.
 
 #![allow(unsafe_code)]
+
+mod call;
+mod plain;
+mod uring;
 
 use std::fmt;
 use std::io;
 use std::mem;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::ptr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use arrayvec::ArrayVec;
-use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
-use io_uring::{IoUring, Probe, cqueue, opcode, squeue};
 use nix::errno::Errno;
 use nix::libc;
 
+use self::call::{CallResult, DiskCall, Room, SlotId, SocketCall, Until};
+use self::plain::Plain;
+use self::uring::Uring;
 use super::pool::{Filling, PoolBuffer};
+use crate::channel::IoEngine;
 
 /// A send up to this size usually fits into the socket buffer, and so completes during submission.
 const SENT_AT_ONCE_BYTES: usize = 64 << 10;
@@ -31,11 +39,8 @@ const SENT_AT_ONCE_BYTES: usize = 64 << 10;
 const SEND_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// Durable writes to tmpfs up to this size run synchronously on the data thread, to save latency.
-/// Only larger ones justify waking a kernel worker.
+/// Only larger ones justify waking a worker.
 const SYNC_WRITE_BYTES_MAX: usize = 64 << 10;
-
-/// IORING_RECVSEND_POLL_FIRST, which the library does not export.
-const POLL_FIRST: u16 = 1;
 
 /// The maximum number of segments in one operation.
 pub const SEGMENTS_MAX: usize = 32;
@@ -94,21 +99,20 @@ pub struct Completion<T> {
     pub result: Result<u32, Errno>,
 }
 
-/// The reason why io_uring cannot be used.
+/// The reason why a ring cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RingError {
-    /// The kernel has no io_uring, or denies access to it.
+    /// The kernel cannot create the ring, for example for lack of memory.
     #[error(
-        "io_uring is not available ({0}): repld needs Linux 6.1 or RHEL 9.3 or later, `sysctl \
-         kernel.io_uring_disabled` set to 0, and a seccomp profile that allows io_uring_setup, \
-         io_uring_enter and io_uring_register"
+        "cannot create the queues for I/O ({0}): free some memory, or raise the limits on locked \
+         memory and open files (LimitMEMLOCK and LimitNOFILE, or ulimit -l and -n)"
     )]
     Unavailable(#[source] io::Error),
     /// The kernel lacks the named feature of io_uring.
-    #[error("io_uring of this kernel lacks {0}: Linux 6.1 or later is needed")]
+    #[error("io_uring of this kernel lacks {0}")]
     Lacks(&'static str),
-    /// `io_uring_enter` failed on a running ring.
-    #[error("io_uring failed: {0}")]
+    /// The engine of a running ring has failed.
+    #[error("the I/O engine failed: {0}")]
     Failed(#[source] io::Error),
 }
 
@@ -117,21 +121,57 @@ pub fn is_closed(result: Result<u32, Errno>) -> bool {
     result.is_ok_and(|events| events & libc::POLLHUP as u32 != 0)
 }
 
-/// An io_uring and its operations in flight, each identified by a tag of type `T`.
+/// Returns whether this error from the setup of an io_uring means that the host lacks or forbids it.
+/// A lack of memory or descriptors passes, and must not leave a node on the slower engine. This
+/// function is no interface.
+#[doc(hidden)]
+pub fn is_refusal(error: &io::Error) -> bool {
+    // The sysctl and seccomp give EPERM, and SELinux gives EACCES.
+    matches!(
+        error.raw_os_error(),
+        Some(libc::ENOSYS | libc::EPERM | libc::EACCES)
+    )
+}
+
+/// The operations in flight, each identified by a tag of type `T`.
 pub struct Ring<T> {
-    uring: IoUring,
+    driver: Driver,
     slots: Box<[Slot<T>]>,
-    free: Vec<u32>,
+    free: Vec<SlotId>,
     /// The number of unsubmitted sends that are expected to complete during submission.
     sent_at_once: usize,
     /// The writes that the next [`Ring::enter`] performs synchronously.
-    sync_writes: Vec<(u32, WriteAt)>,
-    sync_results: Vec<(u32, Result<u32, Errno>)>,
-    defers_work: bool,
+    sync_writes: Vec<(SlotId, RawFd, DiskCall)>,
+    sync_results: Vec<(SlotId, CallResult)>,
+}
+
+/// The state of the chosen engine.
+enum Driver {
+    Uring(Uring),
+    Plain {
+        plain: Plain,
+        /// The reason why io_uring is not used.
+        refusal: String,
+    },
+}
+
+impl Driver {
+    /// Chooses the engine by the result of io_uring's setup.
+    fn choose(uring: Result<Uring, RingError>, operations: u32) -> Result<Self, RingError> {
+        let refusal = match uring {
+            Ok(uring) => return Ok(Self::Uring(uring)),
+            Err(RingError::Unavailable(error)) if is_refusal(&error) => {
+                format!("io_uring is not available: {error}")
+            }
+            Err(error @ RingError::Lacks(_)) => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        let plain = Plain::new(operations).map_err(RingError::Unavailable)?;
+        Ok(Self::Plain { plain, refusal })
+    }
 }
 
 struct Slot<T> {
-    generation: u32,
     tag: Option<T>,
     file: Option<Rc<OwnedFd>>,
     filled: Option<Filling>,
@@ -147,7 +187,6 @@ impl<T> Slot<T> {
             iov_len: 0,
         };
         Self {
-            generation: 0,
             tag: None,
             file: None,
             filled: None,
@@ -158,14 +197,20 @@ impl<T> Slot<T> {
         }
     }
 
-    /// Releases the slot's resources and returns its tag, or `None` if the slot was idle.
-    fn end(&mut self) -> Option<T> {
-        let tag = self.tag.take()?;
-        self.generation = self.generation.wrapping_add(1);
+    /// Releases the slot's resources and returns its tag.
+    fn end(&mut self) -> T {
         self.file = None;
         self.filled = None;
         self.held.clear();
-        Some(tag)
+        self.tag.take().expect("an operation has one result")
+    }
+
+    fn fill(&mut self, (buffer, start, length): (PoolBuffer, usize, usize)) -> Room {
+        let filling = self.filled.insert(buffer.fill(start, length));
+        Room {
+            start: filling.pointer(),
+            bytes: bytes32(length),
+        }
     }
 
     fn hold(&mut self, segments: &[Segment]) -> u32 {
@@ -193,14 +238,6 @@ impl Target<'_> {
         };
         Self { medium, ..self }
     }
-
-    fn flagged(&self, entry: squeue::Entry) -> squeue::Entry {
-        if self.medium == Medium::Other {
-            entry.flags(squeue::Flags::ASYNC)
-        } else {
-            entry
-        }
-    }
 }
 
 impl<T: Copy> Ring<T> {
@@ -208,69 +245,47 @@ impl<T: Copy> Ring<T> {
     /// use it.
     ///
     /// # Errors
-    /// Fails if io_uring is missing, denied, or lacks a required feature.
+    /// Fails if the kernel lacks the memory or the descriptors for it.
     pub fn new(operations: u32) -> Result<Self, RingError> {
-        let entries = operations.next_power_of_two();
-        let deferring = IoUring::builder()
-            .setup_single_issuer()
-            .setup_defer_taskrun()
-            .setup_submit_all()
-            .setup_cqsize(entries * 2)
-            .build(entries);
-        let (uring, defers_work) = match deferring {
-            Ok(uring) => (uring, true),
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-                let plain = IoUring::builder().setup_cqsize(entries * 2).build(entries);
-                (plain.map_err(RingError::Unavailable)?, false)
-            }
-            Err(error) => return Err(RingError::Unavailable(error)),
-        };
-        if !uring.params().is_feature_ext_arg() {
-            return Err(RingError::Lacks("timeouts on waiting (EXT_ARG)"));
-        }
-        if !uring.params().is_feature_nodrop() || !uring.params().is_feature_submit_stable() {
-            return Err(RingError::Lacks("lossless completions"));
-        }
-        let mut probe = Probe::new();
-        uring
-            .submitter()
-            .register_probe(&mut probe)
-            .map_err(RingError::Unavailable)?;
-        for (code, name) in [
-            (opcode::Recv::CODE, "RECV"),
-            (opcode::Send::CODE, "SEND"),
-            (opcode::SendMsg::CODE, "SENDMSG"),
-            (opcode::Read::CODE, "READ"),
-            (opcode::Writev::CODE, "WRITEV"),
-            (opcode::Fallocate::CODE, "FALLOCATE"),
-            (opcode::Fsync::CODE, "FSYNC"),
-            (opcode::PollAdd::CODE, "POLL_ADD"),
-        ] {
-            if !probe.is_supported(code) {
-                return Err(RingError::Lacks(name));
-            }
-        }
-        // Allow one kernel worker for each operation. With the small default limit, a hung disk
-        // could occupy all workers and block the other disks. Before Linux 5.15 this call fails,
-        // and the default stays.
-        let _ = uring
-            .submitter()
-            .register_iowq_max_workers(&mut [operations, 0]);
+        Self::after_setup(Uring::new(operations), operations)
+    }
+
+    fn after_setup(uring: Result<Uring, RingError>, operations: u32) -> Result<Self, RingError> {
         Ok(Self {
-            uring,
+            driver: Driver::choose(uring, operations)?,
             slots: (0..operations).map(|_| Slot::new()).collect(),
-            free: (0..operations).rev().collect(),
+            free: (0..operations).rev().map(SlotId).collect(),
             sent_at_once: 0,
             sync_writes: Vec::new(),
             sync_results: Vec::new(),
-            defers_work,
         })
+    }
+
+    /// Returns the engine. This method is no interface.
+    #[doc(hidden)]
+    pub fn engine(&self) -> IoEngine {
+        match self.driver {
+            Driver::Uring(_) => IoEngine::IoUring,
+            Driver::Plain { .. } => IoEngine::Plain,
+        }
+    }
+
+    /// Names the engine for the log and for `check`, with the reason if it is not the fastest. This
+    /// method is no interface.
+    #[doc(hidden)]
+    pub fn describe_engine(&self) -> String {
+        let detail = match &self.driver {
+            Driver::Uring(uring) if uring.defers_work => "with SINGLE_ISSUER and DEFER_TASKRUN",
+            Driver::Uring(_) => "without SINGLE_ISSUER and DEFER_TASKRUN, which this kernel lacks",
+            Driver::Plain { refusal, .. } => &format!("on epoll and threads, because {refusal}"),
+        };
+        format!("the I/O engine is {}, {detail}", self.engine().name())
     }
 
     /// Returns whether the kernel defers completion work until this thread waits (DEFER_TASKRUN,
     /// Linux 6.1).
     pub fn defers_work(&self) -> bool {
-        self.defers_work
+        matches!(&self.driver, Driver::Uring(uring) if uring.defers_work)
     }
 
     /// Returns the number of operations in flight.
@@ -290,8 +305,7 @@ impl<T: Copy> Ring<T> {
     }
 
     fn poll(&mut self, tag: T, file: &Rc<OwnedFd>, events: i16) {
-        let (slot, fd) = self.take(tag, file);
-        self.push(slot, opcode::PollAdd::new(fd, events as u32).build());
+        self.queue_socket(tag, file, |_| SocketCall::Poll { events });
     }
 
     /// Queues a receive into `into`: a buffer, a start offset and a length. With `wait_all` the
@@ -304,11 +318,11 @@ impl<T: Copy> Ring<T> {
         into: (PoolBuffer, usize, usize),
         wait_all: bool,
     ) {
-        let flags = if wait_all { libc::MSG_WAITALL } else { 0 };
-        self.queue_receive(tag, file, into, |entry| entry.flags(flags));
+        let until = if wait_all { Until::Full } else { Until::Any };
+        self.queue_receive(tag, file, into, until);
     }
 
-    /// Like [`Ring::receive`], for a socket that is probably empty. The kernel skips the first
+    /// Like [`Ring::receive`], for a socket that is probably empty. The engine skips the first
     /// attempt to read.
     pub(super) fn receive_when_ready(
         &mut self,
@@ -316,47 +330,32 @@ impl<T: Copy> Ring<T> {
         file: &Rc<OwnedFd>,
         into: (PoolBuffer, usize, usize),
     ) {
-        // The flag is older than DEFER_TASKRUN.
-        let flags = if self.defers_work { POLL_FIRST } else { 0 };
-        self.queue_receive(tag, file, into, |entry| entry.ioprio(flags));
+        self.queue_receive(tag, file, into, Until::AnyLater);
     }
 
     fn queue_receive(
         &mut self,
         tag: T,
         file: &Rc<OwnedFd>,
-        (buffer, start, length): (PoolBuffer, usize, usize),
-        with_flags: impl FnOnce(opcode::Recv) -> opcode::Recv,
+        into: (PoolBuffer, usize, usize),
+        until: Until,
     ) {
-        let (slot, fd) = self.take(tag, file);
-        let filling = buffer.fill(start, length);
-        let entry = with_flags(opcode::Recv::new(fd, filling.pointer(), bytes32(length)));
-        self.slots[slot as usize].filled = Some(filling);
-        self.push(slot, entry.build());
+        self.queue_socket(tag, file, |slot| SocketCall::Receive {
+            into: slot.fill(into),
+            until,
+        });
     }
 
     /// Queues a send of `segments`, in order. A connection may have only one send in flight. With
     /// `wait_all` the send completes only when all bytes are sent; kernel TLS does not support
     /// that.
     pub fn send(&mut self, tag: T, file: &Rc<OwnedFd>, segments: &[Segment], wait_all: bool) {
-        let (index, fd) = self.take(tag, file);
-        let slot = &mut self.slots[index as usize];
-        let count = slot.hold(segments);
-        let flags = libc::MSG_NOSIGNAL | if wait_all { libc::MSG_WAITALL } else { 0 };
-        let entry = if let [segment] = segments {
-            // The kernel need not copy a message header and its vectors.
-            let from = slot.vectors[0].iov_base.cast_const().cast();
-            opcode::Send::new(fd, from, bytes32(segment.length))
-                .flags(flags)
-                .build()
-        } else {
+        self.queue_socket(tag, file, |slot| {
+            slot.message.msg_iovlen = slot.hold(segments) as _;
             slot.message.msg_iov = slot.vectors.as_mut_ptr();
-            slot.message.msg_iovlen = count as _;
-            opcode::SendMsg::new(fd, &raw const slot.message)
-                .flags(flags as u32)
-                .build()
-        };
-        self.push(index, entry);
+            let message = &raw mut slot.message;
+            SocketCall::Send { message, wait_all }
+        });
         let bytes = bytes_of(segments);
         self.sent_at_once += usize::from(bytes <= SENT_AT_ONCE_BYTES);
     }
@@ -370,29 +369,30 @@ impl<T: Copy> Ring<T> {
         offset: u64,
         into: (PoolBuffer, usize, usize),
     ) {
-        let (slot, fd) = self.take(tag, target.file);
-        let (buffer, start, length) = into;
-        let filling = buffer.fill(start, length);
-        let entry = opcode::Read::new(fd, filling.pointer(), bytes32(length)).offset(offset);
-        self.slots[slot as usize].filled = Some(filling);
-        self.push(slot, target.flagged(entry.build()));
+        self.queue_disk(tag, target, |slot| DiskCall::Read {
+            offset,
+            into: slot.fill(into),
+        });
     }
 
     /// Queues a write of `segments` to consecutive bytes of a file.
     pub fn write(&mut self, tag: T, target: Target<'_>, at: WriteAt, segments: &[Segment]) {
-        let (index, fd) = self.take(tag, target.file);
-        let slot = &mut self.slots[index as usize];
-        let count = slot.hold(segments);
-        let bytes = bytes_of(segments);
-        if target.medium == Medium::Memory && at.durable && bytes <= SYNC_WRITE_BYTES_MAX {
-            self.sync_writes.push((index, at));
-            return;
+        let call = |slot: &mut Slot<T>| DiskCall::Write {
+            offset: at.offset,
+            count: slot.hold(segments),
+            vectors: slot.vectors.as_ptr(),
+            flags: if at.durable { libc::RWF_DSYNC } else { 0 },
+        };
+        if target.medium == Medium::Memory
+            && at.durable
+            && bytes_of(segments) <= SYNC_WRITE_BYTES_MAX
+        {
+            let (id, slot) = self.take(tag, target.file);
+            let call = call(slot);
+            self.sync_writes.push((id, target.file.as_raw_fd(), call));
+        } else {
+            self.queue_disk(tag, target, call);
         }
-        let flags = if at.durable { libc::RWF_DSYNC } else { 0 };
-        let entry = opcode::Writev::new(fd, slot.vectors.as_ptr(), count)
-            .offset(at.offset)
-            .rw_flags(flags);
-        self.push(index, target.flagged(entry.build()));
     }
 
     /// Queues an `fallocate(2)`.
@@ -403,37 +403,62 @@ impl<T: Copy> Ring<T> {
         mode: i32,
         (offset, length): (u64, u64),
     ) {
-        let (slot, fd) = self.take(tag, target.file);
-        let entry = opcode::Fallocate::new(fd, length).offset(offset).mode(mode);
-        self.push(slot, target.flagged(entry.build()));
+        self.queue_disk(tag, target, |_| DiskCall::Fallocate {
+            mode,
+            offset,
+            length,
+        });
     }
 
     /// Queues an `fdatasync(2)`.
     pub fn data_sync(&mut self, tag: T, target: Target<'_>) {
-        let (slot, fd) = self.take(tag, target.file);
-        let entry = opcode::Fsync::new(fd).flags(FsyncFlags::DATASYNC);
-        self.push(slot, target.flagged(entry.build()));
+        self.queue_disk(tag, target, |_| DiskCall::DataSync);
     }
 
-    fn take(&mut self, tag: T, file: &Rc<OwnedFd>) -> (u32, Fd) {
-        let index = self
+    /// Takes a slot, which then does not change until its result is reaped.
+    fn take(&mut self, tag: T, file: &Rc<OwnedFd>) -> (SlotId, &mut Slot<T>) {
+        let id = self
             .free
             .pop()
             .expect("slots for all connections and the bound of disk operations exist");
-        let slot = &mut self.slots[index as usize];
+        let slot = &mut self.slots[id.0 as usize];
         slot.tag = Some(tag);
         slot.file = Some(Rc::clone(file));
-        (index, Fd(file.as_raw_fd()))
+        (id, slot)
     }
 
-    fn push(&mut self, index: u32, entry: squeue::Entry) {
-        let generation = self.slots[index as usize].generation;
-        let entry = entry.user_data(u64::from(generation) << 32 | u64::from(index));
-        // SAFETY: all memory that the entry points to is in the slot or is kept alive by handles in
-        // the slot, and so is the file descriptor. The slot does not change until the completion is
-        // reaped.
-        let pushed = unsafe { self.uring.submission().push(&entry) };
-        pushed.expect("there are as many entries as slots");
+    /// Queues the call from `prepare`, which must put all of the call's memory into the slot.
+    fn queue_socket(
+        &mut self,
+        tag: T,
+        socket: &Rc<OwnedFd>,
+        prepare: impl FnOnce(&mut Slot<T>) -> SocketCall,
+    ) {
+        let (id, slot) = self.take(tag, socket);
+        let (call, socket) = (prepare(slot), socket.as_raw_fd());
+        match &mut self.driver {
+            // SAFETY: the slot owns the socket and the memory until `reap` gets the result.
+            Driver::Uring(uring) => unsafe { uring.queue_socket(id, socket, call) },
+            // SAFETY: the slot owns the socket and the memory until `reap` gets the result.
+            Driver::Plain { plain, .. } => unsafe { plain.sockets.queue(id, socket, call) },
+        }
+    }
+
+    /// Queues the call from `prepare`, which must put all of the call's memory into the slot.
+    fn queue_disk(
+        &mut self,
+        tag: T,
+        target: Target<'_>,
+        prepare: impl FnOnce(&mut Slot<T>) -> DiskCall,
+    ) {
+        let (id, slot) = self.take(tag, target.file);
+        let (call, file) = (prepare(slot), target.file.as_raw_fd());
+        match &mut self.driver {
+            // SAFETY: the slot owns the file and the memory until `reap` gets the result.
+            Driver::Uring(uring) => unsafe { uring.queue_disk(id, file, target.medium, call) },
+            // SAFETY: the slot owns the file and the memory until `reap` gets the result.
+            Driver::Plain { plain, .. } => unsafe { plain.workers.queue(id, file, call) },
+        }
     }
 
     /// Submits the queued operations and waits up to `timeout` for a completion; `None` waits
@@ -446,66 +471,45 @@ impl<T: Copy> Ring<T> {
         let sent = std::mem::take(&mut self.sent_at_once);
         if !self.sync_writes.is_empty() {
             // Submit the sends first: a peer needs longer to make the data durable.
-            let submitted = check_entered(self.uring.submit());
+            let submitted = match &mut self.driver {
+                Driver::Uring(uring) => uring.submit(),
+                Driver::Plain { plain, .. } => plain.submit_and_wait(0, None),
+            };
             self.run_sync_writes();
-            return submitted;
+            return submitted.map_err(RingError::Failed);
         }
         let timeout = match timeout {
             _ if sent == 0 => timeout,
             Some(timeout) => Some(timeout.min(SEND_WAIT_MAX)),
             None => Some(SEND_WAIT_MAX),
         };
-        let spec = timeout.map(Timespec::from);
-        let args = SubmitArgs::new();
-        let entered = match &spec {
-            Some(spec) => self
-                .uring
-                .submitter()
-                .submit_with_args(1 + sent, &args.timespec(spec)),
-            None => self.uring.submitter().submit_with_args(1, &args),
-        };
-        check_entered(entered)
+        match &mut self.driver {
+            Driver::Uring(uring) => uring.submit_and_wait(1 + sent, timeout),
+            Driver::Plain { plain, .. } => plain.submit_and_wait(1 + sent, timeout),
+        }
+        .map_err(RingError::Failed)
     }
 
     fn run_sync_writes(&mut self) {
-        for (index, at) in self.sync_writes.drain(..) {
-            let slot = &self.slots[index as usize];
-            let file = slot
-                .file
-                .as_ref()
-                .expect("a queued write has a file")
-                .as_raw_fd();
-            let (vectors, count) = (slot.vectors.as_ptr(), slot.held.len());
-            let count = i32::try_from(count).expect("an operation has few segments");
-            let offset = i64::try_from(at.offset).expect("file offsets fit into an i64");
-            // SAFETY: the slot has that many vectors, and handles to the memory that they describe.
-            let written = unsafe { libc::pwritev(file, vectors, count, offset) };
-            let result = u32::try_from(written).map_err(|_| Errno::last());
-            self.sync_results.push((index, result));
+        for (id, file, call) in self.sync_writes.drain(..) {
+            // SAFETY: the slot owns the file and the memory until `reap` gets the result.
+            self.sync_results.push((id, unsafe { call.run(file) }));
         }
     }
 
     /// Appends all available completions to `ended`, and frees their slots.
     pub fn reap(&mut self, ended: &mut Vec<Completion<T>>) {
-        for (index, result) in self.sync_results.drain(..) {
-            let slot = &mut self.slots[index as usize];
-            ended.extend(slot.end().map(|tag| Completion { tag, result }));
-            self.free.push(index);
-        }
-        for entry in self.uring.completion() {
-            let index = entry.user_data() as u32;
-            let generation = (entry.user_data() >> 32) as u32;
-            let Some(slot) = self.slots.get_mut(index as usize) else {
-                continue;
-            };
-            if slot.generation != generation || cqueue::more(entry.flags()) {
-                continue;
-            }
-            let Some(tag) = slot.end() else { continue };
-            self.free.push(index);
-            let result = u32::try_from(entry.result())
-                .map_err(|_| Errno::from_raw(entry.result().wrapping_neg()));
+        let mut end = |id: SlotId, result| {
+            let tag = self.slots[id.0 as usize].end();
+            self.free.push(id);
             ended.push(Completion { tag, result });
+        };
+        for (id, result) in self.sync_results.drain(..) {
+            end(id, result);
+        }
+        match &mut self.driver {
+            Driver::Uring(uring) => uring.reap(end),
+            Driver::Plain { plain, .. } => plain.reap(end),
         }
     }
 }
@@ -524,18 +528,7 @@ impl<T> fmt::Debug for Ring<T> {
         f.debug_struct("Ring")
             .field("slots", &self.slots.len())
             .field("free", &self.free.len())
-            .field("defers_work", &self.defers_work)
-            .finish()
-    }
-}
-
-/// Maps the result of `io_uring_enter` to an error only if the ring is broken.
-fn check_entered(entered: io::Result<usize>) -> Result<(), RingError> {
-    match entered.map_err(|error| (error.raw_os_error(), error)) {
-        Ok(_) => Ok(()),
-        // The next call submits the entries that the kernel did not accept.
-        Err((Some(libc::ETIME | libc::EINTR | libc::EAGAIN | libc::EBUSY), _)) => Ok(()),
-        Err((_, error)) => Err(RingError::Failed(error)),
+            .finish_non_exhaustive()
     }
 }
 

@@ -24,6 +24,7 @@ impl Daemon {
         findings.extend(self.backups.finding(&status));
         findings.extend(self.backups.storage_finding(&status));
         Report {
+            io_engine: snapshot.io_engine.map(|engine| engine.name().to_owned()),
             write_leases,
             majority_contact_ms: Some(snapshot.contact.length_ms(clock::now())),
             file_systems: Some(self.space.file_systems()),

@@ -1,7 +1,9 @@
-//! Checks io_uring, the available memory and this process's resource limits.
+//! Checks the I/O engine, the available memory and this process's resource limits.
 
+use nbd_server::admin::Report;
 use nbd_server::config::Config;
 use nbd_server::control::FILES_MIN;
+use nbd_server::internal::channel::IoEngine;
 use nbd_server::reactor::ring::Ring;
 use nbd_server::reactor::{OPERATIONS_MAX, available_bytes, data_path_bytes};
 use nbd_server::startup;
@@ -19,29 +21,44 @@ const FILES_WANTED: u64 = 2048;
 const PROCESS_BYTES: u64 = 32 << 20;
 
 pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
-    let mut findings = vec![ring()];
+    let mut findings = Vec::from_iter((!running).then(next_engine));
     findings.extend(memory(config, running));
     findings.push(files());
     findings
 }
 
-fn ring() -> Line {
-    let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
-    let disabled = disabled
-        .map(|text| text.trim().to_owned())
-        .unwrap_or_default();
+/// Names the engine that a `repld` would get if this process started it.
+fn next_engine() -> Line {
     match Ring::<u32>::new(OPERATIONS_MAX) {
-        Ok(ring) if ring.defers_work() => pass("io_uring", "all required features are available"),
-        Ok(_) => pass("io_uring", "available; Linux 6.1 or later would be faster"),
-        Err(error) if matches!(disabled.as_str(), "1" | "2") => fail(
-            "io_uring",
-            Code::NoIoUring,
-            format!(
-                "kernel.io_uring_disabled is {disabled}: run sysctl kernel.io_uring_disabled=0 ({error})"
-            ),
-        ),
-        Err(error) => fail("io_uring", Code::NoIoUring, error.to_string()),
+        Ok(ring) => engine_line(ring.engine().name(), ring.describe_engine()),
+        Err(error) => fail("io_uring", Code::LittleMemory, error.to_string()),
     }
+}
+
+/// Names the engine of the running `repld`, whose unit or container can have other rules than this
+/// process.
+pub(super) fn running_engine(report: Option<&Report>) -> Line {
+    let Some(report) = report else {
+        return next_engine();
+    };
+    // A version that names no engine has only one.
+    let name = report
+        .io_engine
+        .as_deref()
+        .unwrap_or(IoEngine::IoUring.name());
+    engine_line(
+        name,
+        format!("the I/O engine is {name} in the running repld"),
+    )
+}
+
+/// The plain engine gets no warning: it keeps all promises, and admins forbid io_uring on purpose.
+fn engine_line(name: &str, mut text: String) -> Line {
+    if name == IoEngine::Plain.name() {
+        let code = Code::NoIoUring.name();
+        text += &format!("; it is as safe as io_uring, but slower: see replctl explain {code}");
+    }
+    pass("io_uring", text)
 }
 
 /// Returns the peak memory use of `repld` with a data path of `pool_bytes` and these volume sizes.

@@ -149,6 +149,7 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             adoption = step;
         }
     }
+    findings.extend(running.then(|| host::running_engine(report.as_ref())));
     if let Some(text) = repl_base::system::host::denial(&node.admin_socket()) {
         // The program that has this node's addresses may be its own `repld`.
         findings.retain(|finding| finding.what != "address");
