@@ -16,6 +16,7 @@
 #
 #   SWEEP=N        runs the Nth sixth of the long sweeps, or all of them with "all". The default is 1.
 #   TEST_SEED=N    seeds the tests' random choices. The default follows from SWEEP.
+#   DEBIAN=RELEASE chooses the test hosts' Debian: 12, 13 or sid. The default is 12, or 13 on a newer machine
 #   LINUX=VERSION  chooses the guests' kernel: 6.1 (the default), 6.12 or newest
 #   NO_INSTALL=1   installs nothing
 #   REFRESH=1      makes the parts that follow a guide write their real output to it
@@ -45,8 +46,6 @@ for word in "$@"; do
     esac
 done
 export REPLICATOR_PROGRAMS=$target/ci
-# CI builds only once, so incremental compilation would only cost time.
-[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 # Long sweeps are split into six parts. The default is always the first part, with fixed seeds, so
 # that an unrelated commit cannot run into an old fault.
 [ "${arguments[*]}" != all ] || : "${SWEEP:=all}"

@@ -9,7 +9,8 @@ root=$here/../..
 released=$(realpath -m "$bin/../released/$commit")
 
 # Builds the release once, beside the current build. Most libraries are reused from the current
-# build, so their features must match. The product's own crates are not optimized, to save time.
+# build, so their features and profiles must match. The product's own crates are not optimized, to save
+# time.
 build_released() {
     local lock
     need git cargo
@@ -30,13 +31,14 @@ compile_released() {
         sed -i -e '/^serde = /s/"derive"/"derive", "alloc"/' \
             -e 's/^tracing = .*/tracing = { version = "0.1", default-features = false, features = ["std"] }/' \
             -e 's/^getrandom = .*/getrandom = { version = "0.4", features = ["std", "sys_rng"] }/' "$source/Cargo.toml"
-        sed -n '/^\[profile\.ci\]/,$p' "$root/Cargo.toml" >> "$source/Cargo.toml"
     fi
+    awk '/^\[/ { is_profile = /^\[profile/ } is_profile == (FILENAME == ARGV[2])' "$source/Cargo.toml" "$root/Cargo.toml" > "$source/merged.toml"
+    mv "$source/merged.toml" "$source/Cargo.toml"
     # Copy cargo's fingerprints before the libraries. Other builds may be running, and cargo writes
     # a fingerprint after its library.
     cp -a "$bin/.fingerprint" "$bin/build" "$released/ci"
     find "$bin/deps" -name 'lib*' -exec cp -a -t "$released/ci/deps" {} +
-    for crate in replicator nbd-server tools; do plain+=(--config "profile.ci.package.$crate.opt-level=0"); done
+    for crate in replicator data-path; do plain+=(--config "profile.ci.package.$crate.opt-level=0"); done
     (cd "$source" && CARGO_INCREMENTAL=0 nice -n 10 cargo build --target-dir "$released" --profile ci --bins -p nbd-server -p tools "${plain[@]}") > "$T/build.log" 2>&1 ||
         {
             ! grep -qE 'failed to (download|fetch|get|query)|[Cc]ould not resolve|offline' "$T/build.log" || skip "the libraries of the released version can not be had"

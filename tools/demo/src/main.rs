@@ -1,4 +1,4 @@
-//! `cargo demo`: builds `repld` and `replctl` with the profile `demo`, and executes `replctl demo`.
+//! `cargo demo`: builds `repld` and `replctl` as the tests do, and executes `replctl demo`.
 //!
 //! This program has no dependencies, so that it can say at once what is happening.
 
@@ -24,26 +24,21 @@ fn main() -> ExitCode {
 /// Builds the programs, and returns their directory.
 fn build() -> Result<PathBuf, String> {
     let own = std::env::current_exe().map_err(|error| format!("cannot find itself: {error}"))?;
-    // This program is in the directory of a profile, which may be another one than `demo`.
+    // This program is in the directory of a profile, which may be another one than `ci`.
     let target = own.ancestors().nth(2).ok_or("run it with cargo demo")?;
-    let dir = target.join("demo");
+    let dir = target.join("ci");
     if !dir.join("replctl").exists() {
         eprintln!(
-            "demo: building repld and replctl, which takes about two minutes on two cores.\n\
+            "demo: building repld and replctl, which takes some minutes. The tests reuse this build.\n\
              demo: this build is hardly optimized. For real use, run cargo build --release."
         );
     }
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
-        .args([
-            "build",
-            "--profile",
-            "demo",
-            "-p",
-            "nbd-server",
-            "-p",
-            "tools",
-        ])
+        .args(["build", "--locked", "--profile", "ci"])
+        .args(["-p", "nbd-server", "-p", "tools"])
+        // The tests need this feature, and would build everything again without it.
+        .args(["--features", "nbd-server/record"])
         .args(["--bin", "repld", "--bin", "replctl", "--target-dir"])
         .arg(target)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
