@@ -30,6 +30,12 @@ make_debian() {
         --aptopt="Acquire::Check-Valid-Until $expires" "${@:2}" "${debian_suites[0]}" "$1" "${sources[@]}"
 }
 
+# share_mirror_with ROOT: lets that system reach the mirror in the same way as this one
+share_mirror_with() {
+    cp -L --parents --remove-destination /etc/{hosts,resolv.conf,ssl/certs/ca-certificates.crt} "$1"
+    apt-config dump | grep -i '^Acquire::https\?::proxy' > "$1/etc/apt/apt.conf.d/proxy"
+}
+
 # need_libc_of ROOT: skips the script if repld needs a newer C library than that root has
 need_libc_of() {
     local loader=("$1/usr/lib/$HOSTTYPE-linux-gnu"/ld-linux*) missing
