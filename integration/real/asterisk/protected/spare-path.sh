@@ -8,7 +8,9 @@ start_held_call
 mark=$(call_mark)
 
 cut_cable "$standby" replication
-run "$active" "cp $file before.toml; replctl check > checked; ! grep ^FAIL checked && grep -F '($spare:7789): answers' checked &&
+# repld reports the lost path within seconds, so check may already repeat that.
+run "$active" "cp $file before.toml; replctl check > checked; ! grep ^FAIL checked | grep -v '^FAIL  status .*\[path-lost]' &&
+    grep -F '($spare:7789): answers' checked &&
     tr -s '\n ' ' ' < checked | grep -E '\($first:7789\)[^[]*only another of its addresses'"
 # known_hosts has only the first address.
 run "$active" "printf '[scrub]\nevery = \"1d\"\n' >> $file && replctl adjust --all"
