@@ -331,7 +331,9 @@ impl<C: Core> Server<C> {
         self.flush_connections();
         self.start_disks();
         self.publish();
-        self.commands.deliver();
+        if !self.publisher.is_stale() {
+            self.commands.deliver();
+        }
     }
 
     fn begin_turn(&mut self) {

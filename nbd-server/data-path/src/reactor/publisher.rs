@@ -54,6 +54,8 @@ pub struct Publisher {
     viewed_at: Option<Time>,
     /// Whether turns have been skipped since the last view of the core.
     is_behind: bool,
+    /// Whether the snapshot lacks a significant change, because a reader held its lock.
+    is_stale: bool,
 }
 
 impl Publisher {
@@ -77,6 +79,7 @@ impl Publisher {
             published: false,
             viewed_at: None,
             is_behind: false,
+            is_stale: false,
         }
     }
 
@@ -91,10 +94,16 @@ impl Publisher {
         &self.last.view
     }
 
+    /// Returns whether a significant change is still unpublished. Answers to commands must wait for it,
+    /// or a client that connects right after `promote` would be refused.
+    pub(super) fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
     /// Returns the time at which the next snapshot is due, even if nothing happens.
     pub fn due(&self) -> Time {
         match self.viewed_at {
-            Some(at) if self.is_behind => at.after(VIEW_NANOS),
+            Some(at) if self.is_behind || self.is_stale => at.after(VIEW_NANOS),
             _ => self.last.at.after(HEARTBEAT_NANOS),
         }
     }
@@ -129,6 +138,7 @@ impl Publisher {
         about_to_wait: bool,
     ) {
         let changed = !self.published || self.has_changed(&state);
+        self.is_stale = changed;
         let age = now.since(self.last.at);
         let counters_changed = state.view != self.last.view || state.undo != self.last.undo;
         let is_due = changed
@@ -155,7 +165,7 @@ impl Publisher {
         let tries = if changed { TRIES } else { 1 };
         // After a failure `last` stays, so the next turn detects the change again and retries.
         if (0..tries).any(|_| self.try_once(&next)) {
-            (self.last, self.published) = (next, true);
+            (self.last, self.published, self.is_stale) = (next, true, false);
             if changed {
                 // The control thread may have exited.
                 let _ = self.control.send(ToControl::Changed);
@@ -209,6 +219,36 @@ impl Publisher {
 mod tests {
     use super::*;
     use crate::reactor::pool::PoolSizes;
+
+    #[test]
+    fn a_change_that_meets_a_reader_is_published_a_moment_later() {
+        let (control, _) = tokio::sync::mpsc::unbounded_channel();
+        let (pool, slot) = (Pool::new(&PoolSizes::ONES).unwrap(), Arc::default());
+        let mut publisher = Publisher::new(pool, Arc::clone(&slot), control);
+        let mut turn = |now, clients| {
+            let empty = Snapshot::default();
+            let state = State {
+                view: empty.view,
+                diagnosis: empty.diagnosis,
+                write_leases: empty.write_leases,
+                reservation: empty.reservation,
+                contact: empty.contact,
+                undo: empty.undo,
+                nbd_clients: [clients; VOLUMES_MAX],
+                volumes: &empty.volumes,
+                trouble: &empty.trouble,
+            };
+            assert!(publisher.turn_ended(now, true));
+            publisher.publish(now, state, Queues::default, true);
+            (publisher.is_stale(), publisher.due().since(now))
+        };
+        assert_eq!(turn(Time(1), 0), (false, HEARTBEAT_NANOS));
+        let reader = slot.lock().unwrap();
+        assert_eq!(turn(Time(2), 1), (true, VIEW_NANOS));
+        drop(reader);
+        assert_eq!(turn(Time(3), 1), (false, HEARTBEAT_NANOS));
+        assert_eq!(slot.lock().unwrap().nbd_clients[0], 1);
+    }
 
     #[test]
     fn views_are_rate_limited_and_a_skipped_one_is_made_up_for() {

@@ -1,6 +1,6 @@
 //! Makes socket calls without blocking, and repeats them when epoll reports their socket as ready.
 //!
-//! The engine is not told when a socket is closed, and a duplicate of the descriptor would keep its
+//! The engine cannot see that a socket is closed, and a duplicate of the descriptor would keep its
 //! registration alive. So each registration is for one event (EPOLLONESHOT), and is armed only while
 //! a call waits for it.
 
