@@ -34,8 +34,26 @@ pub(crate) fn a_restart_waits_for_the_writes_of_the_killed_process() {
     scene.await_status(1, "its store does not answer", |status| {
         status.health_reason.contains("is not answered")
     });
+    let overwrite = || client.write_at(MIB, &[2; 4096], true).expect("written");
+    let waits = if scene.cluster.log(1).contains("the I/O engine is plain") {
+        restart_after_the_exit(&mut scene, &device, overwrite)
+    } else {
+        restart_at_once(&mut scene, &device, overwrite)
+    };
+    scene.await_caught_up(1, 0);
+    client.disconnect().expect("detached");
+    let mut stored = vec![0; 4096];
+    tools::demo::stop_cleanly(&mut scene.cluster, 0).unwrap_or_else(|error| panic!("{error}"));
+    let store = std::fs::File::open(device.path()).expect("the device");
+    std::os::unix::fs::FileExt::read_exact_at(&store, &mut stored, MIB).expect("read");
+    assert_eq!(stored, [2; 4096], "an old write covers a newer one");
+    assert!(waits, "it did not wait");
+}
+
+/// With io_uring the process exits before its write ends. Returns whether its successor waits.
+fn restart_at_once(scene: &mut Scene, device: &Device, overwrite: impl FnOnce()) -> bool {
     scene.cluster.kill(1).expect("killed");
-    client.write_at(MIB, &[2; 4096], true).expect("written");
+    overwrite();
     scene.cluster.spawn(1).expect("started again");
     // The first write has not reached the device yet. A node that did not wait for it would apply
     // the second write now, and the first would later overwrite it.
@@ -60,14 +78,21 @@ pub(crate) fn a_restart_waits_for_the_writes_of_the_killed_process() {
         assert_eq!(dump.expect("runs").code, exit::DONE);
     }
     device.release();
-    scene.await_caught_up(1, 0);
-    client.disconnect().expect("detached");
-    let mut stored = vec![0; 4096];
-    tools::demo::stop_cleanly(&mut scene.cluster, 0).unwrap_or_else(|error| panic!("{error}"));
-    let store = std::fs::File::open(device.path()).expect("the device");
-    std::os::unix::fs::FileExt::read_exact_at(&store, &mut stored, MIB).expect("read");
-    assert_eq!(stored, [2; 4096], "an old write covers a newer one");
-    assert!(waits, "it did not wait");
+    waits
+}
+
+/// On the plain engine the process exits only after its write. Returns whether it keeps its claim on
+/// the device until then.
+fn restart_after_the_exit(scene: &mut Scene, device: &Device, overwrite: impl FnOnce()) -> bool {
+    let pid = nix::unistd::Pid::from_raw(scene.cluster.pid(1).expect("it runs").cast_signed());
+    nix::sys::signal::kill(pid, nix::sys::signal::SIGKILL).expect("killed");
+    overwrite();
+    scene.await_peer_down(0, 1);
+    let is_claimed = nbd_server::lock::user(device.path()).is_some();
+    device.release();
+    scene.cluster.kill(1).expect("it has exited");
+    scene.cluster.start(1).expect("started again");
+    is_claimed
 }
 
 pub(crate) fn a_running_node_holds_its_device_exclusively() {

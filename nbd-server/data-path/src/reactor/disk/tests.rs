@@ -51,7 +51,10 @@ impl Bench {
             let path = dir.path().join(name);
             let file = File::create(&path).unwrap();
             file.set_len(FILE_BYTES).unwrap();
-            DirectFile::open(&path).unwrap()
+            let mut file = DirectFile::open(&path).unwrap();
+            // The tests expect RWF_DSYNC, also if their directory is on overlayfs.
+            file.properties.medium = Medium::Disk;
+            file
         };
         let files = Files {
             meta: open("meta"),

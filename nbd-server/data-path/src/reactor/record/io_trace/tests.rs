@@ -34,7 +34,10 @@ impl Bench {
         let open = |name: &str| {
             let path = dir.path().join(name);
             File::create(&path).unwrap().set_len(1 << 20).unwrap();
-            DirectFile::open(&path).unwrap()
+            let mut file = DirectFile::open(&path).unwrap();
+            // The tests expect RWF_DSYNC, also if their directory is on overlayfs.
+            file.properties.medium = crate::reactor::ring::Medium::Disk;
+            file
         };
         let recorder = Recorder::create(&dir.path().join("trace")).unwrap();
         let files = Files {
