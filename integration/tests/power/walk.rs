@@ -38,6 +38,9 @@ pub(crate) struct Walk {
     /// a write in flight is zeroed.
     journal: Arc<Vec<u8>>,
     open: HashMap<OpId, Arc<Op>>,
+    /// Completed writes to the journal or the metadata that need a flush, as on overlayfs. Each has
+    /// the flushes that began after it.
+    unflushed: Vec<(Arc<Op>, Vec<OpId>)>,
     /// The durable batches, in log order.
     pub(crate) chain: Vec<Link>,
     places: HashMap<u32, usize>,
@@ -65,6 +68,7 @@ impl Walk {
             journal: Arc::new(media.bytes(Part::Journal).to_vec()),
             media,
             open: HashMap::new(),
+            unflushed: Vec::new(),
             chain: Vec::new(),
             places: HashMap::new(),
             submitted: HashMap::new(),
@@ -89,6 +93,7 @@ impl Walk {
         let mut after = Self {
             media: self.media.restarted(),
             open: HashMap::new(),
+            unflushed: Vec::new(),
             version: chosen,
             ..self.clone()
         };
@@ -125,12 +130,26 @@ impl Walk {
                 match (op.part, &op.work) {
                     (Part::Journal, Work::Write(bytes)) => self.journal_begins(op.offset, bytes)?,
                     (Part::Meta, Work::Write(bytes)) => self.meta_begins(op.offset, bytes)?,
+                    (part, Work::Flush) => {
+                        let covered = self.unflushed.iter_mut().filter(|(op, _)| op.part == part);
+                        covered.for_each(|(_, flushes)| flushes.push(*id));
+                    }
                     _ => {}
                 }
             }
             Step::End(id, moved) => {
                 let op = self.open.remove(id).ok_or("what ends was not begun")?;
-                if op.durable && *moved == Some(op.length()) {
+                let is_whole = *moved == Some(op.length());
+                let flushed = self
+                    .unflushed
+                    .extract_if(.., |(_, flushes)| is_whole && flushes.contains(id));
+                let mut durable = Vec::from_iter(flushed.map(|(op, _)| op));
+                if is_whole && op.durable {
+                    durable.push(op);
+                } else if is_whole && matches!(op.part, Part::Journal | Part::Meta) {
+                    self.unflushed.push((op, Vec::new()));
+                }
+                for op in durable {
                     match (op.part, &op.work) {
                         (Part::Journal, Work::Write(bytes)) => {
                             self.journal_ended(op.offset, bytes, &mut fresh);
