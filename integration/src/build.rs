@@ -1,8 +1,12 @@
 //! Builds the programs that the demo and the tests start.
 
+// The demo has no library, because it must build at once.
+#[path = "../../tools/demo/src/cargo.rs"]
+mod cargo;
+
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::OnceLock;
 
 use tools::cluster::{ClusterError, Programs};
@@ -39,9 +43,10 @@ pub fn build_programs() -> Result<Programs, BuildError> {
     if let Some(dir) = std::env::var_os(PROGRAMS_DIR) {
         return Ok(Programs::in_dir(Path::new(&dir))?);
     }
-    let cargo = PathBuf::from(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    let mut command = cargo::command();
+    let cargo = PathBuf::from(command.get_program());
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../Cargo.toml");
-    let output = Command::new(&cargo)
+    let output = command
         .args([
             "build",
             "--release",

@@ -12,7 +12,7 @@ need mmdebstrap unshare rustc git python3
 scratch
 mkdir -m 755 "$T"/{container,changes,work,home,home/.cargo}
 
-make_debian "$T/debian" --variant=apt --include=ca-certificates,gcc,libc6-dev,git > "$T/debian.log" 2>&1 ||
+make_debian "$T/debian" --variant=apt --include=ca-certificates,gcc,libc6-dev,git,mount > "$T/debian.log" 2>&1 ||
     skip "mmdebstrap made no Debian: $(tail -n 1 "$T/debian.log")"
 share_mirror_with "$T/debian"
 mkdir "$T/debian/rust"
@@ -54,7 +54,7 @@ follow() {
 follow host cargo demo
 follow host integration/test.sh
 ! grep -q '^skipped:' "$T/command.log" || die "root's run has skipped a test"
-! grep -E 'Compiling (replicator|tokio) ' "$T/home/clone/target/test-logs/build.log" || die "the tests do not reuse the demo's build"
+! grep -E 'Compiling (replicator|tokio|nbd-server) ' "$T/home/clone/target/test-logs/build.log" || die "the tests do not reuse the demo's build"
 
 chown -R nobody: "$T/home"
 follow container cargo demo

@@ -7,6 +7,8 @@
     reason = "it prints no text of other accounts"
 )]
 
+mod cargo;
+
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -33,8 +35,7 @@ fn build() -> Result<PathBuf, String> {
              demo: this build is hardly optimized. For real use, run cargo build --release."
         );
     }
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo)
+    let status = cargo::command()
         .args(["build", "--locked", "--profile", "ci"])
         .args(["-p", "nbd-server", "-p", "tools"])
         // The tests need this feature, and would build everything again without it.
