@@ -57,6 +57,7 @@ event asterisk-crash "Asterisk crashes" crash asterisk
 event asterisk-freeze "Asterisk freezes, and an operator kills it after 40 s" freeze_asterisk 40
 event power "The host loses power for 15 s" cut_power 15
 
+event queue-20 "The host's only disk stalls for 20 s, and a dump fills its queue" stall_with_full_queue 20; on_kernel
 event memory "A process takes all memory" exhaust_memory; on_kernel
 cluster_event repld-kill "\`repld\` crashes" crash repld@pbx; on_kernel; may silence "$no_lease"
 cluster_event repld-restart "\`systemctl restart repld@pbx\`" at_active "systemctl restart repld@pbx"; on_kernel; may silence "$no_lease"
@@ -150,6 +151,26 @@ freeze_disk() { mountpoint -q "$T/$1/disk" && fsfreeze -f "$T/$1/disk" || die "c
 thaw_disk() { fsfreeze -u "$T/$1/disk"; }
 stall_disk() { freeze_disk "$active"; sleep "$1"; thaw_disk "$active"; }
 stall_all_disks() { each_host freeze_disk; sleep "$1"; each_host thaw_disk; }
+# The dump starts before the stall, which may keep any new command from starting. Its first read is
+# larger than the queue of the guest's disk, and its second one needs the volume.
+stall_with_full_queue() {
+    local disk=$T/$active/root.disk share=$T/$active/share dump
+    rm -f "$share"/dump-*
+    at_active "dd if=$mariadb_data/ibdata1 of=/dev/null iflag=direct bs=1M count=1 && sleep 0.1 && : > /share/dump-ready
+        until [ -e /share/dump-begins ]; do sleep 0.1; done
+        dd if=/dev/ubda of=/dev/null iflag=direct bs=128M skip=$((32 + RANDOM % 30)) count=1 &
+        until read -r reads writes < /sys/block/ubda/inflight && ((reads + writes >= $queue_full)); do sleep 0.1; done
+        : > /share/dump-waits
+        dd if=$mariadb_data/ibdata1 of=/dev/null iflag=direct bs=1M count=1 && wait" &
+    dump=$!
+    wait_for 10 "the dump is ready" test -e "$share/dump-ready"
+    stall_queued_disk "$disk"
+    : > "$share/dump-begins"
+    sleep "$1"
+    [ -e "$share/dump-waits" ] || { resume_queued_disk "$disk"; die "the dump has not filled the queue"; }
+    resume_queued_disk "$disk"
+    wait $dump || die "the dump has failed"
+}
 # The open directory lets the backup thaw the file system even if it was unmounted meanwhile.
 freeze_file_system() { at_active "cd $mariadb_data && mountpoint . && fsfreeze -f . && sleep $1 && fsfreeze -u ."; }
 # fill DIRECTORY SECONDS: ext4 keeps the blocks of a failed fallocate

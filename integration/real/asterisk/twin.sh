@@ -12,6 +12,7 @@
 #   twin.sh --list               the names
 . "$(dirname "$0")/../lib.sh"
 . "$here/asterisk/protected-site.sh"
+. "$here/queued-disk.sh"
 
 # The cluster may be silent for this much longer, which covers the noise of a busy machine.
 margin_seconds=3
@@ -36,6 +37,12 @@ at_both() {
     (T=$cluster PROCESSOR=${processors[-1]} "$@")
     code=$?
     wait $first && return $code
+}
+
+# Makes pbx-a a guest, on a disk that can stall.
+make_guest() {
+    give_own_kernel pbx-a
+    mv "$T/pbx-a/root.disk"{,.image} && make_queued_disk "$T/pbx-a/root.disk" +0 2000
 }
 
 start_twin() {
@@ -91,10 +98,10 @@ mkdir "$single" "$cluster"
 T=$single make_site "twin${kernel:+-kernel}-single" pbx-a
 T=$cluster make_site "twin${kernel:+-kernel}-cluster" pbx-a pbx-b pbx-w
 if [ -n "$kernel" ]; then
-    T=$cluster give_own_kernel pbx-a
+    T=$cluster make_guest
     # A guest is slow, so the single host is one only if an event acts on it.
     for name in "${chosen[@]}"; do
-        [ -n "${only_cluster[$name]:-}" ] || { T=$single give_own_kernel pbx-a; break; }
+        [ -n "${only_cluster[$name]:-}" ] || { T=$single make_guest; break; }
     done
 else
     T=$single make_disks

@@ -5,7 +5,7 @@
 //! in a FIFO queue, which durable writes bypass.
 
 mod active;
-mod timestamps;
+mod closer;
 mod undo;
 
 use std::collections::VecDeque;
@@ -21,7 +21,7 @@ use replicator::memory::Buffer;
 use replicator::types::{BLOCK_BYTES_U64, Ticket, Time, VolumeId};
 
 use self::active::{Active, Counted, Next, Work, next_step, segments_after};
-use self::timestamps::{Tick, Timestamps};
+use self::closer::Closer;
 use super::backing_files::{BackingFiles, Moved, Movers, Wanted};
 use super::file::{DirectFile, OpenedFile};
 use super::pool::{Pool, PoolBuffer};
@@ -104,7 +104,7 @@ pub struct Disks {
     /// The paths of the files, which a resize needs.
     places: Option<BackingFiles>,
     movers: Movers,
-    timestamps: Timestamps,
+    closer: Closer,
 }
 
 impl Disks {
@@ -128,7 +128,7 @@ impl Disks {
             again_at: None,
             places: None,
             movers: Movers::new(None),
-            timestamps: Timestamps::default(),
+            closer: Closer::default(),
         })
     }
 
@@ -338,16 +338,7 @@ impl Disks {
             return;
         };
         let tag = Tag::Disk(key);
-        let (file, properties) = (active.file.fd.as_raw_fd(), active.file.properties);
-        let may_block = match active.work {
-            Work::Read(_) => properties.records_access_time,
-            Work::Write { .. } | Work::WriteZeroes => {
-                properties.is_on_ext4 && self.timestamps.begin_write(file, key, Tick::now())
-            }
-            // io_uring always gives these to a worker.
-            Work::Deallocate | Work::ZeroRange | Work::Flush => false,
-        };
-        let target = active.file.target().on_worker_if(may_block);
+        let (file, target) = (active.file.fd.as_raw_fd(), active.file.target());
         let offset = active.offset + active.done;
         let left = active.length - active.done;
         let recorder = &self.recorder;
@@ -423,9 +414,6 @@ impl Disks {
         if !matches!(active.work, Work::Read(_)) {
             let result = completion.result;
             self.recorder.note(|| Event::Ended { key, result });
-            if result.is_ok() {
-                self.timestamps.on_success(key);
-            }
         }
         let done = active.done;
         let next = match completion.result {
@@ -503,6 +491,7 @@ impl Disks {
 
     /// Checks for hung operations. Call this in every turn; it limits its own frequency.
     pub fn look(&mut self, now: Time) {
+        self.closer.poll();
         if self.watch.is_due(now) {
             let oldest = self.active.iter().map(|(_, active)| active);
             let oldest = oldest.filter(|active| active.counted.is_some());
@@ -536,6 +525,9 @@ impl Disks {
         let stores = result.is_ok().then(|| places.paths());
         self.places = Some(places);
         let result = result.map(|opened| {
+            let sides = [self.files.sums.take(), self.files.stage.take()];
+            self.closer
+                .close(self.files.stores.drain(..).chain(sides).flatten());
             let file = |file: Option<OpenedFile>| file.map(DirectFile::from);
             self.files.stores = opened.stores.into_iter().map(file).collect();
             (self.files.sums, self.files.stage) = (file(opened.sums), file(opened.stage));

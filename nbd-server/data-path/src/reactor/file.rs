@@ -3,7 +3,7 @@
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::libc;
-use nix::sys::stat::{self, SFlag, fstat};
+use nix::sys::stat::{SFlag, fstat};
 use nix::sys::statfs::{
     BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC, fstatfs,
 };
@@ -23,6 +23,7 @@ use replicator::types::BLOCK_BYTES;
 
 use super::pool::{Pool, PoolBuffer};
 use super::ring::{Medium, Target};
+use super::submission;
 use crate::host::file_id::FileId;
 use crate::host::lock::{self, ClaimError};
 
@@ -39,7 +40,7 @@ pub enum OpenError {
     /// The file system does not support O_DIRECT.
     #[error(
         "{path}: the filesystem does not support O_DIRECT (ramfs, tmpfs before Linux 6.6, some \
-         network and FUSE filesystems): use ext4, XFS, btrfs or a block device"
+         network and FUSE filesystems): use ext4, XFS or a block device"
     )]
     NoDirect {
         /// The path of the file.
@@ -103,10 +104,8 @@ pub(super) struct Properties {
     pub(super) can_deallocate: bool,
     /// The kind of storage behind the file.
     pub(super) medium: Medium,
-    /// Whether this is a file on ext4, where the submission of a write can wait for the disk.
-    pub(super) is_on_ext4: bool,
-    /// Whether a read may update the file's access time, and wait for the disk to do so.
-    pub(super) records_access_time: bool,
+    /// Whether the submission of an operation can wait for the disk.
+    pub(super) can_sleep: bool,
 }
 
 /// A [`DirectFile`] that can be sent between threads. Opening can block, so a helper thread may do
@@ -165,14 +164,13 @@ impl OpenedFile {
         }
         let metadata = file.metadata().map_err(other)?;
         let medium = medium_of(&file).map_err(|errno| other(errno.into()))?;
-        let file_system = fstatfs(&file).map_err(|errno| other(errno.into()))?;
-        let is_file_on_disk = metadata.is_file() && medium == Medium::Disk;
+        // Each update of the access time would cost the disk a write.
+        let _ = turn_off_access_time(&file);
         let properties = Properties {
             device: metadata.file_type().is_block_device(),
             can_deallocate: can_deallocate(&metadata),
             medium,
-            is_on_ext4: is_file_on_disk && file_system.filesystem_type() == EXT4_SUPER_MAGIC,
-            records_access_time: is_file_on_disk && turn_off_access_time(&file).is_err(),
+            can_sleep: submission::can_sleep(&metadata, medium),
         };
         Ok(Self {
             file,
@@ -252,7 +250,10 @@ impl DirectFile {
     pub(super) fn target(&self) -> Target<'_> {
         Target {
             file: &self.fd,
-            medium: self.properties.medium,
+            medium: match self.properties.can_sleep {
+                true => Medium::Other,
+                false => self.properties.medium,
+            },
         }
     }
 
@@ -305,16 +306,8 @@ fn can_deallocate(metadata: &Metadata) -> bool {
 
 /// Reads a queue attribute of a block device from sysfs. Returns `None` for a regular file.
 fn queue_limit(metadata: &Metadata, name: &str) -> Option<u64> {
-    if !metadata.file_type().is_block_device() {
-        return None;
-    }
-    let (major, minor) = (stat::major(metadata.rdev()), stat::minor(metadata.rdev()));
-    let device = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
-    // A partition uses the queue of its parent disk.
-    let queues = ["queue", "../queue"].map(|queue| device.join(queue).join(name));
-    let text = queues
-        .iter()
-        .find_map(|path| std::fs::read_to_string(path).ok())?;
+    let queue = submission::disk_in_sysfs(metadata)?.join("queue");
+    let text = std::fs::read_to_string(queue.join(name)).ok()?;
     text.trim().parse().ok()
 }
 
@@ -326,9 +319,7 @@ pub fn syncs_writes(path: &Path) -> Option<bool> {
     Some(medium != Medium::Other)
 }
 
-/// Classifies the storage behind a file. Block devices and local disk file systems support
-/// asynchronous submission and honour RWF_DSYNC. FUSE (observed on Linux 6.18) and other file
-/// systems block the submitting thread.
+/// Classifies the storage behind a file. Block devices and local disk file systems honour RWF_DSYNC.
 fn medium_of(file: &File) -> nix::Result<Medium> {
     let kind = SFlag::from_bits_truncate(fstat(file)?.st_mode) & SFlag::S_IFMT;
     if kind == SFlag::S_IFBLK {

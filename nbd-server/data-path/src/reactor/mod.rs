@@ -54,6 +54,7 @@ pub mod runs;
 pub mod sealed;
 pub mod slab;
 pub mod stage;
+mod submission;
 pub mod summary;
 pub mod tag;
 pub mod tcp_info;

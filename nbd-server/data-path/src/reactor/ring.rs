@@ -71,13 +71,13 @@ pub struct Target<'a> {
 /// The kind of storage behind a file. It determines how operations are submitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Medium {
-    /// A block device or a local disk file system. Submission does not wait for the transfer, and
-    /// a write with RWF_DSYNC is durable on completion.
+    /// A block device or a local disk file system. A write with RWF_DSYNC is durable on completion.
+    /// The ring's own thread submits the operations.
     Disk,
     /// tmpfs. A small write is no slower than waking the kernel worker that would perform it.
     Memory,
-    /// FUSE and all other file systems. Submission can block, so operations are forced onto a
-    /// kernel worker.
+    /// FUSE and all other file systems, and any target whose submission can sleep. A kernel worker
+    /// submits the operations.
     Other,
 }
 
@@ -225,18 +225,6 @@ impl<T> Slot<T> {
             self.held.push(segment.buffer.clone());
         }
         u32::try_from(segments.len()).expect("an operation has few segments")
-    }
-}
-
-impl Target<'_> {
-    /// Forces the operation onto a kernel worker if its submission `may_block`.
-    pub(super) fn on_worker_if(self, may_block: bool) -> Self {
-        let medium = if may_block {
-            Medium::Other
-        } else {
-            self.medium
-        };
-        Self { medium, ..self }
     }
 }
 

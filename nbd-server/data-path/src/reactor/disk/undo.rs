@@ -13,7 +13,9 @@ impl Disks {
 
     /// Closes the undo file. Returns whether one was open.
     pub(in crate::reactor) fn close_undo(&mut self) -> bool {
-        self.undo.take().is_some()
+        let was_open = self.undo.is_some();
+        self.closer.close(self.undo.take());
+        was_open
     }
 
     pub(in crate::reactor) fn start_undo(

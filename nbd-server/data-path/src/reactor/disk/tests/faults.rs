@@ -110,14 +110,8 @@ fn each_short_write_resumes_at_the_first_unwritten_block() {
         ("journal", Medium::Memory),
     ] {
         let mut bench = Bench::new();
-        bench
-            .disks
-            .files
-            .journal
-            .as_mut()
-            .unwrap()
-            .properties
-            .medium = medium;
+        let journal = &mut bench.disks.files.journal.as_mut().unwrap().properties;
+        (journal.medium, journal.can_sleep) = (medium, false);
         let (volume, offset, parts) = (VOLUME, BLOCK_BYTES_U64, bench.numbered_blocks());
         let write = match name {
             "store" => DiskOp::StoreWrite {
