@@ -1,12 +1,15 @@
 //! The environment that every part of the core uses: the config, the time, the memory, and the
 //! queue of outputs for the driver.
 
+mod disk_time;
 mod tickets;
 
 use std::collections::VecDeque;
 
+pub(crate) use self::disk_time::{Background, Work};
 pub(crate) use self::tickets::For;
 
+use self::disk_time::DiskTime;
 use self::tickets::Tickets;
 use crate::checksum::mix;
 use crate::config::ReplicaConfig;
@@ -24,6 +27,7 @@ pub(crate) struct Env<M: Memory> {
     token: u64,
     out: VecDeque<Output<M::Buffer>>,
     tickets: Tickets,
+    disk_time: DiskTime,
     /// Nodes that were removed from the config since the process started.
     gone: Vec<NodeId>,
     /// Set while a store is foreign. Any operation that would change a store then panics.
@@ -48,6 +52,7 @@ impl<M: Memory> Env<M> {
             token: mix(rng) >> 1,
             out: VecDeque::with_capacity(1024),
             tickets: Tickets::new(),
+            disk_time: DiskTime::default(),
             gone: Vec::new(),
             leaves_stores_alone: false,
             advises_moves: false,
@@ -191,18 +196,26 @@ impl<M: Memory> Env<M> {
             !self.leaves_stores_alone || !op.changes_stores(),
             "a store that this node did not write is left as it is"
         );
-        let ticket = self.ticket(what);
+        let ticket = self.ticket(what, Work::of(&op));
         self.put(Output::Disk { ticket, op });
     }
 
     /// Returns the ticket for a new disk operation.
-    pub(crate) fn ticket(&mut self, what: For) -> Ticket {
-        self.tickets.add(what)
+    pub(crate) fn ticket(&mut self, what: For, work: Work) -> Ticket {
+        let started = self.disk_time.start(what.background(), work, self.now);
+        self.tickets.add(what, started)
     }
 
     /// Releases the ticket of a finished disk operation, and returns the operation's purpose.
     pub(crate) fn complete(&mut self, ticket: Ticket) -> For {
-        self.tickets.take(ticket)
+        let (what, started) = self.tickets.take(ticket);
+        self.disk_time.end(started, self.now);
+        what
+    }
+
+    /// The limits for background work on the disks.
+    pub(crate) fn disk_time(&self) -> &DiskTime {
+        &self.disk_time
     }
 
     pub(crate) fn info(&mut self, text: String) {

@@ -51,6 +51,7 @@ fn options(rng: &mut Rng) -> Options {
         continues_alone: false,
         drift_ppm: 4000,
         loose_clocks: rng.chance(6),
+        journal_bytes: Options::default().journal_bytes,
         larger_journals: 0,
         sums_pages: usize::MAX,
         shuffled_numbers: false,

@@ -8,7 +8,7 @@ use super::job::Next;
 use super::undo::SHRUNK;
 use super::writeback::{BLOCKS_MAX, Backlog, PAUSE_NS, RECORDS_MAX, Writeback};
 use super::{Disk, LoadFor};
-use crate::env::{Env, For};
+use crate::env::{Background, Env, For};
 use crate::io::{DiskOp, PARTS_MAX, Parts};
 use crate::journal::batch::{self, Kind};
 use crate::journal::log::Log;
@@ -61,6 +61,10 @@ pub(super) struct Applier {
     phase: Phase,
     /// The most old blocks that the window has to save.
     old_blocks: u64,
+    /// The old blocks that were saved so far.
+    saved_blocks: u64,
+    /// The blocks of the plan's large writes.
+    large_blocks: u64,
     /// The next extent of the plan to write.
     cursor: Option<Extent>,
     /// The number of the plan's extents that were submitted to the disk.
@@ -100,6 +104,8 @@ impl Applier {
             plan_end: None,
             phase: Phase::Write,
             old_blocks: 0,
+            saved_blocks: 0,
+            large_blocks: 0,
             cursor: None,
             written: 0,
             touched: 0,
@@ -126,6 +132,13 @@ impl Applier {
         self.writeback.deadline().filter(|_| !self.awaits_event)
     }
 
+    /// Returns the progress of the window, as a part of its large writes. The save of an old block
+    /// is two of the three transfers that a block needs.
+    pub(super) fn handled_large_blocks(&self) -> u64 {
+        let saved = self.saved_blocks.min(self.large_blocks) * 2 / 3;
+        saved + (self.large_blocks - saved) * self.written as u64 / self.plan.len().max(1) as u64
+    }
+
     /// Builds the plan: the newest version of each block in the window.
     fn plan<B: Clone>(&mut self, log: &Log<B>) {
         if self.plan_end.replace(self.end) == Some(self.end) {
@@ -133,6 +146,7 @@ impl Applier {
         }
         self.plan.clear();
         self.touched = 0;
+        self.large_blocks = log.large_blocks_before(self.end);
         let trim = Source::Zero {
             may_deallocate: true,
         };
@@ -157,7 +171,7 @@ impl Applier {
     }
 
     /// Builds one store write from `first` and the extents that directly follow it.
-    fn gather<B: Buffer>(&mut self, log: &Log<B>, first: Extent) -> DiskOp<B> {
+    fn gather<B: Buffer>(&mut self, log: &Log<B>, first: Extent, blocks_max: u64) -> DiskOp<B> {
         let mut parts: Parts<B> = Parts::new();
         let mut next = first;
         let mut blocks = 0;
@@ -173,7 +187,7 @@ impl Applier {
                 Some(following)
                     if following.volume == next.volume
                         && following.start == next.end()
-                        && blocks + following.blocks <= WRITE_BLOCKS_MAX =>
+                        && blocks + following.blocks <= blocks_max =>
                 {
                     next = following;
                 }
@@ -201,7 +215,7 @@ impl<M: Memory> Disk<M> {
     }
 
     fn is_urgent(&self) -> bool {
-        self.applier.urgent || self.log.applied_id().seq < self.applier.awaited
+        self.applier.urgent || self.log.applied_id().seq < self.applier.awaited || self.is_lagging()
     }
 
     /// Sets whether committed records are applied without the write-back delay.
@@ -388,7 +402,7 @@ impl<M: Memory> Disk<M> {
         behind
     }
 
-    /// Whether another job or an operator waits for the open window.
+    /// Whether another job, an operator or a slowed write waits for the open window.
     fn is_window_awaited(&self) -> bool {
         !self.queue.is_empty() || self.is_urgent() || self.applier.stop_at.is_some()
     }
@@ -471,7 +485,8 @@ impl<M: Memory> Disk<M> {
                 }
                 return false;
             }
-            if *in_flight >= writes_max && !planted!(UnboundedApply) {
+            let has_room = *in_flight < writes_max && env.disk_time().has_room(Background::Job);
+            if !has_room && !planted!(UnboundedApply) {
                 return false;
             }
             let op = match first.source {
@@ -484,7 +499,10 @@ impl<M: Memory> Disk<M> {
                         may_deallocate,
                     }
                 }
-                Source::Batch { .. } => applier.gather(log, first),
+                Source::Batch { .. } => {
+                    let blocks_max = WRITE_BLOCKS_MAX.min(env.disk_time().piece_blocks());
+                    applier.gather(log, first, blocks_max)
+                }
             };
             env.issue(For::Job, op);
             applier.writeback.note_started(now);
@@ -498,6 +516,9 @@ impl<M: Memory> Disk<M> {
         let mut pace = None;
         if self.applier.phase == Phase::Save && self.undo.is_active() {
             self.applier.plan(&self.log);
+            if let Some(blocks) = self.undo.saved_blocks() {
+                self.applier.saved_blocks = blocks;
+            }
             let (behind, is_awaited) = (self.note_backlog(env.now()), self.is_window_awaited());
             let (writeback, blocks) = (&self.applier.writeback, self.applier.old_blocks);
             pace = writeback.save_pace(behind, blocks, is_awaited, env.now());
@@ -575,6 +596,7 @@ impl<M: Memory> Disk<M> {
         let seq = self.log.tail_before(end).id.seq;
         self.overlay.remove_through(seq);
         self.applier.active = false;
+        (self.applier.large_blocks, self.applier.saved_blocks) = (0, 0);
         self.applier.writeback.end_apply();
         let volumes_at = self.log.applied_volumes_at();
         self.log.set_applied(end);

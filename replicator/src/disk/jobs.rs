@@ -211,7 +211,8 @@ impl<M: Memory> Disk<M> {
         let retry = self.current.as_ref().and_then(|current| current.retry_at);
         // A queued apply waits for other jobs, not for a timer.
         let apply = self.applier.due_at().filter(|_| !self.has_apply_job());
-        earliest([retry, apply, self.room.timeout(now), self.undo_timeout(now)])
+        let (room, pause) = (self.room.timeout(now), self.slowdown.timeout(now));
+        earliest([retry, apply, room, pause, self.undo_timeout(now)])
     }
 
     /// Handles the completion of one of the running job's operations.

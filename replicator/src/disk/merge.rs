@@ -2,7 +2,7 @@
 //! can restart at any time, and it needs no peer.
 
 use super::pages::Pages;
-use crate::env::{Env, For};
+use crate::env::{Background, Env, For};
 use crate::io::{DiskOp, Parts, SideFile};
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_BLOCKS, SumTable};
@@ -189,7 +189,7 @@ impl<B: Buffer> Merge<B> {
             let blocks_max = if (volume, first) < self.single_reads_before {
                 1
             } else {
-                PIECE_BLOCKS_MAX
+                PIECE_BLOCKS_MAX.min(env.disk_time().piece_blocks())
             };
             let last = (first..end.min(first + blocks_max)).rfind(is_staged);
             let end = last.unwrap_or(first) + 1;
@@ -242,7 +242,10 @@ impl<B: Buffer> Merge<B> {
         mut piece: Piece<B>,
     ) -> u32 {
         let (volume, mut started) = (piece.volume, 0);
-        while piece.next < piece.end && started < WRITES_MAX {
+        while piece.next < piece.end
+            && started < WRITES_MAX
+            && env.disk_time().has_room(Background::Job)
+        {
             let (from, action) = (piece.next, piece.action(staged, piece.next));
             let mut others = (from..piece.end).skip_while(|b| piece.action(staged, *b) == action);
             let to = others.next().unwrap_or(piece.end);

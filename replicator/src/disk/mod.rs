@@ -12,6 +12,7 @@
 //! | `apply` | writing committed records to the stores |
 //! | `merge` | writing a resync's staged data to the stores |
 //! | `writeback` | when committed records are applied, and how fast |
+//! | `slowdown` | the pauses of large writes while the stores fall behind |
 //! | `pages` | reads and writes of checksum pages |
 //! | `stage` | writes of the data that a resync receives |
 //! | `room` | space for new and growing volumes |
@@ -25,6 +26,7 @@ mod merge;
 mod metadata;
 mod pages;
 mod room;
+mod slowdown;
 mod stage;
 mod undo;
 mod writeback;
@@ -47,6 +49,7 @@ use self::journal::{LOADS_MAX, Writer};
 use self::metadata::Metadata;
 use self::pages::Pages;
 use self::room::Room;
+use self::slowdown::Slowdown;
 use self::stage::StageWrites;
 use self::undo::Undo;
 use self::writeback::Writeback;
@@ -97,6 +100,7 @@ pub(crate) struct Disk<M: Memory> {
     queue: VecDeque<Job<M::Buffer>>,
     current: Option<Current<M::Buffer>>,
     applier: Applier,
+    slowdown: Slowdown,
     /// The location of the newest data of blocks that have unapplied changes.
     overlay: ExtentMap,
     sums: SumTable,
@@ -142,14 +146,16 @@ impl<M: Memory> Disk<M> {
         let shrunk = superblock.volumes.shrunk;
         env.leave_stores_alone(foreign.any());
         // A quarter of the share each for the running apply and for the backlog that builds up
-        // behind it. The other half of a Secondary's batch memory is kept free.
-        let memory_blocks = u64::from(env.memory().total_blocks(Purpose::Peer)) / 4;
-        let journal_blocks = log.ring_bytes() / BLOCK_BYTES_U64 / 4;
-        let writeback = Writeback::new(memory_blocks, journal_blocks);
+        // behind it. The other half of a Secondary's batch memory is kept free. An apply starts at
+        // two thirds of its quarter, and the slowdown of large writes needs the rest.
+        let memory_blocks = u64::from(env.memory().total_blocks(Purpose::Peer)) / 6;
+        let ring_blocks = log.ring_bytes() / BLOCK_BYTES_U64;
+        let writeback = Writeback::new(memory_blocks, ring_blocks / 4);
         let mut disk = Self {
             metadata: Metadata::new(superblock, found.copies, scanned.committed, env),
             queue: VecDeque::new(),
             current: None,
+            slowdown: Slowdown::new(writeback.large_blocks_due(), ring_blocks),
             applier: Applier::new(log.tail().id.seq.max(lost_until), writeback),
             overlay: ExtentMap::with_capacity(2 * UNAPPLIED_MAX.max(log.unapplied().len()) + 4096),
             sums: found.sums,

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use super::{Area, Disk, Job, Version};
-use crate::env::{Env, For};
+use crate::env::{Background, Env, For};
 use crate::io::{DiskError, DiskOp, SideFile};
 use crate::memory::Memory;
 use crate::store::sums::{self, Table};
@@ -46,6 +46,7 @@ impl<B> StageWrites<B> {
 
     fn start<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
         while self.in_flight < WRITES_MAX
+            && env.disk_time().has_room(Background::Stage)
             && let Some((serial, op)) = self.waiting.pop_front()
         {
             self.in_flight += 1;

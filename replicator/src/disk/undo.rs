@@ -107,6 +107,11 @@ impl<B: Buffer> Undo<B> {
         self.active.is_some()
     }
 
+    /// Returns the old blocks that the running job has read, while it saves them.
+    pub(super) fn saved_blocks(&self) -> Option<u64> {
+        Some(self.active.as_ref()?.saver.as_ref()?.read_blocks)
+    }
+
     /// Returns the most old blocks that one write-back should save, if it saves any. A point in the
     /// recent ring then outlasts several write-backs.
     pub(super) fn window_blocks_max(&self) -> Option<u64> {

@@ -8,6 +8,9 @@
 //! An apply also runs slowly, because store writes delay journal writes on the same device. Its
 //! progress follows the growth of the backlog behind it, so that it ends shortly before the next
 //! apply is due. With undo, the apply first saves the old blocks, which is paced in the same way.
+//!
+//! Even at *full speed*, an apply has only a few milliseconds of the disk's work in flight
+//! (`env/disk_time.rs`). If that cannot keep up with a copy, `slowdown` slows the copy.
 
 use crate::types::*;
 
@@ -139,6 +142,11 @@ impl Writeback {
             busy_ns: 0,
             busy_since: None,
         }
+    }
+
+    /// Returns the backlog of large records at which an apply starts.
+    pub(super) fn large_blocks_due(&self) -> u64 {
+        self.memory_blocks.min(self.journal_blocks)
     }
 
     /// Records that all entries before `end` are committed, of which `backlog` waits for an apply.

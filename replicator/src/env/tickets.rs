@@ -1,5 +1,6 @@
 //! Maps the ticket of each disk operation in flight to its purpose.
 
+use super::disk_time::{Background, Started};
 use crate::types::Ticket;
 
 /// The purpose of a disk operation.
@@ -27,6 +28,8 @@ pub(crate) enum For {
         read: usize,
         first: u32,
         end: u32,
+        /// Whether the read is for a peer or for a verification.
+        is_scan: bool,
     },
     /// A write of resync data.
     Stage {
@@ -43,6 +46,25 @@ pub(crate) enum For {
     },
 }
 
+impl For {
+    /// The limit that the operation counts against. Loads and checksum pages have few slots instead.
+    #[inline]
+    pub(super) fn background(self) -> Option<Background> {
+        match self {
+            Self::Job => Some(Background::Job),
+            Self::Undo | Self::OldBlocks { .. } => Some(Background::Undo),
+            Self::Stage { .. } => Some(Background::Stage),
+            Self::Read { is_scan, .. } => is_scan.then_some(Background::Scan),
+            Self::Journal { .. }
+            | Self::Metadata
+            | Self::Load { .. }
+            | Self::Page { .. }
+            | Self::PageRead { .. }
+            | Self::Room => None,
+        }
+    }
+}
+
 /// The initial capacity. It exceeds the number of operations in flight in practice, so the table
 /// does not grow under load.
 const ROOM: usize = 1024;
@@ -51,7 +73,7 @@ const ROOM: usize = 1024;
 /// completion of the same ticket is detected.
 #[derive(Debug)]
 pub(crate) struct Tickets {
-    places: Vec<(u32, Option<For>)>,
+    places: Vec<(u32, Option<(For, Started)>)>,
     free: Vec<u32>,
 }
 
@@ -63,17 +85,17 @@ impl Tickets {
         }
     }
 
-    pub(crate) fn add(&mut self, what: For) -> Ticket {
+    pub(super) fn add(&mut self, what: For, started: Started) -> Ticket {
         let index = self.free.pop().unwrap_or_else(|| {
             self.places.push((0, None));
             u32::try_from(self.places.len() - 1).expect("far fewer than 2^32 operations")
         });
         let (times, place) = &mut self.places[index as usize];
-        *place = Some(what);
+        *place = Some((what, started));
         Ticket(u64::from(*times) << 32 | u64::from(index))
     }
 
-    pub(crate) fn take(&mut self, ticket: Ticket) -> For {
+    pub(super) fn take(&mut self, ticket: Ticket) -> (For, Started) {
         let index = ticket.0 as u32;
         let (times, place) = &mut self.places[index as usize];
         assert_eq!(u64::from(*times), ticket.0 >> 32, "one completion each");

@@ -5,7 +5,11 @@
 //! Ring positions ([`Entry::position`]) keep increasing across laps. A position modulo the ring's
 //! size gives the location on disk. A batch may wrap around the ring's end.
 
+mod bulk;
 mod contents;
+
+use self::bulk::Bulk;
+pub(crate) use self::bulk::LARGE_BLOCKS;
 
 use std::collections::VecDeque;
 
@@ -34,13 +38,6 @@ pub const CONTROL_RESERVE_BLOCKS: u64 = 64;
 /// journal and each block is a separate batch.
 pub const UNCOMMITTED_BLOCKS_MAX: u64 =
     (JOURNAL_BYTES_MIN / BLOCK_BYTES_U64 - LABEL_BLOCKS) / 2 - CONTROL_RESERVE_BLOCKS;
-
-fn zeroed_blocks<'a>(records: impl IntoIterator<Item = &'a Descriptor>) -> u64 {
-    let zeroing = records
-        .into_iter()
-        .filter(|r| matches!(r.kind, Kind::Zero { .. }));
-    zeroing.map(|record| u64::from(record.blocks)).sum()
-}
 
 /// One batch of the log.
 #[derive(Debug, Clone)]
@@ -165,8 +162,8 @@ pub struct Log<B> {
     start: Tail,
     descriptors: VecDeque<Descriptor>,
     descriptors_max: usize,
-    /// The blocks that the unapplied records zero.
-    zeroed_blocks: u64,
+    /// The bulk work among the unapplied records.
+    bulk: Bulk,
     /// The number of the first unapplied entry.
     applied: u64,
     /// The number of the first entry that is not durable in the journal.
@@ -216,7 +213,7 @@ impl<B: Clone> Log<B> {
             entries_max,
             base: 0,
             start: parts.start,
-            zeroed_blocks: zeroed_blocks(&descriptors),
+            bulk: Bulk::of(&descriptors),
             descriptors,
             descriptors_max,
             applied: parts.applied_entries as u64,
@@ -393,7 +390,20 @@ impl<B: Clone> Log<B> {
 
     /// Returns the number of blocks that the unapplied records zero.
     pub(crate) fn zeroed_blocks(&self) -> u64 {
-        self.zeroed_blocks
+        self.bulk.zeroed_blocks
+    }
+
+    /// Returns the number of blocks in unapplied large writes.
+    pub(crate) fn large_blocks(&self) -> u64 {
+        self.bulk.large_blocks
+    }
+
+    /// Like [`Self::large_blocks`], for the records before entry `end`.
+    pub(crate) fn large_blocks_before(&self, end: u64) -> u64 {
+        match self.bulk.large_blocks {
+            0 => 0,
+            _ => Bulk::of(self.unapplied_records(end).map(|(.., record)| record)).large_blocks,
+        }
     }
 
     /// Returns the unapplied records before entry `end`, in order, as (entry number, sequence
@@ -482,7 +492,7 @@ impl<B: Clone> Log<B> {
         }
         let first = self.descriptors.len();
         self.descriptors.extend(records);
-        self.zeroed_blocks += zeroed_blocks(self.descriptors.range(first..));
+        self.bulk.add(self.descriptors.range(first..));
         let number = self.next_number();
         self.entries
             .push_back(Entry::new(header, tail.position, Some(buffer)));
@@ -505,7 +515,7 @@ impl<B: Clone> Log<B> {
                 "applied records are never cut"
             );
             let records = self.descriptors.len() - usize::from(last.records);
-            self.zeroed_blocks -= zeroed_blocks(self.descriptors.range(records..));
+            self.bulk.remove(self.descriptors.range(records..));
             self.descriptors.truncate(records);
             self.entries.pop_back();
         }
@@ -574,7 +584,7 @@ impl<B: Clone> Log<B> {
         self.base = self.next_number();
         self.entries.clear();
         self.descriptors.clear();
-        self.zeroed_blocks = 0;
+        self.bulk = Bulk::default();
         self.start = start;
         self.applied = self.base;
         self.durable = self.base;
@@ -592,7 +602,7 @@ impl<B: Clone> Log<B> {
             let entry = self.entry_mut(n).expect("unapplied entries are in the log");
             let records = usize::from(entry.records);
             entry.buffer = None;
-            self.zeroed_blocks -= zeroed_blocks(self.descriptors.range(..records));
+            self.bulk.remove(self.descriptors.range(..records));
             self.descriptors.drain(..records);
         }
         self.applied = number;

@@ -211,7 +211,10 @@ impl Bench {
             ..
         } = &mut self.rig;
         completions.retain(|&(purpose, result)| {
-            let For::Read { read, first, end } = purpose else {
+            let For::Read {
+                read, first, end, ..
+            } = purpose
+            else {
                 return true;
             };
             self.reads.on_completion(env, read, first..end, result);

@@ -48,7 +48,7 @@ impl Progress {
     /// Checks that an idle Primary keeps no request waiting (P7) and frees its memory (P8).
     ///
     /// A Primary is idle if all records are committed and no disk is busy. Writes may still wait
-    /// for an operator's hold, and any request may wait for a read repair.
+    /// for an operator's hold or a slowdown, and any request may wait for a read repair.
     pub(crate) fn check_idle(
         &mut self,
         primary: &Node,
@@ -78,8 +78,10 @@ impl Progress {
         let holds = view.suspended == Suspended::User;
         let read_fits = memory.free_blocks(Purpose::Client) >= READ_BLOCKS_MAX + CLIENT_BLOCKS_MIN;
         if ample && read_fits && has_journal_space {
-            let may_wait =
-                |r: &Request| holds && r.is_write() || may_wait_for_repair(primary, r, requests);
+            let may_wait = |r: &Request| {
+                r.is_write() && (holds || may_be_slowed(primary, r, requests))
+                    || may_wait_for_repair(primary, r, requests)
+            };
             let waiting = requests
                 .iter()
                 .find(|(_, r)| r.node == node && r.submitted && !may_wait(r));
@@ -193,4 +195,17 @@ pub(crate) fn check_commit_is_prompt(
             );
         }
     }
+}
+
+/// Whether a write is a large one, or may be behind one, while the stores have a backlog.
+fn may_be_slowed(primary: &Node, write: &Request, requests: &BTreeMap<u64, Request>) -> bool {
+    let is_large = |other: &Request| {
+        (other.node, other.volume) == (write.node, write.volume)
+            && other.is_write()
+            && other.blocks().count() >= 16
+    };
+    let view = &primary.view;
+    view.applied < view.committed
+        && view.journal_used_bytes >= 512 << 10
+        && requests.values().any(is_large)
 }

@@ -81,7 +81,7 @@ enum Operation {
         block: u64,
         data: Vec<Block>,
         /// The core's buffers, which stay allocated until the write completes.
-        _buffers: Vec<SimBuffer>,
+        buffers: Vec<SimBuffer>,
         fate: Fate,
     },
     Read {
@@ -112,7 +112,7 @@ impl Operation {
         Self::Write {
             block: block_at(offset),
             data,
-            _buffers: parts.into_iter().collect(),
+            buffers: parts.into_iter().collect(),
             fate: Fate::Done,
         }
     }
@@ -122,7 +122,7 @@ impl Operation {
         Self::Write {
             block: block_at(offset),
             data: vec![Block::zero(); count],
-            _buffers: Vec::new(),
+            buffers: Vec::new(),
             fate: Fate::Done,
         }
     }
@@ -330,6 +330,11 @@ pub(crate) struct DiskQueue {
     pub(crate) slow: [u64; KINDS],
     /// A fixed time that every operation takes in addition, in nanoseconds.
     pub(crate) latency_ns: u64,
+    /// The bandwidth that all reads and writes share, in MB/s. They take turns in the order of their
+    /// starts.
+    pub(crate) mb_per_second: Option<u64>,
+    /// The time at which the started transfers have used up that bandwidth.
+    pub(crate) busy_until: u64,
     /// The fault that the next write suffers.
     pub(crate) next_fate: [Option<Fate>; KINDS],
     /// The error with which the next flush fails.
@@ -351,6 +356,8 @@ impl DiskQueue {
             flights: BTreeMap::new(),
             slow: [1; KINDS],
             latency_ns: 0,
+            mb_per_second: None,
+            busy_until: 0,
             next_fate: [None; KINDS],
             next_flush: [None; KINDS],
             hung_until: [0; KINDS],
@@ -412,6 +419,7 @@ impl DiskQueue {
             planned = self.next_fate[kind].take();
             *fate = planned.unwrap_or(*fate);
         }
+        let transfer_ns = self.queue_transfer(&flight);
         self.flights.insert(id, flight);
         let mean = mean_ns * self.slow[kind];
         let duration = if rng.chance(2) {
@@ -419,7 +427,22 @@ impl DiskQueue {
         } else {
             rng.between(mean / 4, mean * 2)
         };
-        (self.latency_ns + duration, planned)
+        (transfer_ns + self.latency_ns + duration, planned)
+    }
+
+    /// Returns the time until the operation's data and all earlier data is transferred.
+    fn queue_transfer(&mut self, flight: &Flight) -> u64 {
+        let Some(mb_per_second) = self.mb_per_second else {
+            return 0;
+        };
+        let blocks = match &flight.operation {
+            Operation::Write { buffers, .. } => buffers.iter().map(Buffer::blocks).sum(),
+            Operation::Read { buffer, .. } => buffer.blocks(),
+            _ => 0,
+        };
+        let own_ns = u64::from(blocks) * BLOCK_BYTES_U64 * 1000 / mb_per_second;
+        self.busy_until = self.busy_until.max(flight.began) + own_ns;
+        self.busy_until - flight.began
     }
 
     /// Returns the time at which an operation can complete, if its disk hangs at `now`.

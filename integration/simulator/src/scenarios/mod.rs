@@ -32,6 +32,7 @@ mod invalidate;
 mod kept_lease;
 mod last_host;
 mod lifecycle;
+mod limited_disks;
 mod membership;
 mod metadata_corruption;
 mod outdated;

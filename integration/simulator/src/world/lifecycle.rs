@@ -1,6 +1,6 @@
 //! Creates, starts and crashes nodes, and replaces their disks.
 
-use replicator::meta::label::{FormatParams, JOURNAL_BYTES_MIN, format_node, format_witness};
+use replicator::meta::label::{FormatParams, format_node, format_witness};
 use replicator::recover::{Recovered, Summary, recover_with, recover_witness};
 use replicator::store::sums::{BlockSum, SumTable, Table};
 use replicator::types::*;
@@ -47,7 +47,7 @@ impl Cluster {
             resource: config.resource,
             node: config.nodes[usize::from(config.me.0)],
             incarnation,
-            journal_bytes: JOURNAL_BYTES_MIN
+            journal_bytes: self.options.journal_bytes
                 * (1 + (self.options.larger_journals >> config.me.0 & 1)),
             volumes: self
                 .options

@@ -1,6 +1,7 @@
 //! The parameters of a cluster.
 
 use replicator::meta::config::Name;
+use replicator::meta::label::JOURNAL_BYTES_MIN;
 use replicator::meta::superblock::VolumeRecord;
 use replicator::meta::volumes::Volumes;
 use replicator::types::BLOCK_BYTES_U64;
@@ -41,7 +42,8 @@ pub(crate) struct Options {
     /// Whether clocks drift beyond the bound that leases rely on. Reads may then be stale, but all
     /// other promises must hold.
     pub(crate) loose_clocks: bool,
-    /// A bit for each node whose journal has twice the minimum size.
+    pub(crate) journal_bytes: u64,
+    /// A bit for each node whose journal has twice that size.
     pub(crate) larger_journals: u64,
     /// The number of checksum pages that stay in memory.
     pub(crate) sums_pages: usize,
@@ -72,6 +74,7 @@ impl Default for Options {
             net_ns: 200 * US,
             drift_ppm: 0,
             loose_clocks: false,
+            journal_bytes: JOURNAL_BYTES_MIN,
             larger_journals: 0,
             sums_pages: usize::MAX,
             shuffled_numbers: true,

@@ -13,7 +13,7 @@ use crate::types::*;
 pub(in crate::disk) const LOADS_MAX: usize = 32;
 
 /// The most blocks in one load (1 MiB), unless a single batch is larger.
-const LOAD_BLOCKS_MAX: u32 = 256;
+const LOAD_BLOCKS_MAX: u64 = 256;
 
 /// The purpose of a load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,9 +106,10 @@ impl<M: Memory> Disk<M> {
         }
         let first = self.log.entry(number)?;
         let (mut next, mut blocks, mut checksum) = (number + 1, first.blocks, first.checksum);
+        let blocks_max = LOAD_BLOCKS_MAX.min(env.disk_time().piece_blocks());
         while next < end && !is_pending(next) {
             let entry = self.log.entry(next)?;
-            if entry.buffer.is_some() || blocks + entry.blocks > LOAD_BLOCKS_MAX {
+            if entry.buffer.is_some() || u64::from(blocks + entry.blocks) > blocks_max {
                 break;
             }
             blocks += entry.blocks;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::clock::MS_NS;
-use crate::env::{Env, For};
+use crate::env::{Env, For, Work};
 use crate::memory::{Buffer, Memory};
 use crate::types::*;
 use crate::undo::driver::UndoOp;
@@ -44,7 +44,8 @@ impl<B: Buffer> Queue<B> {
             self.note_progress(env.now());
         }
         self.in_flight += 1;
-        self.out.push_back((env.ticket(For::Undo), op));
+        let ticket = env.ticket(For::Undo, Work::of_undo(&op));
+        self.out.push_back((ticket, op));
     }
 
     /// Writes `buffer` to the places in `parts`.

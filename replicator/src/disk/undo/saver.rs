@@ -19,7 +19,7 @@ use super::queue::Queue;
 use super::rings::Rings;
 use crate::disk::pages::Pages;
 use crate::disk::writeback::{PAUSE_NS, SavePace};
-use crate::env::{Env, For};
+use crate::env::{Background, Env, For};
 use crate::io::{DiskError, DiskOp};
 use crate::journal::batch::BATCH_BLOCKS_MAX;
 use crate::memory::{Buffer, Memory, Purpose};
@@ -99,7 +99,7 @@ pub(super) struct Saver<B> {
     /// The slots whose last read has failed. They are tried once more, one at a time.
     failed: BlockSet,
     /// The blocks that the earlier pieces have read.
-    read_blocks: u64,
+    pub(super) read_blocks: u64,
     /// The blocks that were recorded as lost.
     pub(super) lost_blocks: u64,
 }
@@ -173,7 +173,8 @@ impl<B: Buffer> Saver<B> {
             .total_blocks(Purpose::Apply)
             .saturating_sub(BATCH_BLOCKS_MAX);
         let slots_max = u64::from((spare / (CHUNKS_MAX + 2)).max(PIECE_BLOCKS_MIN))
-            .min(cx.rings.ring(RingId::Recent).blocks() / 4);
+            .min(cx.rings.ring(RingId::Recent).blocks() / 4)
+            .min(cx.env.disk_time().piece_blocks());
         let slots_max = cx
             .pace
             .map_or(slots_max, |_| slots_max.min(PACED_PIECE_BLOCKS));
@@ -261,6 +262,7 @@ impl<B: Buffer> Saver<B> {
     fn read<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) -> bool {
         let reads_max = cx.pace.map_or(READS_MAX, |pace| pace.reads_max);
         while cx.queue.store_reads < reads_max
+            && cx.env.disk_time().has_room(Background::Undo)
             && let Some(first) = self.unread.iter().next()
         {
             if self.buffer.is_none() {
@@ -292,7 +294,7 @@ impl<B: Buffer> Saver<B> {
             );
             cx.queue.store_reads += 1;
         }
-        if cx.queue.store_reads > 0 {
+        if cx.queue.store_reads > 0 || !self.unread.is_empty() {
             return false;
         }
         self.check();

@@ -1,19 +1,18 @@
 //! Gives writes their place in the log. A write that cannot be admitted at once is *parked*.
 //!
-//! The volumes take turns, one write each, and a write passes those that wait for their share. So
-//! unanswered writes can change places, but writes to the same block keep their order (N7).
+//! The volumes take turns, one write each, and a write passes those that wait for their share or
+//! for the stores. So unanswered writes can change places, but writes to the same block keep their
+//! order (N7).
 
 use super::reads::Edges;
 use super::request::{Origin, Payload, Span, Work, Write};
 use super::shares::Share;
 use super::{Clients, Context, reject};
 use crate::io::{Answer, HEADER_BLOCKS};
+use crate::journal::log::LARGE_BLOCKS;
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::replica::common::role::TermView;
 use crate::types::*;
-
-/// A write of this many blocks or more becomes a batch of its own (64 KiB).
-const OWN_BATCH_BLOCKS: u32 = 16;
 
 impl<M: Memory> Context<'_, M> {
     /// The term, if it allows new records. Ignores a hold.
@@ -36,8 +35,16 @@ impl<B: Buffer> Clients<B> {
     }
 
     /// Whether a new write need not wait for other writes.
-    fn has_its_turn(&self, share: Share, now: Time) -> bool {
-        !self.parked.is_ahead_of(share.volume) && self.shares.allows(share, now)
+    fn has_its_turn<M: Memory>(&self, cx: &Context<'_, M>, share: Share) -> bool {
+        !self.parked.is_ahead_of(share.volume) && self.is_within_share(cx, share)
+    }
+
+    /// Whether the write's stream has room in the uncommitted log, and the stores keep up with it.
+    fn is_within_share<M: Memory>(&self, cx: &Context<'_, M>, share: Share) -> bool {
+        let now = cx.env.now();
+        self.shares.allows(share, now)
+            && !cx.disk.is_write_paused(share.volume, share.blocks, now)
+            && !cx.disk.would_crowd_journal(share.blocks)
     }
 
     /// Handles a write whose bytes are valid only during the call. Whole blocks go straight into
@@ -54,7 +61,7 @@ impl<B: Buffer> Clients<B> {
         let (count, share) = (span.block_count(), span.share());
         let is_aligned = span.start_in_block() == 0 && bytes.len().is_multiple_of(BLOCK_BYTES);
         if is_aligned
-            && (self.has_its_turn(share, cx.env.now()) || planted!(SmallWriteOvertakes))
+            && (self.has_its_turn(cx, share) || planted!(SmallWriteOvertakes))
             && !self.overlaps_set_aside(span)
             && !cx.is_held
             && let Some(term) = cx.writable_term()
@@ -65,7 +72,7 @@ impl<B: Buffer> Clients<B> {
             let seq = self
                 .batch
                 .push_write(cx.disk, span.volume, span.blocks().start, bytes);
-            return self.await_commit(cx.env.now(), seq, slot, share);
+            return self.await_commit(cx, seq, slot, share);
         }
         // A parked write needs its own memory. `Replica::capacity` keeps some free for it.
         let buffer = cx.env.alloc(Purpose::Client, HEADER_BLOCKS + count);
@@ -89,6 +96,10 @@ impl<B: Buffer> Clients<B> {
             self.early.buffer(write);
             let slot = self.requests.insert(req, Work::Answer);
             return self.finish(cx, slot, Answer::Done);
+        }
+        // A pause may have ended just now, and the writes that have waited for it go first.
+        if write.share().blocks >= LARGE_BLOCKS {
+            self.parked.retry_all();
         }
         let volume = write.span.volume;
         let slot = self.requests.insert(req, Work::Write(write));
@@ -120,7 +131,7 @@ impl<B: Buffer> Clients<B> {
             let turns = self.parked.turns();
             self.parked.set_lacks_room(None);
             for volume in turns {
-                let Some(slot) = self.next_within_share(volume, cx.env.now()) else {
+                let Some(slot) = self.next_within_share(cx, volume) else {
                     continue;
                 };
                 match self.resolve_edges(cx, slot) {
@@ -139,11 +150,15 @@ impl<B: Buffer> Clients<B> {
     }
 
     /// Sets aside the writes whose stream has used up its share, and returns the next write.
-    fn next_within_share(&mut self, volume: VolumeId, now: Time) -> Option<u32> {
+    fn next_within_share<M: Memory>(
+        &mut self,
+        cx: &Context<'_, M>,
+        volume: VolumeId,
+    ) -> Option<u32> {
         loop {
             let slot = self.parked.next(volume)?;
             let share = self.requests.parked_write(slot).share();
-            if self.shares.allows(share, now) {
+            if self.is_within_share(cx, share) {
                 return Some(slot);
             }
             self.parked.set_next_aside(volume);
@@ -151,7 +166,15 @@ impl<B: Buffer> Clients<B> {
     }
 
     /// Notes an admitted write, whose last record is `last`.
-    fn await_commit(&mut self, now: Time, last: Seq, slot: u32, share: Share) {
+    fn await_commit<M: Memory>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        last: Seq,
+        slot: u32,
+        share: Share,
+    ) {
+        let now = cx.env.now();
+        cx.disk.pause_after_write(share.volume, share.blocks, now);
         self.shares.on_admitted(share, now);
         self.uncommitted.push_back((last, slot, share));
     }
@@ -176,7 +199,7 @@ impl<B: Buffer> Clients<B> {
             &mut *cx.disk,
         );
         let (span, count) = (write.span, write.span.block_count());
-        let is_large = count >= OWN_BATCH_BLOCKS;
+        let is_large = count >= LARGE_BLOCKS;
         let fits = match write.payload {
             Payload::Data(_) if is_large => batch.has_room(disk, term, count, 1),
             Payload::Data(_) => batch.reserve(cx.env, disk, term, count, 1),
@@ -235,7 +258,7 @@ impl<B: Buffer> Clients<B> {
                 last
             }
         };
-        self.await_commit(cx.env.now(), last, slot, share);
+        self.await_commit(cx, last, slot, share);
         true
     }
 }

@@ -6,6 +6,7 @@
 //! data. The cap is what the cluster commits in a few milliseconds. It follows the measured commit
 //! rate, so it is small on a slow link and large on a fast one.
 
+use crate::journal::log::LARGE_BLOCKS;
 use crate::types::*;
 
 /// A stream counts as written for this long after its last write arrived. A database that commits
@@ -24,10 +25,6 @@ const CAP_BLOCKS_MIN: u64 = 32;
 
 /// The rate is measured over at least this much time with uncommitted data.
 const SAMPLE_NS_MIN: u64 = 20_000_000;
-
-/// A write of this many blocks or more is large (64 KiB). A database commits less, and the kernel
-/// writes a copied file back in larger requests.
-const LARGE_BLOCKS: u32 = 16;
 
 const STREAMS_MAX: usize = 2 * VOLUMES_MAX;
 

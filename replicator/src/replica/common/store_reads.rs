@@ -1,12 +1,12 @@
 //! Reads blocks from a store and compares each with its recorded checksum.
 //!
-//! A range is read in one operation. If that fails, each block is read separately to find the bad
-//! ones.
+//! A client's range is read in one operation, and any other in pieces. If an operation fails, each of
+//! its blocks is read separately to find the bad ones.
 
 use std::ops::Range;
 
 use crate::disk::Disk;
-use crate::env::{Env, For};
+use crate::env::{Background, Env, For};
 use crate::io::{DiskError, DiskOp};
 use crate::memory::{Buffer, Memory};
 use crate::store::block_set::BlockSet;
@@ -147,6 +147,8 @@ pub(crate) enum Reader {
 struct Read<B> {
     reader: Reader,
     blocks: BlockBuffer<B>,
+    /// Blocks of a scan that wait for room on the disk.
+    unread: BlockSet,
     /// Blocks whose last disk read returned an error.
     failed: BlockSet,
     ops_in_flight: u32,
@@ -193,9 +195,14 @@ impl<B: Buffer> StoreReads<B> {
         let read = self.slots[slot].insert(Read {
             reader,
             blocks,
+            unread: BlockSet::default(),
             failed: BlockSet::default(),
             ops_in_flight: 0,
         });
+        if read.is_scan() {
+            read.unread = missing;
+            return read.continue_scan(env, slot);
+        }
         for run in missing.runs() {
             read.issue(env, slot, run);
         }
@@ -217,6 +224,9 @@ impl<B: Buffer> StoreReads<B> {
         } else if !is_retry {
             read.failed.add(part.start, part.end - part.start);
             part.for_each(|index| read.issue(env, slot, index..index + 1));
+        }
+        if read.is_scan() {
+            read.continue_scan(env, slot);
         }
         if read.ops_in_flight == 0 {
             self.unchecked.push(slot);
@@ -245,6 +255,27 @@ impl<B: Buffer> StoreReads<B> {
 }
 
 impl<B: Buffer> Read<B> {
+    fn is_scan(&self) -> bool {
+        matches!(
+            self.reader,
+            Reader::BlockServer { .. } | Reader::Verification { .. }
+        )
+    }
+
+    /// Starts the pieces that the disk has room for. One is always in flight, because only its
+    /// completion continues this read.
+    fn continue_scan<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, slot: usize) {
+        while self.ops_in_flight == 0 || env.disk_time().has_room(Background::Scan) {
+            let Some(mut piece) = self.unread.runs().next() else {
+                return;
+            };
+            let blocks_max = u32::try_from(env.disk_time().piece_blocks()).unwrap_or(u32::MAX);
+            piece.end = piece.end.min(piece.start.saturating_add(blocks_max));
+            piece.clone().for_each(|index| self.unread.remove(index));
+            self.issue(env, slot, piece);
+        }
+    }
+
     fn issue<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, slot: usize, part: Range<u32>) {
         let (first, end) = (part.start, part.end);
         let op = DiskOp::StoreRead {
@@ -257,6 +288,7 @@ impl<B: Buffer> Read<B> {
                 read: slot,
                 first,
                 end,
+                is_scan: self.is_scan(),
             },
             op,
         );

@@ -27,7 +27,9 @@ impl<M: Memory> Replica<M> {
             For::Stage { serial } => {
                 return self.with_resync(|resync, cx| resync.on_written(cx, serial, result));
             }
-            For::Read { read, first, end } => {
+            For::Read {
+                read, first, end, ..
+            } => {
                 return self
                     .reads
                     .on_completion(&mut self.env, read, first..end, result);

@@ -61,7 +61,8 @@ impl<M: Memory> Replica<M> {
         timer(self.verifier.deadline());
         // The Primary has not answered an invalidation in time.
         timer(self.invalidation.deadline());
-        // The write-back or the upkeep of the undo file is due, or a failed disk job is retried.
+        // The write-back or the upkeep of the undo file is due, a failed disk job is retried, or the
+        // pause after a large write ends.
         timer(self.disk.timeout(now));
         (earliest.0 < u64::MAX).then_some(earliest)
     }

@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 use crate::disk::Disk;
 use crate::env::Env;
 use crate::io::DropReason;
-use crate::journal::batch::{self, Header};
+use crate::journal::batch::{self, Header, Kind};
+use crate::journal::log::LARGE_BLOCKS;
 use crate::memory::{Buffer, Memory};
 use crate::replica::common::append::{AppendGate, records_are_valid};
 use crate::replica::common::configs::Configs;
@@ -72,9 +73,13 @@ impl<B: Buffer> Follower<B> {
             matched: self.matched,
             primary_committed: self.primary_committed,
             primary_tail: self.primary_tail,
-            is_caught_up: self.catch_up_to.is_some_and(|seq| self.acked >= seq),
+            is_caught_up: self.is_caught_up(),
             is_term_over,
         }
+    }
+
+    fn is_caught_up(&self) -> bool {
+        self.catch_up_to.is_some_and(|seq| self.acked >= seq)
     }
 
     pub(crate) fn on_heartbeat(&mut self, committed: Seq, tail: Seq) {
@@ -136,6 +141,13 @@ impl<B: Buffer> Follower<B> {
         if is_next_without_room(disk, buffer) {
             return await_room(disk);
         }
+        // A catch-up is not slowed, because the cluster lacks a copy until it ends. Nor is a
+        // resync, whose merge keeps the stores from following at any rate.
+        let large = large_write(buffer)
+            .filter(|_| self.is_caught_up() && disk.superblock().resync.is_none());
+        if large.is_some_and(|(volume, blocks)| disk.is_write_paused(volume, blocks, env.now())) {
+            return Ok(Offered::Wait);
+        }
         let header = self.verify(disk, buffer)?;
         let superblock = disk.superblock();
         if (header.uuid, header.history) != (superblock.uuid, superblock.history) {
@@ -169,6 +181,9 @@ impl<B: Buffer> Follower<B> {
             ));
         }
         disk.append(&header, buffer.clone());
+        if let Some((volume, blocks)) = large {
+            disk.pause_after_write(volume, blocks, env.now());
+        }
         self.extend_match(header.last());
         Ok(Offered::Accepted)
     }
@@ -215,6 +230,16 @@ impl<B: Buffer> Follower<B> {
             peers.send(env, conn, Frame::Ack { epoch, seq });
         }
     }
+}
+
+/// Returns the volume and the blocks of a large batch's first write. Reads only its header.
+fn large_write(buffer: &impl Buffer) -> Option<(VolumeId, u32)> {
+    if buffer.blocks() <= LARGE_BLOCKS {
+        return None;
+    }
+    let header = batch::read_header(buffer.bytes()).ok()?;
+    let first = batch::descriptors(buffer.bytes(), &header).next()??;
+    (first.kind == Kind::Write).then_some((first.volume, first.blocks))
 }
 
 /// Whether the batch continues the log, but does not fit into the journal. Reads only its header.

@@ -1,0 +1,49 @@
+#!/bin/bash
+# Copies three times the journal to two hosts whose disks have a limited bandwidth: to fresh blocks, and
+# then over old data with undo. A database commits meanwhile. No commit may wait for a write-back, the
+# standby must stay, and the lease must not end. All time-outs are the defaults.
+#
+#   limited-disk.sh [MB-PER-SECOND [JOURNAL-MIB]]
+#
+# Without arguments it runs at 40 MB/s with a journal of 64 MiB, on both engines.
+. "$(dirname "$0")/../lib.sh"
+. "$here/queued-disk.sh"
+[ $# != 0 ] || { "$0" 40 && /usr/bin/python3 "$here/sandbox.py" "$0" 40; exit; }
+journal_mib=${2:-64}
+copy_mib=$((3 * journal_mib))
+need mkfs.ext4 /usr/bin/python3
+/usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
+scratch
+
+for n in pbx-a pbx-b; do
+    make_queued_disk "$T/$n.disk" $((4 * copy_mib + 500))M "$1" mkfs.ext4 -q -m 0 -N 1024
+    mount_queued_disk "$T/$n.disk" "$T/$n/disk"
+done
+config=$T/pbx.toml
+port=$(free_ports 3) || exit
+{
+    printf 'resource = "pbx"\n[journal]\nsize = "%sMiB"\n[undo]\nsize = "%sMiB"\n' "$journal_mib" $((copy_mib * 14 / 10))
+    volume_lines db 16MiB
+    volume_lines recordings ${copy_mib}MiB
+    for n in "${names[@]}"; do
+        printf '[[node]]\nname = "%s"\naddress = "127.0.0.1:%s"\n' "$n" $((port++))
+        printf 'data_dir = "%s/%%n/disk/data"\nrun_dir = "%s/%%n/run"\n' "$T" "$T"
+    done
+    echo 'role = "witness"'
+} > "$config"
+for n in "${names[@]}"; do ctl "$n" create > "$T/create.log" 2>&1 || die "create of $n"; done
+for n in "${names[@]}"; do start "$n" && wait_for 30 "$n answers" answers "$n"; done
+promote pbx-a
+wait_for 10 "the standby follows" caught_up pbx-b pbx-a
+ctl pbx-a upgrade > "$T/upgrade.log" 2>&1 < /dev/null || die "upgrade"
+
+logged=$(wc -l < "$T/pbx-a.log") failed=
+for what in "to fresh blocks" "over old data"; do
+    result=$(/usr/bin/python3 "$here/faults/copy_beside_commits.py" "$(uri pbx-a db)" "$(uri pbx-a recordings)" \
+        "$(sysfs_of "$T/pbx-a.disk")" "$(sysfs_of "$T/pbx-b.disk")") || failed=$what
+    say "a copy $what: $result"
+    ctl pbx-a mark "copied-$SECONDS" > "$T/mark.log" 2>&1 || die "mark"
+done
+! tail -n +$((logged + 1)) "$T/pbx-a.log" | grep -iE 'dropped|lease|quorum' || die "the copy has disturbed the cluster"
+wait_for 10 "the standby has everything" caught_up pbx-b pbx-a
+[ -z "$failed" ] || die "the copy $failed has failed, or has delayed a commit"

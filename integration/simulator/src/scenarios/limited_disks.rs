@@ -1,0 +1,177 @@
+//! Commits stay short while a copy, a verification or a resync uses the disks' whole bandwidth.
+
+use replicator::internal::undo::UndoTimes;
+use replicator::view::Membership;
+
+use super::verify::VERIFY;
+use super::*;
+use crate::model::disk_queue::STORE;
+use crate::model::undo::UndoConfig;
+
+const DATABASE: usize = 0;
+const RECORDINGS: usize = 1;
+const MIB_BLOCKS: u64 = 256;
+const JOURNAL_MIB: u64 = 64;
+const COPY_MIB: u64 = 3 * JOURNAL_MIB;
+
+/// The kernel's device has this many requests of this size in flight.
+const DEPTH: usize = 32;
+const REQUEST_BLOCKS: u64 = 32;
+
+const COMMIT_NS_MAX: u64 = 80 * MS;
+
+/// Two hosts in a cloud, with undo and the default memory.
+fn site(mb_per_second: [u64; 2]) -> Cluster {
+    let undo = UndoConfig {
+        bytes: (2 * COPY_MIB) << 20,
+        times: UndoTimes::keeping(86_400_000),
+    };
+    let options = Options {
+        requests_max: 64,
+        shares: [80, 64, 80, 32].map(|mib| mib * MIB_BLOCKS as u32),
+        volumes: vec![64, COPY_MIB * MIB_BLOCKS],
+        journal_bytes: JOURNAL_MIB << 20,
+        disk_ns: 600 * US,
+        net_ns: 500 * US,
+        undo: vec![Some(undo); 2],
+        ..pair()
+    };
+    let mut c = serving(1, options);
+    for (node, rate) in c.nodes.iter_mut().zip(mb_per_second) {
+        node.io.mb_per_second = Some(rate);
+    }
+    c
+}
+
+/// A client that commits, and then pauses for 10 ms.
+#[derive(Default)]
+struct Database {
+    request: Option<u64>,
+    since: u64,
+    longest_ns: u64,
+}
+
+impl Database {
+    /// Runs the cluster for a moment.
+    fn step(&mut self, c: &mut Cluster) {
+        if let Some(request) = self.request {
+            self.longest_ns = self.longest_ns.max(c.now - self.since);
+            if is_done(c, request) {
+                (self.request, self.since) = (None, c.now);
+            }
+        } else if c.now >= self.since + 10 * MS {
+            (self.request, self.since) = (Some(c.write(A, DATABASE, 0, 1)), c.now);
+        }
+        c.run_for(250 * US);
+        assert!(
+            self.longest_ns <= COMMIT_NS_MAX,
+            "a commit waits at {} ms",
+            c.now / MS
+        );
+    }
+}
+
+fn is_done(c: &Cluster, request: u64) -> bool {
+    let outcome = c.clients.outcomes.get(&request);
+    assert!(outcome.is_none_or(|outcome| *outcome == Outcome::Done));
+    outcome.is_some()
+}
+
+/// A client that writes all recordings. It waits for its oldest request, so one that is passed again
+/// and again shows in the rate.
+#[derive(Default)]
+struct Copier {
+    requests: std::collections::VecDeque<u64>,
+    next_block: u64,
+}
+
+impl Copier {
+    /// Returns whether the copy goes on.
+    fn step(&mut self, c: &mut Cluster) -> bool {
+        while self.requests.pop_front_if(|id| is_done(c, *id)).is_some() {}
+        while self.requests.len() < DEPTH && self.next_block < COPY_MIB * MIB_BLOCKS {
+            let request = c.write(A, RECORDINGS, self.next_block, REQUEST_BLOCKS);
+            self.requests.push_back(request);
+            self.next_block += REQUEST_BLOCKS;
+        }
+        !self.requests.is_empty()
+    }
+}
+
+/// Copies beside a database, and returns the rate in MiB/s.
+fn copy(c: &mut Cluster) -> u64 {
+    c.must_write(A, DATABASE, 0, 1);
+    let (began, mut database, mut copier) = (c.now, Database::default(), Copier::default());
+    let standby = c.peer_view(A, B).membership;
+    while copier.step(c) {
+        database.step(c);
+        assert_eq!(c.peer_view(A, B).membership, standby);
+        assert!(c.now < began + 100 * SECOND, "the copy stands still");
+    }
+    let rate = COPY_MIB * SECOND / (c.now - began);
+    println!(
+        "{rate} MiB/s, and commits of up to {} ms",
+        database.longest_ns / MS
+    );
+    c.run_for(2 * WRITE_BACK);
+    rate
+}
+
+#[test]
+fn a_copy_gets_half_of_the_bandwidth_or_a_quarter_over_old_data() {
+    let mut c = site([125; 2]);
+    assert!(copy(&mut c) >= 55);
+    assert!(copy(&mut c) >= 28);
+}
+
+#[test]
+fn the_slowest_disk_sets_the_rate_of_a_copy_and_its_node_stays() {
+    for rates in in_shard([[500, 40], [40, 500], [40, 40]].into_iter()) {
+        let mut c = site(rates);
+        assert!(copy(&mut c) >= 16, "{rates:?}");
+        assert!(copy(&mut c) >= 8, "{rates:?}");
+    }
+}
+
+#[test]
+fn a_resync_and_a_verification_keep_the_queues_of_the_disks_short() {
+    let mut c = site([40; 2]);
+    c.crash(B, KILL);
+    c.must_write(A, DATABASE, 0, 1);
+    copy(&mut c);
+    let run_until = |c: &mut Cluster, has_ended: fn(&Cluster) -> bool| {
+        let (began, mut database) = (c.now, Database::default());
+        while !has_ended(c) {
+            database.step(c);
+            for node in &c.nodes {
+                let queue_ms = node.io.busy_until.saturating_sub(c.now) / MS;
+                assert!(queue_ms <= 60, "node {}: {queue_ms} ms", node.index);
+            }
+            assert!(c.now < began + 200 * SECOND, "the work does not end");
+        }
+    };
+    c.restart(B);
+    run_until(&mut c, |c| c.nodes[B].resync.active);
+    run_until(&mut c, |c| {
+        !c.nodes[B].resync.active && c.peer_view(A, B).membership == Membership::Full
+    });
+    assert_eq!(c.command(A, VERIFY), Ok(()));
+    run_until(&mut c, |c| c.nodes[A].view.verify.last.is_some());
+}
+
+#[test]
+fn a_copy_leaves_room_in_the_journal_for_commits_while_a_store_hangs() {
+    let mut c = site([125; 2]);
+    c.must_write(A, DATABASE, 0, 1);
+    let (end, mut copier) = (c.now + 60 * SECOND, Copier::default());
+    c.nodes[A].io.hung_until[STORE] = end;
+    while c.now + SECOND < end {
+        assert!(copier.step(&mut c));
+        let commit = c.write(A, DATABASE, 0, 1);
+        assert_eq!(c.outcome(commit, COMMIT_NS_MAX), Some(Outcome::Done));
+        c.run_for(200 * MS);
+    }
+    assert!(copier.next_block >= JOURNAL_MIB * MIB_BLOCKS * 3 / 4);
+    let last = *copier.requests.back().expect("the copy waits");
+    assert_eq!(c.outcome(last, 10 * SECOND), Some(Outcome::Done));
+}
