@@ -71,10 +71,10 @@ Exit codes:
 
 /// Runs `replctl` with these arguments, prints any error, and returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
-    if let Some(code) = repl_service::failover::run_helper_if_asked() {
+    let args: Vec<_> = args.into_iter().collect();
+    if let Some(code) = attach::read_if_asked(&args).or_else(failover::run_helper_if_asked) {
         return code;
     }
-    let args: Vec<_> = args.into_iter().collect();
     let cli = match repl_base::ui::help::parse::<Cli>(command(), &args) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {

@@ -496,3 +496,18 @@ fn auto_failover_exits_cleanly_on_hup_int_and_term() {
         assert_eq!(child.wait().expect("it ends").code(), Some(0), "{signal}");
     }
 }
+
+#[test]
+fn the_reader_of_a_probe_copies_one_chunk_and_blames_no_missing_device() {
+    let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let file = dir.path().join("-a b");
+    let read = |chunk| {
+        let output = replctl(&["--read-device", file.to_str().unwrap(), chunk]);
+        (output.status.code(), output.stdout)
+    };
+    assert_eq!(read("0"), (Some(1), Vec::new()));
+    std::fs::write(&file, [vec![1; 32 << 10], vec![2; 4096]].concat()).unwrap();
+    assert_eq!(read("0"), (Some(0), vec![1; 32 << 10]));
+    assert_eq!(read("1"), (Some(0), vec![2; 4096]));
+    assert_eq!(read("18446744073709551615"), (Some(1), Vec::new()));
+}

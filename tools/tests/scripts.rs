@@ -136,3 +136,33 @@ fn a_primary_that_is_cut_off_asks_to_be_fenced_also_when_the_clock_is_set_back()
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stderr}");
 }
+
+#[test]
+fn a_volume_that_blkid_cannot_read_is_not_formatted() {
+    let dir = TempDir::new().expect("a directory");
+    std::fs::write(dir.path().join("pbx.env"), CLEAN).expect("written");
+    for (read, blkid, is_formatted) in [(0, ":", true), (74, ":", false), (0, "echo denied", false)]
+    {
+        let script = format!(
+            "replctl() {{ [ $1 != --read-device ] || return {read}; }}
+             mkfs.ext4() {{ echo made; exit 1; }}; blkid() {{ {blkid} >&2; return 2; }}
+             . pbx/setup"
+        );
+        let output = bash(&script, dir.path());
+        assert_eq!(output.stdout == b"made\n", is_formatted, "{output:?}");
+    }
+}
+
+#[test]
+fn the_agent_unmounts_only_after_an_error_of_the_device() {
+    let dir = TempDir::new().expect("a directory");
+    let script = r#"
+        kept=$1/kept OCF_RESKEY_replctl=reader
+        reader() { return $code; }
+        findmnt() { :; }
+        ocf_log() { :; }
+        umount() { echo $code; }
+        eval "$(sed -n '/^unmount_dead()/,/^}/{s/! -b/! -d/;p}' ocf/nbd)"
+        for code in 0 1 2 74 127 137; do echo "$1" > "$kept"; unmount_dead; done"#;
+    assert_eq!(bash(script, dir.path()).stdout, b"74\n");
+}

@@ -47,7 +47,7 @@ says "repld is not listening at $T/none/nbd.sock"
 say "who can not attach a volume is told why"
 
 mkdir "$T/path"
-for program in nbdfuse losetup setsid dd; do ln -s "$(command -v $program)" "$T/path/"; done
+for program in nbdfuse losetup setsid; do ln -s "$(command -v $program)" "$T/path/"; done
 PATH=$T/path "$bin/replctl" attach --socket "$T/pbx-a/run/nbd.sock" data "$T/disk" 2> "$T/said" && die "attached without fusermount3"
 says "fusermount3 is not found: install the package fuse3"
 [ ! -e "$(kept disk)" ] || die "the refused attach left something behind"
@@ -194,6 +194,8 @@ say "one that is gone is no device, and its process's number may be another one'
 
 does 0 pbx-a attach data "$T/disk"
 mount "$T/disk" "$T/files" && cat "$T/files/text" > /dev/null || die "the file is not there"
+install -D /bin/false "$T/broken/dd"
+PATH=$T/broken:$PATH does 0 pbx-a attach --check data "$T/disk"
 kill9 pbx-b
 kill9 pbx-c
 no_quorum() { ctl pbx-a status | grep -q "NO QUORUM"; }
@@ -207,6 +209,8 @@ does 0 pbx-a attach data "$T/disk"
 say "a device that waits for the majority is attached"
 kill9 pbx-a
 dd if="$T/disk" of=/dev/null bs=4096 count=1 status=none || die "nothing of it is cached: this shows nothing"
+read_fails() { "$bin/replctl" --read-device "$T/disk" 100 > /dev/null; [ $? = 74 ]; }
+wait_for 10 "the reader reports the device's error" read_fails
 does 1 pbx-a attach --check data "$T/disk"
 does 1 pbx-a attach data "$T/disk"
 says "replctl detach $T/disk"

@@ -181,13 +181,12 @@ pub fn wait_until(limit: Duration, is_done: impl FnMut() -> bool) {
 }
 
 /// Each program with its package on Debian and on RHEL.
-const PACKAGES: [(&str, &str, &str); 15] = [
+const PACKAGES: [(&str, &str, &str); 14] = [
     ("nbd-client", "nbd-client", "nbd"),
     ("nbdfuse", "libnbd-bin", "nbdfuse"),
     ("fusermount3", "fuse3", "fuse3"),
     ("losetup", "mount", "util-linux"),
     ("setsid", "util-linux", "util-linux"),
-    ("dd", "coreutils", "coreutils"),
     ("modprobe", "kmod", "kmod"),
     ("resize2fs", "e2fsprogs", "e2fsprogs"),
     ("mkfs.ext4", "e2fsprogs", "e2fsprogs"),
@@ -274,7 +273,7 @@ mod tests {
     #[test]
     fn a_missing_program_names_the_package_on_rhel_only_if_that_differs() {
         assert!(missing("nbdfuse").contains("package libnbd-bin (nbdfuse on RHEL)"));
-        assert!(missing("dd").contains("package coreutils") && !missing("dd").contains("RHEL"));
+        assert!(missing("rsync").contains("package rsync") && !missing("rsync").contains("RHEL"));
         assert_eq!(missing("no-such-program"), "no-such-program is not found");
     }
 

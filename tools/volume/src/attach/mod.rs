@@ -71,6 +71,7 @@ pub use devices::{
 };
 pub use growth::{check_growable, follow_resize};
 pub use holder::{HoldArgs, hold};
+pub use probe::reader::read_if_asked;
 
 const BLOCK_BYTES_DEFAULT: u32 = 4096;
 /// The pause between attempts.

@@ -1,23 +1,23 @@
 //! Tests whether a device answers reads.
 //!
-//! The reads bypass the cache. Each runs in its own `dd` process, because a process that is blocked
-//! on a device cannot be killed, and `replctl` must not hang with it.
+//! The reads bypass the cache. Each runs in its own process, the [`reader`], because a process that
+//! is blocked on a device cannot be killed, and `replctl` must not hang with it.
+
+pub(super) mod reader;
 
 use std::io::Read;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use nbd_server::internal::host::child;
 
 use super::lock::Byte;
+pub(super) use reader::BYTES;
+use reader::DEVICE_FAILED;
 
 /// How long a device may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The size of one read. It is a multiple of every block size, and covers a file system's
-/// superblock.
-pub(super) const BYTES: usize = 32 << 10;
 
 /// The number of offsets that one probe reads.
 const OFFSETS: u64 = 3;
@@ -27,25 +27,25 @@ const OFFSETS: u64 = 3;
 pub(super) enum Answer {
     /// At least one read returned data.
     Data,
-    /// At least one read failed, and none returned data.
+    /// The device failed at least one read, and none returned data.
     Errors,
-    /// No read finished in time. The device's I/O may be suspended.
-    TimedOut,
+    /// No read finished in time. The device's I/O may be suspended, or the readers could not run.
+    Unknown,
 }
 
 /// Probes a device of `bytes` bytes, or the backing file of a loop device.
 pub(super) fn test_reads(path: &Path, bytes: u64) -> Answer {
-    // Each `dd` inherits this lock, so blocked processes do not pile up while a read hangs.
+    // Each reader inherits this lock, so blocked processes do not pile up while a read hangs.
     let Some(Byte(held)) = Byte::try_take(&format!("replctl-probe:{}", path.display())) else {
-        return Answer::TimedOut;
+        return Answer::Unknown;
     };
     let blocks = bytes / BYTES as u64;
     let reads: Vec<Child> = (0..OFFSETS)
         .filter_map(|index| {
             let input = held.as_ref().and_then(|lock| lock.try_clone().ok());
             let input = input.map_or_else(Stdio::null, Stdio::from);
-            let mut dd = read(path, blocks * index / OFFSETS);
-            dd.stdin(input).stdout(Stdio::null()).spawn().ok()
+            let mut read = reader::command(path, blocks * index / OFFSETS);
+            read.stdin(input).stdout(Stdio::null()).spawn().ok()
         })
         .collect();
     answer_of(reads, TIMEOUT)
@@ -54,12 +54,16 @@ pub(super) fn test_reads(path: &Path, bytes: u64) -> Answer {
 /// Waits for the first read that succeeds, and kills the others.
 fn answer_of(reads: Vec<Child>, limit: Duration) -> Answer {
     child::wait_for_all(&reads, limit, || reads.iter().any(child::has_succeeded));
-    let mut answer = Answer::TimedOut;
+    let mut answer = Answer::Unknown;
     for mut read in reads {
         match read.try_wait() {
             Ok(Some(status)) if status.success() => answer = Answer::Data,
             // After a connection breaks, reads in flight can hang forever, while new reads fail.
-            Ok(Some(_)) if answer == Answer::TimedOut => answer = Answer::Errors,
+            Ok(Some(status))
+                if answer == Answer::Unknown && status.code() == Some(DEVICE_FAILED.into()) =>
+            {
+                answer = Answer::Errors
+            }
             Ok(Some(_)) => {}
             // A process that is blocked on the device exits only when its read finishes.
             _ => drop(read.kill()),
@@ -70,13 +74,12 @@ fn answer_of(reads: Vec<Child>, limit: Duration) -> Answer {
 
 /// Reads chunk `number` of a device. Returns `None` if the read fails or times out.
 pub(super) fn read_chunk(path: &Path, number: u64) -> Option<Vec<u8>> {
-    let mut dd = read(path, number);
-    let mut child = dd
+    let mut child = reader::command(path, number)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
         .ok()?;
-    // A chunk fits in the pipe's buffer, so `dd` can exit before its output is read.
+    // A chunk fits in the pipe's buffer, so the reader can exit before its output is read.
     if !child::exits_within(&child, TIMEOUT) {
         // A process that is blocked on the device cannot be waited for.
         let _ = child.kill();
@@ -88,18 +91,12 @@ pub(super) fn read_chunk(path: &Path, number: u64) -> Option<Vec<u8>> {
     status.success().then_some(data)
 }
 
-fn read(path: &Path, number: u64) -> Command {
-    let mut dd = Command::new("dd");
-    dd.arg(format!("if={}", path.display()))
-        .args(["iflag=direct", "count=1", "status=none"])
-        .args([format!("bs={BYTES}"), format!("skip={number}")])
-        .stderr(Stdio::null());
-    dd
-}
-
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
+
     #[test]
     fn one_good_read_counts_and_a_hung_one_does_not_hide_an_error() {
         let answer = |lines: &[&str], limit_ms| {
@@ -110,12 +107,14 @@ mod tests {
             )
         };
         let (hangs, patient) = ("exec sleep 600", 600_000);
-        assert_eq!(answer(&[hangs, "exit 0", "exit 1"], patient), Answer::Data);
-        assert_eq!(answer(&["exit 1", "sleep 0.05"], patient), Answer::Data);
-        assert_eq!(answer(&["exit 1", "exit 1"], patient), Answer::Errors);
-        assert_eq!(answer(&[hangs], 1), Answer::TimedOut);
+        assert_eq!(answer(&[hangs, "exit 0", "exit 74"], patient), Answer::Data);
+        assert_eq!(answer(&["exit 74", "sleep 0.05"], patient), Answer::Data);
+        assert_eq!(answer(&["exit 74", "exit 74"], patient), Answer::Errors);
+        let broken = ["exit 1", "exit 101", "exit 127", "kill -KILL $$"];
+        assert_eq!(answer(&broken, patient), Answer::Unknown);
+        assert_eq!(answer(&[hangs], 1), Answer::Unknown);
 
-        let reads = [hangs, "exit 1"].map(|line| Command::new("sh").args(["-c", line]).spawn());
+        let reads = [hangs, "exit 74"].map(|line| Command::new("sh").args(["-c", line]).spawn());
         let reads = Vec::from(reads.map(Result::unwrap));
         assert!(child::exits_within(
             &reads[1],

@@ -12,8 +12,8 @@ use super::{Method, run};
 /// Refuses unless this host can both attach and detach a device with the given method.
 pub(super) fn require(method: Method, device: &Path) -> Result<(), Failure> {
     let programs: &[&str] = match method {
-        Method::Kernel => &["nbd-client", "dd"],
-        _ => &["nbdfuse", "fusermount3", "losetup", "setsid", "dd"],
+        Method::Kernel => &["nbd-client"],
+        _ => &["nbdfuse", "fusermount3", "losetup", "setsid"],
     };
     let absent = programs.iter().filter(|program| !is_in_path(program));
     let mut problems: Vec<_> = absent.map(|program| missing(program)).collect();

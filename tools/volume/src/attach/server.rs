@@ -43,7 +43,7 @@ pub(super) fn link(state: &State, request: &AttachRequest<'_>) -> Link {
         Answer::Data => Link::Connected,
         Answer::Errors if state.failure().is_none() && fails_reads(request) => Link::Errors,
         Answer::Errors => Link::Lost,
-        Answer::TimedOut => match control::report(state) {
+        Answer::Unknown => match control::report(state) {
             Some(report) if !report.connected => Link::Waiting,
             Some(report) if report.remote => Link::Connected,
             _ if !has_no_clients(request.socket, request.volume) => Link::Connected,

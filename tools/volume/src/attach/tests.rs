@@ -1,4 +1,3 @@
-use super::probe::Answer;
 use super::*;
 
 fn method(device: &str) -> Method {
@@ -55,18 +54,6 @@ fn a_file_belongs_to_the_innermost_mount() {
     for file in ["/run/a/fuse2/volume", "/run/a/fuse/tmp/file", "/image"] {
         assert_eq!(mount(file), None, "{file}");
     }
-}
-
-#[test]
-fn a_probe_distinguishes_a_hang_from_read_errors() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let absent = dir.path().join("absent");
-    assert_eq!(probe::test_reads(&absent, 0), Answer::Errors);
-    // Opening a FIFO without a writer blocks, like a read from a suspended device.
-    let silent = dir.path().join("silent");
-    nix::unistd::mkfifo(&silent, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
-    assert_eq!(probe::test_reads(&silent, 0), Answer::TimedOut);
-    assert_eq!(probe::read_chunk(&silent, 0), None);
 }
 
 #[test]
