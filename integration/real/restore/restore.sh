@@ -132,6 +132,9 @@ say "an interrupted restore continues with other ids, and a rewind undoes it"
 umount "$T"/{ext4,xfs} && debugfs -w -R "clri dir" "$T/ext4.dev" 2> /dev/null && wipefs -qa "$T/xfs.dev" || die "no damage"
 dd if=/dev/zero of="$T/raw.dev" bs=4100K count=1 conv=fsync status=none
 detach_all
+for program in blkid e2fsck; do
+    with_program $program "exit 127" refused "$program .*127" restore --yes --at "$good"
+done
 a restore --yes --at "$good"
 says "ext4 is damaged"
 has_state good

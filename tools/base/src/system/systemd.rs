@@ -53,6 +53,17 @@ pub fn unit_is(question: &str, unit: &str) -> bool {
     ask(&[question, "--quiet"], unit).is_ok()
 }
 
+/// Whether a unit is active, or `systemctl` has failed without an answer.
+pub fn may_be_active(unit: &str) -> bool {
+    let asked = programs::finish(&mut command(&["is-active", "--quiet"], &[unit]), ANSWER);
+    match asked.ok().and_then(|output| output.status.code()) {
+        Some(0) => true,
+        // The unit is inactive, or does not exist.
+        Some(3 | 4) => false,
+        _ => is_present(),
+    }
+}
+
 /// Runs a verb such as `start`. If it waits for a job, only the units' own time-outs limit it: a
 /// database may need long.
 pub fn order(words: &[&str], units: &[impl AsRef<OsStr>]) -> Result<(), Failure> {

@@ -32,6 +32,8 @@ pub struct Watched {
     pub total_bytes: Option<u64>,
     /// All error output of the last run.
     pub errors: String,
+    /// The exit code of the last run, if the program ended by itself.
+    pub code: Option<i32>,
 }
 
 impl Watched {
@@ -46,12 +48,14 @@ impl Watched {
             patience,
             total_bytes: None,
             errors: String::new(),
+            code: None,
         }
     }
 
     /// Returns the program's output. A failure has its last error lines.
     pub fn run(&mut self, stop: Stop<'_>) -> Result<String, Failure> {
         let name = self.name;
+        self.code = None;
         let failed = |error| Failure::Failed(format!("cannot run {name}: {error}"));
         stop()?;
         let text_of = |log| {
@@ -85,6 +89,7 @@ impl Watched {
         bar.inspect(|bar| bar.finish_and_clear());
         stop()?;
         self.errors = text_of(errors)?;
+        self.code = status.code().filter(|_| !is_stalled);
         let how = match status.success() {
             _ if is_stalled => format!("no progress for {} s", self.patience.as_secs()),
             true => return text_of(output),

@@ -7,6 +7,7 @@ use nbd_server::config::Config;
 use nbd_server::internal::protection::{Kind, Query, read_parts, traits_of};
 use repl_base::Failure;
 use repl_base::system::anchor::ForeignLink;
+use repl_base::system::blkid;
 use repl_base::system::paths::below;
 use repl_base::system::tree::cannot;
 use repl_service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
@@ -50,7 +51,8 @@ pub(super) fn describe(
                 .join(&volume.name)
                 .join(repl_service::backups::description::IMAGE);
             // A wiped volume must not count as a good backup, and push out the real ones.
-            repl_base::system::blkid::kind(&image)?.ok_or_else(|| {
+            let kind = blkid::kind(&image)?.filter(|kind| kind != blkid::AMBIGUOUS);
+            kind.ok_or_else(|| {
                 Failure::Failed(format!(
                     "the service's volume {} has no file system: run replctl restore",
                     volume.name

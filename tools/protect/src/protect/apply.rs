@@ -5,7 +5,7 @@ use std::path::Path;
 use nbd_server::internal::admin::Request;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
-use repl_base::system::systemd::unit_is;
+use repl_base::system::systemd::may_be_active;
 
 use super::job::Job;
 use super::step::Change;
@@ -103,7 +103,7 @@ fn enable_now(job: &Job<'_>) -> Result<(), Failure> {
 
 fn resume(job: &Job<'_>, enables: bool, releases: bool) -> Result<(), Failure> {
     // The mounts may belong to an `auto-failover` that a boot has started, or that is stopping.
-    let are_own = job.report().is_none() && !unit_is("is-active", &job.failover_unit);
+    let are_own = job.report().is_none() && !may_be_active(&job.failover_unit);
     let released = (releases && are_own).then(|| volume::release_all(job));
     match enables {
         true => enable_now(job)?,

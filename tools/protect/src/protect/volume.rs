@@ -55,7 +55,7 @@ pub(super) fn mount(
 ) -> Result<bool, Failure> {
     // The lease of a host that has failed with the service is still there.
     let device = attach_afresh(job, mount, job.record.was_supervised)?;
-    if blkid::finds_nothing(&device)? {
+    if blkid::kind(&device)?.is_none() {
         let volume = &mount.volume;
         if job.record.formatting.as_ref() != Some(volume) && !is_blank(job, volume)? {
             return Err(Failure::Failed(format!(

@@ -6,6 +6,7 @@
 
 mod apply;
 mod args;
+mod damage;
 mod destination;
 mod facts;
 mod host;

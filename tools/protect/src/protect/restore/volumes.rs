@@ -26,6 +26,7 @@ use repl_service::failover::manifest::RESTORE_DRAFT as DRAFT;
 use repl_service::systems;
 use repl_volume::attach::Attached;
 
+use super::damage::{Checker, MOUNT_REFUSED};
 use super::facts::{Mounted, User};
 use super::observe::Work;
 use super::plan::checks;
@@ -77,13 +78,19 @@ pub(super) fn disown(job: &Job<'_>, name: &str) -> Result<(), Failure> {
 }
 
 fn run(program: &'static str, words: &[&str], paths: &[&Path]) -> Result<(), Failure> {
+    watched(program, words, paths)
+        .run(&check_interrupt)
+        .map(drop)
+}
+
+fn watched(program: &'static str, words: &[&str], paths: &[&Path]) -> Watched {
     let patience = match program {
         "mount" | "umount" => repl_base::system::programs::CHANGE,
         _ => PATIENCE,
     };
     let mut watched = Watched::new(program, patience);
     watched.command.args(words).args(paths);
-    watched.run(&check_interrupt).map(drop)
+    watched
 }
 
 /// Examines the file system on `point`.
@@ -125,10 +132,10 @@ impl Target {
         }
         // The parent keeps other accounts away from the volume, so its paths cannot change.
         durable::create_dirs(&target.point, 0o700).map_err(cannot("create", &target.point))?;
-        let (checker, options) = match blkid::kind(&target.device)?.as_deref() {
+        let checker = match blkid::kind(&target.device)?.as_deref() {
             None => return Ok(target),
-            Some("ext2" | "ext3" | "ext4") => ("e2fsck", "-fn"),
-            Some("xfs") => ("xfs_repair", "-n"),
+            Some("ext2" | "ext3" | "ext4") => Checker::Ext,
+            Some("xfs") => Checker::Xfs,
             Some(other) => {
                 return Err(Failure::Failed(format!(
                     "the volume {name} holds {other}, but the backup has plain files: erase it with \
@@ -136,30 +143,53 @@ impl Target {
                 )));
             }
         };
-        // The first mount replays the journal.
-        let checked = target
-            .mount()
-            .and_then(|()| run("umount", &[], &[&target.point]));
-        match checked.and_then(|()| run(checker, &[options], &[&target.device])) {
-            Ok(()) => target
+        let damage = target.damage(checker);
+        check_interrupt()?;
+        match damage {
+            Ok(None) => target
                 .mount()
                 .and_then(|()| checks::file_system(volume, &examine(&target.point)?))?,
+            Ok(Some(why)) => say(&format!(
+                "      the file system of {name} is damaged: {why}"
+            )),
             Err(why) => {
-                check_interrupt()?;
-                say(&format!(
-                    "      the file system of {name} is damaged: {why}"
-                ));
+                return Err(Failure::Failed(format!(
+                    "the file system of {name} cannot be checked: {why}. Correct that, and repeat \
+                     the command. To lose its files instead, attach the volume and erase it with wipefs"
+                )));
             }
         }
         Ok(target)
     }
 
-    fn mount(&self) -> Result<(), Failure> {
-        run(
+    /// Returns the checker's report if the file system is damaged. Fails if that is unknown.
+    fn damage(&self, checker: Checker) -> Result<Option<Failure>, Failure> {
+        // The first mount replays the journal.
+        let mut mount = self.mount_command();
+        let refusal = match mount.run(&check_interrupt) {
+            Ok(_) => run("umount", &[], &[&self.point]).map(|()| None)?,
+            Err(why) if mount.code == Some(MOUNT_REFUSED) => Some(why),
+            Err(why) => return Err(why),
+        };
+        let (program, options) = checker.command();
+        let mut check = watched(program, &[options], &[&self.device]);
+        match check.run(&check_interrupt) {
+            Ok(_) => refusal.map_or(Ok(None), Err),
+            Err(why) if checker.has_found_damage(check.code, refusal.is_none()) => Ok(Some(why)),
+            Err(why) => Err(why),
+        }
+    }
+
+    fn mount_command(&self) -> Watched {
+        watched(
             "mount",
             &["-o", "noatime,_netdev"],
             &[&self.device, &self.point],
         )
+    }
+
+    fn mount(&self) -> Result<(), Failure> {
+        self.mount_command().run(&check_interrupt).map(drop)
     }
 
     fn is_mounted(&self) -> bool {
