@@ -91,6 +91,7 @@ put 755 usr/sbin "$programs"/{repld,replctl,repl-fence} tools/reset-when-fenced
 ln -s repl-fence "$tree/usr/sbin/fence_repl"
 put 644 usr/lib/systemd/system tools/systemd/*
 put 755 usr/lib/ocf/resource.d/replicator tools/ocf/*
+put 755 usr/lib/replicator tools/packages/show-stores
 put 755 usr/lib/replicator/pbx tools/pbx/{serve,standby,setup,postgres,phones}
 put 644 usr/lib/replicator/pbx tools/pbx/{settings.sh,programs.sh,kamailio.cfg}
 put 755 usr/lib/replicator/providers tools/providers/*-ip

@@ -18,7 +18,7 @@ check_scripts() {
         shellcheck -x -P SCRIPTDIR:integration/real -S warning "$file" || return 1
     done
     for file in tools/pbx/{serve,standby,setup,postgres,phones} tools/providers/*; do shellcheck -x -P SCRIPTDIR -S warning "$file" || return 1; done
-    shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.postinst tools/packages/witness/postinst
+    shellcheck tools/ocf/* tools/reset-when-fenced tools/packages/debian/replicator.{postinst,prerm} tools/packages/show-stores tools/packages/witness/postinst
 }
 
 # Debian 12 has no ruff, so both linters come from PyPI, into the target directory.

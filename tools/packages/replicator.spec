@@ -31,6 +31,11 @@ if [ "$1" -gt 1 ]; then
     echo 'replicator: running programs are not replaced. Run "replctl check" for the remaining steps of this update.'
 fi
 
+%preun
+if [ "$1" -eq 0 ]; then
+    /usr/lib/replicator/show-stores
+fi
+
 %files
 %license LICENSE-MIT LICENSE-APACHE
 %dir /etc/replicator

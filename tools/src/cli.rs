@@ -232,6 +232,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             when_idle,
             ..
         } => can_stop::can_stop(config, node, Duration::from_secs(wait), announce, when_idle),
+        Verb::HideStores => repl_volume::hiding::follow(config, node),
         Verb::ServePoint(args) => repl_volume::undo::attach::serve(config, node, &args),
         Verb::Backup(args) => repl_protect::backup::run(config, node, &args, &confirm),
         Verb::Restart(args) => crate::verbs::restart::run(config, node, &args),
@@ -263,6 +264,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             }
             create::create(config, node, wipe, contents)?;
             storage::warn_of_sparse_stores(node, &config.volumes);
+            for text in create::copy_on_write::warnings(config, node) {
+                eprintln!("replctl: warning: {text}");
+            }
             Ok(())
         }
         Verb::Invalidate { force, timeout } => {

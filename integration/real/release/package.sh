@@ -49,7 +49,7 @@ deb=$(echo "$packages"/replicator_*.deb)
 if [ -n "$lint" ]; then
     rpm -qp --scripts "$packages"/*.rpm > "$T/scripts"
     grep -q "replctl check" "$T/scripts" || die "the .rpm does not point to replctl check"
-    ! grep -vxE "postinstall scriptlet .*|if . ..1. -gt 1 .; then| *echo '[^']*'|fi|" "$T/scripts" || die "the .rpm does more than that"
+    ! grep -vxE "(postinstall|preuninstall) scriptlet .*|if . ..1. (-gt 1|-eq 0) .; then| */usr/lib/replicator/show-stores| *echo '[^']*'|fi|" "$T/scripts" || die "the .rpm does more than that"
     said=$(lintian --allow-root "$deb" 2>&1) && [ -z "$said" ] || die "lintian: $said"
     say "packages are built, lintian has nothing to say"
 fi
@@ -132,7 +132,10 @@ dpkg-deb --raw-extract "$deb" "$T/next"
 sed -i 's/^Version: .*/Version: 99-1/' "$T/next/DEBIAN/control"
 dpkg-deb -Znone --build "$T/next" "$root/next.deb" > /dev/null || die "dpkg-deb"
 echo "# mine" >> "$root/etc/replicator/example.toml"
+rules=$root/etc/udev/rules.d/63-replicator-stores-pbx.rules
+install -D /dev/null "$rules"
 dpkg --install /next.deb
+[ -e "$rules" ] || die "the upgrade has ended the hiding of the stores"
 [ "$("${inside[@]}" dpkg-query -W -f '${Version}' replicator)" = 99-1 ] || die "it was not upgraded"
 nothing_started "upgrading"
 grep -q "replctl check" "$T/dpkg.log" || die "the upgrade does not point to replctl check"
@@ -143,6 +146,7 @@ say "upgraded: repld goes on"
 
 dpkg --purge replicator
 [ ! -e "$root/usr/sbin/repld" ] || die "it was not removed"
+[ ! -e "$rules" ] || die "the stores stay hidden"
 nothing_started "purging"
 goes_on "purged"
 [ -s "$root/etc/replicator/pbx.toml" ] || die "the purge took a config that is not the package's"

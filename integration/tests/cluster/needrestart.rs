@@ -3,7 +3,12 @@
 use std::path::Path;
 
 /// The shipped units whose restart affects neither the disk nor calls.
-const HARMLESS: [&str; 3] = ["replicator-guard@", "replicator-verify@", "replicator-web@"];
+const HARMLESS: [&str; 4] = [
+    "replicator-guard@",
+    "replicator-hide@",
+    "replicator-verify@",
+    "replicator-web@",
+];
 
 #[test]
 fn every_shipped_unit_is_excluded_from_automatic_restarts_or_known_to_be_harmless() {

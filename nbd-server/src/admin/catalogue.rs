@@ -26,12 +26,12 @@ use crate::config::Config;
 
 /// Defines [`Code`] from pairs of a variant and its name.
 macro_rules! codes {
-    ($($code:ident $name:literal,)*) => {
+    ($($(#[$attribute:meta])* $code:ident $name:literal,)*) => {
         /// The code of a fault that needs an operator.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum Code {
-            $(#[doc = concat!("See `", $name, "` in `docs/reference/messages.md`.")] $code),*
+            $(#[doc = concat!("See `", $name, "` in `docs/reference/messages.md`.")] $(#[$attribute])* $code),*
         }
 
         impl Code {
@@ -166,6 +166,9 @@ codes! {
     LostPackets "lost-packets",
     PartlyEncrypted "partly-encrypted",
     UpdateStep "update-step",
+    /// This variant is no interface.
+    #[doc(hidden)]
+    ExposedStore "exposed-store",
 }
 
 impl Code {

@@ -35,7 +35,7 @@ use super::service::Service;
 use super::sockets::{Door, Sockets};
 use super::space::Space;
 use super::status::StatusBuilder;
-use super::{Listeners, checks, events, notify, runtime};
+use super::{Listeners, checks, events, notify, runtime, store_changes};
 use crate::admin::Report;
 use crate::admin::protocol::Request;
 use crate::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
@@ -260,6 +260,7 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.points).follow_rewinds());
         runtime::spawn(Rc::clone(&self.status).run());
         runtime::spawn(Rc::clone(&self.holds).run());
+        runtime::spawn(store_changes::run(Rc::clone(&self.cx)));
         self.observers.start();
         runtime::spawn(events::run(Rc::clone(&self.cx), report.clone()));
         let peers = Rc::clone(&self.peers);

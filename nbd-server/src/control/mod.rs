@@ -29,6 +29,7 @@
 //! | `status` | builds the status |
 //! | `activity`, `space` | I/O counters and slow writes; the use of mounted volumes |
 //! | `points` | lists the undo points |
+//! | `store_changes` | starts the unit that hides the stores from udev |
 //! | `checks` | the periodic checks of the host |
 //! | `metrics`, `notify`, `events` | metrics, alerts and the event history |
 //!
@@ -63,6 +64,7 @@ mod service;
 mod sockets;
 mod space;
 mod status;
+mod store_changes;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

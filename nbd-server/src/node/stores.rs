@@ -199,7 +199,9 @@ fn foreign_store_advice(
             "{path} is not this node's disk for volume {name}: that disk ({disk}) is missing; attach it and restart repld; {refill}"
         ),
         _ => {
-            format!("{path} does not hold the data that this node wrote to volume {name}; {refill}")
+            format!(
+                "{path} does not hold the data that this node wrote to volume {name}; if it was mounted directly, first save the files that were written there: stop repld, mount it read-only, and copy them; {refill}"
+            )
         }
     }
 }

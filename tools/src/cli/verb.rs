@@ -581,6 +581,9 @@ pub(super) enum Verb {
     /// The holder of a device, which attach starts
     #[command(hide = true)]
     Hold(HoldArgs),
+    /// The update of udev's rules, which replicator-hide@.service starts
+    #[command(hide = true)]
+    HideStores,
     /// The server of a point, which attach --at starts
     #[command(hide = true)]
     ServePoint(repl_volume::undo::attach::ServeArgs),

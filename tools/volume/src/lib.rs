@@ -1,4 +1,4 @@
-//! Creates, attaches and mounts volumes, and reads their undo points.
+//! Creates, attaches and mounts volumes, hides their stores, and reads their undo points.
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
@@ -9,5 +9,6 @@ extern crate repl_base;
 
 pub mod attach;
 pub mod create;
+pub mod hiding;
 pub mod mount;
 pub mod undo;

@@ -170,8 +170,8 @@ pub enum ClaimError {
     )]
     Twice(PathBuf),
     /// The device is mounted, is part of another device, or is open exclusively elsewhere.
-    #[error("{} is in use, mounted or part of another device; release it, or set another device \
-         in the config", .0.display())]
+    #[error("{} is in use, mounted or part of another device; first save any files that were \
+         written to it directly, then release it, or set another device in the config", .0.display())]
     DeviceBusy(PathBuf),
     /// A writable loop device is attached to the file or device.
     #[error("{0}: run {remedy}", remedy = .0.remedy())]

@@ -229,6 +229,7 @@ fn of_state(
             let follows = primary.is_some_and(|primary| cluster.rift(primary, name).is_none());
             cause(Code::WrongStore, Urgency::Absence)
                 .with([
+                    manual("if the store itself was mounted, first save your files from a read-only mount of it"),
                     manual("put the original disk back, or set `store` to its new path"),
                     repairs::restart(node),
                 ])

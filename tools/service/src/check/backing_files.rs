@@ -42,6 +42,8 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
         }
     };
     findings.extend(data_dir(config, node, created));
+    let copying = create::copy_on_write::warnings(config, node).into_iter();
+    findings.extend(copying.map(|text| warning("data_dir", Code::FileSystem, text)));
     findings.push(run_dir(node));
     if is_data_node(node) {
         findings.extend(check_configured_volumes(config, node));
@@ -299,7 +301,7 @@ fn refused(setting: &str, dir: &Path, error: &io::Error) -> String {
     let (why, remedy) = match errno {
         Errno::EINVAL => (
             "its file system does not support O_DIRECT".to_owned(),
-            "put it on ext4, XFS, btrfs or a block device (tmpfs works from Linux 6.6)",
+            "put it on ext4, XFS or a block device (tmpfs works from Linux 6.6)",
         ),
         Errno::EROFS => (
             "it is read-only".to_owned(),

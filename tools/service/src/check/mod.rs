@@ -10,6 +10,8 @@ mod call_loss;
 mod cluster;
 mod contents;
 mod encryption;
+mod exposure;
+mod fstab;
 mod host;
 mod peers;
 mod platform;
@@ -131,13 +133,17 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
         ),
     )];
     findings.extend(tls::check(config, node));
-    let mut adoption = None;
+    let (mut adoption, mut hiding) = (None, None);
     // A test write to a hung disk would never return.
     if !report
         .as_ref()
         .is_some_and(|report| report.has(Code::DiskHangs))
     {
         findings.extend(start::check(config, node, daemon.as_ref()));
+        // The advice to save a mounted store's files must precede that for its repair.
+        let (lines, step) = exposure::check(config, node, report.as_ref());
+        findings.extend(lines);
+        hiding = step;
         findings.extend(check_this_host(
             &start::as_created(config, node),
             node,
@@ -165,6 +171,7 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     });
     findings.extend(cluster::check(config, node, &replies, &findings));
     let mut steps = update::steps(config, node, report.as_ref(), &replies);
+    steps.extend(hiding);
     steps.extend(adoption);
 
     let is_terminal = std::io::stdout().is_terminal();

@@ -4,6 +4,7 @@
 //! Each module observes in its function `steps`, and decides in functions without I/O.
 
 mod copies;
+pub(super) mod hiding;
 mod pacemaker;
 mod programs;
 mod restarts;

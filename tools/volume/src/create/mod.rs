@@ -6,6 +6,7 @@
 //! be waiting for that lock.
 
 mod backing_file;
+pub mod copy_on_write;
 mod drbd;
 mod format;
 mod image;
@@ -27,6 +28,7 @@ use repl_base::procedure::rollback::Rollback;
 use replicator::meta::superblock::META_BYTES;
 use replicator::store::sums;
 
+use crate::hiding;
 use backing_file::BackingFile;
 pub use drbd::{refuse_drbd_metadata, refuse_stale};
 pub use owners::refuse_foreign;
@@ -114,7 +116,10 @@ pub fn create(
     wipe: bool,
     contents: Contents,
 ) -> Result<(), CreateError> {
-    format_node(config, node, wipe, contents, None)
+    format_node(config, node, wipe, contents, None)?;
+    hiding::begin(config, node);
+    hiding::warn(config, node);
+    Ok(())
 }
 
 /// Like [`create`], for stores that DRBD has used. The caller has compared the volumes' sizes with
@@ -127,7 +132,14 @@ pub fn take_over(
     release: &dyn Fn() -> io::Result<()>,
 ) -> Result<(), CreateError> {
     assert!(contents != Contents::Zeroed, "the stores keep their data");
-    format_node(config, node, wipe, contents, Some(release))
+    // Once DRBD's metadata is gone, udev would see the contents.
+    let release = || {
+        hiding::begin(config, node);
+        release()
+    };
+    format_node(config, node, wipe, contents, Some(&release))?;
+    hiding::warn(config, node);
+    Ok(())
 }
 
 /// Runs the checks of [`take_over`] that need no store, so that DRBD may still use the stores.

@@ -1,0 +1,257 @@
+//! Finds the lines of `/etc/fstab` that would mount a store, or make a boot wait for a volume.
+
+use std::path::{Path, PathBuf};
+
+use nbd_server::admin::{Report, Role, Suspended};
+use nbd_server::config::{Config, Node, Volume};
+use nbd_server::internal::host::mount_table::unescape;
+use repl_base::Failure;
+use repl_base::nodes::on_disk;
+use repl_base::system::mounts;
+use repl_base::system::paths::{real, settings_text};
+use repl_volume::attach;
+use repl_volume::hiding::{Contents, Devices, Survey, link_of_tag};
+
+/// With one of these options, a missing device does not lead to the emergency shell.
+const OPTIONAL: [&str; 4] = ["noauto", "nofail", "_netdev", "x-systemd.automount"];
+
+/// One line of the table.
+#[derive(Debug)]
+struct Entry {
+    number: usize,
+    /// The first two fields, as they are written.
+    shown: String,
+    /// The device. A tag is replaced by its link.
+    source: PathBuf,
+    /// `mount` scans all disks for a tag whose link is missing.
+    is_tag: bool,
+    is_required: bool,
+}
+
+fn parse(table: &str) -> Vec<Entry> {
+    let entry = |(number, line): (usize, &str)| {
+        let line = line.trim_start_matches('\u{feff}').trim_start();
+        let mut fields = line.split_ascii_whitespace();
+        let (source, point) = (
+            fields.next().filter(|_| !line.starts_with('#'))?,
+            fields.next()?,
+        );
+        let mut options = fields.nth(1).unwrap_or_default().split(',');
+        let plain = unescape(source);
+        let link = plain
+            .to_string_lossy()
+            .split_once('=')
+            .and_then(|(tag, value)| {
+                let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+                link_of_tag(tag, unquoted('"').or(unquoted('\'')).unwrap_or(value))
+            });
+        Some(Entry {
+            number,
+            shown: format!("{source} {point}"),
+            is_tag: link.is_some(),
+            source: Some(link.unwrap_or(plain)).filter(|path| path.is_absolute())?,
+            is_required: !options.any(|option| OPTIONAL.contains(&option)),
+        })
+    };
+    (1..).zip(table.lines()).filter_map(entry).collect()
+}
+
+/// The names by which a line can reach one volume.
+#[derive(Debug, Default)]
+struct Names {
+    volume: String,
+    /// The store, and the partitions inside it.
+    store: Vec<PathBuf>,
+    /// The attached device, and the devices that are built on it.
+    attached: Vec<PathBuf>,
+    /// The links for the UUIDs and labels of the contents.
+    links: Vec<PathBuf>,
+    /// Whether a scan of the disks finds the store.
+    is_device: bool,
+    is_hidden: bool,
+}
+
+pub(super) fn warnings(
+    config: &Config,
+    node: &Node,
+    report: Option<&Report>,
+    survey: &Survey,
+) -> Result<Vec<String>, Failure> {
+    let entries = parse(&settings_text("/etc/fstab"));
+    if entries.is_empty() {
+        return Ok(Vec::new());
+    }
+    let all = observe(config, node, report, survey)?;
+    let (table, nbdtab) = (mounts::table(), settings_text("/etc/nbdtab"));
+    let warning = |entry: &Entry| judge(entry, &mounts::real(&table, &entry.source), &all, &nbdtab);
+    Ok(entries.iter().filter_map(warning).collect())
+}
+
+fn observe(
+    config: &Config,
+    node: &Node,
+    report: Option<&Report>,
+    survey: &Survey,
+) -> Result<Vec<Names>, Failure> {
+    let serves =
+        report.is_some_and(|own| own.role == Role::Primary && own.suspended == Suspended::No);
+    let attached = attach::attached(node);
+    let devices = match attached.is_empty() {
+        true => Devices::default(),
+        false => Devices::read()?,
+    };
+    // Other checks report a store or a device that cannot be read.
+    let links_of = |path: &Path| Contents::of(path).unwrap_or_default().links;
+    let names_of = |volume: &str| {
+        let mut names = Names {
+            volume: volume.to_owned(),
+            ..Names::default()
+        };
+        let file = real(&node.store_path(&Volume::named(volume, 0)));
+        if let Some(store) = survey.stores.iter().find(|store| store.volume == volume) {
+            (names.is_device, names.is_hidden) = (true, store.is_hidden);
+            for contents in &store.contents {
+                names.store.push(contents.path.clone());
+                names.links.extend_from_slice(&contents.links);
+            }
+        } else if file.is_file() {
+            (names.links, names.store) = (links_of(&file), vec![file]);
+        }
+        for own in attached.iter().filter(|own| own.volume == volume) {
+            let path = real(own.device.as_ref());
+            // The store lacks a new file system until the journal is applied.
+            if serves && attach::works(own.device.as_ref()) {
+                names.links.extend(links_of(&path));
+            }
+            let stack = devices
+                .at(&path)
+                .into_iter()
+                .flat_map(|device| devices.stack(device));
+            names
+                .attached
+                .extend(stack.map(|device| device.node().to_owned()));
+            names.attached.push(path);
+        }
+        names
+    };
+    let volumes = on_disk::volumes(config, node);
+    Ok(volumes
+        .iter()
+        .map(|(_, volume)| names_of(&volume.name))
+        .collect())
+}
+
+/// `target` is the entry's source with its links resolved.
+fn judge(entry: &Entry, target: &PathBuf, all: &[Names], nbdtab: &str) -> Option<String> {
+    let line = format!("line {} of /etc/fstab ({})", entry.number, entry.shown);
+    // Another disk may have the same label, and then has the link.
+    let is_inside = |names: &Names| {
+        names.links.contains(&entry.source)
+            && (*target == entry.source || names.attached.contains(target))
+    };
+    let reaches_store = |names: &&Names| {
+        names.store.contains(target)
+            || names.is_device
+                && match names.is_hidden {
+                    true => entry.is_tag && is_inside(names),
+                    false => names.links.contains(&entry.source),
+                }
+    };
+    if let Some(names) = all.iter().find(reaches_store) {
+        let boot = if entry.is_required {
+            ", or stop the boot"
+        } else {
+            ""
+        };
+        return Some(format!(
+            "{line} can mount the store of volume {} without replication{boot}: name the device of \
+             replctl attach there, such as /dev/nbd0, with the options noauto,_netdev",
+            names.volume
+        ));
+    }
+    let is_volume = all
+        .iter()
+        .any(|names| names.attached.contains(target) || is_inside(names));
+    (entry.is_required && (is_volume || is_unlisted_nbd(target, nbdtab))).then(|| {
+        format!(
+            "{line} stops the next boot, because its device exists only after replctl attach: add \
+             the options noauto,_netdev"
+        )
+    })
+}
+
+/// Whether this is an NBD device that `nbd-client` does not connect at boot.
+fn is_unlisted_nbd(device: &Path, nbdtab: &str) -> bool {
+    let name = device.to_string_lossy();
+    let number = name
+        .strip_prefix("/dev/nbd")
+        .and_then(|rest| rest.split('p').next());
+    let mut listed = nbdtab
+        .lines()
+        .filter_map(|line| line.split_whitespace().next());
+    number.is_some_and(|n| {
+        n.parse::<u32>().is_ok() && !listed.any(|name| name.strip_prefix("nbd") == Some(n))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_the_same_however_it_was_typed_and_saved() {
+        for line in [
+            "LABEL=a\\040b/ü /srv ext4 ro,nofail",
+            "\u{feff}LABEL=\"a\\040b/ü\"\t/srv ext4 nofail\r\n",
+            " # LABEL=x /old\r\n\r\nproc /proc\nword\n  LABEL='a\\040b/ü' /srv ext4 noauto 0 2",
+            "/dev/disk/by-label/a\\x20b\\x2fü /srv ext4 _netdev",
+        ] {
+            let [entry] = &parse(line)[..] else {
+                panic!("{line}")
+            };
+            assert_eq!(entry.source, Path::new("/dev/disk/by-label/a\\x20b\\x2fü"));
+            assert!(
+                !entry.is_required && entry.number == line.lines().count(),
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_line_is_named_if_it_reaches_the_store_or_needs_the_volume_at_boot() {
+        const LINK: &str = "/dev/disk/by-uuid/1";
+        // The results are for a file, an exposed device and a hidden device: Store, Boot or none.
+        for (source, options, target, expected) in [
+            ("UUID=1", "defaults", "/dev/nbd0", "BSS"),
+            ("UUID=1", "noauto", LINK, "-SS"),
+            ("UUID=1", "defaults", "/dev/other", "-S-"),
+            ("UUID=2", "defaults", "/dev/disk/by-uuid/2", "---"),
+            (LINK, "", LINK, "BSB"),
+            (LINK, "noauto", "/dev/nbd0", "-S-"),
+            ("/link", "noauto", "/store", "SSS"),
+            ("/dev/vg/lv", "defaults", "/dev/dm-1", "BBB"),
+            ("/dev/nbd1p2", "defaults", "/dev/nbd1p2", "BBB"),
+            ("/dev/nbd0", "noauto,_netdev", "/dev/nbd0", "---"),
+            ("/dev/nbd12", "defaults", "/dev/nbd12", "---"),
+        ] {
+            let entry = &parse(&format!("{source} /srv ext4 {options}"))[0];
+            let result = |(is_device, is_hidden)| {
+                let names = Names {
+                    volume: "db".into(),
+                    store: vec!["/store".into()],
+                    attached: vec!["/dev/nbd0".into(), "/dev/dm-1".into()],
+                    links: vec![LINK.into()],
+                    is_device,
+                    is_hidden,
+                };
+                match judge(entry, &target.into(), &[names], "nbd12 server export") {
+                    Some(text) if text.contains("the store") => 'S',
+                    Some(_) => 'B',
+                    None => '-',
+                }
+            };
+            let found = [(false, false), (true, false), (true, true)].map(result);
+            assert_eq!(String::from_iter(found), expected, "{source} {options}");
+        }
+    }
+}

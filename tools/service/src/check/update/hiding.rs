@@ -1,0 +1,135 @@
+//! The step that hides the stores of an older version from udev.
+
+use nbd_server::admin::Report;
+use nbd_server::config::Config;
+use nbd_server::shell::quoted;
+use repl_base::system::systemd;
+use repl_base::ui::help::MANUAL_DIR;
+use repl_volume::hiding::{self, Survey};
+
+use crate::update_step::Step;
+
+#[derive(Clone, Copy)]
+struct Facts {
+    /// Whether a store that could be hidden is not.
+    is_exposed: bool,
+    has_stale_rule: bool,
+    /// Whether `repld` runs, and has recognized all its stores.
+    is_recognized: bool,
+    /// Whether the unit of `repld` starts the path unit at each boot.
+    has_units: bool,
+    is_watching: bool,
+}
+
+pub(in crate::check) fn step(
+    config: &Config,
+    report: Option<&Report>,
+    survey: &Survey,
+) -> Option<Step> {
+    let named = || survey.stores.iter().filter(|store| store.has_name);
+    let unit =
+        hiding::unit(config).filter(|_| named().next().is_some() || survey.has_stale_rule)?;
+    let path = format!("{unit}.path");
+    let show = |names, unit: &str| systemd::ask(&["show", "--property", names], unit).ok();
+    let wants = show("Wants", &systemd::repld_unit(config)?)?;
+    let state = show("LoadState,ActiveState", &path)?;
+    let facts = Facts {
+        is_exposed: named().any(|store| !store.is_hidden),
+        has_stale_rule: survey.has_stale_rule,
+        is_recognized: report.is_some_and(|own| own.strange_stores == Some(false)),
+        has_units: wants.contains(&path)
+            && systemd::property(&state, "LoadState=") == Some("loaded"),
+        is_watching: systemd::property(&state, "ActiveState=") == Some("active"),
+    };
+    decide(&unit, facts)
+}
+
+fn decide(unit: &str, facts: Facts) -> Option<Step> {
+    let text = if facts.is_exposed {
+        "the stores are not hidden from udev, so a boot can mount them without replication"
+    } else if facts.has_stale_rule {
+        "the disk of a removed volume is still hidden from udev"
+    } else if !facts.has_units || facts.is_recognized && !facts.is_watching {
+        "udev's rules do not follow changes of the stores"
+    } else {
+        return None;
+    };
+    Some(if !facts.has_units {
+        Step::by_hand(format!(
+            "{text}: install this version's units, or remove older copies as in \
+             {MANUAL_DIR}/reference/packages.md, and run systemctl daemon-reload"
+        ))
+    } else if facts.is_recognized {
+        Step::run(
+            text,
+            format!("systemctl start {0}.path {0}.service", quoted(unit)),
+        )
+    } else {
+        Step::by_hand(format!(
+            "{text}. If a store was mounted, first save its files as in replctl explain \
+             exposed-store. Then start repld on its own disks"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_is_offered_only_when_it_can_work() {
+        let done = Facts {
+            is_exposed: false,
+            has_stale_rule: false,
+            is_recognized: true,
+            has_units: true,
+            is_watching: true,
+        };
+        let exposed = Facts {
+            is_exposed: true,
+            ..done
+        };
+        let unwatched = Facts {
+            is_watching: false,
+            ..done
+        };
+        for (facts, has_command) in [
+            (done, None),
+            (exposed, Some(true)),
+            (unwatched, Some(true)),
+            (
+                Facts {
+                    has_stale_rule: true,
+                    ..done
+                },
+                Some(true),
+            ),
+            (
+                Facts {
+                    is_recognized: false,
+                    ..unwatched
+                },
+                None,
+            ),
+            (
+                Facts {
+                    is_recognized: false,
+                    ..exposed
+                },
+                Some(false),
+            ),
+            (
+                Facts {
+                    has_units: false,
+                    ..done
+                },
+                Some(false),
+            ),
+        ] {
+            assert_eq!(
+                decide("u", facts).map(|step| step.command.is_some()),
+                has_command
+            );
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Hides the contents of stores on block devices from udev.
+//!
+//! A store is a raw image, so udev would take it for the file system or the LVM volume inside it.
+//! One file of [`rules`] for each resource prevents that from the boot on, without any program of
+//! ours. A rule names its disk by an [`identity`] that survives a renaming.
+//!
+//! A path in the config may lead to another disk after a reboot. So a rule is made only for a disk
+//! that `create` has just taken, or that the running `repld` has recognized and holds.
+
+mod contents;
+mod devices;
+mod identity;
+mod links;
+mod plan;
+mod rules;
+mod scanners;
+mod survey;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use nbd_server::admin::client::{Client, ClientError, status_of};
+use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
+use nbd_server::internal::host::{durable, lock_file};
+use nbd_server::running;
+use repl_base::Failure;
+use repl_base::system::paths::{paths_in, real};
+use repl_base::system::tree::cannot;
+use repl_base::system::{processes, programs};
+
+pub use contents::Contents;
+pub use devices::{Device, Devices};
+pub use links::link_of_tag;
+use plan::{Place, Plan};
+pub use survey::{Store, Survey};
+
+const LOCK: &str = "/run/replicator-hide.lock";
+/// How long `udevadm` may take. A disk that hangs delays its events.
+const UDEVADM_LIMIT: Duration = Duration::from_secs(30);
+
+/// Returns the name of the units that follow this config's stores, without its suffix. A config
+/// outside the units' directory is a trial, which must not change the host.
+pub fn unit(config: &Config) -> Option<String> {
+    let file = std::path::absolute(&config.file).ok()?;
+    let has_units = file.parent() == Path::new(DEFAULT_FILE).parent();
+    let instance = file.file_stem().filter(|_| has_units)?;
+    Some(format!("replicator-hide@{}", instance.display()))
+}
+
+/// Hides the stores that this process has taken for a new node. A failure is only a warning,
+/// because each start of `repld` repeats the attempt.
+pub fn begin(config: &Config, node: &Node) {
+    let volumes = config
+        .volumes
+        .iter()
+        .filter(|_| node.role == NodeRole::Data);
+    let places = volumes.map(|v| (v.name.clone(), Place::of(&node.store_path(v))));
+    let places = Vec::from_iter(places);
+    if !has_work(config, &places) {
+        return;
+    }
+    if let Err(why) = update(config, || Ok(Some(places))) {
+        eprintln!(
+            "replctl: warning: the stores are not hidden from udev: {why}; run replctl check"
+        );
+    }
+}
+
+/// Prints the ways in which this host can still use the stores of a new node.
+pub fn warn(config: &Config, node: &Node) {
+    // `begin` has reported an error of udev.
+    let survey = Survey::of(config, node).into_iter();
+    for text in survey.flat_map(|survey| survey.warnings(config)) {
+        eprintln!("replctl: warning: {text}");
+    }
+}
+
+/// Ends the hiding of all stores. A failure is only a warning, because DRBD works on hidden disks.
+pub fn end(config: &Config) {
+    if let Err(why) = update(config, || Ok(Some(Vec::new()))) {
+        eprintln!(
+            "replctl: warning: the disks are still hidden from udev: {why}; run rm -f {} && udevadm \
+             control --reload && udevadm trigger -s block",
+            rules::file(&config.resource).display()
+        );
+    }
+}
+
+/// Makes the rules match the stores of the running `repld`. Without it, the rules stay.
+pub fn follow(config: &Config, node: &Node) -> Result<(), Failure> {
+    update(config, || places_in_use(config, node))
+}
+
+fn places_in_use(config: &Config, node: &Node) -> Result<Option<Vec<(String, Place)>>, Failure> {
+    let client = match Client::connect_to(node) {
+        Err(ClientError::Absent { .. }) => return Ok(None),
+        client => client?,
+    };
+    let pid = client
+        .process()
+        .map_err(|why| Failure::Failed(format!("cannot find the process of repld: {why}")))?;
+    let status = status_of(node)?;
+    // A daemon that is still starting lists no volumes. It announces them later.
+    let Some(has_foreign) = status.strange_stores else {
+        return Ok(None);
+    };
+    let accepted = running::published(pid, &config.file, &node.name);
+    let (_, node) = accepted.as_ref().unwrap_or(config).node(&node.name)?;
+    let open = paths_in(processes::dir(pid).join("fd")).filter_map(|fd| fd.read_link().ok());
+    let open = Vec::from_iter(open);
+    let place = |path: PathBuf| match !has_foreign && open.contains(&real(&path)) {
+        true => Place::of(&path),
+        false => Place::Unknown,
+    };
+    let store = |name: &str| node.store_path(&Volume::named(name, 0));
+    let places = status
+        .volumes
+        .iter()
+        .map(|v| (v.name.clone(), place(store(&v.name))));
+    Ok(Some(places.collect()))
+}
+
+/// A node whose stores have always been files needs neither udev nor root.
+fn has_work(config: &Config, places: &[(String, Place)]) -> bool {
+    let has_device = places
+        .iter()
+        .any(|(_, place)| matches!(place, Place::Device { .. }));
+    has_device || rules::file(&config.resource).exists()
+}
+
+/// `observe` returns all volumes with the places of their stores, or `None` if they are unknown.
+fn update(
+    config: &Config,
+    observe: impl FnOnce() -> Result<Option<Vec<(String, Place)>>, Failure>,
+) -> Result<(), Failure> {
+    if unit(config).is_none() || !devices::has_udev() {
+        return Ok(());
+    }
+    // Without the lock, the unit could restore the rules that a command has just removed.
+    let lock = Path::new(LOCK);
+    let held = lock_file::open(lock).and_then(|file| file.lock().map(|()| file));
+    let _held = held.map_err(cannot("lock", lock))?;
+    let Some(places) = observe()?.filter(|places| has_work(config, places)) else {
+        return Ok(());
+    };
+    let file = rules::file(&config.resource);
+    // A device that has just appeared has no properties yet. The plan refuses it if this wait fails.
+    let _ = udevadm(&["settle", "--timeout=5"], &[]);
+    let plan = Plan::new(
+        &config.resource,
+        &rules::read(&file)?,
+        &places,
+        &Devices::read()?,
+    );
+    apply(&file, &plan.map_err(Failure::Failed)?)
+}
+
+fn apply(file: &Path, plan: &Plan) -> Result<(), Failure> {
+    match plan.text.as_deref() {
+        None if plan.events.is_empty() => return Ok(()),
+        None => {}
+        Some("") => durable::remove(file).map_err(cannot("remove", file))?,
+        Some(text) => durable::create_dirs(rules::DIR.as_ref(), 0o755)
+            .and_then(|()| durable::write(file, text.as_bytes(), 0o644, true))
+            .map_err(cannot("write", file))?,
+    }
+    if let Some(initramfs) = scanners::Initramfs::find(file).filter(|_| plan.releases_disk) {
+        let command = initramfs.command();
+        eprintln!("replctl: the initramfs may still hide a former store: run {command}");
+    }
+    udevadm(&["control", "--reload"], &[])?;
+    // Without a device, the command would affect all of them.
+    if !plan.events.is_empty() {
+        udevadm(&["trigger", "--action=change", "--settle"], &plan.events)?;
+    }
+    Ok(())
+}
+
+fn udevadm(words: &[&str], devices: &[PathBuf]) -> Result<String, Failure> {
+    programs::output(
+        Command::new("udevadm").args(words).args(devices),
+        UDEVADM_LIMIT,
+    )
+}

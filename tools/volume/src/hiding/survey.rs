@@ -1,0 +1,245 @@
+//! Finds the ways in which this host can still use a store on a block device.
+
+use std::path::PathBuf;
+
+use nbd_server::config::{Config, Node, NodeRole, Volume};
+use repl_base::Failure;
+use repl_base::nodes::on_disk;
+use repl_base::system::mounts;
+use repl_base::system::paths::real;
+
+use super::contents::Contents;
+use super::devices::{self, Device, Devices};
+use super::identity::{self, GIVEN_NAME, Identity};
+use super::links;
+use super::rules::{self, Entry, MARK};
+use super::scanners::Scanners;
+
+/// The file for the admin's names. It sorts before the rules that use them.
+const NAMES_FILE: &str = "/etc/udev/rules.d/62-disk-names.rules";
+
+/// A store on a block device.
+#[derive(Debug, Default)]
+pub struct Store {
+    pub volume: String,
+    /// The kernel's name of the device.
+    pub path: PathBuf,
+    pub is_hidden: bool,
+    /// Whether a rule can name the device.
+    pub has_name: bool,
+    /// The contents of the device, and of each partition inside it.
+    pub contents: Vec<Contents>,
+    /// The places where the host has mounted those contents.
+    pub mount_points: Vec<PathBuf>,
+    /// A link in the config's path that udev derives from the contents.
+    inner_link: Option<PathBuf>,
+    /// `None` on a host without udev.
+    device: Option<Device>,
+    /// Whether `kpartx` has made devices from a partition table inside a multipath store.
+    has_mapped_partitions: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Survey {
+    pub stores: Vec<Store>,
+    /// Whether the rules hide the disk of a volume that was removed.
+    pub has_stale_rule: bool,
+}
+
+impl Survey {
+    pub fn of(config: &Config, node: &Node) -> Result<Self, Failure> {
+        let entries = match super::unit(config) {
+            Some(_) => rules::entries(&rules::read(&rules::file(&config.resource))?),
+            None => Vec::new(),
+        };
+        let volumes = on_disk::volumes(config, node);
+        let names = volumes.iter().map(|(_, volume)| volume.name.as_str());
+        let mut paths =
+            Vec::from_iter(names.map(|name| (name, node.store_path(&Volume::named(name, 0)))));
+        paths.retain(|(_, path)| node.role == NodeRole::Data && devices::number_at(path).is_some());
+        let all = match paths.is_empty() {
+            true => Devices::default(),
+            false => Devices::read()?,
+        };
+        let store = |(volume, path)| Store::observe(volume, path, &entries, &all);
+        Ok(Self {
+            stores: paths.into_iter().map(store).collect::<Result<_, _>>()?,
+            has_stale_rule: entries
+                .iter()
+                .any(|entry| volumes.find(&entry.volume).is_none()),
+        })
+    }
+
+    /// Returns the faults that only the admin can correct, each with its remedy.
+    pub fn warnings(&self, config: &Config) -> Vec<String> {
+        let all = Vec::from_iter(self.stores.iter().flat_map(|store| &store.contents));
+        let scanners = Scanners::observe(&all, &rules::file(&config.resource));
+        let unit = super::unit(config);
+        Vec::from_iter(
+            self.stores
+                .iter()
+                .flat_map(|store| store.warnings(unit.as_deref(), &scanners)),
+        )
+    }
+}
+
+impl Store {
+    fn observe(
+        volume: &str,
+        path: PathBuf,
+        entries: &[Entry],
+        all: &Devices,
+    ) -> Result<Self, Failure> {
+        // After a renaming, the rule knows the disk better than the config does.
+        let entry = entries.iter().find(|entry| entry.volume == volume);
+        let recorded = entry.and_then(|entry| all.0.iter().find(|d| entry.disk.matches(d)));
+        let device = recorded.or_else(|| all.at(&path));
+        let nodes = |devices: &[&Device]| match device {
+            Some(_) => Vec::from_iter(devices.iter().map(|d| d.node().to_owned())),
+            None => vec![real(&path)],
+        };
+        let parts = nodes(&device.map(|d| all.with_partitions(d)).unwrap_or_default());
+        let stack = device.map(|d| all.stack(d)).unwrap_or_default();
+        let (mut mounted, sources) = (mounts::table(), nodes(&stack));
+        mounted.retain(|m| m.source.starts_with("/dev") && sources.contains(&real(&m.source)));
+        let is_mapped = |d: &&Device| d.property("DM_UUID").starts_with("part");
+        Ok(Self {
+            volume: volume.to_owned(),
+            path: parts[0].clone(),
+            is_hidden: recorded.is_some_and(|d| !d.property(MARK).is_empty()),
+            has_name: device.is_some_and(|d| Identity::of(d, all).is_some()),
+            contents: parts
+                .iter()
+                .map(|part| Contents::of(part))
+                .collect::<Result<_, _>>()?,
+            mount_points: mounted.into_iter().map(|mount| mount.point).collect(),
+            inner_link: links::chain(&path)
+                .into_iter()
+                .find(|link| links::is_of_contents(&link.to_string_lossy())),
+            device: device.cloned(),
+            has_mapped_partitions: stack.iter().skip(1).any(is_mapped),
+        })
+    }
+
+    /// Names the store at the start of a sentence.
+    pub fn subject(&self) -> String {
+        format!(
+            "{}, the store of volume {},",
+            self.path.display(),
+            self.volume
+        )
+    }
+
+    fn warnings(&self, unit: Option<&str>, scanners: &Scanners) -> Vec<String> {
+        let mut faults = Vec::from_iter(
+            self.device
+                .as_ref()
+                .and_then(|device| self.obstacle(device, unit)),
+        );
+        if let Some(link) = &self.inner_link {
+            let names = self.device.iter().flat_map(Device::links);
+            let lasting =
+                names.filter(|name| name.contains("/by-id/") && !links::is_of_contents(name));
+            faults.push(format!(
+                "keeps the link {} of its contents, because the config uses it, so the host can mount \
+                 it: set store to {}, and restart repld",
+                link.display(),
+                lasting.min().unwrap_or("a name of the disk itself")
+            ));
+        }
+        let mapping = self.device.as_ref().map_or("", |d| d.property("DM_UUID"));
+        if let Some(wwid) = mapping
+            .strip_prefix("mpath-")
+            .filter(|_| self.has_mapped_partitions)
+        {
+            faults.push(format!(
+                "has partitions that multipath maps: in /etc/multipath.conf, add the line skip_kpartx yes \
+                 to a section multipath with the wwid {wwid}, and reboot"
+            ));
+        }
+        for (scanner, remedy) in self
+            .contents
+            .iter()
+            .flat_map(|c| scanners.finding(c, self.is_hidden))
+        {
+            let text = format!(
+                "is visible to {scanner}, which can activate its contents without replication: {remedy}"
+            );
+            if !faults.contains(&text) {
+                faults.push(text);
+            }
+        }
+        Vec::from_iter(
+            faults
+                .iter()
+                .map(|fault| format!("{} {fault}", self.subject())),
+        )
+    }
+
+    /// Explains why no rule can hide the device.
+    fn obstacle(&self, device: &Device, unit: Option<&str>) -> Option<String> {
+        let effect =
+            "so it cannot be hidden from udev, and the host may mount it without replication";
+        let name = device.node().file_name()?.to_string_lossy();
+        let Some(unit) = unit else {
+            // The loop device of a trial is gone after a reboot.
+            return (!name.starts_with("loop")).then(|| format!("has a config that no unit reads, {effect}: move the config to /etc/replicator, and use repld@.service"));
+        };
+        let place = match device.property("ID_PATH") {
+            "" => identity::condition("KERNEL", &name),
+            port => identity::condition("ENV{ID_PATH}", port),
+        };
+        (!self.has_name).then(|| {
+            format!(
+                "has no lasting name of its own, {effect}: give the disk a serial number. Or, only if no other disk \
+                 can take its place, add the line {place}, {GIVEN_NAME}=\"{}-{name}\" to {NAMES_FILE}, and run \
+                 udevadm control --reload && udevadm trigger --settle {} && systemctl start {}",
+                self.volume,
+                self.path.display(),
+                nbd_server::shell::quoted(unit)
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warnings(line: &str, unit: Option<&str>, store: Store) -> String {
+        let device = Devices::sample(&[line]).0.pop();
+        Store { device, ..store }
+            .warnings(unit, &Scanners::default())
+            .concat()
+    }
+
+    #[test]
+    fn each_obstacle_to_the_hiding_has_its_line() {
+        let (unit, named) = (Some("u"), || Store {
+            has_name: true,
+            ..Store::default()
+        });
+        assert_eq!(
+            warnings("vdb", unit, named()) + &warnings("loop0", None, named()),
+            ""
+        );
+        assert!(warnings("vdb", None, named()).contains("move the config"));
+        assert!(
+            warnings("vdb ID_PATH=pci-1", unit, Store::default())
+                .contains("ENV{ID_PATH}==\"pci-1\", ENV{REPLICATOR_DISK}=")
+        );
+        let linked = Store {
+            inner_link: Some("/l".into()),
+            ..named()
+        };
+        assert!(
+            warnings("vdb DEVLINKS=/dev/disk/by-id/a", unit, linked)
+                .contains("set store to /dev/disk/by-id/a,")
+        );
+        let mapped = Store {
+            has_mapped_partitions: true,
+            ..named()
+        };
+        assert!(warnings("dm-0 DM_UUID=mpath-36", unit, mapped).contains("skip_kpartx yes"));
+    }
+}
