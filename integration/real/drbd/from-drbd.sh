@@ -3,6 +3,7 @@
 # writes, and again to repld with two hosts and repl-witness. The switch and the switch-back are
 # killed after each step, and resumed. from-drbd-kills.sh adds a power cut at each step.
 . "$(dirname "$0")/../lib.sh"
+need udevadm
 . "$here/drbd/drbd-guests.sh"
 
 on pbx-a "mount /dev/drbd0 /srv/pbx && mkdir /srv/pbx/spool && mount --bind /srv/pbx/spool /srv/spool && systemctl start -- calls"
@@ -65,6 +66,13 @@ say "back on DRBD, with a kill or a power cut after each step, and the later wri
 refuses pbx-a "replctl drbd adopt r0" "not connected"
 on pbx-a "drbdadm connect r0"
 wait_for 60 "DRBD has reconnected" is_synced
+on pbx-a "mkdir -p /etc/udev/rules.d && echo 'KERNEL==\"ubda\", ENV{ID_SERIAL}=\"disk\"' > /etc/udev/rules.d/59-serial.rules &&
+    /lib/systemd/systemd-udevd --daemon > /dev/null 2>&1 && udevadm trigger --settle /dev/ubda"
+on pbx-a "replctl drbd adopt r0 && test -e /dev/replicator-stores/ubda"
+on pbx-a "replctl drbd revert r0 && test ! -e /dev/replicator-stores/ubda && ! ls /etc/udev/rules.d/*replicator*"
+on pbx-a "udevadm control --exit && rm -r /run/udev && drbdadm secondary r0"
+wait_for 60 "DRBD has copied the disk again" is_synced
+say "an adopted disk is hidden from udev until it goes back"
 on pbx-a "replctl drbd adopt r0 --start && replctl drbd adopt r0 --start && replctl attach --block-size 512 data /dev/nbd0 &&
     dd if=/dev/nbd0 of=/mnt/share/image bs=1M iflag=direct status=none && mount /dev/nbd0 /srv/pbx && systemctl start -- calls"
 same_bytes "$T/pbx-a/share/image" "$T/pbx-b/disk"

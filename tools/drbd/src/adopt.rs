@@ -155,7 +155,7 @@ pub(super) fn begin(migration: &mut Migration<'_>) -> Result<(), Failure> {
 pub(super) fn is_drbd_intact(migration: &Migration<'_>) -> bool {
     match migration.step() {
         Step::Stopping => true,
-        Step::Erasing => metadata::all(migration).iter().all(Option::is_some),
+        Step::Erasing => metadata::all(migration).is_ok_and(|all| all.iter().all(Option::is_some)),
         _ => false,
     }
 }
@@ -169,7 +169,7 @@ pub(super) fn serves_again(migration: &Migration<'_>) -> Result<bool, Failure> {
 /// Refuses to go on with half-erased disks if DRBD has served meanwhile.
 pub(super) fn check_half_erased(migration: &Migration<'_>) -> Result<(), Failure> {
     let serves = |state: State| state.is_primary() || state.has_primary_peer();
-    let mut left = std::iter::zip(&migration.volumes, metadata::all(migration));
+    let mut left = std::iter::zip(&migration.volumes, metadata::all(migration)?);
     let has_changed = left.any(|((volume, _), found)| {
         found
             .is_some_and(|found| Some(&found.current()) != migration.record.taken_uuids.get(volume))
@@ -192,7 +192,7 @@ pub(super) fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
         migration.stop_drbd()?;
         // DRBD may have marked the disk since its state was read.
         create::refuse_stale(migration.config, migration.node)?;
-        note_disks(migration);
+        note_disks(migration)?;
         migration.reach(Step::Erasing)?;
     } else {
         check_half_erased(migration)?;
@@ -203,8 +203,8 @@ pub(super) fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
 }
 
 /// Puts the sizes and UUIDs that the way back needs into the record. Does not save it.
-pub(super) fn note_disks(migration: &mut Migration<'_>) {
-    let found = std::iter::zip(&migration.config.volumes, metadata::all(migration));
+pub(super) fn note_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    let found = std::iter::zip(&migration.config.volumes, metadata::all(migration)?);
     for (volume, generations) in found {
         let (name, record) = (&volume.name, &mut migration.record);
         record.volume_bytes.insert(name.clone(), volume.size_bytes);
@@ -215,6 +215,7 @@ pub(super) fn note_disks(migration: &mut Migration<'_>) {
         let bytes = sector_bytes(&disk.path);
         migration.record.sector_bytes.insert(volume.clone(), bytes);
     }
+    Ok(())
 }
 
 /// Creates the node, and erases DRBD's metadata just before the node becomes usable.
@@ -234,6 +235,7 @@ fn undo(migration: &mut Migration<'_>, failure: &Failure) -> Failure {
             migration.command("switch-back")
         ));
     }
+    repl_volume::hiding::end(migration.config);
     let undone = revert::remove_node_files(migration)
         .and_then(|()| migration.drbdadm(&["adjust"]))
         .and_then(|()| migration.reach(Step::Prepared));

@@ -275,6 +275,7 @@ fn undo_actions(migration: &Migration<'_>) -> Actions {
     actions.add("start DRBD", |m| {
         m.reach(Step::Stopping)?;
         revert::remove_node_files(m)?;
+        repl_volume::hiding::end(m.config);
         m.drbdadm(&["adjust"])
     });
     if migration.record.under_pacemaker {

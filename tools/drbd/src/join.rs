@@ -70,7 +70,7 @@ fn check_join(
     }
     for (_, disk) in &migration.volumes {
         let path = disk.path.display();
-        let why = match Generations::read(migration, disk, Some(primary)) {
+        let why = match Generations::read(migration, disk, Some(primary))? {
             Some(found) if found.is_ahead_of_peer() => format!(
                 "DRBD has served from {path} since the switch, and {primary} lacks those writes"
             ),
@@ -89,7 +89,7 @@ fn check_join(
 
 fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
     migration.stop_drbd()?;
-    adopt::note_disks(migration);
+    adopt::note_disks(migration)?;
     migration.record.has_old_copy = true;
     migration.record.returned_uuid = None;
     migration.reach(Step::Joining)?;
@@ -115,6 +115,7 @@ pub(super) fn discard(
     revert::remove_node_files(migration)?;
     migration.stop_drbd()?;
     migration.drbdadm(&["create-md", "--force"])?;
+    repl_volume::hiding::end(migration.config);
     migration.drbdadm(&["adjust"])?;
     daemon::restore_drbd_unit(migration)?;
     migration.reach(Step::Prepared)?;
@@ -155,8 +156,11 @@ fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(),
         Step::Prepared | Step::Back => migration.has_node(),
         _ => true,
     };
-    let mut found = super::metadata::all(migration).into_iter().flatten();
-    if !discards_writes && (has_served || found.any(Generations::is_ahead_of_peer)) {
+    let is_ahead = || {
+        let mut found = super::metadata::all(migration)?.into_iter().flatten();
+        Ok::<_, Failure>(found.any(Generations::is_ahead_of_peer))
+    };
+    if !discards_writes && (has_served || is_ahead()?) {
         return Err(Failure::Failed(format!(
             "{me} may have writes that no other host has. Copy the files that you need from it. To \
              lose those writes, add --discard-writes"

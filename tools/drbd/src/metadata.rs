@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use nbd_server::admin::client::status_of;
 use repl_base::Failure;
 use repl_base::system::drbd::drbdadm;
 use repl_base::system::programs::change;
@@ -25,13 +26,44 @@ const SLOTS_09: usize = 32;
 pub(super) struct Generations([u64; 4]);
 
 impl Generations {
-    /// Returns `None` if the disk has no metadata that DRBD can read. DRBD 9 has a bitmap UUID for
-    /// each peer: `peer` selects one.
-    pub(super) fn read(migration: &Migration<'_>, disk: &Disk, peer: Option<&str>) -> Option<Self> {
+    /// Returns `None` if the disk has no metadata, and fails if that is unknown. DRBD 9 has a bitmap
+    /// UUID for each peer: `peer` selects one.
+    pub(super) fn read(
+        migration: &Migration<'_>,
+        disk: &Disk,
+        peer: Option<&str>,
+    ) -> Result<Option<Self>, Failure> {
         let peer = peer.filter(|_| migration.resource.hosts.len() > 2);
         let peer = peer.map_or_else(String::new, |peer| format!(":{peer}"));
         let object = format!("{}{peer}/{}", migration.name(), disk.number);
-        Self::parse(&drbdadm(&["get-gi"], &object).ok()?)
+        let dump = || {
+            drbdadm(
+                &["dump-md"],
+                &format!("{}/{}", migration.name(), disk.number),
+            )
+        };
+        Self::of_answer(drbdadm(&["get-gi"], &object), dump).map_err(|why| {
+            Failure::Failed(format!(
+                "DRBD's metadata for {} cannot be read ({why}): try again once `drbdadm get-gi {object}` works",
+                disk.path.display()
+            ))
+        })
+    }
+
+    fn of_answer(
+        answer: Result<String, Failure>,
+        dump: impl FnOnce() -> Result<String, Failure>,
+    ) -> Result<Option<Self>, String> {
+        match answer.map_err(|failure| failure.line()) {
+            Ok(text) => Self::parse(&text)
+                .map(Some)
+                .ok_or_else(|| format!("unknown output {text:?}")),
+            // Without metadata `get-gi` fails silently. Only `dump-md` names that cause.
+            Err(why) => match dump() {
+                Err(cause) if cause.line().contains("No valid meta data found") => Ok(None),
+                _ => Err(why),
+            },
+        }
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
@@ -61,16 +93,24 @@ impl Generations {
 }
 
 /// Returns the generations of each volume of this host.
-pub(super) fn all(migration: &Migration<'_>) -> Vec<Option<Generations>> {
-    let disks = migration.volumes.iter().map(|(_, disk)| disk);
-    Vec::from_iter(disks.map(|disk| Generations::read(migration, disk, None)))
+pub(super) fn all(migration: &Migration<'_>) -> Result<Vec<Option<Generations>>, Failure> {
+    let read = |disk| match Generations::read(migration, disk, None) {
+        // DRBD's tools cannot open a disk that `repld` holds. Its metadata was erased before.
+        Err(_) if status_of(migration.node).is_ok() => Ok(None),
+        found => found,
+    };
+    migration
+        .volumes
+        .iter()
+        .map(|(_, disk)| read(disk))
+        .collect()
 }
 
 /// Erases the metadata of all volumes. Marking a disk Inconsistent instead would let DRBD
 /// overwrite it from another host.
 pub(super) fn erase(migration: &Migration<'_>) -> Result<(), Failure> {
     migration.drbdadm(&["--", "--force", "wipe-md"])?;
-    if all(migration).iter().any(Option::is_some) {
+    if all(migration)?.iter().any(Option::is_some) {
         let text = "DRBD's metadata is still valid after `drbdadm wipe-md`";
         return Err(Failure::Failed(text.to_owned()));
     }
@@ -171,6 +211,16 @@ impl Newest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_of_drbdadm_is_not_a_disk_without_metadata() {
+        let failed = |text: &str| Err(Failure::Failed(text.into()));
+        let with_dump = |dump| Generations::of_answer(failed("exit status: 1"), || dump);
+        assert_eq!(with_dump(failed("No valid meta data found")), Ok(None));
+        assert!(with_dump(failed("signal: 9")).is_err());
+        assert!(with_dump(Ok("version".into())).is_err());
+    }
+
     #[test]
     fn a_disk_descends_from_each_of_its_four_uuids() {
         let found = Generations::parse("11:21:31:41:50:1").unwrap();

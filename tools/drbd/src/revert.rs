@@ -151,7 +151,7 @@ fn is_given_back(migration: &Migration<'_>, found: Generations) -> bool {
 
 /// Refuses a disk that DRBD got by other means, and may have overwritten.
 pub(super) fn check_metadata(migration: &Migration<'_>) -> Result<(), Failure> {
-    for ((_, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration)) {
+    for ((_, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration)?) {
         if found.is_some_and(|found| !found.is_new() && !is_given_back(migration, found)) {
             return Err(Failure::Failed(format!(
                 "DRBD has used {} with metadata that was created by other means, and may have \
@@ -242,11 +242,11 @@ pub(super) fn give_back(migration: &mut Migration<'_>) -> Result<(), Failure> {
         migration.record.returned_uuid = Some(uuid);
         migration.reach(Step::Reverting)?;
         let is_done = |found: &Option<_>| found.is_some_and(|f| is_given_back(migration, f));
-        if !metadata::all(migration).iter().all(is_done) {
+        if !metadata::all(migration)?.iter().all(is_done) {
             migration.stop_drbd()?;
             check_metadata(migration)?;
         }
-        for ((volume, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration))
+        for ((volume, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration)?)
         {
             if !is_done(&found) {
                 newest(migration, volume, uuid).write(migration, disk)?;
@@ -254,6 +254,7 @@ pub(super) fn give_back(migration: &mut Migration<'_>) -> Result<(), Failure> {
         }
         migration.reach(Step::Reverted)?;
     }
+    repl_volume::hiding::end(migration.config);
     remove_node_files(migration)
 }
 

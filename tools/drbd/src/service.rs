@@ -9,7 +9,7 @@ use repl_base::Failure;
 use repl_base::system::drbd::{drbdadm, sector_bytes};
 use repl_base::system::paths::{entries_in, real};
 use repl_base::system::programs::{ANSWER, ask, ended};
-use repl_base::system::systemd::{self, unit_is};
+use repl_base::system::systemd;
 use repl_base::system::{blkid, processes};
 use repl_volume::{attach, mount};
 use serde::Deserialize;
@@ -193,7 +193,7 @@ impl<'a> Sources<'a> {
 /// Refuses whatever would use DRBD's device, or the adopted disk itself, after a reboot.
 pub(super) fn refuse_other_starters(migration: &Migration<'_>) -> Result<(), Failure> {
     let name = migration.name();
-    if unit_is("is-active", &format!("drbd-services@{name}.target")) {
+    if systemd::may_be_active(&format!("drbd-services@{name}.target")) {
         return Err(Failure::Failed(format!(
             "drbd-reactor runs the service of {name}: disable its promoter on every host with \
              `drbd-reactorctl disable`, and restart drbd-reactor"
