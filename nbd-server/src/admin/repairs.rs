@@ -150,7 +150,8 @@ pub(super) fn create_with_volumes(config: &Config, host: &str) -> [Advice; 2] {
 
 /// Without a Primary the command needs `--force`, and the next Primary fills the disk.
 pub(super) fn refill(config: &Config, host: &str, has_primary: bool) -> Advice {
-    let text = "if the original disk is gone for good, fill the new one from the Primary";
+    let text =
+        "if the original disk is gone for good or was mounted, fill the store from the Primary";
     let arguments = match has_primary {
         true => "invalidate",
         false => "invalidate --force",

@@ -184,7 +184,7 @@ fn foreign_store_advice(
     is_journal: bool,
 ) -> String {
     let (path, name, file) = (at.path.display(), &at.name, config.file.display());
-    let refill = "if it is a replacement, overwrite all its contents from the Primary with `replctl invalidate`";
+    let refill = "if it is a replacement or its files are saved, overwrite all its contents from the Primary with `replctl invalidate`";
     if is_journal {
         return format!(
             "{path} is a journal, and not the store of volume {name}: correct store and [journal] device in {file}, and restart repld"

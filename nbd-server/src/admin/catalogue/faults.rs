@@ -184,7 +184,9 @@ pub(crate) fn store_mounted(
     device: &Path,
     undo: impl Display,
 ) -> Finding {
-    let remedy = format!("on {node} run {undo}, then replctl verify --repair");
+    let remedy = format!(
+        "first save any files that you changed there; on {node} run {undo}, then replctl verify --repair"
+    );
     let device = quoted(&device.to_string_lossy());
     let remove = format!("umount -d {device} || losetup -d {device}");
     degraded(Code::StoreMounted, format!("on {node}, {found}"), remedy).with_advice([

@@ -53,7 +53,7 @@ fn state(store: &Store) -> Option<Line> {
     let point = quoted(&point.to_string_lossy());
     let text = format!(
         "{subject} is mounted on {point}. Writes there are not replicated, and a repair discards \
-         them: first save those files with cp -ax {point} DIRECTORY, then run umount {point}"
+         them: first save those files as in replctl explain exposed-store"
     );
     Some(warning("store", Code::ExposedStore, text))
 }

@@ -228,7 +228,9 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     let status = remote_report(config, node, other)?;
     let is_member =
         |peer: &PeerStatus| peer.name == node.name && peer.membership == Some(Membership::Member);
-    if status.epoch > 0 && status.peers.iter().any(is_member) && !node.meta_path().exists() {
+    // Another account may not be able to see the file.
+    let is_missing = || matches!(node.meta_path().try_exists(), Ok(false));
+    if status.epoch > 0 && status.peers.iter().any(is_member) && is_missing() {
         let (name, dir) = (&node.name, node.data_dir.display());
         let text = format!(
             "it knows {name} as a member, but {dir} here has no metadata: mount its disk. If the disk is lost, run replctl create here, start repld, and run replctl replace {name} on the Primary"

@@ -192,8 +192,8 @@ impl Store {
         (!self.has_name).then(|| {
             format!(
                 "has no lasting name of its own, {effect}: give the disk a serial number. Or, only if no other disk \
-                 can take its place, add the line {place}, {GIVEN_NAME}=\"{}-{name}\" to {NAMES_FILE}, and run \
-                 udevadm control --reload && udevadm trigger --settle {} && systemctl start {}",
+                 can take its place, add the line {place}, {GIVEN_NAME}=\"{}-{name}\" to {NAMES_FILE}, start \
+                 repld, and run udevadm control --reload && udevadm trigger --settle {} && systemctl start {}",
                 self.volume,
                 self.path.display(),
                 nbd_server::shell::quoted(unit)

@@ -67,7 +67,7 @@ fn decide(unit: &str, facts: Facts) -> Option<Step> {
     } else {
         Step::by_hand(format!(
             "{text}. If a store was mounted, first save its files as in replctl explain \
-             exposed-store. Then start repld on its own disks"
+             exposed-store. Then start repld: the stores are hidden once it has recognised them"
         ))
     })
 }
