@@ -213,6 +213,8 @@ fn the_way_back_to_drbd_records_each_step_and_retires_the_node_before_drbd_start
         "case $* in\n'dump-xml r0') echo '<resource name=\"r0\"><host name=\"a\"><volume vnr=\"0\">\
          <device minor=\"999\"/><disk>{root}/disks/db.img</disk></volume>\
          <address port=\"1\">127.0.0.1</address></host></resource>' ;;\n\
+         get-gi*) exit 1 ;;\n\
+         dump-md*) echo No valid meta data found >&2; exit 1 ;;\n\
          --dry-run*) echo drbdmeta 999 v08 disk internal create-md ;;\nesac"
     );
     let bin = host.root.join("bin");
