@@ -27,6 +27,10 @@ pub mod admin {
         pub mod containers {
             pub use crate::admin::facts::containers::*;
         }
+
+        pub mod pacemaker {
+            pub use crate::admin::facts::pacemaker::*;
+        }
     }
 
     pub mod feed {

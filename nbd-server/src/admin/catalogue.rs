@@ -169,6 +169,15 @@ codes! {
     /// This variant is no interface.
     #[doc(hidden)]
     ExposedStore "exposed-store",
+    /// This variant is no interface.
+    #[doc(hidden)]
+    PacemakerBlocks "pacemaker-blocks",
+    /// This variant is no interface.
+    #[doc(hidden)]
+    PacemakerUnknown "pacemaker-unknown",
+    /// This variant is no interface.
+    #[doc(hidden)]
+    PacemakerSetting "pacemaker-setting",
 }
 
 impl Code {

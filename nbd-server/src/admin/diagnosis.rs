@@ -77,6 +77,12 @@ impl Diagnosis {
         self.ailment.as_deref().map(known)
     }
 
+    /// Whether the node holds nothing, and knows of no resource that has begun without it.
+    #[must_use]
+    pub fn awaits_first_promotion(&self) -> bool {
+        self.ailment() == Some(Ailment::NeverPromoted)
+    }
+
     /// Why `peer` takes no part in this node's resource, if that is so.
     pub(super) fn outsider(&self, peer: &str) -> Option<Ailment> {
         self.outsiders.get(peer).map(|word| known(word))

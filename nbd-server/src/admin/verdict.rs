@@ -9,6 +9,7 @@
 //! - [`interruption`] has the state of a service that does not work.
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
+//! - [`pacemaker`] adds Pacemaker's view of a service that it runs.
 //! - [`notices`] chooses the nodes' hints that are shown beside them.
 //! - [`older`] reads the reports of released nodes.
 
@@ -21,6 +22,7 @@ mod moving;
 mod notices;
 mod older;
 mod outage;
+mod pacemaker;
 mod redundancy;
 pub(crate) mod rules;
 mod stopping;
@@ -31,6 +33,7 @@ mod words;
 
 use serde::Serialize;
 
+use super::facts::pacemaker::View;
 use super::{AdminError, Advice, Code, Finding, Health, Report, Silence};
 use crate::config::Config;
 use cluster_view::{ClusterView, Service};
@@ -162,6 +165,9 @@ pub struct Judgement {
     has_model: bool,
     #[serde(skip)]
     stops: Vec<(String, Stopping)>,
+    /// The stops without regard to Pacemaker.
+    #[serde(skip)]
+    stops_of_disk: Vec<(String, Stopping)>,
     #[serde(skip)]
     needed: Vec<String>,
     #[serde(skip)]
@@ -186,7 +192,11 @@ impl Judgement {
             let stop = stopping::judge(&cluster, service, redundancy, name);
             (name.to_owned(), stop)
         });
-        let stops: Vec<_> = stops.collect();
+        let stops_of_disk: Vec<_> = stops.collect();
+        let stops = Vec::from_iter(stops_of_disk.iter().cloned().map(|(name, on_disk)| {
+            let stop = pacemaker::stop(&cluster, redundancy, &name, on_disk);
+            (name, stop)
+        }));
         // Only the Primary knows whether it relies on a node that does not answer here.
         let has_primary_answered = serves.is_some_and(|name| cluster.report(name).is_some());
         let may_stop = stops.iter().filter(|(name, stop)| {
@@ -197,6 +207,7 @@ impl Judgement {
             health: match serves {
                 None => Health::Down,
                 Some(name) if cluster.is_service_down(name) => Health::Down,
+                Some(_) if cluster.pacemaker.view().is_some_and(View::is_down) => Health::Down,
                 Some(_) if has_fault => Health::Degraded,
                 Some(_) => Health::Ok,
             },
@@ -220,6 +231,7 @@ impl Judgement {
                 .and_then(|name| cluster.report(name))
                 .is_some_and(|report| report.facts.is_some()),
             stops,
+            stops_of_disk,
             needed: cluster
                 .names()
                 .filter(|name| redundancy.is_some_and(|q| q.needs(name)))
@@ -240,15 +252,14 @@ impl Judgement {
     /// The effect of stopping the host of `node` now.
     #[must_use]
     pub fn stop_of(&self, node: &str) -> Stopping {
-        let stop = self.stops.iter().find(|(name, _)| name == node);
-        stop.map_or_else(|| stopping::unused(node), |(_, stop)| stop.clone())
+        stopping::find(&self.stops, node)
     }
 
     /// The effect of restarting the `repld` of a Secondary or witness in place. Unlike a clean stop,
     /// that does not release the node from the membership first.
     #[must_use]
     pub fn restart_of(&self, node: &str) -> Stopping {
-        let stop = self.stop_of(node);
+        let stop = stopping::find(&self.stops_of_disk, node);
         if stop.is_allowed() && self.needed.iter().any(|name| name == node) {
             return Stopping::NotYet(self.outlook.clone());
         }

@@ -292,7 +292,8 @@ impl Clients {
                 )
             }
             None => format!(
-                "{me} is not Primary of {resource}, and knows of no Primary; run replctl promote"
+                "{me} is not Primary of {resource}, and knows of no Primary; unless a cluster manager \
+                 promotes a node, run replctl promote"
             ),
         })
     }

@@ -10,7 +10,7 @@ use super::software::{Kind, Scope, ServerVersions, Versions};
 use super::{pacemaker, protection};
 use crate::admin::facts::containers::{self, Containers};
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
-use crate::admin::facts::{Facts, Seen, Topic, encode};
+use crate::admin::facts::{self, Facts, Seen, Topic, encode};
 use crate::admin::service::ServiceReport;
 use crate::config::history::History;
 use crate::config::service::Declared;
@@ -37,6 +37,9 @@ pub(crate) fn all() -> Vec<Observer> {
             not_enabled(ENABLED_DIR.as_ref(), &config.resource)
         }),
         observer(&topics::PACEMAKER, |_, node| Ok(pacemaker::manages(node))),
+        observer(&topics::PACEMAKER_VIEW, |_, node| {
+            facts::pacemaker::ask(&node.run_dir).ok_or(facts::pacemaker::NO_REPORTER)?
+        }),
         observer(&topics::CONTAINERS, containers),
         of_service(&topics::FILES, |service| {
             Scope::of(service).files(Kind::Service)

@@ -35,7 +35,7 @@ pub(crate) fn disk_error(
 ) -> Finding {
     let first = match (serves, &config.failover) {
         (true, Some(_)) => "run replctl move NODE to move the service away, ",
-        (true, None) => "promote another node, ",
+        (true, None) => "let a cluster manager move the service, or else promote another node, ",
         (false, _) => "",
     };
     let remedy = format!("{first}{advice}, then restart repld");

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Topic;
 use super::containers::Containers;
+use super::pacemaker::View;
 use crate::admin::Finding;
 use crate::admin::files::FilesReport;
 use crate::admin::hardware::HardwareAddress;
@@ -34,6 +35,7 @@ pub(crate) const HARDWARE: Topic<Vec<HardwareAddress>> = Topic::new("hardware", 
 pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "enabled units", 30);
 /// Whether Pacemaker manages the node.
 pub(crate) const PACEMAKER: Topic<bool> = Topic::new("pacemaker", "cluster managers", 30);
+pub(crate) const PACEMAKER_VIEW: Topic<View> = Topic::new("pacemaker-view", "resources", 10);
 /// The settings and crontabs that the service uses.
 pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);
 /// Further settings. Hosts may have good reasons to differ in them.

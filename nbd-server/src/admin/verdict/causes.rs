@@ -13,7 +13,7 @@ use replicator::internal::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
-use super::{Cause, Urgency, interruption, outage};
+use super::{Cause, Urgency, interruption, outage, pacemaker};
 use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
 use crate::admin::{
@@ -23,6 +23,24 @@ use crate::config::{Node, NodeRole};
 
 /// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
 pub(super) fn find(
+    cluster: &ClusterView<'_>,
+    service: Service<'_>,
+    redundancy: Option<&Redundancy<'_>>,
+) -> Vec<Cause> {
+    let mut causes = of_nodes(cluster, service, redundancy);
+    if cluster.has_pacemaker() == Some(true) {
+        for cause in &mut causes {
+            pacemaker::advice::amend(cause, |host| !cluster.is_witness(host));
+        }
+    }
+    if !matches!(service, Service::Split(..)) {
+        causes.extend(pacemaker::causes(cluster, &causes));
+    }
+    causes.sort_by_key(|cause| cause.urgency);
+    causes
+}
+
+fn of_nodes(
     cluster: &ClusterView<'_>,
     service: Service<'_>,
     redundancy: Option<&Redundancy<'_>>,
@@ -91,7 +109,6 @@ pub(super) fn find(
     }
     routing::advise_move(cluster, primary, &mut causes);
     revival::put_first(cluster, service, &mut causes);
-    causes.sort_by_key(|cause| cause.urgency);
     causes
 }
 
@@ -418,11 +435,18 @@ fn of_fence(
         .filter(|r| r.role != Role::Witness && r.quorum == Some(true));
     let host = primary_among(hosts.clone(), |report| report).or_else(|| hosts.next());
     let step = host.map(|host| repairs::unfence(cluster.config, &host.node, name));
-    let mut text = format!("{name} is fenced, so it cannot be promoted");
-    if cluster.has_pacemaker() == Some(true) {
-        text += "; with provides=unfencing, Pacemaker lifts the fence when that host rejoins";
-    }
-    Some(Cause::new(Code::Fenced, Some(name), Urgency::Fault, text).with(step))
+    let managed = host.filter(|_| cluster.has_pacemaker() == Some(true));
+    let first = managed.map(|_| {
+        let text =
+            "let it rejoin, so that Pacemaker lifts the fence; go on only if the fence stays";
+        Advice::run(name, text, "systemctl start pacemaker")
+    });
+    let text = format!("{name} is fenced, so it cannot be promoted");
+    Some(
+        Cause::new(Code::Fenced, Some(name), Urgency::Fault, text)
+            .with(first)
+            .with(step),
+    )
 }
 
 /// The faults that the Primary sees, and that no node has explained.

@@ -3,6 +3,7 @@
 use quorum::{Presence, Quorum, Rules, Seat};
 use replicator::internal::Ailment;
 
+use super::pacemaker::Pacemaker;
 use super::rules::{self, Difference, Host};
 use super::{Reply, older};
 use crate::admin::facts::topics::PACEMAKER;
@@ -46,6 +47,7 @@ pub(super) struct ClusterView<'a> {
     pub(super) config: &'a Config,
     replies: Vec<(&'a Node, Reply<'a>)>,
     pub(super) differences: Vec<Difference>,
+    pub(super) pacemaker: Pacemaker,
 }
 
 pub(super) fn is_connected(peer: &PeerStatus) -> bool {
@@ -86,7 +88,9 @@ impl<'a> ClusterView<'a> {
             config,
             replies,
             differences: Vec::new(),
+            pacemaker: Pacemaker::default(),
         };
+        cluster.pacemaker = Pacemaker::of(&cluster);
         let data = cluster.nodes().filter(|node| node.role == NodeRole::Data);
         let hosts = data.filter_map(|node| Host::of(config, cluster.report(&node.name)?));
         cluster.differences =

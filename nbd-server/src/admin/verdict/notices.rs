@@ -3,21 +3,32 @@
 
 use super::Cause;
 use super::causes::{EFFECTS_OF_PROTECT, unfinished_protect};
+use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::{Code, Finding, Report, Severity};
 
 /// The core of every version sends this notice as text only.
 const NO_PRIMARY: &str =
     "nobody serves: no node is Primary; run replctl promote on the node that is to serve";
+const NOT_PROMOTED: &str =
+    "nobody serves: Pacemaker has promoted no node; replctl status --all says why";
 
 impl Report {
     /// The parts of the notice on which the verdict, with these `causes`, has not decided.
     #[doc(hidden)]
     #[must_use]
     pub fn notices_beside(&self, causes: &[Cause]) -> Vec<String> {
-        let whole = self.without_findings(&self.notice);
+        let mut whole = self.without_findings(&self.notice);
+        let is_managed = self
+            .facts
+            .as_ref()
+            .is_some_and(|facts| facts.get(&PACEMAKER) == Ok(true));
+        let has_cause = causes.iter().any(|cause| cause.is(Code::NoPrimary));
+        if is_managed && !has_cause {
+            whole = whole.replace(NO_PRIMARY, NOT_PROMOTED);
+        }
         let own = whole
             .strip_prefix(NO_PRIMARY)
-            .filter(|_| causes.iter().any(|cause| cause.is(Code::NoPrimary)))
+            .filter(|_| has_cause)
             .map_or(whole.as_str(), |rest| rest.trim_start_matches("; "));
         // A missing `auto-failover` is a cause wherever its start is the right advice.
         let is_decided = |code| {

@@ -160,11 +160,17 @@ pub(super) fn cause(
     if let Some(best) = newest(heirs(cluster)).or_else(|| newest(candidates(cluster)))
         && !matches!(service, Service::Stalled(primary) if primary.quorum == Some(true))
     {
-        let (text, step) = if cluster.has_pacemaker() == Some(true) && !is_new(cluster) {
+        if cluster.has_pacemaker() == Some(true) {
             let text = "wait for Pacemaker; if that lasts, look for a standby, a ban or a failure";
-            let step = Advice::run(&best.node, text, "crm_mon -1rfL");
-            ("no node is Primary", Some(step))
-        } else if config.failover.is_none() || is_new(cluster) {
+            // The obstacles that Pacemaker has named come first.
+            let urgency = match cluster.pacemaker.view() {
+                Some(view) if !view.is_starting => Urgency::Outage,
+                _ => Urgency::First,
+            };
+            let cause = Cause::new(Code::NoPrimary, None, urgency, "no node is Primary");
+            return Some(cause.with([Advice::run(&best.node, text, "crm_mon -1rfL")]));
+        }
+        let (text, step) = if config.failover.is_none() || is_new(cluster) {
             let text = "promote this node, unless a cluster manager does that";
             let step = Advice::replctl(config, &best.node, text, "promote");
             ("no node is Primary", Some(step))

@@ -29,7 +29,12 @@ impl Stopping {
     }
 }
 
-pub(super) fn unused(node: &str) -> Stopping {
+pub(super) fn find(stops: &[(String, Stopping)], node: &str) -> Stopping {
+    let stop = stops.iter().find(|(name, _)| name == node);
+    stop.map_or_else(|| unused(node), |(_, stop)| stop.clone())
+}
+
+fn unused(node: &str) -> Stopping {
     Stopping::Safe(format!("{node} does not answer, so nothing relies on it"))
 }
 

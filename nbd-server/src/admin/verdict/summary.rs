@@ -45,11 +45,9 @@ pub(super) fn summary(
                         outlook(cluster, redundancy, "the disk")
                     ),
                 ),
-                // Only Pacemaker knows whether the service runs, and whether another host may get it.
-                None if cluster.has_pacemaker() == Some(true) => (
-                    format!("{primary} serves the disk"),
-                    format!("{held}; {}", outlook(cluster, redundancy, "the disk")),
-                ),
+                None if cluster.has_pacemaker() == Some(true) => {
+                    under_pacemaker(cluster, redundancy, held)
+                }
                 None => (
                     format!("{primary} serves"),
                     format!("{held}; {}", outlook(cluster, redundancy, subject)),
@@ -82,6 +80,32 @@ pub(super) fn summary(
     }
 }
 
+/// Only Pacemaker knows whether its service runs, and whether another host would get it.
+fn under_pacemaker(
+    cluster: &ClusterView<'_>,
+    redundancy: &Redundancy<'_>,
+    held: &str,
+) -> (String, String) {
+    let (primary, disk) = (redundancy.primary, outlook(cluster, redundancy, "the disk"));
+    let only_disk = format!("{primary} serves the disk");
+    let Some(view) = cluster.pacemaker.view() else {
+        return (only_disk, format!("{held}; {disk}"));
+    };
+    if let Some(state) = view.interruption(primary) {
+        return (only_disk, format!("{held}, but {state}; {disk}"));
+    }
+    let rest = match view.heir(primary) {
+        _ if !redundancy.has_successor() => format!("{held}; {disk}"),
+        // One of only two nodes loses its quorum with the Primary, and then its promotion score.
+        Ok(heir) if redundancy.quorum.partner_of(primary).is_some() => {
+            format!("{held}; {disk}; without a witness, Pacemaker may not promote {heir}")
+        }
+        Ok(heir) => format!("{held}; {disk}; Pacemaker would move the service to {heir}"),
+        Err(why) => format!("{held}, but {why}; {disk}"),
+    };
+    (format!("{primary} serves"), rest)
+}
+
 /// Says which further failure `subject` survives. The failure of the Primary counts too.
 fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str) -> String {
     let connected = redundancy.others.iter().filter(|node| node.is_connected);
@@ -102,7 +126,7 @@ fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str
             }
             // `auto-failover` promotes only with a quorum, which one of two nodes lacks.
             (Some(_), "") => format!(
-                "{subject} survives the loss of either node if the power fence works; {}",
+                "{subject} survives the loss of either node if the power fence works{}",
                 outside_failover(cluster)
             ),
             (Some(_), _) => format!("no other node can take over now: {weaknesses}"),
@@ -127,7 +151,7 @@ fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str
         let survives = format!("{subject} survives the loss of any {nodes}{despite}");
         match has_auto_failover(cluster) {
             true => survives,
-            false => format!("{survives}; {}", outside_failover(cluster)),
+            false => format!("{survives}{}", outside_failover(cluster)),
         }
     }
 }
@@ -139,12 +163,13 @@ fn has_auto_failover(cluster: &ClusterView<'_>) -> bool {
     runs.max().unwrap_or(cluster.config.failover.is_some())
 }
 
-/// Says who promotes a node if `auto-failover` does not.
+/// Says who promotes a node if `auto-failover` does not, as a further clause.
 fn outside_failover(cluster: &ClusterView<'_>) -> &'static str {
     match cluster.has_pacemaker() {
-        Some(true) => "for the service and its failover, see crm_mon -1",
-        Some(false) => "failover needs replctl promote",
-        None => "failover needs replctl promote or Pacemaker",
+        Some(true) if cluster.pacemaker.view().is_some() => "",
+        Some(true) => "; for the service and its failover, see crm_mon -1",
+        Some(false) => "; failover needs replctl promote",
+        None => "; failover needs replctl promote or Pacemaker",
     }
 }
 

@@ -1,0 +1,251 @@
+//! Extends the verdict from the disk to a service that Pacemaker runs. The predictions are those of
+//! Pacemaker's scheduler. Without them, the verdict promises only the disk.
+
+pub(super) mod advice;
+
+use super::cluster_view::ClusterView;
+use super::redundancy::Redundancy;
+use super::words::after;
+use super::{Cause, Stopping, Urgency};
+use crate::admin::facts::pacemaker::{AfterStop, Kind, NO_REPORTER, Obstacle, View};
+use crate::admin::facts::topics::PACEMAKER_VIEW;
+use crate::admin::{Advice, Code, Report};
+
+/// What the hosts know of Pacemaker.
+#[derive(Default)]
+pub(super) enum Pacemaker {
+    /// Pacemaker does not manage the resource, or no host was asked for its view.
+    #[default]
+    Unasked,
+    /// No host has a view, and this one gives this reason.
+    Silent {
+        host: String,
+        why: String,
+    },
+    Answers(View),
+}
+
+impl Pacemaker {
+    /// Chooses the newest view of the partition that has quorum.
+    pub(super) fn of(cluster: &ClusterView<'_>) -> Self {
+        if cluster.has_pacemaker() != Some(true) {
+            return Self::Unasked;
+        }
+        let seen = |report: &Report| {
+            let facts = report.facts.as_ref().filter(|f| f.has(&PACEMAKER_VIEW))?;
+            Some((report.node.clone(), facts.get(&PACEMAKER_VIEW)))
+        };
+        let all = cluster.reports().filter_map(seen);
+        let best = all.max_by_key(|(_, seen)| match seen {
+            Ok(view) => (Some((view.has_quorum, view.version)), true),
+            Err(why) => (None, why != NO_REPORTER),
+        });
+        match best {
+            Some((_, Ok(view))) => Self::Answers(view),
+            Some((host, Err(why))) => Self::Silent { host, why },
+            None => Self::Unasked,
+        }
+    }
+
+    pub(super) fn view(&self) -> Option<&View> {
+        match self {
+            Self::Answers(view) => Some(view),
+            _ => None,
+        }
+    }
+}
+
+impl View {
+    fn has(&self, kind: Kind) -> bool {
+        self.obstacles.iter().any(|found| found.kind == kind)
+    }
+
+    /// Whether a resource does not run, although nobody has stopped it and no start is under way.
+    pub(super) fn is_down(&self) -> bool {
+        let is_ordered = self.has(Kind::Stopped) && !self.has(Kind::Failure);
+        !self.missing.is_empty() && !self.is_starting && !is_ordered
+    }
+
+    /// The state of a service that does not run on `primary`, worded to follow "but".
+    pub(super) fn interruption(&self, primary: &str) -> Option<String> {
+        let missing = self.missing.join(", ");
+        if missing.is_empty() {
+            let is_elsewhere = self.promoted.as_deref() != Some(primary);
+            is_elsewhere.then(|| format!("Pacemaker does not show the service on {primary} yet"))
+        } else if self.is_starting {
+            Some(format!("Pacemaker has yet to start {missing}"))
+        } else {
+            Some(format!("Pacemaker does not run {missing}"))
+        }
+    }
+
+    /// Returns the host that gets the service when `primary` is lost, or why none does.
+    pub(super) fn heir(&self, primary: &str) -> Result<&str, String> {
+        match self.stops.get(primary) {
+            Some(AfterStop::RunsOn(_)) if self.has(Kind::NoFence) => {
+                Err(format!("Pacemaker could not fence {primary} if it failed"))
+            }
+            Some(AfterStop::RunsOn(heir)) => Ok(heir),
+            _ => Err(self.loss(primary)),
+        }
+    }
+
+    /// The obstacles that matter once `node` has shut down.
+    fn obstacles_without(&self, node: &str) -> impl Iterator<Item = &Obstacle> {
+        self.obstacles.iter().filter(move |found| {
+            found.host.as_deref() != Some(node)
+                && !matches!(found.kind, Kind::Stopped | Kind::NoFence)
+        })
+    }
+
+    /// Says why the service ends with `node`.
+    fn loss(&self, node: &str) -> String {
+        let effect = match self.stops.get(node) {
+            Some(AfterStop::NoQuorum) => format!("Pacemaker has no quorum without {node}"),
+            _ => format!("Pacemaker would not run the service without {node}"),
+        };
+        let reasons = Vec::from_iter(self.obstacles_without(node).map(|found| &*found.text));
+        effect + &after(": ", &reasons.join(", "))
+    }
+
+    /// Whether a host may become able to replace `node` without an admin.
+    fn may_recover(&self, node: &str) -> bool {
+        let is_barred = |host: &Option<String>| {
+            self.obstacles_without(node).any(|found| {
+                found.kind != Kind::Passing && (found.host.is_none() || found.host == *host)
+            })
+        };
+        // A host in standby still brings its vote.
+        let needs_vote = self.stops.get(node) == Some(&AfterStop::NoQuorum);
+        self.obstacles_without(node)
+            .any(|found| found.kind == Kind::Passing && (needs_vote || !is_barred(&found.host)))
+    }
+}
+
+/// Judges the shutdown of a host, given its effect `on_disk`.
+pub(super) fn stop(
+    cluster: &ClusterView<'_>,
+    redundancy: Option<&Redundancy<'_>>,
+    node: &str,
+    on_disk: Stopping,
+) -> Stopping {
+    let (Stopping::Safe(text) | Stopping::Degrades(text)) = &on_disk else {
+        return on_disk;
+    };
+    let view = match &cluster.pacemaker {
+        Pacemaker::Answers(view) => view,
+        Pacemaker::Silent { host, why } if redundancy.is_some() => {
+            return Stopping::Degrades(format!(
+                "{text}; that holds only for the disk, because Pacemaker's view is unknown \
+                 ({host}: {why})"
+            ));
+        }
+        _ => return on_disk,
+    };
+    match view.stops.get(node) {
+        None => on_disk,
+        Some(AfterStop::RunsOn(heir)) => match unfit_heir(cluster, redundancy, heir) {
+            Some(state) => Stopping::NotYet(format!(
+                "Pacemaker would move the service to {heir}, which is {state}"
+            )),
+            None => on_disk,
+        },
+        Some(_) => {
+            let steps = view.obstacles_without(node).filter_map(|found| {
+                let command = found.step.command.as_ref()?;
+                Some(format!(
+                    "; on {}, {}: {command}",
+                    found.step.host, found.step.text
+                ))
+            });
+            let why = view.loss(node) + &String::from_iter(steps);
+            match view.may_recover(node) {
+                true => Stopping::NotYet(why),
+                false => Stopping::Never(why),
+            }
+        }
+    }
+}
+
+/// Returns a state of the chosen standby that Pacemaker does not know, worded to follow "NODE is".
+fn unfit_heir(
+    cluster: &ClusterView<'_>,
+    redundancy: Option<&Redundancy<'_>>,
+    heir: &str,
+) -> Option<String> {
+    let standing = redundancy?.standing(heir)?;
+    let leaves = cluster.report(heir).is_some_and(|r| r.has(Code::Stopping));
+    match standing.fault.or(leaves.then_some("about to stop")) {
+        Some(state) => Some(state.to_owned()),
+        None => redundancy?.obstacle(standing),
+    }
+}
+
+/// Returns the causes on Pacemaker's side, given those of the disk.
+pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
+    let view = match &cluster.pacemaker {
+        Pacemaker::Unasked => return Vec::new(),
+        Pacemaker::Silent { host, why } => return vec![silence(cluster, host, why)],
+        Pacemaker::Answers(view) => view,
+    };
+    let is_fault = |cause: &Cause| cause.urgency != Urgency::Notice;
+    let mut stops = view.stops.iter();
+    let needed = stops.find(|(_, after)| !matches!(after, AfterStop::RunsOn(_)));
+    // A move from DRBD sets and lifts its own bans.
+    let is_moving = known.iter().any(|cause| cause.is(Code::DrbdMove));
+    let is_explained = |found: &Obstacle| match found.kind {
+        Kind::Passing => known.iter().any(|c| is_fault(c) && c.node == found.host),
+        kind => is_moving && kind == Kind::Order,
+    };
+    let mut causes = Vec::new();
+    for found in view.obstacles.iter().filter(|found| !is_explained(found)) {
+        let urgency = match found.kind {
+            Kind::NoFence => Urgency::Fault,
+            Kind::Passing if !view.missing.is_empty() => Urgency::Passing,
+            _ if !view.missing.is_empty() && !view.is_starting => Urgency::Order,
+            _ if needed.is_some() => Urgency::Fault,
+            _ => Urgency::Notice,
+        };
+        let host = found.host.as_deref();
+        let text = crate::admin::bounded_line(&found.text);
+        causes.push(
+            Cause::new(Code::PacemakerBlocks, host, urgency, text).with([found.step.bounded()]),
+        );
+    }
+    let Some(primary) = cluster.service().serving() else {
+        return causes;
+    };
+    if let Some(text) = view.interruption(primary) {
+        let (urgency, step) = match view.is_down() {
+            true => (Urgency::Outage, "see the resources and their failures"),
+            false => (Urgency::Passing, "wait; if that lasts, see the resources"),
+        };
+        let cause = Cause::new(Code::ServiceDown, Some(primary), urgency, text);
+        if view.is_down() || !view.has(Kind::Stopped) {
+            causes.push(cause.with([Advice::run(primary, step, "crm_mon -1rf")]));
+        }
+    } else if let Some((node, after)) = needed
+        && !known.iter().chain(&causes).any(is_fault)
+    {
+        let (step, command) = match after {
+            AfterStop::NoQuorum => ("find the missing vote", "corosync-quorumtool -s"),
+            _ => ("look for a negative score", "crm_simulate -Ls"),
+        };
+        let cause = Cause::new(Code::PacemakerBlocks, None, Urgency::Fault, view.loss(node));
+        causes.push(cause.with([Advice::run(primary, step, command)]));
+    }
+    causes
+}
+
+fn silence(cluster: &ClusterView<'_>, host: &str, why: &str) -> Cause {
+    let text =
+        format!("only the disk is judged, because Pacemaker's view is unknown ({host}: {why})");
+    let step = if why == NO_REPORTER {
+        let unit = format!("replicator-pacemaker@{}", cluster.config.resource);
+        Advice::run(host, "start that unit", format!("systemctl start {unit}"))
+    } else {
+        let text = "unless the cluster was stopped on purpose, see Pacemaker's state";
+        Advice::run(host, text, "systemctl status --no-pager corosync pacemaker")
+    };
+    Cause::new(Code::PacemakerUnknown, None, Urgency::Notice, text).with([step])
+}

@@ -1,0 +1,167 @@
+//! The verdict on a service that Pacemaker runs.
+
+use super::scene::Scene;
+use crate::admin::facts::pacemaker::{AfterStop, Kind, LATE, Obstacle, View};
+use crate::admin::{Advice, Code, Finding, Health, Severity, Stopping};
+
+/// Returns the view while `a` serves. Each obstacle is a host, or "" for all, with its kind.
+fn view(heir: Option<&str>, obstacles: &[(&str, Kind)]) -> View {
+    let after = |host: Option<&str>| host.map_or(AfterStop::Ends, |h| AfterStop::RunsOn(h.into()));
+    let obstacle = |&(host, kind): &(&str, Kind)| Obstacle {
+        host: Some(host.to_owned()).filter(|host| !host.is_empty()),
+        kind,
+        text: format!("{host} is barred"),
+        step: Advice::run("a", "end that", format!("free {host}")),
+    };
+    let stops = [("a", heir), ("b", Some("a")), ("c", Some("a"))];
+    View {
+        has_quorum: true,
+        promoted: Some("a".into()),
+        stops: stops.map(|(host, heir)| (host.into(), after(heir))).into(),
+        obstacles: obstacles.iter().map(obstacle).collect(),
+        ..View::default()
+    }
+}
+
+fn tell(scene: &mut Scene, host: &str, view: Result<View, String>) {
+    scene
+        .report(host)
+        .facts
+        .get_or_insert_default()
+        .set_pacemaker_view(view);
+}
+
+fn scene(view: View) -> Scene {
+    let mut scene = Scene::new("abc");
+    tell(&mut scene, "b", Ok(view));
+    scene
+}
+
+#[test]
+fn a_stop_waits_only_for_an_obstacle_that_passes_by_itself() {
+    use Kind::{Failure, NoFence, Order, Passing};
+    for (heir, obstacles, health, stop) in [
+        (Some("c"), &[("b", Order)][..], Health::Ok, "Safe"),
+        (Some("c"), &[("", NoFence)], Health::Degraded, "Safe"),
+        (
+            None,
+            &[("b", Order), ("c", Failure)],
+            Health::Degraded,
+            "Never",
+        ),
+        (
+            None,
+            &[("b", Order), ("c", Passing)],
+            Health::Degraded,
+            "NotYet",
+        ),
+        (
+            None,
+            &[("c", Order), ("c", Passing)],
+            Health::Degraded,
+            "Never",
+        ),
+        (
+            None,
+            &[("", Order), ("c", Passing)],
+            Health::Degraded,
+            "Never",
+        ),
+        (None, &[], Health::Degraded, "Never"),
+    ] {
+        let verdict = scene(view(heir, obstacles)).verdict();
+        assert_eq!(verdict.health, health, "{obstacles:?}");
+        assert!(
+            format!("{:?}", verdict.stop_of("a")).starts_with(stop),
+            "{obstacles:?}"
+        );
+        assert_eq!(verdict.may_stop.len(), 2 + usize::from(heir.is_some()));
+        assert_eq!(verdict.summary.contains("would move"), health == Health::Ok);
+        for (host, _) in obstacles {
+            assert!(
+                verdict.text.contains(&format!("free {host}")),
+                "{}",
+                verdict.text
+            );
+        }
+    }
+}
+
+#[test]
+fn a_missing_resource_is_down_unless_it_starts_or_was_stopped() {
+    for (is_starting, obstacles, health) in [
+        (false, &[][..], Health::Down),
+        (true, &[], Health::Degraded),
+        (false, &[("", Kind::Stopped)], Health::Degraded),
+        (
+            false,
+            &[("", Kind::Stopped), ("a", Kind::Failure)],
+            Health::Down,
+        ),
+    ] {
+        let (missing, stops) = (vec!["asterisk".into()], [].into());
+        let verdict = scene(View {
+            missing,
+            is_starting,
+            stops,
+            ..view(None, obstacles)
+        })
+        .verdict();
+        assert_eq!(verdict.health, health);
+        assert!(verdict.summary.contains("asterisk") && verdict.may_stop.len() == 3);
+    }
+}
+
+#[test]
+fn the_newest_view_with_quorum_counts() {
+    for (has_quorum, health) in [(true, Health::Degraded), (false, Health::Ok)] {
+        let mut scene = scene(view(Some("b"), &[]));
+        tell(
+            &mut scene,
+            "a",
+            Ok(View {
+                has_quorum,
+                version: [0, 0, 1],
+                ..view(None, &[])
+            }),
+        );
+        tell(&mut scene, "c", Err(LATE.into()));
+        assert_eq!(scene.verdict().health, health);
+    }
+}
+
+#[test]
+fn without_a_view_only_the_disk_is_promised() {
+    let mut scene = Scene::new("abc");
+    tell(&mut scene, "a", Err(LATE.into()));
+    let verdict = scene.verdict();
+    assert_eq!(verdict.health, Health::Ok);
+    assert!(verdict.text.starts_with("a serves the disk;") && verdict.text.contains(LATE));
+    assert!(matches!(verdict.stop_of("a"), Stopping::Degrades(text) if text.contains(LATE)));
+}
+
+#[test]
+fn a_restart_in_place_does_not_depend_on_the_view() {
+    let mut view = view(None, &[]);
+    view.stops.insert("b".into(), AfterStop::NoQuorum);
+    let verdict = scene(view).verdict();
+    assert!(!verdict.stop_of("b").is_allowed() && verdict.restart_of("b").is_allowed());
+}
+
+#[test]
+fn the_chosen_host_must_be_fit_and_its_repair_goes_through_a_standby() {
+    let mut scene = scene(view(Some("b"), &[]));
+    let restart = Advice::run("b", "restart repld", "systemctl restart repld@pbx");
+    scene.finds(
+        "b",
+        Finding::new(Code::DiskFull, Severity::Degraded, "full", "act").with_advice([restart]),
+    );
+    assert!(matches!(scene.verdict().stop_of("a"), Stopping::NotYet(_)));
+    let commands = scene.commands();
+    for (index, part) in ["crm_standby -v on", "systemctl restart", "crm_standby -D"]
+        .iter()
+        .enumerate()
+    {
+        assert!(commands[index].contains(part), "{commands:?}");
+    }
+}
