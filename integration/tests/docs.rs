@@ -156,6 +156,7 @@ fn the_readmes_excerpts_are_lines_of_the_guides() {
     let read = |page| fs::read_to_string(root().join(page)).expect("a page");
     let readme = read("README.md");
     for (heading, language, page) in [
+        ("Under Pacemaker", "sh", "docs/guides/pacemaker.md"),
         ("Under Pacemaker", "crm", "docs/guides/pacemaker.md"),
         ("A protected phone system", "sh", "docs/guides/asterisk.md"),
     ] {

@@ -8,6 +8,7 @@ mod can_stop;
 mod confirm;
 mod help;
 mod lost_points;
+mod managed;
 mod requests;
 mod storage;
 mod suggest;
@@ -96,10 +97,14 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if let Verb::Ocf(args) = &cli.verb {
         return ocf::run(&cli.config, cli.node, args);
     }
+    let advice = managed::Advice::for_command(&cli.verb, &cli.config, cli.node.as_deref());
     match run(cli) {
-        Ok(()) => ExitCode::Done.into(),
+        Ok(()) => {
+            advice.warn();
+            ExitCode::Done.into()
+        }
         Err(failure) => {
-            eprintln!("replctl: {}", failure.line());
+            eprintln!("replctl: {}", advice.refusal(&failure));
             failure.exit_code().into()
         }
     }
@@ -138,6 +143,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
             );
         }
         Verb::Detach(args) => return attach::detach(&args),
+        Verb::DetachForAgent => {
+            let name = cli.node.map_or_else(host_name, Ok)?;
+            let config = in_use::choose(&cli.config, &name, Renamed::Follow).ok();
+            let node = config
+                .as_ref()
+                .and_then(|(config, _)| config.node(&name).ok());
+            return attach::agent::detach_all(node.map(|(_, node)| node));
+        }
         Verb::Hold(args) => return attach::hold(&args),
         Verb::Explain { code } => {
             return explain::explain(&code, Config::load(&cli.config).ok().as_ref());
@@ -178,6 +191,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Certs(_)
         | Verb::Create { .. }
         | Verb::Drbd(_)
+        | Verb::Pacemaker(_)
         | Verb::Protect(_)
         | Verb::Files(_)
         | Verb::Restore(_)
@@ -232,6 +246,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
             when_idle,
             ..
         } => can_stop::can_stop(config, node, Duration::from_secs(wait), announce, when_idle),
+        Verb::Pacemaker(args) => repl_pacemaker::verb::run(config, node, &args),
+        Verb::ReportPacemaker => repl_pacemaker::reporter::serve(config, node),
         Verb::HideStores => repl_volume::hiding::follow(config, node),
         Verb::ServePoint(args) => repl_volume::undo::attach::serve(config, node, &args),
         Verb::Backup(args) => repl_protect::backup::run(config, node, &args, &confirm),
@@ -431,6 +447,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         | Verb::Demo(_)
         | Verb::Attach(_)
         | Verb::Detach(_)
+        | Verb::DetachForAgent
         | Verb::Hold(_)
         | Verb::Ocf(_) => Ok(()),
     }

@@ -3,9 +3,10 @@
 use std::path::Path;
 
 /// The shipped units whose restart affects neither the disk nor calls.
-const HARMLESS: [&str; 4] = [
+const HARMLESS: [&str; 5] = [
     "replicator-guard@",
     "replicator-hide@",
+    "replicator-pacemaker@",
     "replicator-verify@",
     "replicator-web@",
 ];

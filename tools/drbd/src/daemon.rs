@@ -17,10 +17,11 @@ use repl_base::nodes::send::send;
 use repl_base::system::drbd::{DRBD_UNIT, drbdadm, has_drbd_unit};
 use repl_base::system::programs::{ANSWER, output, within};
 use repl_base::system::systemd::{self, unit_is};
+use repl_pacemaker::cibadmin::Cib;
+use repl_pacemaker::from_drbd::has_drbd;
 
-use super::cibadmin::Cib;
 use super::migration::Migration;
-use super::{cib, service};
+use super::service;
 
 /// The time-out of a promotion, and of raising the feature level.
 const TIMEOUT_MS: u64 = 30_000;
@@ -121,7 +122,7 @@ pub(super) fn can_disable_drbd_unit(migration: &Migration<'_>) -> bool {
         return false;
     }
     let (name, cib) = (migration.name(), Cib::LIVE.query().ok());
-    let is_managed = |other: &str| cib.as_ref().is_some_and(|cib| cib::has_drbd(cib, other));
+    let is_managed = |other: &str| cib.as_ref().is_some_and(|cib| has_drbd(cib, other));
     let all = drbdadm(&[], "sh-resources").unwrap_or_default();
     let mut others = all.split_whitespace();
     let Some(other) = others.find(|other| *other != name && !is_managed(other)) else {

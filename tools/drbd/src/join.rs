@@ -4,12 +4,13 @@ use nbd_server::internal::migration::Step;
 use repl_base::Failure;
 use repl_base::procedure::{refused, unchanged};
 use repl_base::ui::output::print;
+use repl_pacemaker::cibadmin::Cib;
+use repl_pacemaker::from_drbd::has_drbd;
 use repl_volume::create::Contents;
 
-use super::cibadmin::Cib;
 use super::metadata::Generations;
 use super::migration::Migration;
-use super::{Confirm, JoinArgs, Loss, adopt, cib, daemon, revert, service};
+use super::{Confirm, JoinArgs, Loss, adopt, daemon, revert, service};
 
 pub(super) fn join(
     migration: &mut Migration<'_>,
@@ -59,7 +60,7 @@ fn check_join(
         )));
     }
     let cib = Cib::LIVE.query();
-    if cib.is_ok_and(|cib| cib::has_drbd(&cib, name)) {
+    if cib.is_ok_and(|cib| has_drbd(&cib, name)) {
         return Err(Failure::Failed(format!(
             "Pacemaker still runs DRBD's resource {name}: finish the switch with `{switch}` on \
              {primary}"

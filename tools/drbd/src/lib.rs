@@ -15,8 +15,6 @@ extern crate repl_base;
 
 mod adopt;
 mod back;
-mod cib;
-mod cibadmin;
 mod daemon;
 mod join;
 mod metadata;
@@ -29,7 +27,6 @@ mod status;
 mod switch;
 #[cfg(test)]
 mod tests;
-mod xml;
 
 use std::path::PathBuf;
 

@@ -5,6 +5,7 @@
 //! wrong agent. The configuration changes by one patch, which is tried on a copy first.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use nbd_server::config::{DEFAULT_FILE, Node, NodeRole};
@@ -13,20 +14,19 @@ use repl_base::Failure;
 use repl_base::system::drbd::sector_bytes;
 use repl_base::system::host::host_name;
 use repl_base::system::paths::real;
-use repl_base::system::programs::{ask, change, within};
+use repl_base::system::programs::{ANSWER, ask, change, within};
 use repl_base::system::systemd;
 use repl_base::system::tree::cannot;
 use repl_base::ui::output::print;
+use repl_pacemaker::cib::{self, node_named};
+use repl_pacemaker::cibadmin::{CIB_FILE, Cib, temporary, xml_of};
+use repl_pacemaker::from_drbd::{self, Managed, Target, Volume};
+use repl_pacemaker::xml::Element;
 
-use super::cib::{self, Managed, Target, Volume};
-use super::cibadmin::{Cib, temporary};
 use super::migration::{Actions, Migration};
 use super::service::{self, Side, Sources};
-use super::xml::Element;
 use super::{State, daemon};
 
-/// The file in which Pacemaker keeps its configuration.
-const CIB_FILE: &str = "/var/lib/pacemaker/cib/cib.xml";
 /// How long Pacemaker may take to stop or start the service.
 const SETTLE: &str = "--timeout=900s";
 /// How long DRBD may take to start on the other hosts, and to connect.
@@ -56,7 +56,7 @@ pub(crate) fn save_configuration(node: &Node, resource: &str) -> Result<bool, Fa
     let Some(mut cib) = Cib::LIVE
         .query()
         .ok()
-        .filter(|cib| cib::has_drbd(cib, resource))
+        .filter(|cib| from_drbd::has_drbd(cib, resource))
     else {
         return Ok(false);
     };
@@ -122,10 +122,8 @@ pub(super) fn find(
     let cib = match Cib::LIVE.query() {
         Ok(cib) => cib,
         Err(failure) => {
-            let stored = lossy::read(CIB_FILE)
-                .ok()
-                .and_then(|xml| Element::parse(&xml).ok());
-            let has_it = stored.is_some_and(|cib| !matches!(managed_in(migration, &cib), Ok(None)));
+            let has_it =
+                Cib::stored().is_some_and(|cib| !matches!(managed_in(migration, &cib), Ok(None)));
             let is_moving = migration.record.under_pacemaker && !migration.record.is_on_drbd();
             if has_it || is_moving && Path::new(CIB_FILE).exists() {
                 return Err(Failure::Failed(format!(
@@ -172,7 +170,7 @@ pub(super) fn refuse_unconverted_user(migration: &Migration<'_>) -> Result<(), F
                 .iter()
                 .any(|m| Path::new(&m.target) == Path::new(value))
     };
-    cib::user_of(&cib, &is_ours).map_or(Ok(()), |id| {
+    from_drbd::user_of(&cib, &is_ours).map_or(Ok(()), |id| {
         Err(Failure::Failed(format!(
             "Pacemaker's resource {id} uses DRBD without a resource of ocf:linbit:drbd, and would \
              start on another host's old copy. Add such a resource as a promotable clone, or stop \
@@ -205,16 +203,6 @@ pub(super) fn refuse_managed(migration: &Migration<'_>, verb: &str) -> Result<()
         }
         _ => Ok(()),
     }
-}
-
-/// Returns Pacemaker's name for a host. It may have a domain that the host name lacks.
-fn node_named(cib: &Element, host: &str) -> Option<String> {
-    let short = |name: &str| name.split('.').next().unwrap_or(name).to_ascii_lowercase();
-    let names = || cib.section("nodes").iter().map(|node| node.get("uname"));
-    let found = names().find(|name| *name == host);
-    found
-        .or_else(|| names().find(|name| short(name) == short(host)))
-        .map(str::to_owned)
 }
 
 /// Returns Pacemaker's name for this host, which need not resemble the host name.
@@ -285,8 +273,10 @@ fn require_agent(agent: &str, package: &str) -> Result<(), Failure> {
 }
 
 fn cluster_status() -> Result<Element, Failure> {
-    let xml = ask("crm_mon", &["--one-shot", "--output-as=xml"])?;
-    Element::parse(&xml).map_err(|e| Failure::Failed(format!("crm_mon printed no XML: {e}")))
+    xml_of(
+        Command::new("crm_mon").args(["--one-shot", "--output-as=xml"]),
+        ANSWER,
+    )
 }
 
 /// Refuses while Pacemaker serves from another host, whose newer writes this one would replace.
@@ -390,7 +380,7 @@ pub(super) fn prepare_switch(
     cib: &Element,
     allows_other_users: bool,
 ) -> Result<(), Failure> {
-    if !cib::has_drbd(cib, migration.name()) {
+    if !from_drbd::has_drbd(cib, migration.name()) {
         return Ok(());
     }
     require_agent("replicator/volume", "the package replicator")?;
@@ -433,7 +423,7 @@ pub(super) fn prepare_switch(
 
 /// Adds the actions from the adopted disks to the running service.
 pub(super) fn end_switch(actions: &mut Actions, migration: &Migration<'_>, cib: &Element) {
-    let has_drbd = cib::has_drbd(cib, migration.name());
+    let has_drbd = from_drbd::has_drbd(cib, migration.name());
     if has_drbd || is_in_maintenance(cib) {
         actions.add("start repld, and promote it", daemon::serve);
     } else {
@@ -462,7 +452,7 @@ fn way_back(
         let found = Managed::find(saved, name, &|_| false);
         found.is_ok_and(|found| found.as_ref() == Some(&managed))
     });
-    let is_converted = !cib::has_drbd(cib, name);
+    let is_converted = !from_drbd::has_drbd(cib, name);
     if is_converted && saved.is_none() {
         return Err(Failure::Failed(format!(
             "{} lacks Pacemaker's configuration from before the switch: copy that file from \

@@ -3,20 +3,24 @@
 use std::io::Write;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use repl_base::Failure;
 use repl_base::system::programs::{ANSWER, CHANGE, ended, output};
 use tempfile::NamedTempFile;
 
-use super::cib;
-use super::xml::Element;
+use crate::cib;
+use crate::xml::Element;
+
+/// The file in which Pacemaker keeps its configuration.
+pub const CIB_FILE: &str = "/var/lib/pacemaker/cib/cib.xml";
 
 /// The running cluster's configuration, or a copy of it in a file.
 #[derive(Clone, Copy)]
-pub(super) struct Cib<'a>(pub(super) Option<&'a Path>);
+pub struct Cib<'a>(pub Option<&'a Path>);
 
 impl Cib<'_> {
-    pub(super) const LIVE: Cib<'static> = Cib(None);
+    pub const LIVE: Cib<'static> = Cib(None);
 
     fn cibadmin(self) -> Command {
         let mut command = Command::new("cibadmin");
@@ -24,11 +28,19 @@ impl Cib<'_> {
         command
     }
 
+    /// Returns the configuration that Pacemaker has stored on this host.
+    pub fn stored() -> Option<Element> {
+        let file = std::env::var_os("CIB_file").unwrap_or(CIB_FILE.into());
+        Element::parse(&nbd_server::lossy::read(file).ok()?).ok()
+    }
+
+    pub(crate) fn with_status(self, limit: Duration) -> Result<Element, Failure> {
+        xml_of(self.cibadmin().arg("--query"), limit)
+    }
+
     /// Returns the configuration, with an empty status section.
-    pub(super) fn query(self) -> Result<Element, Failure> {
-        let xml = output(self.cibadmin().arg("--query"), ANSWER)?;
-        let mut cib = Element::parse(&xml)
-            .map_err(|error| Failure::Failed(format!("cibadmin printed no XML: {error}")))?;
+    pub fn query(self) -> Result<Element, Failure> {
+        let mut cib = self.with_status(ANSWER)?;
         let sections = cib.children.iter_mut();
         sections
             .filter(|s| s.tag == "status")
@@ -37,7 +49,7 @@ impl Cib<'_> {
     }
 
     /// Applies the changes of `change` as one patch.
-    pub(super) fn edit(self, change: impl FnOnce(&mut Element)) -> Result<(), Failure> {
+    pub fn edit(self, change: impl FnOnce(&mut Element)) -> Result<(), Failure> {
         let old = self.query()?;
         let mut new = old.clone();
         change(&mut new);
@@ -63,7 +75,7 @@ impl Cib<'_> {
         .map(drop)
     }
 
-    pub(super) fn upgrade(self) -> Result<(), Failure> {
+    pub fn upgrade(self) -> Result<(), Failure> {
         if cib::has_old_schema(&self.query()?) {
             output(self.cibadmin().args(["--upgrade", "--force"]), CHANGE)?;
         }
@@ -71,7 +83,15 @@ impl Cib<'_> {
     }
 }
 
-pub(super) fn temporary(text: &str) -> Result<NamedTempFile, Failure> {
+/// Runs one of Pacemaker's tools, and returns its output.
+pub fn xml_of(command: &mut Command, limit: Duration) -> Result<Element, Failure> {
+    Element::parse(&output(command, limit)?).map_err(|error| {
+        let program = command.get_program().display();
+        Failure::Failed(format!("{program} printed no XML: {error}"))
+    })
+}
+
+pub fn temporary(text: &str) -> Result<NamedTempFile, Failure> {
     let write = || {
         let mut file = NamedTempFile::new()?;
         file.write_all(text.as_bytes()).map(|()| file)

@@ -3,80 +3,49 @@
 //! Every resource keeps its id and its position, because vendors' scripts rely on both. No
 //! `target-role` is touched: a constraint stops the service.
 
-use super::xml::Element;
-
-/// The operations of the two agents, as in the manual: name, interval, time-out and role.
-const VOLUME_OPERATIONS: [[&str; 4]; 7] = [
-    ["start", "0s", "60s", ""],
-    ["stop", "0s", "60s", ""],
-    ["promote", "0s", "90s", ""],
-    ["demote", "0s", "60s", ""],
-    ["notify", "0s", "20s", ""],
-    ["monitor", "3s", "20s", "Promoted"],
-    ["monitor", "4s", "20s", "Unpromoted"],
-];
-const NBD_OPERATIONS: [[&str; 4]; 3] = [
-    ["start", "0s", "40s", ""],
-    ["stop", "0s", "40s", ""],
-    ["monitor", "3s", "20s", ""],
-];
-
-/// The first schema that has the role `Promoted`.
-const SCHEMA_MIN: (u32, u32) = (3, 7);
+use crate::build::{self, primitive};
+use crate::cib::{has_old_schema, is_agent, is_true, pairs, parameter, property};
+use crate::table;
+use crate::xml::Element;
 
 /// The resource that runs DRBD or the node, and its promotable clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Managed {
-    pub(super) primitive: String,
-    pub(super) clone: String,
+pub struct Managed {
+    pub primitive: String,
+    pub clone: String,
 }
 
 /// The values of the new configuration.
-pub(super) struct Target {
+pub struct Target {
     /// The name of the DRBD resource.
-    pub(super) resource: String,
+    pub resource: String,
     /// The parameters of `ocf:replicator:volume`.
-    pub(super) parameters: Vec<(&'static str, String)>,
+    pub parameters: Vec<(&'static str, String)>,
     /// Pacemaker's name for this host.
-    pub(super) me: String,
+    pub me: String,
     /// Pacemaker's names for the hosts that have no data.
-    pub(super) witnesses: Vec<String>,
-    pub(super) volumes: Vec<Volume>,
+    pub witnesses: Vec<String>,
+    pub volumes: Vec<Volume>,
 }
 
-pub(super) struct Volume {
+pub struct Volume {
     /// The parameters of `ocf:replicator:nbd`, without `device`.
-    pub(super) parameters: Vec<(&'static str, String)>,
-    pub(super) device: String,
+    pub parameters: Vec<(&'static str, String)>,
+    pub device: String,
     /// The ids of the `nvpair` elements that name DRBD's device.
-    pub(super) uses: Vec<String>,
-}
-
-fn is_agent(element: &Element, provider: &str, kind: &str) -> bool {
-    element.tag == "primitive" && [element.get("provider"), element.get("type")] == [provider, kind]
-}
-
-/// Returns the `nvpair` elements of a resource's sets with this tag.
-pub(super) fn pairs<'a>(resource: &'a Element, tag: &str) -> impl Iterator<Item = &'a Element> {
-    let sets = resource.children.iter().filter(move |set| set.tag == tag);
-    sets.flat_map(|set| &set.children)
-}
-
-pub(super) fn parameter<'a>(primitive: &'a Element, name: &str) -> Option<&'a str> {
-    let pair = pairs(primitive, "instance_attributes").find(|pair| pair.get("name") == name);
-    pair.map(|pair| pair.get("value"))
+    pub uses: Vec<String>,
 }
 
 fn runs_drbd(element: &Element, resource: &str) -> bool {
     is_agent(element, "linbit", "drbd") && parameter(element, "drbd_resource") == Some(resource)
 }
 
-pub(super) fn has_drbd(cib: &Element, resource: &str) -> bool {
+pub fn has_drbd(cib: &Element, resource: &str) -> bool {
     cib.all().any(|element| runs_drbd(element, resource))
 }
 
 /// Returns a resource that is not stopped, and has a parameter whose value passes `is_ours`.
-pub(super) fn user_of<'a>(cib: &'a Element, is_ours: &dyn Fn(&str) -> bool) -> Option<&'a str> {
+pub fn user_of<'a>(cib: &'a Element, is_ours: &dyn Fn(&str) -> bool) -> Option<&'a str> {
     let stops = |pair: &Element| {
         pair.get("name") == "target-role" && pair.get("value").eq_ignore_ascii_case("stopped")
     };
@@ -88,34 +57,6 @@ pub(super) fn user_of<'a>(cib: &'a Element, is_ours: &dyn Fn(&str) -> bool) -> O
     primitives.find(uses).map(Element::id)
 }
 
-/// Whether Pacemaker's `value` means `true`.
-pub(super) fn is_true(value: &str) -> bool {
-    ["true", "on", "yes", "y", "1"].contains(&value.to_ascii_lowercase().as_str())
-}
-
-pub(super) fn property<'a>(cib: &'a Element, name: &str) -> Option<&'a str> {
-    let mut pairs = cib
-        .section("crm_config")
-        .iter()
-        .flat_map(|set| &set.children);
-    let pair = pairs.find(|pair| pair.get("name") == name);
-    pair.map(|pair| pair.get("value"))
-}
-
-/// Whether the schema must be upgraded before the new configuration is valid.
-pub(super) fn has_old_schema(cib: &Element) -> bool {
-    let version = || {
-        let number = cib.get("validate-with").strip_prefix("pacemaker-")?;
-        let (major, minor) = number.split_once('.')?;
-        Some((major.parse().ok()?, minor.parse().ok()?))
-    };
-    version().is_some_and(|version| version < SCHEMA_MIN)
-}
-
-fn location(id: &str, resource: &str) -> Element {
-    Element::new("rsc_location", &[("id", id), ("rsc", resource)])
-}
-
 /// Returns a constraint that keeps `clone` from all nodes but `except`, in a role or altogether.
 fn ban(id: &str, clone: &str, role: Option<&str>, except: Option<&str>) -> Element {
     let mut rule = Element::new("rule", &[("id", &format!("{id}-rule"))]);
@@ -124,7 +65,7 @@ fn ban(id: &str, clone: &str, role: Option<&str>, except: Option<&str>) -> Eleme
     test.set("attribute", "#uname");
     test.set("operation", except.map_or("defined", |_| "ne"));
     except.inspect(|node| test.set("value", node));
-    let mut location = location(id, clone);
+    let mut location = Element::new("rsc_location", &[("id", id), ("rsc", clone)]);
     match role {
         Some(role) => rule.set("role", role),
         None => location.set("resource-discovery", "never"),
@@ -140,48 +81,10 @@ fn promoted(cib: &Element) -> Option<&'static str> {
     })
 }
 
-fn primitive(id: &str, kind: &str, parameters: &[(&str, String)], ops: &[[&str; 4]]) -> Element {
-    let set = format!("{id}-instance_attributes");
-    let pair = |(name, value): &(&str, String)| {
-        let id = format!("{set}-{name}");
-        Element::new("nvpair", &[("id", &id), ("name", name), ("value", value)])
-    };
-    let operation = |[name, interval, timeout, role]: &[&str; 4]| {
-        let id = format!("{id}-{name}-interval-{interval}");
-        let times = [("interval", *interval), ("timeout", *timeout)];
-        let mut op = Element::new("op", &[("id", &id), ("name", name), times[0], times[1]]);
-        if !role.is_empty() {
-            op.set("role", role);
-        }
-        if *role == "Promoted" {
-            op.set("on-fail", "demote");
-        }
-        op
-    };
-    let agent = [("class", "ocf"), ("provider", "replicator"), ("type", kind)];
-    Element::new("primitive", &[&[("id", id)], &agent[..]].concat()).with([
-        Element::new("instance_attributes", &[("id", &set)]).with(parameters.iter().map(pair)),
-        Element::new("operations", &[]).with(ops.iter().map(operation)),
-    ])
-}
-
 /// Runs `resource` only where `on` runs, and after it. With `is_clone`, only where it is promoted.
 fn depend(cib: &mut Element, resource: &str, on: &str, is_clone: bool) {
-    let id = format!("{resource}_with_{on}");
-    let mut with = Element::new("rsc_colocation", &[("id", &id), ("rsc", resource)]);
-    with.set("with-rsc", on);
-    with.set("score", "INFINITY");
-    if is_clone {
-        with.set("with-rsc-role", "Promoted");
-    }
-    cib.append("constraints", &with);
-    let id = format!("{resource}_after_{on}");
-    let mut after = Element::new("rsc_order", &[("id", &id), ("kind", "Mandatory")]);
-    after.set("first", on);
-    after.set("first-action", if is_clone { "promote" } else { "start" });
-    after.set("then", resource);
-    after.set("then-action", "start");
-    cib.append("constraints", &after);
+    cib.append("constraints", &build::colocation(resource, on, is_clone));
+    cib.append("constraints", &build::order(resource, on, is_clone));
 }
 
 /// Whether a constraint concerns the resource `id`.
@@ -197,7 +100,7 @@ fn names(constraint: &Element, id: &str) -> bool {
 impl Managed {
     /// Finds the resource of `ocf:linbit:drbd` for `resource`, or else that of
     /// `ocf:replicator:volume` whose parameter `config` passes `is_config`.
-    pub(super) fn find(
+    pub fn find(
         cib: &Element,
         resource: &str,
         is_config: &dyn Fn(Option<&str>) -> bool,
@@ -228,12 +131,12 @@ impl Managed {
     }
 
     /// Returns the id of the resource that attaches a volume.
-    pub(super) fn device_id(&self, index: usize) -> String {
+    pub fn device_id(&self, index: usize) -> String {
         format!("{}_nbd{index}", self.primitive)
     }
 
     /// Returns the resources that attach the volumes.
-    pub(super) fn devices<'a>(&self, cib: &'a Element) -> Vec<&'a Element> {
+    pub fn devices<'a>(&self, cib: &'a Element) -> Vec<&'a Element> {
         let prefix = format!("{}_nbd", self.primitive);
         let is_ours =
             |e: &&Element| is_agent(e, "replicator", "nbd") && e.id().starts_with(&prefix);
@@ -241,26 +144,26 @@ impl Managed {
     }
 
     /// Keeps the clone from being promoted anywhere, which stops all that depends on it.
-    pub(super) fn hold(&self, cib: &mut Element) {
+    pub fn hold(&self, cib: &mut Element) {
         let hold = ban(&self.ban_id("any_host"), &self.clone, promoted(cib), None);
         cib.append("constraints", &hold);
     }
 
-    pub(super) fn release(&self, cib: &mut Element) {
+    pub fn release(&self, cib: &mut Element) {
         cib.remove(&|element| element.id() == self.ban_id("any_host"));
     }
 
-    pub(super) fn bans_other_hosts(&self, cib: &Element) -> bool {
+    pub fn bans_other_hosts(&self, cib: &Element) -> bool {
         cib.all().any(|e| e.id() == self.ban_id("other_hosts"))
     }
 
     /// Lets the clone run, and be promoted, on the other hosts.
-    pub(super) fn allow_other_hosts(&self, cib: &mut Element) {
+    pub fn allow_other_hosts(&self, cib: &mut Element) {
         cib.remove(&|element| element.id() == self.ban_id("other_hosts"));
     }
 
     /// Removes every constraint that a move has put on the clone.
-    pub(super) fn remove_bans(&self, cib: &mut Element) {
+    pub fn remove_bans(&self, cib: &mut Element) {
         let is_ours = |whom: &str| {
             let number = whom.strip_prefix("witness");
             ["any_host", "other_hosts"].contains(&whom)
@@ -331,15 +234,15 @@ impl Managed {
     }
 
     /// Replaces DRBD with this product, and keeps it on this host.
-    pub(super) fn convert(&self, cib: &mut Element, target: &Target) {
+    pub fn convert(&self, cib: &mut Element, target: &Target) {
         let obsolete = self.obsolete(cib, &target.resource);
         cib.remove(&|element| obsolete.iter().any(|id| id == element.id()));
         self.remove_bans(cib);
         let volume = primitive(
             &self.primitive,
-            "volume",
+            "ocf:replicator:volume",
             &target.parameters,
-            &VOLUME_OPERATIONS,
+            table::VOLUME,
         );
         self.replace_primitive(cib, &volume);
         let followers = self.followers(cib);
@@ -350,7 +253,7 @@ impl Managed {
                 [&[("device", volume.device.clone())], &volume.parameters[..]].concat();
             cib.append(
                 "resources",
-                &primitive(&id, "nbd", &parameters, &NBD_OPERATIONS),
+                &primitive(&id, "ocf:replicator:nbd", &parameters, table::DEVICE),
             );
             depend(cib, &id, &self.clone, true);
             if is_opt_in {
@@ -383,10 +286,7 @@ impl Managed {
         );
         cib.append("constraints", &others);
         for (index, node) in target.witnesses.iter().enumerate() {
-            let mut ban = location(&self.ban_id(&format!("witness{index}")), &self.clone);
-            ban.set("node", node);
-            ban.set("score", "-INFINITY");
-            ban.set("resource-discovery", "never");
+            let ban = build::never_on(&self.ban_id(&format!("witness{index}")), &self.clone, node);
             cib.append("constraints", &ban);
         }
     }
@@ -407,7 +307,7 @@ impl Managed {
 
     /// Undoes [`Self::convert`], and keeps all other changes since. `saved` is the configuration
     /// from before. `drbd_device` returns DRBD's device for the name of a volume.
-    pub(super) fn restore(
+    pub fn restore(
         &self,
         cib: &mut Element,
         saved: &Element,
@@ -448,7 +348,7 @@ impl Managed {
 
     /// Lets DRBD be promoted only on `me`. The other hosts' copies are old, and look UpToDate until
     /// they have connected.
-    pub(super) fn promote_only_on(&self, cib: &mut Element, me: &str) {
+    pub fn promote_only_on(&self, cib: &mut Element, me: &str) {
         self.remove_bans(cib);
         let ban = ban(
             &self.ban_id("other_hosts"),

@@ -8,14 +8,14 @@ use roxmltree::{Document, Node};
 const COMMENT: &str = "!--";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Element {
-    pub(super) tag: String,
+pub struct Element {
+    pub tag: String,
     attributes: Vec<(String, String)>,
-    pub(super) children: Vec<Self>,
+    pub children: Vec<Self>,
 }
 
 impl Element {
-    pub(super) fn new(tag: &str, attributes: &[(&str, &str)]) -> Self {
+    pub fn new(tag: &str, attributes: &[(&str, &str)]) -> Self {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Self {
             tag: tag.to_owned(),
@@ -24,12 +24,12 @@ impl Element {
         }
     }
 
-    pub(super) fn with(mut self, children: impl IntoIterator<Item = Self>) -> Self {
+    pub fn with(mut self, children: impl IntoIterator<Item = Self>) -> Self {
         self.children.extend(children);
         self
     }
 
-    pub(super) fn parse(text: &str) -> Result<Self, roxmltree::Error> {
+    pub fn parse(text: &str) -> Result<Self, roxmltree::Error> {
         Ok(Self::of(Document::parse(text)?.root_element()))
     }
 
@@ -43,42 +43,42 @@ impl Element {
     }
 
     /// Returns an attribute's value, which is empty if the attribute is missing.
-    pub(super) fn get(&self, name: &str) -> &str {
+    pub fn get(&self, name: &str) -> &str {
         let found = self.attributes.iter().find(|(key, _)| key == name);
         found.map_or("", |(_, value)| value)
     }
 
-    pub(super) fn set(&mut self, name: &str, value: &str) {
+    pub fn set(&mut self, name: &str, value: &str) {
         match self.attributes.iter_mut().find(|(key, _)| key == name) {
             Some((_, old)) => value.clone_into(old),
             None => self.attributes.push((name.to_owned(), value.to_owned())),
         }
     }
 
-    pub(super) fn id(&self) -> &str {
+    pub fn id(&self) -> &str {
         self.get("id")
     }
 
     /// Returns this element and all below it, in the order of the document.
-    pub(super) fn all(&self) -> Box<dyn Iterator<Item = &Self> + '_> {
+    pub fn all(&self) -> Box<dyn Iterator<Item = &Self> + '_> {
         let below = self.children.iter().flat_map(Self::all);
         Box::new(std::iter::once(self).chain(below))
     }
 
     /// Whether any attribute of this element, or of one below it, has this value.
-    pub(super) fn has_value(&self, value: &str) -> bool {
+    pub fn has_value(&self, value: &str) -> bool {
         let mut attributes = self.all().flat_map(|element| &element.attributes);
         attributes.any(|(_, own)| own == value)
     }
 
     /// Returns the children of the first element with this tag.
-    pub(super) fn section(&self, tag: &str) -> &[Self] {
+    pub fn section(&self, tag: &str) -> &[Self] {
         let section = self.all().find(|element| element.tag == tag);
         section.map_or(&[], |section| &section.children)
     }
 
     /// Calls `change` for this element and for all below it.
-    pub(super) fn change_all(&mut self, change: &mut dyn FnMut(&mut Self)) {
+    pub fn change_all(&mut self, change: &mut dyn FnMut(&mut Self)) {
         change(self);
         for child in &mut self.children {
             child.change_all(change);
@@ -86,7 +86,7 @@ impl Element {
     }
 
     /// Appends `child` to the elements with this tag, unless its id is already there.
-    pub(super) fn append(&mut self, tag: &str, child: &Self) {
+    pub fn append(&mut self, tag: &str, child: &Self) {
         self.change_all(&mut |element| {
             if element.tag == tag && element.children.iter().all(|c| c.id() != child.id()) {
                 element.children.push(child.clone());
@@ -95,7 +95,7 @@ impl Element {
     }
 
     /// Removes the elements below this one that `is_gone` selects.
-    pub(super) fn remove(&mut self, is_gone: &dyn Fn(&Self) -> bool) {
+    pub fn remove(&mut self, is_gone: &dyn Fn(&Self) -> bool) {
         self.change_all(&mut |element| element.children.retain(|child| !is_gone(child)));
     }
 }

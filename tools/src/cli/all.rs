@@ -10,10 +10,11 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Judgement;
 use nbd_server::internal::admin::feed::{self, Pace};
 use repl_base::Failure;
-use repl_base::nodes::queries::{Reply, ask_all, connect, judge};
+use repl_base::nodes::queries::{Reply, connect, judge};
 use repl_base::ui::output::{Reader, print_styled};
 use repl_base::ui::status::Asked;
 use repl_base::ui::{explain, status};
+use repl_pacemaker::reporter::ask_all;
 use serde::Serialize;
 
 use super::requests::{Screen, StatusWithCodes, without_clock_values};
@@ -92,7 +93,13 @@ pub(super) fn show_all(
             .iter()
             .map(|s| s.as_ref().map(without_clock_values).map_err(Clone::clone))
             .collect();
-        let shown = (shown, judge(config, &replies).differences);
+        let verdict = judge(config, &replies);
+        let shown = (
+            shown,
+            verdict.differences,
+            verdict.summary,
+            verdict.causes.len(),
+        );
         if last.as_ref() == Some(&shown) {
             continue;
         }

@@ -14,8 +14,9 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Advice;
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
-use repl_base::nodes::queries::{ask_all, ask_service, judge};
+use repl_base::nodes::queries::{ask_service, judge};
 use repl_base::ui::output::print;
+use repl_pacemaker::reporter::ask_all;
 use repl_volume::attach;
 
 use super::requests::optional_report;

@@ -9,7 +9,7 @@ use repl_base::ui::help::{self, VerbHelp};
 const GROUPS: &[(&str, &str)] = &[
     (
         "Setup",
-        "init create certs protect drbd auto-failover web demo",
+        "init create certs protect pacemaker drbd auto-failover web demo",
     ),
     (
         "Daily use",
@@ -100,6 +100,21 @@ const VERBS: &[VerbHelp] = &[
         ],
         related: &["check", "create", "promote"],
         page: "guides/install.md",
+    },
+    VerbHelp {
+        verb: "pacemaker",
+        examples: &[
+            (
+                "Write the configuration for crm configure load update pbx.crm",
+                "replctl pacemaker --mount data=/srv/pbx --address 192.168.1.100/24 \\\n  --unit asterisk > pbx.crm",
+            ),
+            (
+                "Write a script of pcs commands",
+                "replctl pacemaker --mount db=/var/lib/mysql --unit mariadb --shell pcs",
+            ),
+        ],
+        related: &["check", "status", "can-stop"],
+        page: "guides/pacemaker.md",
     },
     VerbHelp {
         verb: "check",

@@ -237,7 +237,12 @@ pub(super) fn show_status(
     watch: bool,
 ) -> Result<(), Failure> {
     let screen = Screen::new(json);
+    let is_managed = repl_pacemaker::host::manages(config, node);
     let text = |status: &Report| {
+        let status = &mut status.clone();
+        if is_managed {
+            status.facts.get_or_insert_default().set_pacemaker();
+        }
         if json {
             return screen.json(&StatusWithCodes::new(status, config), watch);
         }

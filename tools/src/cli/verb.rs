@@ -76,6 +76,12 @@ pub(super) enum Verb {
     /// replctl init --from-drbd writes the config, and prints these commands in their order. During
     /// the move, replctl status names the next one.
     Drbd(DrbdArgs),
+    /// Print Pacemaker's configuration for this cluster
+    ///
+    /// It has the fence, the promotable clone, the service's group and the constraints, in the names
+    /// of the installed Pacemaker. Nothing is changed: read the result, and load it with crmsh or
+    /// pcs. replctl check judges the running configuration by the same rules.
+    Pacemaker(repl_pacemaker::verb::PacemakerArgs),
     /// Move an installed phone system to the replicated disk
     ///
     /// Run it first on the host that has the data. It recognises Asterisk, FreePBX, FreeSWITCH,
@@ -584,6 +590,12 @@ pub(super) enum Verb {
     /// The update of udev's rules, which replicator-hide@.service starts
     #[command(hide = true)]
     HideStores,
+    /// The source of Pacemaker's view, which replicator-pacemaker@.service starts
+    #[command(hide = true)]
+    ReportPacemaker,
+    /// The removal of the resource agent's devices, which repld@.service starts after repld
+    #[command(hide = true)]
+    DetachForAgent,
     /// The server of a point, which attach --at starts
     #[command(hide = true)]
     ServePoint(repl_volume::undo::attach::ServeArgs),

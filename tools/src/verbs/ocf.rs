@@ -23,7 +23,7 @@ use nbd_server::internal::admin::{Request, Response};
 use nbd_server::restart::{self, Restart};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
-use repl_base::nodes::queries::has_current_disks;
+use repl_base::nodes::queries::{has_current_disks, is_new_cluster};
 use repl_base::system::host::host_name;
 use repl_base::ui::output::print;
 use repl_volume::attach;
@@ -61,7 +61,8 @@ impl Score {
     const SERVES_NOBODY: Self = Self::Is(5);
     /// An up-to-date Secondary that is connected to all its peers.
     const BEST: Self = Self::Is(10_000);
-    /// An up-to-date Secondary that has quorum but is not connected to all its peers.
+    /// An up-to-date Secondary that has quorum but is not connected to all its peers, or a node of
+    /// a new disk.
     const GOOD: Self = Self::Is(1_000);
 }
 
@@ -220,8 +221,16 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
             let node = as_it_runs(&node);
             let socket = node.admin_socket();
             let mut call = Call::new(socket.clone(), args);
-            call.node = Some(node);
+            call.node = Some(node.clone());
             let mut outcome = call.act(action);
+            // No node of a new disk is up to date. The promotion itself checks all nodes again (D3).
+            if action == Action::Monitor
+                && (outcome.code, outcome.score) == (Code::Success, Score::None)
+                && !outcome.starting
+                && Config::load(config).is_ok_and(|config| is_new_cluster(&config, &node))
+            {
+                outcome.score = Score::GOOD;
+            }
             outcome.socket = Some(socket);
             outcome
         }

@@ -110,6 +110,32 @@ pub fn reports_of<'a>(
     Vec::from_iter(replies.filter_map(|(_, reply)| Some(reply.ok()?.0)))
 }
 
+/// Whether all nodes answer, and all are new and empty, so that any data node may be promoted.
+pub fn is_new_cluster(config: &Config, me: &Node) -> bool {
+    let is_new = |report: &Report| {
+        // A node that was created with `--seed` waits for the data of another one.
+        report
+            .diagnosis
+            .as_ref()
+            .is_some_and(|own| own.awaits_first_promotion())
+            && report
+                .volumes
+                .iter()
+                .all(|v| v.disk_state != DiskState::Inconsistent)
+            && report
+                .peers
+                .iter()
+                .all(|peer| peer.connection == Connection::Connected)
+    };
+    let own = Client::connect_to(me)
+        .ok()
+        .and_then(|mut client| feed::status(&mut client).ok());
+    own.is_some_and(|own| is_new(&own)) && {
+        let all = reports_of(config, me, &config.nodes);
+        all.len() == config.nodes.len() && all.iter().all(is_new)
+    }
+}
+
 /// Returns the report of the node `to`, if it answers at its replication address.
 pub fn remote_report(config: &Config, me: &Node, to: &Node) -> Option<Report> {
     feed::status(&mut Client::query_remote(config, me, to).ok()?).ok()

@@ -181,7 +181,8 @@ pub fn wait_until(limit: Duration, is_done: impl FnMut() -> bool) {
 }
 
 /// Each program with its package on Debian and on RHEL.
-const PACKAGES: [(&str, &str, &str); 14] = [
+const PACKAGES: [(&str, &str, &str); 15] = [
+    ("cibadmin", "pacemaker-cli-utils", "pacemaker-cli"),
     ("nbd-client", "nbd-client", "nbd"),
     ("nbdfuse", "libnbd-bin", "nbdfuse"),
     ("fusermount3", "fuse3", "fuse3"),

@@ -40,23 +40,15 @@ fn maintenance_mode_is_on_only_if_its_property_is_true() {
 }
 
 #[test]
-fn a_host_is_its_exact_node_or_else_the_one_with_its_short_name() {
-    let nodes =
-        ["a.one", "a.two", "B.one", "c"].map(|name| Element::new("node", &[("uname", name)]));
-    let cib = Element::new("nodes", &[]).with(nodes);
-    let found =
-        ["a.two", "b", "c.one", "cc"].map(|host| node_named(&cib, host).unwrap_or_default());
-    assert_eq!(found, ["a.two", "B.one", "c", ""]);
-}
-
-#[test]
 fn a_repeated_switch_promotes_only_while_pacemaker_does_not() {
     use crate::migration::tests::{migration, texts};
     let site = repl_testing::Site::new("a");
+    let drbd = r#"<primitive provider="linbit" type="drbd"><instance_attributes>
+<nvpair name="drbd_resource" value="r0"/></instance_attributes></primitive>"#;
     let held =
         r#"<crm_config><set><nvpair name="maintenance-mode" value="true"/></set></crm_config>"#;
     for (xml, first, count) in [
-        (crate::tests::CIB, "start repld, and promote it", 3),
+        (drbd, "start repld, and promote it", 3),
         (held, "start repld, and promote it", 2),
         ("<cib/>", "start repld", 2),
     ] {

@@ -1,5 +1,76 @@
 use super::*;
-use crate::tests::CIB;
+
+const CIB: &str = r#"<cib validate-with="pacemaker-3.9"><configuration><crm_config/><resources>
+<clone id="attr-clone"><primitive id="attr" provider="linbit" type="drbd-attr"/></clone>
+<master id="ms"><primitive id="p" class="ocf" provider="linbit" type="drbd">
+ <instance_attributes id="p-i"><nvpair id="p-r" name="drbd_resource" value="r0"/></instance_attributes>
+ <meta_attributes id="p-m"><nvpair id="p-role" name="target-role" value="Started"/></meta_attributes>
+</primitive></master><!-- the service -->
+<group id="g"><primitive id="fs" provider="heartbeat" type="Filesystem" description="a &amp; &quot;b&quot;">
+ <instance_attributes id="fs-i"><nvpair id="fs-d" name="device" value="LABEL=pbx"/></instance_attributes>
+</primitive></group><primitive id="lvm" provider="heartbeat" type="LVM-activate"/></resources><constraints>
+<rsc_location id="score" rsc="g"><rule id="r1" score-attribute="drbd-promotion-score-r0"/></rsc_location>
+<rsc_location id="ms_not_on_quorum" rsc="g"><rule id="r2" score-attribute="drbd-promotion-score-r01"/></rsc_location>
+<rsc_order id="attr-first" first="attr-clone" then="g"/>
+<rsc_order id="o" first="ms" first-action="promote" then="lvm"/>
+</constraints></configuration><status/></cib>"#;
+
+#[test]
+fn the_way_back_undoes_the_conversion_and_keeps_later_changes() {
+    let old = Element::parse(CIB).unwrap();
+    assert_eq!(Element::parse(&old.to_string()).unwrap(), old);
+    assert_eq!(Managed::find(&old, "r1", &|_| true).unwrap(), None);
+    let managed = Managed::find(&old, "r0", &|_| true).unwrap().unwrap();
+    let volume = |device: &str, uses: &[&str]| Volume {
+        parameters: Vec::new(),
+        device: device.to_owned(),
+        uses: uses.iter().map(|id| (*id).to_owned()).collect(),
+    };
+    let target = Target {
+        resource: "r0".to_owned(),
+        parameters: Vec::new(),
+        me: "a.example.org".to_owned(),
+        witnesses: vec!["c".to_owned()],
+        volumes: vec![volume("/dev/nbd0", &["fs-d"]), volume("/dev/nbd1", &[])],
+    };
+    let mut new = old.clone();
+    managed.hold(&mut new);
+    managed.convert(&mut new, &target);
+    let ids = |tag| Vec::from_iter(new.section(tag).iter().map(Element::id)).join(" ");
+    assert_eq!(ids("resources"), "ms  g lvm p_nbd0 p_nbd1");
+    assert_eq!(
+        ids("constraints"),
+        "ms_not_on_quorum o p_nbd0_with_ms p_nbd0_after_ms g_with_p_nbd0 g_after_p_nbd0 p_nbd1_with_ms \
+         p_nbd1_after_ms lvm_with_p_nbd1 lvm_after_p_nbd1 ms_not_on_other_hosts ms_not_on_witness0"
+    );
+    assert!(!has_drbd(&new, "r0") && !new.has_value("LABEL=pbx") && new.has_value("Started"));
+    assert_eq!(
+        Managed::find(&new, "r0", &|_| true).unwrap().unwrap(),
+        managed
+    );
+
+    let later = Element::new("primitive", &[("id", "later")]);
+    new.append("resources", &later);
+    managed.restore(&mut new, &old, "r0", &|_| None);
+    managed.remove_bans(&mut new);
+    let mut expected = old;
+    expected.append("resources", &later);
+    assert_eq!(new.to_string(), expected.to_string());
+}
+
+#[test]
+fn a_resource_that_uses_the_volume_is_found_unless_it_is_stopped() {
+    let stop = r#"<meta_attributes><nvpair name="target-role" value="Stopped"/></meta_attributes>"#;
+    let user = |xml: &str| {
+        let cib = Element::parse(xml).unwrap();
+        user_of(&cib, &|value| value == "LABEL=pbx").map(str::to_owned)
+    };
+    assert_eq!(user(CIB).as_deref(), Some("fs"));
+    assert_eq!(user(&CIB.replace("LABEL=pbx", "LABEL=other")), None);
+    for before in ["<primitive id=\"fs\"", "<instance_attributes id=\"fs-i\""] {
+        assert_eq!(user(&CIB.replace(before, &format!("{stop}{before}"))), None);
+    }
+}
 
 fn managed() -> Managed {
     Managed {

@@ -80,6 +80,21 @@ impl fmt::Display for Line {
     }
 }
 
+impl Line {
+    /// Scripts get one line. On a terminal the command has its own line, which is never wrapped.
+    fn shown(mut self, command: Option<&str>, is_terminal: bool) -> String {
+        let mut below = String::new();
+        match command {
+            Some(command) if is_terminal => {
+                below = format!("    {}\n", repl_base::text::line(command))
+            }
+            Some(command) => self.text += &format!(": run {command}"),
+            None => {}
+        }
+        readable(format!("{self}\n")) + &below
+    }
+}
+
 fn pass(what: &'static str, text: impl Into<String>) -> Line {
     Line {
         mark: Mark::Pass,
@@ -165,7 +180,7 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     findings.extend(call_loss::check_level(config, report.as_ref()));
     // The survey and the probes run at the same time, because each waits for dead peers.
     let replies = std::thread::scope(|scope| {
-        let replies = scope.spawn(|| repl_base::nodes::queries::ask_all(config, node));
+        let replies = scope.spawn(|| repl_pacemaker::reporter::ask_all(config, node));
         findings.extend(peers::check(config, node, running));
         replies.join().unwrap_or_default()
     });
@@ -178,6 +193,10 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     let mut text = readable(String::from_iter(
         findings.iter().map(|finding| format!("{finding}\n")),
     ));
+    for (line, command) in pacemaker(config, node) {
+        text += &line.clone().shown(command.as_deref(), is_terminal);
+        findings.push(line);
+    }
     text.extend(steps.iter().map(|step| update::shown(step, is_terminal)));
     // Only a terminal gets the hint: scripts expect every line to be a finding.
     if is_terminal {
@@ -193,6 +212,27 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
             "{first} (and {} more)",
             more.len()
         ))),
+    }
+}
+
+/// Returns the lines about Pacemaker's configuration, each with its command.
+fn pacemaker(config: &Config, node: &Node) -> Vec<(Line, Option<String>)> {
+    const WHAT: &str = "pacemaker";
+    match repl_pacemaker::host::check(config, node) {
+        Ok(Some(faults)) if faults.is_empty() => {
+            let text = "the constraints, monitors, time-outs and fencing suit this disk";
+            vec![(pass(WHAT, text), None)]
+        }
+        Ok(faults) => Vec::from_iter(faults.into_iter().flatten().map(|fault| {
+            (
+                warning(WHAT, Code::PacemakerSetting, fault.text),
+                fault.command,
+            )
+        })),
+        Err(failure) => {
+            let text = format!("its configuration was not checked: {}", failure.line());
+            vec![(warning(WHAT, Code::PacemakerUnknown, text), None)]
+        }
     }
 }
 

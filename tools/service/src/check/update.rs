@@ -4,8 +4,8 @@
 //! Each module observes in its function `steps`, and decides in functions without I/O.
 
 mod copies;
+mod corosync;
 pub(super) mod hiding;
-mod pacemaker;
 mod programs;
 mod restarts;
 mod section;
@@ -14,7 +14,6 @@ use nbd_server::admin::Report;
 use nbd_server::config::{Config, Node};
 use repl_base::nodes::queries::Reply;
 use repl_base::ui::explain::Code;
-use repl_base::ui::output::readable;
 
 use super::{is_data_node, warning};
 use crate::failover::is_set_up;
@@ -33,7 +32,7 @@ pub(super) fn steps(
         let facts = programs::observe(config, node, report, replies);
         steps.extend(restarts::steps(&facts));
     }
-    steps.extend(pacemaker::steps(config, node));
+    steps.extend(corosync::step(config, node));
     if let Some(service) = config.service.as_ref().filter(|_| is_data_node(node)) {
         // Only the active host has the service's files, and reading them needs a working disk.
         let active = report
@@ -51,20 +50,8 @@ pub(super) fn steps(
     steps
 }
 
-/// Scripts get one line. On a terminal the command has its own line, which is never wrapped.
 pub(super) fn shown(step: &Step, is_terminal: bool) -> String {
-    let line = |text: &str| readable(format!("{}\n", warning("update", Code::UpdateStep, text)));
-    match &step.command {
-        None => line(&step.text),
-        Some(command) if is_terminal => {
-            format!(
-                "{}    {}\n",
-                line(&step.text),
-                repl_base::text::line(command)
-            )
-        }
-        Some(command) => line(&format!("{}: run {command}", step.text)),
-    }
+    warning("update", Code::UpdateStep, &step.text).shown(step.command.as_deref(), is_terminal)
 }
 
 #[cfg(test)]

@@ -45,9 +45,10 @@ pub(super) fn manager(
     if !has_pacemaker(here, answers) {
         return Ok(());
     }
+    let group = repl_pacemaker::host::service_id(config).unwrap_or_else(|| "GROUP".to_owned());
     let text = format!(
-        "Pacemaker manages {}: run crm resource move GROUP {to} and then crm resource clear GROUP, \
-         or pcs resource move GROUP {to}; crm_mon -1 shows the name of the service's group",
+        "Pacemaker manages {}: run crm resource move {group} {to} and then crm resource clear \
+         {group}, or pcs resource move {group} {to}",
         config.resource
     );
     refuse(ExitCode::Failed, text)

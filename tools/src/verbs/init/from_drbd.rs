@@ -139,9 +139,13 @@ impl Source {
             if of.name.is_none() && given.iter().all(|node| node.name != name) {
                 args.node.push(format!("{name}={ip}"));
             }
+            let own = given.iter().filter(|node| node.name == name);
+            let spare = own.flat_map(|node| &node.spare_addresses);
+            let spare_addresses = spare.map(|address| (address.ip(), port).into()).collect();
             nodes.push(plan::Node {
                 name,
                 address: (ip, port).into(),
+                spare_addresses,
                 host_name: None,
                 kind: if of.disks.is_empty() {
                     Kind::Witness

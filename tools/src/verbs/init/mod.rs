@@ -45,7 +45,8 @@ pub(crate) struct InitArgs {
     /// Name of the resource [default: pbx]
     resource: Option<String>,
     /// A data host: the name that hostname prints there, and its replication address; repeat for
-    /// each host. With --from-drbd: name a floating host, or give a host another address
+    /// each host. Its addresses in spare networks follow after commas. With --from-drbd:
+    /// name a floating host, or give a host another address
     #[arg(long, value_name = "NAME=ADDRESS")]
     node: Vec<String>,
     /// A host that runs repld, and votes but stores no data

@@ -42,6 +42,7 @@ pub(super) struct Node {
     pub(super) name: String,
     /// The address. With a host name, only its port counts.
     pub(super) address: SocketAddr,
+    pub(super) spare_addresses: Vec<SocketAddr>,
     pub(super) host_name: Option<String>,
     pub(super) kind: Kind,
 }
@@ -170,6 +171,10 @@ impl Plan {
                 toml(&node.name),
                 toml(&node.endpoint())
             );
+            if !node.spare_addresses.is_empty() {
+                let all = Vec::from_iter(node.spare_addresses.iter().map(|a| toml(&a.to_string())));
+                text += &format!("spare_addresses = [{}]\n", all.join(", "));
+            }
             text += &match node.kind {
                 Kind::ReplWitness => "daemon   = \"repl-witness\"\n".to_owned(),
                 _ => format!(
@@ -268,7 +273,7 @@ fn missing_arguments(resource: &str, args: &InitArgs, host: &Host) -> Failure {
     Failure::Usage(format!("{lacks}; run {}", complete.command()))
 }
 
-/// Parses `NAME=ADDRESS`, with or without a port.
+/// Parses `NAME=ADDRESS`, with or without a port. Spare addresses follow after commas.
 pub(super) fn node(text: &str) -> Result<Node, Failure> {
     let Some((name, address)) = text.split_once('=') else {
         return match socket_address(text) {
@@ -286,9 +291,13 @@ pub(super) fn node(text: &str) -> Result<Node, Failure> {
             "{name} is an address, but the name comes first; use {address}={name}"
         ));
     }
+    let addresses = address.split(',').map(|one| socket_address(one.trim()));
+    let addresses: Result<Vec<_>, _> = addresses.collect();
+    let mut addresses = addresses.or_else(|why| usage(format!("{text}: {why}")))?;
     Ok(Node {
         name: name.to_owned(),
-        address: socket_address(address).or_else(|why| usage(format!("{text}: {why}")))?,
+        address: addresses.remove(0),
+        spare_addresses: addresses,
         host_name: None,
         kind: Kind::Data,
     })
@@ -302,6 +311,7 @@ pub(super) fn witness(text: &str) -> Result<Node, Failure> {
         name.parse::<IpAddr>().is_err().then(|| Node {
             name: name.to_owned(),
             address: (std::net::Ipv6Addr::UNSPECIFIED, port).into(),
+            spare_addresses: Vec::new(),
             host_name: Some(host_name),
             kind: Kind::Witness,
         })

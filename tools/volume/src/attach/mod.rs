@@ -12,6 +12,7 @@
 //! nor the server. The resource agent `ocf:replicator:nbd` consists of these two verbs and
 //! `attach --check`.
 
+pub mod agent;
 mod attachment;
 mod block;
 mod choice;
@@ -234,7 +235,9 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
     let mut deadline = Instant::now() + Duration::from_secs(args.timeout);
     if args.check {
         if method.is_attached(&state) {
-            return check_attached(&state, &request, true, deadline);
+            check_attached(&state, &request, true, deadline)?;
+            agent::mark(&state);
+            return Ok(());
         }
         return Err(Failure::Failed(format!(
             "{} is not attached",
@@ -262,6 +265,7 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
                 check_attached(&state, &request, false, deadline)?;
                 args.block_size
                     .inspect(|bytes| warn_of_other_block_size(&device, *bytes));
+                agent::mark(&state);
                 return leftovers::mark(&state, request.socket);
             }
             if method == Method::Fuse && fuse::is_foreign(&device) {
@@ -332,6 +336,7 @@ fn create_device(
     deadline: &mut Instant,
 ) -> Result<(), Failure> {
     state.record(request)?;
+    agent::mark(state);
     leftovers::mark(state, request.socket)?;
     let lease = lease::take(state, request, terms, deadline)?;
     let export = lease.as_ref().map(|lease| lease.export.as_str());
@@ -440,7 +445,7 @@ fn run_within(limit: Duration, program: &str, args: &[&OsStr]) -> Result<String,
 }
 
 /// Returns the sector size that a volume had under DRBD, if this host has moved it from there.
-fn former_sector_bytes(node: &Node, volume: &str) -> Option<u32> {
+pub fn former_sector_bytes(node: &Node, volume: &str) -> Option<u32> {
     Progress::load(node)
         .ok()??
         .sector_bytes

@@ -37,6 +37,8 @@ pub(super) enum Mark {
     Detaching,
     /// The device shows a point, not the live volume.
     Point,
+    /// The agent `ocf:replicator:nbd` manages the device.
+    Agent,
 }
 
 impl Mark {
@@ -47,6 +49,7 @@ impl Mark {
             Self::FailAfterRestart => "fail-after-restart",
             Self::Detaching => "detaching",
             Self::Point => "point",
+            Self::Agent => "agent",
         }
     }
 }

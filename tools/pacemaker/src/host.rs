@@ -1,0 +1,109 @@
+//! Looks at the Pacemaker of this host.
+
+use std::path::Path;
+
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
+use repl_base::Failure;
+use repl_base::nodes::queries::service_view;
+use repl_base::system::paths::real;
+use repl_base::system::programs::{ask, is_in_path};
+use repl_base::system::systemd;
+
+use crate::cibadmin::Cib;
+use crate::graph::Graph;
+use crate::rules::{self, Fault, Site};
+use crate::table::Names;
+use crate::votes::Votes;
+use crate::xml::Element;
+use crate::{build, cib};
+
+/// Finds our disk in a configuration that is [`cib::resolved`].
+pub(crate) fn graph<'a>(config: &Config, cib: &'a Element) -> Option<Graph<'a>> {
+    let hosts = config.nodes.iter().filter(|n| n.role == NodeRole::Data);
+    let ours = hosts.map(Node::nbd_socket).chain([config.file.clone()]);
+    let ours = Vec::from_iter(ours.map(|path| real(&path)));
+    Graph::of(cib, &|path| ours.contains(&real(Path::new(path))))
+}
+
+/// Whether Pacemaker manages this node. Its files may be left over beside a running `auto-failover`.
+pub fn manages(config: &Config, node: &Node) -> bool {
+    let is_supervised = || service_view(node).is_some_and(|view| view.report.is_some());
+    nbd_server::pacemaker::manages(node)
+        && Cib::stored().is_none_or(|cib| graph(config, &cib::resolved(&cib)).is_some())
+        && !(config.failover.is_some() && is_supervised())
+}
+
+/// Returns the id by which an admin moves or stops the service, unless the configuration is unknown.
+pub fn service_id(config: &Config) -> Option<String> {
+    let cib = cib::resolved(&Cib::stored()?);
+    let graph = graph(config, &cib)?;
+    Some(graph.top(graph.devices.first()?).id().to_owned())
+}
+
+/// Returns the first three numbers that `PROGRAM --version` prints.
+pub(crate) fn version(program: &str) -> Result<[u32; 3], Failure> {
+    let text = ask(program, &["--version"])?;
+    let mut numbers = text
+        .split(|c: char| !c.is_ascii_digit())
+        .flat_map(str::parse);
+    Ok([(); 3].map(|()| numbers.next().unwrap_or(0)))
+}
+
+/// Returns the hosts that have another name in Pacemaker, as `PACEMAKER:OURS`. If there is one, the
+/// list has all hosts, because a fence device with such a list serves no others.
+pub(crate) fn renamed(config: &Config, cib: &Element) -> Vec<String> {
+    let names = config
+        .nodes
+        .iter()
+        .filter_map(|n| Some((cib::node_named(cib, &n.name)?, &n.name)));
+    let differs = names.clone().any(|(theirs, ours)| theirs != *ours);
+    names
+        .filter(|_| differs)
+        .map(|(theirs, ours)| format!("{theirs}:{ours}"))
+        .collect()
+}
+
+pub(crate) fn config_file(config: &Config) -> String {
+    let file = std::path::absolute(&config.file).unwrap_or_else(|_| config.file.clone());
+    file.display().to_string()
+}
+
+/// Judges the running configuration, or else the stored one. `None` if that lacks our disk.
+pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Fault>>, Failure> {
+    if !manages(config, node) {
+        return Ok(None);
+    }
+    let cib = Cib::LIVE
+        .with_status(TIME_LIMIT)
+        .or_else(|failure| Cib::stored().ok_or(failure))?;
+    let cib = cib::resolved(&cib);
+    let Some(graph) = graph(config, &cib) else {
+        return Ok(None);
+    };
+    let (has_data, mut enabled) = (node.role == NodeRole::Data, Vec::new());
+    let reset = systemd::repld_unit(config).map(|unit| build::reset_unit(&unit));
+    let reset = reset.filter(|_| has_data && systemd::is_present());
+    if has_data && systemd::is_present() {
+        let units = rules::units(&graph).into_iter().chain(reset.clone());
+        for unit in units {
+            let state = systemd::ask(
+                &["show", "--value", "--property=UnitFileState", "--"],
+                &unit,
+            )?;
+            enabled.extend((state.trim() == "enabled").then_some(unit));
+        }
+    }
+    let site = Site {
+        config_file: config_file(config),
+        names: Names::of(version("cibadmin")?),
+        renamed: renamed(config, &cib),
+        voters: config.nodes.len(),
+        corosync_votes: Votes::ask(TIME_LIMIT).ok().map(|votes| votes.expected),
+        reset_unit: reset.filter(|unit| !enabled.contains(unit)),
+        enabled,
+        lacks_fuser: has_data && !is_in_path("fuser"),
+        disconnects_clients: config.policy.disconnect_clients_after_ms != 0,
+    };
+    Ok(Some(rules::judge(&graph, &site)))
+}

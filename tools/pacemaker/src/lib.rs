@@ -1,0 +1,32 @@
+//! All code that reads or writes Pacemaker's configuration, the CIB.
+//!
+//! - [`xml`] and [`cib`] read it, and [`graph`] follows its groups and constraints.
+//! - [`table`] has the advised settings, and [`build`] makes elements of them.
+//! - [`layout`] puts a whole configuration together, and [`shells`] words it for crmsh and pcs.
+//! - [`rules`] judges any configuration by the table, and [`from_drbd`] converts that of DRBD.
+//! - [`view`] turns the answers of Pacemaker's tools into a fact for the verdict.
+//!
+//! These modules do no I/O. [`cibadmin`], [`votes`], [`host`], [`reporter`] and [`verb`] do.
+//!
+//! Only this workspace uses this crate. Nothing here is an interface.
+
+#![allow(missing_docs)]
+
+#[macro_use]
+extern crate repl_base;
+
+mod build;
+pub mod cib;
+pub mod cibadmin;
+pub mod from_drbd;
+mod graph;
+pub mod host;
+mod layout;
+pub mod reporter;
+pub mod rules;
+mod shells;
+mod table;
+pub mod verb;
+mod view;
+mod votes;
+pub mod xml;

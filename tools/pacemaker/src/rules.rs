@@ -1,0 +1,137 @@
+//! Judges a configuration by [`crate::table`], whoever wrote it.
+//!
+//! The repairs use Pacemaker's own tools, which work beside both crmsh and pcs.
+
+mod commands;
+mod fencing;
+mod operations;
+#[cfg(test)]
+mod tests;
+mod ties;
+
+use nbd_server::shell::quoted;
+
+use crate::cib::{self, is_agent};
+use crate::graph::Graph;
+use crate::table::{Names, Place, SETTINGS, Setting};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Fault {
+    /// What is wrong, and its harm. Without a command, it also says what to do.
+    pub text: String,
+    /// One shell line for this host, which repairs the fault.
+    pub command: Option<String>,
+}
+
+impl Fault {
+    fn new(text: impl Into<String>, command: impl Into<Option<String>>) -> Self {
+        Self {
+            text: text.into(),
+            command: command.into(),
+        }
+    }
+}
+
+/// The facts outside Pacemaker's configuration.
+#[derive(Default)]
+pub(crate) struct Site {
+    pub(crate) config_file: String,
+    pub(crate) names: Names,
+    /// See [`crate::build::fence`].
+    pub(crate) renamed: Vec<String>,
+    /// The number of nodes in our config.
+    pub(crate) voters: usize,
+    pub(crate) corosync_votes: Option<u32>,
+    /// Those of [`units`] that systemd starts at boot.
+    pub(crate) enabled: Vec<String>,
+    /// The unit that resets a fenced host, if this host could run it and has not enabled it.
+    pub(crate) reset_unit: Option<String>,
+    pub(crate) lacks_fuser: bool,
+    pub(crate) disconnects_clients: bool,
+}
+
+pub(crate) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
+    if !cib::is_clone(graph.top(graph.volume)) {
+        let text = format!(
+            "{} is not a clone, so no node is promoted: make it a promotable clone, as replctl \
+             pacemaker prints it",
+            graph.volume.id()
+        );
+        return vec![Fault::new(text, None)];
+    }
+    let mut faults = ties::judge(graph);
+    faults.extend(fencing::judge(graph, site));
+    faults.extend(SETTINGS.iter().filter_map(|one| setting(graph, site, one)));
+    faults.extend(operations::judge(graph));
+    faults.extend(host(graph, site));
+    faults
+}
+
+fn setting(graph: &Graph<'_>, site: &Site, setting: &Setting) -> Option<Fault> {
+    let test = setting
+        .test
+        .filter(|test| fencing::applies(graph, site, test.scope))?;
+    let (name, wanted) = (setting.name(site.names), setting.value);
+    let (subject, name, found, command) = if setting.place == Place::Property {
+        let (name, found) = setting.property(graph.cib).unwrap_or((name, ""));
+        ("the cluster", name, found, commands::property(name, wanted))
+    } else {
+        let owner = match setting.place {
+            Place::Fence => graph.fence?,
+            _ => graph.top(graph.volume),
+        };
+        let found = match cib::meta(graph.cib, owner, name) {
+            None if owner.tag == "master" => return None,
+            found => found.map_or("", |(value, _)| value),
+        };
+        (
+            owner.id(),
+            name,
+            found,
+            commands::meta(Some(owner), name, wanted),
+        )
+    };
+    let state = match found {
+        "" => format!("lacks {name}={wanted}"),
+        found => format!("has {name}={found}"),
+    };
+    let text = format!("{subject} {state}, so {}", test.harm);
+    (!(test.is_sound)(found)).then(|| Fault::new(text, command))
+}
+
+/// Returns the units that only Pacemaker may start.
+pub(crate) fn units(graph: &Graph<'_>) -> Vec<String> {
+    let units = graph.service().into_iter().filter(|e| cib::is_unit(e));
+    units.map(|unit| unit.get("type").to_owned()).collect()
+}
+
+fn host(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for unit in units(graph).iter().filter(|u| site.enabled.contains(u)) {
+        faults.push(Fault::new(
+            format!(
+                "systemd starts {unit} too, so after a boot it runs without the disk, and \
+                 Pacemaker finds it twice"
+            ),
+            format!("systemctl disable {}", quoted(unit)),
+        ));
+    }
+    let mounts = graph
+        .service()
+        .iter()
+        .any(|e| is_agent(e, "heartbeat", "Filesystem"));
+    if site.lacks_fuser && mounts {
+        let text = "fuser is missing, so the agent Filesystem cannot mount here: install the \
+                    package psmisc";
+        faults.push(Fault::new(text, None));
+    }
+    if site.disconnects_clients {
+        let text = format!(
+            "with disconnect_clients_after_ms, Pacemaker can show a disconnected device as \
+             healthy: remove that key from {}, and run replctl adjust --all",
+            site.config_file
+        );
+        faults.push(Fault::new(text, None));
+    }
+    faults
+}

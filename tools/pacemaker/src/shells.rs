@@ -1,0 +1,164 @@
+//! Words the configuration of a [`Layout`](crate::layout::Layout) for crmsh and for pcs.
+
+use crate::cib::{self, META, PARAMETERS};
+use crate::xml::Element;
+
+/// The length from which a statement continues on the next line.
+const COLUMNS: usize = 120;
+
+/// Whether both shells, and the agents' own scripts, take `text` as one plain word.
+pub(crate) fn is_plain(text: &str) -> bool {
+    text.chars()
+        .all(|c| c.is_alphanumeric() || "/._-@:+".contains(c))
+}
+
+/// Returns the values of the sets with this tag, each as `NAME=VALUE`.
+fn values(owner: &Element, tag: &str) -> Vec<String> {
+    let word = |pair: &Element| match (pair.get("name"), pair.get("value")) {
+        (name, value) if is_plain(value) => format!("{name}={value}"),
+        (name, value) => format!("{name}=\"{value}\""),
+    };
+    cib::pairs(owner, tag).map(word).collect()
+}
+
+/// Returns `words` after `keyword`, or nothing without them.
+fn clause(keyword: &str, words: &[String]) -> Vec<String> {
+    Vec::from_iter((!words.is_empty()).then(|| format!("{keyword} {}", words.join(" "))))
+}
+
+fn operations(primitive: &Element) -> Vec<String> {
+    let one = |op: &Element| {
+        let keys = ["interval", "role", "timeout", "on-fail"].into_iter();
+        let given = keys.filter(|key| !["", "0s"].contains(&op.get(key)));
+        let words = given.map(|key| format!("{key}={}", op.get(key)));
+        let words = Vec::from_iter(words.chain(values(op, PARAMETERS)));
+        format!("op {} {}", op.get("name"), words.join(" "))
+    };
+    primitive.section("operations").iter().map(one).collect()
+}
+
+fn agent(primitive: &Element) -> String {
+    let parts = ["class", "provider", "type"].map(|key| primitive.get(key));
+    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(":")
+}
+
+fn members(top: &Element) -> String {
+    Vec::from_iter(cib::primitives(top).map(Element::id)).join(" ")
+}
+
+fn statement(head: &str, parts: &[Vec<String>]) -> String {
+    let mut lines = vec![head.to_owned()];
+    for part in parts.iter().flatten() {
+        // The operations of a resource are easier to read on lines of their own.
+        let begins_line = part.starts_with("op start");
+        match lines
+            .last_mut()
+            .filter(|line| !begins_line && line.len() + part.len() < COLUMNS)
+        {
+            Some(line) => *line += &format!(" {part}"),
+            None => lines.push(format!("    {part}")),
+        }
+    }
+    lines.join(" \\\n") + "\n"
+}
+
+/// Returns the elements that get a statement, each after those that it names.
+fn in_order(configuration: &Element) -> impl Iterator<Item = &Element> {
+    let tops = configuration.section("resources").iter();
+    let resources = tops.flat_map(|top| top.children.iter().chain([top]));
+    resources
+        .chain(configuration.section("constraints"))
+        .chain(&configuration.children)
+}
+
+/// Returns the input of `crm configure load update`.
+pub(crate) fn crm(configuration: &Element) -> String {
+    let of = |e: &Element| {
+        let (id, meta) = (e.id(), clause("meta", &values(e, META)));
+        let [resource, with, node] = ["rsc", "with-rsc", "node"].map(|key| e.get(key));
+        Some(match e.tag.as_str() {
+            "primitive" => {
+                let parameters = clause("params", &values(e, PARAMETERS));
+                statement(
+                    &format!("primitive {id} {}", agent(e)),
+                    &[parameters, meta, operations(e)],
+                )
+            }
+            tag @ ("clone" | "group") => statement(&format!("{tag} {id} {}", members(e)), &[meta]),
+            "rsc_colocation" => format!("colocation {id} inf: {resource} {with}:Promoted\n"),
+            "rsc_order" => {
+                let (first, then) = (e.get("first"), e.get("then"));
+                format!("order {id} Mandatory: {first}:promote {then}:start\n")
+            }
+            "rsc_location" => {
+                format!("location {id} {resource} resource-discovery=never -inf: {node}\n")
+            }
+            "crm_config" => statement("property", &[values(e, "cluster_property_set")]),
+            "rsc_defaults" => statement("rsc_defaults", &[values(e, META)]),
+            _ => return None,
+        })
+    };
+    in_order(configuration).filter_map(of).collect()
+}
+
+/// Returns a shell script for this version of pcs. Only its last line changes the cluster.
+pub(crate) fn pcs(configuration: &Element, version: [u32; 3]) -> String {
+    let run = |head: &str, parts: &[_]| statement(&format!("pcs -f new.xml {head}"), parts);
+    let of = |e: &Element| {
+        let (id, meta) = (e.id(), values(e, META));
+        let [resource, with, node] = ["rsc", "with-rsc", "node"].map(|key| e.get(key));
+        let with_meta = |head: String| {
+            let meta = clause(&format!("resource meta {id}"), &meta);
+            String::from_iter([head].iter().chain(&meta).map(|line| run(line, &[])))
+        };
+        Some(match e.tag.as_str() {
+            "primitive" => {
+                let head = match cib::is_fence(e) {
+                    true => format!("stonith create {id} {}", e.get("type")),
+                    false => format!("resource create {id} {}", agent(e)),
+                };
+                run(
+                    &head,
+                    &[values(e, PARAMETERS), operations(e), clause("meta", &meta)],
+                )
+            }
+            "clone" => with_meta(format!("resource clone {} {id}", members(e))),
+            "group" => with_meta(format!("resource group add {id} {}", members(e))),
+            "rsc_colocation" => run(
+                &format!("constraint colocation add {resource} with Promoted {with} id={id}"),
+                &[],
+            ),
+            "rsc_order" => {
+                let (first, then) = (e.get("first"), e.get("then"));
+                let head = format!("constraint order promote {first} then start {then}");
+                run(&format!("{head} kind=Mandatory id={id}"), &[])
+            }
+            "rsc_location" => {
+                let key = if version < [0, 12, 0] {
+                    "-- "
+                } else {
+                    "score="
+                };
+                let head = format!("constraint location add {id} {resource} {node}");
+                run(
+                    &format!("{head} {key}-INFINITY resource-discovery=never"),
+                    &[],
+                )
+            }
+            "crm_config" => run("property set", &[values(e, "cluster_property_set")]),
+            "rsc_defaults" => run("resource defaults update", &[meta]),
+            _ => return None,
+        })
+    };
+    let lines = [
+        "set -e",
+        "work=$(mktemp -d)",
+        "trap 'rm -r \"$work\"' EXIT",
+        "cd \"$work\"",
+        "pcs cluster cib old.xml",
+        "cp old.xml new.xml\n",
+    ];
+    lines.join("\n")
+        + &String::from_iter(in_order(configuration).filter_map(of))
+        + "pcs cluster cib-push new.xml diff-against=old.xml\n"
+}

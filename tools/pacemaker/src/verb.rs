@@ -1,0 +1,400 @@
+//! `replctl pacemaker`: prints the configuration for this cluster, and changes nothing.
+
+use std::path::{Component, Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
+use nbd_server::internal::config::VirtualAddress;
+use repl_base::Failure;
+use repl_base::system::programs::{ask, is_in_path, require};
+use repl_base::system::systemd;
+use repl_base::ui::output::print;
+use repl_volume::attach;
+
+use crate::cibadmin::Cib;
+use crate::graph::device_of;
+use crate::layout::{Layout, Mount};
+use crate::table::Names;
+use crate::xml::Element;
+use crate::{cib, host, shells};
+
+/// The first version with `multiple-active=stop_unexpected`.
+const VERSION_MIN: [u32; 3] = [2, 1, 3];
+
+#[derive(Debug, Args)]
+pub struct PacemakerArgs {
+    /// A volume and its mount point; repeat for more
+    #[arg(long, value_name = "VOLUME=DIR", required = true, value_parser = mount)]
+    mount: Vec<(String, String)>,
+    /// A virtual address; repeat for more
+    #[arg(long, value_name = "IP/PREFIX", value_parser = address)]
+    address: Vec<VirtualAddress>,
+    /// A systemd unit that uses the volumes; repeat for more, in the order of their start
+    #[arg(long, value_parser = unit)]
+    unit: Vec<String>,
+    /// The type of the file systems
+    #[arg(long, value_name = "TYPE", default_value = "ext4", value_parser = word)]
+    fs_type: String,
+    /// The shell that loads the result [default: crm, or pcs if only that is installed]
+    #[arg(long, value_enum)]
+    shell: Option<Shell>,
+    /// The NBD client [default: kernel, or fuse if this host has only that]
+    #[arg(long, value_enum)]
+    client: Option<Client>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Shell {
+    /// A file for crm configure load update
+    #[value(alias = "crmsh")]
+    Crm,
+    /// A script of pcs commands
+    Pcs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Client {
+    /// The kernel's client, with /dev/nbdN
+    Kernel,
+    /// nbdfuse, with /dev/RESOURCE-VOLUME
+    Fuse,
+}
+
+fn word(text: &str) -> Result<String, String> {
+    match text.chars().find(|c| !shells::is_plain(&c.to_string())) {
+        Some(c) => Err(format!(
+            "Pacemaker's agents cannot take {c:?} in a name or path"
+        )),
+        None if text.is_empty() => Err("it is empty".to_owned()),
+        None => Ok(text.to_owned()),
+    }
+}
+
+fn mount(text: &str) -> Result<(String, String), String> {
+    let (volume, directory) = text.split_once('=').ok_or("write it like data=/srv/pbx")?;
+    // The agent compares the path with the kernel's table of mounts.
+    let path = PathBuf::from_iter(Path::new(&word(directory)?).components());
+    if !path.is_absolute()
+        || path.parent().is_none()
+        || path.components().any(|c| c == Component::ParentDir)
+    {
+        return Err("give the full path of a directory, such as /srv/pbx".to_owned());
+    }
+    Ok((word(volume)?, path.display().to_string()))
+}
+
+fn address(text: &str) -> Result<VirtualAddress, String> {
+    text.parse().map_err(|why| format!("it {why}"))
+}
+
+fn unit(text: &str) -> Result<String, String> {
+    let name = word(text.strip_suffix(".service").unwrap_or(text))?;
+    if name.contains('/') || name.ends_with('@') || name.ends_with(".target") {
+        return Err(
+            "give the name of one service, such as asterisk or postgresql@15-main".to_owned(),
+        );
+    }
+    Ok(name)
+}
+
+fn refuse<T>(text: impl Into<String>) -> Result<T, Failure> {
+    Err(Failure::Failed(text.into()))
+}
+
+fn check_request(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Failure> {
+    let volumes = Vec::from_iter(config.volumes.iter().map(|volume| &*volume.name));
+    if let Some((name, _)) = args
+        .mount
+        .iter()
+        .find(|(name, _)| !volumes.contains(&&**name))
+    {
+        let text = format!(
+            "there is no volume {name:?}; the volumes are {}",
+            volumes.join(", ")
+        );
+        return Err(Failure::Usage(text));
+    }
+    let (names, directories) = args.mount.iter().cloned().unzip();
+    let ips = args.address.iter().map(|a| a.ip.to_string()).collect();
+    for mut words in [names, directories, ips, args.unit.clone()] {
+        words.sort();
+        if let Some(pair) = words.windows(2).find(|pair| pair[0] == pair[1]) {
+            return Err(Failure::Usage(format!("{} is given twice", pair[0])));
+        }
+    }
+    for host in &config.nodes {
+        let mut own = host.spare_addresses().iter().chain([&host.address]);
+        if let Some(own) = own.find(|own| args.address.iter().any(|a| a.ip == own.ip())) {
+            let text = format!(
+                "{} belongs to {}: give an address that no host has",
+                own.ip(),
+                host.name
+            );
+            return Err(Failure::Usage(text));
+        }
+    }
+    let mut hosts = config.nodes.iter().filter(|n| n.role == NodeRole::Data);
+    if node.role != NodeRole::Data {
+        refuse("this node is a witness: run the command on a host that has the data")
+    } else if config.service.is_some() {
+        refuse("auto-failover runs the service of [service]: run replctl protect --revert first")
+    } else if config.nodes.len() < 3 {
+        refuse(
+            "two hosts cannot fence each other safely: add a witness first, see guides/witness.md",
+        )
+    } else if hosts.any(|host| host.nbd_socket() != node.nbd_socket()) {
+        refuse("the agents need the same run_dir on every host: set that in the config")
+    } else {
+        Ok(())
+    }
+}
+
+fn usual_client() -> Client {
+    let has_module =
+        Path::new("/dev/nbd0").exists() || ask("modprobe", &["--dry-run", "nbd"]).is_ok();
+    match !(has_module && is_in_path("nbd-client")) && is_in_path("nbdfuse") {
+        true => Client::Fuse,
+        false => Client::Kernel,
+    }
+}
+
+/// A volume keeps the device that it has in Pacemaker. Any other gets one that no resource names.
+fn mounts(config: &Config, node: &Node, args: &PacemakerArgs, live: &Element) -> Vec<Mount> {
+    let ours = host::graph(config, live)
+        .map(|graph| graph.devices)
+        .unwrap_or_default();
+    let all = cib::primitives(live).filter(|e| cib::is_agent(e, "replicator", "nbd"));
+    let taken = Vec::from_iter(all.map(device_of));
+    let numbered = (0..).map(|index| format!("/dev/nbd{index}"));
+    let mut free = numbered.filter(|name| !taken.contains(name) && !live.has_value(name));
+    let (client, mut mounts) = (
+        args.client.unwrap_or_else(usual_client),
+        Vec::<Mount>::new(),
+    );
+    for (volume, directory) in args.mount.iter().cloned() {
+        let present = ours
+            .iter()
+            .find(|e| cib::parameter(e, "volume") == Some(&volume));
+        let device = match (present, client) {
+            (Some(resource), _) => device_of(resource),
+            (None, Client::Kernel) => free.next().expect("the numbers do not end"),
+            (None, Client::Fuse) => format!("/dev/{}-{volume}", config.resource),
+        };
+        let below = mounts
+            .iter()
+            .position(|m| Path::new(&m.directory).starts_with(&directory));
+        let block_bytes = attach::former_sector_bytes(node, &volume);
+        mounts.insert(
+            below.unwrap_or(mounts.len()),
+            Mount {
+                volume,
+                device,
+                directory,
+                block_bytes,
+            },
+        );
+    }
+    mounts
+}
+
+/// Returns Pacemaker's nodes without data. Until it runs, those are the witnesses that run `repld`.
+fn other_nodes(config: &Config, live: &Element) -> Result<Vec<String>, Failure> {
+    let mut nodes = Vec::from_iter(cib::node_names(live).map(str::to_owned));
+    let (hosts, witnesses): (Vec<_>, Vec<_>) =
+        config.nodes.iter().partition(|n| n.role == NodeRole::Data);
+    if nodes.is_empty() {
+        let with_repld = witnesses.iter().filter(|node| !node.runs_repl_witness());
+        return Ok(with_repld.map(|node| node.name.clone()).collect());
+    }
+    let all = nodes.join(", ");
+    for host in hosts {
+        let Some(name) = cib::node_named(live, &host.name) else {
+            return refuse(format!(
+                "Pacemaker has no node {}, only {all}: first set up Corosync with the names of all hosts",
+                host.name
+            ));
+        };
+        nodes.retain(|node| *node != name);
+    }
+    Ok(nodes)
+}
+
+/// Refuses a configuration whose load would replace another resource, or run the disk twice.
+fn check_ids(config: &Config, new: &Element, live: &Element) -> Result<(), Failure> {
+    let resources = |cib| {
+        Element::section(cib, "resources")
+            .iter()
+            .flat_map(Element::all)
+    };
+    let present = host::graph(config, live).map(|graph| graph.volume.id());
+    if let Some(id) = present.filter(|id| resources(new).all(|e| e.id() != *id)) {
+        return refuse(format!(
+            "Pacemaker already runs this disk as {id}: run replctl check for what that \
+             configuration lacks"
+        ));
+    }
+    for old in resources(live).filter(|e| ["primitive", "group", "clone"].contains(&&*e.tag)) {
+        let is_shared = cib::primitives(old).all(|e| cib::is_agent(e, "pacemaker", "Dummy"));
+        if present.is_none() && !is_shared && resources(new).any(|e| e.id() == old.id()) {
+            return refuse(format!(
+                "Pacemaker already has a resource {}, which the load would replace: rename or \
+                 delete it first",
+                old.id()
+            ));
+        }
+    }
+    if present.is_some() {
+        eprintln!(
+            "replctl: warning: Pacemaker already runs this disk. Compare before you load: a \
+             changed resource restarts, and one that is missing here leaves the group"
+        );
+    }
+    Ok(())
+}
+
+/// Warns of units that Pacemaker could not start or watch.
+fn warn_of_units(units: &[String]) {
+    for unit in units.iter().filter(|_| systemd::is_present()) {
+        let shown = systemd::ask(&["show", "--property=LoadState,ExecStart", "--"], unit);
+        let problem = match shown.as_deref() {
+            Ok(shown) if !shown.contains("LoadState=loaded") => "is missing or masked on this host",
+            Ok(shown) if shown.contains("/bin/true ") => {
+                "runs no server itself: name the unit that does"
+            }
+            _ => continue,
+        };
+        eprintln!("replctl: warning: the unit {unit} {problem}");
+    }
+}
+
+pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Failure> {
+    check_request(config, node, args)?;
+    require(&["cibadmin"])?;
+    let version = host::version("cibadmin")?;
+    if version < VERSION_MIN {
+        return refuse("this configuration needs Pacemaker 2.1.3 or later: update it first");
+    }
+    let live = Cib::LIVE.with_status(TIME_LIMIT).unwrap_or_else(|_| {
+        eprintln!(
+            "replctl: warning: Pacemaker does not answer here, so its nodes and resources are not \
+             taken into account"
+        );
+        Element::new("cib", &[])
+    });
+    let live = cib::resolved(&live);
+    let plain = |path: String| word(&path).or_else(|why| refuse(format!("{path}: {why}")));
+    let routes =
+        procfs::net::route().or_else(|e| refuse(format!("cannot read the routes: {e}")))?;
+    let layout = Layout {
+        resource: config.resource.clone(),
+        config_file: plain(host::config_file(config))?,
+        repld_unit: systemd::repld_unit(config),
+        socket: plain(node.nbd_socket().display().to_string())?,
+        mounts: mounts(config, node, args, &live),
+        fs_type: args.fs_type.clone(),
+        addresses: args.address.clone(),
+        routers: routes
+            .iter()
+            .filter(|r| r.mask.is_unspecified())
+            .map(|r| r.gateway)
+            .collect(),
+        units: args.unit.clone(),
+        data_hosts: config
+            .nodes
+            .iter()
+            .filter(|n| n.role == NodeRole::Data)
+            .count(),
+        other_nodes: other_nodes(config, &live)?
+            .into_iter()
+            .map(plain)
+            .collect::<Result<_, _>>()?,
+        renamed: host::renamed(config, &live)
+            .into_iter()
+            .map(plain)
+            .collect::<Result<_, _>>()?,
+        names: Names::of(version),
+    };
+    let configuration = layout.configuration();
+    check_ids(config, &configuration, &live)?;
+    warn_of_units(&args.unit);
+    let has_only_pcs = is_in_path("pcs") && !is_in_path("crm");
+    let (load, text) = match args.shell.or(has_only_pcs.then_some(Shell::Pcs)) {
+        Some(Shell::Pcs) => (
+            "sh FILE",
+            shells::pcs(&configuration, host::version("pcs")?),
+        ),
+        _ => (
+            "crm configure load update FILE",
+            shells::crm(&configuration),
+        ),
+    };
+    print(&text)?;
+    // crmsh would store a comment in the configuration.
+    eprintln!(
+        "replctl: nothing was changed. With this configuration, a fenced host resets itself. Load \
+         it with {load}, and then run replctl check on each host"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::layout::tests::example;
+
+    #[test]
+    fn an_argument_is_a_plain_word_or_is_refused() {
+        assert_eq!(mount("db=/srv//pbx/"), Ok(("db".into(), "/srv/pbx".into())));
+        assert_eq!(
+            unit("postgresql@15-main.service").unwrap(),
+            "postgresql@15-main"
+        );
+        for text in [
+            "db",
+            "=/a",
+            "db=a",
+            "db=/",
+            "db=/a/../b",
+            "db=/a b",
+            "db=/a\r",
+            "db=/$(a)",
+            "db=“/a”",
+        ] {
+            assert!(mount(text).is_err(), "{text}");
+        }
+        for text in ["", "a;b", "pbx.target", "postgresql@"] {
+            assert!(unit(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_load_replaces_no_resource_of_the_admin() {
+        let (site, new) = (repl_testing::Site::new("abc"), example().configuration());
+        for (id, is_free) in [("ipmi", true), ("fence", false), ("asterisk", false)] {
+            let live =
+                Element::new("resources", &[]).with([Element::new("primitive", &[("id", id)])]);
+            assert_eq!(
+                check_ids(&site.config, &new, &live).is_ok(),
+                is_free,
+                "{id}"
+            );
+        }
+    }
+
+    #[test]
+    fn pacemaker_must_have_every_data_host_and_may_have_more() {
+        let config = repl_testing::Site::new("abw").config;
+        let others = |names: &[&str]| {
+            let nodes = names
+                .iter()
+                .map(|name| Element::new("node", &[("uname", name)]));
+            other_nodes(&config, &Element::new("nodes", &[]).with(nodes))
+                .ok()
+                .map(|all| all.join(" "))
+        };
+        assert_eq!(others(&[]).unwrap(), "pbx-w");
+        assert_eq!(others(&["pbx-a.lan", "pbx-b.lan", "mail"]).unwrap(), "mail");
+        assert_eq!(others(&["node1"]), None);
+    }
+}
