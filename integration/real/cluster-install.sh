@@ -43,14 +43,14 @@ END
     chmod 755 "$T"/usr/sbin/*
 }
 
-# Writes the Corosync config of docs/guides/pacemaker.md.
+# Writes a Corosync config with the settings of docs/guides/pacemaker.md.
 configure_corosync() {
     {
         echo "127.0.0.1 localhost"
         for i in 1 2 3; do echo "$net.$i ${names[i - 1]}"; done
     } > "$T/hosts"
     {
-        block conf
+        cat "$here/cluster-corosync.conf"
         # Corosync must stay in its host's control group, and log to a file that the test reads.
         printf 'system {\n  sched_rr: yes\n  move_to_root_cgroup: no\n}\n'
         printf 'logging {\n  to_stderr: no\n  to_syslog: no\n  to_logfile: yes\n  logfile: /var/log/corosync/corosync.log\n  timestamp: hires\n}\n'

@@ -80,7 +80,7 @@ if [ "$(< /run/host/join)" = auto-failover ]; then
     done &
     wait
 fi
-# Restart Corosync and Pacemaker when they fail, as systemd does in docs/guides/pacemaker.md.
+# Restart Corosync and Pacemaker when they fail, as systemd does in docs/reference/pacemaker.md.
 # Pacemaker stays down after a deliberate stop.
 while true; do
     corosync -f > /var/log/corosync.out 2>&1

@@ -10,6 +10,17 @@ block() {
         die "${page##*/} has no block ${*}"
 }
 
+# reference_block LANGUAGE [NAME]: prints that block of docs/reference/pacemaker.md
+reference_block() { page=$here/../../docs/reference/pacemaker.md block "$@"; }
+
+# guide_without ID...: prints the Pacemaker guide's configuration without these resources
+guide_without() {
+    block crm | awk -v ids=" $* " '/^(primitive|clone|group) / && index(ids, " " $2 " ") { off = 1 } !off { print } !/\\$/ { off = 0 }'
+}
+
+# Prints the commands that the output of replctl check, on stdin, gives for Pacemaker's configuration.
+pacemaker_repairs() { sed -n 's/.*: run \(.*\) \[pacemaker-setting\]$/\1/p'; }
+
 # Prints an empty CIB.
 empty_cib() {
     echo '<cib crm_feature_set="3.16.1" validate-with="pacemaker-3.9" epoch="1" num_updates="0" admin_epoch="0">

@@ -55,9 +55,9 @@ chmod 755 "$T/usr/lib/ocf/resource.d/linbit/drbd"
 names+=(pbx-w)
 configure_corosync
 unset 'names[2]'
-# Use the guide's config with its QDevice, and without its third node. The QDevice has no
+# Replace the third node with the guide's QDevice. The QDevice has no
 # certificates here.
-/usr/bin/python3 - "$T/corosync.conf" "$(block conf qdevice | sed 's|/dev/nbd0|/run/host/disk|; s|203.0.113.5|10.0.0.3\n      tls: off|')" << 'END'
+/usr/bin/python3 - "$T/corosync.conf" "$(< "$here/cluster-qdevice.conf")" << 'END'
 import pathlib, re, sys
 path = pathlib.Path(sys.argv[1])
 text = re.sub(r"  node \{\n    name: pbx-c[^}]*\}\n", "", path.read_text())
@@ -112,8 +112,9 @@ on pbx-a findmnt -n -o SOURCE /srv/pbx | grep -qvx "${disks[0]}" || die "the fil
 
 typed pbx-b "echo r0 | $(step "$steps" "New writes have one copy")"
 typed pbx-a "$(step "$steps" "Finally")"
-block crm after-drbd | sed "s|/etc/replicator/pbx.toml|$config|" > "$T/after.crm"
-typed pbx-a "crm -F configure load update $T/after.crm && crm_resource --wait"
+# The first round adds the fence, and the second one its settings.
+for _ in 1 2; do typed pbx-a "$(on pbx-a replctl check | pacemaker_repairs); crm_resource --wait"; done
+on pbx-a replctl check | tee "$T/check.log" | grep '^ok  *pacemaker' > /dev/null || die "check warns of the converted configuration"
 wait_for 60 "both hosts are in the cluster" is_healthy pbx-a
 [ "$(on pbx-a pcs status resources | awk '$2 == "ClusterIP" { print $5 }')" = pbx-a ] || die "the address has moved"
 typed pbx-a "pcs node standby pbx-a && crm_resource --wait && pcs node unstandby pbx-a"

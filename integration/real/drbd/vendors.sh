@@ -78,6 +78,8 @@ END
     crm_verify -x "$dir/cib.xml" -V || die "the configuration of $1 is not valid"
     [ "$(ids "$dir/cib.xml")" = "$5" ] || die "$1 has the resources $(ids "$dir/cib.xml")"
     ! grep -E 'linbit|/dev/drbd|drbd-promotion|maintenance' "$dir/cib.xml" || die "$1 still uses DRBD, or is in maintenance mode"
+    typed "replctl --config $dir/pbx.toml check | grep pacemaker-setting > $dir-check.log"
+    ! grep -v 'fencing is off' "$dir-check.log" || die "check warns of a sound part of $1"
     starts "$dir/cib.xml" "$4" "$6"
     pcs -f "$T/running.xml" status resources > "$dir-status.log" || die "pcs status"
 

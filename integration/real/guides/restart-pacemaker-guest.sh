@@ -27,7 +27,6 @@ must ip route add default via 192.168.1.254
 run pbx-b "ip address add 192.168.1.2/24 dev eth0"
 run pbx-c "ip address add 192.168.1.3/24 dev eth0"
 for n in "${hosts[@]}"; do
-    run "$n" "install -D -m 0644 $share/repld.conf /etc/systemd/system/repld@pbx.service.d/pbx.conf && systemctl daemon-reload"
     run "$n" "mkdir -p /etc/corosync /var/lib/corosync /var/log/corosync /run/resource-agents && cp $share/authkey /etc/corosync/"
     # The guide says to raise the token on machines that can pause.
     run "$n" "sed 's/token: 1000/token: 10000/' $share/corosync.conf > /etc/corosync/corosync.conf"

@@ -3,7 +3,7 @@
 #
 # - their metadata, against the schemas of OCF, pcs and the fence agents
 # - their actions, with ocf-tester and ocft on a real repld cluster
-# - the configurations in docs/guides/pacemaker.md, with crm_verify
+# - the configurations of replctl pacemaker and of the manual, with crm_verify
 . "$(dirname "$0")/../lib.sh"
 need_root
 # A private mount namespace lets the test overlay its agents on the installed ones.
@@ -233,51 +233,48 @@ echo '{"reserved":true}' > "$T/events.restarting.run/restart"
 for which in cut frozen restarting; do resets $which 20 || die "a host that was $which does not reset itself"; done
 for which in booted peer demoted; do ! resets $which 3 || die "a host resets itself: $which"; done
 
-say "the configurations in the Pacemaker guide are valid, and equal in crmsh and pcs"
+say "the printed configuration and the manual's additions are valid, and equal in crmsh and pcs"
 config() { /usr/bin/python3 "$here/cluster-config.py" "$@" > "$T/page.log" 2>&1; }
-# adds NAME: whether this configuration extends the main one, and must be loaded on top of it
-adds() { [ "$1" = witness ] || [ "$1" = mariadb ]; }
-load() { CIB_file=$1 crm -F configure load update "$2" >> "$T/page.log" 2>&1; }
 mkdir -p /run/crm "$T/pcs"
-for name in "" witness mariadb awseip topology after-drbd; do
-    cib=$T/crm-$name.xml
-    block crm "$name" > "$T/page.crm"
-    : > "$T/page.log"
-    if adds "$name"; then
-        cp "$T/crm-.xml" "$cib"
-    else
-        empty_cib > "$cib"
-        # A partial configuration has no fence device, and is valid only with fencing disabled.
-        grep -q stonith: "$T/page.crm" || echo 'property stonith-enabled=false' >> "$T/page.crm"
-    fi
-    load "$cib" "$T/page.crm" || die "the page's configuration $name, in crm's words"
+# load CIB: adds the crmsh configuration on stdin, and verifies the result
+load() {
+    cat > "$T/page.crm"
+    CIB_file=$1 crm -F configure load update "$T/page.crm" > "$T/page.log" 2>&1 || die "crm refuses the text for $1"
     # Ignore errors about systemd resources: crm queries systemd, which may not run here.
-    ! grep -i error "$T/page.log" | grep -v "systemd:\|warning:" || die "the page's configuration $name has errors"
-    crm_verify -x "$cib" -V > "$T/page.log" 2>&1 || die "the page's configuration $name is not valid"
-    config sound "$cib" || die "the page's configuration $name"
+    ! grep -i error "$T/page.log" | grep -v "systemd:\|warning:" || die "$1 has errors"
+    crm_verify -x "$1" -V > "$T/page.log" 2>&1 && config sound "$1" || die "$1 is not valid"
     for id in $(sed -n 's/^primitive \([^ ]*\).*/\1/p' "$T/page.crm"); do
-        [ "$(xmllint --xpath "count(//primitive[@id='$id'])" "$cib")" = 1 ] || die "$id of the page's configuration $name is not there"
+        [ "$(xmllint --xpath "count(//primitive[@id='$id'])" "$1")" = 1 ] || die "$1 lacks $id"
     done
+}
+# printed SHELL: the configuration for nodes with a domain, and one further node
+printed() {
+    CIB_file=$T/nodes.xml replctl --config "$T/hosts.toml" --node pbx-a pacemaker --mount data=/srv/pbx --address 192.168.1.100/24 \
+        --address fd00::100/64 --shell "$1" 2> "$T/printed.log"
+}
+sed -E 's|^run_dir.*|run_dir = "/run/replicator/pbx"|; s|127.0.0.1:([0-9]*)([0-9])|10.0.0.1\2:7789|' "$config" > "$T/hosts.toml"
+nodes=$(printf '<node id="%s" uname="%s.lan"/>' 1 pbx-a 2 pbx-b 3 pbx-c 4 mail)
+empty_cib | sed "s|<nodes/>|<nodes>$nodes</nodes>|" | tee "$T"/{crm,pcs/new}.xml > "$T/nodes.xml"
+printed crm > "$T/printed.crm" || die "replctl pacemaker"
+load "$T/crm.xml" < "$T/printed.crm"
+# Leave out the commands that read or push the CIB, because no cluster is running.
+(cd "$T/pcs" && printed pcs | grep '^pcs -f\|^ ' | sh -e) > "$T/page.log" 2>&1 || die "the script for pcs"
+config same "$T/crm.xml" "$T/pcs/new.xml" || die "the configuration is another one in pcs's words"
+
+empty_cib > "$T/guide.xml"
+load "$T/guide.xml" < <(block crm)
+for name in postgresql topology; do
+    reference_block crm $name > "$T/more.crm"
+    load "$T/guide.xml" < "$T/more.crm"
 done
-for name in "" witness mariadb awseip; do
-    if adds "$name"; then cp "$T/pcs-.xml" "$T/pcs/pbx.xml"; else empty_cib > "$T/pcs/pbx.xml"; fi
-    while read -r line; do
-        case $line in
-            # Skip commands that read or push the CIB, because no cluster is running.
-            "pcs cluster "*) continue ;;
-            *systemd:*) line+=" --force" ;;
-        esac
-        (cd "$T/pcs" && eval "$line") > "$T/page.log" 2>&1 < /dev/null || die "the page's line: $line"
-    done < <(block pcs "$name")
-    grep -q stonith "$T/pcs/pbx.xml" || pcs -f "$T/pcs/pbx.xml" property set stonith-enabled=false
-    cp "$T/pcs/pbx.xml" "$T/pcs-$name.xml"
-    crm_verify -x "$T/pcs-$name.xml" -V > "$T/page.log" 2>&1 || die "the page's configuration $name in pcs's words is not valid"
-    config same "$T/crm-$name.xml" "$T/pcs-$name.xml" || die "the page's configuration $name is another one in pcs's words"
-done
-# The cluster test must have every fault that the guide lists.
-faults=$(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$page" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
-    die "docs/guides/pacemaker.md lists no faults"
+empty_cib | tee "$T/awseip-crm.xml" > "$T/pcs/new.xml"
+load "$T/awseip-crm.xml" < <(reference_block crm awseip && echo 'property stonith-enabled=false')
+(cd "$T/pcs" && reference_block pcs awseip | sh -e && pcs -f new.xml property set stonith-enabled=false) > "$T/page.log" 2>&1 &&
+    config same "$T/awseip-crm.xml" "$T/pcs/new.xml" || die "the Elastic IP is another one in pcs's words"
+# The cluster test must have every fault that the manual lists.
+faults=$(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$here/../../docs/reference/pacemaker.md" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
+    die "docs/reference/pacemaker.md lists no faults"
 for fault in $faults; do
-    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/guides/pacemaker.md names a test $fault that does not exist"
+    grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/reference/pacemaker.md names a test $fault that does not exist"
 done
 say "agents done"

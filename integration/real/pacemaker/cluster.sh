@@ -80,7 +80,7 @@ network
     for i in 1 2 3; do
         printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
             "${names[i - 1]}" $net $i "$T"
-        block toml spare | sed "s/$phones.1:/$phones.$i:/"
+        echo "spare_addresses = [\"$phones.$i:7789\"]"
         [ "${names[i - 1]}" != "$witness" ] || echo 'role = "witness"'
     done
     printf '\n[[volume]]\nname = "data"\nsize = "640MiB"\n\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "64MiB"\n'
@@ -95,10 +95,11 @@ configure_corosync
 # here_as: a filter that adapts the guide's text to this test. A link to a loop device replaces
 # /dev/nbd0, and the recorder replaces Asterisk.
 recorder="anything params binfile=/usr/bin/python3 cmdline_options=\"$here/cluster.py serve /srv/pbx 0.0.0.0 $port\" pidfile=/run/recorder.pid"
-here_as() { sed "s|/dev/nbd0|/run/host/disk|g; s|systemd:asterisk|$recorder|; s|pbx-w|$witness|g"; }
-[ -z "$witness" ] || block crm witness | here_as > "$T/witness.crm"
+here_as() { sed "s|/dev/nbd0|/run/host/disk|g; s|systemd:asterisk|$recorder|; s| asterisk | pbx |"; }
 {
-    block crm | here_as
+    # These hosts have no systemd, and run reset-when-fenced themselves.
+    { guide_without reset cl_reset g_pbx && reference_block crm postgresql; } | here_as
+    [ -z "$witness" ] || for id in ms_repl g_pbx; do echo "location no_$id $id resource-discovery=never -inf: $witness"; done
     echo 'alert trace "/usr/sbin/cluster-alert"'
     echo 'primitive slow Delay params startdelay=75 stopdelay=0 mondelay=0 meta target-role=Stopped op start timeout=120s'
     [ "$compare" = 0 ] || compared_resources
@@ -115,6 +116,7 @@ for n in "${names[@]}"; do wait_for 30 "$n answers" on "$n" replctl --config "$T
 say "the disk is promoted for the first time, and gets its file system and database"
 {
     block sh first | here_as
+    reference_block sh postgresql
     cat << END
 mkdir /srv/pbx/prompts
 /usr/bin/python3 $here/cluster.py prompts /srv/pbx/prompts
@@ -130,7 +132,7 @@ END
     block sh last | here_as
 } > "$T/first"
 on "$first" env PATH="/usr/local/bin:$PATH" sh -ex "$T/first" > "$T/first.log" 2>&1 || die "the file system and the database"
-made "$T/cib.xml" "$T/cluster.crm" ${witness:+"$T/witness.crm"}
+made "$T/cib.xml" "$T/cluster.crm"
 join_cluster "$T/cib.xml"
 
 touch "$T/rows" "$T/recordings"

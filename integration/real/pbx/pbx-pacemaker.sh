@@ -8,8 +8,8 @@ dummy_vip=192.168.1.101
 # pacemaker_joins: configures Pacemaker, and starts it on all hosts
 pacemaker_joins() {
     {
-        # Drop the resources that the phone system replaces, with their continuation lines.
-        block crm | awk '/^(primitive (db|source|pbx) |group g_pbx )/ { off = 1 } !off { print } !/\\$/ { off = 0 }'
+        # The phone system replaces some resources, and these hosts have no systemd for the reset.
+        guide_without source asterisk g_pbx reset cl_reset
         said crm pbx
         cat << END
 alert trace "/usr/sbin/cluster-alert"

@@ -1,0 +1,18 @@
+# shellcheck shell=bash disable=SC2154
+# The guide's last step: the checks, a move, and a power cut. The service goes where the verdict says.
+for n in "${hosts[@]}"; do expect "$n" 0 "replctl check" '^ok  *pacemaker'; done
+expect "$standby" 0 "replctl status --all" "^$(block text verdict | sed 's/pbx-[ab]/pbx-./g')$"
+expect "$active" 0 "replctl can-stop" "the other nodes continue"
+run "$standby" "$cluster_shell node standby $active"
+wait_for 40 "the service moves" has_left "$active"
+expect "$standby" 0 "replctl status --all" "$active is in standby"
+follow_status "$standby"
+settle
+
+query() { [ -z "${DATABASE:-}" ] || expect "$active" 0 "cd /; runuser -u postgres -- psql -c '$1'" "${@:2}"; }
+query "drop table if exists calls; create table calls as select 4711"
+power_off "$active"
+wait_for 40 "another host takes over" has_left "$active"
+power_on "$active"
+settle
+query "table calls" 4711

@@ -1,0 +1,14 @@
+# shellcheck shell=bash disable=SC2154
+# A refusal names Pacemaker's way first and keeps its exit code, and that way works.
+first='^replctl: Pacemaker manages pbx: '
+expect "$active" 12 "replctl demote" "$first.*node standby $active"
+expect "$active" 1 "replctl detach --timeout 0 $(echo /dev/nbd0 | adapted)" "$first.*resource stop g_pbx"
+expect "$standby" 1 "replctl attach --timeout 0 data /dev/own" "$first"
+expect "$standby" 1 "replctl move $standby" "$first.*resource move g_pbx $standby"
+expect "$standby" 11 "replctl promote --timeout 2" "$first.*resource move g_pbx $standby"
+run "$standby" "$cluster_shell resource move g_pbx $standby"
+wait_for 40 "the service moves" serves "$standby"
+run "$standby" "$cluster_shell resource clear g_pbx"
+moved_to=$standby
+settle
+[ "$active" = "$moved_to" ] || die "the service has moved back"

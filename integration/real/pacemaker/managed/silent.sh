@@ -1,0 +1,17 @@
+# shellcheck shell=bash disable=SC2154
+# Without an answer from Pacemaker, only the disk is promised. Without the reporter, nothing fails.
+for n in "${others[@]}"; do run "$active" "crm_resource --ban -r g_pbx -N $n"; done
+expect "$active" 10 "replctl can-stop --wait 600" "g_pbx is banned from $standby" "crm_resource --clear"
+run "$standby" "replctl restart"
+
+printf '#!/bin/sh\nexec sleep 60\n' > "$T/cibadmin"
+for n in "${hosts[@]}"; do put "$n" /usr/local/sbin "$T/cibadmin"; done
+expect "$active" 0 "replctl can-stop" "only for the disk" "does not answer in time"
+expect "$active" 0 "replctl status --all" "^pbx is ok: $active serves the disk" pacemaker-unknown
+each "rm /usr/local/sbin/cibadmin && systemctl stop replicator-pacemaker@pbx"
+
+expect "$active" 10 "replctl can-stop" "is banned"
+follow_status "$active"
+run "$active" "crm_standby -v on"
+wait_for 40 "the service moves" has_left "$active"
+each "crm_standby -D; systemctl start replicator-pacemaker@pbx"
