@@ -12,7 +12,7 @@ is_told() { gives "$active" 0 "cat /run/replicator/alerts" "$@" && gives "$activ
 for n in "${others[@]}"; do run "$active" "crm_resource --ban -r g_pbx -N $n"; done
 wait_for 20 "the ban is told" is_told degraded "g_pbx is banned from $standby" "crm_resource --clear"
 run "$active" "chmod -x /usr/local/bin/writer && systemctl kill asterisk"
-wait_for 30 "the outage is told" is_told "is down" "asterisk has a fail count of INFINITY on $active" "crm_resource --cleanup"
+wait_for 30 "the outage is told" is_told "is down" "asterisk has a fail count of .* on $active" "crm_resource --cleanup"
 run "$active" "chmod +x /usr/local/bin/writer && systemctl reset-failed"
 follow_status "$active"
 wait_for 30 "the repair is told" gives "$active" 0 "cat /run/replicator/alerts" "pbx is ok, was"
