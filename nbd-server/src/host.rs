@@ -7,6 +7,7 @@ pub(crate) mod child;
 pub(crate) mod disk_probe;
 pub mod early_start;
 pub(crate) mod lock_file;
+pub(crate) mod nbd_client;
 pub(crate) mod net;
 pub(crate) mod own_address;
 pub(crate) mod path_watch;

@@ -2,6 +2,7 @@
 //! goes to the data thread.
 
 mod aliases;
+mod devices;
 mod leases;
 mod rewinds;
 
@@ -191,6 +192,9 @@ impl Clients {
                 input.drain(..taken);
                 event
             };
+            if let (NegotiationEvent::Transmission { export }, Ok(None)) = (&event, &verdict) {
+                devices::follow(&self.cx, socket, *export).await;
+            }
             if !session.output().is_empty() {
                 let output = session.output().to_vec();
                 let length = output.len();

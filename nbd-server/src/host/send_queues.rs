@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 
+use serde::{Deserialize, Serialize};
+
 use crate::host::lossy;
 
 /// The inode of a socket. Unlike a descriptor, it does not keep the socket open.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SocketId(u64);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct SocketId(pub(super) u64);
 
 impl SocketId {
     pub(crate) fn of(socket: impl AsFd) -> Option<Self> {

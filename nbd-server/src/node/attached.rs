@@ -2,22 +2,24 @@
 //!
 //! A device without a holder does not reconnect after `repld` was restarted or dropped its clients,
 //! and its file system then returns I/O errors. The same holds for a device that its holder has
-//! failed. This module reads the records of `replctl attach`, `/sys` and `/proc`. It never opens a
-//! device, so it cannot block on one.
+//! failed. This module reads the records of `replctl attach` and of [`plain`], `/sys` and `/proc`.
+//! It never opens a device, so it cannot block on one.
 
 pub(crate) mod holder;
+pub(crate) mod plain;
 pub(crate) mod space;
 pub(crate) mod waiting;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use self::plain::Start;
 use crate::admin::{Finding, Status, faults};
 use crate::config::{Config, Node};
 pub use crate::host::clock::now_ms;
 use crate::host::path_watch::PathWatch;
 use crate::host::shell::quoted;
-use crate::host::{lossy, mount_table};
+use crate::host::{lossy, mount_table, nbd_client};
 use crate::tls::identity::replctl;
 
 /// The directory in which `replctl attach` keeps one directory per device.
@@ -54,6 +56,20 @@ pub struct UsedDevice {
     /// The `replctl attach` options that recreate the device.
     options: String,
     holder: Holder,
+    /// The mounted partitions of a `/dev/nbdN`, each with its first mount point.
+    partitions: Vec<(PathBuf, PathBuf)>,
+    /// Whether something is mounted or built on the device. Only [`watched_devices`] lists others.
+    is_used: bool,
+    /// `None` for a device of `replctl attach`.
+    plain: Option<Plain>,
+}
+
+/// The state of a device of plain `nbd-client`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Plain {
+    start: Start,
+    /// Whether this process has the other end of the device's connection.
+    is_connected: bool,
 }
 
 /// The state of the process that reconnects a device.
@@ -76,17 +92,28 @@ impl Holder {
     }
 }
 
-/// Returns the devices that `replctl attach` created for the node's volumes and that are in use.
+/// Returns the devices that `replctl attach` or `nbd-client` created for the node's volumes and that
+/// are in use.
 #[must_use]
 pub fn used_devices(node: &Node) -> Vec<UsedDevice> {
-    used_devices_under(Path::new("/"), node)
+    let mut devices = watched_devices(node);
+    devices.retain(|device| device.is_used);
+    devices
 }
 
-/// Returns the node's devices that are in use and would fail if `repld` restarted.
+/// Like [`used_devices`], but with the unused devices of `nbd-client`, which cannot connect a dead
+/// device again until it is detached.
+pub(crate) fn watched_devices(node: &Node) -> Vec<UsedDevice> {
+    devices_under(Path::new("/"), node)
+}
+
+/// Returns the node's devices of `replctl attach` that are in use and would fail if `repld`
+/// restarted.
 #[must_use]
 pub fn devices_without_holder(node: &Node) -> Vec<PathBuf> {
     let devices = used_devices(node).into_iter();
-    let exposed = devices.filter(|device| device.holder == Holder::Absent);
+    let exposed =
+        devices.filter(|device| device.holder == Holder::Absent && device.plain.is_none());
     exposed.map(|device| device.path).collect()
 }
 
@@ -105,10 +132,18 @@ pub(crate) fn watch_records(watch: &PathWatch) {
     }
 }
 
-fn used_devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {
+fn devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {
     let mut devices: Vec<_> = records(root)
         .filter_map(|record| UsedDevice::read(root, &record, node))
         .collect();
+    for (record, block) in plain::current(root, node) {
+        let path = Path::new("/dev").join(&record.setup.name);
+        // `replctl attach` also runs `nbd-client`, for a device without a holder.
+        if !devices.iter().any(|device| device.path == path) {
+            devices.extend(UsedDevice::of_client(root, path, record, &block));
+        }
+    }
+    devices.retain(|device| device.is_used || device.plain.is_some());
     devices.sort_by(|a, b| a.path.cmp(&b.path));
     devices
 }
@@ -178,15 +213,47 @@ impl UsedDevice {
             volume,
             block,
         } = Recorded::read(root, record, node)?;
-        let partitions = fs::read_dir(&block).ok()?.flatten().map(|e| e.path());
+        Some(Self {
+            since_ms: read_trimmed(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
+            holder: Holder::of(record),
+            ..Self::observe(root, path, volume, &block)?
+        })
+    }
+
+    fn of_client(root: &Path, path: PathBuf, record: plain::Record, block: &Path) -> Option<Self> {
+        let is_closed =
+            nbd_client::sockets_of("self").is_ok_and(|own| !own.contains(&record.socket));
+        Some(Self {
+            plain: Some(Plain {
+                start: record.start,
+                is_connected: !is_closed,
+            }),
+            ..Self::observe(root, path, record.volume, block)?
+        })
+    }
+
+    /// Reads the kernel's facts about a device, given its directory in `/sys`.
+    fn observe(root: &Path, path: PathBuf, volume: String, block: &Path) -> Option<Self> {
+        let partitions = fs::read_dir(block).ok()?.flatten().map(|e| e.path());
         let partitions = partitions.filter(|dir| dir.join("partition").exists());
-        let parts: Vec<_> = partitions.chain([block.clone()]).collect();
+        let parts: Vec<_> = partitions.chain([block.to_owned()]).collect();
         let mounts = mounts_of(root, &parts);
-        if mounts.is_empty() && !parts.iter().any(|part| is_claimed(root, part)) {
-            return None;
-        }
+        let is_used = !mounts.is_empty() || parts.iter().any(|part| is_claimed(root, part));
+        let mounted_partition = |part: &PathBuf| {
+            let name = part
+                .file_name()?
+                .to_str()
+                .filter(|name| part != block && name.starts_with("nbd"))?;
+            let point = mounts_of(root, std::slice::from_ref(part))
+                .into_iter()
+                .next()?;
+            Some((Path::new("/dev").join(name), point))
+        };
+        let mut partitions = Vec::from_iter(parts.iter().filter_map(mounted_partition));
+        partitions.sort_by(|a, b| a.1.cmp(&b.1));
         let mut options = String::new();
-        if read_trimmed(&block.join("queue/logical_block_size")).is_some_and(|bytes| bytes == "512")
+        if read_trimmed(&block.join("queue/logical_block_size"))
+            .is_some_and(|bytes| bytes != "4096")
         {
             options += " --block-size 512";
         }
@@ -196,10 +263,13 @@ impl UsedDevice {
         Some(Self {
             path,
             volume,
-            since_ms: read_trimmed(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
+            since_ms: None,
             mounts,
             options,
-            holder: Holder::of(record),
+            holder: Holder::Absent,
+            partitions,
+            is_used,
+            plain: None,
         })
     }
 
@@ -215,6 +285,9 @@ impl UsedDevice {
     /// the volume. So a device that is older than `repld` also counts as dead. A device with a
     /// holder is dead only if the holder has failed it: until then it waits, or uses another node.
     pub(crate) fn is_dead(&self, status: &Status, started_ms: u64) -> bool {
+        if let Some(plain) = &self.plain {
+            return !plain.is_connected;
+        }
         if self.holder != Holder::Absent {
             return self.holder == Holder::HasFailedDevice;
         }
@@ -229,12 +302,32 @@ impl UsedDevice {
     /// if `repld` is not running.
     #[must_use]
     pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
-        let show = |path: &Path| quoted(&path.display().to_string());
         let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
+        let commands = self.commands(config, node, status);
+        if !self.is_used {
+            return faults::dead_device(name, &device, &volume, &commands);
+        }
+        let user = match self.mounts.first() {
+            Some(mount_point) => format!("the mount at {}", mount_point.display()),
+            None => format!("the user of {device}"),
+        };
+        faults::dead_mount(name, &user, &device, &volume, &commands)
+    }
+
+    /// Returns the commands that remove the dead device, and restore it if this node can serve.
+    fn commands(&self, config: &Config, node: &Node, status: Option<&Status>) -> Vec<String> {
+        let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
+        let start = self
+            .plain
+            .as_ref()
+            .map_or(&Start::Attach, |plain| &plain.start);
         let replctl = replctl_on(config, node);
         let unmount = |mount_point: &PathBuf| format!("umount {}", show(mount_point));
         let mut commands: Vec<_> = self.mounts.iter().rev().map(unmount).collect();
         commands.push(format!("replctl detach {device}"));
+        if let Start::Unit(unit) = start {
+            commands.push(format!("systemctl stop {unit}"));
+        }
         let primary = status.and_then(|status| status.primary.as_ref());
         if status.is_none() {
             commands.push(format!("systemctl start repld@{}", config.resource));
@@ -244,20 +337,36 @@ impl UsedDevice {
         }
         // The service must run on the Primary, so any other node only unmounts and detaches.
         if primary.is_none_or(|primary| primary == name) {
-            commands.push(format!(
-                "{replctl} attach{} {volume} {device}",
-                self.options
-            ));
-            let mount =
-                |mount_point: &PathBuf| format!("mount -o _netdev {device} {}", show(mount_point));
-            commands.extend(self.mounts.first().map(mount));
+            commands.push(match start {
+                Start::Unit(unit) => format!("systemctl start {unit}"),
+                Start::Command(line) => line.clone(),
+                Start::Attach => format!("{replctl} attach{} {volume} {device}", self.options),
+            });
+            commands.extend(self.mount_commands());
         }
-        let user = match self.mounts.first() {
-            Some(mount_point) => format!("the mount at {}", mount_point.display()),
-            None => format!("the user of {device}"),
-        };
-        faults::dead_mount(name, &user, &device, &volume, &commands)
+        commands
     }
+
+    fn mount_commands(&self) -> Vec<String> {
+        let mount = |source: &Path, point: &Path| {
+            format!("mount -o _netdev {} {}", show(source), show(point))
+        };
+        if self.partitions.is_empty() {
+            return Vec::from_iter(self.mounts.first().map(|point| mount(&self.path, point)));
+        }
+        // The partitions appear when udev opens the device.
+        let mut commands = vec!["udevadm settle".to_owned()];
+        commands.extend(
+            self.partitions
+                .iter()
+                .map(|(source, point)| mount(source, point)),
+        );
+        commands
+    }
+}
+
+fn show(path: &Path) -> String {
+    quoted(&path.display().to_string())
 }
 
 /// Returns the mount points of a device and its partitions, given their directories in `/sys`.

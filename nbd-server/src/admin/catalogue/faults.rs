@@ -224,6 +224,17 @@ pub(crate) fn dead_mount(
     degraded(Code::DeadMount, text, remedy).with_advice([step])
 }
 
+/// A device of `nbd-client` has lost its connection, and nothing is mounted or built on it.
+pub(crate) fn dead_device(node: &str, device: &str, volume: &str, commands: &[String]) -> Finding {
+    let text = format!(
+        "{device} (volume {volume}) on {node} has lost its connection to repld and does not reconnect"
+    );
+    let commands = commands.join(" && ");
+    let remedy = format!("on {node} stop any program that uses it, then run: {commands}");
+    let step = Advice::run(node, "stop any program that uses it, then run", commands);
+    Finding::new(Code::DeadMount, Severity::Notice, text, remedy).with_advice([step])
+}
+
 /// The nodes in `missing`, which must not be empty, left the config file without `replctl drop`.
 pub(crate) fn not_in_config(config: &Config, node: &str, missing: &[&str]) -> Finding {
     let text = format!(

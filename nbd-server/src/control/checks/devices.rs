@@ -9,7 +9,7 @@ use crate::control::common::Subject;
 use crate::host::clock::now_ms;
 use crate::host::path_watch::PathWatch;
 use crate::node::attached::waiting::held_devices;
-use crate::node::attached::{UsedDevice, used_devices, watch_records};
+use crate::node::attached::{UsedDevice, watch_records, watched_devices};
 
 /// How often the devices are checked.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
@@ -29,8 +29,9 @@ pub(super) fn watcher() -> impl FnMut(&Subject) -> Vec<Finding> + Send {
     let mut faulty_since = BTreeMap::new();
     move |subject| {
         let (node, status) = (&subject.node, &subject.status);
-        let used = used_devices(node);
-        // The status is older than this list, so it may not count a device that is new.
+        let used = watched_devices(node);
+        // The status is older than this list, so it may not count a device that is new. And a
+        // regular disconnection closes the socket a moment before the device is gone.
         let is_known = |device: &&UsedDevice| before.as_ref().is_none_or(|b| b.contains(device));
         let known = used.iter().filter(is_known);
         let dead = known.filter(|device| device.is_dead(status, started_ms));

@@ -1,5 +1,10 @@
+use std::os::unix::net::UnixDatagram;
+
 use super::*;
+use crate::admin::Severity;
 use crate::admin::tests::example;
+use crate::host::nbd_client::{Client, Setup};
+use crate::host::send_queues::SocketId;
 
 const CONFIG: &str = "resource = \"pbx\"\njournal = { size = \"16MiB\" }\n\
     volume = [{ name = \"db\", size = \"64MiB\" }]\n[[node]]\nname = \"node-a\"\n\
@@ -23,6 +28,23 @@ impl Host {
         host
     }
 
+    /// Like [`Self::new`], but `nbd@nbd0.service` has connected the device, to the returned socket.
+    fn with_plain_client() -> (Self, UnixDatagram) {
+        let (host, socket) = (Self::new(), UnixDatagram::unbound().unwrap());
+        host.write("run/replicator-attached/dev-nbd0/pid", "1");
+        host.write("proc/sys/kernel/random/boot_id", "first");
+        let (root, mut client) = (host.0.path(), Client::default());
+        client.groups = "0::/nbd@nbd0.service".into();
+        let setup = Setup::of(&root.join("sys/block/nbd0")).unwrap();
+        let id = SocketId::of(&socket).unwrap();
+        plain::write(root, &host.1.nodes[0], &client, setup, "db".into(), id).unwrap();
+        (host, socket)
+    }
+
+    fn finding(&self) -> Finding {
+        self.used()[0].finding(&self.1, &self.1.nodes[0], None)
+    }
+
     fn write(&self, file: &str, text: &str) {
         let file = self.0.path().join(file);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
@@ -30,7 +52,7 @@ impl Host {
     }
 
     fn used(&self) -> Vec<UsedDevice> {
-        used_devices_under(self.0.path(), &self.1.nodes[0])
+        devices_under(self.0.path(), &self.1.nodes[0])
     }
 }
 
@@ -194,4 +216,53 @@ fn each_reachable_file_system_that_answers_from_memory_is_measured_once() {
         let can_grow = Vec::from_iter(mounted.iter().map(|m| m.can_grow));
         assert_eq!(can_grow, expected.as_slice(), "{table}");
     }
+}
+
+#[test]
+fn a_plain_device_dies_with_its_own_connection_whatever_other_clients_exist() {
+    let (host, socket) = Host::with_plain_client();
+    assert!(!host.used()[0].is_dead(&example(), 0));
+    drop(socket);
+    assert!(host.used()[0].is_dead(&example(), 0));
+}
+
+#[test]
+fn a_plain_record_ends_with_the_boot_or_the_next_use_of_the_device() {
+    for (file, text) in [
+        ("proc/sys/kernel/random/boot_id", "second"),
+        ("sys/block/nbd0/pid", "77"),
+    ] {
+        let (host, _) = Host::with_plain_client();
+        host.write("new", text);
+        fs::rename(host.0.path().join("new"), host.0.path().join(file)).unwrap();
+        assert_eq!(host.used(), [], "{file}");
+    }
+}
+
+#[test]
+fn the_record_of_attach_takes_precedence() {
+    let (host, _) = Host::with_plain_client();
+    host.write("run/replicator-attached/dev-nbd0/pid", "77");
+    assert_eq!(host.used(), Host::new().used());
+}
+
+#[test]
+fn an_unused_plain_device_is_a_notice_and_returns_through_its_unit() {
+    let (host, _) = Host::with_plain_client();
+    assert_eq!(host.finding().severity, Severity::Degraded);
+    host.write("proc/self/mountinfo", "");
+    assert_eq!(host.finding().severity, Severity::Notice);
+    let commands = "run: replctl detach /dev/nbd0 && systemctl stop nbd@nbd0 && systemctl start \
+                    repld@pbx && replctl --node node-a promote && systemctl start nbd@nbd0";
+    assert!(host.finding().remedy.ends_with(commands));
+}
+
+#[test]
+fn a_partition_is_mounted_again_by_its_own_name() {
+    let host = Host::new();
+    host.write("sys/block/nbd0/nbd0p1/partition", "1");
+    host.write("sys/block/nbd0/nbd0p1/dev", "43:1");
+    host.write("proc/self/mountinfo", "30 1 43:1 / /a rw - ext4 x rw");
+    let commands = "/dev/nbd0 && udevadm settle && mount -o _netdev /dev/nbd0p1 /a";
+    assert!(host.finding().remedy.ends_with(commands));
 }

@@ -1,0 +1,253 @@
+//! Finds the `nbd-client` process behind a connection, and the device that it then sets up.
+//!
+//! The kernel does not name a device's server, only the process that has started the device. With
+//! netlink that is the client itself, which exits at once. With `-nonetlink` it is a child that has
+//! inherited the client's sockets. So a client must be examined before its negotiation ends.
+//!
+//! All functions read `/proc` or `/sys`, and may block.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::host::lossy;
+use crate::host::send_queues::SocketId;
+
+/// The only PID namespace whose pids equal those in `/sys/block`. Its number is fixed.
+const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
+
+/// One use of a `/dev/nbdN`, from its start until it is disconnected and closed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Setup {
+    /// The device's name, such as `nbd0`.
+    pub(crate) name: String,
+    pid: i32,
+    /// The inode of the attribute `pid`, which the kernel creates anew for each use. It tells two
+    /// uses apart even if the pid is reused.
+    inode: u64,
+}
+
+impl Setup {
+    /// Returns the current use of the device with this directory in `/sys`.
+    pub(crate) fn of(block: &Path) -> Option<Self> {
+        let file = fs::File::open(block.join("pid")).ok()?;
+        Some(Self {
+            name: block.file_name()?.to_str()?.to_owned(),
+            inode: file.metadata().ok()?.ino(),
+            pid: io::read_to_string(file).ok()?.trim().parse().ok()?,
+        })
+    }
+
+    fn all() -> Vec<Self> {
+        let blocks = fs::read_dir("/sys/block").into_iter().flatten().flatten();
+        blocks.filter_map(|block| Self::of(&block.path())).collect()
+    }
+}
+
+/// The other end of a connection, as its socket describes it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Peer {
+    Unix {
+        pid: i32,
+    },
+    Tcp {
+        client: SocketAddr,
+        server: SocketAddr,
+        is_encrypted: bool,
+    },
+}
+
+/// An `nbd-client` on this host that waits for the last reply of its negotiation.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Client {
+    pid: i32,
+    sockets: BTreeSet<SocketId>,
+    /// The devices that existed before the client could start its own.
+    earlier: Vec<Setup>,
+    /// The command line, without the program.
+    pub(crate) arguments: Vec<String>,
+    /// The text of `/proc/PID/cgroup`.
+    pub(crate) groups: String,
+}
+
+impl Client {
+    /// Returns `None` for any other program, and for a client on another host.
+    pub(crate) fn find(peer: Peer) -> Option<Self> {
+        if !Path::new("/sys/module/nbd").exists()
+            || fs::read_link("/proc/self/ns/pid")
+                .is_ok_and(|ns| ns != Path::new(FIRST_PID_NAMESPACE))
+        {
+            return None;
+        }
+        let pid = peer.pid().filter(|pid| is_nbd_client(*pid))?;
+        let line = read(pid, "cmdline")?;
+        Some(Self {
+            pid,
+            sockets: sockets_of(pid).ok()?,
+            earlier: Setup::all(),
+            arguments: line
+                .split_terminator('\0')
+                .skip(1)
+                .map(str::to_owned)
+                .collect(),
+            groups: read(pid, "cgroup").unwrap_or_default(),
+        })
+    }
+
+    /// Returns the client's device, once it has started one.
+    pub(crate) fn device(&self) -> Option<Setup> {
+        let sockets = |pid| sockets_of(pid).unwrap_or_default();
+        Setup::all()
+            .into_iter()
+            .find(|setup| self.has_started(setup, sockets))
+    }
+
+    fn has_started(&self, setup: &Setup, sockets_of: impl Fn(i32) -> BTreeSet<SocketId>) -> bool {
+        // Two clients can inherit the same socket, but only a child also has the one to this server.
+        let is_child =
+            || !self.sockets.is_empty() && self.sockets.is_subset(&sockets_of(setup.pid));
+        !self.earlier.contains(setup) && (setup.pid == self.pid || is_child())
+    }
+}
+
+impl Peer {
+    fn pid(self) -> Option<i32> {
+        let (client, server, is_encrypted) = match self {
+            Self::Unix { pid } => return Some(pid),
+            Self::Tcp {
+                client,
+                server,
+                is_encrypted,
+            } => (client, server, is_encrypted),
+        };
+        let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
+        let socket = tables.find_map(|file| socket_in(&lossy::read(file).ok()?, client, server))?;
+        let processes = fs::read_dir("/proc").ok()?.flatten();
+        let owner = processes
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .filter(|pid| is_nbd_client(*pid))
+            .find(|pid| sockets_of(*pid).is_ok_and(|all| all.contains(&socket)))?;
+        if !is_encrypted {
+            return Some(owner);
+        }
+        // With TLS, the socket belongs to a proxy that the client has forked.
+        let status = read(owner, "status")?;
+        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
+        parent.trim().parse().ok()
+    }
+}
+
+fn read(pid: i32, file: &str) -> Option<String> {
+    lossy::read(format!("/proc/{pid}/{file}")).ok()
+}
+
+fn is_nbd_client(pid: i32) -> bool {
+    read(pid, "comm").is_some_and(|name| name.trim_end() == "nbd-client")
+}
+
+/// Returns the sockets of a process, without the standard streams, which a daemon replaces.
+pub(crate) fn sockets_of(process: impl std::fmt::Display) -> io::Result<BTreeSet<SocketId>> {
+    let socket = |target: &Path| {
+        let inode = target
+            .to_str()?
+            .strip_prefix("socket:[")?
+            .strip_suffix(']')?;
+        inode.parse().ok().map(SocketId)
+    };
+    let mut sockets = BTreeSet::new();
+    for entry in fs::read_dir(format!("/proc/{process}/fd"))? {
+        let link = entry?.path();
+        if ["0", "1", "2"].iter().any(|number| link.ends_with(number)) {
+            continue;
+        }
+        match fs::read_link(link) {
+            Ok(target) => sockets.extend(socket(&target)),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(sockets)
+}
+
+/// Returns the socket with these two ends in the text of `/proc/net/tcp` or `tcp6`.
+fn socket_in(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<SocketId> {
+    let wanted = [local, remote].map(|end| Some((end.ip().to_canonical(), end.port())));
+    table.lines().find_map(|line| {
+        let mut fields = line.split_whitespace();
+        let ends = [fields.nth(1)?, fields.next()?].map(parse_end);
+        let inode = fields.nth(6)?.parse().ok()?;
+        (ends == wanted).then_some(SocketId(inode))
+    })
+}
+
+/// The kernel prints an address as 32-bit words in the host's byte order.
+fn parse_end(field: &str) -> Option<(IpAddr, u16)> {
+    let (words, port) = field.split_once(':')?;
+    let mut bytes = Vec::new();
+    for start in (0..words.len()).step_by(8) {
+        bytes.extend(
+            u32::from_str_radix(words.get(start..start + 8)?, 16)
+                .ok()?
+                .to_ne_bytes(),
+        );
+    }
+    let address = match <[u8; 4]>::try_from(bytes.as_slice()) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
+    };
+    Some((address.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_owns_only_a_new_device_of_its_own_process_or_of_its_child() {
+        let setup = |pid, inode| Setup {
+            name: "nbd0".into(),
+            pid,
+            inode,
+        };
+        let set = |inodes: &[u64]| BTreeSet::from_iter(inodes.iter().copied().map(SocketId));
+        for (pid, inode, own, other, is_owned) in [
+            (7, 2, &[5, 6][..], &[][..], true),
+            (7, 1, &[5, 6], &[5, 6], false),
+            (8, 2, &[5, 6], &[5, 6, 9], true),
+            (8, 2, &[5, 6], &[5, 9], false),
+            (8, 2, &[], &[9], false),
+        ] {
+            let client = Client {
+                pid: 7,
+                sockets: set(own),
+                earlier: vec![setup(7, 1)],
+                ..Client::default()
+            };
+            let found = client.has_started(&setup(pid, inode), |_| set(other));
+            assert_eq!(found, is_owned, "{pid}, {inode}, {own:?}, {other:?}");
+        }
+    }
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn a_tcp_socket_is_found_by_both_ends_in_either_family() {
+        for (words, address) in [
+            ("0100000A", "10.0.0.1"),
+            ("0100000A", "[::ffff:10.0.0.1]"),
+            ("0000000000000000FFFF00000100000A", "10.0.0.1"),
+            ("00000000000000000000000001000000", "[::1]"),
+        ] {
+            let table =
+                format!("sl local rem\n 3: {words}:0010 {words}:0020 01 0:0 0:0 0 0 0 77 2");
+            let end = |port| format!("{address}:{port}").parse().unwrap();
+            let found =
+                [(16, 32), (32, 16), (16, 33)].map(|(a, b)| socket_in(&table, end(a), end(b)));
+            assert_eq!(found, [Some(SocketId(77)), None, None], "{address}");
+        }
+    }
+}
