@@ -123,8 +123,16 @@ must replctl certs client plain --dir /run/plain
 connect 10.0.0.1 -N data -b 4096 /dev/nbd0 -cacertfile /run/plain/ca-cert.pem \
     -certfile /run/plain/client-cert.pem -keyfile /run/plain/client-key.pem
 mends "replctl demote --force" "replctl attach"
-disconnect
 say "a client with TLS"
+
+# The volume agent's state file makes the node count as managed.
+run pbx-a "mkdir /run/resource-agents && echo ${socket%/*}/admin.sock > /run/resource-agents/replicator-volume-pbx.socket &&
+    replctl detach --force /dev/nbd0"
+within 10 reports "degraded crm_resource"
+replctl status >&2
+rm -r /run/resource-agents
+disconnect
+say "under Pacemaker, its recovery is the first step for a device of replctl attach"
 
 cat > /etc/replicator/rec.toml << END
 resource = "rec"

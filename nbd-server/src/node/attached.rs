@@ -14,12 +14,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use self::plain::Start;
-use crate::admin::{Finding, Status, faults};
+use crate::admin::{Advice, Finding, Status, faults};
 use crate::config::{Config, Node};
 pub use crate::host::clock::now_ms;
 use crate::host::path_watch::PathWatch;
 use crate::host::shell::quoted;
 use crate::host::{lossy, mount_table, nbd_client};
+use crate::node::pacemaker;
 use crate::tls::identity::replctl;
 
 /// The directory in which `replctl attach` keeps one directory per device.
@@ -302,6 +303,15 @@ impl UsedDevice {
     /// if `repld` is not running.
     #[must_use]
     pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
+        let by_hand = self.finding_by_hand(config, node, status);
+        // The agent attaches only with `replctl`.
+        if self.plain.is_none() && pacemaker::manages(node) {
+            return with_pacemaker_first(by_hand, &node.name);
+        }
+        by_hand
+    }
+
+    fn finding_by_hand(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
         let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
         let commands = self.commands(config, node, status);
         if !self.is_used {
@@ -363,6 +373,35 @@ impl UsedDevice {
         );
         commands
     }
+}
+
+/// Puts Pacemaker's recovery before the steps of `finding`. Those remain for a device that is not
+/// one of its resources, and for a fault that its monitor tolerates.
+fn with_pacemaker_first(mut finding: Finding, node: &str) -> Finding {
+    let mut steps = vec![
+        Advice::run(
+            node,
+            "let Pacemaker check and recover its resources",
+            "crm_resource --refresh",
+        ),
+        Advice::run(
+            node,
+            "if the fault stays, look for failed actions",
+            "crm_mon -1rf",
+        ),
+    ];
+    finding.remedy = waiting::remedy(&steps);
+    if let Some(first) = finding
+        .advice
+        .first_mut()
+        .filter(|step| step.command.is_some())
+    {
+        first
+            .text
+            .insert_str(0, "only if Pacemaker does not recover the device, ");
+    }
+    steps.append(&mut finding.advice);
+    finding.with_advice(steps)
 }
 
 fn show(path: &Path) -> String {

@@ -266,3 +266,18 @@ fn a_partition_is_mounted_again_by_its_own_name() {
     let commands = "/dev/nbd0 && udevadm settle && mount -o _netdev /dev/nbd0p1 /a";
     assert!(host.finding().remedy.ends_with(commands));
 }
+
+#[test]
+fn under_pacemaker_the_steps_by_hand_come_last_and_name_their_condition() {
+    let finding = with_pacemaker_first(Host::new().finding(), "node-a");
+    let programs = finding
+        .advice
+        .iter()
+        .filter_map(|step| step.command.as_ref()?.split(' ').next());
+    assert_eq!(
+        Vec::from_iter(programs),
+        ["crm_resource", "crm_mon", "umount"]
+    );
+    assert!(finding.advice[2].text.starts_with("only if Pacemaker"));
+    assert!(finding.remedy.contains("--refresh") && !finding.remedy.contains("umount"));
+}

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use super::holder::{self, Report};
-use super::{Holder, Recorded, records, replctl_on};
+use super::{Holder, Recorded, records, replctl_on, with_pacemaker_first};
 use crate::admin::{Advice, Code, Finding, Severity, Status};
 use crate::config::{Config, Node};
 use crate::host::lossy;
@@ -103,7 +103,8 @@ impl HeldDevice {
             Advice::run(name, "to give the device up instead, fail its I/O", command)
                 .losing(format!("the writes that only the cache of {device} has"))
         };
-        let is_managed = config.failover.is_some() || pacemaker::manages(node);
+        let has_pacemaker = pacemaker::manages(node);
+        let is_managed = config.failover.is_some() || has_pacemaker;
         let ((code, text), advice) = match fault {
             Fault::NoHolder { waits } => {
                 let (replctl, volume) = (replctl_on(config, node), quoted(&self.volume));
@@ -133,8 +134,13 @@ impl HeldDevice {
                 (waiting(&cause), steps)
             }
         };
-        let remedy: Vec<_> = advice.iter().map(sentence).collect();
-        Finding::new(code, Severity::Degraded, text, remedy.join("; ")).with_advice(advice)
+        let finding =
+            Finding::new(code, Severity::Degraded, text, remedy(&advice)).with_advice(advice);
+        // Continuing a holder changes nothing that Pacemaker manages, and avoids a restart.
+        if has_pacemaker && !matches!(fault, Fault::HolderStopped { .. }) {
+            return with_pacemaker_first(finding, name);
+        }
+        finding
     }
 
     /// Returns why the device does not reach `primary`, and the steps that lose nothing.
@@ -184,7 +190,11 @@ impl HeldDevice {
     }
 }
 
-/// Returns a step as a part of [`Finding::remedy`].
+/// Returns the steps as the text of [`Finding::remedy`].
+pub(super) fn remedy(steps: &[Advice]) -> String {
+    Vec::from_iter(steps.iter().map(sentence)).join("; ")
+}
+
 fn sentence(step: &Advice) -> String {
     let command = step.command.as_ref().map(|command| format!(": {command}"));
     let loses = step.loses.as_ref().map(|what| format!(" (loses {what})"));
