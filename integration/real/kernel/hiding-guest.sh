@@ -105,6 +105,9 @@ fill_volumes() {
     says 'line 1 of /etc/fstab .* can mount the store of volume data'
     says 'line 2 of /etc/fstab .* stops the next boot'
     omits 'line [34] of|udev.*update-step'
+    run pbx-a "mkdir /run/broken && ln -s /bin/false /run/broken/blkid"
+    PATH=/run/broken:$PATH check
+    says 'cannot tell whether /etc/fstab names volume data: blkid'
     sed -i '2,$d; s/\r//' /etc/fstab
     run pbx-a "replctl detach /dev/nbd0 && replctl demote"
     say "a label leads to the attached volume, and check names the lines of fstab"

@@ -39,12 +39,7 @@ pub fn kind(path: &Path) -> Result<Option<String>, Failure> {
     programs::require(&["blkid"])?;
     let options = ["-p", "-o", "value", "-s", "TYPE", "-s", "PTTYPE"];
     let output = programs::ended(&mut command(&options, path), CHANGE)?;
-    let kind = kind_in(&output).map_err(|why| {
-        let path = quoted(&path.to_string_lossy());
-        Failure::Failed(format!(
-            "blkid cannot examine {path} ({why}): try again once blkid -p {path} works"
-        ))
-    })?;
+    let kind = kind_in(&output).map_err(|why| Failure::Failed(cannot_examine(path, &why)))?;
     if kind.is_none() {
         // `blkid` is silent about a read error.
         File::open(path)
@@ -52,6 +47,16 @@ pub fn kind(path: &Path) -> Result<Option<String>, Failure> {
             .map_err(cannot("read", path))?;
     }
     Ok(kind)
+}
+
+/// Returns the message for a `blkid -p` on `path` that has failed. Unknown contents are no failure.
+pub fn failure_in(output: &Output, path: &Path) -> Option<String> {
+    kind_in(output).err().map(|why| cannot_examine(path, &why))
+}
+
+fn cannot_examine(path: &Path, why: &str) -> String {
+    let path = quoted(&path.to_string_lossy());
+    format!("blkid cannot examine {path} ({why}): try again once blkid -p {path} works")
 }
 
 fn kind_in(output: &Output) -> Result<Option<String>, String> {

@@ -69,6 +69,22 @@ struct Names {
     /// Whether a scan of the disks finds the store.
     is_device: bool,
     is_hidden: bool,
+    /// Why `links` may be incomplete.
+    failure: Option<String>,
+}
+
+impl Names {
+    fn add(&mut self, contents: &Contents) {
+        self.links.extend_from_slice(&contents.links);
+        self.failure = self.failure.take().or_else(|| contents.failure.clone());
+    }
+
+    fn examine(&mut self, path: &Path) {
+        match Contents::of(path) {
+            Ok(contents) => self.add(&contents),
+            Err(why) => self.failure = Some(why.to_string()),
+        }
+    }
 }
 
 pub(super) fn warnings(
@@ -84,7 +100,17 @@ pub(super) fn warnings(
     let all = observe(config, node, report, survey)?;
     let (table, nbdtab) = (mounts::table(), settings_text("/etc/nbdtab"));
     let warning = |entry: &Entry| judge(entry, &mounts::real(&table, &entry.source), &all, &nbdtab);
-    Ok(entries.iter().filter_map(warning).collect())
+    let doubts = all.iter().filter_map(|names| doubt(&entries, names));
+    Ok(entries.iter().filter_map(warning).chain(doubts).collect())
+}
+
+/// Returns a warning if a line may name the volume by a UUID or label that could not be read.
+fn doubt(entries: &[Entry], names: &Names) -> Option<String> {
+    let (volume, why) = (&names.volume, names.failure.as_ref()?);
+    let has_link = entries
+        .iter()
+        .any(|entry| entry.source.starts_with("/dev/disk"));
+    has_link.then(|| format!("cannot tell whether /etc/fstab names volume {volume}: {why}"))
 }
 
 fn observe(
@@ -100,8 +126,6 @@ fn observe(
         true => Devices::default(),
         false => Devices::read()?,
     };
-    // Other checks report a store or a device that cannot be read.
-    let links_of = |path: &Path| Contents::of(path).unwrap_or_default().links;
     let names_of = |volume: &str| {
         let mut names = Names {
             volume: volume.to_owned(),
@@ -112,16 +136,17 @@ fn observe(
             (names.is_device, names.is_hidden) = (true, store.is_hidden);
             for contents in &store.contents {
                 names.store.push(contents.path.clone());
-                names.links.extend_from_slice(&contents.links);
+                names.add(contents);
             }
         } else if file.is_file() {
-            (names.links, names.store) = (links_of(&file), vec![file]);
+            names.examine(&file);
+            names.store.push(file);
         }
         for own in attached.iter().filter(|own| own.volume == volume) {
             let path = real(own.device.as_ref());
             // The store lacks a new file system until the journal is applied.
             if serves && attach::works(own.device.as_ref()) {
-                names.links.extend(links_of(&path));
+                names.examine(&path);
             }
             let stack = devices
                 .at(&path)
@@ -199,6 +224,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn unreadable_contents_are_reported_if_a_line_depends_on_them() {
+        let warns = |table, names: &Names| doubt(&parse(table), names).is_some();
+        let mut names = Names::default();
+        assert!(!warns("UUID=1 /srv", &names));
+        names.examine("/nonexistent/store".as_ref());
+        names.add(&Contents::default());
+        assert!(warns("UUID=1 /srv", &names));
+        assert!(!warns("/dev/sda1 /srv", &names));
+    }
+
+    #[test]
     fn a_line_is_the_same_however_it_was_typed_and_saved() {
         for line in [
             "LABEL=a\\040b/ü /srv ext4 ro,nofail",
@@ -243,6 +279,7 @@ mod tests {
                     links: vec![LINK.into()],
                     is_device,
                     is_hidden,
+                    failure: None,
                 };
                 match judge(entry, &target.into(), &[names], "nbd12 server export") {
                     Some(text) if text.contains("the store") => 'S',

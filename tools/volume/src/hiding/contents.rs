@@ -18,6 +18,8 @@ pub struct Contents {
     pub(super) uuid: String,
     /// The links that udev would derive from the contents.
     pub links: Vec<PathBuf>,
+    /// The message if `blkid` has failed. The other facts about the store are still of use then.
+    pub failure: Option<String>,
 }
 
 impl Contents {
@@ -43,6 +45,7 @@ impl Contents {
                 .to_owned(),
             uuid: value("ID_FS_UUID_ENC").unwrap_or_default().to_owned(),
             links: keys.into_iter().filter_map(link).collect(),
+            failure: blkid::failure_in(&output, path),
         })
     }
 }

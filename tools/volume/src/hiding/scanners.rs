@@ -206,6 +206,7 @@ mod tests {
             kind: kind.into(),
             uuid: "0a-1b2c".into(),
             links: Vec::new(),
+            failure: None,
         };
         String::from_iter(
             scanners
