@@ -99,6 +99,7 @@ pub(super) fn warnings(
     }
     let all = observe(config, node, report, survey)?;
     let (table, nbdtab) = (mounts::table(), settings_text("/etc/nbdtab"));
+    let nbdtab = without_server(&nbdtab, &node.nbd_socket());
     let warning = |entry: &Entry| judge(entry, &mounts::real(&table, &entry.source), &all, &nbdtab);
     let doubts = all.iter().filter_map(|names| doubt(&entries, names));
     Ok(entries.iter().filter_map(warning).chain(doubts).collect())
@@ -205,6 +206,12 @@ fn judge(entry: &Entry, target: &PathBuf, all: &[Names], nbdtab: &str) -> Option
     })
 }
 
+/// Removes this node's lines from `/etc/nbdtab`. They cannot connect at boot, before a promotion.
+fn without_server(nbdtab: &str, socket: &Path) -> String {
+    let is_foreign = |line: &&str| line.split_whitespace().nth(1).map(Path::new) != Some(socket);
+    nbdtab.split_inclusive('\n').filter(is_foreign).collect()
+}
+
 /// Whether this is an NBD device that `nbd-client` does not connect at boot.
 fn is_unlisted_nbd(device: &Path, nbdtab: &str) -> bool {
     let name = device.to_string_lossy();
@@ -222,6 +229,13 @@ fn is_unlisted_nbd(device: &Path, nbdtab: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_another_server_s_device_connects_at_boot() {
+        let nbdtab = without_server("nbd0 /r/s db unix\nnbd1 /x/s db unix\n", "/r/s".as_ref());
+        let is_missing = |device: &str| is_unlisted_nbd(device.as_ref(), &nbdtab);
+        assert_eq!(["/dev/nbd0", "/dev/nbd1"].map(is_missing), [true, false]);
+    }
 
     #[test]
     fn unreadable_contents_are_reported_if_a_line_depends_on_them() {
