@@ -128,18 +128,28 @@ impl Peer {
         let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
         let socket = tables.find_map(|file| socket_in(&lossy::read(file).ok()?, client, server))?;
         let processes = fs::read_dir("/proc").ok()?.flatten();
-        let owner = processes
-            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-            .filter(|pid| is_nbd_client(*pid))
-            .find(|pid| sockets_of(*pid).is_ok_and(|all| all.contains(&socket)))?;
+        let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let clients = Vec::from_iter(pids.filter(|pid| is_nbd_client(*pid)));
+        let has_socket = |pid: &i32| sockets_of(*pid).is_ok_and(|all| all.contains(&socket));
+        let owner = clients.iter().copied().find(has_socket)?;
         if !is_encrypted {
             return Some(owner);
         }
-        // With TLS, the socket belongs to a proxy that the client has forked.
-        let status = read(owner, "status")?;
-        let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-        parent.trim().parse().ok()
+        // With TLS, the socket belongs to a proxy that the client has forked, and that has left its
+        // parent. Both still have the same command line, and the same random addresses in `auxv`.
+        let image = |pid| read(pid, "cmdline").zip(fs::read(format!("/proc/{pid}/auxv")).ok());
+        only_twin(owner, &clients, image)
     }
+}
+
+/// Returns the other process with the same `image` as `pid`, if there is exactly one.
+fn only_twin<T: PartialEq>(pid: i32, all: &[i32], image: impl Fn(i32) -> Option<T>) -> Option<i32> {
+    let own = image(pid)?;
+    let mut twins = all
+        .iter()
+        .copied()
+        .filter(|other| *other != pid && image(*other).as_ref() == Some(&own));
+    twins.next().filter(|_| twins.next().is_none())
 }
 
 fn read(pid: i32, file: &str) -> Option<String> {
@@ -231,6 +241,16 @@ mod tests {
             let found = client.has_started(&setup(pid, inode), |_| set(other));
             assert_eq!(found, is_owned, "{pid}, {inode}, {own:?}, {other:?}");
         }
+    }
+
+    #[test]
+    fn a_proxy_leads_to_its_client_only_without_doubt() {
+        let twin = |pid| {
+            only_twin(pid, &[1, 2, 10, 11, 20, 30, 31, 32], |n| {
+                (n > 9).then_some(n / 10)
+            })
+        };
+        assert_eq!([1, 11, 20, 31].map(twin), [None, Some(10), None, None]);
     }
 
     #[test]
