@@ -304,11 +304,26 @@ impl UsedDevice {
     #[must_use]
     pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
         let by_hand = self.finding_by_hand(config, node, status);
-        // The agent attaches only with `replctl`.
-        if self.plain.is_none() && pacemaker::manages(node) {
+        // Pacemaker's agent attaches only with `replctl`.
+        if self.plain.is_some() {
+            return self.with_disconnection_first(by_hand, &node.name);
+        }
+        if pacemaker::manages(node) {
             return with_pacemaker_first(by_hand, &node.name);
         }
         by_hand
+    }
+
+    /// A request that was in flight when the connection ended waits until the device is
+    /// disconnected. Until then its program cannot be stopped, and `umount` fails or hangs.
+    fn with_disconnection_first(&self, mut finding: Finding, node: &str) -> Finding {
+        let command = format!("replctl detach --force {}", show(&self.path));
+        finding.advice.insert(
+            0,
+            Advice::run(node, "fail the requests that still wait", command),
+        );
+        finding.remedy = waiting::remedy(&finding.advice);
+        finding.bounded()
     }
 
     fn finding_by_hand(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {

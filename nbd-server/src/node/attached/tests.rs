@@ -281,3 +281,9 @@ fn under_pacemaker_the_steps_by_hand_come_last_and_name_their_condition() {
     assert!(finding.advice[2].text.starts_with("only if Pacemaker"));
     assert!(finding.remedy.contains("--refresh") && !finding.remedy.contains("umount"));
 }
+
+#[test]
+fn a_plain_device_is_disconnected_before_its_programs_are_stopped() {
+    let first = Host::with_plain_client().0.finding().advice.remove(0);
+    assert_eq!(first.command.unwrap(), "replctl detach --force /dev/nbd0");
+}
