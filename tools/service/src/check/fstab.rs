@@ -242,7 +242,9 @@ mod tests {
         let warns = |table, names: &Names| doubt(&parse(table), names).is_some();
         let mut names = Names::default();
         assert!(!warns("UUID=1 /srv", &names));
-        names.examine("/nonexistent/store".as_ref());
+        let mut unread = Contents::default();
+        unread.failure = Some("blkid has failed".into());
+        names.add(&unread);
         names.add(&Contents::default());
         assert!(warns("UUID=1 /srv", &names));
         assert!(!warns("/dev/sda1 /srv", &names));
