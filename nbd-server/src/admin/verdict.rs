@@ -23,6 +23,7 @@ mod notices;
 mod older;
 mod outage;
 mod pacemaker;
+mod pacemaker_view;
 mod redundancy;
 pub(crate) mod rules;
 mod stopping;

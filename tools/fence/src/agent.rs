@@ -15,6 +15,7 @@ use nbd_server::config::{Config, DEFAULT_FILE, Node};
 use nbd_server::restart;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
+use repl_base::nodes::queries::is_new_cluster;
 use repl_base::system::host::host_name;
 
 use super::{fence, fenced, named, print_text, status, unfence};
@@ -202,6 +203,8 @@ fn act(options: &Options) -> Result<u8, Failure> {
     named(&config, node, target)?;
     match options.action.as_str() {
         "off" => fence(&config, node, target, options.timeout).map(|()| DONE),
+        // A new disk has no fences yet, and its nodes refuse to lift one.
+        "on" if is_new_cluster(&config, node) => Ok(DONE),
         "on" => unfence(&config, node, target, options.timeout).map(|()| DONE),
         "status" => {
             let off = is_off(status(node)?.as_ref(), target)?;

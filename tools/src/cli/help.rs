@@ -105,11 +105,11 @@ const VERBS: &[VerbHelp] = &[
         verb: "pacemaker",
         examples: &[
             (
-                "Write the configuration for crm configure load update pbx.crm",
-                "replctl pacemaker --mount data=/srv/pbx --address 192.168.1.100/24 \\\n  --unit asterisk > pbx.crm",
+                "Print the configuration for crm configure load update",
+                "replctl pacemaker --mount data=/srv/pbx --address 192.168.1.100/24 \\\n  --unit asterisk",
             ),
             (
-                "Write a script of pcs commands",
+                "Print a script of pcs commands",
                 "replctl pacemaker --mount db=/var/lib/mysql --unit mariadb --shell pcs",
             ),
         ],

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::topics::{PACEMAKER, PACEMAKER_VIEW};
-use super::{Facts, Seen};
+use super::Seen;
 use crate::admin::{Advice, LINE_BYTES_MAX};
 use crate::host::unix;
 
@@ -100,27 +99,5 @@ pub fn ask(run_dir: &Path) -> Option<Seen<View>> {
         Ok(answer) => serde_json::from_slice(&answer).ok(),
         Err(error) if error.kind() == ErrorKind::WouldBlock => Some(Err(LATE.to_owned())),
         Err(_) => None,
-    }
-}
-
-impl Facts {
-    /// Notes that Pacemaker manages the host.
-    pub fn set_pacemaker(&mut self) {
-        self.set(&PACEMAKER, Ok(true));
-    }
-
-    /// Replaces the host's view with one that the caller has just got.
-    pub fn set_pacemaker_view(&mut self, view: Seen<View>) {
-        self.set_pacemaker();
-        self.set(&PACEMAKER_VIEW, view);
-    }
-
-    /// Discards a view whose observation began more than `age` ago.
-    pub fn expire_pacemaker_view(&mut self, age: Duration) {
-        if let Some(fact) = self.0.get_mut(PACEMAKER_VIEW.name)
-            && fact.age_seconds > age.as_secs()
-        {
-            fact.seen = Err(LATE.to_owned());
-        }
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Topic;
 use super::containers::Containers;
-use super::pacemaker::View;
+use super::pacemaker::{LATE, View};
+use super::{Facts, Seen, Topic};
 use crate::admin::Finding;
 use crate::admin::files::FilesReport;
 use crate::admin::hardware::HardwareAddress;
@@ -136,6 +137,28 @@ impl Supervisor {
                 let mut units = databases.flat_map(|profile| profile.units);
                 units.any(|unit| fault.contains(unit.stem()))
             }),
+        }
+    }
+}
+
+impl Facts {
+    /// Notes that Pacemaker manages the host.
+    pub fn set_pacemaker(&mut self) {
+        self.set(&PACEMAKER, Ok(true));
+    }
+
+    /// Replaces the host's view with one that the caller has just got.
+    pub fn set_pacemaker_view(&mut self, view: Seen<View>) {
+        self.set_pacemaker();
+        self.set(&PACEMAKER_VIEW, view);
+    }
+
+    /// Discards a view whose observation began more than `age` ago.
+    pub fn expire_pacemaker_view(&mut self, age: Duration) {
+        if let Some(fact) = self.0.get_mut(PACEMAKER_VIEW.name)
+            && fact.age_seconds > age.as_secs()
+        {
+            fact.seen = Err(LATE.to_owned());
         }
     }
 }

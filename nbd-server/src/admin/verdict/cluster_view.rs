@@ -3,7 +3,7 @@
 use quorum::{Presence, Quorum, Rules, Seat};
 use replicator::internal::Ailment;
 
-use super::pacemaker::Pacemaker;
+use super::pacemaker_view::Pacemaker;
 use super::rules::{self, Difference, Host};
 use super::{Reply, older};
 use crate::admin::facts::topics::PACEMAKER;
@@ -90,7 +90,9 @@ impl<'a> ClusterView<'a> {
             differences: Vec::new(),
             pacemaker: Pacemaker::default(),
         };
-        cluster.pacemaker = Pacemaker::of(&cluster);
+        if cluster.has_pacemaker() == Some(true) {
+            cluster.pacemaker = Pacemaker::of(cluster.reports());
+        }
         let data = cluster.nodes().filter(|node| node.role == NodeRole::Data);
         let hosts = data.filter_map(|node| Host::of(config, cluster.report(&node.name)?));
         cluster.differences =

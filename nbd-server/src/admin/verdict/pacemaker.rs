@@ -4,56 +4,12 @@
 pub(super) mod advice;
 
 use super::cluster_view::ClusterView;
+use super::pacemaker_view::Pacemaker;
 use super::redundancy::Redundancy;
 use super::words::after;
 use super::{Cause, Stopping, Urgency};
 use crate::admin::facts::pacemaker::{AfterStop, Kind, NO_REPORTER, Obstacle, View};
-use crate::admin::facts::topics::PACEMAKER_VIEW;
-use crate::admin::{Advice, Code, Report};
-
-/// What the hosts know of Pacemaker.
-#[derive(Default)]
-pub(super) enum Pacemaker {
-    /// Pacemaker does not manage the resource, or no host was asked for its view.
-    #[default]
-    Unasked,
-    /// No host has a view, and this one gives this reason.
-    Silent {
-        host: String,
-        why: String,
-    },
-    Answers(View),
-}
-
-impl Pacemaker {
-    /// Chooses the newest view of the partition that has quorum.
-    pub(super) fn of(cluster: &ClusterView<'_>) -> Self {
-        if cluster.has_pacemaker() != Some(true) {
-            return Self::Unasked;
-        }
-        let seen = |report: &Report| {
-            let facts = report.facts.as_ref().filter(|f| f.has(&PACEMAKER_VIEW))?;
-            Some((report.node.clone(), facts.get(&PACEMAKER_VIEW)))
-        };
-        let all = cluster.reports().filter_map(seen);
-        let best = all.max_by_key(|(_, seen)| match seen {
-            Ok(view) => (Some((view.has_quorum, view.version)), true),
-            Err(why) => (None, why != NO_REPORTER),
-        });
-        match best {
-            Some((_, Ok(view))) => Self::Answers(view),
-            Some((host, Err(why))) => Self::Silent { host, why },
-            None => Self::Unasked,
-        }
-    }
-
-    pub(super) fn view(&self) -> Option<&View> {
-        match self {
-            Self::Answers(view) => Some(view),
-            _ => None,
-        }
-    }
-}
+use crate::admin::{Advice, Code};
 
 impl View {
     fn has(&self, kind: Kind) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nbd_server::admin::client::Client;
 use nbd_server::admin::service::{ServiceRequest, ServiceView};
-use nbd_server::admin::{Connection, DiskState, Report, Status};
+use nbd_server::admin::{Connection, DiskState, Report, Role, Status};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::feed::{self, Look};
 use nbd_server::internal::admin::{Judgement, Request, Response, Silence, SilenceKind};
@@ -113,15 +113,11 @@ pub fn reports_of<'a>(
 /// Whether all nodes answer, and all are new and empty, so that any data node may be promoted.
 pub fn is_new_cluster(config: &Config, me: &Node) -> bool {
     let is_new = |report: &Report| {
-        // A node that was created with `--seed` waits for the data of another one.
-        report
+        let awaits = report
             .diagnosis
             .as_ref()
-            .is_some_and(|own| own.awaits_first_promotion())
-            && report
-                .volumes
-                .iter()
-                .all(|v| v.disk_state != DiskState::Inconsistent)
+            .is_some_and(|own| own.awaits_first_promotion());
+        (awaits || report.role == Role::Witness && report.epoch == 0)
             && report
                 .peers
                 .iter()

@@ -50,6 +50,11 @@ const DETOURS: [Detour; 3] = [
 
 /// Amends the steps on those hosts that `is_managed`.
 pub(in crate::admin::verdict) fn amend(cause: &mut Cause, is_managed: impl Fn(&str) -> bool) {
+    // The node may have named Pacemaker's way itself.
+    let first = cause.advice.first().and_then(|step| step.command.as_ref());
+    if first.is_some_and(|command| command.starts_with("crm_")) {
+        return;
+    }
     for mut step in std::mem::take(&mut cause.advice) {
         let command = step.command.as_deref().unwrap_or_default();
         let applies = |detour: &&Detour| detour.commands.iter().any(|c| command.contains(c));
