@@ -76,6 +76,7 @@ power_off() {
     local loop sequence
     has_power "$1" || return 0
     end_host "$1" || return
+    ! has_own_kernel "$1" || return 0
     # Other tests reuse the name of a loop device, but never its sequence number.
     while read -r loop sequence; do
         [ "$(cat "/sys/block/$loop/diskseq")" != "$sequence" ] || losetup -d "/dev/$loop"

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154,SC2034
+# shellcheck shell=bash disable=SC2154,SC2034,SC2119,SC2120
 # The site of managed.sh, and the checks that its situations share. Source this file after lib.sh.
 . "$here/machines.sh"
 . "$here/asterisk/installed.sh"

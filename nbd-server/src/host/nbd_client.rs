@@ -196,6 +196,10 @@ fn socket_in(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<Socke
 }
 
 /// The kernel prints an address as 32-bit words in the host's byte order.
+#[expect(
+    clippy::host_endian_bytes,
+    reason = "the kernel prints the words in its own order"
+)]
 fn parse_end(field: &str) -> Option<(IpAddr, u16)> {
     let (words, port) = field.split_once(':')?;
     let mut bytes = Vec::new();

@@ -308,7 +308,8 @@ impl UsedDevice {
         if self.plain.is_some() {
             return self.with_disconnection_first(by_hand, &node.name);
         }
-        if pacemaker::manages(node) {
+        let primary = status.and_then(|status| status.primary.as_ref());
+        if pacemaker::manages(node) && primary.is_none_or(|name| *name == node.name) {
             return with_pacemaker_first(by_hand, &node.name);
         }
         by_hand
@@ -391,7 +392,8 @@ impl UsedDevice {
 }
 
 /// Puts Pacemaker's recovery before the steps of `finding`. Those remain for a device that is not
-/// one of its resources, and for a fault that its monitor tolerates.
+/// one of its resources, and for a fault that its monitor tolerates. Not for a leftover beside
+/// another Primary: Pacemaker would find the mount twice, and restart the healthy service.
 fn with_pacemaker_first(mut finding: Finding, node: &str) -> Finding {
     let mut steps = vec![
         Advice::run(

@@ -38,6 +38,13 @@ impl Cib<'_> {
         xml_of(self.cibadmin().arg("--query"), limit)
     }
 
+    /// Whether `cibadmin` finds no Pacemaker to connect to.
+    pub(crate) fn is_stopped(self, limit: Duration) -> bool {
+        const NOT_CONNECTED: i32 = 102;
+        ended(self.cibadmin().arg("--query"), limit)
+            .is_ok_and(|end| end.status.code() == Some(NOT_CONNECTED))
+    }
+
     /// Returns the configuration, with an empty status section.
     pub fn query(self) -> Result<Element, Failure> {
         let mut cib = self.with_status(ANSWER)?;

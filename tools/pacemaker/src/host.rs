@@ -41,6 +41,14 @@ pub fn service_id(config: &Config) -> Option<String> {
     Some(graph.top(graph.devices.first()?).id().to_owned())
 }
 
+/// Returns the commands that move the service. Without the wait, the service would stop and return.
+pub fn way_to_move(group: &str, to: &str) -> String {
+    format!(
+        "run crm resource move {group} {to} && crm_resource --wait && crm resource clear {group}, or \
+         pcs resource move {group} {to}"
+    )
+}
+
 /// Returns the first three numbers that `PROGRAM --version` prints.
 pub(crate) fn version(program: &str) -> Result<[u32; 3], Failure> {
     let text = ask(program, &["--version"])?;

@@ -11,21 +11,25 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::facts::pacemaker::{self as fact, LATE, TIME_LIMIT, View};
+use nbd_server::internal::admin::facts::pacemaker::{
+    self as fact, LATE, NO_RESOURCE, STOPPED, TIME_LIMIT, View,
+};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::queries::{self, Reply};
-use repl_base::system::programs::output;
+use repl_base::system::programs::{output, poll};
 use repl_base::system::tree::cannot;
 
 use crate::cibadmin::{Cib, temporary, xml_of};
-use crate::view::{Scene, Shutdown};
+use crate::view::{ELECTS, Scene, Shutdown};
 use crate::votes::Votes;
 use crate::xml::Element;
 use crate::{cib, host};
 
 /// The most transitions in a simulation. A promotion and the starts after it can need one each.
 const TRANSITIONS_MAX: usize = 4;
+/// The pause between two looks during an election, which follows the stop of a host.
+const ELECTION_PAUSE: Duration = Duration::from_millis(500);
 
 /// The last view with its input, which saves the simulations on an idle cluster.
 #[derive(Default)]
@@ -43,11 +47,19 @@ fn depends_on_time(cib: &Element) -> bool {
 impl Reporter {
     fn look(&mut self, config: &Config, me: &str) -> Result<View, String> {
         let deadline = Instant::now() + TIME_LIMIT;
-        self.look_until(config, me, deadline)
-            .map_err(|failure| match left(deadline).as_secs() {
-                0 => LATE.to_owned(),
-                _ => failure.line(),
-            })
+        let is_final =
+            |seen: &Result<_, Failure>| !seen.as_ref().is_err_and(|why| why.line() == ELECTS);
+        poll(
+            TIME_LIMIT / 2,
+            ELECTION_PAUSE,
+            || self.look_until(config, me, deadline),
+            is_final,
+        )
+        .map_err(|failure| match left(deadline).as_secs() {
+            0 => LATE.to_owned(),
+            _ if Cib::LIVE.is_stopped(left(deadline)) => STOPPED.to_owned(),
+            _ => failure.line(),
+        })
     }
 
     fn look_until(
@@ -69,8 +81,8 @@ impl Reporter {
             return Ok(view.clone());
         }
         let (cib, file) = (cib::resolved(&input.0), temporary(&input.0.to_string())?);
-        let graph = &host::graph(config, &cib)
-            .ok_or_else(|| Failure::Failed("Pacemaker has no resource for this disk".to_owned()))?;
+        let graph =
+            &host::graph(config, &cib).ok_or_else(|| Failure::Failed(NO_RESOURCE.to_owned()))?;
         let status = &status_of(file.path(), deadline)?;
         let scene = Scene {
             config,
@@ -155,7 +167,7 @@ pub fn serve(config: &Config, node: &Node) -> Result<(), Failure> {
         let config = present.as_ref().map_or(config, |(config, _)| config);
         let view = match nbd_server::pacemaker::manages(node) {
             true => reporter.look(config, &node.name),
-            false => Err("Pacemaker does not manage this node".to_owned()),
+            false => Err(NO_RESOURCE.to_owned()),
         };
         let answer = serde_json::to_vec(&view).expect("a view has only text as keys");
         for mut client in clients {

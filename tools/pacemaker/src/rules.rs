@@ -99,10 +99,16 @@ fn setting(graph: &Graph<'_>, site: &Site, setting: &Setting) -> Option<Fault> {
     (!(test.is_sound)(found)).then(|| Fault::new(text, command))
 }
 
-/// Returns the units that only Pacemaker may start.
+/// Returns the units that only Pacemaker may start, and those that would start them.
 pub(crate) fn units(graph: &Graph<'_>) -> Vec<String> {
     let units = graph.service().into_iter().filter(|e| cib::is_unit(e));
-    units.map(|unit| unit.get("type").to_owned()).collect()
+    let mut names = Vec::new();
+    for name in units.map(|unit| unit.get("type")) {
+        let full = format!("{}.service", name.trim_end_matches(".service"));
+        let starters = servers::candidates(&full).flat_map(|server| server.starters);
+        names.extend(starters.copied().chain([name]).map(str::to_owned));
+    }
+    names
 }
 
 fn host(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {

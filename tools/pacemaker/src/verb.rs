@@ -1,12 +1,15 @@
 //! `replctl pacemaker`: prints the configuration for this cluster, and changes nothing.
 
+use std::net::IpAddr;
 use std::path::{Component, Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
 use nbd_server::internal::config::VirtualAddress;
+use procfs::net::RouteEntry;
 use repl_base::Failure;
+use repl_base::nodes::queries::reports_of;
 use repl_base::system::programs::{ask, is_in_path, require};
 use repl_base::system::systemd;
 use repl_base::ui::output::print;
@@ -21,6 +24,8 @@ use crate::{cib, host, shells};
 
 /// The first version with `multiple-active=stop_unexpected`.
 const VERSION_MIN: [u32; 3] = [2, 1, 3];
+/// The starts of the names of units that cannot move with the service.
+const CLUSTER_UNITS: [&str; 4] = ["repld@", "replicator-", "pacemaker", "corosync"];
 
 #[derive(Debug, Args)]
 pub struct PacemakerArgs {
@@ -94,6 +99,9 @@ fn unit(text: &str) -> Result<String, String> {
         return Err(
             "give the name of one service, such as asterisk or postgresql@15-main".to_owned(),
         );
+    }
+    if CLUSTER_UNITS.iter().any(|start| name.starts_with(start)) {
+        return Err("that unit belongs to the cluster, and must run on every host".to_owned());
     }
     Ok(name)
 }
@@ -247,7 +255,8 @@ fn check_ids(config: &Config, new: &Element, live: &Element) -> Result<(), Failu
     if present.is_some() {
         eprintln!(
             "replctl: warning: Pacemaker already runs this disk. Compare before you load: a \
-             changed resource restarts, and one that is missing here leaves the group"
+             changed resource restarts, a stopped one starts, and one that is missing here leaves \
+             the group"
         );
     }
     Ok(())
@@ -265,6 +274,28 @@ fn warn_of_units(units: &[String]) {
             _ => continue,
         };
         eprintln!("replctl: warning: the unit {unit} {problem}");
+    }
+}
+
+/// Whether `ip` can be a host in a directly connected network. IPv6 is not judged.
+fn is_local(ip: IpAddr, routes: &[RouteEntry]) -> bool {
+    let IpAddr::V4(ip) = ip else {
+        return true;
+    };
+    let mut direct = routes.iter().filter(|route| route.gateway.is_unspecified());
+    direct.any(|route| ip & route.mask == route.destination && ip != route.destination)
+}
+
+/// Pacemaker's first start demotes a Primary that it has not promoted.
+fn warn_of_clients(config: &Config, node: &Node) {
+    for report in reports_of(config, node, &config.nodes) {
+        for volume in report.volumes.iter().filter(|v| v.nbd_clients > Some(0)) {
+            eprintln!(
+                "replctl: warning: {} is in use on {}, and the load can fail its I/O: first \
+                 unmount and detach it, and run replctl demote there",
+                volume.name, report.node
+            );
+        }
     }
 }
 
@@ -318,6 +349,15 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
     let configuration = layout.configuration();
     check_ids(config, &configuration, &live)?;
     warn_of_units(&args.unit);
+    for address in args.address.iter().filter(|a| !is_local(a.ip, &routes)) {
+        eprintln!("replctl: warning: {address} is no address in a network of this host");
+    }
+    if !is_in_path(&format!("fsck.{}", args.fs_type)) {
+        eprintln!("replctl: warning: this host has no fsck.{}", args.fs_type);
+    }
+    if host::graph(config, &live).is_none() {
+        warn_of_clients(config, node);
+    }
     let has_only_pcs = is_in_path("pcs") && !is_in_path("crm");
     let (load, text) = match args.shell.or(has_only_pcs.then_some(Shell::Pcs)) {
         Some(Shell::Pcs) => (
@@ -363,7 +403,7 @@ mod tests {
         ] {
             assert!(mount(text).is_err(), "{text}");
         }
-        for text in ["", "a;b", "pbx.target", "postgresql@"] {
+        for text in ["", "a;b", "pbx.target", "repld@pbx", "postgresql@"] {
             assert!(unit(text).is_err(), "{text}");
         }
     }

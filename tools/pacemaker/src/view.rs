@@ -14,6 +14,8 @@ use crate::graph::Graph;
 use crate::votes::Votes;
 use crate::xml::Element;
 
+pub(crate) const ELECTS: &str = "Pacemaker has not elected its controller yet";
+
 /// The shutdown of a node, by its name in Pacemaker.
 #[derive(Clone, Copy)]
 pub(crate) struct Shutdown<'a> {
@@ -83,9 +85,14 @@ impl Scene<'_> {
 
     /// Returns those of `ids` that run. The disk counts if it is promoted.
     fn running_of<'a>(&self, ids: &[&'a str], status: &Element) -> BTreeSet<&'a str> {
+        // Without a colocation, the simulation also starts a device on a Secondary.
+        let can_run = |id: &str, node| {
+            self.graph.devices.iter().all(|device| device.id() != id)
+                || self.promoted(status) == Some(node)
+        };
         let runs = |id: &&str| match *id == self.graph.volume.id() {
             true => self.promoted(status).is_some(),
-            false => running(status).any(|(e, _)| e.id() == *id),
+            false => running(status).any(|(e, node)| e.id() == *id && can_run(id, node)),
         };
         ids.iter().copied().filter(runs).collect()
     }
@@ -93,7 +100,7 @@ impl Scene<'_> {
     pub(crate) fn view(&self, simulate: Simulate<'_>) -> Result<View, String> {
         let (cib, mut all) = (self.graph.cib, self.status.all());
         let controller = all.find(|e| e.tag == "current_dc" && e.get("present") == "true");
-        let controller = controller.ok_or("Pacemaker has not elected its controller yet")?;
+        let controller = controller.ok_or(ELECTS)?;
         let mut ids = Vec::from_iter(self.graph.service().into_iter().map(Element::id));
         if ids.is_empty() {
             ids.push(self.graph.volume.id());

@@ -21,6 +21,8 @@ enum Aim {
     LeaveHere,
     /// The verb needs a Secondary.
     Discard,
+    /// The verb needs devices that reconnect, or none.
+    Restart,
     Attach,
     /// The verb needs a volume without users.
     FreeVolume,
@@ -37,6 +39,7 @@ impl Aim {
             Verb::Promote(_) => Self::ServeHere,
             Verb::Demote { .. } => Self::LeaveHere,
             Verb::Invalidate { .. } => Self::Discard,
+            Verb::Restart(_) => Self::Restart,
             Verb::Attach(args) if args.at.is_none() && !args.check => Self::Attach,
             Verb::RemoveVolume { .. } | Verb::Resize { force: true, .. } => Self::FreeVolume,
             Verb::Detach(args) if agent::manages(args) => Self::Detach,
@@ -46,14 +49,13 @@ impl Aim {
 
     fn way(self, group: &str, me: &str) -> String {
         match self {
-            Self::ServeHere => format!(
-                "to move the service here, run crm resource move {group} {me} and then crm \
-                 resource clear {group}, or pcs resource move {group} {me}"
-            ),
+            Self::ServeHere => {
+                format!("to move the service here, {}", host::way_to_move(group, me))
+            }
             Self::Force => "keep it stopped on all hosts until they have rejoined, with systemctl \
                             stop pacemaker"
                 .to_owned(),
-            Self::LeaveHere | Self::Discard => format!(
+            Self::LeaveHere | Self::Discard | Self::Restart => format!(
                 "to move the service away, run crm node standby {me}, or pcs node standby {me}"
             ),
             Self::Attach => "it attaches the service's volumes itself, and replctl status --all \
@@ -91,14 +93,18 @@ impl Advice {
     /// Warns after a command whose effect Pacemaker takes for a failure.
     pub(super) fn warn(&self) {
         if let Some((Aim::ServeHere | Aim::Force | Aim::LeaveHere | Aim::Detach, way)) = &self.0 {
-            eprintln!("replctl: warning: a running Pacemaker takes this for a failure. {way}");
+            eprintln!(
+                "replctl: warning: a running Pacemaker takes this for a failure, and reverses it. {way}"
+            );
         }
     }
 
     pub(super) fn refusal(&self, failure: &Failure) -> String {
         match (&self.0, failure.exit_code()) {
             (None, _) | (_, ExitCode::Usage | ExitCode::Unreachable) => failure.line(),
-            (Some((Aim::FreeVolume, _)), code) if code != ExitCode::InUse => failure.line(),
+            (Some((Aim::FreeVolume | Aim::Restart, _)), code) if code != ExitCode::InUse => {
+                failure.line()
+            }
             (Some((_, way)), _) => format!("{way}. By hand, this was refused: {}", failure.line()),
         }
     }

@@ -15,3 +15,13 @@ follow_status "$active"
 run "$active" "crm_standby -v on"
 wait_for 40 "the service moves" has_left "$active"
 each "crm_standby -D; systemctl start replicator-pacemaker@pbx"
+
+# A stopped Pacemaker is no standby, and the advice is to start it.
+settle
+for n in "${others[@]}"; do on "$n" "systemctl stop --no-block pacemaker"; done
+for n in "${others[@]}"; do run "$n" "systemctl stop pacemaker"; done
+wait_for 20 "both hosts are named" gives "$active" 10 "replctl can-stop" "${others[@]/%/ is offline in Pacemaker}"
+! grep standby "$T/said.log" || die "a stopped Pacemaker counts as a standby"
+run "$active" "systemctl stop pacemaker"
+expect "$active" 0 "replctl status --all" "Pacemaker does not run" "systemctl start pacemaker"
+each "systemctl start pacemaker"

@@ -18,6 +18,10 @@ use crate::host::unix;
 pub const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The reason for a missing view after that time.
 pub const LATE: &str = "Pacemaker does not answer in time";
+/// The reason for a missing view if the tools cannot connect.
+pub const STOPPED: &str = "Pacemaker does not run";
+/// The reason for a missing view if the configuration lacks this disk.
+pub const NO_RESOURCE: &str = "Pacemaker has no resource for this disk";
 /// The reason for a missing view on a host where nothing listens.
 pub(crate) const NO_REPORTER: &str = "its unit replicator-pacemaker@ does not run";
 

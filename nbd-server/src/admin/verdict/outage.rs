@@ -5,7 +5,7 @@ use replicator::internal::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, is_connected};
 use super::fitness::flaws;
 use super::words::{after, are, list};
-use super::{Cause, Urgency, older};
+use super::{Cause, Urgency, older, pacemaker};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
@@ -161,14 +161,7 @@ pub(super) fn cause(
         && !matches!(service, Service::Stalled(primary) if primary.quorum == Some(true))
     {
         if cluster.has_pacemaker() == Some(true) {
-            let text = "wait for Pacemaker; if that lasts, look for a standby, a ban or a failure";
-            // The obstacles that Pacemaker has named come first.
-            let urgency = match cluster.pacemaker.view() {
-                Some(view) if !view.is_starting => Urgency::Outage,
-                _ => Urgency::First,
-            };
-            let cause = Cause::new(Code::NoPrimary, None, urgency, "no node is Primary");
-            return Some(cause.with([Advice::run(&best.node, text, "crm_mon -1rfL")]));
+            return Some(pacemaker::no_primary(cluster, &best.node));
         }
         let (text, step) = if config.failover.is_none() || is_new(cluster) {
             let text = "promote this node, unless a cluster manager does that";

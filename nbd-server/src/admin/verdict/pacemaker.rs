@@ -8,7 +8,9 @@ use super::pacemaker_view::Pacemaker;
 use super::redundancy::Redundancy;
 use super::words::after;
 use super::{Cause, Stopping, Urgency};
-use crate::admin::facts::pacemaker::{AfterStop, Kind, NO_REPORTER, Obstacle, View};
+use crate::admin::facts::pacemaker::{
+    AfterStop, Kind, NO_REPORTER, NO_RESOURCE, Obstacle, STOPPED, View,
+};
 use crate::admin::{Advice, Code};
 
 impl View {
@@ -196,12 +198,36 @@ pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
 fn silence(cluster: &ClusterView<'_>, host: &str, why: &str) -> Cause {
     let text =
         format!("only the disk is judged, because Pacemaker's view is unknown ({host}: {why})");
-    let step = if why == NO_REPORTER {
-        let unit = format!("replicator-pacemaker@{}", cluster.config.resource);
-        Advice::run(host, "start that unit", format!("systemctl start {unit}"))
-    } else {
-        let text = "unless the cluster was stopped on purpose, see Pacemaker's state";
-        Advice::run(host, text, "systemctl status --no-pager corosync pacemaker")
+    let step = match why {
+        NO_REPORTER => {
+            let unit = format!("replicator-pacemaker@{}", cluster.config.resource);
+            Advice::run(host, "start that unit", format!("systemctl start {unit}"))
+        }
+        STOPPED => start(host),
+        NO_RESOURCE => Advice::run(host, "see how to add it", "replctl help pacemaker"),
+        _ => Advice::run(
+            host,
+            "see Pacemaker's state",
+            "systemctl status --no-pager corosync pacemaker",
+        ),
     };
     Cause::new(Code::PacemakerUnknown, None, Urgency::Notice, text).with([step])
+}
+
+fn start(host: &str) -> Advice {
+    let text = "unless it was stopped on purpose, start Pacemaker here and on the other hosts";
+    Advice::run(host, text, "systemctl start pacemaker")
+}
+
+/// Returns the cause while Pacemaker could promote `host`, and has not.
+pub(super) fn no_primary(cluster: &ClusterView<'_>, host: &str) -> Cause {
+    let text = "wait for Pacemaker; if that lasts, look for a standby, a ban or a failure";
+    let wait = Advice::run(host, text, "crm_mon -1rfL");
+    let (urgency, step) = match &cluster.pacemaker {
+        // The obstacles that Pacemaker has named come first.
+        Pacemaker::Answers(view) if !view.is_starting => (Urgency::Outage, wait),
+        Pacemaker::Silent { why, .. } if why == STOPPED => (Urgency::First, start(host)),
+        _ => (Urgency::First, wait),
+    };
+    Cause::new(Code::NoPrimary, None, urgency, "no node is Primary").with([step])
 }

@@ -137,7 +137,8 @@ impl HeldDevice {
         let finding =
             Finding::new(code, Severity::Degraded, text, remedy(&advice)).with_advice(advice);
         // Continuing a holder changes nothing that Pacemaker manages, and avoids a restart.
-        if has_pacemaker && !matches!(fault, Fault::HolderStopped { .. }) {
+        let is_leftover = matches!(fault, Fault::Unreached(primary) if primary != name);
+        if has_pacemaker && !is_leftover && !matches!(fault, Fault::HolderStopped { .. }) {
             return with_pacemaker_first(finding, name);
         }
         finding

@@ -231,3 +231,16 @@ fn a_second_fence_device_needs_levels() {
         Element::parse("<fencing-topology><fencing-level devices='fence'/></fencing-topology>");
     assert_faults(&faults(&cib.with(levels), &site()), &[]);
 }
+
+#[test]
+fn a_unit_that_starts_the_database_s_instances_counts_as_the_database() {
+    let site = Site {
+        enabled: vec!["postgresql.service".into()],
+        ..site()
+    };
+    let cib = edited("asterisk type=postgresql@15-main");
+    assert_faults(
+        &faults(&cib, &site),
+        &["systemctl disable postgresql.service"],
+    );
+}

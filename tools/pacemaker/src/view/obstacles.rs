@@ -95,6 +95,12 @@ impl Finder<'_> {
         self.resources.iter().any(|own| own.id() == base(id))
     }
 
+    /// Whether the node has this attribute until its next boot.
+    fn has_transient(&self, node: &Element, name: &str) -> bool {
+        let mut states = self.scene.graph.cib.section("status").iter();
+        states.any(|state| state.id() == node.id() && state.has_value(name))
+    }
+
     fn cluster(&mut self) {
         for (name, kind, text) in [
             (
@@ -201,7 +207,9 @@ impl Finder<'_> {
                 false if is_true(node.get("standby_onfail")) => {
                     format!("crm_resource --cleanup --node {uname}")
                 }
-                false => delete + " --lifetime reboot",
+                false if self.has_transient(node, name) => delete + " --lifetime reboot",
+                // `crm_mon` also shows a node as in standby while only its Corosync runs.
+                false => continue,
             };
             let text = format!("{host} is in {name}");
             self.add(
@@ -289,26 +297,28 @@ impl Finder<'_> {
 
     fn readiness(&mut self, host: &str, node: &Element, has_data: bool) {
         let score = format!("master-{}", self.scene.graph.volume.id());
-        let mut states = self.scene.graph.cib.section("status").iter();
-        let has_score = states.any(|state| state.id() == node.id() && state.has_value(&score));
+        let has_score = self.has_transient(node, &score);
         let is_explained =
             |found: &Obstacle| found.host.as_deref() == Some(host) || found.kind == Kind::Stopped;
-        let (state, step, command) =
-            if !is_true(node.get("online")) || is_true(node.get("shutdown")) {
-                (
-                    "is offline in Pacemaker",
-                    "start Pacemaker",
-                    "systemctl start pacemaker",
-                )
-            } else if has_data && !has_score && !self.found.iter().any(is_explained) {
-                (
-                    "has no promotion score yet",
-                    "wait; if that lasts, check the host",
-                    "replctl check",
-                )
-            } else {
-                return;
-            };
+        let (state, step, command) = if !is_true(node.get("online"))
+            || ["shutdown", "pending"]
+                .iter()
+                .any(|key| is_true(node.get(key)))
+        {
+            (
+                "is offline in Pacemaker",
+                "start Pacemaker",
+                "systemctl start pacemaker",
+            )
+        } else if has_data && !has_score && !self.found.iter().any(is_explained) {
+            (
+                "has no promotion score yet",
+                "wait; if that lasts, check the host",
+                "replctl check",
+            )
+        } else {
+            return;
+        };
         self.add(
             Some(host),
             Kind::Passing,

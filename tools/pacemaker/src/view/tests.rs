@@ -89,9 +89,9 @@ fn an_obstacle_is_named_only_if_it_bars_the_service() {
     for (of_b, more, text) in [
         ("", String::new(), "pbx-b is offline in Pacemaker"),
         (
-            "online='true' standby='true'",
+            "online='true' standby='true' pending='true'",
             String::new(),
-            "pbx-b is in standby",
+            "pbx-b is offline in Pacemaker",
         ),
         (
             online,

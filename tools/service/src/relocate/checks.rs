@@ -46,11 +46,8 @@ pub(super) fn manager(
         return Ok(());
     }
     let group = repl_pacemaker::host::service_id(config).unwrap_or_else(|| "GROUP".to_owned());
-    let text = format!(
-        "Pacemaker manages {}: run crm resource move {group} {to} and then crm resource clear \
-         {group}, or pcs resource move {group} {to}",
-        config.resource
-    );
+    let way = repl_pacemaker::host::way_to_move(&group, to);
+    let text = format!("Pacemaker manages {}: {way}", config.resource);
     refuse(ExitCode::Failed, text)
 }
 

@@ -164,6 +164,10 @@ pub(super) fn text(
             &format!("Or format and mount the volumes, on only one host. {heading}"),
             commands,
         );
+        if repl_base::system::programs::is_in_path("pacemakerd") {
+            let heading = "For Pacemaker, then unmount, detach and demote, and continue with:";
+            steps.add(heading, ["replctl help pacemaker".to_owned()]);
+        }
     }
     let check = format!("replctl{named}{} check", node_of(me));
     steps.add("If something does not start:", [check]);
