@@ -8,6 +8,7 @@
 
 mod account;
 mod bundle;
+mod durability;
 mod places;
 mod profile;
 mod profiles;
@@ -19,6 +20,7 @@ mod version;
 
 pub use account::{Account, Owner, Runner};
 pub use bundle::Bundle;
+pub use durability::{Durability, key_and_value};
 pub use places::{Places, Source};
 pub use profile::{Joins, Phone, PhoneProtocol, Pooled, Probe, Profile, Question};
 pub use profiles::{asterisk, freeswitch};

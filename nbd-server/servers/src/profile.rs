@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Account, Places, Program, Ties, UnitName};
+use crate::{Account, Durability, Places, Program, Ties, UnitName};
 
 type Names = &'static [&'static str];
 
@@ -32,6 +32,8 @@ pub struct Profile {
     /// The logs that a database overwrites in place for each commit. Each entry is the start of
     /// a file's name, after its directory's name if that is fixed.
     pub(crate) commit_logs: Names,
+    /// The settings on which a commit's survival depends.
+    pub durability: Durability,
     /// Directories whose files the server can lose.
     pub scratch: Names,
     /// Text files, and directories of them, that stay on each host and must be equal.
@@ -66,6 +68,7 @@ impl Profile {
         directories: &[],
         places: Places::NONE,
         commit_logs: &[],
+        durability: Durability::NONE,
         scratch: &[],
         settings: &[],
         carried_settings: &[],

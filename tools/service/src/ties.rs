@@ -2,6 +2,7 @@
 //! `protect` and `check` print the same texts.
 
 mod bundles;
+mod databases;
 mod firewall;
 mod licences;
 
@@ -46,6 +47,7 @@ pub fn faults(
     data: Data,
 ) -> Vec<String> {
     let mut found = [licences::faults(service), bundles::faults(service)].concat();
+    found.extend(databases::faults(service));
     let shown = systemd::show("Id,ExecStartPre", &service.units, ANSWER_TIMEOUT, &|| false);
     found.extend(shown.unwrap_or_default().split("\n\n").filter_map(sleep_in));
     if data == Data::Current {

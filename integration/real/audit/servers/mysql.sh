@@ -38,6 +38,8 @@ both "systemctl daemon-reload"
 run pbx-a "mysqld --initialize-insecure --user=mysql && systemctl enable --now mysql"
 run pbx-a "mysql -e \"create database calls; create table calls.cdr (id int primary key);
     install plugin auth_socket soname 'auth_socket.so'; alter user root@localhost identified with auth_socket\""
+both "printf '[client]\nuser = debian-sys-maint\npassword = of-%s\n' \$HOSTNAME | install -m 600 /dev/stdin /etc/mysql/debian.cnf"
+run pbx-a "mysql -e \"create user 'debian-sys-maint'@localhost identified by 'of-pbx-a'\""
 plans "" 'MySQL, Asterisk' 'units = ["mysql.service", "asterisk.service"]' '"/var/lib/mysql",' '"/var/lib/binlog",'
 protect_both ""
 wait_for 60 "the probe has logged in" on pbx-a "mysql -NBe 'show processlist' | grep 'root.*Sleep' > /dev/null"
@@ -57,4 +59,5 @@ wait_for 120 "200 rows are committed" grep -qsx 200 "$T/committed"
 fail_over
 rows=$(tail -n 1 "$T/committed")
 run pbx-b "mysql -NBe 'select count(*) from calls.cdr where id <= $rows' | grep -x $rows"
+run pbx-b "mysql --defaults-extra-file=/etc/mysql/debian.cnf -e 'select 1'"
 say "MySQL $(on pbx-b "mysql -NBe 'select version()'") has all $rows committed rows after the power cut"

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::durability::{CommitSetting, Durability};
 use crate::{
     Account, Joins, OtherRelease, Owner, Places, Pooled, Probe, Profile, Program, Question, Runner,
     Source, UnitName, VersionRule,
@@ -54,6 +55,34 @@ pub(super) const MARIADB: Profile = Profile {
         ],
         file_keys: &["log_bin", "log_bin_basename", "log_bin_index", "relay_log"],
         ..Places::NONE
+    },
+    durability: Durability {
+        sources: &[Source::Options {
+            command: &[
+                "my_print_defaults",
+                "mysqld",
+                "server",
+                "mariadb",
+                "mariadbd",
+            ],
+            reads: OPTION_FILES,
+        }],
+        include_key: None,
+        place: "under [mysqld] on each host",
+        settings: &[
+            CommitSetting {
+                advised: "innodb_flush_log_at_trx_commit = 1",
+                lossy: &["0", "2"],
+            },
+            CommitSetting {
+                advised: "innodb_flush_method = O_DIRECT",
+                lossy: &["nosync", "littlesync"],
+            },
+            CommitSetting {
+                advised: "default_storage_engine = InnoDB",
+                lossy: &["myisam", "memory"],
+            },
+        ],
     },
     commit_logs: &["ib_logfile"],
     settings: &[

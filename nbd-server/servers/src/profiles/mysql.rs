@@ -52,6 +52,11 @@ pub(super) const MYSQL: Profile = Profile {
     commit_logs: &["ib_logfile", "#innodb_redo/#ib_redo"],
     // MariaDB's prefixes include these units, so `my.cnf` and `conf.d` are compared too.
     settings: &["/etc/mysql/mysql.conf.d"],
+    // Ubuntu gives each host its own password, and the account is in the replicated database.
+    carried_settings: &[(
+        "/etc/mysql/debian.cnf",
+        "the login of log rotation and dumps",
+    )],
     programs: &[Program {
         hides_name: true,
         ..Program::new("mysqld", "--version", VERSIONS)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::durability::{CommitSetting, Durability};
 use crate::{
     Account, Joins, OtherRelease, Owner, Places, Pooled, Probe, Profile, Program, Question,
     Releases, Runner, Source, UnitName, VersionRule,
@@ -26,6 +27,31 @@ const POSTGRESQL: Profile = Profile {
     places: Places {
         sources: &[Source::PostgresqlCluster],
         ..Places::NONE
+    },
+    durability: Durability {
+        sources: &[Source::Running(&[
+            "psql",
+            "-XAtw",
+            "-F=",
+            "-c",
+            "SELECT name, setting FROM pg_settings",
+        ])],
+        include_key: None,
+        place: "with ALTER SYSTEM, and reload",
+        settings: &[
+            CommitSetting {
+                advised: "fsync = on",
+                lossy: &["off"],
+            },
+            CommitSetting {
+                advised: "synchronous_commit = on",
+                lossy: &["off"],
+            },
+            CommitSetting {
+                advised: "full_page_writes = on",
+                lossy: &["off"],
+            },
+        ],
     },
     // The name of a segment begins with its timeline, in eight digits.
     commit_logs: &["pg_wal/0000"],

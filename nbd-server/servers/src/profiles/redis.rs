@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::durability::{CommitSetting, Durability};
 use crate::{
     Account, Joins, Owner, Places, Probe, Profile, Program, Question, Runner, Source, UnitName,
     VersionRule,
@@ -34,6 +35,26 @@ pub(super) const REDIS: Profile = Profile {
         separators: &[' ', '\t'],
         directory_keys: &["dir"],
         ..Places::NONE
+    },
+    durability: Durability {
+        sources: &[Source::File(CONFIG), Source::File(RHEL_8_CONFIG)],
+        include_key: Some("include"),
+        place: "in redis.conf on each host; first run redis-cli config set appendonly yes, or \
+                the next start loses all keys",
+        settings: &[
+            CommitSetting {
+                advised: "appendonly yes",
+                lossy: &["", "no"],
+            },
+            CommitSetting {
+                advised: "appendfsync always",
+                lossy: &["", "no", "everysec"],
+            },
+            CommitSetting {
+                advised: "no-appendfsync-on-rewrite no",
+                lossy: &["yes"],
+            },
+        ],
     },
     settings: &[CONFIG, RHEL_8_CONFIG],
     programs: &[Program::new(

@@ -73,8 +73,7 @@ pub(crate) fn configured(profile: &Profile) -> Named {
     let mut named = Named::default();
     for source in profile.places.sources {
         let text = match *source {
-            Source::File(file) => file_text(file),
-            Source::Options { command, reads } => options::printed_by(command, reads),
+            Source::File(_) | Source::Options { .. } => text_of(*source),
             // PostgreSQL always has a file of its data directory open, which the audit sees.
             Source::Running(_) | Source::PostgresqlCluster => continue,
         };
@@ -155,7 +154,17 @@ fn is_absent(kind: ErrorKind) -> bool {
     )
 }
 
-fn file_text(file: &str) -> Result<String, String> {
+/// Returns the text of a source. It is empty if the file, the program or the running server is absent.
+pub(crate) fn text_of(source: Source) -> Result<String, String> {
+    match source {
+        Source::File(file) => file_text(file),
+        Source::Options { command, reads } => options::printed_by(command, reads),
+        Source::Running(command) => answer_if_running(command),
+        Source::PostgresqlCluster => Ok(String::new()),
+    }
+}
+
+pub(crate) fn file_text(file: &str) -> Result<String, String> {
     match settings::read(file.as_ref(), FILE_BYTES_MAX) {
         Err(error) if is_absent(error.kind()) => Ok(String::new()),
         text => text.map_err(|error| format!("cannot read {file}: {error}")),
