@@ -194,9 +194,10 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
         let unmount = |options: &[&str]| {
             let mut args = Vec::from_iter(options.iter().map(std::ffi::OsStr::new));
             args.push(mount.as_os_str());
-            run("fusermount3", &args).map(drop)
+            run("umount", &args).map(drop)
         };
-        unmount(&["-u"]).or_else(|_| unmount(&["-u", "-z"]))?;
+        // AppArmor can limit where fusermount3 unmounts. `-ci` avoids any access to a dead server.
+        unmount(&["-ci"]).or_else(|_| unmount(&["-ci", "--lazy"]))?;
     }
     stop_nbdfuse(state);
     if let Some(left) = left
