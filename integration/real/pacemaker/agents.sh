@@ -242,7 +242,8 @@ load() {
     CIB_file=$1 crm -F configure load update "$T/page.crm" > "$T/page.log" 2>&1 || die "crm refuses the text for $1"
     # Ignore errors about systemd resources: crm queries systemd, which may not run here.
     ! grep -i error "$T/page.log" | grep -v "systemd:\|warning:" || die "$1 has errors"
-    crm_verify -x "$1" -V > "$T/page.log" 2>&1 && config sound "$1" || die "$1 is not valid"
+    # Nodes that have never joined would get a warning.
+    sed "/<node /d" "$1" | crm_verify --xml-pipe -VV > "$T/page.log" 2>&1 && config sound "$1" || die "$1 is not valid"
     for id in $(sed -n 's/^primitive \([^ ]*\).*/\1/p' "$T/page.crm"); do
         [ "$(xmllint --xpath "count(//primitive[@id='$id'])" "$1")" = 1 ] || die "$1 lacks $id"
     done

@@ -187,6 +187,8 @@ pub fn ask_all(config: &Config, me: &Node) -> Vec<Reply> {
     let began = Instant::now();
     let view = fact::ask(&as_it_runs(me).run_dir);
     let view = view.unwrap_or_else(|| Reporter::default().look(config, &me.name));
+    // The ages of facts are rounded down to seconds.
+    let age_max = began.elapsed().saturating_sub(Duration::from_secs(1));
     let mut replies = queries::ask_all(config, me);
     let mut reports = Vec::from_iter(replies.iter_mut().flatten());
     // A witness and a stopped node have no facts, and then another report carries the view.
@@ -195,7 +197,7 @@ pub fn ask_all(config: &Config, me: &Node) -> Vec<Reply> {
     for report in reports {
         let is_own = report.node == me.name;
         if let Some(facts) = &mut report.facts {
-            facts.expire_pacemaker_view(began.elapsed());
+            facts.expire_pacemaker_view(age_max);
             if let Some(view) = view.take().filter(|view| view.is_ok() || is_own) {
                 facts.set_pacemaker_view(view);
             }
