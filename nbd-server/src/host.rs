@@ -13,6 +13,7 @@ pub(crate) mod own_address;
 pub(crate) mod path_watch;
 pub mod program;
 pub(crate) mod send_queues;
+pub(crate) mod service_units;
 pub(crate) mod settings;
 pub mod shell;
 pub(crate) mod ticks;

@@ -155,6 +155,7 @@ pub mod host {
     }
 
     pub mod units {
+        pub use crate::host::service_units::ServiceUnits;
         pub use crate::host::units::*;
     }
 
@@ -206,6 +207,10 @@ pub mod sandbox {
 
 pub mod service_run {
     pub use crate::node::service_run::*;
+}
+
+pub mod software {
+    pub use crate::node::software::helper::{run_if_asked, use_helper};
 }
 
 pub mod version {

@@ -14,7 +14,7 @@ use nbd_server::args::{Args, usage_text};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::control::{FILES_MIN, Listeners};
 use nbd_server::internal::sandbox::likely_cause;
-use nbd_server::internal::{channel, control_thread, data_thread, host};
+use nbd_server::internal::{channel, control_thread, data_thread, host, software};
 use nbd_server::lock::{self, DataDirLock};
 use nbd_server::mounts;
 use nbd_server::reactor::file::{BlockingReader, DirectFile};
@@ -61,6 +61,10 @@ impl Failure {
 
 fn main() -> ExitCode {
     nbd_server::internal::version::set_commit(commit::hash!());
+    if software::run_if_asked() {
+        return ExitCode::SUCCESS;
+    }
+    software::use_helper();
     // This must precede the first thread, so that all threads inherit the flag. It needs a
     // capability; a failure is logged below.
     let io_flusher = flusher::become_io_flusher();

@@ -8,14 +8,29 @@ use std::time::Duration;
 use servers::Profile;
 
 use super::child;
+use super::service_units::ServiceUnits;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the value of one property.
 pub(crate) fn property(unit: &str, name: &str, limit: Duration) -> Result<String, String> {
+    show(&["-p", name, "--value"], &[unit.to_owned()], limit)
+}
+
+/// Returns the units with their members. A host without systemd has no members.
+pub(crate) fn with_members(listed: &[String]) -> Result<ServiceUnits, String> {
+    if !Path::new("/run/systemd/system").exists() {
+        return Ok(ServiceUnits::without_members(listed));
+    }
+    ServiceUnits::find(listed, |names, units| {
+        show(&["-p", names], units, ANSWER_TIMEOUT)
+    })
+}
+
+fn show(options: &[&str], units: &[String], limit: Duration) -> Result<String, String> {
     let ask = || {
         let mut command = Command::new("systemctl");
-        command.args(["show", "-p", name, "--value", "--", unit]);
+        command.arg("show").args(options).arg("--").args(units);
         command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
         let mut shown = command
             .stdout(Stdio::piped())
@@ -29,7 +44,7 @@ pub(crate) fn property(unit: &str, name: &str, limit: Duration) -> Result<String
             false => Err(io::Error::other(text(&output.stderr))),
         }
     };
-    ask().map_err(|error| format!("cannot ask systemd about {unit}: {error}"))
+    ask().map_err(|error| format!("cannot ask systemd about {}: {error}", units.join(", ")))
 }
 
 /// Returns the file that a shell would run for a name or an absolute path.

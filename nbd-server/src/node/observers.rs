@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::software::{Kind, Scope, ServerVersions, Versions};
+use super::software::{List, Question, helper};
 use super::{pacemaker, protection};
 use crate::admin::facts::containers::{self, Containers};
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
@@ -30,7 +30,6 @@ pub(crate) struct Observer {
 }
 
 pub(crate) fn all() -> Vec<Observer> {
-    let (mut versions, mut servers) = (Versions::default(), ServerVersions::default());
     vec![
         observer(&topics::CONFIG_FILE, config_file),
         observer(&topics::NOT_ENABLED, |config, _| {
@@ -41,20 +40,12 @@ pub(crate) fn all() -> Vec<Observer> {
             facts::pacemaker::ask(&node.run_dir).ok_or(facts::pacemaker::NO_REPORTER)?
         }),
         observer(&topics::CONTAINERS, containers),
-        of_service(&topics::FILES, |service| {
-            Scope::of(service).files(Kind::Service)
-        }),
-        of_service(&topics::HOST_FILES, |service| {
-            Scope::of(service).files(Kind::Host)
-        }),
-        of_service(&topics::MEDIA, |service| Scope::of(service).media()),
-        of_service(&topics::VERSIONS, move |service| {
-            versions.read(&service.units)
-        }),
-        of_service(&topics::SERVERS, move |service| {
-            Scope::of(service).servers(&mut servers)
-        }),
-        of_service(&topics::SHARES, shares),
+        of_software(&topics::FILES, List::Files),
+        of_software(&topics::HOST_FILES, List::HostFiles),
+        of_software(&topics::MEDIA, List::Media),
+        of_software(&topics::VERSIONS, List::Versions),
+        of_software(&topics::SERVERS, List::Servers),
+        observer(&topics::SHARES, |config, _| shares(service_of(config)?)),
     ]
 }
 
@@ -69,13 +60,19 @@ fn observer<T: Serialize>(
     }
 }
 
-fn of_service<T: Serialize>(
-    topic: &Topic<T>,
-    mut look: impl FnMut(&Declared) -> Seen<T> + Send + 'static,
-) -> Observer {
-    observer(topic, move |config, _| {
-        look(config.service.as_ref().ok_or(NOT_YET)?)
-    })
+fn of_software<T>(topic: &Topic<T>, list: List) -> Observer {
+    Observer {
+        topic: topic.name,
+        period: topic.period,
+        // The fact's age shows a hang. With a time limit, hung questions would pile up.
+        look: Box::new(move |config, _| {
+            helper::ask(&Question::about(service_of(config)?, list), Duration::MAX)
+        }),
+    }
+}
+
+fn service_of(config: &Config) -> Seen<&Declared> {
+    Ok(config.service.as_ref().ok_or(NOT_YET)?)
 }
 
 /// The reason for an unknown fact until its observer has run with the present config.

@@ -19,7 +19,8 @@ use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::section::Parts;
 use crate::config::{Config, Node, compare};
 use crate::host::{own_address, units};
-use crate::node::{running, software};
+use crate::node::running;
+use crate::node::software::{self, Question, helper};
 
 /// Packages take system ids upwards from 100 or downwards from 999, so these are rarely used.
 const SPARE_IDS: Range<u32> = 600..664;
@@ -143,7 +144,8 @@ pub fn inventory(config: &Config, node: &Node, query: &Query) -> Result<Inventor
         spare_ids: candidates.filter(is_spare).collect(),
         section: parts.section,
         traits: Some(if query.wants_traits {
-            software::traits(query)
+            let answer = helper::ask(&Question::Traits(query.clone()), WORK)?;
+            serde_json::from_value(answer).map_err(|error| error.to_string())?
         } else {
             Traits::default()
         }),

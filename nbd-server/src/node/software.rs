@@ -1,22 +1,26 @@
 //! Reads the versions and local files that must be equal on all hosts of a service.
 //!
 //! The profiles are fixed, so a query cannot make this host run a program or read another file.
+//! `repld` passes each [`Question`] to its [`helper`] process.
 
+pub(crate) mod helper;
 mod versions;
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use serde::{Deserialize, Serialize};
 use servers::{Pooled, Profile};
 use sha2::{Digest, Sha256};
 
-use crate::admin::facts::Seen;
 use crate::admin::facts::topics::Entries;
+use crate::admin::facts::{Seen, encode};
 use crate::admin::inventory::{self, Query, ServerTraits, Servers, Traits};
 use crate::config::service::Declared;
 use crate::host::settings;
-pub(super) use versions::{ServerVersions, Versions};
+use versions::{ServerVersions, Versions};
 
 const LINKS_MAX: usize = 40;
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -34,6 +38,76 @@ const COMMON_HOST_SETTINGS: &[&str] = &[
     "/etc/fail2ban/jail.local",
     "/etc/fail2ban/jail.d",
 ];
+
+/// A request to the [`Reader`].
+#[derive(Serialize, Deserialize)]
+pub(super) enum Question {
+    Fact {
+        list: List,
+        units: Vec<String>,
+        skipped: Vec<PathBuf>,
+    },
+    Traits(Query),
+}
+
+/// Chooses the topic of the same name.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum List {
+    Files,
+    HostFiles,
+    Media,
+    Versions,
+    Servers,
+}
+
+impl Question {
+    pub(super) fn about(service: &Declared, list: List) -> Self {
+        Self::Fact {
+            list,
+            units: service.units.clone(),
+            skipped: service.uncompared_paths().cloned().collect(),
+        }
+    }
+}
+
+/// Answers questions in this process, and keeps the versions between them.
+#[derive(Default)]
+struct Reader {
+    versions: Mutex<Versions>,
+    servers: Mutex<ServerVersions>,
+}
+
+impl Reader {
+    fn answer(&self, question: &Question) -> Seen {
+        let (list, units, skipped) = match question {
+            Question::Fact {
+                list,
+                units,
+                skipped,
+            } => (list, units, skipped),
+            Question::Traits(query) => {
+                return serde_json::to_value(traits(query)).map_err(|error| error.to_string());
+            }
+        };
+        let scope = Scope {
+            units,
+            // Each installation of a driver raises this number in `odbcinst.ini`.
+            noise: Some("UsageCount"),
+            skipped: skipped.iter().collect(),
+        };
+        match list {
+            List::Files => encode(scope.files(Kind::Service)),
+            List::HostFiles => encode(scope.files(Kind::Host)),
+            List::Media => encode(scope.media()),
+            List::Versions => encode(lock(&self.versions).read(units)),
+            List::Servers => encode(scope.servers(&mut lock(&self.servers))),
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Returns the servers whose facts travel in the shared lists.
 fn pooled(units: &[String]) -> impl Iterator<Item = (&'static Profile, &'static Pooled)> {
@@ -122,13 +196,13 @@ fn crontab_user(path: &Path) -> Option<&str> {
 
 /// Selects [`Profile::settings`] or [`Pooled::host_settings`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+enum Kind {
     Service,
     Host,
 }
 
 /// The files to read.
-pub(super) struct Scope<'a> {
+struct Scope<'a> {
     units: &'a [String],
     /// The paths that may differ, and those on a volume, where a read could wait or delay an unmount.
     skipped: Vec<&'a PathBuf>,
@@ -147,16 +221,7 @@ fn if_present<T>(path: &Path, result: io::Result<T>) -> Seen<Option<T>> {
     }
 }
 
-impl<'a> Scope<'a> {
-    pub(super) fn of(service: &'a Declared) -> Self {
-        Self {
-            units: &service.units,
-            // Each installation of a driver raises this number in `odbcinst.ini`.
-            noise: Some("UsageCount"),
-            skipped: service.uncompared_paths().collect(),
-        }
-    }
-
+impl Scope<'_> {
     /// Whether `path` is skipped, or leads to such a path. Each link is checked before it is followed.
     fn skips(&self, path: &Path) -> bool {
         let (mut done, mut rest, mut links) = (PathBuf::new(), path.to_owned(), 0);
@@ -208,7 +273,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns a checksum for each file of that kind that has any settings.
-    pub(super) fn files(&self, kind: Kind) -> Seen<Entries> {
+    fn files(&self, kind: Kind) -> Seen<Entries> {
         let is_of_service =
             |name: &str| pooled(self.units).any(|(profile, _)| profile.job_account() == Some(name));
         let is_wanted = |name: &str| is_of_service(name) == (kind == Kind::Service);
@@ -219,7 +284,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the versions and the checksums of the servers that are in no shared list.
-    pub(super) fn servers(&self, known: &mut ServerVersions) -> Seen<Servers> {
+    fn servers(&self, known: &mut ServerVersions) -> Seen<Servers> {
         let mut found = Servers::new();
         for (profile, versions) in known.read(self.units)? {
             let traits = versions.map(|versions| {
@@ -250,7 +315,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns a checksum for each directory of media that has any files.
-    pub(super) fn media(&self) -> Seen<Entries> {
+    fn media(&self) -> Seen<Entries> {
         let mut found = Entries::new();
         for dir in pooled(self.units).flat_map(|(_, pooled)| pooled.media) {
             let files = self.walk(dir.as_ref(), MEDIA_MAX)?;

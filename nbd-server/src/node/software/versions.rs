@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use servers::{OtherRelease, Profile, Program};
 
-use super::{pooled, separate};
+use super::pooled;
 use crate::admin::facts::Seen;
 use crate::admin::facts::topics::{Entries, NOT_INSTALLED, STILL_RUNNING};
-use crate::host::units::{find_program, server_of};
+use crate::host::service_units::ServiceUnits;
+use crate::host::units::{find_program, server_of, with_members};
 use crate::host::{account, child};
 
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,6 +23,8 @@ const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_LIFETIME: Duration = Duration::from_secs(3600);
 /// A program may be a wrapper, which stays the same when its package is updated.
 const PACKAGE_LISTS: [&str; 2] = ["/var/lib/dpkg/status", "/var/lib/rpm/rpmdb.sqlite"];
+/// systemd creates this directory again when it reloads the units.
+const GENERATED_UNITS: &str = "/run/systemd/generator";
 /// Runs the program that is a command's standard input, in a process with the name `0`.
 const STDIN: &str = "/proc/self/fd/0";
 
@@ -46,7 +49,10 @@ struct Inputs {
 type Stamp = Option<(u64, i64, i64)>;
 
 fn stamp(name: &str) -> Stamp {
-    let file = find_program(name)?.metadata().ok()?;
+    let file = match name.starts_with('/') {
+        true => fs::metadata(name).ok()?,
+        false => find_program(name)?.metadata().ok()?,
+    };
     Some((file.ino(), file.ctime(), file.ctime_nsec()))
 }
 
@@ -105,10 +111,10 @@ fn cached<T: Clone>(
 
 /// Reads the versions in the list that the servers of 0.4.0 share.
 #[derive(Default)]
-pub(in crate::node) struct Versions(Option<Known<Entries>>);
+pub(super) struct Versions(Option<Known<Entries>>);
 
 impl Versions {
-    pub(in crate::node) fn read(&mut self, units: &[String]) -> Seen<Entries> {
+    pub(super) fn read(&mut self, units: &[String]) -> Seen<Entries> {
         cached(&mut self.0, units, |inputs| {
             let mut versions = Entries::new();
             for (path, program) in pooled_programs(units) {
@@ -156,15 +162,23 @@ type OfServers = Vec<(&'static Profile, Option<Entries>)>;
 
 /// Reads the versions of the servers that are in no shared list.
 #[derive(Default)]
-pub(in crate::node) struct ServerVersions(Option<Known<OfServers>>);
+pub(super) struct ServerVersions(Option<Known<OfServers>>);
 
 impl ServerVersions {
     pub(super) fn read(&mut self, units: &[String]) -> Seen<OfServers> {
         cached(&mut self.0, units, |inputs| {
-            let read = |profile| Ok((profile, of_server(profile, units, inputs)?));
-            separate(units).map(read).collect()
+            inputs.add(GENERATED_UNITS);
+            let units = with_members(units)?;
+            let read = |profile| Ok((profile, of_server(profile, units.all(), inputs)?));
+            outside_shared_lists(&units).map(read).collect()
         })
     }
+}
+
+/// The shared lists have only the servers of listed units, as those of released hosts do.
+fn outside_shared_lists(units: &ServiceUnits) -> impl Iterator<Item = &'static Profile> {
+    servers::among(units.all())
+        .filter(|profile| pooled(units.listed()).all(|(shared, _)| shared.name != profile.name))
 }
 
 fn of_server(profile: &Profile, units: &[String], inputs: &mut Inputs) -> Seen<Option<Entries>> {
@@ -273,6 +287,20 @@ fn printed_version(command: &mut Command) -> io::Result<Option<String>> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_member_travels_under_its_name_unless_a_shared_list_has_it() {
+        for (listed, member, names) in [
+            ("pbx.target", "mariadb", "MariaDB"),
+            ("postgresql.service", "postgresql@15-main", ""),
+            ("redis.service", "redis-server", "Redis"),
+        ] {
+            let show = |_: &str, _: &[String]| Ok(format!("ConsistsOf={member}.service"));
+            let units = super::ServiceUnits::find(&[listed.to_owned()], show).unwrap();
+            let found = super::outside_shared_lists(&units).map(|profile| profile.name);
+            assert_eq!(String::from_iter(found), names);
+        }
+    }
+
     #[test]
     fn the_question_for_the_version_does_not_look_like_a_server() {
         // This `cat` prints the name of its own process.
