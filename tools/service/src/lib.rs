@@ -26,3 +26,4 @@ pub mod ties;
 pub mod unapplied;
 pub mod uncopied;
 mod update_step;
+mod view;

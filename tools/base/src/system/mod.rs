@@ -4,6 +4,7 @@ pub mod anchor;
 pub mod blkid;
 pub mod confined;
 pub mod descendants;
+pub mod descriptors;
 pub mod drbd;
 pub mod host;
 pub mod mounts;

@@ -18,3 +18,11 @@ pub fn or_gone<T>(result: ProcResult<T>) -> io::Result<Option<T>> {
         other => Ok(other.ok()),
     }
 }
+
+/// Like [`or_gone`], for a file in `/proc` or in a control group that was read directly.
+pub fn or_absent<T>(result: Result<T, impl Into<io::Error>>) -> io::Result<Option<T>> {
+    match result.map_err(Into::into) {
+        Err(error) if explains(&error) => Err(error),
+        other => Ok(other.ok()),
+    }
+}

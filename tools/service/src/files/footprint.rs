@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use super::class::Site;
 use super::packages::Packages;
+use crate::view::ServiceUnits;
 use accounts::Account;
 use directories::Directory;
 use look::{Look, Looks};
@@ -75,6 +76,8 @@ pub struct Footprint {
     carried_roots: BTreeMap<PathBuf, bool>,
     /// The host's own files below a carried path that the service uses.
     used_own_files: BTreeSet<PathBuf>,
+    /// The members of the listed units, including those that only the last active host had.
+    members: BTreeSet<String>,
 }
 
 /// One process's use of a file.
@@ -180,10 +183,12 @@ pub(crate) struct Examiner {
     packages: Packages,
     looks: Looks,
     neighbours: Neighbours,
+    /// The units of the last survey.
+    units: ServiceUnits,
     /// Why the last survey or comparison could not read a file.
     unread: Option<String>,
-    /// Whether the cause was a [`shortage`], which may have hidden other files too.
-    had_shortage: bool,
+    /// Whether the cause may have hidden other files too, as a [`shortage`] does.
+    is_incomplete: bool,
 }
 
 impl Examiner {
@@ -194,7 +199,7 @@ impl Examiner {
         if let Err(error) = &look
             && error.raw_os_error().is_some()
         {
-            self.had_shortage |= shortage::explains(error);
+            self.is_incomplete |= shortage::explains(error);
             self.unread = Some(format!("cannot read {path:?}: {error}"));
         }
         look.ok()
@@ -207,7 +212,7 @@ impl Examiner {
 
     /// Whether that result holds, apart from single unreadable files.
     pub(crate) fn is_reliable(&self) -> bool {
-        self.packages.fault.is_none() && !self.had_shortage
+        self.packages.fault.is_none() && !self.is_incomplete
     }
 }
 

@@ -8,8 +8,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 use repl_base::nodes::queries::{Reply, is_data_node};
-use repl_base::system::paths::paths_in;
-use repl_base::system::{processes, systemd};
+use repl_base::system::{descriptors, processes, systemd};
 use repl_volume::attach;
 use replicator::wire::hello::FEATURE_LEVEL;
 
@@ -145,7 +144,7 @@ fn is_replaced(pid: i32) -> bool {
 
 /// A shell keeps its script open.
 fn reads_replaced(pid: i32, script: &str) -> bool {
-    let mut open = paths_in(processes::dir(pid).join("fd")).flat_map(|fd| fd.read_link());
+    let mut open = descriptors::paths(pid).into_iter().flatten();
     open.any(|file| file.ends_with(format!("{script}{REPLACED}")))
 }
 

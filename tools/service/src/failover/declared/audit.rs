@@ -1,6 +1,6 @@
 //! The audit: observes whether the service really runs on the volumes, and only there.
 //!
-//! [`processes`] reads `/proc`, and [`places`] makes the files of all mount namespaces comparable.
+//! [`processes`] adds mounts to the view, and [`places`] makes the files of all namespaces comparable.
 //! [`rules`] judges the processes, and [`paths`] the paths that no process has open. `replctl check`
 //! and `replctl protect` run the audit once, and `auto-failover` keeps a [`watch`].
 
@@ -27,13 +27,14 @@ use repl_base::system::step::{self, Cancel};
 use rustix::process::Signal;
 
 use super::containers::{self, Container, DOCKER_UNIT, Engine, Name};
-use super::network::members;
 use super::processes::Port;
 use super::record::Record;
+use crate::view::{self, ServiceUnits};
 use pace::Pace;
 pub use paths::is_data_directory;
 use places::{Layout, Table};
-use processes::{Handle, Process};
+pub(super) use processes::Handle;
+use processes::Process;
 use programs::Programs;
 
 /// How long an audit may take.
@@ -79,8 +80,7 @@ struct Scene {
     layout: Layout,
     processes: Vec<Process>,
     containers: Vec<Container>,
-    /// The listed units and their members.
-    units: Vec<String>,
+    units: ServiceUnits,
     programs: Programs,
     /// The ids of the containers among the units.
     listed_ids: Vec<String>,
@@ -190,7 +190,7 @@ impl Scene {
             layout,
             processes,
             containers: Vec::new(),
-            units: declared.units.clone(),
+            units: ServiceUnits::without_members(&declared.units),
             programs: Programs::default(),
             listed_ids: Vec::new(),
             silent_engines: Vec::new(),
@@ -211,11 +211,11 @@ impl Scene {
     }
 
     fn ask_systemd(&mut self) -> Result<(), String> {
-        let shown = super::units::show("ExecStart", &self.units);
+        let found = view::units::find(self.units.listed()).map(|units| self.units = units);
+        let shown = super::units::show("ExecStart", self.units.all());
         // The units' names alone identify some servers.
-        self.programs = Programs::parse(&self.units, shown.as_deref().unwrap_or_default());
-        self.units.extend(members::find(&self.units)?);
-        shown.map(drop)
+        self.programs = Programs::parse(self.units.all(), shown.as_deref().unwrap_or_default());
+        shown.and(found)
     }
 
     fn ask_engines(&mut self, scope: Scope) -> Result<(), String> {
@@ -224,10 +224,10 @@ impl Scene {
             .iter()
             .any(|process| process.container.is_some() && self.is_involved(process));
         // An engine that is one of the units does not run on a standby.
-        let may_be_down = self.units.iter().any(|unit| unit == DOCKER_UNIT);
+        let may_be_down = self.units.has(DOCKER_UNIT);
         for engine in Engine::ALL {
-            let is_listed =
-                scope == Scope::All && Engine::among(&self.units).any(|listed| listed == engine);
+            let is_listed = scope == Scope::All
+                && Engine::among(self.units.all()).any(|listed| listed == engine);
             match ((has_container || is_listed) && engine.is_up()).then(|| engine.containers()) {
                 Some(Ok(found)) => self.containers.extend(found),
                 Some(Err(why)) if is_listed => self.silent_engines.push((engine, why)),
@@ -238,7 +238,7 @@ impl Scene {
             }
         }
         // The groups are known also while an engine restarts.
-        let groups = containers::unit::read_groups(&self.units)?;
+        let groups = containers::unit::read_groups(self.units.all())?;
         let of_groups = groups
             .iter()
             .filter_map(|group| containers::id_in(group.to_str()?));
@@ -253,7 +253,7 @@ impl Scene {
     fn listed_containers(&self) -> impl Iterator<Item = &Container> {
         self.containers
             .iter()
-            .filter(|container| container.unit_among(&self.units).is_some())
+            .filter(|container| container.unit_among(self.units.all()).is_some())
     }
 
     fn complete(&self) -> Result<&Self, String> {

@@ -1,7 +1,7 @@
 //! Collects the facts of one check. The state machine judges them.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use nbd_server::internal::admin::impairment;
 use repl_base::system::systemd::bus::Stamp;
@@ -9,7 +9,7 @@ use supervisor::{Check, Probe, Sign, Unit, UnitState};
 
 use super::audit::asterisk;
 use super::containers::project::condition;
-use super::databases::Databases;
+use super::databases::{Databases, is_database};
 use super::exchange::Exchange;
 use super::processes::{self, Port};
 use super::record::Record;
@@ -17,8 +17,6 @@ use super::syncer::Syncer;
 use super::{probe, storage, units};
 use crate::failover::{Clock, Moment};
 
-/// How long the units of a healthy service count as active while systemd announces no change.
-const UNITS_FULL_LOOK: Duration = Duration::from_secs(20);
 /// The checks in a row that may have no result before that is reported.
 const QUIET_FAILURES: u32 = 2;
 
@@ -101,7 +99,8 @@ impl<'a> Checks<'a> {
             self.note_console(&mut check);
             self.note_unfinished(&mut check, &states);
             (check.server, check.io_waits) = (self.server.clone(), self.syncer.waits());
-            self.databases.follow(&states);
+            self.databases
+                .follow(&states, &|| self.exchange.is_cancelled());
             let of_projects = condition::apply(&mut check);
             self.publish(&check, of_projects);
             let passes = matches!(check.probe, None | Some(Probe::Passes));
@@ -115,7 +114,7 @@ impl<'a> Checks<'a> {
     fn states(&mut self) -> (Stamp, Option<Vec<units::Unit>>) {
         let cancel = || self.exchange.is_cancelled();
         match self.healthy.take() {
-            Some((stamp, states)) if stamp.is_current(UNITS_FULL_LOOK) => (stamp, Some(states)),
+            Some((stamp, states)) if stamp.is_current(units::FULL_LOOK) => (stamp, Some(states)),
             _ => (
                 Stamp::now(),
                 units::query(&self.record.declared.units, &cancel),
@@ -128,7 +127,7 @@ impl<'a> Checks<'a> {
     fn note_unfinished(&mut self, check: &mut Check, states: &[units::Unit]) {
         for (unit, state) in check.units.iter_mut().flatten().zip(states) {
             // The later units are reloaded when a database is really up.
-            let is_plausible = !unit.is_essential && !self.databases.has(&unit.name);
+            let is_plausible = !unit.is_essential && !is_database(&unit.name);
             let may_serve = self
                 .server
                 .as_ref()
@@ -159,14 +158,14 @@ impl<'a> Checks<'a> {
         shared.is_still_starting = !self.unfinished.is_empty();
         if let Some(units) = &check.units {
             let is_faulty = |unit: &&Unit| {
-                unit.state != UnitState::Active
-                    || self.unfinished.contains_key(&unit.name)
-                    || silent.contains(&&unit.name)
+                unit.state != UnitState::Active || self.unfinished.contains_key(&unit.name)
             };
             shared.failed_check = units
                 .iter()
                 .filter(is_faulty)
-                .map(|unit| unit.name.clone())
+                .map(|unit| &unit.name)
+                .chain(silent.iter().copied())
+                .cloned()
                 .collect();
         }
         shared.impairments = unfinished.chain(databases).chain(of_projects).collect();

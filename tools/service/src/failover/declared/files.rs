@@ -33,6 +33,7 @@ use crate::files::edits::Outline;
 use crate::files::footprint::opens::{Inbox, Opens};
 use crate::files::store::Store;
 use crate::files::summary::write_private;
+use crate::view::units::Watch;
 
 /// The longest that the carried files delay a start or a stop.
 const PASS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -127,7 +128,7 @@ impl Files {
             declared: declared.clone(),
             main_loop: std::thread::current(),
             board: Mutex::new(Board::resume(node)),
-            inbox: Arc::new(Mutex::new(Inbox::new(declared))),
+            inbox: Arc::default(),
             carrier: Worker::new()?,
             footprint_worker: Worker::new()?,
         });
@@ -236,8 +237,20 @@ impl Files {
     }
 
     /// Observes the service's processes until the result is dropped.
-    pub(super) fn observe(&self) -> Option<Opens> {
-        Opens::start(&self.declared, &self.inbox, &self.footprint_worker.bell)
+    pub(super) fn observe(self: &Arc<Self>, listed: &[String]) -> (Watch, Option<Opens>) {
+        let files = Arc::clone(self);
+        let units = Watch::start(
+            listed,
+            |why| say(&why),
+            move |units| {
+                lock(&files.inbox).members.set_units(units);
+                files.footprint_worker.wake();
+            },
+        );
+        (
+            units,
+            Opens::start(&self.declared, &self.inbox, &self.footprint_worker.bell),
+        )
     }
 
     /// Installs the carried files before the units start. Nothing here can keep them from starting.

@@ -19,7 +19,7 @@ use nbd_server::internal::host::durable;
 use repl_base::system::paths::paths_in;
 use repl_base::system::systemd::{UNITS_DIR, quoted};
 
-use super::network::{filter, groups, members};
+use super::network::{filter, groups};
 use super::record::Record;
 use super::{containers, recovery, storage, units};
 use crate::failover::say;
@@ -49,7 +49,7 @@ pub fn install(config: &Config, node: &Node) -> Result<(), String> {
         .as_ref()
         .map_or(&[][..], |service| &service.units);
     let name = format!("50-replicator-{}.conf", config.resource);
-    let members = members::find(units).inspect_err(|why| {
+    let members = crate::view::units::find(units).inspect_err(|why| {
         say(&format!(
             "warning: cannot list the parts of the units: {why}"
         ));
@@ -83,7 +83,11 @@ pub fn install(config: &Config, node: &Node) -> Result<(), String> {
     let members_name = format!("51-replicator-{}.conf", config.resource);
     let root = Path::new(UNITS_DIR);
     let update_members = || match &members {
-        Ok(members) => update(root, &members_name, &drop_ins(members, command, false)),
+        Ok(all) => update(
+            root,
+            &members_name,
+            &drop_ins(all.members(), command, false),
+        ),
         // The members are unknown, so they keep their drop-ins.
         Err(_) => Ok(false),
     };

@@ -1,19 +1,14 @@
 //! Finds the servers that answer at the virtual address, or that the service is connected to, but that do
 //! not move with the service.
 
-mod connections;
+use std::collections::{BTreeMap, BTreeSet};
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-
+use nbd_server::internal::admin::offer::Transport;
 use nbd_server::internal::config::Declared;
-use procfs::net::{self, TcpState};
-use procfs::process::FDTarget;
-use repl_base::system::processes::with_stats;
 
-use super::network::groups;
-use super::processes::Port;
-use crate::files::class::is_below;
-use connections::Connection;
+use super::processes::{Port, whole_host};
+use crate::view::connections::{self, Connection};
+use crate::view::{self, Host, Process, SYSTEMD_PID};
 
 /// The starts of the names of servers that each host has for itself.
 const OF_HOST: [&str; 20] = [
@@ -58,50 +53,8 @@ const CONTAINER_PROXY: &str = "docker-proxy";
 /// From here on, a UDP port is usually that of a client.
 const CLIENT_PORTS_START: u16 = 32768;
 
-/// A process with sockets.
-struct Holder {
-    name: String,
-    inodes: BTreeSet<u64>,
-    moves: bool,
-}
-
-impl Holder {
-    fn is_among(&self, starts: &[&str]) -> bool {
-        starts.iter().any(|start| self.name.starts_with(start))
-    }
-}
-
-/// Leaves out systemd, which holds the sockets of other units, and the programs of `local`.
-fn holders(service: &Declared) -> Vec<Holder> {
-    let own_groups = groups::of(&service.units).unwrap_or_default();
-    let probed = service.probe.as_ref().and_then(Port::of);
-    let mut found = Vec::new();
-    for (process, stat) in with_stats().filter(|(_, stat)| stat.pid != 1) {
-        let files = process.fd().into_iter().flatten().flatten();
-        let inodes = BTreeSet::from_iter(files.filter_map(|file| match file.target {
-            FDTarget::Socket(inode) => Some(inode),
-            _ => None,
-        }));
-        // The audit deals with a server that has the probe's port outside its unit.
-        let moves = groups::of_process(&stat.pid.to_string())
-            .is_some_and(|group| is_below(&group, &own_groups))
-            || inodes
-                .iter()
-                .any(|inode| probed.as_ref().is_some_and(|port| port.has(*inode)));
-        if moves
-            || !process
-                .exe()
-                .is_ok_and(|program| service.local.contains(&program))
-        {
-            let name = repl_base::text::line(stat.comm);
-            found.push(Holder {
-                name,
-                inodes,
-                moves,
-            });
-        }
-    }
-    found
+fn is_among(process: &Process, starts: &[&str]) -> bool {
+    starts.iter().any(|start| process.name.starts_with(start))
 }
 
 /// The ports or paths of each program.
@@ -113,38 +66,68 @@ fn listed(places: BTreeSet<String>) -> String {
 
 /// Returns one sentence for each such program.
 pub fn notices(service: &Declared) -> Vec<String> {
-    let (holders, mut connections, mut texts) =
-        (holders(service), connections::over_ip(), Vec::new());
-    match connections::over_unix_sockets() {
-        Ok(more) => connections.extend(more),
-        Err(error) => texts.push(format!(
-            "the service's connections over Unix sockets are unknown: {error}"
-        )),
-    }
-    texts.extend(answering(service, &holders).into_iter().map(|(name, ports)| {
+    let read = |units| whole_host(&units).map_err(|error| error.to_string());
+    let host = match view::units::find(&service.units).and_then(read) {
+        Ok(host) => host,
+        Err(why) => {
+            return vec![format!(
+                "the servers that do not move with the service are unknown: {why}"
+            )];
+        }
+    };
+    let over_unix = connections::over_unix_sockets();
+    let mut texts =
+        Vec::from_iter(over_unix.as_ref().err().map(|error| {
+            format!("the service's connections over Unix sockets are unknown: {error}")
+        }));
+    texts.extend(judge(service, &host, over_unix.unwrap_or_default()));
+    texts
+}
+
+fn judge(service: &Declared, host: &Host, mut connections: Vec<Connection>) -> Vec<String> {
+    connections.extend(connections::over_ip(&host.sockets));
+    // The audit deals with a server that has the probe's port outside its unit.
+    let probed = service
+        .probe
+        .as_ref()
+        .and_then(|probe| Port::among(probe, &host.sockets));
+    let all = host
+        .processes
+        .iter()
+        .filter(|process| process.pid != SYSTEMD_PID);
+    let (moving, mut staying): (Vec<_>, Vec<_>) = all.partition(|process| {
+        host.is_of_service(process) || probed.iter().any(|port| port.is_held_by(process))
+    });
+    staying.retain(|process| !service.local.contains(&process.program));
+    let mut texts = Vec::new();
+    texts.extend(answering(service, host, &staying).into_iter().map(|(name, ports)| {
         format!("{name} answers at the virtual address ({}), but does not move with the service. If the phones need it, add its unit and its directory to [service]", listed(ports))
     }));
-    texts.extend(connected(&holders, &connections).into_iter().map(|(name, places)| {
+    texts.extend(connected(&moving, &staying, &connections).into_iter().map(|(name, places)| {
         format!("the service is connected to {name} ({}), which does not move with it. Add its unit and its directory to [service], or run it on every host", listed(places))
     }));
     texts
 }
 
-fn connected<'a>(holders: &'a [Holder], connections: &[Connection]) -> Servers<'a> {
+fn connected<'a>(
+    moving: &[&Process],
+    staying: &[&'a Process],
+    connections: &[Connection],
+) -> Servers<'a> {
     let moves = |inode| {
-        holders
+        moving
             .iter()
-            .any(|holder| holder.moves && holder.inodes.contains(&inode))
+            .any(|process| process.sockets.contains(&inode))
     };
     let mut servers = Servers::new();
     for connection in connections
         .iter()
         .filter(|one| moves(one.client_inode) && !moves(one.server_inode))
     {
-        for holder in holders {
-            if holder.inodes.contains(&connection.server_inode)
+        for holder in staying {
+            if holder.sockets.contains(&connection.server_inode)
                 && (holder.name == CONTAINER_PROXY
-                    || !holder.is_among(&OF_HOST) && !holder.is_among(&FOR_ALL))
+                    || !is_among(holder, &OF_HOST) && !is_among(holder, &FOR_ALL))
             {
                 servers
                     .entry(&holder.name)
@@ -156,36 +139,21 @@ fn connected<'a>(holders: &'a [Holder], connections: &[Connection]) -> Servers<'
     servers
 }
 
-fn answering<'a>(service: &Declared, holders: &'a [Holder]) -> Servers<'a> {
-    let tcp = [net::tcp(), net::tcp6()]
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter(|socket| socket.state == TcpState::Listen);
-    let udp = [net::udp(), net::udp6()].into_iter().flatten().flatten();
-    let udp = udp.filter(|socket| {
-        socket.remote_address.port() == 0 && socket.local_address.port() < CLIENT_PORTS_START
-    });
-    let mut sockets: HashMap<_, _> = tcp
-        .map(|socket| (socket.inode, ("tcp", socket.local_address)))
-        .collect();
-    sockets.extend(udp.map(|socket| (socket.inode, ("udp", socket.local_address))));
-    sockets.retain(|_, (_, local)| {
-        service
-            .addresses
-            .iter()
-            .any(|address| local.ip().is_unspecified() || local.ip().to_canonical() == address.ip)
-    });
+fn answering<'a>(service: &Declared, host: &Host, staying: &[&'a Process]) -> Servers<'a> {
     let mut servers = Servers::new();
-    for holder in holders
-        .iter()
-        .filter(|holder| !holder.moves && !holder.is_among(&OF_HOST))
-    {
-        for (protocol, local) in holder.inodes.iter().filter_map(|inode| sockets.get(inode)) {
-            servers
-                .entry(&holder.name)
-                .or_default()
-                .insert(format!("{}/{protocol}", local.port()));
+    for holder in staying.iter().filter(|holder| !is_among(holder, &OF_HOST)) {
+        for socket in host.listeners_of(holder) {
+            if (socket.transport == Transport::Tcp || socket.local.port() < CLIENT_PORTS_START)
+                && service
+                    .addresses
+                    .iter()
+                    .any(|address| socket.is_at(address.ip))
+            {
+                servers
+                    .entry(&holder.name)
+                    .or_default()
+                    .insert(socket.port_name());
+            }
         }
     }
     servers
@@ -194,6 +162,20 @@ fn answering<'a>(service: &Declared, holders: &'a [Holder]) -> Servers<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_member_of_a_target_moves_with_the_service() {
+        let service = Declared {
+            addresses: vec!["192.0.2.10/24".parse().unwrap()],
+            ..Declared::default()
+        };
+        let names = |listed| {
+            let text = judge(&service, &view::recorded::host(listed), Vec::new()).concat();
+            ["5060/udp", "7000/tcp", "6379/tcp"].map(|port| text.contains(port))
+        };
+        assert_eq!(names("pbx.target"), [false, true, false]);
+        assert_eq!(names("agent.service"), [true, true, false]);
+    }
 
     #[test]
     fn only_a_server_that_the_service_uses_and_that_stays_behind_is_named() {
@@ -206,11 +188,12 @@ mod tests {
             "monitor",
             "unused",
         ];
-        let holders = Vec::from_iter(names.into_iter().zip(0..).map(|(name, inode)| Holder {
+        let holders = Vec::from_iter(names.into_iter().zip(0..).map(|(name, inode)| Process {
             name: name.to_owned(),
-            inodes: [inode].into(),
-            moves: inode < 2,
+            sockets: [inode].into(),
+            ..Process::default()
         }));
+        let holders = Vec::from_iter(&holders);
         let connections =
             [(0, 1), (0, 2), (0, 3), (0, 4), (5, 0), (5, 6)].map(|(client_inode, server_inode)| {
                 Connection {
@@ -220,7 +203,7 @@ mod tests {
                 }
             });
         assert_eq!(
-            Vec::from_iter(connected(&holders, &connections).into_keys()),
+            Vec::from_iter(connected(&holders[..2], &holders[2..], &connections).into_keys()),
             ["memcached"]
         );
     }

@@ -2,7 +2,7 @@
 //!
 //! The main loop only writes a deadline into the [`filter`] and sends it to the [`guard`]. The
 //! [`worker`] thread makes the calls that can wait for a lock of the kernel: it attaches the filter
-//! to the control [`groups`] of the units and their [`members`], and keeps the [`addresses`].
+//! to the control [`groups`] of the units and their members, and keeps the [`addresses`].
 //! The worker sleeps until the goal changes, or the kernel reports [`changes`].
 
 mod addresses;
@@ -12,7 +12,6 @@ pub(super) mod filter;
 pub(super) mod groups;
 mod guard;
 pub mod interfaces;
-pub(super) mod members;
 pub mod source;
 mod strays;
 mod worker;

@@ -1,23 +1,24 @@
-//! Finds the processes that explain a failed check: the server behind the probe's port, and a
-//! package manager. Nothing here reads from a volume.
+//! Finds processes by their control groups or their role: those of the service, the server behind
+//! the probe's port, and a package manager. Nothing here reads from a volume.
 
 use std::fs::{self, File};
+use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use nbd_server::internal::admin::offer::Transport;
 use nbd_server::internal::config::Probe;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
-use procfs::net::{self, TcpState};
-use procfs::process::{FDTarget, Process, Stat};
+use procfs::process::Stat;
 use procfs::{Current, Uptime};
-use repl_base::system::paths::entries_in;
-use repl_base::system::processes::{account, with_stats};
-use repl_base::system::shortage;
+use repl_base::system::processes::{account, stat, with_stats};
 
 use super::containers;
 use super::network::groups;
+use crate::view::processes::{all_pids, pids_in, read_each};
+use crate::view::{Host, Process, SYSTEMD_PID, ServiceUnits, Socket, sockets};
 
 /// The programs that run the scripts of packages, with names as the kernel shortens them.
 const PACKAGE_MANAGERS: [&str; 7] = [
@@ -32,6 +33,35 @@ const PACKAGE_MANAGERS: [&str; 7] = [
 /// apt and unattended-upgrades hold this lock between their calls of dpkg.
 const APT_LOCK: &str = "/var/lib/dpkg/lock-frontend";
 
+/// Reads the host with all its processes.
+pub(super) fn whole_host(units: &ServiceUnits) -> io::Result<Host> {
+    host_with(units, all_pids()?)
+}
+
+/// Reads the host with only the service's processes, and then systemd.
+pub(super) fn service_on_host(units: &ServiceUnits) -> io::Result<Host> {
+    let mut pids = pids_in(&groups::of(units.all()).map_err(io::Error::other)?)?;
+    pids.push(SYSTEMD_PID);
+    host_with(units, pids)
+}
+
+fn host_with(units: &ServiceUnits, pids: Vec<i32>) -> io::Result<Host> {
+    let containers = containers::unit::read_groups(units.all()).map_err(io::Error::other)?;
+    Ok(Host {
+        units: units.clone(),
+        container_pids: pids_in(&containers)?.into_iter().collect(),
+        ..Host::read(pids)?
+    })
+}
+
+fn destination(probe: &Probe) -> Option<(Transport, SocketAddr)> {
+    match probe {
+        Probe::Sip(server) => Some((Transport::Udp, *server)),
+        Probe::Tcp(server) => Some((Transport::Tcp, *server)),
+        Probe::Command(_) => None,
+    }
+}
+
 /// The inodes of the sockets that receive the probe's requests.
 #[derive(PartialEq, Eq)]
 pub(super) struct Port(Vec<u64>);
@@ -45,37 +75,21 @@ pub(super) struct Holder {
 impl Port {
     /// Returns `None` if the probe has no port, or the kernel's tables cannot be read.
     pub(super) fn of(probe: &Probe) -> Option<Self> {
-        let (server, sockets): (_, Vec<(SocketAddr, u64)>) = match probe {
-            Probe::Sip(server) => {
-                let all = [
-                    net::udp().ok()?,
-                    shortage::or_gone(net::udp6()).ok()?.unwrap_or_default(),
-                ]
-                .concat();
-                let sockets = all.iter().map(|s| (s.local_address, s.inode));
-                (server, sockets.collect())
-            }
-            Probe::Tcp(server) => {
-                let all = [
-                    net::tcp().ok()?,
-                    shortage::or_gone(net::tcp6()).ok()?.unwrap_or_default(),
-                ]
-                .concat();
-                let listening = all.iter().filter(|socket| socket.state == TcpState::Listen);
-                let sockets = listening.map(|s| (s.local_address, s.inode));
-                (server, sockets.collect())
-            }
-            Probe::Command(_) => return None,
-        };
-        let receives = |(local, inode): (SocketAddr, u64)| {
-            let has_ip = local.ip().is_unspecified() || local.ip().to_canonical() == server.ip();
-            (has_ip && local.port() == server.port()).then_some(inode)
-        };
-        Some(Self(sockets.into_iter().filter_map(receives).collect()))
+        Self::among(probe, &sockets::of(destination(probe)?.0).ok()?)
     }
 
-    pub(super) fn has(&self, inode: u64) -> bool {
-        self.0.contains(&inode)
+    pub(super) fn among(probe: &Probe, sockets: &[Socket]) -> Option<Self> {
+        let (transport, server) = destination(probe)?;
+        let receiving = sockets.iter().filter(|socket| {
+            (socket.transport, socket.local.port()) == (transport, server.port())
+                && socket.is_at(server.ip())
+                && (transport == Transport::Udp || socket.listens())
+        });
+        Some(Self(receiving.map(|socket| socket.inode).collect()))
+    }
+
+    pub(super) fn is_held_by(&self, process: &Process) -> bool {
+        self.0.iter().any(|inode| process.sockets.contains(inode))
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -91,7 +105,7 @@ impl Port {
         let unit = std::slice::from_ref(unit);
         let of_containers = containers::are_among(unit).then(|| containers::unit::groups(unit));
         of_containers.unwrap_or(vec![own]).iter().find_map(|group| {
-            let holder = self.holder_among(members(group))?;
+            let holder = self.holder_among(pids_in(&[group]).ok()?)?;
             Some(Holder {
                 is_frozen: holder.is_frozen || is_group_frozen(group),
             })
@@ -99,57 +113,21 @@ impl Port {
     }
 
     fn holder_among(&self, pids: Vec<i32>) -> Option<Holder> {
-        let has_port = |process: &Process| {
-            let mut files = process.fd().into_iter().flatten().flatten();
-            files.any(|file| matches!(file.target, FDTarget::Socket(inode) if self.has(inode)))
-        };
-        let holders = pids.into_iter().flat_map(Process::new).filter(has_port);
-        let states = Vec::from_iter(
-            holders
-                .flat_map(|process| process.stat())
-                .map(|stat| stat.state),
-        );
+        let all = read_each(pids).ok()?;
+        let holders = all.iter().filter(|process| self.is_held_by(process));
+        let states = Vec::from_iter(holders.filter_map(|process| Some(stat(process.pid)?.state)));
         let is_frozen = states.iter().all(|state| matches!(state, 'T' | 't'));
         (!states.is_empty()).then_some(Holder { is_frozen })
     }
 }
 
-/// Returns the paths of the Unix sockets on which a control group listens, each with its process.
-pub(super) fn unix_listeners(group: &Path) -> Vec<(i32, PathBuf)> {
-    let mut sockets = net::unix().unwrap_or_default();
-    sockets.retain(|socket| socket.state == net::UnixState::UNCONNECTED);
-    let path_of = |target| {
-        let socket = sockets
-            .iter()
-            .find(|socket| matches!(target, FDTarget::Socket(inode) if inode == socket.inode))?;
-        socket.path.clone().filter(|path| path.is_absolute())
-    };
-    let mut found = Vec::new();
-    for process in members(group).into_iter().flat_map(Process::new) {
-        let files = process.fd().into_iter().flatten().flatten();
-        found.extend(files.filter_map(|file| Some((process.pid, path_of(file.target)?))));
-    }
-    found
-}
-
 /// Whether a process is stopped, or its control group is frozen.
 pub(super) fn is_frozen(pid: i32, group: &Path) -> bool {
-    let stat = repl_base::system::processes::stat(pid);
-    stat.is_some_and(|stat| matches!(stat.state, 'T' | 't')) || is_group_frozen(group)
+    stat(pid).is_some_and(|stat| matches!(stat.state, 'T' | 't')) || is_group_frozen(group)
 }
 
 fn is_group_frozen(group: &Path) -> bool {
     fs::read_to_string(group.join("cgroup.events")).is_ok_and(|events| events.contains("frozen 1"))
-}
-
-/// Returns the processes of a control group, and of the groups below it.
-pub(super) fn members(group: &Path) -> Vec<i32> {
-    let own = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
-    let below = entries_in(group).filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    own.lines()
-        .flat_map(str::parse)
-        .chain(below.flat_map(|entry| members(&entry.path())))
-        .collect()
 }
 
 /// Returns the time since the boot.

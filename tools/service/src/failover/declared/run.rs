@@ -53,7 +53,7 @@ impl Run {
             progress,
             supervisor::Run::Starting | supervisor::Run::Started
         );
-        let opens = serves.then(|| self.files.observe());
+        let opens = serves.then(|| self.files.observe(&self.record.declared.units));
         let result = match progress {
             supervisor::Run::Starting => self.start().and_then(|()| self.watch()),
             supervisor::Run::Started => self.watch(),

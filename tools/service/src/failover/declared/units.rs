@@ -20,6 +20,8 @@ pub(super) const FAILED_GRACE: Duration = Duration::from_secs(5);
 /// How long killed units may take to stop before they are killed again. A stop command that hangs
 /// is a new process.
 const KILL_PERIOD: Duration = Duration::from_millis(500);
+/// How long the state of a healthy unit counts while systemd announces no change.
+pub(super) const FULL_LOOK: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The state of one unit.

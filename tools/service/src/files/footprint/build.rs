@@ -30,6 +30,7 @@ use crate::files::class::{self, Class, Site, is_below};
 use crate::files::packages;
 use crate::files::state::Place;
 use crate::systems::{bound_directories, roots};
+use crate::view::{self, ServiceUnits};
 
 const MONTH_SECONDS: u64 = 30 * 24 * 3600;
 /// A file that was not used for this long leaves the footprint. Some jobs run once a year.
@@ -43,8 +44,7 @@ const ENTRIES_MAX: usize = 1000;
 /// unless `auto-failover` has seen those.
 pub fn at_present(site: Site<'_>) -> Footprint {
     let last = Footprint::load(site.node).unwrap_or_default();
-    let sightings = Members::of(site.service, &last).open_files();
-    Examiner::default().footprint(site, &last, sightings, &PathWatch::default())
+    Examiner::default().survey(site, &last, Sightings::new(), &PathWatch::default())
 }
 
 /// Whether a server reads every file in the directory of `path`, so that a removal matters too.
@@ -82,8 +82,36 @@ struct Builder<'a> {
 }
 
 impl Examiner {
+    /// Like [`Self::footprint`], but first reads the service's units and their open files.
+    pub(crate) fn survey(
+        &mut self,
+        site: Site<'_>,
+        last: &Footprint,
+        brief: Sightings,
+        watch: &PathWatch,
+    ) -> Footprint {
+        let listed = &site.service.units;
+        if self.units.listed() != listed {
+            self.units = ServiceUnits::without_members(listed);
+        }
+        let found = view::units::find(listed).map(|units| self.units = units);
+        let open = Members::of(&self.units, last).open_files();
+        let unknown = found.err().or(open.as_ref().err().map(ToString::to_string));
+        let footprint = self.footprint(
+            site,
+            last,
+            [open.unwrap_or_default(), brief].concat(),
+            watch,
+        );
+        if let Some(why) = unknown {
+            self.unread = Some(format!("cannot list the service's processes: {why}"));
+            self.is_incomplete = true;
+        }
+        footprint
+    }
+
     /// Continues the `last` footprint. `watch` reports when the result may have changed.
-    pub(crate) fn footprint(
+    pub(super) fn footprint(
         &mut self,
         site: Site<'_>,
         last: &Footprint,
@@ -95,6 +123,7 @@ impl Examiner {
             host: site.node.name.clone(),
             system: packages::system(),
             uses: last.uses.clone(),
+            members: self.units.members().iter().cloned().collect(),
             ..Footprint::default()
         };
         let table = mounts::around_shares();
@@ -139,7 +168,7 @@ impl Examiner {
             watch.add_file(file.as_ref());
         }
         self.packages.refresh();
-        (self.unread, self.had_shortage) = (None, false);
+        (self.unread, self.is_incomplete) = (None, false);
     }
 }
 
@@ -187,8 +216,8 @@ impl Builder<'_> {
     }
 
     fn add_units(&mut self) {
-        let service = self.site.service;
-        for unit in native_units(service) {
+        let (service, units) = (self.site.service, self.examiner.units.clone());
+        for unit in native_units(units.all()) {
             for (file, dir) in named::unit_places(unit) {
                 self.watch.add_file(&file);
                 self.watch.add_entries(&dir);
@@ -206,9 +235,9 @@ impl Builder<'_> {
             }
         }
         // The ids in a container's directory have nothing to do with this host's accounts.
-        let dirs = match native_units(service).count() == service.units.len() {
+        let dirs = match native_units(units.all()).count() == units.all().len() {
             true => Vec::from_iter(bound_directories(service).cloned()),
-            false => crate::systems::native_directories(&service.units),
+            false => crate::systems::native_directories(units.all()),
         };
         for dir in dirs {
             let facts = named::way_to(&self.table, &dir).and_then(|_| dir.metadata().ok());
@@ -438,7 +467,7 @@ impl Builder<'_> {
     }
 
     /// Whether the reason for a path would hold if this host had that path.
-    fn still_holds(&self, reason: &Reason, path: &Path) -> bool {
+    fn still_holds(&self, reason: &Reason, path: &Path, last: &Footprint) -> bool {
         let (service, leads_there) = (self.site.service, |named: &Path| {
             let target = mounts::real(&self.table, named);
             named == path
@@ -458,7 +487,8 @@ impl Builder<'_> {
                 .iter()
                 .chain(&service.compare)
                 .any(|listed| leads_there(listed)),
-            Reason::Unit(unit) => service.units.contains(unit),
+            // A unit is no member on a host that lacks its file.
+            Reason::Unit(unit) => self.examiner.units.has(unit) || last.members.contains(unit),
             Reason::JobsOf(_) | Reason::LinkTo(_) => true,
             _ => false,
         }
@@ -474,8 +504,12 @@ impl Builder<'_> {
             let is_needed = last.host != self.result.host || item.look == Some(Look::Missing);
 
             if named::way_to(&self.table, path).is_none()
-                && (is_in_open_list(path) || is_needed && self.still_holds(&item.reason, path))
+                && (is_in_open_list(path)
+                    || is_needed && self.still_holds(&item.reason, path, last))
             {
+                if let Reason::Unit(unit) = &item.reason {
+                    self.result.members.extend(last.members.get(unit).cloned());
+                }
                 self.add(path.clone(), &item.reason);
             }
         }

@@ -365,8 +365,10 @@ impl<'a> Comparison<'a> {
 
     /// The footprint cannot list a drop-in that only the standby has.
     fn own_drop_ins(&self, watch: &PathWatch) -> Option<Finding> {
-        let places = super::processes::native_units(self.site.service)
-            .flat_map(|unit| named::unit_places(unit));
+        let members = self.model.members.iter().filter(|unit| is_name(unit));
+        let units = Vec::from_iter(self.site.service.units.iter().chain(members).cloned());
+        let places =
+            super::processes::native_units(&units).flat_map(|unit| named::unit_places(unit));
         let dirs = places
             .map(|(_, dir)| dir)
             .filter(|dir| dir.starts_with("/etc"))

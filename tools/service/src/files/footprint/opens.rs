@@ -24,7 +24,7 @@ use repl_base::system::{mounts, processes, step};
 
 use super::disks::Disks;
 use super::processes::Members;
-use super::{FILES_MAX, Footprint, PATH_BYTES_MAX, Sighting, Sightings};
+use super::{FILES_MAX, PATH_BYTES_MAX, Sighting, Sightings};
 use crate::files::class;
 use crate::files::state::Place;
 
@@ -52,13 +52,6 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    pub(crate) fn new(service: &Declared) -> Self {
-        Self {
-            members: Members::of(service, &Footprint::default()),
-            ..Self::default()
-        }
-    }
-
     /// Returns the reason why a file may have been missed.
     pub(crate) fn blindness(&self) -> Option<String> {
         let has_lost = self.lost_at.is_some_and(|at| at.elapsed() < LOSS_TIME);
@@ -274,7 +267,7 @@ impl Reader {
             && (event.mask().contains(MaskFlags::FAN_OPEN_EXEC) || !self.callers.contains_key(&pid))
         {
             let members = lock(&self.inbox).members.clone();
-            if let Some(is_member) = members.has(pid) {
+            if let Ok(Some(is_member)) = members.has(pid) {
                 let name = is_member
                     .then(|| processes::name(pid).unwrap_or_else(|| "a process".to_owned()));
                 self.callers.insert(pid, (Instant::now(), name));

@@ -19,7 +19,7 @@ use nbd_server::internal::host::path_watch::PathWatch;
 use nbd_server::internal::service_run;
 use nix::libc;
 use procfs::process::{FDTarget, Process, Stat, StatFlags};
-use procfs::{Current, LoadAverage, net};
+use procfs::{Current, LoadAverage};
 use rustix::process::Signal;
 use servers::asterisk::{CONFIG, FREEPBX_UNIT, PROGRAM, UNIT};
 
@@ -29,6 +29,8 @@ use super::super::record::Record;
 use super::places::{Table, is_standby};
 use super::processes::{self, Handle};
 use crate::failover::say;
+use crate::view::Host;
+use crate::view::processes::{group_of, unit_in};
 
 const PROGRAMS: [&str; 2] = ["/usr/sbin/asterisk", "/usr/local/sbin/asterisk"];
 /// The pauses before each search after a start. A process gets its name after the event.
@@ -209,13 +211,16 @@ fn catch(declared: &Declared, run_dir: &Path) {
     // A child of pm2 is known by its parent, so the search must end before the first kill.
     let found = Vec::from_iter(launches(declared));
     for (launch, process, stat) in found {
-        let (unit, _) = processes::owners(stat.pid, &root);
+        let Ok(Some(group)) = group_of(stat.pid) else {
+            continue;
+        };
+        let unit = unit_in(&group);
         let label = format!(
             "process {} ({})",
             stat.pid,
             repl_base::text::line(&stat.comm)
         );
-        if unit == FREEPBX_UNIT || (unit == UNIT && has_unit(declared, &unit)) {
+        if unit == FREEPBX_UNIT || (unit == UNIT && has_unit(declared, unit)) {
             continue;
         }
         // A run saves its record before it starts a unit, so the record is read last.
@@ -241,7 +246,7 @@ fn catch(declared: &Declared, run_dir: &Path) {
             Some(record)
                 if record.is_ready
                     && has_unit(&record.declared, FREEPBX_UNIT)
-                    && (launch != Launch::Server || !has_socket(&process)) =>
+                    && (launch != Launch::Server || lacks_socket(stat.pid)) =>
             {
                 match adopt(stat.pid, &root, run_dir) {
                     Ok(()) => say(&format!("moved {label} into {FREEPBX_UNIT}")),
@@ -266,15 +271,12 @@ fn terminal_of(process: &Process) -> Option<File> {
         .then(|| options.open(path).ok())?
 }
 
-fn has_socket(process: &Process) -> bool {
-    let udp = [net::udp(), net::udp6()].into_iter().flatten().flatten();
-    let tcp = [net::tcp(), net::tcp6()].into_iter().flatten().flatten();
-    let inodes = Vec::from_iter(
-        udp.map(|socket| socket.inode)
-            .chain(tcp.map(|socket| socket.inode)),
-    );
-    let mut files = process.fd().into_iter().flatten().flatten();
-    files.any(|file| matches!(file.target, FDTarget::Socket(inode) if inodes.contains(&inode)))
+/// Whether the process is known to have no TCP or UDP socket.
+fn lacks_socket(pid: i32) -> bool {
+    Host::read(vec![pid]).is_ok_and(|host| {
+        let mut inodes = host.processes.iter().flat_map(|process| &process.sockets);
+        inodes.all(|inode| host.sockets.iter().all(|socket| socket.inode != *inode))
+    })
 }
 
 fn adopt(pid: i32, root: &Path, run_dir: &Path) -> std::io::Result<()> {

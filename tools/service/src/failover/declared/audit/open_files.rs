@@ -1,52 +1,50 @@
 //! A cheap list of all open files, which shows whether an audit could find anything new.
 
 use std::collections::HashSet;
-use std::ffi::CString;
+use std::ffi::OsString;
+use std::io;
 
 use nbd_server::internal::config::Declared;
-use repl_base::system::processes;
-use rustix::fs::{Dir, Mode, OFlags, open, readlinkat};
+use repl_base::system::descriptors::{self, Target};
 
 use super::super::processes::Port;
 use super::pace::Pace;
+use crate::view::SYSTEMD_PID;
+use crate::view::processes::all_pids;
 
 /// The files in these directories hold no data.
 const KERNEL_DIRS: [&[u8]; 3] = [b"/dev/", b"/proc/", b"/sys/"];
 
 pub(super) struct OpenFiles {
     /// The paths that each other process has open. `None` stands for all its other descriptors.
-    files: HashSet<(i32, Option<CString>)>,
+    files: HashSet<(i32, Option<OsString>)>,
     port: Option<Port>,
 }
 
 impl OpenFiles {
-    pub(super) fn list(declared: &Declared, pace: &Pace) -> Self {
+    pub(super) fn list(declared: &Declared, pace: &Pace) -> io::Result<Self> {
         let (own, mut files) = (std::process::id().cast_signed(), HashSet::new());
-        let has_data = |path: &CString| {
-            let path = path.as_bytes();
-            path.starts_with(b"/") && !KERNEL_DIRS.iter().any(|dir| path.starts_with(dir))
-        };
-        for pid in processes::all().filter(|pid| ![1, own].contains(pid)) {
-            let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
-            let Ok(mut dir) =
-                open(processes::dir(pid).join("fd"), flags, Mode::empty()).and_then(Dir::new)
-            else {
-                continue;
-            };
-            while let Some(Ok(entry)) = dir.read() {
+        let has_data = |path: &[u8]| !KERNEL_DIRS.iter().any(|dir| path.starts_with(dir));
+        for pid in all_pids()?
+            .into_iter()
+            .filter(|pid| ![SYSTEMD_PID, own].contains(pid))
+        {
+            let mut has_any = false;
+            descriptors::visit(pid, |_, target| {
                 pace.rest_if_due();
-                if let Ok(target) = dir
-                    .fd()
-                    .and_then(|dir| readlinkat(dir, entry.file_name(), []))
+                has_any = true;
+                if let Target::Path(path) = target
+                    && has_data(path.as_os_str().as_encoded_bytes())
                 {
-                    files.insert((pid, Some(target).filter(has_data)));
+                    files.insert((pid, Some(path.into())));
                 }
-            }
+            })?;
+            files.extend(has_any.then_some((pid, None)));
         }
-        Self {
+        Ok(Self {
             files,
             port: declared.probe.as_ref().and_then(Port::of),
-        }
+        })
     }
 
     /// Whether a process, an open file or a socket on the probe's port is new.

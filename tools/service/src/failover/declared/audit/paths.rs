@@ -69,7 +69,7 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
     }
     for container in scene.listed_containers() {
         let name = container.name().name;
-        let is_of_project = container.has_project_among(&scene.units);
+        let is_of_project = container.has_project_among(scene.units.all());
         // The next start replaces such a container, and `compose run` may mount anything for a backup.
         if is_of_project && (!container.is_running() || container.is_one_off()) {
             continue;
@@ -111,7 +111,7 @@ fn without_mounts(scene: &Scene) -> Option<Finding> {
     let declared = &scene.subject.declared;
     let dir = bound_directories(declared).next()?;
     let bare = Vec::from_iter(scene.listed_containers().filter(|container| {
-        !container.has_host_mount() && !container.has_project_among(&scene.units)
+        !container.has_host_mount() && !container.has_project_among(scene.units.all())
     }));
     let name = bare
         .first()
@@ -126,7 +126,7 @@ fn without_mounts(scene: &Scene) -> Option<Finding> {
 
 /// Checks the directories that the programs will use after their next start on this host.
 pub(super) fn configured(scene: &Scene) -> Result<Vec<Finding>, String> {
-    let (units, stance) = (&scene.subject.declared.units, scene.subject.stance);
+    let (units, stance) = (scene.units.all(), scene.subject.stance);
     let mut named = match stance {
         Stance::Unprotected => return Ok(Vec::new()),
         _ => configured_directories(units, stance == Stance::Active)?,

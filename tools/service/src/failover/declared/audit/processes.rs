@@ -1,4 +1,4 @@
-//! Reads the processes and their open files from `/proc`. Follows no link into a file system.
+//! Adds their mounts and containers to the processes. Follows no link into a file system.
 
 use std::collections::HashMap;
 use std::fs;
@@ -6,34 +6,34 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use procfs::process::{self as proc, FDPermissions, FDTarget, Stat, StatFlags};
+use procfs::process::{self as proc, Stat, StatFlags};
 use repl_base::system::processes;
 use repl_base::system::shortage::{self, or_gone};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::super::containers::id_in;
-use super::super::network::groups;
 use super::super::processes::Port;
 use super::asterisk::Launch;
 use super::pace::Pace;
 use super::places::{Place, Table};
+use crate::view;
 
 /// Identifies a process, also after its number has been reused.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Handle {
+pub(in super::super) struct Handle {
     pub(super) pid: i32,
     start_ticks: u64,
 }
 
 impl Handle {
-    pub(super) fn of(stat: &Stat) -> Self {
+    pub(in super::super) fn of(stat: &Stat) -> Self {
         Self {
             pid: stat.pid,
             start_ticks: stat.starttime,
         }
     }
 
-    pub(super) fn is_alive(self) -> bool {
+    pub(in super::super) fn is_alive(self) -> bool {
         let stat = processes::stat(self.pid);
         // The other threads of a zombie still have its files and sockets open.
         stat.is_some_and(|stat| {
@@ -41,7 +41,7 @@ impl Handle {
         })
     }
 
-    pub(super) fn signal(self, signal: Signal) {
+    pub(in super::super) fn signal(self, signal: Signal) {
         let opened =
             Pid::from_raw(self.pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
         if let Some(opened) = opened.filter(|_| self.is_alive()) {
@@ -88,29 +88,10 @@ fn is_program(stat: &Stat) -> bool {
     stat.pid != 1 && stat.state != 'Z' && stat.flags & StatFlags::PF_KTHREAD.bits() == 0
 }
 
-/// Returns the unit and the container of a process.
-pub(super) fn owners(pid: i32, root: &Path) -> (String, Option<String>) {
-    let group = groups::of_process(&pid.to_string()).unwrap_or_default();
-    let group = group
-        .strip_prefix(root)
-        .ok()
-        .and_then(Path::to_str)
-        .unwrap_or_default();
-    let unit = group
-        .split('/')
-        .find(|name| groups::has_sockets(name) || !name.ends_with(".slice"));
-    let container = id_in(group).filter(|_| !group.contains("conmon"));
-    (
-        unit.unwrap_or_default().to_owned(),
-        container.map(str::to_owned),
-    )
-}
-
 pub(super) fn all(port: Option<&Port>, pace: &Pace) -> io::Result<Vec<Process>> {
-    let root = groups::root().unwrap_or_default();
     let namespace = |process: &str| fs::read_link(processes::dir(process).join("ns/mnt")).ok();
     let mut tables = HashMap::from([(namespace("self"), Rc::new(Table::read("self")?))]);
-    let mut read = |process: proc::Process, stat: Stat| {
+    let mut read = |process: proc::Process, stat: Stat, seen: view::Process| {
         let table = tables.entry(namespace(&stat.pid.to_string())).or_default();
         // A process that has just ended shows no mounts.
         if table.0.is_empty() {
@@ -120,28 +101,20 @@ pub(super) fn all(port: Option<&Port>, pace: &Pace) -> io::Result<Vec<Process>> 
             };
         }
         let mounts = Rc::clone(table);
-        let (mut files, mut has_port) = (Vec::new(), false);
-        for file in or_gone(process.fd())?.into_iter().flatten().flatten() {
+        let has_port = port.is_some_and(|port| port.is_held_by(&seen));
+        let lasting = seen.files.into_iter().filter(|file| {
+            !file.path.starts_with("/dev") && !file.path.to_string_lossy().ends_with(" (deleted)")
+        });
+        let files = Vec::from_iter(lasting.filter_map(|file| {
             pace.rest_if_due();
-            let is_written = file.mode().contains(FDPermissions::WRITE);
-            match file.target {
-                FDTarget::Socket(inode) => has_port |= port.is_some_and(|port| port.has(inode)),
-                FDTarget::Path(path)
-                    if !path.starts_with("/dev")
-                        && !path.to_string_lossy().ends_with(" (deleted)") =>
-                {
-                    let place = place_of(stat.pid, file.fd, &path, &mounts);
-                    files.extend(place.map(|place| OpenFile {
-                        path,
-                        place,
-                        is_written,
-                        is_output: matches!(file.fd, 1 | 2),
-                    }));
-                }
-                _ => {}
-            }
-        }
-        let (unit, container) = owners(stat.pid, &root);
+            Some(OpenFile {
+                place: place_of(stat.pid, file.descriptor, &file.path, &mounts)?,
+                path: file.path,
+                is_written: file.is_written,
+                is_output: matches!(file.descriptor, 1 | 2),
+            })
+        }));
+        let container = id_in(&seen.group).filter(|_| !seen.group.contains("conmon"));
         let (handle, launch) = (Handle::of(&stat), Launch::of(&process, &stat));
         let words = has_port
             .then(|| process.cmdline().ok())
@@ -151,10 +124,10 @@ pub(super) fn all(port: Option<&Port>, pace: &Pace) -> io::Result<Vec<Process>> 
             arguments: words.get(1..).unwrap_or_default().join(" "),
             handle,
             launch,
-            name: repl_base::text::line(stat.comm),
-            program: process.exe().unwrap_or_default(),
-            unit,
-            container,
+            name: seen.name,
+            program: seen.program,
+            unit: seen.unit,
+            container: container.map(str::to_owned),
             has_port,
             files,
             mounts,
@@ -164,8 +137,9 @@ pub(super) fn all(port: Option<&Port>, pace: &Pace) -> io::Result<Vec<Process>> 
     for process in proc::all_processes().map_err(io::Error::other)? {
         if let Some(process) = or_gone(process)?
             && let Some(stat) = or_gone(process.stat())?.filter(is_program)
+            && let Some(seen) = view::Process::read(stat.pid, || pace.rest_if_due())?
         {
-            found.push(read(process, stat)?);
+            found.push(read(process, stat, seen)?);
         }
     }
     Ok(found)

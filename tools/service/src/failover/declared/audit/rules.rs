@@ -103,11 +103,10 @@ impl Scene {
     }
 
     fn tie(&self, process: &Process) -> Tie {
-        let has_unit = |unit: &str| self.units.iter().any(|listed| listed == unit);
         let is_of_engine = process.container.is_some()
             && process.unit.starts_with("docker")
-            && has_unit(DOCKER_UNIT);
-        if has_unit(&process.unit) || self.is_in_listed_container(process) || is_of_engine {
+            && self.units.has(DOCKER_UNIT);
+        if self.units.has(&process.unit) || self.is_in_listed_container(process) || is_of_engine {
             return Tie::Member;
         }
         // One sign is not enough: a second database has the same name, and an editor the same files.
@@ -238,7 +237,9 @@ impl Scene {
         let unit = self
             .container_of(process)
             .map_or(process.unit.clone(), |found| {
-                found.unit_among(&self.units).unwrap_or(found.name().unit())
+                found
+                    .unit_among(self.units.all())
+                    .unwrap_or(found.name().unit())
             });
         let stop = match &container {
             Some(name) => format!("{} stop {}", name.engine, name.name),
@@ -246,7 +247,7 @@ impl Scene {
             None => format!("kill {}", process.handle.pid),
         };
         let (remedy, command) = match (stance, tie) {
-            (Stance::Active, Tie::Member) if self.units.contains(&unit) => (
+            (Stance::Active, Tie::Member) if self.units.has(&unit) => (
                 "restart it, which may end calls".to_owned(),
                 format!("systemctl restart {unit}"),
             ),

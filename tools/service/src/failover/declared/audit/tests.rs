@@ -63,7 +63,7 @@ fn expect(stance: Stance, process: Process, part: Option<&str>, is_stopped: bool
         subject: Subject::new(&declared, stance),
         processes: vec![process],
         containers: Vec::new(),
-        units: vec!["db.service".into()],
+        units: ServiceUnits::without_members(&["db.service".into()]),
         programs: Programs::parse(&[], "ExecStart={ path=db ; argv[]=db ; ignore_errors=no }"),
         listed_ids: Vec::new(),
         silent_engines: Vec::new(),

@@ -219,7 +219,8 @@ impl Watcher {
     }
 
     fn audit(&mut self, pace: Pace, clean: &mut Option<Clean>) -> Outcome {
-        let (at, open_files) = (Instant::now(), OpenFiles::list(&self.declared, &pace));
+        let at = Instant::now();
+        let open_files = OpenFiles::list(&self.declared, &pace).map_err(super::unaudited)?;
         clean.take_if(|last| at >= last.at + REUSE_TIME || open_files.adds_to(&last.open_files));
         if let Some(Clean { scene, .. }) = clean {
             scene.pace = pace.clone();

@@ -12,7 +12,6 @@ use repl_base::system::mutex::lock;
 use super::{Files, IDLE_PERIOD, RETRY_PERIOD, Record, Upgrade};
 use crate::files::class::Site;
 use crate::files::edits;
-use crate::files::footprint::processes::Members;
 use crate::files::footprint::{Examiner, Footprint};
 use crate::files::summary::Summary;
 
@@ -197,11 +196,10 @@ impl FootprintWorker {
         let last = self
             .footprint
             .get_or_insert_with(|| Footprint::load(site.node).unwrap_or_default());
-        let mut sightings = Members::of(site.service, last).open_files();
-        sightings.append(&mut lock(&files.inbox).sightings);
-        let footprint = self.examiner.footprint(site, last, sightings, watch);
+        let brief = std::mem::take(&mut lock(&files.inbox).sightings);
+        let footprint = self.examiner.survey(site, last, brief, watch);
         let (host, mut inbox) = (&site.node.name, lock(&files.inbox));
-        inbox.members = Members::of(site.service, &footprint);
+        inbox.members.set_accounts(&footprint);
         notices.extend(inbox.blindness().map(|why| {
             let text =
                 format!("{host} may miss files that the service opens only briefly, because {why}");

@@ -14,10 +14,10 @@ use nbd_server::internal::host::priority;
 use super::addresses::{self, Addresses};
 use super::changes::Changes;
 use super::filter::{self, Filter};
-use super::members::Members;
 use super::source::{self, Source};
 use super::strays::Strays;
 use super::{Exposure, Goal, Permit, Seen, Shared, interfaces, lock, log, not_added};
+use crate::view::units::Watch;
 
 /// The pause between two passes while nothing changes. A lost event delays a pass this long.
 const IDLE_PAUSE: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ pub(super) struct Worker {
 
 /// The worker's state for one run of the service.
 struct Run {
-    members: Members,
+    units: Watch,
     addresses: Addresses,
 }
 
@@ -99,7 +99,10 @@ impl Worker {
             version: goal.version,
             lease: goal.lease,
             is_guarded: goal.is_guarded,
-            members: self.run.as_ref().map(|run| run.members.current()),
+            members: self
+                .run
+                .as_ref()
+                .map(|run| run.units.current().members().to_vec()),
             conflict: self.run.as_ref().and_then(|run| run.addresses.conflict()),
         }
     }
@@ -187,11 +190,12 @@ impl Worker {
     /// Returns whether the filter works.
     fn follow_run(&mut self, goal: &Goal, seen: &mut Seen) -> Result<(), String> {
         let filter = self.filter(goal);
+        let worker = std::thread::current();
         let run = self.run.get_or_insert_with(|| Run {
-            members: Members::watch(&goal.declared.units),
+            units: Watch::start(&goal.declared.units, log, move |_| worker.unpark()),
             addresses: Addresses::default(),
         });
-        let members = run.members.current();
+        let members = run.units.current().members().to_vec();
         let units = [&goal.declared.units[..], &members].concat();
         if std::mem::replace(&mut lock(&self.shared).members, members.clone()) != members {
             // The guard needs the new list.

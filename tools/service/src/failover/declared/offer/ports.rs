@@ -7,13 +7,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use nbd_server::internal::admin::offer::{Port, Transport};
-use procfs::net::{self, TcpState};
-use procfs::process::{FDTarget, Process};
-use repl_base::system::shortage::or_gone;
 
-use super::super::network::groups;
-use super::super::processes::members;
-use crate::offer::{Answers, tcp, udp};
+use super::super::processes::service_on_host;
+use crate::offer::Answers;
+use crate::view::{Host, SYSTEMD_PID, ServiceUnits};
 
 const SIP_PORTS: [u16; 3] = [5060, 5080, 5160];
 /// TFTP and IAX, whose servers ignore a knock as those for SIP do.
@@ -24,8 +21,6 @@ const EPHEMERAL_RANGE_FILE: &str = "/proc/sys/net/ipv4/ip_local_port_range";
 const IDLE_AGE: Duration = Duration::from_secs(60);
 /// An older port counts at any moment.
 const LONGEST_CALL: Duration = Duration::from_secs(12 * 3600);
-/// systemd holds the port of a socket unit until the first client comes.
-const SYSTEMD_PID: i32 = 1;
 
 /// A socket of the service.
 #[derive(Clone, Copy)]
@@ -44,65 +39,63 @@ pub(super) struct Sockets {
 
 impl Sockets {
     pub(super) fn read(
-        units: &[String],
+        units: &ServiceUnits,
         addresses: &[IpAddr],
         settings: &Answers,
     ) -> io::Result<Self> {
-        let streams = [
-            net::tcp().map_err(io::Error::other)?,
-            or_gone(net::tcp6())?.unwrap_or_default(),
-        ]
-        .concat();
-        let datagrams = [
-            net::udp().map_err(io::Error::other)?,
-            or_gone(net::udp6())?.unwrap_or_default(),
-        ]
-        .concat();
-        let listening = streams.iter().filter(|own| own.state == TcpState::Listen);
-        let mut binds =
-            BTreeMap::from_iter(listening.map(|own| (own.inode, tcp(own.local_address))));
-        let unconnected = datagrams
-            .iter()
-            .filter(|own| own.remote_address.port() == 0);
-        binds.extend(unconnected.map(|own| (own.inode, udp(own.local_address))));
-        let (groups, mut open) = (
-            groups::of(units).map_err(io::Error::other)?,
-            BTreeMap::new(),
-        );
-        for pid in groups
-            .iter()
-            .flat_map(|group| members(group))
-            .chain([SYSTEMD_PID])
-        {
-            for file in or_gone(Process::new(pid).and_then(|own| own.fd()))?
-                .into_iter()
-                .flatten()
-            {
-                if let Some(FDTarget::Socket(inode)) = or_gone(file)?.map(|file| file.target)
-                    && let Some(bind) = binds.remove(&inode)
-                {
-                    for ip in addresses.iter().filter(|ip| receives(bind, **ip, settings)) {
-                        let at = SocketAddr::new(*ip, bind.at.port());
-                        open.entry(Port { at, ..bind })
-                            .or_insert(Listener { inode, pid });
-                    }
-                }
-            }
-        }
         let range = std::fs::read_to_string(EPHEMERAL_RANGE_FILE)?;
         let mut ends = range.split_whitespace().flat_map(str::parse::<u16>);
         let (first, last) = ends
             .next()
             .zip(ends.next())
             .ok_or(io::ErrorKind::InvalidData)?;
-        Ok(Self {
+        Ok(Self::of(
+            &service_on_host(units)?,
+            addresses,
+            settings,
+            first..=last,
+        ))
+    }
+
+    fn of(
+        host: &Host,
+        addresses: &[IpAddr],
+        settings: &Answers,
+        ephemeral: RangeInclusive<u16>,
+    ) -> Self {
+        let own = host
+            .processes
+            .iter()
+            .filter(|process| host.is_of_service(process));
+        let systemd = host
+            .processes
+            .iter()
+            .find(|process| process.pid == SYSTEMD_PID);
+        let mut open = BTreeMap::new();
+        for process in own.chain(systemd) {
+            for socket in host.listeners_of(process) {
+                let bind = Port {
+                    transport: socket.transport,
+                    at: socket.local,
+                };
+                for ip in addresses.iter().filter(|ip| receives(bind, **ip, settings)) {
+                    let at = SocketAddr::new(*ip, bind.at.port());
+                    open.entry(Port { at, ..bind }).or_insert(Listener {
+                        inode: socket.inode,
+                        pid: process.pid,
+                    });
+                }
+            }
+        }
+        let datagrams = host
+            .sockets
+            .iter()
+            .filter(|own| own.transport == Transport::Udp);
+        Self {
             open,
-            used_udp_ports: datagrams
-                .iter()
-                .map(|own| own.local_address.port())
-                .collect(),
-            ephemeral: first..=last,
-        })
+            used_udp_ports: datagrams.map(|own| own.local.port()).collect(),
+            ephemeral,
+        }
     }
 
     /// Whether the service would open this port again after a start. It has been open for `age`.
@@ -153,6 +146,22 @@ pub(super) fn bears_knock(port: Port, settings: &Answers) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::offer::{tcp, udp};
+
+    #[test]
+    fn the_offer_has_the_ports_of_members_but_none_on_loopback_or_of_other_units() {
+        let (host, ip) = (
+            crate::view::recorded::host("pbx.target"),
+            [192, 0, 2, 10].into(),
+        );
+        let open = Sockets::of(&host, &[ip], &Answers::default(), 0..=0).open;
+        let at = |port| SocketAddr::new(ip, port);
+        let ports = [udp(at(5060)), tcp(at(6379)), tcp(at(7000))];
+        assert_eq!(
+            ports.map(|port| open.contains_key(&port)),
+            [true, false, false]
+        );
+    }
 
     #[test]
     fn the_port_of_a_call_or_a_query_is_no_part_of_the_offer() {

@@ -11,7 +11,6 @@ use nbd_server::internal::admin::offer::{Outcome, Port};
 use nbd_server::internal::config::{Declared, Probe};
 use repl_base::system::processes;
 
-use super::super::network::members;
 use super::super::record::Record as RunRecord;
 use super::board::{Link, Situation, notice};
 use super::certificates::Certificates;
@@ -20,6 +19,7 @@ use super::ports::{Sockets, bears_knock};
 use crate::offer::compare::{Comparison, ENTRIES_MAX, PATIENCE};
 use crate::offer::{Answers, Item, Look, Record, State, findings, tcp, udp};
 use crate::protocols::{OfferConsole, offer_consoles};
+use crate::view::{self, ServiceUnits};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const IDLE_PAUSE: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ pub(super) struct Survey {
     comparison: Comparison,
     interruptions: u64,
     /// The units with their members, and their servers' consoles. `None` before the first look.
-    parts: Option<(Vec<String>, Consoles)>,
+    parts: Option<(ServiceUnits, Consoles)>,
     /// The servers' last answers, with the probe's port.
     settings: Answers,
     /// When each socket was first seen, by inode.
@@ -177,10 +177,11 @@ impl Survey {
         let declared = self.running()?.ok_or("the service has stopped")?;
         let (units, consoles) = match &mut self.parts {
             Some(parts) => parts,
-            none => none.insert((
-                [declared.units.clone(), members::find(&declared.units)?].concat(),
-                offer_consoles(&declared.units),
-            )),
+            none => {
+                let units = view::units::find(&declared.units)?;
+                let consoles = offer_consoles(units.all());
+                none.insert((units, consoles))
+            }
         };
         let mut look = Look {
             addresses: declared.addresses.iter().map(|own| own.ip).collect(),

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nbd_server::internal::config::Declared;
 use nbd_server::shell::quoted;
@@ -12,8 +12,9 @@ use nix::sys::stat::makedev;
 use repl_base::system::paths::{paths_in, settings_text};
 use repl_base::system::processes;
 
-use super::super::network::groups;
+use super::super::processes::whole_host;
 use super::{DAEMONS, FAIL2BAN, roots};
+use crate::view;
 
 /// The most files that are compared with the watches, from the top of the directories down.
 const FILES_MAX: usize = 20_000;
@@ -73,22 +74,18 @@ pub(super) fn watched(line: &str) -> Option<FileId> {
     })
 }
 
-/// Returns the system service that has the process.
-fn unit_of(process: &Path) -> Option<String> {
-    let group = groups::of_process(process.file_name()?.to_str()?).unwrap_or_default();
-    let names = group
-        .strip_prefix(groups::root().ok()?.join("system.slice"))
-        .ok()?
-        .to_str()?;
-    names
-        .split('/')
-        .find(|name| name.ends_with(".service"))
-        .map(str::to_owned)
-}
-
 /// Returns a warning for each other unit that watches a file of the service, or has one open.
 pub(super) fn units(service: &Declared) -> Vec<String> {
-    let mut known = service.units.clone();
+    let read = |units| whole_host(&units).map_err(|error| error.to_string());
+    let host = match view::units::find(&service.units).and_then(read) {
+        Ok(host) => host,
+        Err(why) => {
+            return vec![format!(
+                "the other users of the service's files are unknown: {why}"
+            )];
+        }
+    };
+    let mut known = host.units.all().to_vec();
     known.extend(
         service
             .units
@@ -104,25 +101,23 @@ pub(super) fn units(service: &Declared) -> Vec<String> {
             .map(str::to_owned),
     );
     let (files, mut found) = (LazyCell::new(|| files(service)), BTreeMap::new());
-    for process in processes::all().map(processes::dir) {
-        let Some(unit) = unit_of(&process)
-            .filter(|unit| !known.contains(unit) && !unit.starts_with("replicator-"))
-        else {
+    for process in host.processes {
+        let unit = process.unit;
+        let is_daemon = process.group.starts_with("system.slice/") && unit.ends_with(".service");
+        if !is_daemon || known.contains(&unit) || unit.starts_with("replicator-") {
             continue;
-        };
-        let used = paths_in(process.join("fd")).find_map(|descriptor| {
-            let path = descriptor.read_link().ok()?;
-            if path != Path::new("anon_inode:inotify") {
-                return roots(service)
-                    .any(|root| path.starts_with(root))
-                    .then_some(path);
-            }
-            let info =
-                fs::read_to_string(process.join("fdinfo").join(descriptor.file_name()?)).ok()?;
-            info.lines()
-                .filter_map(watched)
-                .find_map(|id| files.get(&id).cloned())
-        });
+        }
+        let mut open = process.files.into_iter().map(|file| file.path);
+        let used = open
+            .find(|path| roots(service).any(|root| path.starts_with(root)))
+            .or_else(|| {
+                process.watches.iter().find_map(|number| {
+                    let info = processes::read(process.pid, &format!("fdinfo/{number}")).ok()?;
+                    info.lines()
+                        .filter_map(watched)
+                        .find_map(|id| files.get(&id).cloned())
+                })
+            });
         found.extend(used.map(|path| (unit, path)));
     }
     let warning = |(unit, path): (String, PathBuf)| {

@@ -42,7 +42,7 @@ impl Builder<'_> {
 
     pub(super) fn add_named(&mut self, settings: &[PathBuf]) {
         // A path in a container's settings refers to the container's own files.
-        if native_units(self.site.service).next().is_none() {
+        if native_units(&self.site.service.units).next().is_none() {
             return;
         }
         let (mut sources, mut done) = (settings.to_vec(), BTreeSet::new());

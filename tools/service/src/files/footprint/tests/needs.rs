@@ -72,8 +72,11 @@ impl World {
             (self.path(name), sighting)
         });
         let watch = PathWatch::default();
-        self.last =
-            Examiner::default().footprint(self.site(host), &self.last, sightings.collect(), &watch);
+        self.last = Examiner {
+            units: ServiceUnits::without_members(&self.site(host).service.units),
+            ..Examiner::default()
+        }
+        .footprint(self.site(host), &self.last, sightings.collect(), &watch);
         self.shown(
             &self
                 .last

@@ -2,14 +2,13 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
 
 use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
-use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use procfs::net::{self, TcpState};
 use repl_base::system::netlink;
 use zerocopy::{FromBytes, IntoBytes};
+
+use super::Socket;
 
 /// The numbers of sock_diag(7).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -19,11 +18,11 @@ const UNIX_DIAG_NAME: u16 = 0;
 const UNIX_DIAG_PEER: u16 = 2;
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Connection {
-    pub(super) client_inode: u64,
-    pub(super) server_inode: u64,
+pub(crate) struct Connection {
+    pub(crate) client_inode: u64,
+    pub(crate) server_inode: u64,
     /// The server's port or path.
-    pub(super) place: String,
+    pub(crate) place: String,
 }
 
 /// Asks for all Unix sockets. `/proc` does not show their peers.
@@ -88,9 +87,12 @@ impl NetlinkDeserializable for UnixSocket {
     }
 }
 
-pub(super) fn over_unix_sockets() -> io::Result<Vec<Connection>> {
-    let all: Vec<UnixSocket> =
-        netlink::exchange(Socket::new(NETLINK_SOCK_DIAG)?, UnixQuery, NLM_F_DUMP)?;
+pub(crate) fn over_unix_sockets() -> io::Result<Vec<Connection>> {
+    let all: Vec<UnixSocket> = netlink::exchange(
+        netlink_sys::Socket::new(NETLINK_SOCK_DIAG)?,
+        UnixQuery,
+        NLM_F_DUMP,
+    )?;
     let names: HashMap<_, _> = all
         .iter()
         .filter_map(|socket| Some((socket.inode, socket.name.as_ref()?)))
@@ -106,52 +108,35 @@ pub(super) fn over_unix_sockets() -> io::Result<Vec<Connection>> {
     Ok(all.iter().filter_map(connection).collect())
 }
 
-/// Each socket is its inode, its own address, and that of its peer. A server's has no peer.
-fn joined(protocol: &str, sockets: &[(u64, SocketAddr, SocketAddr)]) -> Vec<Connection> {
-    let (servers, clients): (Vec<_>, Vec<_>) = sockets
-        .iter()
-        .copied()
-        .partition(|(.., peer)| peer.port() == 0);
+pub(crate) fn over_ip(sockets: &[Socket]) -> Vec<Connection> {
+    let (servers, clients): (Vec<_>, Vec<_>) = sockets.iter().copied().partition(Socket::listens);
     let mut found = Vec::new();
-    for (client_inode, _, peer) in clients {
-        let ip = peer.ip().to_canonical();
+    for client in clients {
+        let ip = client.peer.ip().to_canonical();
         let is_here = ip.is_loopback()
             || sockets
                 .iter()
-                .any(|(_, bound, _)| bound.ip().to_canonical() == ip);
-        let matching = servers.iter().filter(|(_, bound, _)| {
+                .any(|own| own.local.ip().to_canonical() == ip);
+        let matching = servers.iter().filter(|server| {
             is_here
-                && bound.port() == peer.port()
-                && (bound.ip().is_unspecified() || bound.ip().to_canonical() == ip)
+                && server.transport == client.transport
+                && server.local.port() == client.peer.port()
+                && server.is_at(ip)
         });
-        found.extend(matching.map(|&(server_inode, ..)| Connection {
-            client_inode,
-            server_inode,
-            place: format!("{}/{protocol}", peer.port()),
+        found.extend(matching.map(|server| Connection {
+            client_inode: client.inode,
+            server_inode: server.inode,
+            place: server.port_name(),
         }));
     }
     found
 }
 
-pub(super) fn over_ip() -> Vec<Connection> {
-    let tcp = [net::tcp(), net::tcp6()].into_iter().flatten().flatten();
-    let tcp = tcp.filter(|socket| socket.state != TcpState::TimeWait);
-    let tcp = Vec::from_iter(
-        tcp.map(|socket| (socket.inode, socket.local_address, socket.remote_address)),
-    );
-    let udp = [net::udp(), net::udp6()].into_iter().flatten().flatten();
-    let udp = Vec::from_iter(
-        udp.map(|socket| (socket.inode, socket.local_address, socket.remote_address)),
-    );
-    joined("tcp", &tcp)
-        .into_iter()
-        .chain(joined("udp", &udp))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
+
+    use nbd_server::internal::admin::offer::Transport;
 
     use super::*;
 
@@ -164,9 +149,13 @@ mod tests {
             (4, "192.0.2.11:40001", "192.0.2.99:11211"),
             (5, "192.0.2.11:40002", "192.0.2.11:11211"),
         ];
-        let sockets =
-            sockets.map(|(inode, own, peer)| (inode, own.parse().unwrap(), peer.parse().unwrap()));
-        let found = joined("tcp", &sockets).into_iter();
+        let sockets = sockets.map(|(inode, own, peer)| Socket {
+            inode,
+            transport: Transport::Tcp,
+            local: own.parse().unwrap(),
+            peer: peer.parse().unwrap(),
+        });
+        let found = over_ip(&sockets).into_iter();
         assert_eq!(
             Vec::from_iter(found.map(|one| (one.client_inode, one.server_inode))),
             [(2, 1), (5, 1)]

@@ -1,0 +1,90 @@
+//! Reads the kernel's tables of sockets. An error means "unknown".
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use nbd_server::internal::admin::offer::Transport;
+use procfs::net::{TcpNetEntries, UnixNetEntries, UnixState};
+use procfs::{FromBufRead, FromBufReadSI};
+use repl_base::system::processes;
+use repl_base::system::shortage::or_absent;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Socket {
+    pub(crate) inode: u64,
+    pub(crate) transport: Transport,
+    pub(crate) local: SocketAddr,
+    pub(crate) peer: SocketAddr,
+}
+
+impl Socket {
+    pub(crate) fn listens(&self) -> bool {
+        self.peer.port() == 0
+    }
+
+    /// Whether the socket is bound to `ip`, or to all addresses.
+    pub(crate) fn is_at(&self, ip: IpAddr) -> bool {
+        self.local.ip().is_unspecified() || self.local.ip().to_canonical() == ip
+    }
+
+    /// Returns a text such as `5060/udp`.
+    pub(crate) fn port_name(&self) -> String {
+        format!("{}/{}", self.local.port(), name_of(self.transport))
+    }
+}
+
+fn name_of(transport: Transport) -> &'static str {
+    match transport {
+        Transport::Tcp => "tcp",
+        Transport::Udp => "udp",
+    }
+}
+
+pub(crate) fn all() -> io::Result<Vec<Socket>> {
+    Ok([of(Transport::Tcp)?, of(Transport::Udp)?].concat())
+}
+
+pub(crate) fn of(transport: Transport) -> io::Result<Vec<Socket>> {
+    let read = |version| processes::read("self", &format!("net/{}{version}", name_of(transport)));
+    // A host without IPv6 lacks the second table.
+    let (first, second) = (read("")?, or_absent(read("6"))?.unwrap_or_default());
+    Ok([parse(transport, &first)?, parse(transport, &second)?].concat())
+}
+
+/// The tables of TCP and UDP begin with the same columns.
+pub(super) fn parse(transport: Transport, table: &str) -> io::Result<Vec<Socket>> {
+    let rows = TcpNetEntries::from_buf_read(table.as_bytes(), procfs::current_system_info());
+    let all = rows
+        .map_err(io::Error::other)?
+        .0
+        .into_iter()
+        .map(|row| Socket {
+            inode: row.inode,
+            transport,
+            local: row.local_address,
+            peer: row.remote_address,
+        });
+    // No process has a socket without an inode, such as one in `TIME_WAIT`.
+    Ok(all.filter(|socket| socket.inode != 0).collect())
+}
+
+/// The paths of the Unix sockets that have no peer, by inode.
+pub(crate) type UnixListeners = BTreeMap<u64, PathBuf>;
+
+pub(crate) fn unix_listeners() -> io::Result<UnixListeners> {
+    parse_unix(&processes::read("self", "net/unix")?)
+}
+
+pub(super) fn parse_unix(table: &str) -> io::Result<UnixListeners> {
+    let rows = UnixNetEntries::from_buf_read(table.as_bytes())
+        .map_err(io::Error::other)?
+        .0;
+    let open = rows
+        .into_iter()
+        .filter(|row| row.state == UnixState::UNCONNECTED);
+    Ok(open
+        .filter_map(|row| Some((row.inode, row.path.filter(|path| path.is_absolute())?)))
+        .collect())
+}
