@@ -1,11 +1,20 @@
 //! Finds, stops and restores systemd units.
 
+use std::slice::from_ref;
+use std::time::Duration;
+
 use nbd_server::internal::protection::load_state;
 use repl_base::Failure;
 use repl_base::system::systemd::{self, unit_is};
 use repl_base::system::tree;
 use repl_service::failover::containers::{Name, Project};
+use repl_service::failover::lingering;
 use serde::{Deserialize, Serialize};
+
+use super::job::say;
+
+/// How long a server may outlive the stop of its unit.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the unit if it is installed. For a pattern, returns the instances that systemd has.
 pub(super) fn find(unit: &str) -> Result<Vec<String>, Failure> {
@@ -47,7 +56,11 @@ pub(super) fn retire(units: &[String]) -> Result<(), Failure> {
     triggers.into_iter().chain(services).try_for_each(|unit| {
         retire_container(unit)
             .map_err(Failure::Failed)
-            .and_then(|()| systemd::order(&["stop"], &[unit]))
+            .and_then(|()| systemd::order(&["stop"], &[unit]))?;
+        lingering::await_end(from_ref(unit), LINGER_TIMEOUT, &|| false, |text| {
+            say(&format!("      {text}"))
+        });
+        Ok(())
     })
 }
 

@@ -50,8 +50,8 @@ use supervisor::Moment;
 pub use control::Running;
 pub(crate) use declared::probe_fault;
 pub use declared::{
-    announce, audit, awaits_next_start, containers, count_calls, interfaces, is_set_up, listeners,
-    manifest, missing_links, obstacles, source, update_drop_ins, watchers,
+    announce, audit, awaits_next_start, containers, count_calls, interfaces, is_set_up, lingering,
+    listeners, manifest, missing_links, obstacles, source, update_drop_ins, watchers,
 };
 use driver::Driver;
 pub use managed::run_helper_if_asked;

@@ -16,6 +16,7 @@ mod exchange;
 mod files;
 mod gate;
 mod inner_mounts;
+pub mod lingering;
 pub mod listeners;
 pub mod manifest;
 mod network;

@@ -9,9 +9,10 @@ use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd;
 use supervisor::UnitState;
 
-use super::containers;
 use super::network::groups;
+use super::{containers, lingering};
 use crate::failover::say;
+use crate::view::ServiceUnits;
 
 /// How long systemd may take to answer, or stay unreachable as during `daemon-reexec`.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,6 +35,12 @@ pub(super) struct Unit {
     pub(super) invocation: String,
     /// Whether a start command of the unit is running.
     pub(super) is_starting: bool,
+}
+
+impl Unit {
+    fn is_stopped(&self) -> bool {
+        matches!(self.state, UnitState::Stopped | UnitState::Failed)
+    }
 }
 
 /// Makes systemd read changed drop-ins.
@@ -139,22 +146,69 @@ pub(super) fn start(name: &String, cancel: Cancel<'_>) -> Result<(), String> {
 
 fn are_stopped(units: &[String], cancel: Cancel<'_>) -> bool {
     let states = query(units, cancel);
-    states.is_some_and(|states| {
-        states
-            .iter()
-            .all(|unit| matches!(unit.state, UnitState::Stopped | UnitState::Failed))
-    })
+    states.is_some_and(|states| states.iter().all(Unit::is_stopped))
 }
 
 /// Stops the units in reverse order, and kills each one that takes longer than `grace`. Returns
 /// whether all had stopped before `cancel` held.
 pub(super) fn stop(units: &[String], grace: Duration, cancel: Cancel<'_>) -> bool {
     are_stopped(units, cancel)
-        || units.iter().rev().map(from_ref).all(|unit| {
-            say(&format!("stopping {}", unit[0]));
-            systemd::run(&["stop"], unit, grace, cancel).is_ok()
-                || kill(unit, ANSWER_TIMEOUT, cancel)
-        })
+        || units
+            .iter()
+            .rev()
+            .all(|unit| stop_with_members(unit, grace, cancel))
+}
+
+fn stop_with_members(name: &String, grace: Duration, cancel: Cancel<'_>) -> bool {
+    say(&format!("stopping {name}"));
+    let stop = |units: &[String]| {
+        systemd::run(&["stop"], units, grace, cancel).is_ok() || kill(units, ANSWER_TIMEOUT, cancel)
+    };
+    let mut stopped = vec![name.clone()];
+    if !stop(&stopped) {
+        return false;
+    }
+    // The earlier units need the rest of the time.
+    let limit = grace / 2;
+    let found = ServiceUnits::find(&stopped, |names, units| {
+        systemd::show(names, units, limit, cancel)
+    });
+    // If systemd does not answer, the audit's sweep ends the members.
+    if let Some(members) = found
+        .as_ref()
+        .map(ServiceUnits::members)
+        .ok()
+        .filter(|all| !all.is_empty())
+    {
+        // `systemctl stop` does not wait for the members' jobs.
+        let jobs = systemd::run(
+            &["list-jobs", "--no-legend", "--full"],
+            members,
+            limit,
+            cancel,
+        );
+        if !stop(&with_stop_job(&jobs.unwrap_or_default())) {
+            return false;
+        }
+        let states = members
+            .iter()
+            .zip(query(members, cancel).unwrap_or_default());
+        stopped.extend(
+            states
+                .filter(|(_, unit)| unit.is_stopped())
+                .map(|(name, _)| name.clone()),
+        );
+    }
+    lingering::await_end(&stopped, limit, cancel, say);
+    true
+}
+
+fn with_stop_job(jobs: &str) -> Vec<String> {
+    let unit = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+        [_, unit, "stop", _] => Some(unit.to_owned()),
+        _ => None,
+    };
+    jobs.lines().filter_map(unit).collect()
 }
 
 /// Kills the units. Returns whether they stop within `limit`.
