@@ -19,8 +19,15 @@ set_up_hosts() {
     need_root
     scratch
     fetch_debian
-    rm -f "$debian"/etc/systemd/system/*.wants/{asterisk,mariadb,postgresql,docker,containerd,podman}*
     make_machines "$debian" pbx-a pbx-b pbx-w
+    # Other scripts may share the root, so whiteouts in the machines' overlays disable the servers.
+    for unit in "$debian"/etc/systemd/system/*.wants/{asterisk,mariadb,postgresql,docker,containerd,podman}*; do
+        [ -L "$unit" ] || continue
+        for n in "$T"/pbx-{a,b,w}/changes"${unit#"$debian"}"; do
+            mkdir -p "${n%/*}"
+            mknod "$n" c 0 0 || die "cannot disable ${unit##*/}"
+        done
+    done
     power_on pbx-a pbx-b pbx-w
     put pbx-w /usr/bin "$bin/repl-witness"
     put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
