@@ -147,7 +147,9 @@ impl Call {
                 .row
                 .get("current_application")
                 .is_some_and(|name| name == "conference");
-            let is_alone = other.is_none() && leg.partner().is_some() && !is_in_conference;
+            // The other bond also remains after an attempt that nobody has answered.
+            let was_bridged = leg.row.get(BONDS[0]).is_some();
+            let is_alone = other.is_none() && was_bridged && !is_in_conference;
             let mut legs = Vec::from_iter(other.into_iter().chain([leg]));
             legs.sort_by_key(|leg| (leg.row.has(Flag::BridgeOriginator), leg.row.is_inbound()));
             let has_secure_video = |leg: &Leg| leg.row.has(Flag::Video) && leg.suite().is_some();
@@ -190,7 +192,7 @@ impl Call {
         }
         let is_direct = self.is_direct();
         match &mut self.legs[..] {
-            // A leg that was transferred to a conference would wait for its old partner.
+            // A leg in a conference, or one whose attempt has failed, would wait for its old partner.
             [leg] if !self.is_hopeless => BONDS.iter().for_each(|name| leg.row.remove(name)),
             [first, second] if is_direct => {
                 offer_audio_of(&second.row, &mut first.row);

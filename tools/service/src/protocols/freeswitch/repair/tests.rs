@@ -192,3 +192,13 @@ fn a_row_that_is_not_understood_stays_as_it_is() {
         assert_eq!(repaired(call), [row]);
     }
 }
+
+#[test]
+fn a_caller_whom_nobody_has_answered_returns_without_a_partner() {
+    let call = edited("conference", |row| {
+        row.set("current_application", "voicemail");
+        row.set(BONDS[1], "gone");
+    });
+    assert!(call.would_return());
+    assert_eq!(repaired(call)[0].get(BONDS[1]), None);
+}
