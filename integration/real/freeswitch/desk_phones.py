@@ -5,11 +5,12 @@ Each line of the input is a command for one phone:
 
     NUMBER register udp|tcp|tls [CERTIFICATE]    NUMBER hold      NUMBER hang_up
     NUMBER dial DESTINATION                      NUMBER resume    NUMBER forget      NUMBER mark
-    NUMBER refuse STATUS                         NUMBER garble
+    NUMBER refuse STATUS                         NUMBER garble    NUMBER ring        NUMBER filter
 
 A phone checks requests as RFC 3261 says. It answers each call, sends a tone of its own, and never
 hangs up by itself. "forget" ends a call without a message, and "mark" resets the counters. "refuse"
 sets the answer to each re-INVITE. "garble" offers SRTP, and sends audio that nobody can decrypt.
+After "ring", a phone answers no call. After "filter", it admits only the server's SIP port, as NAT does.
 The state file has one line per phone:
 
     NUMBER STATE HEARD-PHONE LONGEST-SILENCE-SECONDS RE-INVITES INVITES-OF-ENDED-CALLS
@@ -103,6 +104,7 @@ class Phone:
         self.name = f"<sip:{self.user}@{server}>"
         self.next_hop = server, 5060
         self.profile, self.reinvite_status = "RTP/AVP 0", 200
+        self.answers, self.cancelled_response = True, ""
         self.responses: dict[tuple[str, str], str] = {}
         # The CSeq of an accepted INVITE, whether it was a re-INVITE, and the response to repeat.
         self.unacknowledged: tuple[int, bool, str] | None = None
@@ -122,6 +124,14 @@ class Phone:
     def refuse(self, status: str) -> None:
         """Sets the answer to each re-INVITE."""
         self.reinvite_status = int(status)
+
+    def ring(self) -> None:
+        """Lets each call ring from now on."""
+        self.answers = False
+
+    def filter(self) -> None:
+        """Takes SIP over UDP only from the port to which the phone sends."""
+        self.port.connect(self.next_hop)
 
     def garble(self) -> None:
         """Offers SRTP from now on, without encrypting."""
@@ -263,7 +273,9 @@ class Phone:
         to, sender, call_id = (find(f"^{name}:(.*)", message) for name in ("To", "From", "Call-ID"))
         sequence, is_in_call = int(find(r"^CSeq: (\d+)", message)), bool(tag(to))
         status = self.check(method, message) if is_in_call else 200
-        if method == "INVITE" and not is_in_call:
+        if method == "INVITE" and not is_in_call and not self.answers:
+            to, status = f"{to};tag={secrets.token_hex(4)}", 180
+        elif method == "INVITE" and not is_in_call:
             to, status = f"{to};tag={secrets.token_hex(4)}", 486 if self.call else 200
             self.call = self.call or Dialog(to, sender, "", call_id, 0, sequence, route=values("Record-Route", message))
         print(f"{time.strftime('%T')} {self.number} answers {method} with {status}", file=sys.stderr)
@@ -274,6 +286,11 @@ class Phone:
             response += self.ending(self.call, self.call.remote_direction)
             self.unacknowledged, self.repeat_at = (sequence, is_in_call, response), time.monotonic() + RETRY_SECONDS
             return response
+        if status == 180:
+            self.state, self.cancelled_response = "ringing", response.replace("180", "487", 1) + self.ending(None)
+        if (method, self.state) == ("CANCEL", "ringing"):
+            self.send(self.cancelled_response)
+            self.forget()
         if (method, status) == ("BYE", 200):
             self.forget()
         return response + self.ending(None)

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 
 use super::repair::Leg;
 
@@ -16,10 +16,16 @@ const ATTEMPTS: u32 = 4;
 const RESPONSE_WAIT: Duration = Duration::from_secs(1);
 /// The server may have repeated its INVITE with higher numbers, as for a password.
 const SEQUENCE_MARGIN: u32 = 10;
+/// The service's account can change a row, so root sends from no port that only root may use.
+const SERVER_PORT_MIN: u16 = 1024;
+const UDP_HEADER_BYTES: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bye {
     from: IpAddr,
+    /// The port to which the phone sends. A NAT router admits UDP only from there.
+    #[serde(default)]
+    server_port: Option<u16>,
     to: SocketAddr,
     is_tcp: bool,
     /// The request line and the headers, without the Via.
@@ -45,6 +51,11 @@ impl Bye {
         }
         Some(Self {
             from: leg.row.get("local_media_ip")?.parse().ok()?,
+            server_port: leg
+                .row
+                .get("sofia_profile_url")
+                .and_then(|url| url.split(';').next()?.rsplit(':').next()?.parse().ok())
+                .filter(|port| *port >= SERVER_PORT_MIN),
             to: dialog.destination()?,
             is_tcp: dialog.transport == "tcp",
             lines,
@@ -77,9 +88,53 @@ impl Bye {
             if socket.read_exact(&mut [0]).is_ok() {
                 return Ok(());
             }
+            if let Some(port) = self.server_port.filter(|_| !self.is_tcp) {
+                // Without the right to do this, the other attempts can still arrive.
+                let _ = self.repeat_from(port, request.as_bytes());
+            }
         }
         Err(io::ErrorKind::TimedOut.into())
     }
+
+    /// Sends the request from the server's port, which needs a raw socket while the server has it.
+    /// The response goes to the server, which ignores it.
+    fn repeat_from(&self, port: u16, request: &[u8]) -> io::Result<()> {
+        let packet = datagram(SocketAddr::new(self.from, port), self.to, request)
+            .ok_or(io::ErrorKind::InvalidInput)?;
+        let socket = Socket::new(
+            Domain::for_address(self.to),
+            Type::RAW.nonblocking(),
+            Some(Protocol::UDP),
+        )?;
+        socket.bind(&SocketAddr::new(self.from, 0).into())?;
+        socket
+            .send_to(&packet, &SocketAddr::new(self.to.ip(), 0).into())
+            .map(drop)
+    }
+}
+
+/// Puts a UDP header before `data`. The checksum has the same terms in IPv4 and IPv6.
+fn datagram(from: SocketAddr, to: SocketAddr, data: &[u8]) -> Option<Vec<u8>> {
+    let length = u16::try_from(UDP_HEADER_BYTES + data.len()).ok()?;
+    let octets = |at: SocketAddr| match at.ip() {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    };
+    let bytes = [&octets(from)[..], &octets(to), data].concat();
+    let words = bytes
+        .chunks(2)
+        .map(|pair| u16::from_be_bytes([pair[0], *pair.get(1).unwrap_or(&0)]));
+    let fields = [
+        nix::libc::IPPROTO_UDP as u16,
+        length,
+        from.port(),
+        to.port(),
+        length,
+    ];
+    let sum: u32 = words.chain(fields).map(u32::from).sum();
+    let checksum = !((sum % 0xffff) as u16);
+    let header = [from.port(), to.port(), length, checksum].map(u16::to_be_bytes);
+    Some([header.as_flattened(), data].concat())
 }
 
 #[cfg(test)]
@@ -90,6 +145,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_phone_that_admits_only_the_port_of_the_server_gets_the_request() {
+        if Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::UDP)).is_err() {
+            return repl_testing::report_skip("no raw sockets");
+        }
+        let stored = Bye::of(&recorded("held").legs[0]).unwrap();
+        assert_eq!(stored.server_port, Some(5060));
+        // A host may lack IPv6.
+        for server in ["127.0.0.1:0", "[::1]:0"]
+            .into_iter()
+            .flat_map(UdpSocket::bind)
+        {
+            let at = server.local_addr().unwrap();
+            let phone = UdpSocket::bind((at.ip(), 0)).unwrap();
+            phone.connect(at).unwrap();
+            phone.set_read_timeout(Some(RESPONSE_WAIT * 30)).unwrap();
+            let bye = Bye {
+                from: at.ip(),
+                server_port: Some(at.port()),
+                to: phone.local_addr().unwrap(),
+                ..stored.clone()
+            };
+            bye.send().unwrap_err();
+            let mut start = [0; 4];
+            phone.recv(&mut start).unwrap();
+            assert_eq!(&start, b"BYE ");
+        }
+    }
+
+    #[test]
     fn the_request_is_in_the_dialog_and_is_repeated_until_its_response() {
         let mut leg = recorded("proxies").legs.remove(0);
         let phone = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -97,6 +181,7 @@ mod tests {
         let to = phone.local_addr().unwrap();
         let bye = Bye {
             from: to.ip(),
+            server_port: None,
             to,
             ..Bye::of(&leg).unwrap()
         };
