@@ -116,7 +116,7 @@ pub(super) fn first(facts: &Facts, request: &Request) -> Plan {
     if facts.supervisor.is_in_use {
         steps
             .line("stop auto-failover and its service", Change::AwaitIdle)
-            .then([Change::StopSupervisor]);
+            .then([Change::HangUp, Change::StopSupervisor]);
     }
     steps.line(format!("make {me} Primary"), Change::Promote);
     for mount in &survey.mounts {
