@@ -28,7 +28,7 @@ boot_stock_site() {
 }
 
 # install_freeswitch HOST: does what the packages do. Then changes the two stock passwords, turns TLS
-# on, adds recorded extensions, and replaces the public STUN server, to which no route leads.
+# on, adds some extensions, and replaces the public STUN server, to which no route leads.
 install_freeswitch() {
     tar -cC "$FREESWITCH" --exclude include --exclude '*.a' etc usr | run "$1" "tar -xC / --keep-directory-symlink" || exit
     put "$1" /etc/freeswitch/dialplan/default -m644 "$here/freeswitch/00_ports.xml"
@@ -50,6 +50,14 @@ cat > dialplan/default/00_recorded.xml << 'XML'
   <condition field="destination_number" expression="^44(\d{4})$">
     <action application="record_session" data="$${recordings_dir}/$1.wav"/>
     <action application="transfer" data="$1"/>
+  </condition>
+</extension>
+<extension name="echo-without-answer">
+  <condition field="destination_number" expression="^46(\d{4})$">
+    <action application="set" data="continue_on_fail=true"/>
+    <action application="bridge" data="{originate_timeout=2}user/$1@$${domain}"/>
+    <action application="answer"/>
+    <action application="echo"/>
   </condition>
 </extension>
 <extension name="recorded-echo">

@@ -22,7 +22,7 @@ pub use account::{Account, Owner, Runner};
 pub use bundle::Bundle;
 pub use durability::{Durability, key_and_value};
 pub use places::{Places, Source};
-pub use profile::{Joins, Phone, PhoneProtocol, Pooled, Probe, Profile, Question};
+pub use profile::{FrontEnd, Joins, Phone, PhoneProtocol, Pooled, Probe, Profile, Question};
 pub use profiles::{asterisk, freeswitch};
 pub use ties::{Firewall, Licences, Ties};
 pub use unit::UnitName;
@@ -108,6 +108,13 @@ pub fn are_aliases(one: &str, other: &str) -> bool {
             names.any(|name| matches!(name, UnitName::Exact(own) if own == unit))
         })
     })
+}
+
+/// Whether `unit` is one of the [`FrontEnd::workers`] of a server among `units`.
+#[must_use]
+pub fn is_worker(unit: &str, units: &[String]) -> bool {
+    let mut front_ends = among(units).flat_map(|profile| &profile.front_end);
+    front_ends.any(|front_end| front_end.workers.contains(&unit))
 }
 
 /// Returns the unit of the server that can continue its calls after a failover.

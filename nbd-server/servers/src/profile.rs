@@ -19,6 +19,8 @@ pub struct Profile {
     pub is_database: bool,
     /// More units that move with the server, if they are installed.
     pub companions: Names,
+    /// A product that manages the server, and has no main unit of its own.
+    pub front_end: Option<FrontEnd>,
     /// Other units that would start the server. They are disabled, and do not count as servers.
     pub starters: Names,
     /// The names of processes that the unit may start through another program.
@@ -62,6 +64,7 @@ impl Profile {
         joins: Joins::IfInstalled,
         is_database: false,
         companions: &[],
+        front_end: None,
         starters: &[],
         processes: &[],
         account: None,
@@ -105,6 +108,17 @@ impl Profile {
     pub fn can_recover_calls(&self) -> bool {
         self.phone.iter().any(|phone| phone.can_recover_calls)
     }
+}
+
+/// The parts of a product that move with the server which it manages.
+#[derive(Debug)]
+pub struct FrontEnd {
+    /// The product's settings. Without this file, the other fields do not count.
+    pub config: &'static str,
+    /// The units that read that file and use the database. Those in use start after the server.
+    pub workers: Names,
+    /// The directories in which the product stores uploads.
+    pub directories: Names,
 }
 
 /// When an installed server becomes a part of a new service.

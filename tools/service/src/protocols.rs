@@ -29,11 +29,11 @@ pub fn default_probe(phone: &Phone, ip: IpAddr) -> String {
 
 /// A lasting connection to a phone server, which is opened when it is first needed.
 pub(crate) trait CallConsole {
-    /// Returns the output of [`Phone::count_command`], or `None` if the server's client has to ask.
+    /// Returns the server's answer about its calls, or `None` if [`Phone::count_command`] has to ask.
     /// `may_permit_stop` is true for a count on which a stop of the service depends.
     fn show_calls(&mut self, may_permit_stop: bool) -> Option<String>;
 
-    /// Returns the number of calls in that output, including those that still ring.
+    /// Returns the number of calls in either output, including those that still ring.
     fn count_in(&self, output: &str) -> Option<u32>;
 }
 

@@ -1,8 +1,8 @@
 //! FreeSWITCH. Source: `debian/freeswitch-systemd.freeswitch.service` of signalwire/freeswitch.
 
 use crate::{
-    Account, Owner, Phone, PhoneProtocol, Pooled, Profile, Program, Runner, Ties, UnitName,
-    VersionRule,
+    Account, FrontEnd, Owner, Phone, PhoneProtocol, Pooled, Profile, Program, Runner, Ties,
+    UnitName, VersionRule,
 };
 
 /// The server's unit.
@@ -11,18 +11,36 @@ pub const UNIT: &str = "freeswitch.service";
 pub const SETTINGS_DIR: &str = "/etc/freeswitch";
 /// The directory of the SQLite files.
 pub const DATABASE_DIR: &str = "/var/lib/freeswitch/db";
-/// The console's command that counts the calls.
+/// The console's command that counts the calls. Each phone that rings counts as one more.
 pub const COUNT_COMMAND: &str = "show calls count";
 /// FusionPBX's settings. Source: `debian/resources/fusionpbx` of fusionpbx/fusionpbx-install.sh.
 pub const FUSIONPBX_CONFIG: &str = "/etc/fusionpbx/config.conf";
 /// The directory from which FusionPBX serves gateways, ACLs, passwords and the dial plan.
 pub const FUSIONPBX_CACHE: &str = "/var/cache/fusionpbx";
+/// The directory to which FusionPBX uploads hold music.
+pub const MUSIC_DIR: &str = "/usr/share/freeswitch/sounds/music";
 
 const STATE_DIR: &str = "/var/lib/freeswitch";
 
 pub(super) const FREESWITCH: Profile = Profile {
     name: "FreeSWITCH",
     units: &[UnitName::Exact(UNIT)],
+    // Source: the folders `resources/service/debian` of fusionpbx/fusionpbx 5.5.
+    front_end: Some(FrontEnd {
+        config: FUSIONPBX_CONFIG,
+        workers: &[
+            // The last three workers connect to this one, and it does not report when it is ready.
+            "websockets.service",
+            "event_guard.service",
+            "xml_cdr.service",
+            "email_queue.service",
+            "fax_queue.service",
+            "system_status.service",
+            "active_calls.service",
+            "active_conferences.service",
+        ],
+        directories: &[MUSIC_DIR],
+    }),
     account: Some(Account {
         name: "freeswitch",
         has_jobs: true,

@@ -15,7 +15,7 @@ use repl_service::protocols::freeswitch::loaded::Loaded;
 use repl_service::protocols::freeswitch::settings::{Purpose, Settings};
 use repl_service::protocols::freeswitch::store::{self, Store};
 use repl_service::protocols::freeswitch::{
-    DATABASE_DIR, SETTINGS_DIR, UNIT, fusionpbx, is_part_of,
+    DATABASE_DIR, SETTINGS_DIR, UNIT, fusionpbx, host_name, is_part_of,
 };
 use repl_service::required_settings::{RECOVERY_KEYS, keys_obstacle};
 
@@ -78,11 +78,7 @@ pub(super) fn check_host(job: &Job<'_>) -> Result<Option<String>, Failure> {
 /// Returns the settings in `dir`, with the lines that let the server run on any host.
 fn movable(job: &Job<'_>, dir: &Path) -> Result<Settings, String> {
     let mut settings = Settings::read(dir)?;
-    let host = nix::unistd::gethostname().unwrap_or_default();
-    let host = host
-        .to_string_lossy()
-        .replace(|c: char| !c.is_ascii_graphic() || "\"&<".contains(c), "");
-    settings.keep_identity(&host, Loaded::read().domain())?;
+    settings.keep_identity(&host_name(), Loaded::read().domain())?;
     settings.listen_on(&addresses(job))?;
     Ok(settings)
 }

@@ -1,7 +1,7 @@
 //! Finds the servers of this host that a new service gets. An existing `[service]` gains none.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::full_unit_name;
 use repl_base::Failure;
@@ -32,7 +32,7 @@ pub(super) struct Installed {
     offered: Vec<(&'static str, String)>,
 }
 
-/// The questions to systemd.
+/// The questions to systemd and the file system.
 trait Host {
     /// Returns the installed units that match a name or a pattern.
     fn find(&self, pattern: &str) -> Result<Vec<String>, Failure>;
@@ -40,6 +40,7 @@ trait Host {
     fn real_name(&self, unit: &str) -> Result<String, Failure>;
     fn server_of(&self, unit: &str) -> Result<Option<&'static Profile>, Failure>;
     fn is_in_use(&self, unit: &str) -> Result<bool, Failure>;
+    fn has_file(&self, path: &str) -> bool;
 }
 
 struct ThisHost;
@@ -63,6 +64,10 @@ impl Host for ThisHost {
         // `is-active` has no exit code of its own for a systemd that does not answer.
         let state = systemd::ask(&["show", "-p", "ActiveState", "--value"], unit)?;
         Ok(state.trim() == "active" || units::is_in_use(unit))
+    }
+
+    fn has_file(&self, path: &str) -> bool {
+        Path::new(path).exists()
     }
 }
 
@@ -105,7 +110,17 @@ impl Installed {
                 for unit in profile.companions {
                     units.extend(host.find(unit)?);
                 }
-                let directories = profile.directories.iter().map(PathBuf::from).collect();
+                let mut directories = Vec::from_iter(profile.directories.iter().map(PathBuf::from));
+                if let Some(front_end) = &profile.front_end
+                    && host.has_file(front_end.config)
+                {
+                    for worker in front_end.workers {
+                        if host.is_in_use(worker)? {
+                            units.extend(host.find(worker)?);
+                        }
+                    }
+                    directories.extend(front_end.directories.iter().map(PathBuf::from));
+                }
                 found.systems.push(System {
                     profile,
                     units,
@@ -172,6 +187,7 @@ mod tests {
     use super::*;
 
     /// Has a word for each unit: `NAME`, `ALIAS>NAME` or `NAME:PROGRAM`. An unused one ends with `!`.
+    /// A path stands for a file.
     struct Units(&'static str);
 
     impl Units {
@@ -215,6 +231,10 @@ mod tests {
         fn is_in_use(&self, unit: &str) -> Result<bool, Failure> {
             Ok(self.after(unit, '!').is_none())
         }
+
+        fn has_file(&self, path: &str) -> bool {
+            self.0.contains(path)
+        }
     }
 
     fn recognise(installed: &'static str, named: &[&str]) -> Installed {
@@ -240,6 +260,11 @@ mod tests {
                 "postgresql@15-main freeswitch",
             ),
             ("freeswitch postgresql", "postgresql freeswitch"),
+            ("freeswitch websockets", "freeswitch"),
+            (
+                "websockets fax_queue! xml_cdr freeswitch /etc/fusionpbx/config.conf",
+                "freeswitch websockets xml_cdr",
+            ),
             ("asterisk mysql:mariadbd", "mysql asterisk"),
             ("mariadb mysql>mariadb mysqld>mariadb", "mariadb"),
             ("asterisk mysqld:mysqld mysql>mysqld", "mysqld asterisk"),

@@ -63,7 +63,18 @@ fn omit(installed: &mut Installed, names: &[String]) -> Result<(), Failure> {
             )));
         }
     }
-    installed.systems.retain(|system| !system.units.is_empty());
+    // Workers are of no use without their server.
+    installed.systems.retain(|system| {
+        let workers = system
+            .profile
+            .front_end
+            .as_ref()
+            .map_or(&[][..], |own| own.workers);
+        system
+            .units
+            .iter()
+            .any(|unit| !workers.contains(&unit.as_str()))
+    });
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 mod bye;
 pub mod console;
+mod count;
 mod dialog;
 pub mod fusionpbx;
 pub mod loaded;
@@ -15,7 +16,6 @@ pub(super) mod update;
 mod xml;
 
 use nbd_server::internal::config::Declared;
-use servers::freeswitch::COUNT_COMMAND;
 pub use servers::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT};
 
 use super::{CallConsole, total};
@@ -24,12 +24,19 @@ pub fn is_part_of(service: &Declared) -> bool {
     service.units.iter().any(|unit| unit == UNIT)
 }
 
+/// Returns this host's name, without the characters that XML or SQL would have to escape.
+pub fn host_name() -> String {
+    let name = nix::unistd::gethostname().unwrap_or_default();
+    name.to_string_lossy()
+        .replace(|c: char| !c.is_ascii_graphic() || "\"'&<".contains(c), "")
+}
+
 impl CallConsole for console::Console {
     fn show_calls(&mut self, _: bool) -> Option<String> {
-        self.ask(COUNT_COMMAND).ok()
+        self.ask(count::LIST_COMMAND).ok()
     }
 
     fn count_in(&self, output: &str) -> Option<u32> {
-        total(output, " total")
+        count::calls_in(output).or_else(|| total(output, " total"))
     }
 }

@@ -74,7 +74,7 @@ pub fn install(config: &Config, node: &Node) -> Result<(), String> {
         let instance = file.file_stem().unwrap_or_default().display();
         texts.push((
             format!("replicator-failover@{instance}.service"),
-            SUPERVISOR_DROP_IN.to_owned(),
+            supervisor_drop_in(units),
         ));
     } else {
         filter::remove_all(&node.run_dir);
@@ -96,6 +96,16 @@ pub fn install(config: &Config, node: &Node) -> Result<(), String> {
         Ok(true) => units::reload(),
         Ok(false) => Ok(()),
         Err(error) => Err(format!("cannot write to {UNITS_DIR}: {error}")),
+    }
+}
+
+/// The reference to the workers keeps them loaded on a standby. systemd would otherwise load all
+/// earlier units anew for each question about one, which delays a failover.
+fn supervisor_drop_in(units: &[String]) -> String {
+    let workers = units.iter().filter(|unit| servers::is_worker(unit, units));
+    match Vec::from_iter(workers.cloned()).join(" ").as_str() {
+        "" => SUPERVISOR_DROP_IN.to_owned(),
+        workers => format!("{SUPERVISOR_DROP_IN}[Unit]\nBefore={workers}\n"),
     }
 }
 
@@ -130,7 +140,9 @@ fn drop_ins(units: &[String], command: [&Path; 3], are_listed: bool) -> Vec<(Str
 
 /// `earlier` has the units that start first, if the config lists this one.
 fn drop_in(unit: &str, earlier: Option<&[String]>, command: [&Path; 3]) -> String {
-    let line = condition(unit, command, FAIL);
+    // An upgrade enables a worker again, and it repeats a failed start without a pause.
+    let is_worker = servers::is_worker(unit, earlier.unwrap_or_default());
+    let line = condition(unit, command, if is_worker { SKIP } else { FAIL });
     let only_filter = |setting| {
         format!(
             "# Written by replctl auto-failover. The unit gets the service's packet filter.\n\

@@ -1,21 +1,41 @@
 //! Checks a FreeSWITCH that gets its SIP settings from FusionPBX's database. The lines that `protect`
 //! adds to the files have no effect there, so the running server is asked.
 
+mod database;
+
 use std::path::Path;
 
 use nbd_server::internal::config::Declared;
-use repl_base::system::paths::settings_text;
-use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG};
+use repl_base::system::paths::{real, settings_text};
+use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG, MUSIC_DIR};
 
 use super::console::Console;
 use super::loaded::{Loaded, is_true};
 use super::xml::{self, Tag};
+use crate::files::class::is_below;
+use crate::systems::roots;
 
 const STAY: &str =
     "set auto-restart to false in FusionPBX's Sofia Global Settings, and flush its cache";
 
+pub(crate) fn is_installed() -> bool {
+    Path::new(FUSIONPBX_CONFIG).exists()
+}
+
 fn is_part_of(service: &Declared) -> bool {
-    super::is_part_of(service) && Path::new(FUSIONPBX_CONFIG).exists()
+    super::is_part_of(service) && is_installed()
+}
+
+/// Returns a value in the text of FusionPBX's config.
+fn value<'a>(config: &'a str, key: &str) -> Option<&'a str> {
+    let mut pairs = config.lines().filter_map(|line| line.split_once('='));
+    Some(
+        pairs
+            .rfind(|(name, _)| name.trim() == key)?
+            .1
+            .trim()
+            .trim_matches('"'),
+    )
 }
 
 /// Returns each fault with its remedy.
@@ -23,9 +43,15 @@ pub fn faults(service: &Declared) -> Vec<String> {
     if !is_part_of(service) {
         return Vec::new();
     }
-    let mut found = Vec::from_iter(other_cache(&settings_text(FUSIONPBX_CONFIG)));
-    match Console::default().sip_settings() {
-        Ok(loaded) => {
+    let (config, mut console) = (settings_text(FUSIONPBX_CONFIG), Console::default());
+    let mut found = Vec::from_iter(other_cache(&config));
+    let music = real(MUSIC_DIR.as_ref());
+    found.extend(local_music(service, &music).filter(|_| music.is_dir()));
+    found.extend(database::faults(&config, service));
+    let mut ask = || Ok::<_, String>((console.sip_settings()?, console.ask("switchname")?));
+    match ask() {
+        Ok((loaded, name)) => {
+            found.extend(other_name(name.trim(), &super::host_name()));
             found.extend(follows_address(&loaded).then(|| {
                 format!(
                     "FreeSWITCH can end all calls when its address is away for a moment: {STAY}. \
@@ -39,6 +65,29 @@ pub fn faults(service: &Declared) -> Vec<String> {
         )),
     }
     found
+}
+
+fn other_name(name: &str, host: &str) -> Option<String> {
+    (name != host).then(|| {
+        format!(
+            "FusionPBX cannot pick up calls, because FreeSWITCH's switchname is {name:?} on {host}: \
+             remove any switchname of your own from switch.conf.xml, and run systemctl restart \
+             freeswitch at a moment without calls"
+        )
+    })
+}
+
+fn local_music(service: &Declared, dir: &Path) -> Option<String> {
+    (!is_below(
+        dir,
+        roots(service).chain(&service.local).chain(&service.carry),
+    ))
+    .then(|| {
+        format!(
+            "hold music that FusionPBX uploads stays on one host: add {dir:?} to directories under \
+             [service], and run replctl adjust --all, which restarts the service"
+        )
+    })
 }
 
 /// Describes why the server would store no calls.
@@ -74,12 +123,8 @@ fn follows_address(loaded: &Loaded) -> bool {
 /// Describes a cache that no start empties. The web server's account may be able to change the
 /// config, so root deletes nothing at a place that it names.
 fn other_cache(config: &str) -> Option<String> {
-    let value = |key: &str| {
-        let mut pairs = config.lines().filter_map(|line| line.split_once('='));
-        Some(pairs.rfind(|(name, _)| name.trim() == key)?.1.trim())
-    };
-    let is_usual = value("cache.method") == Some("file")
-        && value("cache.location").map(Path::new) == Some(Path::new(FUSIONPBX_CACHE));
+    let is_usual = value(config, "cache.method") == Some("file")
+        && value(config, "cache.location").map(Path::new) == Some(Path::new(FUSIONPBX_CACHE));
     (!is_usual).then(|| {
         format!(
             "after a failover, FusionPBX would serve old settings from that host's cache: in \

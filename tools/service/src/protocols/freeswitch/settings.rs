@@ -25,7 +25,7 @@ const INDENT: &str = "    ";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// The server keeps the names under which it has stored registrations and voicemail.
+    /// The names under which the server has stored registrations and voicemail.
     Identity,
     /// The server stays on the virtual address.
     Address,
@@ -206,7 +206,7 @@ impl Settings {
         }
     }
 
-    /// Fixes the two names that would otherwise follow the host and its address.
+    /// Records the two names that would otherwise change with the host and its address.
     pub fn keep_identity(&mut self, host: &str, domain: Option<Ipv4Addr>) -> Result<(), String> {
         if !self.core_has("switchname")? {
             self.set_in_core(Purpose::Identity, ("switchname", host))?;
@@ -216,6 +216,27 @@ impl Settings {
             Some(domain) => vars.set_variable(Purpose::Identity, "domain", &domain.to_string()),
             None => Ok(()),
         }
+    }
+
+    /// Gives the `switchname` of [`Self::keep_identity`] a new value. Returns whether the server now
+    /// has the name `host`, which it lacks if the admin has chosen another one.
+    pub(crate) fn rename(&mut self, host: &str) -> Result<bool, String> {
+        let core = self.file(CORE)?;
+        if let Some((line, old)) = core.added(Purpose::Identity).pop() {
+            let new = format!(r#"<param name="switchname" value="{host}"/>"#);
+            let renamed = core.text[line.clone()].replace(old, &new);
+            core.text.replace_range(line, &renamed);
+        }
+        Ok(xml::param(&xml::tags(&core.text), "switchname").is_none_or(|name| name == host))
+    }
+
+    /// Whether the core or a profile keeps its rows outside the default SQLite files.
+    pub(crate) fn has_other_database(&self) -> bool {
+        self.files.iter().any(|file| {
+            let tags = xml::tags(&file.text);
+            let mut names = ["core-db-dsn", "core-db-name", "odbc-dsn", "dbname"].into_iter();
+            names.any(|name| xml::param(&tags, name).is_some())
+        })
     }
 
     /// Binds the profiles to the first of the `addresses` in each family, unless they have another one

@@ -4,6 +4,8 @@
 //! its connections. So [`COPY`] makes it repeat each change of its table `recovery` in `calls.db`,
 //! with a journal and syncs. Before a start, `Store::load` takes the rows from there.
 
+mod owner;
+
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;

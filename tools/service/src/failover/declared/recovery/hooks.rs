@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use repl_base::system::programs::within;
+use repl_base::system::programs::{is_in_path, within};
 use repl_base::system::{step, systemd};
 
 use super::Brief;
 use super::follow::Start;
 use crate::failover::{Clock, Moment, say};
-use crate::protocols::freeswitch::SETTINGS_DIR;
 use crate::protocols::freeswitch::console::Console;
 use crate::protocols::freeswitch::returns::Attempt;
 use crate::protocols::freeswitch::settings::{self, Purpose, Settings};
-use crate::protocols::freeswitch::store::{Store, UNUSED};
+use crate::protocols::freeswitch::store::{self, Store, UNUSED};
+use crate::protocols::freeswitch::{SETTINGS_DIR, fusionpbx, host_name};
 use repl_base::system::systemd::quoted;
 
 /// The environment variable with the hook's name. The argument is `run_dir`. Drop-ins outlive an
@@ -49,7 +49,11 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     let hook = std::env::var(HOOK).ok()?;
     let run_dir = PathBuf::from(std::env::args_os().nth(1)?);
     let results = match (hook.as_str(), Brief::load(&run_dir)) {
-        ("prepare", Some(brief)) => vec![update_settings(&brief), prepare_store(&brief, &run_dir)],
+        ("prepare", Some(brief)) => vec![
+            update_settings(&brief),
+            prepare_store(&brief, &run_dir),
+            take_host_name(),
+        ],
         ("recover", Some(brief)) => vec![recover(&brief, &run_dir)],
         ("leave", Some(brief)) => vec![leave(&brief)],
         ("ended", Some(_)) => vec![forget_ended_calls()],
@@ -70,6 +74,19 @@ fn update_settings(brief: &Brief) -> Result<(), String> {
     }
     let stored = brief.recovers_calls.then(|| settings.store_calls());
     settings.save().and(stored.unwrap_or(Ok(())))
+}
+
+/// Makes `switchname` this host's name, because scripts take a call with another name for one on
+/// another server. Each start repeats both steps, so a power cut between them does no harm.
+fn take_host_name() -> Result<(), String> {
+    let (mut settings, host) = (Settings::read(SETTINGS_DIR.as_ref())?, host_name());
+    // Rows that keep the old name get no NAT pings. Only FusionPBX loses more by that name.
+    let reaches_rows = is_in_path(store::PROGRAM) && !settings.has_other_database();
+    if (reaches_rows || fusionpbx::is_installed()) && settings.rename(&host)? {
+        settings.save()?;
+        Store::installed().hand_over(&host)?;
+    }
+    Ok(())
 }
 
 fn prepare_store(brief: &Brief, run_dir: &Path) -> Result<(), String> {

@@ -52,6 +52,8 @@ fn each_line_is_added_once_and_leaves_no_trace_however_the_files_were_saved() {
         let dir = site(save);
         protect(dir.path(), "192.0.2.99").unwrap();
         let mut settings = protect(dir.path(), "192.0.2.10").unwrap();
+        assert_eq!(settings.rename("pbx-b"), Ok(true));
+        assert!(!settings.has_other_database());
         let vars = xml::tags(&settings.files[0].text);
         assert_eq!(
             Vec::from_iter(vars.iter().filter_map(|tag| tag.attribute("data"))).join(" "),
@@ -59,7 +61,7 @@ fn each_line_is_added_once_and_leaves_no_trace_however_the_files_were_saved() {
              domain=192.0.2.11 domain_name=$${domain}"
         );
         for (index, name, value) in [
-            (1, "switchname", "pbx-a"),
+            (1, "switchname", "pbx-b"),
             (1, store::COPY[0].0, store::COPY[0].1),
             (2, "auto-restart", "false"),
             (3, "track-calls", "true"),
@@ -94,11 +96,9 @@ fn the_names_that_an_operator_has_chosen_stay() {
         let named = text.replace("\t</s", "<param name='switchname' value='own'/></s");
         named.replace("=$${local_ip_v4}", "=pbx.example.com").into()
     });
-    assert!(
-        !protect(dir.path(), "192.0.2.10")
-            .unwrap()
-            .has(Purpose::Identity)
-    );
+    let mut settings = protect(dir.path(), "192.0.2.10").unwrap();
+    assert_eq!(settings.rename("pbx-b"), Ok(false));
+    assert!(!settings.has(Purpose::Identity));
 }
 
 #[test]
@@ -115,6 +115,7 @@ fn a_refusal_names_its_cause() {
     let wide = site(|text| text.encode_utf16().flat_map(u16::to_le_bytes).collect());
     assert!(refusal(wide).contains("UTF-16"));
     let remote = site(|text| text.replace("<!-- <param", "<param").into());
+    assert!(Settings::read(remote.path()).unwrap().has_other_database());
     assert!(refusal(remote).contains("remove core-db-dsn"));
     assert!(refusal(tempfile::tempdir().unwrap()).contains("is missing"));
 }

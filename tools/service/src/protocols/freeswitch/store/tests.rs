@@ -99,3 +99,33 @@ fn the_store_follows_the_server_and_outlives_its_database() {
     store.discard().unwrap();
     assert_eq!(loaded(), "");
 }
+
+#[test]
+fn a_new_host_gets_the_registrations_but_no_table_of_the_admin() {
+    if !programs::is_in_path(PROGRAM) {
+        return repl_testing::report_skip(&programs::missing(PROGRAM));
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o777)).unwrap();
+    let store = Store {
+        dir: dir.path().into(),
+    };
+    for (file, table, row) in [
+        (CORE, "own", "a|a|a"),
+        (CORE, "registrations", "a|b|b"),
+        ("sofia_reg_internal.db", "sip_registrations", "a|b|b"),
+        ("own.db", "sip_servers", "a|a|a"),
+    ] {
+        let create =
+            format!("CREATE TABLE {table} AS SELECT 'a' user, 'a' hostname, 'a' orig_hostname");
+        store.run(file, &create).unwrap();
+        store.hand_over("b").unwrap();
+        assert_eq!(
+            store
+                .run(file, &format!("SELECT * FROM {table}"))
+                .unwrap()
+                .trim(),
+            row
+        );
+    }
+}
