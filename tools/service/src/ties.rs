@@ -15,6 +15,7 @@ use nbd_server::internal::config::Declared;
 use repl_base::system::{step, systemd};
 
 use crate::failover::containers;
+use crate::failover::watchers::clients;
 use crate::protocols::freeswitch::fusionpbx;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -50,6 +51,7 @@ pub fn faults(
     found.extend(databases::faults(service));
     let shown = systemd::show("Id,ExecStartPre", &service.units, ANSWER_TIMEOUT, &|| false);
     found.extend(shown.unwrap_or_default().split("\n\n").filter_map(sleep_in));
+    found.extend(clients::faults(service));
     if data == Data::Current {
         found.extend(firewall::fault(config, spares, service));
         found.extend(fusionpbx::faults(service));

@@ -4,6 +4,7 @@
 //! see no more wrong passwords. A start of the service waits only for [`prepare`].
 
 mod caches;
+pub(crate) mod clients;
 mod incron;
 mod others;
 
