@@ -62,6 +62,17 @@ pub struct Cause {
     urgency: Urgency,
     #[serde(skip)]
     harm: Harm,
+    #[serde(skip)]
+    quote: Option<Quote>,
+}
+
+/// A text about a node that a cause includes, so that a screen need not repeat it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Quote {
+    /// The node's own reason for its health.
+    Reason,
+    /// The error of the query that this node has not answered.
+    Silence(String),
 }
 
 /// The order of the causes.
@@ -98,6 +109,7 @@ impl Cause {
             advice: Vec::new(),
             urgency,
             harm: Harm::HostFault,
+            quote: None,
         }
     }
 
@@ -111,6 +123,7 @@ impl Cause {
             advice: finding.advice.iter().cloned().chain(remedy).collect(),
             urgency,
             harm,
+            quote: None,
         }
     }
 
@@ -118,6 +131,25 @@ impl Cause {
     #[must_use]
     pub fn fails_drill(&self) -> bool {
         self.harm.answers().drill == Answer::Refuses
+    }
+
+    fn quoting(self, quote: Quote) -> Self {
+        let quote = Some(quote);
+        Self { quote, ..self }
+    }
+
+    /// Whether the text includes the reason that `node` gives for its health.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn quotes_reason_of(&self, node: &str) -> bool {
+        self.quote == Some(Quote::Reason) && self.node.as_deref() == Some(node)
+    }
+
+    /// Whether the text includes the error of the query to `node`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn quotes_silence_of(&self, node: &str) -> bool {
+        matches!(&self.quote, Some(Quote::Silence(name)) if name == node)
     }
 
     fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {

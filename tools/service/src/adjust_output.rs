@@ -50,6 +50,14 @@ impl<'a> Line<'a> {
     }
 }
 
+/// Returns the changes outside `[service]` that the output of a dry run announces.
+pub(crate) fn changes_beside_service(output: &str) -> impl Iterator<Item = &str> {
+    let lines = output
+        .lines()
+        .filter(|line| Line::of(line) != Line::ChangesService);
+    lines.filter_map(|line| line.strip_prefix("would change: "))
+}
+
 /// Whether a line reports that the host lacks `file`.
 pub(crate) fn lacks_file(text: &str, file: &Path) -> bool {
     text.contains(&format!("{} does not exist", file.display()))
@@ -59,6 +67,12 @@ pub(crate) fn lacks_file(text: &str, file: &Path) -> bool {
 mod tests {
     use super::*;
     use crate::outdated::Remedy;
+
+    #[test]
+    fn only_announced_changes_outside_the_service_are_listed() {
+        let output = "would change: [service]\nwould change: ack\nleft to do: wait\n";
+        assert_eq!(Vec::from_iter(changes_beside_service(output)), ["ack"]);
+    }
 
     #[test]
     fn the_messages_of_this_version_are_recognised() {

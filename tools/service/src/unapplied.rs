@@ -13,7 +13,7 @@ use repl_base::Failure;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::adjust_output::Line;
+use crate::adjust_output::{Line, changes_beside_service};
 
 const PREVIEW_TIMEOUT_MS: u64 = 30_000;
 
@@ -21,7 +21,16 @@ const PREVIEW_TIMEOUT_MS: u64 = 30_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unapplied(pub Vec<String>);
 
-impl Unapplied {
+/// The edits that a reload would apply.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Pending {
+    pub keys: Unapplied,
+    /// The changes outside `[service]`, in the words of `repld`.
+    pub effects: Vec<String>,
+}
+
+impl Pending {
     /// Fails if `repld` does not answer, or would refuse its file. Finds no key if `/proc` does not
     /// show the config of `repld`, as in another container.
     pub fn observe(node: &Node) -> Result<Self, Failure> {
@@ -45,7 +54,24 @@ impl Unapplied {
             let runs = running::published_text(pid, &node.name)?;
             Some(differing(&runs.parse().ok()?, &file.parse().ok()?))
         });
-        Ok(Self(keys.unwrap_or_default()))
+        Ok(Self {
+            keys: Unapplied(keys.unwrap_or_default()),
+            effects: changes_beside_service(&text).map(str::to_owned).collect(),
+        })
+    }
+}
+
+impl Unapplied {
+    /// Returns only the keys of the pending edits.
+    pub fn observe(node: &Node) -> Result<Self, Failure> {
+        Pending::observe(node).map(|pending| pending.keys)
+    }
+
+    /// Whether a key of `table` other than `key` is edited.
+    #[doc(hidden)]
+    pub fn has_other_in(&self, table: &str, key: &str) -> bool {
+        let mut pairs = self.0.iter().filter_map(|own| own.split_once('.'));
+        pairs.any(|(outer, inner)| outer == table && inner != key)
     }
 
     /// Fails with the keys that are outside `table`.
@@ -89,6 +115,16 @@ mod tests {
     fn check(new: &str) -> Result<(), Failure> {
         let old = "a = 1\nundo.size = 2\nbackup.keep = 3".parse().unwrap();
         Unapplied(differing(&old, &new.parse().unwrap())).require_only("backup")
+    }
+
+    #[test]
+    fn another_key_counts_only_in_the_same_table() {
+        for (key, is_other) in [("a.own", false), ("a.x.y", true), ("b.x", false)] {
+            assert_eq!(
+                Unapplied(vec![key.into()]).has_other_in("a", "own"),
+                is_other
+            );
+        }
     }
 
     #[test]

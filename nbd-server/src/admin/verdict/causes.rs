@@ -13,7 +13,7 @@ use replicator::internal::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
-use super::{Cause, Urgency, interruption, outage, pacemaker};
+use super::{Cause, Quote, Urgency, interruption, outage, pacemaker};
 use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
 use crate::admin::{
@@ -167,7 +167,9 @@ fn has_one_copy(cluster: &ClusterView<'_>, primary: &str) -> bool {
 /// A fault of which only the node's text is known.
 fn in_own_words(node: &Node, reason: &str) -> Cause {
     let text = format!("{} reports: {reason}", node.name);
-    Cause::new(Code::NodeFault, Some(&node.name), Urgency::Fault, text).with([repairs::log(node)])
+    Cause::new(Code::NodeFault, Some(&node.name), Urgency::Fault, text)
+        .quoting(Quote::Reason)
+        .with([repairs::log(node)])
 }
 
 fn of_findings(cluster: &ClusterView<'_>, report: &Report) -> Vec<Cause> {
@@ -214,7 +216,11 @@ fn of_state(
 ) -> Option<Cause> {
     let (config, name) = (cluster.config, node.name.as_str());
     let text = format!("{name}: {}", report.state_headline());
-    let cause = |code, urgency| Cause::new(code, Some(name), urgency, &text);
+    let is_whole = report.state_headline() == report.state_reason();
+    let cause = |code, urgency| Cause {
+        quote: is_whole.then_some(Quote::Reason),
+        ..Cause::new(code, Some(name), urgency, &text)
+    };
     let manual = |text| Advice::manual(name, text);
     Some(match ailment(report)? {
         Ailment::Failed | Ailment::DisksHang

@@ -12,24 +12,43 @@ const NO_PRIMARY: &str =
 const NOT_PROMOTED: &str =
     "nobody serves: Pacemaker has promoted no node; replctl status --all says why";
 
+/// One part of a node's notice, apart from its findings.
+enum Notice<'a> {
+    NoPrimary,
+    Other(&'a str),
+}
+
+impl<'a> Notice<'a> {
+    /// Splits the text of any version. Only this function reads its words.
+    fn all_in(text: &'a str) -> Vec<Self> {
+        let other = |part: &'a str| Self::Other(part.trim_matches([';', ' ']));
+        match text.split_once(NO_PRIMARY) {
+            Some((before, after)) => vec![other(before), Self::NoPrimary, other(after)],
+            None => vec![Self::Other(text)],
+        }
+    }
+}
+
 impl Report {
     /// The parts of the notice on which the verdict, with these `causes`, has not decided.
     #[doc(hidden)]
     #[must_use]
     pub fn notices_beside(&self, causes: &[Cause]) -> Vec<String> {
-        let mut whole = self.without_findings(&self.notice);
+        let whole = self.without_findings(&self.notice);
         let is_managed = self
             .facts
             .as_ref()
             .is_some_and(|facts| facts.get(&PACEMAKER) == Ok(true));
         let has_cause = causes.iter().any(|cause| cause.is(Code::NoPrimary));
-        if is_managed && !has_cause {
-            whole = whole.replace(NO_PRIMARY, NOT_PROMOTED);
-        }
-        let own = whole
-            .strip_prefix(NO_PRIMARY)
-            .filter(|_| has_cause)
-            .map_or(whole.as_str(), |rest| rest.trim_start_matches("; "));
+        let parts = Notice::all_in(&whole)
+            .into_iter()
+            .map(|notice| match notice {
+                Notice::NoPrimary if has_cause => "",
+                Notice::NoPrimary if is_managed => NOT_PROMOTED,
+                Notice::NoPrimary => NO_PRIMARY,
+                Notice::Other(text) => text,
+            });
+        let own = Vec::from_iter(parts.filter(|text| !text.is_empty())).join("; ");
         // A missing `auto-failover` is a cause wherever its start is the right advice.
         let is_decided = |code| {
             code == Code::NoAutoFailover
@@ -38,7 +57,12 @@ impl Report {
         let findings = self.findings.iter().filter(|finding| {
             finding.severity == Severity::Notice && !finding.code().is_some_and(is_decided)
         });
-        std::iter::once(own.to_owned())
+        // The Primary repeats some causes as its own findings.
+        let findings = findings.filter(|own| {
+            let is_same = |cause: &Cause| (&cause.code, &cause.text) == (&own.code, &own.text);
+            !causes.iter().any(is_same)
+        });
+        std::iter::once(own)
             .chain(findings.map(Finding::to_string))
             .filter(|text| !text.is_empty())
             .collect()

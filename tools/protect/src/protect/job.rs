@@ -289,21 +289,12 @@ impl<'a> Job<'a> {
 
     /// Makes `repld` read the section. Its notice is about steps that this command takes itself.
     pub(super) fn reload_repld(&self) -> Result<(), Failure> {
-        self.adjust(false).map(drop)
-    }
-
-    /// Returns the notice of `repld` about a reload of the file as it is now.
-    pub(super) fn preview_reload(&self) -> Result<String, Failure> {
-        self.adjust(true)
-    }
-
-    fn adjust(&self, dry_run: bool) -> Result<String, Failure> {
         match Client::connect_to(self.node)?.request(&Request::Adjust {
-            dry_run,
+            dry_run: false,
             timeout_ms: ADJUST_TIMEOUT_MS,
             discard_points: undo_file::is_removed(self),
         })? {
-            Response::Done { notice } => Ok(notice.unwrap_or_default()),
+            Response::Done { .. } => Ok(()),
             other => Err(Failure::of(other)),
         }
     }

@@ -3,12 +3,11 @@
 
 use nbd_server::admin::client::report_of;
 use nbd_server::config::Config;
-use nbd_server::internal::config::Declared;
 use nbd_server::internal::protection::read_parts;
-use nbd_server::running;
 use repl_base::Failure;
 use repl_base::system::paths::real;
 use repl_base::ui::when::Clock;
+use repl_service::unapplied::Pending;
 use sha2::{Digest, Sha256};
 
 use super::facts::{Reload, Survey};
@@ -32,34 +31,22 @@ pub(super) fn survey(job: &Job<'_>, edit: Edit) -> Result<Survey, Failure> {
     }
     parts.section.clone_from(&job.record.section);
     let loses_points = loses_points(job, &Config::parse(&job.config.file, &parts.text())?);
-    let (preview, writes, is_own_loss) = match edit {
+    let (pending, writes, is_own_loss) = match edit {
         // The units of an unfinished run must come back without `repld`.
         Edit::Removal => (
-            job.preview_reload().unwrap_or_default(),
+            Pending::observe(job.node).unwrap_or_default(),
             has_section,
             !has_section || undo_file::loss(job).is_some(),
         ),
-        _ => (job.preview_reload()?, parts.text() != before, false),
-    };
-    let edits = preview
-        .lines()
-        .filter_map(|line| line.strip_prefix("would change: "));
-    let loaded =
-        running::find(&job.config.file, &job.node.name).and_then(|repld| repld.config.service);
-    let differs = |mut loaded: Declared| {
-        loaded.recovers_calls = job.service.recovers_calls;
-        loaded != job.service
+        _ => (Pending::observe(job.node)?, parts.text() != before, false),
     };
     let file = real(&job.config.file);
     Ok(Survey {
         additions: job.additions(),
         immutable: checks::immutable(file.ancestors().take(2).filter(|_| writes)),
         reload: Reload {
-            edits: edits
-                .filter(|edit| !edit.starts_with("[service]"))
-                .map(str::to_owned)
-                .collect(),
-            changes_service: loaded.is_some_and(differs),
+            edits: pending.effects,
+            changes_service: pending.keys.has_other_in("service", "recover_calls"),
             loses_points: loses_points && !is_own_loss,
             digest: digest(job)?,
         },

@@ -4,7 +4,7 @@ use replicator::internal::Ailment;
 
 use crate::admin::verdict::cluster_view::{ClusterView, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::words::after;
-use crate::admin::verdict::{Cause, Urgency};
+use crate::admin::verdict::{Cause, Quote, Urgency};
 use crate::admin::{Advice, Code, Connection, Report, Role, Silence, SilenceKind, repairs};
 use crate::config::{Node, NodeRole};
 
@@ -35,12 +35,18 @@ pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Caus
 fn wrong_addresses(cluster: &ClusterView<'_>, host: &str) -> Option<Cause> {
     let report = cluster.report(host);
     let dialled = report.and_then(|report| report.diagnosis.as_ref()?.wrong_address.clone());
-    let queries = cluster.names().filter_map(|name| cluster.silence(name));
-    let mut queried = queries.filter_map(|silence| silence.wrong_address.as_ref());
-    let text = dialled.or_else(|| Some(queried.find(|wrong| wrong.host == host)?.cause.clone()))?;
+    let queried = cluster.names().find_map(|name| {
+        let wrong = cluster.silence(name)?.wrong_address.as_ref()?;
+        (wrong.host == host).then_some((name, &wrong.cause))
+    });
+    let text = dialled.or_else(|| Some(queried?.1.clone()))?;
+    let quoted = queried.filter(|(_, own)| **own == text);
     let file = cluster.config.file.display();
     let edit = Advice::manual(host, format!("give each node its own address in {file}"));
-    let cause = Cause::new(Code::Refused, None, Urgency::Absence, text).with([edit]);
+    let cause = Cause {
+        quote: quoted.map(|(name, _)| Quote::Silence(name.into())),
+        ..Cause::new(Code::Refused, None, Urgency::Absence, text).with([edit])
+    };
     Some(cause.with(report.map(|_| repairs::adjust(cluster.config, host))))
 }
 
@@ -81,7 +87,9 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
                 "find out which host has the old secret, and run replctl certs join --force there",
             )]
         };
-        return cause(Code::Refused, silence.why.clone()).with(steps);
+        return cause(Code::Refused, silence.why.clone())
+            .quoting(Quote::Silence(name.into()))
+            .with(steps);
     }
     if silence.kind == SilenceKind::Refused && node.runs_repl_witness() && cluster.is_locked_out() {
         // An enrolment from here would give the witness the old certificates.
@@ -101,6 +109,7 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
         };
         let then = (!node.runs_repl_witness()).then(|| repairs::restart(node));
         return cause(Code::Refused, silence.why.clone())
+            .quoting(Quote::Silence(name.into()))
             .with([step])
             .with(then);
     }
@@ -170,6 +179,7 @@ fn mute(name: &str, silence: &Silence) -> Cause {
     let text = format!("{name} has just gone down, or does not answer new connections: {silence}");
     let step = "if it runs, check its firewall, address and certificates, or it cannot reconnect";
     Cause::new(Code::Unreachable, Some(name), Urgency::Fault, text)
+        .quoting(Quote::Silence(name.into()))
         .with([Advice::manual(name, step)])
 }
 

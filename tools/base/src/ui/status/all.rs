@@ -36,15 +36,10 @@ pub fn all(resource: &str, verdict: &Judgement, answers: &[Asked<'_>], colour: b
             Ok(status) => remarks(status, &verdict.causes),
             // The errors blame the other side, and the causes have the right steps.
             Err(_) if verdict.is_locked_out => Vec::new(),
-            Err(why) => unreachable_remarks(answer.node, why, answers),
+            Err(why) => unreachable_remarks(answer.node, why, answers, &verdict.causes),
         };
-        // Print a remark only once, even if several nodes or a cause have it.
-        let is_new = |text: &String| {
-            let has_it = |cause: &Cause| cause.text.contains(text) || text.starts_with(&cause.text);
-            !verdict.causes.iter().any(has_it)
-        };
-        let remarks = remarks.into_iter().filter(is_new);
-        for text in remarks.filter(|text| said.insert(text.clone())) {
+        // Several nodes can have the same remark.
+        for text in remarks.into_iter().filter(|text| said.insert(text.clone())) {
             // The error for an unreachable node already begins with its name.
             let begins = text.strip_prefix(answer.node);
             let named = begins.is_some_and(|rest| rest.starts_with(' '));
@@ -121,21 +116,29 @@ fn is_connected(peer: &PeerStatus) -> bool {
 /// Returns the remarks about a node that answered.
 fn remarks(report: &Report, causes: &[Cause]) -> Vec<String> {
     // The verdict can only infer the state of a released node, so its own words are shown too.
-    let reason = report.diagnosis.is_none().then(|| report.state_reason());
+    let is_quoted = causes.iter().any(|c| c.quotes_reason_of(&report.node));
+    let reason = (report.diagnosis.is_none() && !is_quoted).then(|| report.state_reason());
     let texts = reason.into_iter().chain(report.notices_beside(causes));
     let texts = texts.chain(integrity(&report.integrity));
     texts.filter(|text| !text.is_empty()).collect()
 }
 
 /// Returns the remarks about a node that did not answer: the error, and its peers' views.
-fn unreachable_remarks(name: &str, why: &str, answers: &[Asked<'_>]) -> Vec<String> {
+fn unreachable_remarks(
+    name: &str,
+    why: &str,
+    answers: &[Asked<'_>],
+    causes: &[Cause],
+) -> Vec<String> {
     let say = |(node, peer): (&str, &PeerStatus)| {
         let reason = peer.connection_reason.as_deref();
         let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));
         format!("{node} says {}{reason}", peer.connection)
     };
     let others = views(name, answers).map(say);
-    [why.to_owned()].into_iter().chain(others).collect()
+    let is_quoted = causes.iter().any(|c| c.quotes_silence_of(name));
+    let error = (!is_quoted).then(|| why.to_owned());
+    error.into_iter().chain(others).collect()
 }
 
 /// Returns the table of volumes, with the number of clients on each node.
