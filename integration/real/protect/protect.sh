@@ -290,6 +290,21 @@ rescues() {
     done
 }
 
+# A rescue that keeps failing leaves a unit alone that it has started, and that the operator has stopped since.
+rescue_repeats() {
+    local extra=/etc/systemd/system/fragile.service n
+    for n in pbx-a pbx-b; do
+        run $n "printf '[Service]\nExecStartPre=test ! -e /run/broken\nExecStart=sleep infinity\n' > $extra"
+    done
+    run pbx-a "systemctl start fragile && touch /run/broken"
+    interrupted pbx-a KILL 7 "$protect --unit fragile" || die "no kill"
+    wait_for 20 "the rescue has failed" on pbx-a "systemctl show -P SubState replicator-rescue-pbx-protect | grep -qx auto-restart"
+    run pbx-a "systemctl is-active notes && systemctl stop notes && rm /run/broken"
+    wait_for 20 "the rescue ends" on pbx-a "[ ! -e /etc/systemd/system/replicator-rescue-pbx-protect.service ]"
+    run pbx-a "systemctl is-active fragile && ! systemctl is-active notes"
+    run pbx-a "systemctl stop fragile && systemctl start notes"
+}
+
 power_cut() {
     interrupted pbx-a KILL 6 "RESCUE=no $protect" || die "no kill"
     run pbx-a "! systemctl is-active notes && ! systemctl is-enabled notes"
@@ -336,7 +351,7 @@ plans() {
     run pbx-a "cp protected.toml $file && $undo"
 }
 
-[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume former_unit plans failures kills rescues power_cut new_directory
+[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume former_unit plans failures kills rescues rescue_repeats power_cut new_directory
 need_root
 need setfacl setfattr
 scratch

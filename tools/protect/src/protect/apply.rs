@@ -7,6 +7,7 @@ use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::system::systemd::may_be_active;
 
+use super::facts::Milestone;
 use super::job::Job;
 use super::step::Change;
 use super::{
@@ -19,6 +20,8 @@ pub(super) fn apply(job: &mut Job<'_>, change: &Change) -> Result<(), Failure> {
         Change::Begin {
             progress, digest, ..
         } => {
+            job.record.milestone = Milestone::None;
+            job.record.restored_units.clear();
             job.record.config_digest = Some(digest.clone());
             job.record.save_progress(job.node, *progress)?;
         }
@@ -44,10 +47,15 @@ pub(super) fn apply(job: &mut Job<'_>, change: &Change) -> Result<(), Failure> {
         Change::RecordProjects(names) => units::record_projects(names)?,
         Change::DisableUnits(names) => units::disable(names)?,
         Change::RetireUnits(names) => running::retire(job, names)?,
-        Change::StopUnits => units::retire(&job.note_units()?)?,
+        Change::StopUnits => {
+            units::retire(&job.note_units()?)?;
+            job.record.restored_units.clear();
+            job.record.milestone = Milestone::Stopped;
+            job.save()?;
+        }
         Change::RestoreUnits { removes_section } => {
             let removed = removes_section.then(|| job.write_section(""));
-            units::restore(&job.record.units).and(removed.transpose())?;
+            undo::restore_units(job, removed.unwrap_or(Ok(())))?;
         }
         Change::StartLocally => undo::start_locally(job)?,
 

@@ -16,6 +16,8 @@ pub(super) struct Facts {
     #[serde(default)]
     pub(super) is_nested: bool,
     pub(super) progress: Progress,
+    #[serde(default)]
+    pub(super) milestone: Milestone,
     /// Whether an unfinished run may have given its copies their final names.
     pub(super) has_published: bool,
     /// Whether the config file has `[service]`.
@@ -43,6 +45,19 @@ pub(super) struct Progress {
     pub(super) was_primary: bool,
     pub(super) is_shared: bool,
     pub(super) can_start: bool,
+}
+
+/// How far the last command has come in a return to the local directories. The way back does not
+/// repeat these steps, because the operator may have changed their result since.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Milestone {
+    #[default]
+    None,
+    /// `auto-failover` and the units have been disabled and stopped.
+    Stopped,
+    /// The local units have been started. Only the clean-up of the volumes is left.
+    Back,
 }
 
 /// An operator's order that keeps the service as it is.

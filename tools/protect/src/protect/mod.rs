@@ -49,6 +49,7 @@ use repl_base::procedure::{self, Consent, Procedure, Process, Rescue, refused, u
 use repl_base::ui::output::to_json;
 
 pub use args::ProtectArgs;
+use facts::Milestone;
 use job::{Job, say};
 use plan::Plan;
 use step::Step;
@@ -60,12 +61,16 @@ pub fn run(
     args: &ProtectArgs,
     confirm: &dyn Fn(&str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    let is_scripted = config.failover.is_some() && config.service.is_none();
     if node.role == NodeRole::Witness {
         let name = &node.name;
         return Err(Failure::Usage(format!(
             "{name} is a witness: run protect on the data hosts only"
         )));
-    } else if config.failover.is_some() && config.service.is_none() {
+    } else if args.rescue && (is_scripted || pacemaker::manages(node)) {
+        say("Another manager has the service by now, so nothing is taken back.");
+        return Ok(());
+    } else if is_scripted {
         return Err(unchanged(
             "[failover] runs a unit or command already: remove that table first",
         ));
@@ -86,7 +91,14 @@ pub fn run(
     let rescue = Rescue::of_verb(config, node, "protect", &lock_path(node));
     let mut process = Process { confirm, rescue };
     if args.rescue {
-        say(&procedure::go_back(&mut command, &mut process)?);
+        match procedure::go_back(&mut command, &mut process) {
+            // Each further attempt would promote the node and mount its volumes, beside the operator.
+            Err(why) if command.job.record.milestone == Milestone::Back => say(&format!(
+                "The service is back, but the clean-up has failed: {why}. Fix that, and run `{}`",
+                command.job.command("protect --revert")
+            )),
+            result => say(&result?),
+        }
     } else if args.facts {
         say(to_json(&observe::for_plan(&mut command.job, args)?, true)?.trim_end());
     } else {
@@ -130,7 +142,7 @@ impl Procedure for Protect<'_> {
     fn way_back(&mut self) -> Result<Plan, Failure> {
         self.job.awaits_idle = false;
         let facts = observe::for_way_back(&mut self.job)?;
-        plan::way_back(&facts, &self.next_attempt())
+        Ok(plan::way_back(&facts, &self.next_attempt()))
     }
 
     fn apply(&mut self, step: &Step) -> Result<(), Failure> {

@@ -105,6 +105,7 @@ fn state(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failure> {
         config_file: job.config.file.clone(),
         is_nested: repl_base::nodes::ssh::is_nested(),
         progress: record.progress(),
+        milestone: record.milestone,
         has_published: !record.copies.is_empty(),
         has_section,
         is_primary: status

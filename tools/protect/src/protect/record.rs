@@ -1,7 +1,7 @@
 //! The durable record of `replctl protect`: the step, and all that a later run cannot find out by
 //! looking.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use repl_base::system::tree::cannot;
 use repl_service::uncopied::Uncopied;
 use serde::{Deserialize, Serialize};
 
-use super::facts::Progress;
+use super::facts::{Milestone, Progress};
 use super::units::UnitState;
 
 /// The contents of `DATA_DIR/protect.json`.
@@ -46,6 +46,9 @@ pub(super) struct Record {
     pub(super) config_digest: Option<String>,
     /// The units as they were before they were stopped.
     pub(super) units: Vec<UnitState>,
+    /// The units that the last command or its rescue has given that state back.
+    pub(super) restored_units: BTreeSet<String>,
+    pub(super) milestone: Milestone,
     /// The virtual addresses that this host had as its own, each with its interface.
     pub(super) addresses: Vec<(VirtualAddress, String)>,
     /// The volume that was blank when `mkfs` began, until `mkfs` has ended.

@@ -8,7 +8,7 @@ use nbd_server::internal::protection::Step;
 use repl_base::Failure;
 use repl_service::failover::{manifest, watchers};
 
-use super::facts::Survey;
+use super::facts::{Milestone, Survey};
 use super::job::{Job, say};
 use super::plan::Route;
 use super::record::Record;
@@ -113,9 +113,22 @@ pub(super) fn copy_back(job: &mut Job<'_>) -> Result<(), Failure> {
     job.reach(Step::Returned)
 }
 
-pub(super) fn start_locally(job: &Job<'_>) -> Result<(), Failure> {
+/// Restores the units that are left, even if the step `before` has failed, and records the result.
+pub(super) fn restore_units(job: &mut Job<'_>, before: Result<(), Failure>) -> Result<(), Failure> {
+    let record = &mut job.record;
+    let result = units::restore(&record.units, &mut record.restored_units).and(before);
+    if result.is_ok() {
+        record.milestone = Milestone::Back;
+    }
+    // A full disk must not keep the volumes from being released.
+    let _ = job.save();
+    result
+}
+
+pub(super) fn start_locally(job: &mut Job<'_>) -> Result<(), Failure> {
     super::warn(&watchers::prepare(&job.service, &|| false));
-    let restored = network::restore(&job.record.addresses).and(units::restore(&job.record.units));
+    let addresses = network::restore(&job.record.addresses);
+    let restored = restore_units(job, addresses);
     super::warn(watchers::refresh(&job.service).err().as_slice());
     restored
 }

@@ -1,5 +1,6 @@
 //! Finds, stops and restores systemd units.
 
+use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::time::Duration;
 
@@ -116,6 +117,23 @@ impl UnitState {
         }
     }
 
+    fn start(&self) -> Result<(), Failure> {
+        if let Some(name) = Name::of_unit(&self.name) {
+            return self.restore_container(&name).map_err(Failure::Failed);
+        } else if let Some(project) = Project::of_unit(&self.name) {
+            return project.release().map_err(Failure::Failed);
+        }
+        // Failed starts may have reached the unit's start limit.
+        let _ = systemd::order(&["reset-failed"], &[&self.name]);
+        let started = systemd::order(&["start"], &[&self.name]);
+        // systemd refuses a socket whose service is running already.
+        if self.name.ends_with(".socket") {
+            Ok(())
+        } else {
+            started
+        }
+    }
+
     /// Starts the container without its unit. One that another unit creates may not exist yet.
     fn restore_container(&self, name: &Name) -> Result<(), String> {
         if name.engine.is_up() && name.find()?.is_none() {
@@ -128,27 +146,20 @@ impl UnitState {
     }
 }
 
-/// Starts and enables the units as recorded. One failure does not keep the others stopped.
-pub(super) fn restore(units: &[UnitState]) -> Result<(), Failure> {
+/// Starts and enables the units as recorded, and adds each to `done`. Skips those that it has
+/// already. One failure does not keep the others stopped.
+pub(super) fn restore(units: &[UnitState], done: &mut BTreeSet<String>) -> Result<(), Failure> {
+    let left = units.iter().filter(|unit| !done.contains(&unit.name));
+    let starts = Vec::from_iter(left.map(|unit| (unit, unit.is_active.then(|| unit.start()))));
     let mut result = Ok(());
-    for unit in units.iter().filter(|unit| unit.is_active) {
-        if let Some(name) = Name::of_unit(&unit.name) {
-            result = result.and(unit.restore_container(&name).map_err(Failure::Failed));
-            continue;
-        } else if let Some(project) = Project::of_unit(&unit.name) {
-            result = result.and(project.release().map_err(Failure::Failed));
-            continue;
+    for (unit, started) in starts {
+        let enabled = unit
+            .is_enabled
+            .then(|| systemd::order(&["enable"], &[&unit.name]));
+        match started.transpose().and(enabled.transpose()) {
+            Ok(_) => _ = done.insert(unit.name.clone()),
+            Err(why) => result = result.and(Err(why)),
         }
-        // Failed starts may have reached the unit's start limit.
-        let _ = systemd::order(&["reset-failed"], &[&unit.name]);
-        let started = systemd::order(&["start"], &[&unit.name]);
-        // systemd refuses a socket whose service is running already.
-        if !unit.name.ends_with(".socket") {
-            result = result.and(started);
-        }
-    }
-    for unit in units.iter().filter(|unit| unit.is_enabled) {
-        result = result.and(systemd::order(&["enable"], &[&unit.name]));
     }
     result.and(sync_links())
 }

@@ -34,6 +34,8 @@ const STOP: &str = r#"exec 9< "$lock" 8< "$file"; flock -s 9; flock 8
     [ -e "$file" ]; systemctl stop "$unit""#;
 const RELEASE: &str = r#"if [ -e "$file" ]; then exec 8< "$file"; flock 8; fi
     systemctl start "$unit"; rm -f "$link" "$file"; sync "${file%/*}""#;
+/// The way back for the unit `$0` if that was enabled. Only a later command can have disabled it.
+const RESUME: &str = r#"case $(systemctl is-enabled "$0") in disabled | masked*) ;; *) systemctl start "$0" ;; esac"#;
 const HELD: &str = "-- held --";
 const OUTPUT_BYTES_MAX: usize = 1 << 16;
 
@@ -43,9 +45,12 @@ fn standby_lock(config: &Config) -> PathBuf {
 }
 
 /// Returns the rescue, and the unit that it starts.
-fn rescue(config: &Config) -> Option<(Rescue, String)> {
+fn rescue(config: &Config, is_enabled: bool) -> Option<(Rescue, String)> {
     let unit = failover_unit(config)?;
-    let start = ["systemctl", "start", &unit].map(String::from).into();
+    let start = match is_enabled {
+        true => ["sh", "-c", RESUME, &unit].map(String::from).into(),
+        false => ["systemctl", "start", &unit].map(String::from).into(),
+    };
     Some((
         Rescue::new(config, "adjust", &standby_lock(config), start)?,
         unit,
@@ -53,7 +58,9 @@ fn rescue(config: &Config) -> Option<(Rescue, String)> {
 }
 
 pub(super) fn arm(config: &Config, login: &Login<'_>) -> Result<(), Failure> {
-    let Some((rescue, _)) = rescue(config) else {
+    let ask = |unit: String| login.holds(&format!("systemctl -q is-enabled {}", quoted(&unit)));
+    let is_enabled = failover_unit(config).map_or(Ok(false), ask)?;
+    let Some((rescue, _)) = rescue(config, is_enabled) else {
         return Ok(());
     };
     hold(login, &super::lock_path(config), &standby_lock(config))
@@ -81,7 +88,7 @@ pub(super) fn release(config: &Config, login: &Login<'_>) -> Result<(), Failure>
 }
 
 fn switch(config: &Config, login: &Login<'_>, script: &str) -> Result<(), Failure> {
-    let Some((rescue, unit)) = rescue(config) else {
+    let Some((rescue, unit)) = rescue(config, false) else {
         return Ok(());
     };
     let (file, link, unit) = (word(&rescue.file()), word(&rescue.link()), quoted(&unit));
@@ -146,6 +153,28 @@ mod tests {
     use repl_testing::Site;
 
     use super::*;
+
+    #[test]
+    fn the_rescue_does_not_start_a_unit_that_was_disabled_since() {
+        for (state, expected) in [
+            ("enabled", "start\n"),
+            ("", "start\n"),
+            ("disabled", ""),
+            ("masked", ""),
+        ] {
+            let script = format!(
+                "systemctl() {{ [ $1 = start ] && echo start || echo {state}; }}; {RESUME}"
+            );
+            let output = Command::new("sh")
+                .args(["-c", &script, "unit"])
+                .output()
+                .unwrap();
+            assert!(
+                output.status.success() && output.stdout == expected.as_bytes(),
+                "{state}"
+            );
+        }
+    }
 
     #[test]
     fn the_standbys_lock_lasts_as_long_as_that_of_the_command() {

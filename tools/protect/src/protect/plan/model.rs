@@ -8,7 +8,7 @@ use repl_testing::model::{self, Accident, Model, interrupt_everywhere};
 
 use super::{Plan, Request};
 use crate::protect::args::Keep;
-use crate::protect::facts::{Facts, Peer, Progress, Service, Supervisor, Survey};
+use crate::protect::facts::{Facts, Milestone, Peer, Progress, Service, Supervisor, Survey};
 use crate::protect::step::{Change, Step};
 
 /// The copies of one directory, each as the number of writes that it has.
@@ -54,6 +54,7 @@ enum Other {
 struct Hosts {
     request: Request,
     progress: Progress,
+    milestone: Milestone,
     directories: Vec<Directory>,
     has_section: bool,
     is_loaded: bool,
@@ -122,6 +123,17 @@ impl Hosts {
         }
     }
 
+    fn note_milestone(&mut self, change: &Change) {
+        let reached = match change {
+            Change::Begin { .. } | Change::Forget => return self.milestone = Milestone::None,
+            Change::StopUnits => Milestone::Stopped,
+            Change::RestoreUnits { .. } | Change::StartLocally => Milestone::Back,
+            _ => return,
+        };
+        let before = std::mem::replace(&mut self.milestone, reached);
+        assert_ne!(before, reached, "{change:?} is repeated");
+    }
+
     fn facts(&self) -> Facts {
         let is_serving = self.other == Other::Serving;
         let peer = Peer {
@@ -141,6 +153,7 @@ impl Hosts {
         };
         Facts {
             progress: self.progress,
+            milestone: self.milestone,
             has_published: self.directories.iter().any(|dir| dir.published.is_some()),
             has_section: self.has_section,
             is_primary: self.is_primary,
@@ -177,10 +190,11 @@ impl Procedure for Hosts {
     }
 
     fn way_back(&mut self) -> Result<Plan, Failure> {
-        super::way_back(&self.facts(), "again")
+        Ok(super::way_back(&self.facts(), "again"))
     }
 
     fn apply(&mut self, step: &Step) -> Result<(), Failure> {
+        self.note_milestone(&step.change);
         match step.change {
             Change::Begin { progress, .. } | Change::Record(progress) => self.progress = progress,
             Change::Finish => self.end(Progress {

@@ -163,6 +163,10 @@ pub(super) fn add_abandon(facts: &Facts, steps: &mut Steps) {
         "restore the units",
         Change::RestoreUnits { removes_section },
     );
+    add_withdrawal_of_unused(facts, steps);
+}
+
+fn add_withdrawal_of_unused(facts: &Facts, steps: &mut Steps) {
     steps.line("release the volumes", Change::Unmount);
     if facts.has_published {
         steps.then([
@@ -174,7 +178,7 @@ pub(super) fn add_abandon(facts: &Facts, steps: &mut Steps) {
     }
     add_end(
         facts,
-        removes_section && (facts.has_published || facts.has_section),
+        facts.progress.adds_section && (facts.has_published || facts.has_section),
         steps,
     );
 }
@@ -191,8 +195,20 @@ pub(super) fn add_return(facts: &Facts, progress: Progress, steps: &mut Steps) {
         Change::DisableSupervisor,
         Change::StopUnits,
     ]);
+    add_return_after_stop(facts, progress.is_shared, steps);
+}
+
+pub(super) fn add_return_after_stop(facts: &Facts, is_shared: bool, steps: &mut Steps) {
     add_copy(facts, steps);
-    add_local_start(facts, progress.is_shared, steps);
+    add_local_start(facts, is_shared, steps);
+}
+
+/// Continues after the start of the local units.
+pub(super) fn add_clean_up(facts: &Facts, steps: &mut Steps) {
+    match facts.progress.stage {
+        Stage::Copying => add_withdrawal_of_unused(facts, steps),
+        _ => add_release(facts, false, steps),
+    }
 }
 
 /// Continues after the copy. The local units have not run while the config has the section, but
@@ -224,7 +240,11 @@ fn add_local_start(facts: &Facts, is_shared: bool, steps: &mut Steps) {
     steps
         .line(line, Change::RemoveSection)
         .then([Change::StartLocally]);
-    if is_shared {
+    add_release(facts, is_shared, steps);
+}
+
+fn add_release(facts: &Facts, is_withdrawn: bool, steps: &mut Steps) {
+    if is_withdrawn {
         steps.line("release the volumes, and reload repld", Change::Unmount);
     } else {
         let line = "mark the data on the volumes as old, and reload repld";

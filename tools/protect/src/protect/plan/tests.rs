@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
+use crate::protect::facts::Milestone;
 
 type Edit = fn(&mut Facts);
 
@@ -62,7 +63,7 @@ fn changes(plan: Result<Plan, Failure>) -> Vec<Change> {
 }
 
 fn back(facts: &Facts) -> Vec<Change> {
-    changes(way_back(facts, "again"))
+    changes(Ok(way_back(facts, "again")))
 }
 
 fn begins_with(facts: &Facts, request: &Request) -> Progress {
@@ -356,7 +357,7 @@ fn the_way_back_obeys_the_operator() {
             Stage::Returning,
             Stage::Returned,
         ] {
-            assert!(way_back(&stopped(stage, |f| f.order = order), "").is_err());
+            assert_eq!(back(&stopped(stage, |f| f.order = order)), []);
         }
         let facts = stopped(Stage::Starting, |f| {
             (f.order, f.progress.can_start) = (order, true)
@@ -410,14 +411,9 @@ fn a_complete_copy_is_given_up_only_after_a_failed_start() {
         stopped(Stage::Starting, |f| f.has_quorum = false),
     ] {
         assert_eq!(back(&facts), [Change::StartService, Change::Finish]);
-        assert!(
-            way_back(&facts, "")
-                .unwrap()
-                .outcome
-                .contains("nevertheless")
-        );
+        assert!(way_back(&facts, "").outcome.contains("nevertheless"));
     }
-    let plan = way_back(&stopped(Stage::Starting, |_| ()), "").unwrap();
+    let plan = way_back(&stopped(Stage::Starting, |_| ()), "");
     assert!(plan.summary.contains("Returning") && plan.outcome.contains("as before"));
     let is_ready = |change: &Change| matches!(change, Change::Record(progress) if progress.can_start && progress.stage == Stage::Starting);
     assert!(
@@ -459,5 +455,50 @@ fn a_finished_copy_is_repeated_only_if_the_volume_may_be_newer() {
             back(&facts).contains(&Change::CopyBack),
             has_section && is_shared
         );
+    }
+}
+
+#[test]
+fn the_way_back_ends_once_the_operator_has_reversed_one_of_its_steps() {
+    let cases: [(Stage, Milestone, Edit, bool); 7] = [
+        (
+            Stage::Returning,
+            Milestone::None,
+            |f| f.supervisor.is_in_use = true,
+            false,
+        ),
+        (
+            Stage::Returning,
+            Milestone::Stopped,
+            |f| f.supervisor.is_in_use = true,
+            true,
+        ),
+        (Stage::Returning, Milestone::Stopped, |_| (), false),
+        (
+            Stage::Returned,
+            Milestone::Back,
+            |f| f.progress.adds_section = false,
+            true,
+        ),
+        (
+            Stage::Returned,
+            Milestone::Back,
+            |f| f.has_section = false,
+            false,
+        ),
+        (Stage::Copying, Milestone::Back, |_| (), true),
+        (
+            Stage::Copying,
+            Milestone::Back,
+            |f| f.progress.adds_section = false,
+            false,
+        ),
+    ];
+    for (stage, milestone, edit, ends) in cases {
+        let facts = Facts {
+            milestone,
+            ..stopped(stage, edit)
+        };
+        assert_eq!(back(&facts).is_empty(), ends, "{stage:?} {milestone:?}");
     }
 }

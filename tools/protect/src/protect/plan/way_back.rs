@@ -4,14 +4,13 @@
 //! local units start only with the newest data, and only if no other host can run the service.
 
 use nbd_server::internal::protection::Step as Stage;
-use repl_base::Failure;
 
 use super::{Plan, check_orders, forward, is_shared, revert, server};
-use crate::protect::facts::{Facts, Progress};
+use crate::protect::facts::{Facts, Milestone, Progress};
 use crate::protect::step::{Change, Steps};
 
 /// `again` is the command that continues the interrupted one.
-pub(in crate::protect) fn way_back(facts: &Facts, again: &str) -> Result<Plan, Failure> {
+pub(in crate::protect) fn way_back(facts: &Facts, again: &str) -> Plan {
     let (progress, mut steps) = (facts.progress, Steps::default());
     let advice = format!("Fix that, and run `{again}` to continue");
     let stay = || Plan::new(Vec::new(), &advice);
@@ -26,7 +25,7 @@ pub(in crate::protect) fn way_back(facts: &Facts, again: &str) -> Result<Plan, F
             format!("The volumes still have the data, and auto-failover runs again. {advice}");
         Plan::new(steps.0, outcome)
     };
-    Ok(match progress.stage {
+    match progress.stage {
         Stage::Idle | Stage::Protected | Stage::Restoring => stay(),
         Stage::Copying | Stage::Starting | Stage::Joining if progress.was_supervised => {
             resume(steps, false)
@@ -49,7 +48,7 @@ pub(in crate::protect) fn way_back(facts: &Facts, again: &str) -> Result<Plan, F
         }
         _ if stays_on_volumes(facts) => {
             if facts.order.is_some() {
-                return Ok(resume(steps, true));
+                return resume(steps, true);
             }
             forward::add_start(facts, &mut steps);
             let outcome = forward::outcome(facts);
@@ -58,8 +57,22 @@ pub(in crate::protect) fn way_back(facts: &Facts, again: &str) -> Result<Plan, F
                 format!("The setup is complete nevertheless. {outcome}"),
             )
         }
-        Stage::Copying | Stage::Starting | Stage::Returning | Stage::Returned => to_local(facts)?,
-    })
+        _ if is_overtaken(facts) => {
+            let outcome = format!(
+                "A later command has changed this host, so it stays as it is. Run `{again}` to continue"
+            );
+            Plan::new(Vec::new(), outcome)
+        }
+        Stage::Copying | Stage::Starting | Stage::Returning | Stage::Returned => {
+            match check_orders(facts) {
+                Ok(()) => to_local(facts),
+                Err(why) => Plan::new(
+                    Vec::new(),
+                    format!("Nothing was taken back, because {why}. Then run `{again}`"),
+                ),
+            }
+        }
+    }
 }
 
 /// Whether a first `protect` is completed instead of taken back.
@@ -70,12 +83,31 @@ fn stays_on_volumes(facts: &Facts) -> bool {
         || progress.stage == Stage::Starting && (progress.can_start || !facts.has_quorum)
 }
 
-fn to_local(facts: &Facts) -> Result<Plan, Failure> {
-    check_orders(facts)?;
+/// Whether the operator has reversed a step of the return to the local directories.
+fn is_overtaken(facts: &Facts) -> bool {
+    let (progress, is_supervised) = (facts.progress, facts.supervisor.is_in_use);
+    let was_section_removed = progress.adds_section || progress.stage == Stage::Returned;
+    facts.has_section
+        && match facts.milestone {
+            Milestone::None => false,
+            Milestone::Stopped => is_supervised,
+            Milestone::Back => is_supervised || was_section_removed,
+        }
+}
+
+fn to_local(facts: &Facts) -> Plan {
     let (progress, mut steps, is_shared) = (facts.progress, Steps::default(), is_shared(facts));
     let may_have_served =
         facts.has_section && (facts.supervisor.is_in_use || facts.has_published && is_shared);
     match progress.stage {
+        _ if facts.milestone == Milestone::Back => revert::add_clean_up(facts, &mut steps),
+        Stage::Returning if facts.milestone == Milestone::Stopped => {
+            steps.then([Change::Record(Progress {
+                is_shared,
+                ..progress
+            })]);
+            revert::add_return_after_stop(facts, is_shared, &mut steps);
+        }
         Stage::Copying if !may_have_served => revert::add_abandon(facts, &mut steps),
         Stage::Returned => revert::add_finish(facts, &mut steps),
         _ => revert::add_return(
@@ -91,8 +123,8 @@ fn to_local(facts: &Facts) -> Result<Plan, Failure> {
         true => "The revert is complete nevertheless",
         false => "The service uses its local directories, as before",
     };
-    Ok(Plan {
+    Plan {
         summary: "That step did not finish. Returning to the local directories:".to_owned(),
         ..Plan::new(steps.0, outcome)
-    })
+    }
 }

@@ -67,13 +67,16 @@ pub(super) fn apply(restore: &mut Restore<'_>, action: &Action) -> Result<(), Fa
         Action::Publish(name) => targets[name].publish(),
         Action::Release(name) => release(job, name),
         Action::Stage(paths) => stage(work(), paths, &config.file),
-        Action::NoteSwitch => note(job, |p| p.is_switching = true),
+        Action::NoteSwitch => note(job, |p| (p.is_switching, p.is_installed) = (true, false)),
         Action::RetireUnits => {
             let names = job.note_units()?;
             running::retire(job, &names)
         }
         Action::InstallStaged => settings::install_staged(&config.file),
-        Action::WriteSection => job.write_section(&job.record.section),
+        Action::WriteSection => {
+            job.write_section(&job.record.section)?;
+            note(job, |p| p.is_installed = true)
+        }
         Action::ReloadRepld => job.reload_repld(),
         Action::HandOver => note(job, |p| p.is_handed_over = true),
         Action::ResetSupervisor => reset_supervisor(job),

@@ -167,6 +167,7 @@ fn first_progress(facts: &Facts, wanted: &Wanted, backup: &Backup) -> Result<Pro
         own_stop: OwnStop::NotGiven,
         step_before: facts.stage,
         is_switching: false,
+        is_installed: false,
         is_handed_over: false,
         outcome: None,
         ended_ms: None,

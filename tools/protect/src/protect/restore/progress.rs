@@ -50,6 +50,9 @@ pub(in crate::protect) struct Progress {
     /// Whether this host's own units may be stopped. The rest then needs no repository.
     #[serde(default)]
     pub(super) is_switching: bool,
+    /// Whether the switch has written the settings and the section, which the operator may edit then.
+    #[serde(default)]
+    pub(super) is_installed: bool,
     /// Whether only the start of the service is left. The service may be running by now.
     #[serde(default)]
     pub(super) is_handed_over: bool,

@@ -53,6 +53,12 @@ pub(in crate::protect::restore) fn way_back(facts: &Facts, caller: Caller) -> Pl
             }
             state
         }
+        // Only the rescue has read the config after the section was written.
+        State::Written
+            if caller == Caller::Rescue && progress.is_installed && !facts.has_section =>
+        {
+            "The volumes are restored, but the config has lost its [service] since"
+        }
         State::Written => {
             go_forward(&mut steps, facts, progress);
             "The volumes are restored"
@@ -79,15 +85,16 @@ fn go_forward(steps: &mut Steps, facts: &Facts, progress: &Progress) {
             "finish the setup, and enable {}",
             facts.failover_unit
         ));
-        if !progress.is_handed_over {
+        if !progress.is_handed_over && !progress.is_installed {
             steps.add([
                 Action::StopSupervisor,
                 Action::RetireUnits,
                 Action::InstallStaged,
                 Action::WriteSection,
-                Action::ReloadRepld,
-                Action::HandOver,
             ]);
+        }
+        if !progress.is_handed_over {
+            steps.add([Action::ReloadRepld, Action::HandOver]);
         }
         steps.add([Action::EnableSupervisor]);
     }

@@ -176,7 +176,10 @@ impl Procedure for Host {
             Action::Publish(name) => assert_eq!(self.write(name, Files::Restored), Files::Filled),
             Action::Release(name) => assert_ne!(std::mem::take(self.user(name)), User::Mount),
             Action::Stage(paths) => self.staged = Some(!paths.is_empty()),
-            Action::NoteSwitch => self.progress().is_switching = true,
+            Action::NoteSwitch => {
+                let progress = self.progress();
+                (progress.is_switching, progress.is_installed) = (true, false);
+            }
             Action::RetireUnits => self.runs_own_units = false,
             Action::InstallStaged => {
                 assert!(!self.runs_own_units);
@@ -184,7 +187,11 @@ impl Procedure for Host {
                     self.scene.backup.settings.differing.clear();
                 }
             }
-            Action::WriteSection => (facts.has_section, facts.has_failover) = (true, true),
+            Action::WriteSection => {
+                (facts.has_section, facts.has_failover) = (true, true);
+                let was_installed = std::mem::replace(&mut self.progress().is_installed, true);
+                assert!(!was_installed, "the section is written again");
+            }
             Action::ReloadRepld => self.has_loaded_section = facts.has_section,
             Action::HandOver => self.progress().is_handed_over = true,
             Action::EnableSupervisor => {
