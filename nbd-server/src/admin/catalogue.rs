@@ -101,6 +101,7 @@ codes! {
     ServiceImpaired "service-impaired",
     NotReplicated "not-replicated",
     NotOffered "not-offered",
+    LastChoice "last-choice",
     ServedCertificate "served-certificate",
     ServiceUnfit "service-unfit",
     AddressNotRouted "address-not-routed",

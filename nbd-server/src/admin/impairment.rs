@@ -7,6 +7,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::Event;
+
+/// The key of an outage's event that tells an operator's move from a fault.
+pub(crate) const PLANNED_KEY: &str = "outage_planned";
+const PLANNED_MOVE: &str = ": a planned move";
 const STILL_STARTING: &str = "has not finished its start";
 const NOT_RECOVERED: &str = "calls would not be recovered";
 
@@ -32,6 +37,25 @@ pub fn still_starting(unit: &str) -> String {
 #[must_use]
 pub fn not_recovered(why: &str) -> String {
     format!("{NOT_RECOVERED}, because {why}")
+}
+
+/// Whether an event reports the outage of an operator's move. An older event has only the text.
+#[must_use]
+pub fn is_planned_outage(event: &Event) -> bool {
+    let by_text = || {
+        Some(
+            event
+                .changes
+                .get("outage")?
+                .as_str()?
+                .ends_with(PLANNED_MOVE),
+        )
+    };
+    let by_key = event
+        .changes
+        .get(PLANNED_KEY)
+        .and_then(serde_json::Value::as_bool);
+    by_key.or_else(by_text) == Some(true)
 }
 
 impl Causes {

@@ -16,6 +16,13 @@ pub fn record_path(node: &Node) -> PathBuf {
     node.data_dir.join("offer.json")
 }
 
+/// Returns the file that exists while a drill's failure on this host has no known repair. A lost
+/// item needs no such file, because the record has it.
+#[must_use]
+pub fn failure_path(node: &Node) -> PathBuf {
+    node.data_dir.join("failed-drill")
+}
+
 /// The part of a `ServiceReport` about the offer.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,7 +31,11 @@ pub struct OfferReport {
     pub version: u64,
     /// The results of the last drills.
     pub drills: Drills,
-    /// The findings of the host that runs the service.
+    /// `None` from a version that does not report it.
+    pub standing: Option<Standing>,
+    /// Whether the tests of the present run have found a port of the phones to be lost.
+    pub lacks_phone_port: bool,
+    /// The findings about the present run, or else about the last one on this host.
     pub findings: Vec<Finding>,
     /// `None` unless the service works on this host, and no comparison is in progress.
     pub outcome: Option<Outcome>,
@@ -45,6 +56,21 @@ impl OfferReport {
             ..self
         }
     }
+}
+
+/// The result of the service's last run on a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Standing {
+    /// No fault is known.
+    Clear,
+    /// The run lacked a port of the phones.
+    LackedPhonePort,
+    /// The host had failed before the present run, which lacks a port of the phones.
+    FailsAgain,
+    /// The run had another fault. A value of a later version is read as this one.
+    #[serde(other)]
+    Failed,
 }
 
 /// The extent of a finished comparison.
@@ -121,6 +147,14 @@ pub enum Work {
     Record,
     /// Accepts the reported losses on this host.
     Accept,
+    /// Accepts the recorded losses of all other hosts.
+    AcceptStandbys,
+    /// Shortens the wait for the phones' ports in the present run, for a drill.
+    Hurry,
+    /// Records that this host has passed its part of a drill.
+    NotePassedVisit,
+    /// Records that this host has failed its part of a drill, for another reason than a lost item.
+    NoteFailedVisit,
     /// Records that a drill has just passed.
     NotePassedDrill,
     /// Records that a drill has just failed.

@@ -240,6 +240,8 @@ pub struct Outage {
     pub remedy: Remedy,
     /// The cause, as a clause such as "pbx-a stopped answering".
     pub cause: String,
+    /// Whether an operator has asked for the move. `None` from a version that has only the text.
+    pub is_planned: Option<bool>,
     /// `None` if the server had no calls to recover, or if the result is unknown.
     pub calls: Option<ReturnedCalls>,
 }

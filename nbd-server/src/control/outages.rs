@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use crate::admin::bounded_line;
+use crate::admin::impairment::PLANNED_KEY;
 use crate::admin::service::{CallShare, Outage, Remedy, ReturnedCalls};
 use crate::control::common::news::{Ending, Recovery, Totals};
 use crate::control::common::{Context, resource_event};
@@ -80,7 +81,7 @@ impl Outages {
         ledger.known = reported.iter().map(|outage| outage.ended_ms).collect();
         for outage in new {
             let recovery = describe(&self.cx.node().name, outage);
-            self.record(&recovery, returned_calls(outage));
+            self.record(&recovery, outage);
             let matters =
                 recovery.ending != Ending::Continued || recovery.length_ms >= NOTICEABLE_MS;
             if matters && self.cx.config().notify.is_some() {
@@ -96,7 +97,7 @@ impl Outages {
         runtime::spawn(async move { outages.save().await });
     }
 
-    fn record(&self, recovery: &Recovery, calls: Option<CallShare>) {
+    fn record(&self, recovery: &Recovery, outage: &Outage) {
         tracing::warn!("{}", recovery.text);
         let mut totals = self.totals.get();
         let total = &mut totals[recovery.ending as usize];
@@ -108,7 +109,12 @@ impl Outages {
             ("outage".to_owned(), recovery.text.as_str().into()),
             ("outage_ms".to_owned(), recovery.length_ms.into()),
         ];
-        if let Some(calls) = calls {
+        changes.extend(
+            outage
+                .is_planned
+                .map(|is| (PLANNED_KEY.to_owned(), is.into())),
+        );
+        if let Some(calls) = returned_calls(outage) {
             changes.push(("calls_returned".to_owned(), calls.count.into()));
             changes.push(("calls_stored".to_owned(), calls.total.into()));
         }
@@ -203,6 +209,7 @@ mod tests {
             length_ms,
             remedy,
             cause: "b\nfailed".into(),
+            is_planned: None,
             calls: None,
         }
     }
@@ -255,6 +262,7 @@ mod tests {
         let bench = bench();
         let with = |calls| Outage {
             calls: Some(calls),
+            is_planned: Some(true),
             ..outage(100, Remedy::MovedFrom("b".into()))
         };
         bench.run(async {
@@ -265,7 +273,7 @@ mod tests {
             outages.note(&[with(ReturnedCalls::Counted(share))]);
             let text = outages.take_unsent().await.unwrap().text;
             assert!(text.ends_with("0.1 s (2 of 3 calls returned): b failed"));
-            let keys = "calls_returned calls_stored outage outage_ms service";
+            let keys = "calls_returned calls_stored outage outage_ms outage_planned service";
             assert_eq!(bench.recorded().await, [keys]);
         });
     }

@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use nbd_server::internal::admin::offer::{Certificate, Drills, Port, Transport};
+use nbd_server::internal::admin::offer::{Certificate, Drills, Port, Standing, Transport};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// One part of the offer. A port sorts before the items that depend on it.
@@ -29,8 +29,13 @@ pub(crate) enum Item {
     /// The TCP port presents a certificate.
     Certificate(SocketAddr),
     Trunk(String),
+    /// A peer of `chan_sip` or IAX exists, and is never tested. An older version cannot see such a
+    /// peer, and ignores this kind.
+    UntestedTrunk(String),
     /// The server is registered at a carrier.
     Registration(String),
+    /// At least this many registrations work that the server shows under one name, from two on.
+    Registrations(String, usize),
     /// At least one phone is configured.
     Phones,
     Module(String),
@@ -76,8 +81,11 @@ impl fmt::Display for Item {
             Self::Port(port) | Self::Reach(port) => write!(f, "{port}"),
             Self::Audio(at) => write!(f, "audio port {at}"),
             Self::Certificate(at) => write!(f, "the certificate on TLS port {at}"),
-            Self::Trunk(name) => write!(f, "the trunk {name:?}"),
+            Self::Trunk(name) | Self::UntestedTrunk(name) => write!(f, "the trunk {name:?}"),
             Self::Registration(name) => write!(f, "the registration of the trunk {name:?}"),
+            Self::Registrations(name, count) => {
+                write!(f, "one of {count} registrations of the trunk {name:?}")
+            }
             Self::Phones => f.write_str("all configured phones"),
             Self::Module(name) => write!(f, "the module {name:?}"),
         }
@@ -111,6 +119,41 @@ pub(crate) struct Answers {
     /// Further TLS ports, which the server lists only while they work.
     pub(crate) seen_tls_ports: BTreeSet<u16>,
     pub(crate) audio_ports: Option<RangeInclusive<u16>>,
+    pub(crate) side: SideSettings,
+}
+
+/// The items that the files beside those of the main SIP stack name, such as `manager.conf`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SideSettings {
+    /// The ports, at the addresses to which they bind.
+    pub(crate) ports: BTreeSet<Port>,
+    /// The fixed peers, as `DRIVER/NAME`. A trunk's name can go on with `/USER`.
+    pub(crate) peers: BTreeSet<String>,
+    /// The number of registrations with each name.
+    pub(crate) registrations: BTreeMap<String, usize>,
+}
+
+impl SideSettings {
+    pub(crate) fn names(&self, item: &Item) -> bool {
+        match item {
+            Item::Port(port) => covers(&self.ports, *port),
+            Item::Trunk(name) | Item::UntestedTrunk(name) => self
+                .peers
+                .contains(&Vec::from_iter(name.split('/').take(2)).join("/")),
+            Item::Registration(name) => self.registrations.contains_key(name),
+            Item::Registrations(name, count) => self.registrations.get(name) >= Some(count),
+            _ => false,
+        }
+    }
+}
+
+/// Whether a socket with one of these `binds` would have the port.
+fn covers(binds: &BTreeSet<Port>, port: Port) -> bool {
+    binds.iter().any(|own| {
+        let has_ip = own.at.ip().is_unspecified() || own.at.ip() == port.at.ip();
+        let key = |port: &Port| (port.transport, port.at.port(), port.at.is_ipv4());
+        has_ip && key(own) == key(&port)
+    })
 }
 
 impl Answers {
@@ -121,11 +164,7 @@ impl Answers {
     }
 
     pub(crate) fn names_port(&self, port: Port) -> bool {
-        self.ports.iter().any(|own| {
-            let has_ip = own.at.ip().is_unspecified() || own.at.ip() == port.at.ip();
-            let key = |port: &Port| (port.transport, port.at.port(), port.at.is_ipv4());
-            has_ip && key(own) == key(&port)
-        })
+        covers(&self.ports, port)
     }
 
     fn names(&self, item: &Item) -> bool {
@@ -151,11 +190,19 @@ pub(crate) struct Look {
     /// All open ports, and the results of this look's knocks and handshakes.
     pub(crate) states: BTreeMap<Item, State>,
     pub(crate) certificates: BTreeMap<Item, Certificate>,
+    /// The binds of the SIP transports, and the port of a SIP probe.
+    pub(crate) phone_ports: BTreeSet<Port>,
+    /// Whether a drill or a hand-over waits for the result about those ports.
+    pub(crate) is_urgent: bool,
     /// `None` if a server could not be asked.
     pub(crate) answers: Option<Answers>,
 }
 
 impl Look {
+    fn is_phone_port(&self, item: &Item) -> bool {
+        matches!(item, Item::Port(port) | Item::Reach(port) if covers(&self.phone_ports, *port))
+    }
+
     /// Returns `None` for an item that was not tested.
     fn state(&self, item: &Item) -> Option<State> {
         let complete = match item {
@@ -175,8 +222,14 @@ impl Look {
 pub(crate) struct Entry {
     /// The host on which the item worked last.
     host: String,
-    /// Whether the settings named the item then. A database or a cache can also provide one.
+    /// Whether the settings have named the item there. A database or a cache can also provide one.
     is_configured: bool,
+    /// Whether the [`SideSettings`] have. An older version does not read those, and would take a
+    /// configured item for a deleted one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_side_setting: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_phone_port: bool,
     /// The host on which the item has not returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     lost_on: Option<String>,
@@ -196,6 +249,10 @@ pub(crate) struct Record {
     /// The hosts on which the admin has accepted the loss of each item.
     #[serde(serialize_with = "write_pairs", deserialize_with = "read_pairs")]
     accepted: BTreeMap<Item, BTreeSet<String>>,
+    /// The `lacking_hosts` of the items that have left the record. They count again when the item
+    /// returns, because a carrier's outage repairs no standby.
+    #[serde(serialize_with = "write_pairs", deserialize_with = "read_pairs")]
+    dormant: BTreeMap<Item, BTreeSet<String>>,
     units: Vec<String>,
     pub(crate) drills: Drills,
     /// Grows with each change. As the last field, it reveals a change during a fetch.
@@ -246,10 +303,40 @@ impl Record {
         })
     }
 
-    /// Ends the findings about the present losses on `host`, also for later starts there.
+    /// Returns the items that were lost on `host`, and have not worked there since.
+    fn lacks(&self, host: &str) -> impl Iterator<Item = (&Item, &Entry)> {
+        let entries = self.entries.iter();
+        entries.filter(move |(_, entry)| entry.lacking_hosts.contains(host))
+    }
+
+    /// `has_failed_drill` tells whether `host` has failed a drill without losing an item.
+    pub(crate) fn standing(&self, host: &str, has_failed_drill: bool) -> Standing {
+        match self.lacks(host).map(|(_, entry)| entry.is_phone_port).max() {
+            Some(true) => Standing::LackedPhonePort,
+            None if !has_failed_drill => Standing::Clear,
+            _ => Standing::Failed,
+        }
+    }
+
+    /// Removes an item that may return.
+    fn set_aside(&mut self, item: &Item) {
+        if let Some(entry) = self.entries.remove(item)
+            && !entry.lacking_hosts.is_empty()
+        {
+            self.dormant.insert(item.clone(), entry.lacking_hosts);
+        }
+    }
+
+    /// Ends the findings about the losses on `host`, also for later starts there.
     pub(crate) fn accept(&mut self, host: &str) {
-        for item in Vec::from_iter(self.losses(host).map(|(item, _)| item.clone())) {
-            self.entries.remove(&item);
+        let all = self.lacks(host).chain(self.losses(host));
+        for item in BTreeSet::from_iter(all.map(|(item, _)| item.clone())) {
+            if let Some(entry) = self.entries.get_mut(&item) {
+                entry.lacking_hosts.remove(host);
+            }
+            if self.is_lost(&item, host) {
+                self.set_aside(&item);
+            }
             self.accepted.entry(item).or_default().insert(host.into());
         }
     }

@@ -176,7 +176,7 @@ pub(super) enum Verb {
     /// A stopped service starts on no host, even after a reboot. The disk keeps its Primary and
     /// stays replicated. start also retries a failed service at once. Run it on the host of any
     /// data node; it returns when the service has stopped, or runs. accept ends the finding
-    /// not-offered for the active host, and stops nothing.
+    /// not-offered for the active host, or else last-choice for the standbys, and stops nothing.
     Service(OrderArgs<ServiceOrder>),
     /// Make this node a Secondary
     ///

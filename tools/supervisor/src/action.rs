@@ -168,6 +168,8 @@ pub struct Outage {
     pub remedy: Remedy,
     /// The cause, as a clause.
     pub cause: String,
+    /// Whether the cause is a move that no fault explains, which an operator has asked for.
+    pub is_planned: bool,
 }
 
 /// The step that ended an [`Outage`].

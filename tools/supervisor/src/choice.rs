@@ -1,9 +1,9 @@
-//! Compares the hosts (A8, A12, A20).
+//! Compares the hosts (A8, A12, A20, A21).
 
 use std::cmp::Reverse;
 
 use crate::networks::gain;
-use crate::{Kind, Network, Networks, NodeView, Peer, Reach, Settings};
+use crate::{Kind, Network, Networks, NodeView, Peer, Reach, Settings, Standing};
 
 /// From this handicap on, a host cannot be counted on to run the service.
 const GRAVE_HANDICAP: u8 = 2;
@@ -16,16 +16,22 @@ pub(crate) struct Host<'a> {
     pub(crate) networks: &'a Networks,
     pub(crate) has_failed: bool,
     pub(crate) handicap: u8,
+    pub(crate) standing: Option<Standing>,
 }
 
 impl Host<'_> {
     /// Whether this host reaches strictly more networks than `other`, and could run the service.
     fn outreaches(self, other: Self) -> bool {
+        gain(self.networks, other.networks).is_some() && self.can_relieve(other)
+    }
+
+    /// Whether this host could run the service, and the phones would reach it as well as `other`.
+    fn can_relieve(self, other: Self) -> bool {
         let phones = |host: Self| Network {
             lacks_link: false,
             gateway: host.gateway,
         };
-        gain(self.networks, other.networks).is_some()
+        !self.standing.is_some_and(Standing::lacks_phone_port)
             && phones(self).can_replace(phones(other))
             && !self.has_failed
             && self.handicap < GRAVE_HANDICAP
@@ -52,6 +58,7 @@ impl<'a> Choice<'a> {
                 networks: &report.networks,
                 has_failed: report.has_failed,
                 handicap: report.handicap,
+                standing: report.standing,
             };
             Some((peer, host))
         })
@@ -70,12 +77,14 @@ impl<'a> Choice<'a> {
     }
 
     /// Returns the sort key of a host among those with the same data. The smallest goes first.
-    fn rank(&self, host: Host<'a>) -> (bool, bool, u8, bool, &'a str) {
+    fn rank(&self, host: Host<'a>) -> (bool, bool, bool, Standing, u8, bool, &'a str) {
         let is_other = self.settings.prefer.as_deref() != Some(host.name);
         let is_cut_off = host.gateway.is_cut_off();
         (
             is_cut_off,
             host.has_failed,
+            host.handicap >= GRAVE_HANDICAP,
+            host.standing.unwrap_or_default(),
             host.handicap,
             is_other,
             host.name,
@@ -126,6 +135,15 @@ impl<'a> Choice<'a> {
             (self.own.gateway == Reach::Lost
                 && (host.gateway == Reach::Steady || planted!(MoveToEqualHost)))
                 || (!has_link && !host.gateway.is_cut_off())
+        }))
+    }
+
+    /// Returns the best host without a failed run, if this Primary fails the phones again.
+    pub(crate) fn host_with_phone_port(&self) -> Option<&'a str> {
+        self.best(self.heirs().filter(|host| {
+            self.own.standing == Some(Standing::FailsAgain)
+                && host.standing == Some(Standing::Clear)
+                && host.can_relieve(self.own)
         }))
     }
 

@@ -3,7 +3,7 @@
 //!
 //! A driver passes an [`Observation`] to [`Supervisor::step`] at each change, and at
 //! [`Supervisor::deadline`]. It then applies [`Supervisor::exposure`], carries out the returned
-//! [`Action`]s in order, and publishes [`Supervisor::report`]. The rules A1 to A20 are in
+//! [`Action`]s in order, and publishes [`Supervisor::report`]. The rules A1 to A21 are in
 //! `docs/internals/protocol.md`.
 //!
 //! | module | job |
@@ -14,6 +14,7 @@
 //! | `candidacy` | when this node requests promotion |
 //! | `choice`, `handover` | which host is better; a planned move |
 //! | `networks` | which host reaches more networks, and when the service moves there |
+//! | `retreat` | when a host that the phones do not reach hands the service over |
 //! | `permission` | the operator's orders, and the pauses after failures |
 //! | `health` | the smallest remedy for a failed check |
 //! | `provider` | the calls for an address that a provider routes |
@@ -39,6 +40,7 @@ mod observation;
 mod outages;
 mod permission;
 mod provider;
+mod retreat;
 #[cfg(test)]
 mod testing;
 mod time;
@@ -55,4 +57,5 @@ pub use observation::{
 #[cfg(feature = "planted")]
 pub use planted::{Bug, plant};
 pub use provider::{Access, Call, Owner, Reply, Route};
+pub use retreat::Standing;
 pub use time::Moment;

@@ -27,6 +27,7 @@ use crate::networks::Widening;
 use crate::outages::Outages;
 use crate::permission::Permission;
 use crate::provider::Provider;
+use crate::retreat::Retreat;
 use crate::time::Streak;
 use crate::track::Track;
 use crate::{Action, Moment, Observation, Orders, Reason, Report, claims};
@@ -136,6 +137,8 @@ pub struct Memory {
     /// Whether the units were started, and the service has not passed a check since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_starting: bool,
+    #[serde(default, skip_serializing_if = "Retreat::is_blank")]
+    retreat: Retreat,
 }
 
 /// The state machine of one host.
@@ -163,6 +166,7 @@ pub struct Supervisor {
     /// The time for which another host has had the provider's address, and this one cannot take it.
     without_route: Streak,
     widening: Widening,
+    retreat: Retreat,
     /// The previous observation. During a step it is the current one, without a stale status.
     seen: Observation,
     actions: Vec<Action>,
@@ -182,6 +186,7 @@ impl Supervisor {
             permission: Permission::default(),
             provider: None,
             is_starting: false,
+            retreat: Retreat::default(),
         });
         Self {
             provider: if settings.has_provider {
@@ -209,6 +214,7 @@ impl Supervisor {
             without_link: Streak::default(),
             without_route: Streak::default(),
             widening: Widening::default(),
+            retreat: memory.retreat,
             seen: Observation::default(),
             actions: Vec::new(),
             report: Report::default(),
@@ -252,6 +258,7 @@ impl Supervisor {
         }
         self.seek_better_host();
         self.seek_more_networks();
+        self.seek_phone_port();
         self.report_exit();
         self.seek_promotion(&duty);
         match self.state {
@@ -345,6 +352,7 @@ impl Supervisor {
             self.log(format!(
                 "moving to {to}: stopping the service and demoting this node"
             ));
+            self.retreat.on_release();
             self.stop(Reason::Move, Then::Resign);
         } else if self.permission.demands_stop() {
             self.stop(Reason::Order, Then::Stay);
@@ -382,6 +390,7 @@ impl Supervisor {
                 networks: &self.seen.networks,
                 has_failed: self.permission.has_failed(),
                 handicap: self.seen.handicap,
+                standing: Some(self.seen.standing),
             },
         })
     }

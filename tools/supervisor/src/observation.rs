@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Moment, Networks, Reply};
+use crate::{Moment, Networks, Reply, Standing};
 
 /// Everything that a driver has observed. It must reflect the actions of the previous step.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub struct Observation {
     pub awaits_count: bool,
     /// How much this host's files and settings differ from those of the last active host (A8).
     pub handicap: u8,
+    /// The result of the last run on this host (A21).
+    pub standing: Standing,
     /// The latest planned move.
     pub planned: Option<Move>,
     /// This host's connection to the phones' gateway.
@@ -145,6 +147,8 @@ pub struct PeerReport {
     pub has_failed: bool,
     /// See [`Observation::handicap`].
     pub handicap: u8,
+    /// The result of the last run there. `None` from an older version.
+    pub standing: Option<Standing>,
     /// Whether the host is a standby to which the provider routes the address.
     pub has_address: bool,
     /// The host's connection to the phones' gateway.

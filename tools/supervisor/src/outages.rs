@@ -3,10 +3,16 @@
 use std::time::Duration;
 
 use crate::networks::gain;
-use crate::{Moment, Observation, Outage, Phase, Remedy};
+use crate::{Moment, Observation, Outage, Phase, Reason, Remedy, Standing};
 
 /// The outages that a report keeps, in case `repld` misses some reports.
 const KEPT_MAX: usize = 8;
+
+#[derive(Clone, PartialEq, Eq)]
+enum Cause {
+    PlannedMove,
+    Other(String),
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Outages {
@@ -15,7 +21,7 @@ pub(crate) struct Outages {
     /// The peer that last had the service. `None` if that was this host.
     host: Option<String>,
     /// The cause of the current outage, and the largest remedy that this host has applied.
-    current: Option<(String, Remedy)>,
+    current: Option<(Cause, Remedy)>,
     ended: Vec<Outage>,
 }
 
@@ -23,7 +29,9 @@ impl Outages {
     /// Records an interruption on this host. A restart outweighs a pause.
     pub(crate) fn interrupt(&mut self, cause: &str, remedy: Remedy) {
         match &mut self.current {
-            None | Some((_, Remedy::Continued)) => self.current = Some((cause.to_owned(), remedy)),
+            None | Some((_, Remedy::Continued)) => {
+                self.current = Some((Cause::Other(cause.to_owned()), remedy))
+            }
             Some((_, applied)) if remedy != Remedy::Continued => *applied = remedy,
             Some(_) => {}
         }
@@ -55,21 +63,32 @@ impl Outages {
                 .is_some_and(|planned| planned.epoch >= node.epoch);
             let cause = match report.trouble.as_ref().or(report.failure.as_ref()) {
                 _ if seen.orders.is_some_and(|orders| orders.stopped.is_on) => {
-                    "an operator stopped the service".to_owned()
+                    Cause::Other("an operator stopped the service".to_owned())
                 }
                 _ if is_planned && report.gateway.is_cut_off() => {
-                    format!("{name} lost the phones' network")
+                    Cause::Other(format!("{name} lost the phones' network"))
                 }
-                Some(why) if !report.works() => format!("on {name}, {why}"),
+                Some(why) if !report.works() => Cause::Other(format!("on {name}, {why}")),
+                _ if is_planned && report.standing.is_some_and(Standing::lacks_phone_port) => {
+                    Cause::Other(format!("{name} lacked a port of the phones"))
+                }
                 _ if is_planned => match gain(&seen.networks, &report.networks) {
-                    Some(network) => format!("{name} lost the network {network}"),
-                    None => "a planned move".to_owned(),
+                    Some(network) => Cause::Other(format!("{name} lost the network {network}")),
+                    None => Cause::PlannedMove,
                 },
                 _ if report.phase != Phase::Stopping || self.current.is_some() => continue,
-                _ => format!("{name} stopped the service, as it does at a shutdown"),
+                _ => Cause::Other(format!(
+                    "{name} stopped the service, as it does at a shutdown"
+                )),
             };
             self.current = Some((cause, Remedy::MovedFrom(name.clone())));
         }
+    }
+
+    /// Whether an operator has moved the service here. `None` unless it comes from another host.
+    pub(crate) fn is_arrival_planned(&self) -> Option<bool> {
+        let is_planned = matches!(self.current, Some((Cause::PlannedMove, _)));
+        self.host.as_ref().map(|_| is_planned)
     }
 
     /// Records that the service worked on this host at this time, which ends an outage.
@@ -78,7 +97,10 @@ impl Outages {
         let ended = match self.host.take() {
             Some(_) if planted!(MoveNotReported) => None,
             Some(host) => {
-                let cause = current.map_or_else(|| format!("{host} stopped answering"), |c| c.0);
+                let cause = current.map_or_else(
+                    || Cause::Other(format!("{host} stopped answering")),
+                    |c| c.0,
+                );
                 Some((cause, Remedy::MovedFrom(host)))
             }
             None => current,
@@ -88,7 +110,11 @@ impl Outages {
                 ended: at,
                 length: at.since(since),
                 remedy,
-                cause,
+                is_planned: cause == Cause::PlannedMove,
+                cause: match cause {
+                    Cause::PlannedMove => Reason::Move.cause().to_owned(),
+                    Cause::Other(text) => text,
+                },
             });
         }
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use nbd_server::admin::{
     DiskState, Event, EventKind, EventObject, Health, Replication, Role, Suspended,
 };
+use nbd_server::internal::admin::impairment::is_planned_outage;
 use serde_json::Value;
 
 use super::command::shortened;
@@ -63,9 +64,8 @@ fn lines(events: &[Event]) -> impl DoubleEndedIterator<Item = Line> + use<> {
     lines.into_iter().flatten()
 }
 
-/// Tells a planned move from a failure. A stored event has the cause only as text.
-fn outage_weight(text: &str) -> Weight {
-    match text.ends_with(": a planned move") {
+fn outage_weight(event: &Event) -> Weight {
+    match is_planned_outage(event) {
         true => Weight::Move,
         false => Weight::Warn,
     }
@@ -135,7 +135,7 @@ impl Past {
                 if let Some(outage) = text("outage") {
                     lines.push(Some(Line {
                         outage_ms: number("outage_ms"),
-                        ..Line::new(event.time.clone(), outage_weight(outage), outage.to_owned())
+                        ..Line::new(event.time.clone(), outage_weight(event), outage.to_owned())
                     }));
                 }
                 if let Some(epoch) = number("epoch") {
@@ -411,6 +411,20 @@ mod tests {
                 (Weight::Warn, None, Some(3000))
             ]
         );
+    }
+
+    #[test]
+    fn the_text_of_an_outage_counts_only_in_an_event_without_its_kind() {
+        for (text, is_planned, weight) in [
+            ("cut", true, Weight::Move),
+            ("x: a planned move", false, Weight::Warn),
+        ] {
+            let mut event = change(0, "outage", text);
+            event
+                .changes
+                .insert("outage_planned".into(), is_planned.into());
+            assert_eq!(outage_weight(&event), weight);
+        }
     }
 
     #[test]

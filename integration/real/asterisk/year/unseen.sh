@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# The kinds of year.sh that break the standby without changing a file. Only a drill can find them.
+# The kinds of year.sh that break the standby without changing a file. Only a drill can find them,
+# and only another one shows the repair.
 . "$here/asterisk/carrier.sh"
 
 # drill_finds PATTERN: the drill must name the fault, exit with 1, and bring the service home
@@ -11,10 +12,10 @@ drill_finds() {
 }
 
 kind sip-firewall disruptive
-upkeep_sip_firewall() { block "$standby" input "udp dport 5060"; drill_finds 5060; unblock "$standby"; }
+upkeep_sip_firewall() { block "$standby" input "udp dport 5060"; drill_finds 5060; unblock "$standby"; drill_says 0; }
 
 kind audio-firewall disruptive
-upkeep_audio_firewall() { block "$standby" input "udp dport 10000-30000"; drill_finds audio; unblock "$standby"; }
+upkeep_audio_firewall() { block "$standby" input "udp dport 10000-30000"; drill_finds audio; unblock "$standby"; drill_says 0; }
 
 kind trunk-route disruptive
 upkeep_trunk_route() {
@@ -34,5 +35,6 @@ END
     run "$standby" "ip rule add priority 1 ipproto 17 dport 5090 blackhole"
     drill_finds "the trunk .carrier"
     run "$standby" "ip rule del priority 1 blackhole"
+    drill_says 0
 }
 has_trunk() { on "$active" "asterisk -rx 'pjsip show contacts' | grep ' $1/.* Avail' > /dev/null"; }

@@ -9,7 +9,7 @@ pub(crate) enum Harm {
     Unknown,
     /// The service would run without alerts, backups, or an edit or a renewal that it lacks now too.
     Unattended,
-    /// The service would start, but may work differently.
+    /// The service would start, but may work differently, or has done so in its last run there.
     Drift,
     /// The host lacks a network beside that of the phones. [`Self::NoAddress`] applies too, unless
     /// the active host also lacks it.

@@ -176,6 +176,7 @@ pub(super) fn withdraw(mount: &VolumeMount) -> Result<(), Failure> {
 pub(super) fn forget(job: &Job<'_>) -> Result<(), Failure> {
     tree::remove(&Footprint::path(job.node))?;
     tree::remove(&nbd_server::internal::admin::offer::record_path(job.node))?;
+    tree::remove(&nbd_server::internal::admin::offer::failure_path(job.node))?;
     tree::remove(&hidden::dir(&job.node.data_dir))?;
     carry::forget(job.node).map_err(cannot("clean", &job.node.data_dir))
 }

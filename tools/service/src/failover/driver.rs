@@ -205,6 +205,7 @@ impl<'a> Driver<'a> {
             awaits_orders: answers.are_incomplete,
             awaits_count: view.awaits_count,
             handicap: view.handicap,
+            standing: observe::standing(self.reporter.last()).unwrap_or_default(),
             planned: observe::planned(&view),
             gateway: observe::reach(self.gateways.of_phones()),
             networks: observe::networks(&self.networks()),

@@ -7,10 +7,10 @@ use repl_base::nodes::queries::{has_current_disks, is_data_node};
 use nbd_server::admin::service::{self, ServiceView};
 use nbd_server::admin::{Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{fitness, placement};
+use nbd_server::internal::admin::{fitness, offer, placement};
 use supervisor::{
     EarlyPhase, Move, Network, Networks, NodeView, Orders, Peer, PeerReport, Phase, Reach,
-    Reservation, Switch, WriteLease,
+    Reservation, Standing, Switch, WriteLease,
 };
 
 use super::news::Answer;
@@ -106,6 +106,7 @@ fn peer(status: &Status, peer: &PeerStatus, report: Option<&Received>) -> Peer {
                  handicap,
              }| PeerReport {
                 handicap: *handicap,
+                standing: standing(report),
                 at: *at,
                 phase: match report.phase {
                     service::Phase::Stopped => Phase::Stopped,
@@ -122,6 +123,15 @@ fn peer(status: &Status, peer: &PeerStatus, report: Option<&Received>) -> Peer {
             },
         ),
     }
+}
+
+pub(super) fn standing(report: &service::ServiceReport) -> Option<Standing> {
+    Some(match report.offer.as_ref()?.standing? {
+        offer::Standing::Clear => Standing::Clear,
+        offer::Standing::Failed => Standing::Failed,
+        offer::Standing::LackedPhonePort => Standing::LackedPhonePort,
+        offer::Standing::FailsAgain => Standing::FailsAgain,
+    })
 }
 
 pub(super) fn reach(reach: placement::Reach) -> Reach {

@@ -62,6 +62,10 @@ impl Reporter {
         }
     }
 
+    pub(super) fn last(&self) -> &ServiceReport {
+        &self.last
+    }
+
     pub(super) fn deadline(&self) -> Moment {
         self.repeat_at
     }
@@ -168,6 +172,7 @@ fn outage(outage: &supervisor::Outage) -> Outage {
             supervisor::Remedy::MovedFrom(node) => Remedy::MovedFrom(node),
         },
         cause: outage.cause.clone(),
+        is_planned: Some(outage.is_planned),
         calls: None,
     }
 }

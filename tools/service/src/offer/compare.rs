@@ -17,6 +17,8 @@ use super::{Entry, Item, Look, Record, State};
 pub(crate) const PATIENCE: Duration = Duration::from_secs(70);
 /// How long a firewall may take to admit packets to a port that is open.
 const FIREWALL_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a port of the phones may take in an urgent look. The phones have no service meanwhile.
+const URGENT_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a server's own test of a trunk may take, once it is due.
 const TRUNK_TEST_TIME: Duration = Duration::from_secs(15);
 /// How long an item stays recorded after it has stopped working. The checks notice a crashed server
@@ -57,6 +59,13 @@ impl Comparison {
         self.doubts.values().all(|doubt| doubt.is_decided)
     }
 
+    /// Whether the tests of this run have found a port of the phones to be lost.
+    pub(crate) fn lacks_phone_port(&self, record: &Record) -> bool {
+        record.losses(&self.host).any(|(item, entry)| {
+            entry.is_phone_port && self.doubts.get(item).is_some_and(|doubt| doubt.is_decided)
+        })
+    }
+
     /// Whether the next look must test the item again.
     pub(crate) fn needs_test(&self, record: &Record, item: &Item) -> bool {
         self.doubts.contains_key(item) || record.awaits(item, &self.host)
@@ -77,7 +86,7 @@ impl Comparison {
                 .parent()
                 .is_some_and(|port| !record.entries.contains_key(&port));
             match state {
-                _ if is_orphan => drop(record.entries.remove(&item)),
+                _ if is_orphan => record.set_aside(&item),
                 Some(State::Transient) if !is_recorded => {}
                 Some(State::Works | State::Transient) => self.confirm(record, look, item),
                 _ if is_recorded && self.is_deleted(record, look, &item, now) => {
@@ -87,7 +96,7 @@ impl Comparison {
                 // A drill also waits for the first test of a new trunk.
                 Some(state) if is_recorded || matches!(state, State::Due(_)) => {
                     let doubt = earlier.remove(&item);
-                    self.miss(record, item, state, doubt, now);
+                    self.miss(record, look, item, state, doubt, now);
                 }
                 _ => {}
             }
@@ -109,14 +118,20 @@ impl Comparison {
         if old.is_none() && record.entries.len() >= ENTRIES_MAX {
             return;
         }
-        let mut lacking_hosts = old.map(|old| old.lacking_hosts.clone()).unwrap_or_default();
+        let mut lacking_hosts = record.dormant.remove(&item).unwrap_or_default();
+        lacking_hosts.extend(old.iter().flat_map(|old| old.lacking_hosts.clone()));
         lacking_hosts.remove(&self.host);
+        // A deleted setting stays in effect until a reload. Only an item that returns on another
+        // host without it has another source.
+        let answers = look.answers.as_ref();
+        let kept = old.filter(|old| old.host == self.host || answers.is_none());
         let entry = Entry {
             host: self.host.clone(),
-            is_configured: match &look.answers {
-                Some(answers) => answers.names(&item),
-                None => old.is_some_and(|old| old.is_configured),
-            },
+            is_configured: answers.is_some_and(|own| own.names(&item))
+                || kept.is_some_and(|old| old.is_configured),
+            has_side_setting: answers.is_some_and(|own| own.side.names(&item))
+                || kept.is_some_and(|old| old.has_side_setting),
+            is_phone_port: look.is_phone_port(&item) || kept.is_some_and(|old| old.is_phone_port),
             lost_on: None,
             lacking_hosts,
             certificate: look.certificates.get(&item).cloned(),
@@ -143,12 +158,15 @@ impl Comparison {
         let Some(answers) = &look.answers else {
             return false;
         };
+        let entry = &record.entries[item];
         match (item, look.state(item)) {
             (Item::Audio(at), _) => answers
                 .audio_sample()
                 .is_some_and(|own| !own.contains(&at.port())),
             (_, Some(State::Disabled)) => true,
-            _ if record.entries[item].is_configured => !answers.names(item),
+            _ if entry.is_configured || entry.has_side_setting => {
+                !answers.names(item) && !answers.side.names(item)
+            }
             (_, Some(State::Absent)) => self
                 .listed_at
                 .get(item)
@@ -160,6 +178,7 @@ impl Comparison {
     fn miss(
         &mut self,
         record: &mut Record,
+        look: &Look,
         item: Item,
         state: State,
         earlier: Option<Doubt>,
@@ -173,6 +192,7 @@ impl Comparison {
         let patience = match state {
             State::Due(period) => PATIENCE.max(period + TRUNK_TEST_TIME),
             _ if !is_awaited => LINGER,
+            _ if look.is_urgent && look.is_phone_port(&item) => URGENT_PATIENCE,
             _ if item.needs_knock() => FIREWALL_PATIENCE,
             _ => PATIENCE,
         };
@@ -185,10 +205,11 @@ impl Comparison {
             misses >= MISSES_MIN && (now >= since + patience || record.is_lost(&item, &self.host));
         match record.entries.get_mut(&item).filter(|_| is_decided) {
             Some(entry) if is_awaited => {
+                entry.is_phone_port |= look.is_phone_port(&item);
                 entry.lost_on = Some(self.host.clone());
                 entry.lacking_hosts.insert(self.host.clone());
             }
-            Some(_) => drop(record.entries.remove(&item)),
+            Some(_) => record.set_aside(&item),
             None => {}
         }
         self.doubts.insert(

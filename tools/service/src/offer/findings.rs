@@ -36,7 +36,10 @@ impl Kind {
             Item::Port(_) => Self::Port,
             Item::Reach(_) | Item::Audio(_) => Self::Reach,
             Item::Certificate(_) => Self::Certificate,
-            Item::Trunk(_) | Item::Registration(_) => Self::Trunk,
+            Item::Trunk(_)
+            | Item::UntestedTrunk(_)
+            | Item::Registration(_)
+            | Item::Registrations(..) => Self::Trunk,
             Item::Phones | Item::Module(_) => Self::Setting,
         }
     }
@@ -115,18 +118,31 @@ pub(crate) fn losses(config: &Config, record: &Record, host: &str) -> Vec<Findin
     kinds.into_iter().map(finding).collect()
 }
 
-/// Names the losses of a standby's last run. This is only a notice, because no test sees their repair.
-pub(crate) fn former_losses(record: &Record, host: &str) -> Option<Finding> {
-    let lacking = record
-        .entries
-        .iter()
-        .filter(|(_, entry)| entry.lacking_hosts.contains(host));
-    let names = listed(lacking.map(|(item, _)| item));
-    (!names.is_empty()).then(|| {
-        let text = format!("when the service last ran on {host}, it lacked {names}");
-        let remedy = "repair that before a failover needs this host, and run replctl drill";
-        Finding::new(Code::NotOffered, Severity::Notice, text, remedy)
-    })
+/// Names the faults of the last run on `host`. Only a start there shows their repair.
+pub(crate) fn last_choice(
+    config: &Config,
+    record: &Record,
+    host: &str,
+    has_failed_drill: bool,
+) -> Option<Finding> {
+    let text = match listed(record.lacks(host).map(|(item, _)| item)).as_str() {
+        "" if !has_failed_drill => return None,
+        "" => format!("{host} has failed the last drill"),
+        names => format!("when the service last ran on {host}, it lacked {names}"),
+    };
+    let repair = "repair that before a failover needs this host";
+    let run = |text: &str, arguments: &str| Advice::replctl(config, host, text, arguments);
+    let remedy = format!("{repair}, and run replctl drill");
+    Some(
+        Finding::new(Code::LastChoice, Severity::Degraded, text, remedy).with_advice([
+            Advice::manual(host, repair),
+            run("test the repair", "drill"),
+            run(
+                "or, if nobody needs that, accept the loss",
+                "service accept",
+            ),
+        ]),
+    )
 }
 
 /// Returns the end of the sentence of [`working`], about the `knocked` ports that are closed.
@@ -201,8 +217,8 @@ pub(crate) fn working(record: &Record, host: &str) -> String {
             Item::Port(_) => "open port",
             Item::Reach(_) | Item::Audio(_) => "reached port",
             Item::Certificate(_) => "certificate",
-            Item::Trunk(_) => "trunk",
-            Item::Registration(_) => "registration",
+            Item::Trunk(_) | Item::UntestedTrunk(_) => "trunk",
+            Item::Registration(_) | Item::Registrations(..) => "registration",
             Item::Module(_) => "module",
             Item::Phones => continue,
         };

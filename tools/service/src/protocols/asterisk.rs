@@ -2,6 +2,8 @@
 
 pub(super) mod console;
 pub(super) mod offer;
+mod sections;
+mod side_settings;
 pub mod transports;
 pub(super) mod update;
 

@@ -1,26 +1,31 @@
 //! `replctl drill`: moves the service to each standby and back, and judges it on each host.
 
+mod faults;
+mod visit;
+
 use std::time::Duration;
 
 use clap::Args;
-use nbd_server::admin::service::{Outage, Remedy, ServiceReport};
+use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::offer::Work;
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
-use repl_base::system::programs::{wait_until, within};
 use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::say;
 
 use super::nodes::{Answers, NodeAnswer, Nodes};
-use super::{MoveArgs, calls, checks, first_answers, offer, unchanged};
+use super::{calls, checks, first_answers, offer, unchanged};
 use crate::{hosts, local};
+use faults::Known;
+use visit::{Setback, Visit};
 
 /// The default time limit of each move. FreePBX can take minutes to start.
 const TIMEOUT_SECS: u64 = 300;
-/// How long the cluster may take to be free of faults after a move.
-const SETTLE: Duration = Duration::from_secs(20);
+/// The refusal if the last move would return to a host that is known to be worse.
+const LACKS_ITEMS: &str =
+    "the service lacks these items now: replctl status --all names the remedies";
 
 #[derive(Debug, Args)]
 pub struct DrillArgs {
@@ -45,6 +50,10 @@ pub fn run(
     let nodes = Nodes { config, here };
     let hosts = route(&nodes).map_err(unchanged)?;
     let home = hosts.last().expect("a route ends at home");
+    // A repair that the operator has just made needs a new test.
+    if offer::has_losses(&nodes, home) {
+        record(&nodes, home, args)?;
+    }
     let mut differences = warnings(&nodes, home);
     warn(&differences);
     let when_idle = !args.now && nodes.ask().answering().all(calls::is_counted);
@@ -60,7 +69,8 @@ pub fn run(
             "ends all calls"
         };
         confirm(&format!(
-            "the service moves to {}, and each move {effect}",
+            "the service moves to {}, and each move {effect}. A host that fails can leave the phones \
+             without service for about 20 s, and without a trunk or audio for over a minute",
             hosts.join(", then to ")
         ))?;
         // The prompt may have been open for hours.
@@ -70,11 +80,14 @@ pub fn run(
             )));
         }
     }
-    offer::order(&nodes, home, Work::Record).map_err(unchanged)?;
-    // The last move would return to a host that is known to be worse.
-    let mut gaps = offer::await_comparison(&nodes, home, Duration::from_secs(args.timeout))
-        .require_all("the service lacks these items now: replctl status --all names the remedies")
-        .map_err(unchanged)?;
+    let mut gaps = record(&nodes, home, args)?;
+    let known = Known {
+        home,
+        faults: faults::all(config, &nodes.ask()),
+    };
+    let later = unmentioned(&known.faults, &differences);
+    warn(&later);
+    differences.extend(later);
     let back = format!("{} move {home}", replctl(config));
     let _guard = signals::warn_of_interrupt(
         format!(
@@ -84,31 +97,45 @@ pub fn run(
         .leak(),
     );
     let older = hosts::older_hosts(config, here);
-    let mut failed = Vec::new();
+    let (mut failed, mut hidden) = (Vec::new(), Vec::new());
     // A failure does not end the route, whose last move brings the service home.
     for host in &hosts {
-        let epoch = epoch_if_movable(&nodes, host);
-        match visit(&nodes, host, args.timeout, when_idle, !older.contains(host)) {
-            Ok(more) => gaps.extend(more),
-            // Calls that go on say nothing about the host.
-            Err(why)
-                if failed.is_empty()
-                    && epoch.is_some()
-                    && epoch == epoch_if_movable(&nodes, host) =>
-            {
+        let visit = Visit {
+            nodes: &nodes,
+            host,
+            known: &known,
+            timeout: Duration::from_secs(args.timeout),
+            when_idle,
+            has_audit: !older.contains(host),
+        };
+        let result = visit.run();
+        hidden.extend(matches!(result, Err(Setback::Hidden(_))).then_some(host));
+        match result {
+            Ok(more) => {
+                gaps.extend(more);
+                note_on(&nodes, host, Work::NotePassedVisit);
+            }
+            Err(Setback::NotMoved(why)) if failed.is_empty() => {
                 return Err(Failure::Failed(format!(
                     "the drill has no result, because the move to {host} did not begin: {why}. \
                      Repeat it later, or add --now. If the service has left {home}, run: {back}"
                 )));
             }
-            Err(why) => {
+            Err(Setback::NotMoved(why)) => say(&format!(
+                "{host}: not tested: {why}. If the service has left {home}, run: {back}"
+            )),
+            Err(Setback::Reported(why) | Setback::Hidden(why)) => {
                 say(&format!("{host}: failed: {why}"));
                 failed.push(host.as_str());
-                await_failover(&nodes, host);
+                visit.await_failover();
             }
         }
     }
     if !failed.is_empty() {
+        // These requests wait until the phones have their service back.
+        for host in hidden {
+            note_on(&nodes, host, Work::NoteFailedVisit);
+        }
         note(&nodes, Work::NoteFailedDrill);
         return Err(Failure::Failed(format!(
             "the drill failed on {}: repair the faults above, and repeat it. replctl status --all \
@@ -134,6 +161,11 @@ pub fn run(
         // A notice about a comparison in progress has ended by now.
         let current = warnings(&nodes, home);
         differences.retain(|warning| current.contains(warning));
+        // The text of a known fault can name a process, which is another one now.
+        differences.extend(unmentioned(
+            &faults::all(config, &nodes.ask()),
+            &differences,
+        ));
     }
     if differences.is_empty() {
         say("The drill has passed: every host can run the service.");
@@ -145,18 +177,27 @@ pub fn run(
     Ok(())
 }
 
-/// Returns the epoch of the Primary, if its service works and could move to `host`.
-fn epoch_if_movable(nodes: &Nodes<'_>, host: &str) -> Option<u64> {
-    let answers = nodes.ask();
-    checks::cluster(nodes.config, &answers, host).ok()?;
-    let primary = answers.primary()?;
-    (primary.name() != host && primary.report()?.works()).then_some(primary.status.epoch)
+/// Tests each item on the active host, and refuses a loss. Returns the parts that were not compared.
+fn record(nodes: &Nodes<'_>, home: &str, args: &DrillArgs) -> Result<Vec<String>, Failure> {
+    offer::order(nodes, home, Work::Record).map_err(unchanged)?;
+    let compared = offer::await_comparison(nodes, home, Duration::from_secs(args.timeout));
+    compared.require_all(LACKS_ITEMS).map_err(unchanged)
+}
+
+/// Returns a warning for each of the faults that the `earlier` warnings lack.
+fn unmentioned(faults: &[faults::Fault], earlier: &[String]) -> Vec<String> {
+    let all = faults
+        .iter()
+        .map(|own| format!("known before the drill: {}.", own.text));
+    all.filter(|warning| !earlier.contains(warning)).collect()
 }
 
 fn warnings(nodes: &Nodes<'_>, home: &str) -> Vec<String> {
     let mut warnings = local::warnings(nodes.config, nodes.here, home);
+    let answers = nodes.ask();
+    warnings.extend(unmentioned(&faults::all(nodes.config, &answers), &[]));
     // The route is free only if all hosts have lost the same networks.
-    let lost = lost_networks(&nodes.ask(), home).into_iter();
+    let lost = lost_networks(&answers, home).into_iter();
     warnings.extend(lost.map(|name| format!("no host reaches the network {name}.")));
     warnings
 }
@@ -173,16 +214,13 @@ fn note(nodes: &Nodes<'_>, result: Work) {
     let host = answers
         .primary()
         .map_or(nodes.here.name.as_str(), NodeAnswer::name);
+    note_on(nodes, host, result);
+}
+
+fn note_on(nodes: &Nodes<'_>, host: &str, result: Work) {
     if let Err(why) = offer::order(nodes, host, result) {
         eprintln!("replctl: warning: status will not show this drill: {why}");
     }
-}
-
-/// Waits while a failed service leaves `host`. That would end the next move, and blame its target.
-fn await_failover(nodes: &Nodes<'_>, host: &str) {
-    let stays =
-        |node: &NodeAnswer| node.name() != host || node.report().is_some_and(ServiceReport::works);
-    wait_until(SETTLE, || nodes.ask().primary().is_some_and(stays));
 }
 
 fn lost_networks(answers: &Answers, host: &str) -> Vec<String> {
@@ -233,117 +271,4 @@ fn route(nodes: &Nodes<'_>) -> Result<Vec<String>, Failure> {
         )),
         None => Ok(hosts),
     }
-}
-
-/// Returns the outage of the latest move to `host`.
-fn last_move(answers: &Answers, host: &str) -> Option<Outage> {
-    let mut outages = answers.get(host).ok()?.report()?.outages.iter();
-    outages
-        .rfind(|outage| matches!(outage.remedy, Remedy::MovedFrom(_)))
-        .cloned()
-}
-
-/// Moves the service to `host`, and judges it. Returns the parts of the offer that were not compared.
-fn visit(
-    nodes: &Nodes<'_>,
-    host: &str,
-    timeout: u64,
-    when_idle: bool,
-    has_audit: bool,
-) -> Result<Vec<String>, Failure> {
-    // The previous move may have left this host behind for a moment.
-    within(SETTLE, || {
-        checks::cluster(nodes.config, &nodes.ask(), host).map(drop)
-    })?;
-    let (before, target) = (last_move(&nodes.ask(), host), host.to_owned());
-    super::run_command(
-        nodes.config,
-        nodes.here,
-        &MoveArgs {
-            target,
-            when_idle,
-            timeout: Some(timeout),
-        },
-    )?;
-    let audited = if has_audit {
-        await_audit(nodes, host, Duration::from_secs(timeout))
-    } else {
-        Ok(())
-    };
-    // FreePBX goes on with its start long after Asterisk answers.
-    wait_until(Duration::from_secs(timeout), || {
-        let answers = nodes.ask();
-        let report = answers.get(host).ok().and_then(NodeAnswer::report);
-        !report.is_some_and(|report| report.causes().is_still_starting)
-    });
-    let judged = audited.and_then(|()| within(SETTLE, || judge(nodes, host, has_audit)));
-    if let Some(outage) = last_move(&nodes.ask(), host).filter(|new| Some(new) != before.as_ref()) {
-        let seconds = Duration::from_millis(outage.length_ms).as_secs_f64();
-        say(&format!(
-            "{host}: took over after an outage of {seconds:.1} s"
-        ));
-    }
-    judged?;
-    let gaps = offer::await_comparison(nodes, host, Duration::from_secs(timeout))
-        .require_all("the service has lost these items")?;
-    // The service may have failed during that wait.
-    within(SETTLE, || judge(nodes, host, has_audit))?;
-    let has_probe = nodes
-        .config
-        .service
-        .iter()
-        .any(|service| service.probe.is_some());
-    let probe = if has_probe {
-        "the probe succeeds"
-    } else {
-        "the units run, without a probe"
-    };
-    let audit = if has_audit {
-        "the audit has no finding"
-    } else {
-        "this older version has no audit"
-    };
-    say(&format!("{host}: {probe}, and {audit}"));
-    Ok(gaps)
-}
-
-/// Waits until the audit of the running service has a result, or the service no longer runs there.
-fn await_audit(nodes: &Nodes<'_>, host: &str, limit: Duration) -> Result<(), Failure> {
-    within(limit, || {
-        match nodes.ask().get(host).ok().and_then(NodeAnswer::report) {
-            Some(report) if report.works() && !report.is_audited => Err(Failure::Failed(
-                "the audit has no result: run replctl check there".to_owned(),
-            )),
-            _ => Ok(()),
-        }
-    })
-}
-
-/// Succeeds if the service works on `host`, and the verdict has no cause on that host.
-fn judge(nodes: &Nodes<'_>, host: &str, has_audit: bool) -> Result<(), Failure> {
-    let answers = nodes.ask();
-    let report = answers.get(host).ok().and_then(NodeAnswer::report);
-    // The verdict follows the report only after some seconds.
-    let mut faults = Vec::from_iter(report.iter().flat_map(|report| {
-        report
-            .audit
-            .iter()
-            .map(ToString::to_string)
-            .chain(report.impairment.clone())
-    }));
-    if faults.is_empty() {
-        let causes = answers.judge(nodes.config).causes.into_iter();
-        faults.extend(
-            causes
-                .filter(|cause| cause.node.as_deref() == Some(host) && cause.fails_drill())
-                .map(|cause| cause.text),
-        );
-    }
-    if faults.is_empty() && !report.is_some_and(|r| r.works() && (r.is_audited || !has_audit)) {
-        faults.push("the service does not keep running there".to_owned());
-    }
-    faults
-        .is_empty()
-        .then_some(())
-        .ok_or_else(|| Failure::Failed(faults.join("; ")))
 }

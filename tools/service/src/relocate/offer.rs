@@ -22,7 +22,7 @@ const COMPARISON_TIME: Duration = Duration::from_secs(120);
 const QUIET_TIME: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(300);
 
-fn report_of(nodes: &Nodes<'_>, host: &str) -> Option<ServiceReport> {
+pub(super) fn report_of(nodes: &Nodes<'_>, host: &str) -> Option<ServiceReport> {
     nodes.request(host, ServiceRequest::Show).ok()?.report
 }
 
@@ -34,6 +34,29 @@ fn losses(offer: &OfferReport) -> impl Iterator<Item = &Finding> {
     offer.findings.iter().filter(|found| {
         found.code() == Some(Code::NotOffered) && found.severity != Severity::Notice
     })
+}
+
+/// Returns the findings of a host that `service accept` ends.
+fn acceptable(node: &NodeAnswer) -> Vec<&Finding> {
+    let all = offer_of(node).into_iter().flat_map(|own| &own.findings);
+    let former = all.filter(|found| found.code() == Some(Code::LastChoice));
+    offer_of(node)
+        .into_iter()
+        .flat_map(losses)
+        .chain(former)
+        .collect()
+}
+
+/// Whether the present run on `host` is known to lack a port of the phones.
+pub(super) fn lacks_phone_port(nodes: &Nodes<'_>, host: &str) -> bool {
+    report_of(nodes, host)
+        .and_then(|report| report.offer)
+        .is_some_and(|own| own.lacks_phone_port)
+}
+
+pub(super) fn has_losses(nodes: &Nodes<'_>, host: &str) -> bool {
+    let offer = report_of(nodes, host).and_then(|report| report.offer);
+    offer.is_some_and(|own| losses(&own).next().is_some())
 }
 
 /// Has `host` carry out a task, unless it runs an older version.
@@ -91,7 +114,8 @@ impl Compared {
     }
 }
 
-/// Waits for the comparison on `host`, and prints the items that work there.
+/// Waits for the comparison on `host`, and prints the items that work there. The loss of a port of
+/// the phones ends the wait.
 pub(super) fn await_comparison(nodes: &Nodes<'_>, host: &str, limit: Duration) -> Compared {
     let is_final = |report: &Option<ServiceReport>| {
         report.as_ref().is_some_and(|report| {
@@ -99,7 +123,7 @@ pub(super) fn await_comparison(nodes: &Nodes<'_>, host: &str, limit: Duration) -
                 || report
                     .offer
                     .as_ref()
-                    .is_none_or(|own| own.outcome.is_some())
+                    .is_none_or(|own| own.outcome.is_some() || own.lacks_phone_port)
         })
     };
     let mut report = poll(QUIET_TIME, POLL, || report_of(nodes, host), is_final);
@@ -124,6 +148,10 @@ pub(super) fn await_comparison(nodes: &Nodes<'_>, host: &str, limit: Duration) -
     };
     if let Some(outcome) = offer.outcome.as_ref().filter(|own| !own.working.is_empty()) {
         say(&format!("{host}: offers {}", outcome.working));
+    } else if offer.lacks_phone_port {
+        say(&format!(
+            "{host}: lacks a port of the phones, so the other tests are cut short"
+        ));
     }
     await_copies(nodes);
     let unfinished = || {
@@ -138,6 +166,9 @@ pub(super) fn await_comparison(nodes: &Nodes<'_>, host: &str, limit: Duration) -
 }
 
 /// `replctl service accept`. Returns a description of the effect.
+///
+/// The advice about a small loss on the active host must not accept a standby's too. So the standbys
+/// count only if that host has none.
 pub(super) fn accept(nodes: &Nodes<'_>) -> Result<String, Failure> {
     checks::names(nodes.config, nodes.here, &nodes.here.name)?;
     let answers = first_answers(nodes);
@@ -150,15 +181,35 @@ pub(super) fn accept(nodes: &Nodes<'_>) -> Result<String, Failure> {
                 .into(),
         )
     })?;
-    let lost = Vec::from_iter(active.and_then(offer_of).into_iter().flat_map(losses));
-    if lost.is_empty() {
+    let mut lacking = Vec::from_iter(
+        answers
+            .answering()
+            .filter(|node| !acceptable(node).is_empty()),
+    );
+    if lacking.is_empty() {
         return Ok(format!(
             "{host} reports no loss, so there is nothing to accept"
         ));
+    } else if lacking.iter().any(|node| node.name() == host) {
+        lacking.retain(|node| node.name() == host);
+    } else if active
+        .and_then(offer_of)
+        .and_then(|own| own.standing)
+        .is_none()
+    {
+        return Err(Failure::Failed(format!(
+            "nothing was accepted, because the older version on {host} cannot do that for a standby: update it first"
+        )));
+    } else {
+        order(nodes, host, Work::AcceptStandbys)?;
     }
-    order(nodes, host, Work::Accept)?;
-    for finding in lost {
-        say(&format!("Accepted: {}", finding.text));
+    let mut effects = Vec::new();
+    for node in lacking {
+        order(nodes, node.name(), Work::Accept)?;
+        for finding in acceptable(node) {
+            say(&format!("Accepted: {}", finding.text));
+        }
+        effects.push(format!("{} no longer reports these losses", node.name()));
     }
-    Ok(format!("{host} no longer reports these losses"))
+    Ok(effects.join("; "))
 }

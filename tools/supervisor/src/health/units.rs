@@ -58,6 +58,7 @@ impl Units {
         let (invocation, at) = history.active.replace((unit.invocation.clone(), now))?;
         (invocation != unit.invocation).then(|| Outage {
             ended: now,
+            is_planned: false,
             length: now.since(at),
             remedy: Remedy::Restarted(vec![unit.name.clone()]),
             cause: cause.unwrap_or_else(|| {

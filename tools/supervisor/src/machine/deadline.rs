@@ -63,6 +63,7 @@ impl Supervisor {
             .chain(self.permission.timers())
             .chain(self.track.timers())
             .chain(self.widening.timers())
+            .chain(self.retreat.timers())
             .chain(self.calls.timers(&self.seen))
             .flatten()
             .filter(|at| *at > self.seen.now)

@@ -82,15 +82,20 @@ impl Supervisor {
             permission: self.permission.clone(),
             provider: self.settings.has_provider.then(|| self.provider.memory()),
             is_starting: self.is_declared() && self.phase() == Phase::Starting,
+            retreat: self.retreat.clone(),
         })
     }
 
     pub(super) fn runs_anywhere(&self) -> bool {
-        let peers = self.seen.node.iter().flat_map(|node| &node.peers);
         (self.report.phase == Phase::Running && self.report.trouble.is_none())
-            || peers
-                .filter_map(|peer| peer.report.as_ref())
-                .any(|report| report.works())
+            || self.runs_elsewhere()
+    }
+
+    pub(super) fn runs_elsewhere(&self) -> bool {
+        let peers = self.seen.node.iter().flat_map(|node| &node.peers);
+        peers
+            .filter_map(|peer| peer.report.as_ref())
+            .any(|report| report.works())
     }
 
     fn phase(&self) -> Phase {

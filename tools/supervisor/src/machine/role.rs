@@ -1,4 +1,4 @@
-//! The transitions that lead to and from the Primary's role (A6 to A8, A12, A20).
+//! The transitions that lead to and from the Primary's role (A6 to A8, A12, A20, A21).
 
 use std::time::Duration;
 
@@ -147,8 +147,7 @@ impl Supervisor {
         let serves = self.may_move() && matches!(self.state, State::Serving(_));
         let choice = self.choice().filter(|_| serves);
         let host = choice.and_then(|choice| choice.host_with_more_networks().map(str::to_owned));
-        let calls = self.report.calls.as_ref();
-        let is_idle = calls.is_some_and(|count| count.result == Ok(0));
+        let is_idle = self.is_idle();
         let (limit, now) = (self.seen.network_move_wait, self.seen.now);
         let was_waiting = self.widening.target().is_some();
         let action = self.widening.step(host.as_deref(), is_idle, limit, now);
@@ -163,6 +162,24 @@ impl Supervisor {
         };
         self.log(format!("{to} reaches more networks than this host: {step}"));
         self.actions.extend(action);
+    }
+
+    /// Hands the service over once, if the phones again do not reach it on this host (A21).
+    pub(super) fn seek_phone_port(&mut self) {
+        let serves = self.may_move() && matches!(self.state, State::Serving(_));
+        let choice = self.choice().filter(|_| serves);
+        let host = choice.and_then(|choice| choice.host_with_phone_port().map(str::to_owned));
+        let (is_idle, runs_elsewhere, now) = (self.is_idle(), self.runs_elsewhere(), self.seen.now);
+        self.retreat.follow_peers(runs_elsewhere, now);
+        if let Some(action) = self.retreat.step(host, is_idle, now) {
+            self.log("this host has failed before, and lacks a port of the phones: there is no call, so the service moves");
+            self.actions.push(action);
+        }
+    }
+
+    /// Whether the latest count has found no call.
+    fn is_idle(&self) -> bool {
+        self.report.calls.iter().any(|count| count.result == Ok(0))
     }
 
     /// Lets the peers skip the lease, once both `repld` and the service are gone (A6).

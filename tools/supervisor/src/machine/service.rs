@@ -140,6 +140,7 @@ impl Supervisor {
                 self.permission.on_start();
                 (self.state, self.health) = (State::Serving(epoch), Health::default());
                 self.provider.on_start();
+                self.retreat.on_start(self.outages.is_arrival_planned());
                 self.actions.push(Action::Start(epoch));
             }
         }
@@ -448,7 +449,7 @@ impl Supervisor {
 }
 
 impl Reason {
-    fn cause(self) -> &'static str {
+    pub(crate) fn cause(self) -> &'static str {
         match self {
             Self::Shutdown => "auto-failover was stopped",
             Self::Move => "a planned move",

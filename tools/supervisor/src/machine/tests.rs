@@ -7,6 +7,7 @@ mod networks;
 mod outages;
 mod placement;
 mod report;
+mod retreat;
 mod role;
 mod routing;
 mod silence;

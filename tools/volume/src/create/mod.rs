@@ -268,6 +268,7 @@ fn format_node(
     // A new cluster starts without orders, and a replaced node gets them from its peers.
     let _ = std::fs::remove_file(nbd_server::internal::admin::placement::Orders::path(node));
     let _ = std::fs::remove_file(nbd_server::internal::admin::offer::record_path(node));
+    let _ = std::fs::remove_file(nbd_server::internal::admin::offer::failure_path(node));
     let mut rollback = Rollback::default();
     for (store, bytes) in &stores {
         if release.is_none() {

@@ -1,5 +1,5 @@
 //! Rates the findings of `auto-failover` about the service's offer. The active host compares itself
-//! with the record, and reports the result.
+//! with the record, and reports the result. A standby reports the faults of its last run.
 
 use super::{Difference, Found, Host, Pair};
 use crate::admin::facts::topics::OFFER;
@@ -14,6 +14,7 @@ pub(super) fn of_host(_: &Config, host: Host<'_>) -> Found {
         harm: match (finding.severity, finding.code()) {
             (Severity::Notice, _) => Harm::Unknown,
             (_, Some(Code::ServedCertificate)) => Harm::Unattended,
+            (_, Some(Code::LastChoice)) => Harm::Drift,
             _ => Harm::Aside,
         },
         keys: &[],

@@ -145,6 +145,12 @@ fn a_finding_about_the_offer_blocks_no_stop_and_no_move() {
             "5061",
         ),
         (
+            "b",
+            found(Code::LastChoice),
+            "degraded warns warns yes 1",
+            "5061",
+        ),
+        (
             "a",
             found(Code::ServedCertificate),
             "degraded yes yes yes 0",

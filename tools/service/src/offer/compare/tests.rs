@@ -1,5 +1,6 @@
 use std::net::SocketAddr;
 
+use nbd_server::internal::admin::offer::Standing;
 use repl_testing::assert_contains;
 
 use super::*;
@@ -334,20 +335,90 @@ fn the_record_of_a_later_version_keeps_its_known_items() {
 
 #[test]
 fn a_standby_is_named_until_its_lost_item_has_worked_there() {
-    let mut bench = Bench::new();
+    let (mut bench, site) = (Bench::new(), repl_testing::Site::new("ab"));
     for (host, state, is_named) in [
         ("pbx-b", State::Fails, true),
         ("pbx-a", State::Works, true),
+        // During an outage of the carrier, no host is better.
+        ("pbx-a", State::Fails, false),
+        ("pbx-a", State::Works, true),
         ("pbx-b", State::Works, false),
     ] {
-        bench.run = Comparison::new(host);
-        bench.set(&trunk(), state);
-        bench.lost_after(90);
-        let notice = findings::former_losses(&bench.record, "pbx-b");
+        bench.start(host).set(&trunk(), state).lost_after(90);
+        let found =
+            |host, has_failed| findings::last_choice(&site.config, &bench.record, host, has_failed);
         assert_eq!(
-            notice.is_some_and(|own| own.text.contains("carrier")),
+            found("pbx-b", false).is_some_and(|own| own.text.contains("carrier")),
             is_named
         );
-        assert!(findings::former_losses(&bench.record, "pbx-a").is_none());
+        assert!(found("pbx-a", false).is_none() && found("pbx-a", true).is_some());
+    }
+}
+
+#[test]
+fn a_standbys_loss_can_be_accepted_without_a_start_there() {
+    let mut bench = Bench::new();
+    for host in ["pbx-b", "pbx-c"] {
+        bench.start(host).set(&trunk(), State::Fails).lost_after(80);
+    }
+    bench
+        .start("pbx-a")
+        .set(&trunk(), State::Works)
+        .lost_after(2);
+    bench.record.accept("pbx-b");
+    assert_eq!(bench.record.standing("pbx-b", false), Standing::Clear);
+    assert_eq!(bench.record.standing("pbx-c", false), Standing::Failed);
+    assert_eq!(
+        bench
+            .start("pbx-b")
+            .set(&trunk(), State::Fails)
+            .lost_after(80),
+        0
+    );
+}
+
+#[test]
+fn only_a_port_of_the_phones_is_decided_early_and_only_in_an_urgent_look() {
+    for (port, is_urgent, is_early) in [
+        (5061, true, true),
+        (5061, false, false),
+        (5060, true, false),
+    ] {
+        let mut bench = Bench::new();
+        (bench.look.phone_ports, bench.look.is_urgent) = ([tcp(at(port))].into(), is_urgent);
+        bench
+            .start("pbx-b")
+            .set(&kinds()[1].0, State::Fails)
+            .set(&trunk(), State::Fails);
+        assert_eq!(
+            [bench.lost_after(6), bench.lost_after(2)],
+            [0, usize::from(is_early)]
+        );
+        assert_eq!(bench.run.lacks_phone_port(&bench.record), is_early);
+        bench.lost_after(80);
+        let standing = bench.record.standing("pbx-b", false);
+        assert_eq!(standing == Standing::LackedPhonePort, port == 5061);
+        // The next run needs tests of its own.
+        bench.start("pbx-b").lost_after(2);
+        assert!(!bench.run.lacks_phone_port(&bench.record));
+    }
+}
+
+#[test]
+fn an_item_that_was_deleted_without_a_reload_is_no_loss_unless_it_has_another_source() {
+    for (hosts, losses) in [(&["pbx-a"][..], 0), (&["pbx-a", "pbx-c"], 2)] {
+        let mut bench = Bench::new();
+        bench.answers().configured.insert(trunk());
+        bench.answers().side.ports.insert(tcp(at(5061)));
+        bench.lost_after(2);
+        bench.answers().configured.clear();
+        bench.answers().side.ports.clear();
+        for host in hosts {
+            bench.start(host).lost_after(60);
+        }
+        bench
+            .set(&trunk(), State::Absent)
+            .set(&kinds()[0].0, State::Absent);
+        assert_eq!(bench.start("pbx-b").lost_after(200), losses);
     }
 }

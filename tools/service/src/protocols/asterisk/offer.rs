@@ -1,5 +1,6 @@
 //! Asks Asterisk for its modules, trunks, phones and ports.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use repl_base::system::paths::settings_text;
 
 use super::console::Console;
-use super::transports;
+use super::{side_settings, transports};
 use crate::offer::{Answers, Item, State};
 use crate::protocols::OfferConsole;
 
@@ -28,7 +29,11 @@ impl OfferConsole for Asker {
             module_settings(&settings_text(dir.join("modules.conf")), answers);
         }
         ask_all(&mut |command| self.console.ask(command), answers)
-            .ok_or_else(|| "Asterisk does not answer on its console".to_owned())
+            .ok_or_else(|| "Asterisk does not answer on its console".to_owned())?;
+        if let Some(dir) = self.settings_dir {
+            side_settings::add(Path::new(dir), answers);
+        }
+        Ok(())
     }
 }
 
@@ -154,18 +159,43 @@ fn older_driver(ask: Ask<'_>, driver: &str, answers: &mut Answers) -> Option<()>
         });
         match (&row[..], state) {
             ([_, _, "D" | "(D)", ..], _) => answers.note(Item::Phones, State::Works),
+            // A change of `qualify` turns one kind of item into the other.
             ([name, ..], Some(state)) => {
-                answers.note(Item::Trunk(format!("{driver}/{name}")), state)
+                answers.note(Item::Trunk(format!("{driver}/{name}")), state);
+                answers.note(
+                    Item::UntestedTrunk(format!("{driver}/{name}")),
+                    State::Disabled,
+                );
+            }
+            ([name, host, rest @ ..], None) if rest.contains(&"Unmonitored") => {
+                let has_address = !matches!(*host, "(Unspecified)" | "(null)");
+                answers.note(
+                    Item::UntestedTrunk(format!("{driver}/{name}")),
+                    works_if(has_address),
+                );
+                answers.note(Item::Trunk(format!("{driver}/{name}")), State::Disabled);
             }
             _ => {}
         }
     }
-    // IAX shows the carrier's resolved address, which can differ after a start.
+    // IAX shows the carrier's resolved address, which can differ after a start. The user's name is
+    // cut, and the order is not fixed, so rows with the same name can only be counted.
+    let mut counts = BTreeMap::<String, (usize, usize)>::new();
     for row in rows(&ask(&format!("{driver} show registry"))?) {
         if let [_, "Y" | "N", user, ..] = row[..] {
-            let item = Item::Registration(format!("{driver}/{user}"));
-            answers.note(item, works_if(row.contains(&"Registered")));
+            let (all, working) = counts.entry(format!("{driver}/{user}")).or_default();
+            *all += 1;
+            *working += usize::from(row.contains(&"Registered"));
         }
+    }
+    for (name, (all, working)) in counts {
+        for count in 2..=all {
+            answers.note(
+                Item::Registrations(name.clone(), count),
+                works_if(working >= count),
+            );
+        }
+        answers.note(Item::Registration(name), works_if(working > 0));
     }
     Some(())
 }
@@ -193,9 +223,14 @@ mod tests {
                  out/sip:b n/a Unregistered"
             }
             "sip show peers" => {
-                "old 192.0.2.1 No No 5060 OK (1 ms)\nbob/bob 192.0.2.7 D No No 5060 OK (1 ms)"
+                "old 192.0.2.1 No No 5060 OK (1 ms)\nbob/bob 192.0.2.7 D No No 5060 OK (1 ms)\n\
+                 plain 192.0.2.1 Auto (No) No 5060 Unmonitored\n\
+                 3 sip peers [Monitored: 2 online, 0 offline Unmonitored: 1 online, 0 offline]"
             }
-            "sip show registry" => "carrier:5060 N 4930 120 Request Sent\n1 SIP registrations.",
+            "sip show registry" => {
+                "carrier:5060 N 4930 120 Request Sent\ncarrier:5060 N 004930123456 105 Registered\n\
+                 carrier:5060 N 004930123456 120 Rejected\n3 SIP registrations."
+            }
             "rtp show settings" => "  Port start:      10000\n  Port end:        20000",
             "http show status" => {
                 "Server Enabled and Bound to [::]:8088\nHTTPS Server Enabled and Bound to [::]:9"
@@ -224,6 +259,14 @@ mod tests {
             (Item::Registration("in".into()), State::Works),
             (Item::Registration("out".into()), State::Fails),
             (Item::Registration("sip/4930".into()), State::Fails),
+            (Item::UntestedTrunk("sip/old".into()), State::Disabled),
+            (Item::UntestedTrunk("sip/plain".into()), State::Works),
+            (Item::Trunk("sip/plain".into()), State::Disabled),
+            (Item::Registration("sip/004930123456".into()), State::Works),
+            (
+                Item::Registrations("sip/004930123456".into(), 2),
+                State::Fails,
+            ),
             (Item::Phones, State::Works),
             (Item::Module("chan_sip.so".into()), State::Works),
             (Item::Module("app_x.so".into()), State::Disabled),

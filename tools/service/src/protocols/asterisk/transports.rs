@@ -1,28 +1,17 @@
 //! Reads the PJSIP transports of Asterisk, to find its ports and the address from which it answers.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use repl_base::system::paths::{paths_in, real, settings_text};
-
+use super::sections::{Reader, Section, replicated};
 use crate::offer::{Answers, Item, tcp, udp};
 
-/// The most files that are read. This also ends a circle of `#include` lines.
-const FILES_MAX: usize = 1000;
 const SIP_PORT: u16 = 5060;
 const SIP_TLS_PORT: u16 = 5061;
 const EXTERNAL_KEYS: [&str; 2] = ["external_signaling_address", "external_media_address"];
 
 /// The files for a site's own sections. FreePBX rewrites `pjsip.conf`, and includes the first one.
 pub const OWN_FILES: [&str; 2] = ["pjsip_custom.conf", "pjsip.conf"];
-
-struct Section {
-    name: String,
-    file: PathBuf,
-    is_template: bool,
-    keys: BTreeMap<String, String>,
-}
 
 struct Transport {
     /// The section and its file, for messages.
@@ -32,83 +21,6 @@ struct Transport {
     bind: SocketAddr,
     /// The addresses that it announces behind NAT, for SIP and for audio.
     external: [Option<String>; 2],
-}
-
-#[derive(Default)]
-struct Reader {
-    sections: Vec<Section>,
-    files: Vec<PathBuf>,
-}
-
-impl Reader {
-    fn read(&mut self, dir: &Path, file: &Path) {
-        if self.files.len() >= FILES_MAX {
-            return;
-        }
-        self.files.push(file.to_owned());
-        let text = settings_text(file);
-        let mut is_comment = false;
-        for line in text.trim_start_matches('\u{feff}').lines() {
-            let (code, comment) = line.split_once(';').unwrap_or((line, ""));
-            let code = if is_comment { "" } else { code.trim() };
-            is_comment |= comment.starts_with("--") && !comment.starts_with("---");
-            is_comment &= !line.contains("--;");
-            if let Some(name) = code
-                .strip_prefix("#include")
-                .or(code.strip_prefix("#tryinclude"))
-            {
-                let pattern = dir.join(name.trim().trim_matches(['"', '<', '>']));
-                matching(&pattern)
-                    .iter()
-                    .for_each(|file| self.read(dir, file));
-            } else if let Some((name, rest)) =
-                code.strip_prefix('[').and_then(|c| c.split_once(']'))
-            {
-                self.begin(name, rest.trim_matches(['(', ')']), file);
-            } else if let (Some((key, value)), Some(last)) =
-                (code.split_once('='), self.sections.last_mut())
-            {
-                let value = value.trim_start_matches('>').trim();
-                last.keys
-                    .insert(key.trim().to_lowercase(), value.to_lowercase());
-            }
-        }
-    }
-
-    /// Begins a section. An option is `!` for a template, `+` to continue, or a template's name.
-    fn begin(&mut self, name: &str, options: &str, file: &Path) {
-        let mut keys = BTreeMap::new();
-        for option in options.split(',').map(str::trim) {
-            let find = |name| self.sections.iter().position(|s| s.name == name);
-            if let Some(earlier) = option.starts_with('+').then(|| find(name)).flatten() {
-                keys.extend(self.sections.remove(earlier).keys);
-            } else if let Some(template) = find(option) {
-                keys.extend(self.sections[template].keys.clone());
-            }
-        }
-        let (name, file, is_template) = (name.to_owned(), file.to_owned(), options.contains('!'));
-        self.sections.push(Section {
-            name,
-            file,
-            is_template,
-            keys,
-        });
-    }
-}
-
-/// Expands one `*` in the last part of a path.
-fn matching(pattern: &Path) -> Vec<PathBuf> {
-    let text = pattern.to_string_lossy();
-    let (Some((start, end)), Some(dir)) = (text.split_once('*'), pattern.parent()) else {
-        return vec![pattern.to_owned()];
-    };
-    let mut files = Vec::from_iter(paths_in(dir));
-    files.retain(|file| {
-        file.to_str()
-            .is_some_and(|f| f.starts_with(start) && f.ends_with(end))
-    });
-    files.sort();
-    files
 }
 
 fn read(dir: &Path) -> Vec<Transport> {
@@ -148,19 +60,9 @@ fn transports(sections: &[Section]) -> Vec<Transport> {
     sections.iter().filter_map(transport).collect()
 }
 
-/// Adds the ports, trunks and registrations that the files in `dir` name. A file elsewhere does not
-/// count: its absence on another host must not look like a deleted setting.
+/// Adds the ports, trunks and registrations that the files in `dir` name.
 pub(super) fn add_configured(dir: &Path, answers: &mut Answers) {
-    let (mut reader, real_dir) = (Reader::default(), real(dir));
-    reader.read(dir, &dir.join("pjsip.conf"));
-    reader
-        .files
-        .retain(|file| !real(file).starts_with(&real_dir));
-    let Reader {
-        mut sections,
-        files: elsewhere,
-    } = reader;
-    sections.retain(|section| !section.is_template && !elsewhere.contains(&section.file));
+    let sections = replicated(dir, "pjsip.conf");
     for own in transports(&sections) {
         answers.ports.insert(if own.is_udp {
             udp(own.bind)

@@ -31,7 +31,7 @@ fn serving(own: &str, other: &str, calls: Result<u32, String>) -> Bench {
 }
 
 /// Returns the first move within `seconds`, and the whole seconds before it. Each count finds `calls`.
-fn first_move(
+pub(super) fn first_move(
     bench: &mut Bench,
     seconds: u32,
     calls: Result<u32, String>,
@@ -91,6 +91,11 @@ fn more_networks_do_not_outweigh_an_order_or_another_fault_of_the_host() {
         (|_| (), true),
         (|b| b.report_of(0).handicap = 1, true),
         (|b| b.report_of(0).handicap = 2, false),
+        (|b| b.report_of(0).standing = Some(Standing::Failed), true),
+        (
+            |b| b.report_of(0).standing = Some(Standing::LackedPhonePort),
+            false,
+        ),
         (|b| b.report_of(0).has_failed = true, false),
         (|b| b.report_of(0).gateway = Reach::Silent, false),
         (

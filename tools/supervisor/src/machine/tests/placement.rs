@@ -205,6 +205,7 @@ fn the_new_host_reports_a_move_with_its_cause_and_length() {
             length: ms(3000),
             remedy,
             cause: cause.to_owned(),
+            is_planned: cause == "a planned move",
         };
         assert_eq!(bench.machine.report().outages, [outage]);
     }

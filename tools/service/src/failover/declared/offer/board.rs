@@ -21,6 +21,8 @@ pub(super) struct Host {
     pub(super) serves: bool,
     /// Whether the last count has found no call.
     pub(super) is_idle: bool,
+    /// Whether the service was audited since its start, and has no finding and no impairment.
+    pub(super) is_sound: bool,
     is_cut_off: bool,
     lost_networks: Vec<String>,
     /// `None` from an older version.
@@ -37,6 +39,7 @@ impl Host {
                 && !(is_cut_off || report.is_silenced || report.causes().is_still_starting)
                 && report.route() != Some(Route::Elsewhere),
             is_idle: report.calls.iter().any(|count| count.result == Ok(0)),
+            is_sound: report.is_audited && report.audit.is_empty() && report.impairment.is_none(),
             is_cut_off: is_cut_off || report.obstacle.is_some(),
             lost_networks: lost.map(|(name, _)| name.clone()).collect(),
             offer: report.offer.clone(),

@@ -55,6 +55,8 @@ pub(super) struct Survey {
     /// Whether the firewall may still be starting.
     is_early: bool,
     has_moved: bool,
+    /// See [`Look::is_urgent`].
+    pub(super) is_urgent: bool,
     /// The number of standbys that could knock at the last turn.
     helpers: usize,
     next_look: Instant,
@@ -84,6 +86,7 @@ impl Survey {
             knocked: BTreeMap::new(),
             is_early: true,
             has_moved: record.undecided(&node.name).next().is_some(),
+            is_urgent: false,
             helpers: 0,
             next_look: now,
             stirred: now,
@@ -108,6 +111,10 @@ impl Survey {
 
     pub(super) fn outcome(&self) -> Option<Outcome> {
         self.is_settled.then(|| self.outcome.clone())
+    }
+
+    pub(super) fn lacks_phone_port(&self, record: &Record) -> bool {
+        self.comparison.lacks_phone_port(record)
     }
 
     pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
@@ -149,7 +156,8 @@ impl Survey {
             {
                 return;
             }
-            Ok(look) => {
+            Ok(mut look) => {
+                (look.phone_ports, look.is_urgent) = (self.settings.ports.clone(), self.is_urgent);
                 self.comparison.step(record, &look, self.began.elapsed());
                 self.judge_certificates(&look, record);
             }
