@@ -31,9 +31,12 @@ const TRANSITIONS_MAX: usize = 4;
 /// The pause between two looks during an election, which follows the stop of a host.
 const ELECTION_PAUSE: Duration = Duration::from_millis(500);
 
+/// Pacemaker's configuration and status, Corosync's votes, and the names of our nodes.
+type Input = (Element, Votes, Vec<String>);
+
 /// The last view with its input, which saves the simulations on an idle cluster.
 #[derive(Default)]
-struct Reporter(Option<((Element, Votes, Vec<String>), View)>);
+struct Reporter(Option<(Input, View)>);
 
 fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())

@@ -3,9 +3,7 @@
 spoils_site
 version=$(postgresql_version)
 offer_package redis-server pbx-a pbx-b
-both "dpkg -i redis-server/*.deb > /dev/null &&
-    printf '%s\n' 'appendonly yes' 'appendfsync always' 'unixsocket /run/redis/redis.sock' >> /etc/redis/redis.conf &&
-    systemctl enable redis-server && systemctl restart redis-server"
+both "dpkg -i redis-server/*.deb > /dev/null && systemctl enable --now redis-server"
 cat > "$T/postgresql-$version.service" << END
 [Service]
 Type=notify
@@ -26,6 +24,7 @@ run pbx-a "$postgres /usr/pgsql-$version/bin/initdb /opt/pgdata && systemctl ena
 plans "" 'units = ["postgresql-'"$version"'.service", "asterisk.service"]' '"/opt/pgdata",' 'Redis stays on each host'
 run pbx-a "! grep /var/lib/redis plan"
 plans "--unit redis" 'units = ["postgresql-'"$version"'.service", "redis-server.service", "asterisk.service"]' '"/var/lib/redis",'
+run pbx-a "grep 'Redis can lose acknowledged data' plan"
 protect_both "--unit redis"
 run pbx-a "$protect --unit redis"
 
@@ -34,6 +33,16 @@ for unit in redis-server "postgresql-$version"; do
     wait_for 90 "the verdict names $unit" says pbx-a "pbx is degraded*the database $unit.service does not answer"
 done
 run pbx-a "systemctl kill -s CONT redis-server postgresql-$version"
+serves pbx-a
+
+# The advice of check turns the package's settings into safe ones.
+run pbx-a "$postgres psql -c 'alter system set synchronous_commit = off' -c 'select pg_reload_conf()'"
+run pbx-a "replctl check > said; grep 'Redis can lose.*appendonly yes' said && grep 'PostgreSQL.* can lose.*synchronous_commit = on' said"
+run pbx-a "redis-cli config set appendonly yes appendfsync always &&
+    $postgres psql -c 'alter system set synchronous_commit = on' -c 'select pg_reload_conf()'"
+both "printf '%s\n' 'appendonly yes' 'appendfsync always' >> /etc/redis/redis.conf"
+run pbx-a "replctl check > said; ! grep 'can lose acknowledged' said"
+wait_for 30 "Redis has written its log" on pbx-a "redis-cli info | grep aof_rewrite_in_progress:0 > /dev/null"
 serves pbx-a
 
 run pbx-a "redis-cli set phone 101 && $postgres psql -c 'create table cdr as select 102'"

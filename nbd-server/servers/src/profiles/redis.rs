@@ -39,8 +39,8 @@ pub(super) const REDIS: Profile = Profile {
     durability: Durability {
         sources: &[Source::File(CONFIG), Source::File(RHEL_8_CONFIG)],
         include_key: Some("include"),
-        place: "in redis.conf on each host; first run redis-cli config set appendonly yes, or \
-                the next start loses all keys",
+        place: "in redis.conf on each host; first run redis-cli config set appendonly yes \
+                appendfsync always, or the next start loses all keys",
         settings: &[
             CommitSetting {
                 advised: "appendonly yes",

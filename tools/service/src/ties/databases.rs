@@ -11,7 +11,8 @@ use crate::systems::{self, places};
 const DEPTH_MAX: u32 = 3;
 
 pub(super) fn faults(service: &Declared) -> Vec<String> {
-    let servers = match systems::of_units(&service.units) {
+    let units = crate::view::units::find(&service.units);
+    let servers = match units.and_then(|units| systems::of_units(units.all())) {
         Ok(servers) => servers,
         Err(why) => return vec![format!("the settings of the databases are unknown: {why}")],
     };
