@@ -101,6 +101,8 @@ codes! {
     ServiceImpaired "service-impaired",
     NotReplicated "not-replicated",
     NotOffered "not-offered",
+    /// This variant is no interface.
+    #[doc(hidden)]
     LastChoice "last-choice",
     ServedCertificate "served-certificate",
     ServiceUnfit "service-unfit",
