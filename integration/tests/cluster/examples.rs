@@ -39,6 +39,7 @@ const RUN_ELSEWHERE: &[(&str, &str)] = &[
     ("replctl overrule-witness", "tests"),
     ("replctl restore-vote", "tests"),
     ("replctl drbd ", "from-drbd"),
+    ("replctl pacemaker ", "managed"),
 ];
 
 /// Returns the command lines of all examples.

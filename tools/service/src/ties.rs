@@ -54,7 +54,8 @@ pub fn faults(
     found.extend(clients::faults(service));
     if data == Data::Current {
         found.extend(firewall::fault(config, spares, service));
-        found.extend(fusionpbx::faults(service));
+        let replicated = Vec::from_iter(crate::systems::roots(service));
+        found.extend(fusionpbx::faults(service, &replicated));
         found.extend(containers::skipped_hooks(service));
     }
     found

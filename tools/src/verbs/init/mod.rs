@@ -206,6 +206,9 @@ pub(crate) fn init(
         again,
         started.is_ok(),
     ))?;
+    if !plan.on_one_host() && repl_base::system::programs::is_in_path("pacemakerd") {
+        print(steps::FOR_PACEMAKER)?;
+    }
     if args.undo.is_none() {
         print(&undo::proposal(&config, node, plan.on_one_host()))?;
     }

@@ -54,6 +54,10 @@ fn first_data_node(config: &Config) -> &Node {
     first.expect("a config has a data node")
 }
 
+/// Follows the steps on a host that has Pacemaker.
+pub(super) const FOR_PACEMAKER: &str = "\nFor Pacemaker, format the volumes as above. Then unmount, \
+    detach and demote, and read replctl help pacemaker.\n";
+
 /// Returns the commands that lead from the config file to mounted volumes.
 ///
 /// `local` is whether all nodes are on this host. After `--start`, `again` is the command to repeat
@@ -164,10 +168,6 @@ pub(super) fn text(
             &format!("Or format and mount the volumes, on only one host. {heading}"),
             commands,
         );
-        if repl_base::system::programs::is_in_path("pacemakerd") {
-            let heading = "For Pacemaker, then unmount, detach and demote, and continue with:";
-            steps.add(heading, ["replctl help pacemaker".to_owned()]);
-        }
     }
     let check = format!("replctl{named}{} check", node_of(me));
     steps.add("If something does not start:", [check]);

@@ -3,7 +3,7 @@
 
 mod database;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Declared;
 use repl_base::system::paths::{real, settings_text};
@@ -12,8 +12,6 @@ use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG, MUSIC_DIR};
 use super::console::Console;
 use super::loaded::{Loaded, is_true};
 use super::xml::{self, Tag};
-use crate::files::class::is_below;
-use crate::systems::roots;
 
 const STAY: &str =
     "set auto-restart to false in FusionPBX's Sofia Global Settings, and flush its cache";
@@ -38,15 +36,15 @@ fn value<'a>(config: &'a str, key: &str) -> Option<&'a str> {
     )
 }
 
-/// Returns each fault with its remedy.
-pub fn faults(service: &Declared) -> Vec<String> {
+/// Returns each fault with its remedy. `replicated` has the directories that are on the disk.
+pub fn faults(service: &Declared, replicated: &[&PathBuf]) -> Vec<String> {
     if !is_part_of(service) {
         return Vec::new();
     }
     let (config, mut console) = (settings_text(FUSIONPBX_CONFIG), Console::default());
     let mut found = Vec::from_iter(other_cache(&config));
     let music = real(MUSIC_DIR.as_ref());
-    found.extend(local_music(service, &music).filter(|_| music.is_dir()));
+    found.extend(local_music(service, replicated, &music).filter(|_| music.is_dir()));
     found.extend(database::faults(&config, service));
     let mut ask = || Ok::<_, String>((console.sip_settings()?, console.ask("switchname")?));
     match ask() {
@@ -77,12 +75,13 @@ fn other_name(name: &str, host: &str) -> Option<String> {
     })
 }
 
-fn local_music(service: &Declared, dir: &Path) -> Option<String> {
-    (!is_below(
-        dir,
-        roots(service).chain(&service.local).chain(&service.carry),
-    ))
-    .then(|| {
+fn local_music(service: &Declared, replicated: &[&PathBuf], dir: &Path) -> Option<String> {
+    let mut decided = replicated
+        .iter()
+        .copied()
+        .chain(&service.local)
+        .chain(&service.carry);
+    (!decided.any(|root| dir.starts_with(root))).then(|| {
         format!(
             "hold music that FusionPBX uploads stays on one host: add {dir:?} to directories under \
              [service], and run replctl adjust --all, which restarts the service"
