@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Protocol, Socket, Type};
+use zerocopy::network_endian::U16;
 
 use super::repair::Leg;
 
@@ -123,7 +124,7 @@ fn datagram(from: SocketAddr, to: SocketAddr, data: &[u8]) -> Option<Vec<u8>> {
     let bytes = [&octets(from)[..], &octets(to), data].concat();
     let words = bytes
         .chunks(2)
-        .map(|pair| u16::from_be_bytes([pair[0], *pair.get(1).unwrap_or(&0)]));
+        .map(|pair| U16::from_bytes([pair[0], *pair.get(1).unwrap_or(&0)]).get());
     let fields = [
         nix::libc::IPPROTO_UDP as u16,
         length,
@@ -133,7 +134,7 @@ fn datagram(from: SocketAddr, to: SocketAddr, data: &[u8]) -> Option<Vec<u8>> {
     ];
     let sum: u32 = words.chain(fields).map(u32::from).sum();
     let checksum = !((sum % 0xffff) as u16);
-    let header = [from.port(), to.port(), length, checksum].map(u16::to_be_bytes);
+    let header = [from.port(), to.port(), length, checksum].map(|field| U16::new(field).to_bytes());
     Some([header.as_flattened(), data].concat())
 }
 
