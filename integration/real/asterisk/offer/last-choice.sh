@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# A drill soon leaves a host that drops SIP. That host is the last choice until a start shows the repair.
+# A drill fails on a host that drops SIP. That host is the last choice until a start shows the repair.
 # After a failover, it hands the service back once the call has ended.
 home=$active failed=$standby
 block "$failed" input "tcp dport 5061"
 fails "$home" "without service" "replctl drill 2>&1 < /dev/null | tr -s '\n ' ' '; false"
-drill_says 1 "cut short" "reaches TCP port $address:5061" "the drill failed on $failed:"
+drill_says 1 "reaches TCP port $address:5061" "the drill failed on $failed:"
 run "$failed" "systemctl restart replicator-failover@pbx"
 has_verdict "$home" "^pbx is degraded.*last ran on $failed, it lacked.*5061.*last-choice"
 wait_for 10 "can-stop only warns" on "$home" "replctl can-stop > warning 2>&1 && grep -q 5061 warning"
