@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# Runs a real kernel in QEMU's emulator, where each instruction takes one nanosecond. The guest's
+# Runs a real kernel in QEMU's emulator, where each instruction takes the same time. The guest's
 # clock therefore counts instructions, whatever the host's load is. Source this file after lib.sh.
 
 # make_root MODULES PATH...: begins the guest's root in $T/root. It gets busybox, and the kernel
@@ -45,6 +45,21 @@ unpacked_kernel() {
     if [ -s "$T/vmlinux" ]; then echo "$T/vmlinux"; else echo "$1"; fi
 }
 
+# speed_up VMLINUX INSTRUCTIONS-PER-NS: QEMU runs at most one instruction per nanosecond, so the guest
+# must take its two clocks for that much faster. Linux gets the TSC's frequency from an option. For the
+# HPET's, it divides the femtoseconds of a second by the period, and that constant is multiplied here.
+speed_up() {
+    python3 - "$@" << 'END' || die "cannot change the HPET's frequency in $1"
+import pathlib, sys
+kernel, rate = pathlib.Path(sys.argv[1]), int(sys.argv[2])
+old, new = (b"\x48\xb8" + (factor * 10**15).to_bytes(8, "little") for factor in (1, rate))
+code = kernel.read_bytes()
+assert code.count(old) == 1, f"{code.count(old)} instructions load the constant"
+kernel.write_bytes(code.replace(old, new))
+END
+    clock_options="tsc_early_khz=${2}000000 tsc=reliable"
+}
+
 guest_lines() { tr -d '\r' < "$T/$1.log" | sed -n 's/^.*=> //p'; }
 
 # emulate KERNEL WORK [QEMU-OPTION...]: boots the guest with $work set. The guest's lines that begin
@@ -56,7 +71,7 @@ guest_lines() { tr -d '\r' < "$T/$1.log" | sed -n 's/^.*=> //p'; }
 emulate() {
     local line
     timeout --foreground 3600 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -cpu max,-erms,-fsrm,-la57 -m 3G -nographic -no-reboot -nic none \
-        -kernel "$1" -initrd "$T/initrd" -append "console=ttyS0 quiet panic=-1 cryptomgr.notests noapictimer no_timer_check norandmaps work=$2" "${@:3}" < /dev/null 2>&1 |
+        -kernel "$1" -initrd "$T/initrd" -append "console=ttyS0 quiet panic=-1 cryptomgr.notests noapictimer no_timer_check norandmaps ${clock_options:-} work=$2" "${@:3}" < /dev/null 2>&1 |
         tee "$T/$2.log" | while IFS=$'\r' read -r line; do [[ $line != '-> '* ]] || say "${line#-> }" >&2; done
     guest_lines "$2" > "$T/$2"
     grep -q '^done' "$T/$2" || die "$2: the guest did not get to its end"

@@ -4,9 +4,10 @@
 #
 #   benches/real/fair-race.sh [OPTION...] [ROW...]
 #
-#   ROW             nvme sata cloud writers flush three copy silent resync write read mib call
+#   ROW             nvme sata cloud writers flush three copy limit recordings silent resync write read mib call
 #                   The default is all of them. Only "call" needs root.
-#   --side SIDE     floor, drbd or repld; can be repeated. The default is all of them.
+#   --side SIDE     floor, drbd, raw or repld; can be repeated. The default is all of them.
+#                   "raw" is repld on raw devices, without TLS and undo.
 #   --repld FILE    The repld under test, in place of the one in target/release.
 #   --rounds N      The rounds of a row that depends on chance. The default is 3.
 #   --results FILE  Appends the results to FILE, for race/report.py.
@@ -15,8 +16,9 @@
 benches=$(realpath "$(dirname "$0")")
 . "$benches/emulator.sh"
 . "$here/guest-kernel.sh"
-all_rows='nvme sata cloud writers flush three copy silent resync write read mib call'
-all_sides='floor drbd repld'
+all_rows='nvme sata cloud writers flush three copy limit recordings silent resync write read mib call'
+all_sides='floor drbd raw repld'
+instructions_per_ns=4
 rows='' sides='' repld=$bin/repld rounds=3 results=/dev/null report=table
 usage() { sed -n 's/^#   //p' "$0" >&2; exit 2; }
 while [ $# -gt 0 ]; do
@@ -32,7 +34,7 @@ while [ $# -gt 0 ]; do
 done
 : "${rows:=$all_rows}" "${sides:=$all_sides}"
 : >> "$results" || die "cannot write $results"
-programs=(/lib/drbd/drbdsetup-84 drbdmeta mkfs.ext4 nbd-client tc)
+programs=(/lib/drbd/drbdsetup-84 addpart drbdmeta mkfs.ext4 nbd-client tc)
 modules=(arch/x86/crypto/crc32c-intel crypto/crc32c_generic lib/{crc16,libcrc32c,lru_cache} net/sched/{cls_u32,sch_netem,sch_prio}
     drivers/block/{drbd/drbd,nbd,null_blk/null_blk} fs/{configfs/configfs,ext4/ext4,jbd2/jbd2,mbcache})
 shares=()
@@ -50,15 +52,18 @@ need cc python3 strip zstd "${programs[@]}"
 
 fetch_kernel trixie trixie-amd64 '?name(^linux-image-[0-9])?reverse-depends(?exact-name(linux-image-amd64))'
 make_root "$kernel_root"/usr/lib/modules/* "${modules[@]/%/.ko.xz}"
-for program in load mirror; do cc -O2 -Wall -Wextra -Werror -o "$T/$program" "$benches/race/$program.c" || die "cc"; done
+for program in load mirror; do
+    cc -O2 -Wall -Wextra -Werror -DINSTRUCTIONS_PER_NS=$instructions_per_ns -o "$T/$program" "$benches/race/$program.c" || die "cc"
+done
 strip --strip-debug -o "$T/repld" "$repld" && strip -o "$T/replctl" "$bin/replctl" || die "strip"
 # shellcheck disable=SC2046
 add_programs "$T"/{load,mirror,repld,replctl} $(command -v "${programs[@]}")
 mkdir "$root/race"
 cp -r "$benches"/race/*.sh "$here"/asterisk/{etc,call.xml,cdr.sql,odbc.ini} "$root/race"
-echo "rows='$rows' rounds=$rounds report=$report" > "$root/race/choice"
+echo "rows='$rows' rounds=$rounds report=$report instructions_per_ns=$instructions_per_ns" > "$root/race/choice"
 pack_root "$benches/race/init.sh"
 kernel=$(unpacked_kernel "$kernel_root"/boot/vmlinuz-*)
+speed_up "$kernel" $instructions_per_ns
 
 # Also after a failure or a signal, the finished rows keep their results.
 print_results() { for side in $sides; do guest_lines "$side"; done | grep -vx 'done'; }

@@ -13,22 +13,24 @@ set_up_kernel() {
 }
 
 # add_disk HOST KIND: creates /dev/disk-HOST. Each command takes the same time. A disk with a cache
-# needs two for a durable write: the write, and a flush.
+# needs two for a durable write: the write, and a flush. Reads and writes share the bandwidth, which
+# the kernel grants in steps of 20 ms. An instant disk serves only to count instructions.
 add_disk() {
     case $2 in
-        instant) command_us=0 cache_mib=0 ;;
-        nvme) command_us=30 cache_mib=0 ;;
-        sata) command_us=150 cache_mib=64 ;;
-        cloud) command_us=700 cache_mib=0 ;;
-        slow) command_us=2000 cache_mib=64 ;;
-        crawling) command_us=10000 cache_mib=64 ;;
+        instant) command_us=0 cache_mib=0 disk_mib_per_s=0 ;;
+        nvme) command_us=30 cache_mib=0 disk_mib_per_s=1500 ;;
+        sata) command_us=150 cache_mib=64 disk_mib_per_s=500 ;;
+        cloud) command_us=700 cache_mib=0 disk_mib_per_s=125 ;;
+        slow) command_us=2000 cache_mib=64 disk_mib_per_s=150 ;;
+        crawling) command_us=10000 cache_mib=64 disk_mib_per_s=55 ;;
         *) fail "no disk $2" ;;
     esac
     mkdir "$disks/disk-$1"
-    for setting in size=1024 blocksize=4096 memory_backed=1 discard=1 fua=0 cache_size=$cache_mib \
+    for setting in size=1024 blocksize=4096 memory_backed=1 discard=1 fua=0 cache_size=$cache_mib mbps=$disk_mib_per_s max_sectors=512 \
         irqmode=$((command_us > 0 ? 2 : 1)) completion_nsec=$((command_us * 1000)) power=1; do
         echo "${setting#*=}" > "$disks/disk-$1/${setting%=*}" || fail "$setting"
     done
+    echo none > "/sys/block/disk-$1/queue/scheduler"
 }
 
 has_cache() { grep -q 'write back' "/sys/block/disk-$1/queue/write_cache"; }
@@ -46,13 +48,13 @@ route() {
 add_link() {
     case $1 in
         instant) return ;;
-        10gbit) one_way=25us rate=10gbit ;;
-        1gbit) one_way=100us rate=1gbit ;;
-        cloud) one_way=500us rate=5gbit ;;
+        10gbit) one_way_us=25 gbit_per_s=10 ;;
+        1gbit) one_way_us=100 gbit_per_s=1 ;;
+        cloud) one_way_us=500 gbit_per_s=5 ;;
         *) fail "no link $1" ;;
     esac
     must tc qdisc add dev lo root handle 1: prio bands 3 priomap 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0
-    for band in 1 2; do must tc qdisc add dev lo parent 1:$band netem delay $one_way rate $rate limit 100000; done
+    for band in 1 2; do must tc qdisc add dev lo parent 1:$band netem delay ${one_way_us}us rate ${gbit_per_s}gbit limit 100000; done
     must tc qdisc add dev lo parent 1:3 netem loss 100%
     route 2 2 sport=$port_a dport=$port_b dport=$port_c
 }
@@ -63,5 +65,5 @@ pass_packets() { must tc filter del dev lo parent 1: prio 1; }
 
 remove_hardware() {
     tc qdisc del dev lo root 2> /dev/null
-    must rmdir $disks/disk-*
+    for disk in "$disks"/disk-*; do [ ! -d "$disk" ] || must rmdir "$disk"; done
 }

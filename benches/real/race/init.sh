@@ -27,10 +27,10 @@ within() {
     done
 }
 
-for file in choice hardware.sh sides.sh measure.sh rows.sh call.sh; do . /race/$file; done
+for file in choice hardware.sh check.sh sides.sh measure.sh rows.sh call.sh; do . /race/$file; done
 set_up_kernel
-quietly load check
-printf '\n-> %s\n' "$side has booted"
+check_hardware
+printf '\n-> %s\n' "$side has booted, and its hardware has the stated speeds"
 for row in $rows; do
     takes_part "$row" || continue
     "row_$row"

@@ -3,8 +3,13 @@
  *   load write|read FILE MIB COUNT             4 KiB at random in the first MIB, direct and durable
  *   load fill FILE MIB                         direct writes of 1 MiB, and a sync
  *   load copy FILE MIB                         the same through the page cache
+ *   load scan FILE MIB                         direct reads of 1 MiB
+ *   load ping PORT COUNT                       round trips of one byte over TCP
+ *   load send PORT MIB                         a stream over TCP
+ *   load spin                                  the instructions in a microsecond
  *   load commit PAUSE_MS COUNT FILE...         one writer for each file, which must have 1 MiB
  *   load beside PAUSE_MS FILE COMMAND...       commits for as long as the command runs
+ *   load record DIRECTORY SECONDS              the recordings of calls of that length, at full speed
  *   load syncs DIRECTORY                       syncs that file system each second
  *   load count SECONDS COMMAND...              all instructions in that time from the command's start
  *   load ask SOCKET REQUEST                    prints repld's answer
@@ -12,6 +17,7 @@
  *   load check                                 fails if a copy counts one instruction for each byte
  */
 #define _GNU_SOURCE
+#include <arpa/inet.h>
 #include <err.h>
 #include <fcntl.h>
 #include <stdint.h>
@@ -29,12 +35,14 @@
 
 enum { BLOCK_BYTES = 4096, MIB = 1 << 20, RECORD_BYTES = 400, SAMPLES_MAX = 1 << 16, SECOND_NS = 1000000000 };
 enum { POLL_MS = 20, PATIENCE_MS = 40000 };
+/* Ten samples then lie above the 99th percentile. */
+enum { P99_SAMPLES_MIN = 1000 };
 
 static _Alignas(BLOCK_BYTES) char data[MIB];
 static uint64_t noise;
 
 /* The writers of one run share their latencies. */
-static struct { _Atomic long count; long ns[SAMPLES_MAX]; } *samples;
+static struct { _Atomic long count; long sync_max_ns, ns[SAMPLES_MAX]; } *samples;
 
 static long now_ns(void) {
     struct timespec now;
@@ -101,8 +109,13 @@ static void print_samples(void) {
     qsort(ns, count, sizeof *ns, compare);
     for (long n = 0; n < count; n++)
         sum_ns += ns[n];
-    printf("count %ld\nmean_ns %ld\nmedian_ns %ld\np99_ns %ld\nmax_ns %ld\n", count, sum_ns / count,
-           ns[count / 2], ns[(count * 99 - 1) / 100], ns[count - 1]);
+    printf("count %ld\nmean_ns %ld\nmedian_ns %ld\nmax_ns %ld\n", count, sum_ns / count, ns[count / 2], ns[count - 1]);
+    if (count >= P99_SAMPLES_MIN)
+        printf("p99_ns %ld\n", ns[(count * 99 - 1) / 100]);
+}
+
+static void print_rate(long mib, long start_ns) {
+    printf("mib_per_s %.2f\n", (double)mib * SECOND_NS / (now_ns() - start_ns));
 }
 
 /* Every run chooses the same blocks. */
@@ -130,7 +143,64 @@ static void stream(const char *path, int flags, long mib) {
         MUST(write(fd, data, MIB) == MIB);
     }
     MUST(fsync(fd) == 0);
-    printf("mib_per_s %.2f\n", (double)mib * SECOND_NS / (now_ns() - start_ns));
+    print_rate(mib, start_ns);
+}
+
+static void scan(const char *path, long mib) {
+    int fd = open_file(path, O_DIRECT);
+    long start_ns = now_ns();
+    for (long n = 0; n < mib; n++)
+        MUST(read(fd, data, MIB) == MIB);
+    print_rate(mib, start_ns);
+}
+
+/* Connects to a child, which discards all data and answers each message of that size with one byte. */
+static int connect_to_sink(int port, long message_bytes) {
+    struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
+    int listener = socket(AF_INET, SOCK_STREAM, 0), on = 1;
+    MUST(setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0);
+    MUST(bind(listener, (struct sockaddr *)&address, sizeof address) == 0 && listen(listener, 1) == 0);
+    if (fork() == 0) {
+        int fd = accept(listener, NULL, NULL);
+        close(listener);
+        while (recv(fd, NULL, message_bytes, MSG_WAITALL | MSG_TRUNC) == message_bytes)
+            MUST(write(fd, data, 1) == 1);
+        exit(0);
+    }
+    int fd = socket(AF_INET, SOCK_STREAM, 0);
+    MUST(connect(fd, (struct sockaddr *)&address, sizeof address) == 0);
+    return fd;
+}
+
+static void ping(int port, long count) {
+    int fd = connect_to_sink(port, 1);
+    for (long n = 0; n < count; n++) {
+        long start_ns = now_ns();
+        MUST(write(fd, data, 1) == 1 && read(fd, data, 1) == 1);
+        add_sample(start_ns);
+    }
+    print_samples();
+}
+
+static void send_stream(int port, long mib) {
+    int fd = connect_to_sink(port, mib * MIB);
+    long start_ns = now_ns();
+    for (long n = 0; n < mib; n++)
+        MUST(write(fd, data, MIB) == MIB);
+    MUST(read(fd, data, 1) == 1);
+    print_rate(mib, start_ns);
+}
+
+/* The fastest loop is one that the kernel has not interrupted. */
+static void spin(void) {
+    enum { INSTRUCTIONS = 2000000, LOOPS = 20 };
+    for (int n = 0; n < LOOPS; n++) {
+        long left = INSTRUCTIONS / 2, start_ns = now_ns();
+        __asm__ volatile("1: dec %0; jnz 1b" : "+r"(left) : : "cc", "memory");
+        add_sample(start_ns);
+    }
+    qsort(samples->ns, LOOPS, sizeof *samples->ns, compare);
+    printf("per_us %ld\n", INSTRUCTIONS * 1000L / samples->ns[0]);
 }
 
 /* Overwrites the next record of a log, as a database does. */
@@ -138,44 +208,15 @@ static void commit(int fd, long number, long pause_ms) {
     scramble(RECORD_BYTES, sizeof noise);
     long start_ns = now_ns();
     MUST(pwrite(fd, data, RECORD_BYTES, number % (MIB / RECORD_BYTES) * RECORD_BYTES) == RECORD_BYTES);
+    /* Linux pauses the write itself while a copy has too many dirty pages. */
+    long written_ns = now_ns();
     MUST(fdatasync(fd) == 0);
+    long sync_ns = now_ns() - written_ns;
     add_sample(start_ns);
+    if (sync_ns > samples->sync_max_ns)
+        samples->sync_max_ns = sync_ns;
     if (pause_ms > 0)
         usleep(pause_ms * 1000);
-}
-
-static void commit_to_each(long pause_ms, long count, char **paths) {
-    for (char **path = paths; *path; path++) {
-        pid_t child = fork();
-        MUST(child >= 0);
-        if (child == 0) {
-            int fd = open_file(*path, 0);
-            noise = now_ns();
-            for (long n = 0; n < count; n++)
-                commit(fd, n, pause_ms);
-            exit(0);
-        }
-    }
-    for (char **path = paths; *path; path++)
-        has_ended(-1, 0);
-    print_samples();
-}
-
-static void commit_beside(long pause_ms, const char *path, char **command) {
-    int fd = open_file(path, 0);
-    long number = 0, start_ns = now_ns();
-    pid_t child = start(command);
-    do
-        commit(fd, number++, pause_ms);
-    while (!has_ended(child, WNOHANG));
-    printf("total_ns %ld\n", now_ns() - start_ns);
-    print_samples();
-}
-
-static void sync_each_second(const char *directory) {
-    int fd = open(directory, O_RDONLY);
-    for (long due_ns = now_ns();; sleep_until(due_ns += SECOND_NS))
-        MUST(syncfs(fd) == 0);
 }
 
 /* The emulator's clock also advances while the CPU sleeps, so that time is subtracted. */
@@ -189,7 +230,62 @@ static long instructions(void) {
             slept_ns += ns;
     fclose(timers);
     MUST(slept_ns > 0);
-    return now_ns() - slept_ns;
+    return (now_ns() - slept_ns) * INSTRUCTIONS_PER_NS;
+}
+
+static void commit_to_each(long pause_ms, long count, char **paths) {
+    long before = instructions();
+    for (char **path = paths; *path; path++) {
+        pid_t child = fork();
+        MUST(child >= 0);
+        if (child == 0) {
+            int fd = open_file(*path, 0);
+            noise = now_ns();
+            for (long n = 0; n < count; n++)
+                commit(fd, n, pause_ms);
+            exit(0);
+        }
+    }
+    for (char **path = paths; *path; path++)
+        has_ended(-1, 0);
+    printf("instructions %ld\n", (instructions() - before) / samples->count);
+    print_samples();
+}
+
+static void commit_beside(long pause_ms, const char *path, char **command) {
+    int fd = open_file(path, 0);
+    long number = 0, start_ns = now_ns();
+    pid_t child = start(command);
+    do
+        commit(fd, number++, pause_ms);
+    while (!has_ended(child, WNOHANG));
+    printf("total_ns %ld\nsync_max_ns %ld\n", now_ns() - start_ns, samples->sync_max_ns);
+    print_samples();
+}
+
+/* Each second of all calls is followed by a sync, as on a protected host. */
+static void record(const char *directory, long seconds) {
+    enum { CALLS = 500, WAV_BYTES_PER_S = 16000 };
+    int files[CALLS];
+    MUST(chdir(directory) == 0);
+    for (int call = 0; call < CALLS; call++) {
+        sprintf(data, "%d.wav", call);
+        files[call] = open_file(data, O_CREAT);
+    }
+    scramble(WAV_BYTES_PER_S, sizeof noise);
+    long start_ns = now_ns();
+    for (long second = 0; second < seconds; second++) {
+        for (int call = 0; call < CALLS; call++)
+            MUST(write(files[call], data, WAV_BYTES_PER_S) == WAV_BYTES_PER_S);
+        MUST(syncfs(files[0]) == 0);
+    }
+    printf("call_seconds_per_s %ld\n", CALLS * seconds * SECOND_NS / (now_ns() - start_ns));
+}
+
+static void sync_each_second(const char *directory) {
+    int fd = open(directory, O_RDONLY);
+    for (long due_ns = now_ns();; sleep_until(due_ns += SECOND_NS))
+        MUST(syncfs(fd) == 0);
 }
 
 static void count_instructions(long seconds, char **command) {
@@ -237,13 +333,13 @@ static void check_copies(void) {
     long start_ns = now_ns();
     for (int n = 0; n < COPIES; n++)
         copy(data + BLOCK_BYTES, data, BLOCK_BYTES);
-    long in_library = (now_ns() - start_ns) / COPIES, through_pipe[2];
+    long in_library = (now_ns() - start_ns) * INSTRUCTIONS_PER_NS / COPIES, through_pipe[2];
     for (int is_block = 0; is_block < 2; is_block++) {
         ssize_t bytes = is_block ? BLOCK_BYTES : 8;
         start_ns = now_ns();
         for (int n = 0; n < COPIES; n++)
             MUST(write(ends[1], data, bytes) == bytes && read(ends[0], data, bytes) == bytes);
-        through_pipe[is_block] = (now_ns() - start_ns) / COPIES;
+        through_pipe[is_block] = (now_ns() - start_ns) * INSTRUCTIONS_PER_NS / COPIES;
     }
     long in_kernel = (through_pipe[1] - through_pipe[0]) / 2;
     printf("in_library %ld\nin_kernel %ld\n", in_library, in_kernel);
@@ -261,10 +357,20 @@ int main(int count, char **words) {
         stream(words[2], O_DIRECT, atol(words[3]));
     else if (IS("copy", 2))
         stream(words[2], O_CREAT, atol(words[3]));
+    else if (IS("scan", 2))
+        scan(words[2], atol(words[3]));
+    else if (IS("ping", 2))
+        ping(atoi(words[2]), atol(words[3]));
+    else if (IS("send", 2))
+        send_stream(atoi(words[2]), atol(words[3]));
+    else if (IS("spin", 0))
+        spin();
     else if (IS("commit", 3))
         commit_to_each(atol(words[2]), atol(words[3]), words + 4);
     else if (IS("beside", 3))
         commit_beside(atol(words[2]), words[3], words + 4);
+    else if (IS("record", 2))
+        record(words[2], atol(words[3]));
     else if (IS("syncs", 1))
         sync_each_second(words[2]);
     else if (IS("count", 2))

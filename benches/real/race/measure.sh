@@ -2,16 +2,17 @@
 # Prints results as "SIDE NAME.KEY VALUE", or the profile of the measurement that has the row's name.
 
 # A prime, so that the samples do not fall into step with a timer.
-sample_period_ns=50021
+sample_period_ns=12503
 
 each_round() { if [ "$report" = profile ]; then echo 1; else seq "$rounds"; fi; }
 
 # profile COMMAND...
 profile() {
     quietly perf record -q -a -B -N --no-bpf-event -m 2048 -e cpu-clock:I -c $sample_period_ns -o /tmp/perf -- "$@"
-    [ "$side" != repld ] || for host in a b c; do
+    [ "$program" != repld ] || for host in a b c; do
         for thread in "/proc/$(pid_of $host)"/task/*; do echo "=> $side $row.thread ${thread##*/} $host"; done
     done
+    echo "=> $side $row.instructions_per_ns $instructions_per_ns"
     must perf report -i /tmp/perf --stdio -q -t '|' -w 12,30,30,200 -F period,pid,dso,sym > /tmp/profile 2> /tmp/perf.log
     tr -s ' ' < /tmp/profile | sed -n "/|/s/^ */=> $side $row.sample /p"
 }

@@ -19,7 +19,8 @@ Results = dict[tuple[str, str], list[float]]
 
 ROOT = Path(__file__).resolve().parents[3]
 TOLERANCE = 0.03
-SIDES = {"floor": "NBD floor", "drbd": "DRBD", "repld": "`repld`"}
+SIDES = {"floor": "NBD floor", "drbd": "DRBD", "raw": "`repld`, like for like", "repld": "`repld`, as protected"}
+RIVALS = ("drbd", "raw", "repld")
 US, MS, SECOND, MILLION, MIB = 1e3, 1e6, 1e9, 1e6, 1 << 20
 
 
@@ -37,24 +38,39 @@ class Figure:
         return re.split(r"[-.]", self.key)[0]
 
 
+def copy_figures(row: str, place: str) -> list[Figure]:
+    """Too few commits finish beside a copy for a percentile."""
+    return [
+        Figure(f"{row}-alone.mib_per_s", 1, "a copy to fresh blocks, MiB/s", f"A copy {place}, MiB/s"),
+        Figure(f"{row}.mib_per_s", 1, "over old data, MiB/s", "... over old data, beside commits"),
+        Figure(f"{row}.count", 1, "commits beside it"),
+        Figure(f"{row}.mean_ns", MS, "their mean, ms", "... those commits: the mean, ms"),
+        Figure(f"{row}.max_ns", MS, "the longest, ms", "... the longest, ms"),
+        Figure(f"{row}.sync_max_ns", MS, "the longest `fdatasync`, ms"),
+    ]
+
+
 FIGURES = [
     Figure("nvme.median_ns", US, "a commit, µs", "One commit on NVMe, µs"),
+    Figure("nvme.p99_ns", US, "p99, µs"),
+    Figure("nvme.max_ns", US, "the longest, µs"),
+    Figure("nvme.instructions", 1, "instructions, with the pause and the write-back"),
     Figure("nvme-read.median_ns", US, "a read, µs", "One uncached read on NVMe, µs"),
     Figure("sata.median_ns", US, "a commit, µs"),
     Figure("cloud.median_ns", US, "a commit, µs", "One commit in a cloud, µs"),
+    Figure("cloud.p99_ns", US, "p99, µs"),
     Figure("writers-one.mean_ns", MS, "a commit on slow disks, ms"),
     Figure("writers.mean_ns", MS, "with 4 writers, ms", "A commit of 4 writers on slow disks, ms"),
     Figure("three.median_ns", US, "a commit on three hosts, one with a slow disk, µs"),
     Figure("flush.median_ns", MS, "a commit, ms"),
     Figure("flush-direct.median_ns", MS, "a direct `O_DSYNC` write, ms"),
-    Figure("copy-alone.mib_per_s", 1, "a copy of 64 MiB to fresh blocks, MiB/s", "A copy of 64 MiB, MiB/s"),
-    Figure("copy.mib_per_s", 1, "over old data beside commits, MiB/s", "... over old data, beside commits"),
-    Figure("copy.mean_ns", MS, "those commits: mean, ms", "A commit beside that copy: mean, ms"),
-    Figure("copy.median_ns", MS, "median, ms"),
-    Figure("copy.p99_ns", MS, "p99, ms", "... 99th percentile"),
-    Figure("silent.max_ns", SECOND, "the pause when the standby goes silent, s", "Pause when the standby goes silent, s"),
+    *copy_figures("copy", "over 1 Gbit/s"),
+    *copy_figures("limit", "on disks at their limit of 125 MiB/s"),
+    Figure("recordings.call_seconds_per_s", 1, "calls that can be recorded at once", "Calls that those disks can record at once"),
+    Figure("silent.max_ns", SECOND, "the pause for a silent standby, which is each side's default time-out, s"),
     Figure("resync.total_ns", SECOND, "a resync of 24 MiB, s"),
-    Figure("resync.median_ns", MS, "commits beside it: median, ms"),
+    Figure("resync.count", 1, "commits beside it"),
+    Figure("resync.mean_ns", MS, "their mean, ms"),
     Figure("resync.max_ns", MS, "the longest, ms"),
     Figure("write.instructions", 1, "instructions of a durable 4 KiB write"),
     Figure("write.wire_bytes", 1, "its bytes on the wire"),
@@ -77,16 +93,16 @@ def read(paths: list[str]) -> Results:
     return results
 
 
-def number(value: float) -> str:
+def number(value: float, is_count: bool) -> str:
     """Formats a value with three significant digits."""
     value = float(f"{value:.3g}")
-    return f"{value:,.{0 if value >= 100 or value == 0 else 1 if value >= 10 else 2}f}"
+    return f"{value:,.{0 if value >= 100 or value == 0 or is_count else 1 if value >= 10 else 2}f}"
 
 
 def cell(figure: Figure, rounds: list[float]) -> str:
     if not rounds:
         return ""
-    low, middle, high = (number(value / figure.unit) for value in (min(rounds), median(rounds), max(rounds)))
+    low, middle, high = (number(value / figure.unit, figure.key.endswith(".count")) for value in (min(rounds), median(rounds), max(rounds)))
     return middle if low == high else f"{middle} ({low} to {high})"
 
 
@@ -112,20 +128,21 @@ def table(results: Results) -> str:
 
 
 def headlines(results: Results) -> str:
+    """The README's table. The best values of a line, within the tolerance, are bold."""
     lines = []
     for figure in (figure for figure in FIGURES if figure.headline):
-        drbd, repld = results["drbd", figure.key], results["repld", figure.key]
-        wins = (median(repld) > median(drbd)) == figure.key.endswith("_per_s")
-        better = "neither" if agree(drbd, repld) else SIDES["repld" if wins else "drbd"]
-        lines.append([figure.headline, cell(figure, [median(drbd)]), cell(figure, [median(repld)]), better])
-    return markdown(["", "DRBD", "`repld`", "better"], ["---", "--:", "--:", "---"], lines)
+        medians = [median(results[side, figure.key]) for side in RIVALS]
+        best = max(medians) if figure.key.endswith("_per_s") else min(medians)
+        texts = [cell(figure, [value]) for value in medians]
+        lines.append([figure.headline, *(f"**{text}**" if agree([value], [best]) else text for text, value in zip(texts, medians, strict=True))])
+    return markdown(["", *(SIDES[side] for side in RIVALS)], ["---"] + ["--:"] * len(RIVALS), lines)
 
 
 def publish(results: Results) -> None:
     missing = {
         f"--side {side} {figure.row}"
         for figure in FIGURES
-        for side in ("drbd", "repld")
+        for side in RIVALS
         if (side, figure.key) not in results and (side, figure.row) != ("drbd", "three")
     }
     if missing:
@@ -158,13 +175,14 @@ def print_profile(title: str, entries: dict[str, list[str]]) -> None:
     units = int(entries["units"][0]) if entries["units"] else 1
     sums: dict[str, Counter[str]] = defaultdict(Counter)
     for entry in entries["sample"]:
-        instructions, task, file, symbol = (field.strip() for field in entry.split("|", 3))
+        period_ns, task, file, symbol = (field.strip() for field in entry.split("|", 3))
+        instructions = int(period_ns) * int(entries["instructions_per_ns"][0])
         thread, name = task.split(":", 1)
         space = "kernel" if symbol.startswith("[k]") else "user"
         owner = f"{hosts.get(thread, '')} {re.sub(r'(/.*|-[0-9]+)$', '', name)}".strip()
-        sums["threads"][f"{owner}, {space}"] += int(instructions)
-        sums["files"][file] += int(instructions)
-        sums[f"{space} functions"][f"unnamed in {file}" if symbol[4:6] == "0x" else symbol[4:]] += int(instructions)
+        sums["threads"][f"{owner}, {space}"] += instructions
+        sums["files"][file] += instructions
+        sums[f"{space} functions"][f"unnamed in {file}" if symbol[4:6] == "0x" else symbol[4:]] += instructions
     total = sums["files"].total()
     print(f"# {title}: {total // units:,} instructions, with the idle cost and the sampling")
     for heading, counts in sums.items():

@@ -11,11 +11,21 @@ start_database() {
     settle
 }
 
+# measure_commits NAME PAUSE-MS COUNT FILE...: fails unless repld has written its stores meanwhile,
+# because it can defer that work for 5 s
+measure_commits() {
+    [ "$program" != repld ] || committed=$(sequence committed)
+    name=$1
+    shift
+    measure "$name" load commit "$@"
+    [ "$program" != repld ] || must [ "$(sequence applied)" -gt "$committed" ]
+}
+
 # commits LINK DISK...
 commits() {
     start_database 32 "$@"
     measure "$row-read" load read /mnt/log 1 100
-    measure "$row" load commit $commit_pause_ms 150 /mnt/log
+    measure_commits "$row" $commit_pause_ms 1000 /mnt/log
 }
 row_nvme() { commits 10gbit nvme nvme; }
 row_sata() { commits 1gbit sata sata; }
@@ -26,37 +36,49 @@ row_writers() {
     start_database 32 1gbit slow slow
     for n in 2 3 4; do quietly load copy /mnt/log$n 1; done
     settle
-    measure writers-one load commit 0 40 /mnt/log
-    for _ in $(each_round); do measure writers load commit 0 60 /mnt/log*; done
+    measure_commits writers-one 0 1300 /mnt/log
+    measure_commits writers 0 1000 /mnt/log*
 }
 
 # The standby's write takes 10 ms, and its flush 10 ms more. So a commit of less than 20 ms has not
 # waited for the flush. A write with O_DIRECT and O_DSYNC is the control, which must wait for both.
 row_flush() {
     start_database 32 1gbit sata crawling
-    measure flush load commit 50 20 /mnt/log
+    measure_commits flush 50 100 /mnt/log
     must umount /mnt
     settle
     measure flush-direct load write "$device" 1 1
 }
 
-row_copy() {
-    start_database 128 1gbit nvme nvme
+# copies LINK DISK DISK: each copy is twice the journal
+copies() {
+    start_database 96 "$@"
     # repld limits a copy for 10 s after a small write.
     sleep 2
-    measure copy-alone load copy /mnt/copy 64
+    measure "$row-alone" load copy /mnt/copy $((journal_mib * 2))
     for _ in $(each_round); do
         settle
-        measure copy load beside $commit_pause_ms /mnt/log load copy /mnt/copy 64
+        measure "$row" load beside $commit_pause_ms /mnt/log load copy /mnt/copy $((journal_mib * 2))
     done
+}
+row_copy() { copies 1gbit nvme nvme; }
+row_limit() { copies cloud cloud cloud; }
+
+# The recordings replace deleted ones, so undo must save those. They are more than twice the journal.
+row_recordings() {
+    start_database 64 cloud cloud cloud
+    quietly load copy /mnt/old 224
+    rm /mnt/old
+    settle
+    measure recordings load record /mnt 20
 }
 
 row_silent() {
     start_database 32 1gbit sata sata
     for _ in $(each_round); do
-        { sleep 0.1 && "${side}_lose_standby"; } &
+        { sleep 0.1 && "${program}_lose_standby"; } &
         measure silent load commit $commit_pause_ms 20 /mnt/log
-        "${side}_regain_standby"
+        "${program}_regain_standby"
         await_sync
     done
 }
@@ -65,10 +87,10 @@ row_silent() {
 row_resync() {
     start_database 16 1gbit nvme nvme
     for round in $(each_round); do
-        "${side}_lose_standby"
+        "${program}_lose_standby"
         quietly load copy "/mnt/missed$((round % 8))" 24
         sleep 1
-        "${side}_regain_standby"
+        "${program}_regain_standby"
         must load await "$status" "$resyncing"
         # The resync is short. With longer pauses, most rounds would miss its worst moment.
         measure resync load beside 1 /mnt/log load await "$status" "$in_sync"

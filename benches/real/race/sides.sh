@@ -1,14 +1,16 @@
 # shellcheck shell=sh disable=SC2154,SC2034
-# The sides of the race. SIDE_start sets $device, and SIDE_stop frees the disks. DRBD and repld also
+# The sides of the race. PROGRAM_start sets $device, and PROGRAM_stop frees the disks. DRBD and repld also
 # set $status, which contains $in_sync or $resyncing, and can lose and regain their standby.
 
 volume_mib=256
+
+if [ "$side" = raw ]; then program=repld; else program=$side; fi
 
 # takes_part ROW: DRBD 8.4 has only two hosts, and the floor serves one request at a time
 takes_part() {
     case $side:$1 in
         drbd:three) false ;;
-        drbd:* | repld:* | *:nvme | *:sata | *:cloud | *:write | *:read | *:mib) true ;;
+        drbd:* | raw:* | repld:* | *:nvme | *:sata | *:cloud | *:write | *:read | *:mib) true ;;
         *) false ;;
     esac
 }
@@ -20,12 +22,12 @@ start_site() {
     add_disk a "$3"
     add_disk b "$4"
     add_disk c "${5:-instant}"
-    "${side}_start"
+    "${program}_start"
 }
 
 end_site() {
     ! grep -q ' /mnt ' /proc/mounts || within 10 umount /mnt
-    "${side}_stop"
+    "${program}_stop"
     remove_hardware
 }
 
@@ -61,14 +63,14 @@ floor_stop() {
 
 # drbd_host MINOR HOST PORT PEER-PORT: the options are those of the chapter "Optimizing DRBD
 # throughput" in the User's Guide. It allows turning off flushes only without a volatile cache.
-# A resync gets the guide's 30 % of the link; by default it would fall to 250 KiB/s beside commits.
+# A resync may fill the link, like that of repld; by default it would fall to 250 KiB/s beside commits.
 drbd_host() {
     if has_cache "$2"; then flushes=yes; else flushes=no; fi
     quietly drbdmeta --force "$1" v08 "/dev/disk-$2" internal create-md
     must drbdsetup-84 new-resource "$2"
     must drbdsetup-84 new-minor "$2" "$1" 0
     must drbdsetup-84 attach "$1" "/dev/disk-$2" "/dev/disk-$2" internal --al-extents=3389 --disk-barrier=no --disk-flushes=$flushes \
-        --c-plan-ahead=0 --resync-rate=33M --c-min-rate=33M
+        --c-plan-ahead=0 --resync-rate=120M --c-min-rate=0
     must drbdsetup-84 connect "$2" "ipv4:127.0.0.1:$3" "ipv4:127.0.0.1:$4" --protocol=C --max-buffers=8000 --max-epoch-size=8000 --sndbuf-size=0
 }
 drbd_start() {
@@ -91,12 +93,37 @@ ask() {
 }
 ctl() { quietly replctl --config /run/pbx/pbx.toml --node "$@"; }
 
-# Prints the config, with the policy and the undo file that "replctl protect" adds.
+# sequence NAME: prints that record number of the active host
+sequence() { must ask status && sed "s/.*\"seq\":{[^}]*\"$1\":\([0-9]*\).*/\1/" /tmp/answer.log; }
+
+# The side "repld" has the undo file and the secret of "replctl protect", and files on ext4.
+repld_storage() {
+    printf '[journal]\nsize = "%sMiB"\n[undo]\nsize = "%sMiB"\n' "$journal_mib" $((volume_mib * 13 / 10))
+    printf '[[volume]]\nname = "data"\nsize = "%sMiB"\n' $volume_mib
+}
+repld_prepare() {
+    ctl a certs new
+    for host in a b c; do make_ext4 /dev/disk-$host /hosts/$host; done
+}
+
+# The side "raw" has what DRBD has. Its journal, store and data_dir are partitions of the one disk.
+raw_storage() {
+    printf '[tls]\ninsecure = true\n[journal]\nsize = "%sMiB"\ndevice = "/dev/disk-%%n1"\n' "$journal_mib"
+    printf '[[volume]]\nname = "data"\nsize = "%sMiB"\nstore = "/dev/disk-%%n2"\n' $volume_mib
+}
+raw_prepare() {
+    sectors=$((340 * 2048))
+    for host in a b c; do
+        for n in 1 2 3; do must addpart /dev/disk-$host $n $(((n - 1) * sectors)) $sectors; done
+        make_ext4 /dev/disk-${host}3 /hosts/$host
+    done
+}
+
+# Prints the config, with the policy that "replctl protect" adds.
 repld_config() {
     printf 'resource = "pbx"\n[policy]\nlease_ms = 4500\n'
     [ -n "$third_disk" ] || echo 'continue_alone = true'
-    printf '[journal]\nsize = "%sMiB"\n[undo]\nsize = "%sMiB"\n' "$journal_mib" $((volume_mib * 13 / 10))
-    printf '[[volume]]\nname = "data"\nsize = "%sMiB"\n' $volume_mib
+    "${side}_storage"
     printf '[[node]]\nname = "%s"\naddress = "127.0.0.1:%s"\ndata_dir = "/hosts/%%n/pbx"\nrun_dir = "/run/pbx/%%n"\n' a "$port_a" b "$port_b" c "$port_c"
     [ -n "$third_disk" ] || echo 'role = "witness"'
 }
@@ -104,11 +131,8 @@ repld_start() {
     device=/dev/nbd1 status=/run/pbx/a/admin.sock resyncing=SyncSource in_sync='"health":"ok"'
     mkdir /run/pbx
     repld_config > /run/pbx/pbx.toml
-    ctl a certs new
-    for host in a b c; do
-        make_ext4 /dev/disk-$host /hosts/$host
-        ctl $host create
-    done
+    "${side}_prepare"
+    for host in a b c; do ctl $host create; done
     for host in c b a; do
         # Only the main process of a unit gives its threads real-time priority.
         sh -c 'SYSTEMD_EXEC_PID=$$ exec "$@"' - repld --config /run/pbx/pbx.toml --node $host 2> /tmp/$host.log &
