@@ -2,7 +2,7 @@
 //! (one writer).
 //!
 //! The tests call `repl-fence fence-peer` as a handler, and let `repld` call a handler that kills
-//! the other node. The last test covers self-fencing by a Primary whose lease has expired.
+//! the other node. The last tests cover a Primary's self-fencing and its watchdog.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -211,4 +211,36 @@ fn a_primary_without_a_lease_disconnects_its_clients_and_stops_feeding_the_watch
     scene.stop_and_compare(A);
     // A clean stop of a healthy node disarms the watchdog.
     assert_eq!(std::fs::read(&device).expect("read").last(), Some(&b'V'));
+}
+
+/// The snapshot is the data thread's sign of life, and carries the lease. Neither a node without
+/// requests nor one with only routine turns may let it grow old.
+#[test]
+fn an_idle_and_a_busy_primary_keep_feeding_the_watchdog() {
+    // The three nodes share the file. This is twice the time after which a thread counts as hung.
+    const FEEDS: u64 = 3 * 10;
+    let dir = TempDir::new().expect("a directory");
+    let device = dir.path().join("watchdog");
+    std::fs::write(&device, "").expect("written");
+    let mut scene = Scene::serving(Spec {
+        more: format!(
+            "\n[watchdog]\ndevice = \"{}\"\nafter_ms = 3000\n",
+            device.display()
+        ),
+        ..small()
+    });
+    let mut client = scene.open(A, "db");
+    let feeds = || std::fs::metadata(&device).expect("it is there").len();
+    for is_busy in [false, true] {
+        let wanted = feeds() + FEEDS;
+        let fed = scene.cluster.wait("the watchdog is fed", BOUND, |_| {
+            if is_busy {
+                client.read_at(0, &mut [0; 4096]).expect("a read");
+            }
+            Ok((feeds() >= wanted).then_some(()).ok_or_else(String::new))
+        });
+        fed.unwrap_or_else(|error| panic!("{error}"));
+        let log = scene.cluster.log(A);
+        assert!(!log.contains("the watchdog is no longer fed"), "{log}");
+    }
 }

@@ -283,8 +283,7 @@ pub mod publish {
             self.inner.turn_ended(now, has_answers)
         }
 
-        /// Updates the snapshot if it has changed or is too old. `about_to_wait` is true if the
-        /// data thread has no more work; changed counters are then published at once.
+        /// Replaces the snapshot.
         pub fn publish(
             &mut self,
             now: Time,
@@ -292,7 +291,7 @@ pub mod publish {
             (nbd_clients, volumes): ([u32; VOLUMES_MAX], &Arc<Volumes>),
             queues: impl FnOnce() -> Queues,
             trouble: &Trouble,
-            (control, about_to_wait): (&ControlHandle, bool),
+            (control, _about_to_wait): (&ControlHandle, bool),
         ) {
             let state = publisher::State {
                 contact: Default::default(),
@@ -305,7 +304,7 @@ pub mod publish {
                 volumes,
                 trouble,
             };
-            self.inner.publish(now, state, queues, about_to_wait);
+            self.inner.publish(now, state, queues);
             *relay::locked(&control.snapshot) = relay::released(relay::locked(&self.slot).clone());
             if let Ok(event) = self.events.try_recv() {
                 // The control thread may have exited.

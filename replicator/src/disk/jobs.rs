@@ -208,11 +208,17 @@ impl<M: Memory> Disk<M> {
 
     /// Returns the next time at which the disk has work to do without any further event.
     pub(crate) fn timeout(&self, now: Time) -> Option<Time> {
+        earliest([self.work_timeout(now), self.undo_timeout(now)])
+    }
+
+    /// The part of [`Self::timeout`] that requests can bring forward.
+    pub(crate) fn work_timeout(&self, now: Time) -> Option<Time> {
         let retry = self.current.as_ref().and_then(|current| current.retry_at);
         // A queued apply waits for other jobs, not for a timer.
         let apply = self.applier.due_at().filter(|_| !self.has_apply_job());
         let (room, pause) = (self.room.timeout(now), self.slowdown.timeout(now));
-        earliest([retry, apply, room, pause, self.undo_timeout(now)])
+        let undo = self.current.as_ref().and_then(|_| self.undo_timeout(now));
+        earliest([retry, apply, room, pause, undo])
     }
 
     /// Handles the completion of one of the running job's operations.

@@ -164,6 +164,8 @@ pub struct Log<B> {
     descriptors_max: usize,
     /// The bulk work among the unapplied records.
     bulk: Bulk,
+    /// All records after this one are clients' writes.
+    last_control: Seq,
     /// The number of the first unapplied entry.
     applied: u64,
     /// The number of the first entry that is not durable in the journal.
@@ -178,6 +180,10 @@ pub struct Log<B> {
     leases: Vec<WriteLeasesAt>,
     /// The record id of a config that arrived without its record (protocol D3).
     adopted: Option<RecordId>,
+}
+
+fn is_from_client(record: &Descriptor) -> bool {
+    matches!(record.kind, Kind::Write | Kind::Zero { .. })
 }
 
 impl<B: Clone> Log<B> {
@@ -209,6 +215,7 @@ impl<B: Clone> Log<B> {
         Self {
             ring_blocks: parts.ring_blocks,
             durable: entries.len() as u64,
+            last_control: entries.back().map_or(Seq(0), |entry| entry.last),
             entries,
             entries_max,
             base: 0,
@@ -385,7 +392,12 @@ impl<B: Clone> Log<B> {
             count.unwrap_or(usize::MAX).min(self.descriptors.len())
         };
         let mut records = self.descriptors.range(index(after)..index(last));
-        records.all(|record| matches!(record.kind, Kind::Write | Kind::Zero { .. }))
+        records.all(is_from_client)
+    }
+
+    /// Returns a record after which the log has only clients' writes.
+    pub(crate) fn last_control(&self) -> Seq {
+        self.last_control
     }
 
     /// Returns the number of blocks that the unapplied records zero.
@@ -493,6 +505,9 @@ impl<B: Clone> Log<B> {
         let first = self.descriptors.len();
         self.descriptors.extend(records);
         self.bulk.add(self.descriptors.range(first..));
+        if !self.descriptors.range(first..).all(is_from_client) {
+            self.last_control = header.last();
+        }
         let number = self.next_number();
         self.entries
             .push_back(Entry::new(header, tail.position, Some(buffer)));
@@ -584,7 +599,7 @@ impl<B: Clone> Log<B> {
         self.base = self.next_number();
         self.entries.clear();
         self.descriptors.clear();
-        self.bulk = Bulk::default();
+        (self.bulk, self.last_control) = (Bulk::default(), Seq(0));
         self.start = start;
         self.applied = self.base;
         self.durable = self.base;

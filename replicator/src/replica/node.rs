@@ -6,6 +6,7 @@
 //! | `start` | builds the node from its recovered disks |
 //! | `stop` | the steps of a clean stop |
 //! | `turn`, `timers` | the steps of a turn, and when the next one is due |
+//! | `routine` | the turns that only serve requests |
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
 //! | `write_leases`, `reservation` | the events and queries for write leases and reservations |
 //! | `undo` | the events and queries for the undo file, bookmarks and rewinds |
@@ -25,6 +26,7 @@ mod frames;
 mod lend;
 mod reservation;
 mod role;
+mod routine;
 mod service_continuity;
 mod start;
 mod stop;
@@ -41,6 +43,7 @@ mod write_leases;
 use std::ops::Range;
 
 use self::role::Role;
+use self::routine::Routine;
 use super::clients::bookmarks::Bookmarks;
 use super::clients::hold::Hold;
 use super::clients::{self, CLIENT_BLOCKS_MIN, Clients, Origin};
@@ -107,6 +110,7 @@ pub struct Replica<M: Memory> {
     env: Env<M>,
     disk: Disk<M>,
     lifecycle: Lifecycle,
+    routine: Routine,
 
     peers: Peers,
     reads: StoreReads<M::Buffer>,
@@ -169,7 +173,11 @@ impl<M: Memory> Replica<M> {
     #[doc(hidden)]
     pub fn on_event<'a>(&mut self, now: Time, event: impl Into<Event<'a, M::Buffer>>) {
         self.env.advance_time(now);
-        match event.into() {
+        let event = event.into();
+        if !self.is_routine_event(&event) {
+            self.routine.end();
+        }
+        match event {
             Event::Io(input) => self.on_input(input),
             Event::Supervised {
                 starts_early,
@@ -371,6 +379,7 @@ impl<M: Memory> Replica<M> {
         if self.lifecycle.failure.is_some() {
             return;
         }
+        self.routine = Routine::default();
         let detail = error.map_or(String::new(), |e| format!(" ({e})"));
         self.env.error(format!(
             "{what}{detail}: this node stops serving and replicating until repld is restarted"

@@ -229,17 +229,22 @@ impl<M: Memory> Status<'_, M> {
         if report.inconsistent && view.replication != Established {
             view.disk_state = Inconsistent;
         }
-        view.applied = Some(peer.applied());
-        if !peer.is_in_resync() && peer.feed() != Feed::NotMember {
-            let log = self.disk.log();
-            let lag = log.tail().position - log.tail_with(peer.acked()).position;
-            (view.durable, view.behind_bytes) = (Some(peer.acked()), Some(lag * BLOCK_BYTES_U64));
-        }
+        count_progress(self.disk, peer, view);
         view.sync = peer.staging().map(|staging| SyncView {
             left_bytes: staging.left_bytes,
             total_bytes: staging.total_bytes,
             full: false,
             in_place: report.inconsistent,
         });
+    }
+}
+
+/// Fills in how far a follower of this Primary has come.
+pub(crate) fn count_progress<M: Memory>(disk: &Disk<M>, peer: &Peer, view: &mut PeerView) {
+    view.applied = Some(peer.applied());
+    if !peer.is_in_resync() && peer.feed() != Feed::NotMember {
+        let log = disk.log();
+        let lag = log.tail().position - log.tail_with(peer.acked()).position;
+        (view.durable, view.behind_bytes) = (Some(peer.acked()), Some(lag * BLOCK_BYTES_U64));
     }
 }

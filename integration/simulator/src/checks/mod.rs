@@ -21,6 +21,7 @@ pub(crate) mod progress;
 pub(crate) mod recovery;
 pub(crate) mod reservations;
 pub(crate) mod rings;
+pub(crate) mod routine;
 pub(crate) mod shrinks;
 pub(crate) mod stalls;
 pub(crate) mod stores;

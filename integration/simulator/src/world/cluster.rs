@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use replicator::io::{AdminResult, Output};
-use replicator::types::{Epoch, HistoryId, Time};
+use replicator::types::{Epoch, HistoryId, NODES_MAX, Time};
 
 use super::options::Options;
 use super::tally::UndoTally;
@@ -13,6 +13,7 @@ use crate::checks::early::EarlyClients;
 use crate::checks::fences::Fences;
 use crate::checks::history::History;
 use crate::checks::progress::Progress;
+use crate::checks::routine::Published;
 use crate::checks::shrinks::Shrinks;
 use crate::checks::stalls::Stalls;
 use crate::checks::stores::Images;
@@ -39,6 +40,8 @@ pub(super) struct Checkers {
     pub(super) drains: Drains,
     /// One for each node.
     pub(super) early: Vec<EarlyClients>,
+    /// By node.
+    pub(super) published: [Option<Box<Published>>; NODES_MAX],
     pub(super) fences: Fences,
     pub(super) images: Images,
     /// One for each node.

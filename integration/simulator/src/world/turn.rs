@@ -9,7 +9,7 @@ use replicator::{AckPolicy, Replica};
 
 use super::cluster::Cluster;
 use super::undo::cuts_rewind;
-use crate::checks::{leases, limits, progress, votes};
+use crate::checks::{leases, limits, progress, routine, votes};
 
 use crate::model::clock::SECOND;
 use crate::model::memory::{SimBuffer, SimMemory};
@@ -69,7 +69,8 @@ impl Cluster {
         while let Some(output) = replica.poll() {
             outputs.push(output);
         }
-        let view = n.numbering.view_from_core(replica.view());
+        let view = routine::check_turn(&mut self.checks.published[node], &replica);
+        let view = n.numbering.view_from_core(view);
         let timeout = replica.poll_timeout();
         // A late step of a turn may make work due for an earlier step, so a few spins are normal.
         let spins = timeout.is_some_and(|at| at <= now) && !had_events;

@@ -6,8 +6,9 @@
 //! the next turn.
 
 mod hung_disks;
+mod light_turns;
 mod messages;
-mod partial_requests;
+mod snapshot;
 mod undo;
 mod writers;
 
@@ -36,15 +37,13 @@ use super::link::Link;
 use super::peer::{Peer, PeerError};
 use super::pool::{Pool, PoolBuffer};
 use super::precedence::Precedence;
-use super::publisher::{Publisher, State};
-use super::queues;
+use super::publisher::Publisher;
 use super::record::{Event, Recorder};
 use super::replies::Replies;
 use super::ring::{Completion, Ring, RingError};
 use super::slab::Slab;
 use super::summary::SummaryFile;
 use super::tag::Tag;
-use super::turn_clock::TurnClock;
 use super::{CLIENTS_MAX, PEERS_MAX};
 use crate::channel::{AdminError, DataEnd, ExitCode, ToControl, ToData};
 use crate::nbd::{ExportIndex, Limits, Session, Terms};
@@ -109,7 +108,10 @@ pub struct Server<C> {
     undo: Undo,
     publisher: Publisher,
     acks: Acknowledgements,
-    clock: TurnClock,
+    /// Whether this turn may have changed more than counters outside the core.
+    has_news: bool,
+    /// When the current wait began.
+    idle_since: Option<Time>,
     /// When the next turn is due even without a completion.
     due_at: Time,
     completions: Vec<Completion<Tag>>,
@@ -201,7 +203,8 @@ impl<C: Core> Server<C> {
             writers: Writers::new(),
             undo: Undo::default(),
             acks: Acknowledgements::default(),
-            clock: TurnClock::default(),
+            has_news: true,
+            idle_since: None,
             due_at: Time(0),
             completions: Vec::with_capacity(super::OPERATIONS_MAX as usize),
             stop: None,
@@ -283,7 +286,11 @@ impl<C: Core> Server<C> {
             until = until.min(stop.deadline);
         }
         self.due_at = until;
-        self.clock.wait(self.engine.now, until, engine::now)
+        if self.engine.asked.is_empty() && self.disks.usage().used == 0 {
+            self.engine.ring.report_sends_at_once();
+        }
+        let now = *self.idle_since.insert(engine::now());
+        Duration::from_nanos(until.since(now))
     }
 
     fn has_work(&mut self) -> bool {
@@ -299,10 +306,7 @@ impl<C: Core> Server<C> {
         self.engine.ring.reap(&mut completions);
         self.read_clocks();
         self.begin_turn();
-        let only_receives = self.only_receives_requests(&completions);
-        if only_receives {
-            self.publisher.postpone(self.engine.now);
-        }
+        let is_light = self.only_moves_bytes(&completions);
         for completion in completions.drain(..) {
             self.dispatch(completion);
         }
@@ -312,7 +316,7 @@ impl<C: Core> Server<C> {
         }
         self.close_ended_writers();
         self.run_connections();
-        if only_receives && !self.has_news_for_core() {
+        if is_light && !self.has_news_for_core() {
             return;
         }
         self.resume_zeroing();
@@ -329,8 +333,10 @@ impl<C: Core> Server<C> {
         self.sync_volume_sizes();
         self.resume_zeroing();
         self.flush_connections();
+        let is_write = |(_, op): &(_, _)| matches!(op, DiskOp::JournalWrite { .. });
+        let begins_request = self.engine.admitted_at == now || self.disk_ops.iter().any(is_write);
         self.start_disks();
-        self.publish();
+        self.publish(begins_request);
         if !self.publisher.is_stale() {
             self.commands.deliver();
         }
@@ -339,7 +345,9 @@ impl<C: Core> Server<C> {
     fn begin_turn(&mut self) {
         let (now, meters) = (self.engine.now, &self.engine.meters);
         meters.turns.add(1);
-        meters.idle_nanos.add(self.clock.begin(now));
+        if let Some(since) = self.idle_since.take() {
+            meters.idle_nanos.add(now.since(since));
+        }
     }
 
     fn dispatch(&mut self, completion: Completion<Tag>) {
@@ -348,6 +356,7 @@ impl<C: Core> Server<C> {
             Tag::Bell => {
                 // Reset the eventfd first, so that a later message signals it again.
                 let _ = self.control.bell.read();
+                self.has_news = true;
                 self.take_messages();
                 self.poll_undo_change();
                 while let Some(stores) = self.disks.moved() {
@@ -489,7 +498,7 @@ impl<C: Core> Server<C> {
             };
             tracing::info!("an NBD client of volume {volume} disconnected: {reason}");
             self.writers.end(client.writer());
-            client.counted = false;
+            (client.counted, self.has_news) = (false, true);
             self.nbd_clients[usize::from(client.volume().0)] -= 1;
         }
         if !client.is_busy() {
@@ -643,50 +652,9 @@ impl<C: Core> Server<C> {
     fn start_disks(&mut self) {
         let now = self.engine.now;
         for (ticket, op) in self.disk_ops.drain(..) {
-            if matches!(op, DiskOp::JournalWrite { .. }) {
-                self.publisher.postpone(now);
-            }
             self.disks.start(&mut self.engine.ring, now, ticket, op);
         }
         self.start_undo_ops();
-    }
-
-    fn publish(&mut self) {
-        let now = self.engine.now;
-        let acknowledged = self.engine.core.acknowledged();
-        self.acks.turn_ended(now, acknowledged, &self.engine.meters);
-        if !self.publisher.turn_ended(now, self.commands.are_answered()) {
-            return;
-        }
-        let (about_to_wait, undo) = (!self.has_work(), self.undo_view());
-        let core = &mut self.engine.core;
-        let both = core.replica().map(|replica| replica.view_and_diagnosis());
-        let (view, diagnosis) = both.unwrap_or_else(|| (core.view(), core.diagnosis()));
-        let state = State {
-            view,
-            diagnosis,
-            write_leases: core.replica().map(|r| r.write_leases()).unwrap_or_default(),
-            contact: core
-                .replica()
-                .map(|r| r.majority_contact())
-                .unwrap_or_default(),
-            reservation: core.replica().and_then(|r| r.reservation()),
-            undo,
-            nbd_clients: self.nbd_clients,
-            volumes: &self.volumes,
-            trouble: self.disks.watch().trouble(),
-        };
-        let queues = || {
-            let connections = (&self.clients, &self.peers, self.parked.len());
-            queues::gather(
-                &self.engine,
-                &self.disks,
-                &self.pool,
-                connections,
-                &self.acks,
-            )
-        };
-        self.publisher.publish(now, state, queues, about_to_wait);
     }
 
     /// Passes changed volume sizes to the attached clients, so that they can use new space at once.

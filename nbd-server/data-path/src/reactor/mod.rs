@@ -59,7 +59,6 @@ pub mod summary;
 pub mod tag;
 pub mod tcp_info;
 pub mod trouble;
-mod turn_clock;
 mod undo_file;
 
 use std::io;

@@ -158,6 +158,11 @@ impl Peer {
         self.link.is_busy()
     }
 
+    /// Returns whether the core waits for the end of the current send.
+    pub(super) fn sends_batches(&self) -> bool {
+        self.batches > 0
+    }
+
     /// Closes the connection.
     pub fn close(&mut self, reason: PeerError) {
         if self.over.is_some() {

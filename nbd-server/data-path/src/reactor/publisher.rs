@@ -1,4 +1,7 @@
 //! Publishes the data thread's snapshot, and notifies the control thread of significant changes.
+//!
+//! A snapshot costs as much as several turns. So a routine turn only updates the counters and the
+//! lease in the last one, whose fill levels are then as old as the heartbeat.
 
 use std::mem::discriminant;
 use std::sync::{Arc, Mutex};
@@ -15,12 +18,12 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::pool::Pool;
 use crate::channel::{IoEngine, Queues, Snapshot, ToControl, Trouble};
 
-/// The maximum age of the snapshot while the data thread is running. The heartbeats of the default
-/// lease are more frequent, so the snapshot needs no wake-up of its own.
+/// The age at which the snapshot is renewed, to show that the data thread is running.
 pub const HEARTBEAT_NANOS: u64 = 250_000_000;
 
-/// The maximum age of the snapshot on a busy node when only counters have changed.
-const COUNTERS_NANOS: u64 = 20_000_000;
+/// How long that renewal waits for a turn. The Primary's heartbeats have the same period, and would
+/// otherwise arrive just after a wake-up for the snapshot alone.
+const JITTER_NANOS: u64 = 5_000_000;
 
 /// The minimum interval between two views of the core, unless a command waits for its answer.
 /// Building a view in every turn would be a fifth of the work of most turns.
@@ -52,7 +55,7 @@ pub struct Publisher {
     pool: Pool,
     published: bool,
     viewed_at: Option<Time>,
-    /// Whether turns have been skipped since the last view of the core.
+    /// Whether the snapshot lacks the effects of a turn.
     is_behind: bool,
     /// Whether the snapshot lacks a significant change, because a reader held its lock.
     is_stale: bool,
@@ -89,7 +92,7 @@ impl Publisher {
         self
     }
 
-    /// Returns the view of the last snapshot.
+    /// Returns the view of the last whole snapshot, with the current lease.
     pub(super) fn view(&self) -> &View {
         &self.last.view
     }
@@ -104,7 +107,7 @@ impl Publisher {
     pub fn due(&self) -> Time {
         match self.viewed_at {
             Some(at) if self.is_behind || self.is_stale => at.after(VIEW_NANOS),
-            _ => self.last.at.after(HEARTBEAT_NANOS),
+            _ => self.last.at.after(HEARTBEAT_NANOS + JITTER_NANOS),
         }
     }
 
@@ -128,25 +131,29 @@ impl Publisher {
         !self.is_behind
     }
 
-    /// Updates the snapshot if it has changed or is too old. `about_to_wait` is true if the data
-    /// thread has no more work; changed counters are then published at once.
-    pub fn publish(
+    /// Lets `change` update the counters in place. Returns `false` if a whole snapshot is due, or a
+    /// reader holds the lock.
+    pub(super) fn update(
         &mut self,
         now: Time,
-        state: State<'_>,
-        queues: impl FnOnce() -> Queues,
-        about_to_wait: bool,
-    ) {
-        let changed = !self.published || self.has_changed(&state);
-        self.is_stale = changed;
-        let age = now.since(self.last.at);
-        let counters_changed = state.view != self.last.view || state.undo != self.last.undo;
-        let is_due = changed
-            || age >= HEARTBEAT_NANOS
-            || (counters_changed && (about_to_wait || age >= COUNTERS_NANOS));
-        if !is_due {
-            return;
+        trouble: &Trouble,
+        change: impl FnOnce(&mut Snapshot),
+    ) -> bool {
+        if self.is_behind || self.is_stale || now >= self.due() || self.last.trouble != *trouble {
+            return false;
         }
+        let Ok(mut slot) = self.slot.try_lock() else {
+            return false;
+        };
+        change(&mut slot);
+        self.last.view.lease_until = slot.view.lease_until;
+        true
+    }
+
+    /// Replaces the snapshot.
+    pub fn publish(&mut self, now: Time, state: State<'_>, queues: impl FnOnce() -> Queues) {
+        let changed = !self.published || self.has_changed(&state);
+        (self.is_stale, self.is_behind) = (changed, true);
         let next = Snapshot {
             view: state.view,
             diagnosis: state.diagnosis,
@@ -166,6 +173,7 @@ impl Publisher {
         // After a failure `last` stays, so the next turn detects the change again and retries.
         if (0..tries).any(|_| self.try_once(&next)) {
             (self.last, self.published, self.is_stale) = (next, true, false);
+            self.is_behind = false;
             if changed {
                 // The control thread may have exited.
                 let _ = self.control.send(ToControl::Changed);
@@ -220,6 +228,8 @@ mod tests {
     use super::*;
     use crate::reactor::pool::PoolSizes;
 
+    const IDLE_NANOS: u64 = HEARTBEAT_NANOS + JITTER_NANOS;
+
     #[test]
     fn a_change_that_meets_a_reader_is_published_a_moment_later() {
         let (control, _) = tokio::sync::mpsc::unbounded_channel();
@@ -239,15 +249,40 @@ mod tests {
                 trouble: &empty.trouble,
             };
             assert!(publisher.turn_ended(now, true));
-            publisher.publish(now, state, Queues::default, true);
+            publisher.publish(now, state, Queues::default);
             (publisher.is_stale(), publisher.due().since(now))
         };
-        assert_eq!(turn(Time(1), 0), (false, HEARTBEAT_NANOS));
+        assert_eq!(turn(Time(1), 0), (false, IDLE_NANOS));
         let reader = slot.lock().unwrap();
         assert_eq!(turn(Time(2), 1), (true, VIEW_NANOS));
         drop(reader);
-        assert_eq!(turn(Time(3), 1), (false, HEARTBEAT_NANOS));
+        assert_eq!(turn(Time(3), 1), (false, IDLE_NANOS));
         assert_eq!(slot.lock().unwrap().nbd_clients[0], 1);
+    }
+
+    #[test]
+    fn counters_replace_no_snapshot_that_is_due() {
+        let (control, _) = tokio::sync::mpsc::unbounded_channel();
+        let (pool, slot) = (Pool::new(&PoolSizes::ONES).unwrap(), Arc::default());
+        let mut publisher = Publisher::new(pool, Arc::clone(&slot), control);
+        let renew = |snapshot: &mut Snapshot| snapshot.view.lease_until = Time(7);
+        let (now, well) = (Time(1), Trouble::default());
+        assert!(publisher.update(now, &well, renew));
+        assert_eq!(publisher.view().lease_until, Time(7));
+        assert_eq!(publisher.due(), Time(IDLE_NANOS));
+
+        let reader = slot.lock().unwrap();
+        assert_eq!(reader.view.lease_until, Time(7));
+        assert!(!publisher.update(now, &well, renew));
+        drop(reader);
+        let hung = Trouble {
+            silence: Some("a write".into()),
+            ..Trouble::default()
+        };
+        assert!(!publisher.update(now, &hung, renew));
+        assert!(!publisher.update(Time(IDLE_NANOS), &well, renew));
+        publisher.postpone(now);
+        assert!(!publisher.update(now, &well, renew));
     }
 
     #[test]
@@ -264,7 +299,7 @@ mod tests {
         assert!(!publisher.turn_ended(soon, false));
         assert_eq!(publisher.due(), first.after(VIEW_NANOS));
         assert!(publisher.turn_ended(publisher.due(), false));
-        assert_eq!(publisher.due(), Time(0).after(HEARTBEAT_NANOS));
+        assert_eq!(publisher.due(), Time(IDLE_NANOS));
         // A pending answer to a command bypasses the rate limit.
         assert!(publisher.turn_ended(first.after(VIEW_NANOS + 1), true));
         // Requests postpone a view only once.

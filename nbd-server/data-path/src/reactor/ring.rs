@@ -478,6 +478,12 @@ impl<T: Copy> Ring<T> {
         .map_err(RingError::Failed)
     }
 
+    /// Lets the small sends that are queued end the next wait. If no other completion is near, that
+    /// is cheaper than the wake-up after [`SEND_WAIT_MAX`].
+    pub(super) fn report_sends_at_once(&mut self) {
+        self.sent_at_once = 0;
+    }
+
     fn run_sync_writes(&mut self) {
         for (id, file, call) in self.sync_writes.drain(..) {
             // SAFETY: the slot owns the file and the memory until `reap` gets the result.

@@ -486,11 +486,15 @@ impl Leases {
         self.has_opened = self.has_opened || self.is_settled(disk);
     }
 
+    /// Whether a new table or a closed writer waits to be handled. A plain write can cause both (W5).
+    pub(crate) fn has_change(&self) -> bool {
+        self.has_closed_writer || self.pending.is_some()
+    }
+
     /// Whether no lease is being changed, and none can have become void.
     pub(crate) fn is_idle<M: Memory>(&self, disk: &Disk<M>) -> bool {
         self.has_opened
-            && !self.has_closed_writer
-            && self.pending.is_none()
+            && !self.has_change()
             && self.waiters.is_empty()
             && self.checked_marks.as_ref() == Some(disk.fences())
     }

@@ -192,6 +192,11 @@ impl Conditions {
         self.0 & FORBIDDEN_BY[action as usize] == 0
     }
 
+    /// Whether the node is in no condition, apart from being a witness.
+    pub(crate) fn are_normal(self) -> bool {
+        self.0 & !Self::from_fn(|c| c == Condition::Witness).0 == 0
+    }
+
     /// Returns the first condition that forbids `action`, or `None` if the action is allowed.
     pub(crate) fn obstacle_to(self, action: Action) -> Option<Condition> {
         let obstacles = Self(self.0 & FORBIDDEN_BY[action as usize]);

@@ -328,12 +328,13 @@ impl Membership {
         disk: &Disk<M>,
         peers: &Peers,
         confirmation: &Confirmation,
+        until: Time,
     ) -> bool {
         self.requests.is_empty()
             && self.returning.is_empty()
             && confirmation.stopped_incarnation().is_none()
             && disk.superblock().cautions.distrust.is_none()
-            && planner::is_complete(env, Configs::of(disk), peers)
+            && planner::is_complete(env, Configs::of(disk), peers, until)
     }
 
     /// Returns the one change that comes next. Except for a revert (M5) and the drop of a lost

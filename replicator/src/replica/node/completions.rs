@@ -12,7 +12,11 @@ use crate::types::*;
 
 impl<M: Memory> Replica<M> {
     pub(super) fn on_disk_done(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
-        let result = match self.env.complete(ticket) {
+        let purpose = self.env.complete(ticket);
+        if !matches!(purpose, For::Journal { .. } | For::Read { .. }) {
+            self.routine.end();
+        }
+        let result = match purpose {
             For::Journal { group } => self.disk.on_journal_written(group, result),
             For::Metadata => self.disk.on_superblock_written(&mut self.env, result),
             For::Job => self.disk.on_job_op_done(result),
@@ -129,14 +133,17 @@ impl<M: Memory> Replica<M> {
     /// Runs the disk's jobs until one has to wait.
     pub(super) fn run_disk_jobs(&mut self) {
         let is_stopping = self.lifecycle.stop_request.is_some();
-        let are_late = self.are_disks_late();
-        self.disk.watch_undo(&mut self.env, are_late);
+        if !self.routine.is_on() {
+            let are_late = self.are_disks_late();
+            self.disk.watch_undo(&mut self.env, are_late);
+        }
         self.disk.submit_apply(&mut self.env, is_stopping);
         while self.lifecycle.failure.is_none() && !self.disk.has_no_jobs() {
             let ended = self.disk.run_jobs(&mut self.env, self.resync.stage_table());
             match self.or_fault(ended).flatten() {
                 Some(Ended::Job(job, result)) => self.on_job_done(job, result, is_stopping),
                 Some(Ended::AtVolumes) => {
+                    self.routine.end();
                     if let Some(table) = self
                         .volume_changes
                         .prepare_next_table(&mut self.env, &mut self.disk)
@@ -156,6 +163,7 @@ impl<M: Memory> Replica<M> {
         result: Result<(), DiskError>,
         is_stopping: bool,
     ) {
+        self.routine.end();
         match job {
             Job::Apply => {
                 self.disk.set_urgent(is_stopping || self.hold.is_draining());

@@ -55,6 +55,7 @@ impl<M: Memory> Replica<M> {
     }
 
     pub(super) fn on_disconnected(&mut self, conn: ConnId) {
+        self.routine.end();
         if let Some(peer) = self.peers.on_any_mut(conn) {
             peer.on_disconnected(self.env.now());
             let node = peer.node();

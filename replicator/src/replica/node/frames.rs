@@ -187,6 +187,7 @@ impl<M: Memory> Replica<M> {
                 {
                     peer.on_disk_status(applied, disks);
                     leader.on_heartbeat_ack(&self.env, peer, number);
+                    self.note_support();
                 }
             }
             (

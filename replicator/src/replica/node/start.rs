@@ -96,6 +96,7 @@ impl<M: Memory> Replica<M> {
             tracker,
             contact: ContactMeter::default(),
             relief: None,
+            routine: Routine::default(),
             confirmation: Confirmation::default(),
             membership: Membership::default(),
             departure: Departure::default(),

@@ -124,14 +124,22 @@ impl<M: Memory> Replica<M> {
         }
     }
 
+    /// Tells the leader until when the voters support it, and returns that time.
+    pub(super) fn note_support(&mut self) -> Time {
+        let until = self.voters_lease_expiry();
+        if let Some(leader) = self.role.leader_mut() {
+            leader.note_support(until);
+        }
+        until
+    }
+
     /// Runs the leader's timers, and ends the term if it cannot continue.
     pub(super) fn maintain_term(&mut self) {
-        let supported_until = self.voters_lease_expiry();
+        let supported_until = self.note_support();
         let has_lease = self.env.now() < supported_until.max(self.exemption.expiry());
         let Some(leader) = self.role.leader_mut() else {
             return;
         };
-        leader.note_support(supported_until);
         let (env, epoch) = (&mut self.env, leader.view().epoch);
         leader.tick(env, &self.disk, &mut self.peers, has_lease);
         let keeps_lease = self.lifecycle.is_service_set_up;

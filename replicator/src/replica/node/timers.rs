@@ -1,5 +1,5 @@
 //! The table of timers. Each deadline is derived from a mechanism's state, so no timer has to be
-//! set or cancelled. Every turn serves all of them.
+//! set or cancelled. Every whole turn serves all of them.
 
 use super::Replica;
 use crate::memory::Memory;
@@ -12,6 +12,10 @@ impl<M: Memory> Replica<M> {
         if self.lifecycle.failure.is_some() {
             return None;
         }
+        self.routine.until().or_else(|| self.earliest_timer())
+    }
+
+    fn earliest_timer(&self) -> Option<Time> {
         let now = self.env.now();
         let mut earliest = Time(u64::MAX);
         let mut timer = |deadline: Option<Time>| {

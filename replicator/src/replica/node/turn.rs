@@ -1,7 +1,8 @@
 //! The end of a turn: does all the work that the turn's events have made possible.
 //!
-//! Most turns concern one request. So a mechanism gets its context only if it has work, which a
-//! cheap test such as `is_idle` shows. `cargo instructions` measures the cost of a turn.
+//! Most turns concern one request. They skip most mechanisms, as `routine` explains. In the others, a
+//! mechanism gets its context only if a cheap test such as `is_idle` shows work.
+//! `cargo instructions` measures the cost of a turn.
 
 use super::Replica;
 use crate::config::OnNoQuorum;
@@ -22,41 +23,67 @@ impl<M: Memory> Replica<M> {
     /// Ends a turn. Each step uses the results of the steps before it, so one pass is enough.
     pub fn end_turn(&mut self, now: Time) {
         self.env.advance_time(now);
+        self.expire_routine();
         self.advance_departure();
         if self.lifecycle.failure.is_some() {
             return self.answer_stop_request();
         }
         // Inputs come first: every later decision depends on the live connections and the log.
         self.absorb_inputs();
+        self.review_routine();
         // Commits free journal space, and the role and lease decide whether writes are admitted.
-        self.decide();
+        if self.routine.is_on() {
+            self.commit_in_routine();
+        } else {
+            self.decide();
+        }
         // The batch is closed before it is sent, so that the journal and the peers work in
         // parallel.
         self.replicate_writes();
         // Background work is queued behind the new batch, so that it never delays a write.
-        self.maintain_copies();
+        if !self.routine.is_on() {
+            self.maintain_copies();
+        }
         // Reads come after all repairs of this turn, whose results are dropped afterwards.
         self.answer_clients();
         // The superblock is written last, so that one write covers all changes of the turn.
         self.write_back();
+        self.renew_routine();
     }
 
     /// Processes finished reads, timeouts, and the records from the Primary.
     fn absorb_inputs(&mut self) {
         self.deliver_store_reads();
+        self.contact.poll(&self.env, &self.disk, &self.peers);
+        if !self.routine.is_on() {
+            self.watch_peers();
+        }
+        self.process_stream();
+        if !self.routine.is_on() {
+            self.send_voter_replies();
+        }
+        self.acknowledge_stream();
+    }
+
+    fn watch_peers(&mut self) {
         while let Some(conn) = self.peers.poll_keepalive(&mut self.env) {
             self.disconnect(conn, DropReason::Silent);
         }
-        self.contact.poll(&self.env, &self.disk, &self.peers);
         self.recognize_own_lease();
         if self.should_probe() {
             self.tracker.probe(&mut self.env, &mut self.peers);
         }
         self.invalidation
             .poll(&mut self.env, &self.disk, &self.peers);
-        self.process_stream();
-        self.send_voter_replies();
-        self.acknowledge_stream();
+    }
+
+    /// The part of [`Self::decide`] that has work in a routine turn.
+    fn commit_in_routine(&mut self) {
+        if let Some(leader) = self.role.leader_mut() {
+            leader.note_valid_lease(self.env.now());
+            self.advance_commit();
+            self.feeder().excuse_idle_peers();
+        }
     }
 
     /// Decides who leads and which records are committed, and makes the changes that a commit
@@ -196,7 +223,7 @@ impl<M: Memory> Replica<M> {
         if self.are_disks_late() {
             self.feeder().excuse_late_peers();
         }
-        if (self.membership).is_idle(&self.env, &self.disk, &self.peers, &self.confirmation) {
+        if self.is_membership_idle(self.env.now()) {
             return;
         }
         let (membership, cx) = self.lend_membership();
@@ -215,6 +242,12 @@ impl<M: Memory> Replica<M> {
         if let Some(at) = self.append_control(Control::Membership(&change.config)) {
             self.membership.on_appended(&mut self.env, at, &change);
         }
+    }
+
+    /// Whether the membership needs no change `until` then, even if no peer makes progress.
+    pub(super) fn is_membership_idle(&self, until: Time) -> bool {
+        let (env, disk, peers) = (&self.env, &self.disk, &self.peers);
+        (self.membership).is_idle(env, disk, peers, &self.confirmation, until)
     }
 
     fn change_volumes(&mut self) {

@@ -6,7 +6,7 @@ use crate::replica::common::configs::Configs;
 use crate::replica::common::local::{is_fenced, journal_floor};
 use crate::replica::common::peer::Peer;
 use crate::replica::consensus::ballots::missing_data_advice;
-use crate::replica::status::HealthFacts;
+use crate::replica::status::{HealthFacts, count_progress};
 use crate::status::ailment::Ailment;
 use crate::types::*;
 use crate::view::contact::MajorityContact;
@@ -26,7 +26,6 @@ impl<M: Memory> Replica<M> {
         // stay attached.
         let is_primary = role.may_have_clients();
         let lease_wait_ns = self.lease_wait_ns(me);
-        let queued = self.role.follower().map_or(0, |follower| follower.queued());
         let mut view = View {
             role: if self.env.is_witness() {
                 Role::Witness
@@ -52,15 +51,6 @@ impl<M: Memory> Replica<M> {
             notice: Sentence::default(),
             serving: self.is_serving(),
             early: self.clients.early_view(),
-            admitted: self.clients.last_admitted(&self.disk),
-            durable: self.disk.log().durable_id().seq,
-            committed: self.disk.committed(),
-            applied: self.applied_in_stores(),
-            unapplied_ns: self
-                .disk
-                .unapplied_since()
-                .map_or(0, |since| now.since(since)),
-            journal_floor: journal_floor(&self.disk),
             disk_state: if self.lifecycle.has_conflict && !self.env.is_witness() {
                 DiskState::Consistent
             } else {
@@ -74,8 +64,6 @@ impl<M: Memory> Replica<M> {
             level: configs.level(),
             changing: role.is_established() && configs.settled().is_none(),
             journal_bytes: self.disk.log().ring_bytes(),
-            journal_used_bytes: self.disk.log().used_bytes(),
-            incoming: u32::try_from(queued).expect("at most INCOMING_MAX"),
             lease_until: if is_primary {
                 self.lease_expiry()
             } else {
@@ -86,7 +74,6 @@ impl<M: Memory> Replica<M> {
             } else {
                 Time(0)
             },
-            requests: self.clients.in_progress(),
             requests_max: self.env.config().requests_max,
             integrity: Integrity {
                 bad_blocks: repairs.found,
@@ -100,7 +87,9 @@ impl<M: Memory> Replica<M> {
                 .iter()
                 .map(|peer| status.peer_view(peer))
                 .collect(),
+            ..View::default()
         };
+        self.count_log(&mut view);
         let facts = HealthFacts {
             failure: self.lifecycle.failure,
             has_conflict: self.lifecycle.has_conflict,
@@ -113,6 +102,35 @@ impl<M: Memory> Replica<M> {
         (view.health, ailment, view.health_reason) = status.verdict(&view, &facts);
         view.notice = status.notice(&view, &facts);
         (view, ailment)
+    }
+
+    /// Brings the view of the previous turn up to date after a [routine](Self::was_turn_routine) one.
+    /// This method is no interface.
+    #[doc(hidden)]
+    pub fn update_counters(&self, view: &mut View) {
+        self.count_log(view);
+        if let Some(leader) = self.role.leader() {
+            view.lease_until = leader.supported_until().max(self.exemption.expiry());
+            for (peer, view) in self.peers.iter().zip(&mut view.peers) {
+                if view.role == Role::Secondary {
+                    count_progress(&self.disk, peer, view);
+                }
+            }
+        }
+    }
+
+    fn count_log(&self, view: &mut View) {
+        let (log, now) = (self.disk.log(), self.env.now());
+        let queued = self.role.follower().map_or(0, |follower| follower.queued());
+        view.admitted = self.clients.last_admitted(&self.disk);
+        view.durable = log.durable_id().seq;
+        view.committed = self.disk.committed();
+        view.applied = self.applied_in_stores();
+        view.unapplied_ns = self.disk.unapplied_since().map_or(0, |at| now.since(at));
+        view.journal_floor = journal_floor(&self.disk);
+        view.journal_used_bytes = log.used_bytes();
+        view.incoming = u32::try_from(queued).expect("at most INCOMING_MAX");
+        view.requests = self.clients.in_progress();
     }
 
     /// The latest unbroken contact with a majority of the voters. This method is no interface.

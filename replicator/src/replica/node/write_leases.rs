@@ -43,6 +43,7 @@ impl<M: Memory> Replica<M> {
         taking: Taking,
     ) -> Result<Claim, TakeRefusal> {
         self.env.advance_time(now);
+        self.routine.end();
         // Without a majority the record waits, like a write.
         let service = match self.role().term() {
             Some(term) if self.is_serving() => Service::Primary(term.began_at),
@@ -100,6 +101,7 @@ impl<M: Memory> Replica<M> {
         claim: Claim,
     ) -> Result<WriterId, ClaimRefusal> {
         self.env.advance_time(now);
+        self.routine.end();
         self.check_claim(volume, claim)?;
         Ok(self.clients.open_writer(self.env.now(), volume))
     }

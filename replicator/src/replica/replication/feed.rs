@@ -161,13 +161,10 @@ impl<M: Memory> Feeder<'_, M> {
 
     /// Starts and limits feeds after membership changes, and notes which peers have all records.
     pub(crate) fn adapt_to_membership(&mut self) {
-        let (now, tail) = (self.env.now(), self.disk.log().tail().id.seq);
+        self.excuse_idle_peers();
+        let tail = self.disk.log().tail().id.seq;
         let (configs, mut admitted) = (Configs::of(self.disk), NodeSet::default());
         for peer in self.peers.iter_mut().filter(|peer| peer.is_connected()) {
-            // An idle peer that has every record must not count as stuck.
-            if peer.acked() >= tail {
-                peer.set_advanced_at(now);
-            }
             let is_excluded = peer.incarnation().is_some_and(|i| !configs.is_fed(i));
             match peer.feed() {
                 Feed::NotMember if peer.report().is_some_and(|r| is_entitled(configs, r)) => {
@@ -182,6 +179,16 @@ impl<M: Memory> Feeder<'_, M> {
         }
         if !admitted.is_empty() {
             admitted.iter().for_each(|node| self.start(node));
+        }
+    }
+
+    /// Keeps a peer that has every record from counting as stuck.
+    pub(crate) fn excuse_idle_peers(&mut self) {
+        let tail = self.disk.log().tail().id.seq;
+        for peer in self.peers.iter_mut() {
+            if peer.acked() >= tail && peer.is_connected() {
+                peer.set_advanced_at(self.env.now());
+            }
         }
     }
 

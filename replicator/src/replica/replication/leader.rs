@@ -20,7 +20,7 @@ use crate::wire::frame::Frame;
 const HEARTBEATS: usize = 32;
 /// The longest that the peers wait to learn that a client's write is committed. They need that only
 /// for their stores. The next batch or heartbeat tells them sooner, unless the lease is very long.
-const ANNOUNCE_COMMIT_NS: u64 = 500_000_000;
+pub(crate) const ANNOUNCE_COMMIT_NS: u64 = 500_000_000;
 
 /// A demotion in progress (D1).
 #[derive(Debug)]
@@ -60,8 +60,8 @@ pub(crate) struct Leader {
     lease_changed_at: Time,
     /// When the lease was last valid, or the start of the term.
     lease_valid_at: Time,
-    /// Until when the voters supported the lease in the last turn. Only the timer uses this
-    /// field. Every decision computes the lease anew.
+    /// Until when the voters supported the lease in the last turn. Only the timer and the view
+    /// use this field. Every decision computes the lease anew.
     supported_until: Time,
     announce_commit_at: Option<Time>,
     /// The committed floor that the peers received last.
@@ -101,6 +101,15 @@ impl Leader {
 
     pub(crate) fn lease_valid_at(&self) -> Time {
         self.lease_valid_at
+    }
+
+    /// Replaces [`Self::tick`] before the [deadline](Self::deadline) of a term with a valid lease.
+    pub(crate) fn note_valid_lease(&mut self, now: Time) {
+        self.lease_valid_at = now;
+    }
+
+    pub(crate) fn supported_until(&self) -> Time {
+        self.supported_until
     }
 
     pub(crate) fn note_support(&mut self, until: Time) {

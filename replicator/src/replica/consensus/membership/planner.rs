@@ -22,13 +22,18 @@ use crate::types::*;
 
 /// Whether the config is settled, and all its nodes count and keep up. No node is then to be
 /// admitted or dropped. This test is cheap enough for every turn.
-pub(super) fn is_complete<M: Memory>(env: &Env<M>, configs: Configs<'_>, peers: &Peers) -> bool {
+pub(super) fn is_complete<M: Memory>(
+    env: &Env<M>,
+    configs: Configs<'_>,
+    peers: &Peers,
+    until: Time,
+) -> bool {
     let after_ns = env.config().drop_after_ns().unwrap_or(u64::MAX);
     let is_well = |node: &Standing| match peers.with_incarnation(node.incarnation) {
         _ if node.joining || node.stopped || !node.voter => false,
         None => node.incarnation == configs.own(),
         Some(peer) if !node.member => env.config().is_witness(peer.node()),
-        Some(peer) => !peer.is_stopping() && env.now().since(peer.advanced_at()) < after_ns,
+        Some(peer) => !peer.is_stopping() && until.since(peer.advanced_at()) < after_ns,
     };
     let settled = configs.settled();
     settled.is_some_and(|c| c.config.nodes.iter().all(is_well))
