@@ -285,7 +285,8 @@ pub(super) const JOURNAL: Section = Section {
         },
         Key {
             name: "device",
-            about: "The file or block device that holds the journal.",
+            about: "The file or block device that holds the journal. A partition or a whole disk \
+                    makes each commit cheaper than a file does.",
             values: NODE_PATH,
             unset: Unset::Described("`DATA_DIR/journal`"),
         },

@@ -65,8 +65,8 @@ pub(crate) struct InitArgs {
     /// A volume: its size, or a block device with the same path on every host
     #[arg(long, value_name = "NAME=SIZE|DEVICE")]
     volume: Vec<String>,
-    /// Size of the journal, or a block device with the same path on every host [default: 1GiB, less
-    /// for small volumes]
+    /// Size of the journal, or a block device with the same path on every host. A partition makes
+    /// commits faster [default: 1GiB, less for small volumes]
     #[arg(long, value_name = "SIZE|DEVICE")]
     journal: Option<String>,
     /// Size of each data host's undo file, or none [default: no file, and a size is proposed]
