@@ -2,11 +2,13 @@
 //! Nothing here knows the config.
 
 pub(crate) mod account;
+pub(crate) mod alarms;
 pub mod atomic_file;
 pub(crate) mod child;
 pub(crate) mod disk_probe;
 pub mod early_start;
 pub(crate) mod lock_file;
+pub(crate) mod memo;
 pub(crate) mod nbd_client;
 pub(crate) mod net;
 pub(crate) mod own_address;

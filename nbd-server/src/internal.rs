@@ -128,6 +128,7 @@ pub mod holder {
 }
 
 pub mod host {
+    pub use crate::host::memo::Memo;
     pub use crate::host::name;
 
     pub mod account {
@@ -152,6 +153,10 @@ pub mod host {
 
     pub mod lock_file {
         pub use crate::host::lock_file::*;
+    }
+
+    pub mod ticks {
+        pub use crate::host::ticks::{SHORTEST_PERIOD, next, until_next};
     }
 
     pub mod units {

@@ -2,16 +2,18 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 
 pub use super::client_error::ClientError;
 use super::protocol::{Request, Response};
+use super::repeats::Codec;
 use super::votes::{DECISION_TIMEOUT, Decision};
 use super::{
     AdminError, ExitCode, Finding, LineBuffer, LineError, Report, Silence, Status, lookup, remote,
@@ -62,6 +64,7 @@ impl ExpectedNode {
 pub struct Client {
     /// For a remote node this wraps a TCP socket. Reads and writes work the same on both.
     stream: Stream<UnixStream>,
+    is_remote: bool,
     /// A fixed time-out for answers, which replaces the one that depends on the request.
     timeout: Option<Duration>,
     /// No wait for an answer is shorter than this, because the node may be far away.
@@ -69,6 +72,7 @@ pub struct Client {
     /// The address of this connection, if a new one could take another path.
     one_of_paths: Option<SocketAddr>,
     lines: LineBuffer,
+    codec: Codec,
     /// The expected node, until a status has confirmed it.
     expected: Option<ExpectedNode>,
     /// An error that answered the identity check. [`Client::receive`] returns it.
@@ -130,10 +134,12 @@ impl Client {
             .map_err(ClientError::Broken)?;
         Ok(Self {
             stream: Stream::new(stream),
+            is_remote: false,
             timeout: None,
             least_timeout: Duration::ZERO,
             one_of_paths: None,
             lines: LineBuffer::default(),
+            codec: Codec::default(),
             expected: None,
             refusal: None,
             last_report: None,
@@ -169,10 +175,12 @@ impl Client {
         let address = stream.socket().peer_addr().ok();
         Self {
             stream: stream.map(|socket| UnixStream::from(OwnedFd::from(socket))),
+            is_remote: true,
             timeout: Some(remote::TIMEOUT),
             least_timeout: remote::least_timeout(config, from, to),
             one_of_paths: address.filter(|_| !to.spare_addresses().is_empty()),
             lines: LineBuffer::default(),
+            codec: Codec::default(),
             expected: None,
             refusal: None,
             last_report: None,
@@ -204,10 +212,28 @@ impl Client {
         self.write(request)
     }
 
-    fn write(&mut self, request: &impl serde::Serialize) -> Result<(), ClientError> {
-        let line = to_line(request).ok_or(LineError::TooLong)?;
+    /// Makes repeated requests and answers cheap, if the node's version can. `report` must have come
+    /// on this connection, and no request may be open.
+    #[doc(hidden)]
+    pub fn omit_repeats(&mut self, report: &Report) -> Result<(), ClientError> {
+        let is_supported = report
+            .diagnosis
+            .as_ref()
+            .is_some_and(|codes| codes.can_omit_repeats);
+        if is_supported && !self.codec.omits_repeats() {
+            self.write(&Request::OmitRepeats)?;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, request: &Request) -> Result<(), ClientError> {
+        let line = self.codec.write_request(request);
+        self.write_line(&line.ok_or(LineError::TooLong)?)
+    }
+
+    fn write_line(&mut self, line: &[u8]) -> Result<(), ClientError> {
         // A daemon that refuses a connection closes it at once, but its error can still be read.
-        match self.stream.write_all(&line) {
+        match self.stream.write_all(line) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             other => other.map_err(ClientError::Broken),
         }
@@ -226,7 +252,7 @@ impl Client {
         {
             lookup::note_stall(address);
         }
-        let mut response: Response = serde_json::from_slice(&line?)?;
+        let mut response = self.codec.read_answer(&line?)?;
         if let Response::Status(report) = &mut response {
             report.findings = report.findings.iter().map(Finding::bounded).collect();
             if let Some(expected) = &self.expected {
@@ -250,10 +276,9 @@ impl Client {
                 if left.is_zero() {
                     return Err(ClientError::Late(timeout));
                 }
-                self.stream
-                    .socket()
-                    .set_read_timeout(Some(left))
-                    .map_err(ClientError::Broken)?;
+                if !self.prepare_read(left).map_err(ClientError::Broken)? {
+                    continue;
+                }
             } else {
                 self.stream
                     .socket()
@@ -271,6 +296,22 @@ impl Client {
                     _ => return Err(ClientError::Broken(error)),
                 },
             }
+        }
+    }
+
+    /// Returns whether a read may follow. Both together wait for at most `limit`.
+    fn prepare_read(&self, limit: Duration) -> io::Result<bool> {
+        let socket = self.stream.socket();
+        // TLS may hold bytes that `poll` does not show.
+        if self.is_remote {
+            return socket.set_read_timeout(Some(limit)).map(|()| true);
+        }
+        // A blocked read on a Unix socket is also woken when `repld` takes the request.
+        let timeout = PollTimeout::try_from(limit.as_micros().div_ceil(1000));
+        let input = PollFd::new(socket.as_fd(), PollFlags::POLLIN);
+        match poll(&mut [input], timeout.unwrap_or(PollTimeout::MAX)) {
+            Err(nix::Error::EINTR) => Ok(false),
+            ready => Ok(ready? > 0),
         }
     }
 
@@ -297,7 +338,7 @@ impl Client {
         &mut self,
         request: &impl serde::Serialize,
     ) -> Result<Response, ClientError> {
-        self.write(request)?;
+        self.write_line(&to_line(request).ok_or(LineError::TooLong)?)?;
         self.receive(Some(ANSWER_TIMEOUT))
     }
 
@@ -429,6 +470,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::Facts { .. }
         | Request::Follow { .. }
         | Request::FollowService
+        | Request::OmitRepeats
         | Request::Counters
         | Request::LastHour
         | Request::Points

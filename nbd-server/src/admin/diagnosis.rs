@@ -33,6 +33,8 @@ pub struct Diagnosis {
     pub(crate) addresses: Vec<SocketAddr>,
     /// Whether the node has the requests `facts` and `follow`.
     pub(crate) can_push: bool,
+    /// Whether the node has the request `omit-repeats`.
+    pub(crate) can_omit_repeats: bool,
     pub(crate) last_host: Option<LastHost>,
     /// On `repl-witness`, the name by which its commands know the cluster.
     pub(crate) witness_cluster: Option<String>,
@@ -62,6 +64,7 @@ impl Diagnosis {
             can_succeed_alone: core.can_succeed_alone,
             last_host: Some(LastHost::new(core.last_host)),
             can_push: false,
+            can_omit_repeats: false,
             witness_cluster: None,
             wrong_address: None,
         }

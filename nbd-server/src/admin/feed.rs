@@ -184,7 +184,8 @@ fn stream(
         true => (Request::Follow { period_ms }, pace.renewal),
         false => (Request::Watch, RELEASED_RENEWAL),
     };
-    let (mut facts, is_open) = (first.facts, client.submit(&request).is_ok());
+    let is_open = client.omit_repeats(&first).is_ok() && client.submit(&request).is_ok();
+    let mut facts = first.facts;
     while is_open && began.elapsed() < renewal {
         match client.receive(Some(period + LATE)) {
             Ok(Response::Facts(new)) => facts = Some(new),

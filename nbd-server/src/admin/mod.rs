@@ -39,6 +39,7 @@ pub(crate) mod protocol;
 pub(crate) mod quorums;
 pub mod remote;
 mod repairs;
+pub(crate) mod repeats;
 pub(crate) mod roster;
 pub mod service;
 pub(crate) mod silence;

@@ -43,6 +43,8 @@ pub enum Request {
     },
     /// Streams [`Response::Service`] for the `auto-failover` of a peer, also while nothing changes.
     FollowService,
+    /// Lets both sides shorten the lines that repeat their last one. This request has no answer.
+    OmitRepeats,
     /// Returns [`Response::Counters`].
     Counters,
     /// Returns [`Response::LastHour`].
@@ -340,6 +342,7 @@ impl Request {
             | Self::Facts { .. }
             | Self::Follow { .. }
             | Self::FollowService
+            | Self::OmitRepeats
             | Self::Counters
             | Self::LastHour
             | Self::Points

@@ -96,7 +96,7 @@ impl Activity {
     /// Samples the meters until the daemon stops. `link` returns the state of a peer's connection.
     pub(super) async fn run(
         self: Rc<Self>,
-        report: impl Fn() -> Report,
+        report: impl Fn() -> Rc<Report>,
         link: impl Fn(usize) -> LinkState,
     ) {
         self.cx.await_first_snapshot().await;

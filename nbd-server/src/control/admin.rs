@@ -14,14 +14,15 @@ use tokio::sync::watch;
 
 use crate::admin::facts::Facts;
 use crate::admin::protocol::{Request, Response};
+use crate::admin::repeats::Codec;
 use crate::admin::service::{ServiceRequest, ServiceView};
-use crate::admin::{AdminError, ExitCode, LineBuffer, Report, Status, changes, timestamp, to_line};
+use crate::admin::{AdminError, ExitCode, LineBuffer, Report, Status, changes, timestamp};
 use crate::channel::Stream;
 use crate::control::common::Context;
 use crate::control::common::limits::{ADMIN_CONNECTIONS_MAX, REMOTE_CONNECTIONS_MAX, Slot, Slots};
 use crate::control::runtime::Socket;
-use crate::host::clock;
 use crate::host::waiting::{Ticket, WaitingRoom};
+use crate::host::{clock, ticks};
 
 /// How long a new connection may take to send its first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -129,7 +130,7 @@ impl Admin {
             Origin::Host => &self.local,
             Origin::Network | Origin::OwnWitness | Origin::DataNode => &self.remote,
         };
-        let mut lines = LineBuffer::default();
+        let (mut lines, mut codec) = (LineBuffer::default(), Codec::default());
         let mut timeout = FIRST_REQUEST_TIMEOUT;
         // Until its first request the connection can be evicted. After that it holds a slot of its
         // own.
@@ -163,23 +164,29 @@ impl Admin {
                 let error = AdminError::new(ExitCode::Failed, text);
                 return send_line(socket, &Response::Error(error)).await;
             }
-            let request = Request::read(&line).and_then(|request| self.permit(origin, request));
+            let request = codec
+                .read_request(&line)
+                .and_then(|request| self.permit(origin, request));
             let is_restart = matches!(request, Ok(Request::Restart { .. }));
             let answer = match request {
                 Err(error) => Response::Error(error),
+                Ok(Request::OmitRepeats) => {
+                    socket.expect_long_use();
+                    continue;
+                }
                 Ok(Request::Status) => Response::Status(handler.report().into()),
-                Ok(Request::Watch) => return self.stream(handler, socket, false).await,
+                Ok(Request::Watch) => return self.stream(handler, socket, codec, false).await,
                 Ok(Request::AwaitNews { limit_ms }) => {
                     let limit = Duration::from_millis(limit_ms.into());
                     await_news(handler, &mut changed, limit).await
                 }
-                Ok(Request::Events) => return self.stream(handler, socket, true).await,
+                Ok(Request::Events) => return self.stream(handler, socket, codec, true).await,
                 Ok(Request::Follow { period_ms }) => {
                     let period = Duration::from_millis(period_ms);
-                    return push::reports(&self.cx, handler, socket, period).await;
+                    return push::reports(&self.cx, handler, socket, codec, period).await;
                 }
                 Ok(Request::FollowService) => {
-                    return push::service(&self.cx, handler, socket).await;
+                    return push::service(&self.cx, handler, socket, codec).await;
                 }
                 Ok(request) => {
                     if let Request::Service {
@@ -194,7 +201,7 @@ impl Admin {
                         .unwrap_or_else(Response::Error)
                 }
             };
-            let sent = send_line(socket, &answer).await;
+            let sent = send_with(&mut codec, socket, &answer).await;
             if matches!(answer, Response::Error(_)) {
                 return sent;
             }
@@ -221,6 +228,7 @@ impl Admin {
         &self,
         handler: &impl Handler,
         socket: &Socket,
+        mut codec: Codec,
         events: bool,
     ) -> io::Result<()> {
         let mut before: Option<Status> = None;
@@ -233,11 +241,16 @@ impl Admin {
                 }
                 before = Some(status);
             } else {
-                send_line(socket, &Response::Status(handler.report().into())).await?;
+                send_with(
+                    &mut codec,
+                    socket,
+                    &Response::Status(handler.report().into()),
+                )
+                .await?;
             }
             Ok(TICK)
         };
-        push::repeat(&self.cx, socket, send).await
+        push::repeat(&self.cx, socket, false, send).await
     }
 }
 
@@ -248,7 +261,11 @@ async fn await_news(
     limit: Duration,
 ) -> Response {
     let began = clock::now();
-    let _ = tokio::time::timeout(limit, changed.changed()).await;
+    tokio::select! {
+        biased;
+        _ = changed.changed() => {}
+        () = ticks::within(limit) => {}
+    }
     Response::News {
         // The clock is read first, so that a pause after it makes the lease look shorter.
         waited_ms: clock::now().since(began) / 1_000_000,
@@ -293,7 +310,13 @@ async fn next_line(socket: &Socket, lines: &mut LineBuffer) -> io::Result<Option
 }
 
 async fn send_line(socket: &Socket, response: &Response) -> io::Result<()> {
-    let line = to_line(response).ok_or(io::ErrorKind::InvalidData)?;
+    send_with(&mut Codec::default(), socket, response).await
+}
+
+async fn send_with(codec: &mut Codec, socket: &Socket, response: &Response) -> io::Result<()> {
+    let line = codec
+        .write_answer(response)
+        .ok_or(io::ErrorKind::InvalidData)?;
     tokio::time::timeout(WRITE_TIMEOUT, socket.write_all(line))
         .await
         .map_err(|_| io::ErrorKind::TimedOut)?
@@ -320,7 +343,7 @@ impl Origin {
             Request::Inventory { .. } | Request::FileSummary { .. } => has_data,
             Request::OfferRecord { .. } => has_data,
             Request::Facts { .. } | Request::Follow { .. } => self != Self::Network,
-            Request::FollowService => true,
+            Request::OmitRepeats | Request::FollowService => true,
             _ => self == Self::Host,
         }
     }

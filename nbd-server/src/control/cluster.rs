@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crate::admin::{Judgement, Report, Silence, SilenceKind, Status, path_faults};
 use crate::control::common::Context;
 use crate::control::common::news::Sample;
-use crate::host::ticks::tick;
+use crate::host::alarms::alarm;
 use feeds::Feeds;
 use hardware::Hardware;
 
@@ -133,11 +133,14 @@ impl Cluster {
                 .set("cluster", repeated::findings(&config, &own, &peers));
             self.report_closed(&own, &peers);
             self.judge(&own, &replies);
-            tokio::time::sleep(REST).await;
+            let judged_at = Instant::now();
             tokio::select! {
                 _ = changed.changed() => {}
                 () = self.feeds.changed() => {}
-                () = tick(FULL_LOOK) => {}
+                () = alarm(judged_at + FULL_LOOK) => {}
+            }
+            if judged_at.elapsed() < REST {
+                alarm(judged_at + REST).await;
             }
         }
     }

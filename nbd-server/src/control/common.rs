@@ -14,6 +14,7 @@ pub(crate) mod next_start;
 mod probes;
 pub(crate) mod programs;
 mod readiness;
+pub(crate) mod shared_report;
 mod trust;
 mod undo;
 

@@ -20,7 +20,7 @@ use super::backups::Backups;
 use super::clients::Clients;
 use super::cluster::Cluster;
 use super::commands::Commands;
-use super::common::{Context, Probes, Trust};
+use super::common::{Context, Probes, Trust, shared_report};
 use super::fencing::Fencing;
 use super::holds::Holds;
 use super::metrics::Metrics;
@@ -40,6 +40,7 @@ use crate::admin::Report;
 use crate::admin::protocol::Request;
 use crate::channel::{Command, ControlEnd, DataHandle, Stream, ToControl};
 use crate::config::Config;
+use crate::host::alarms;
 use crate::nbd::ExportTableError;
 use crate::node::history::Writer;
 use crate::reactor::exec::FatalSignals;
@@ -115,6 +116,10 @@ pub fn serve(
     )?);
     let runtime = runtime::Runtime::new().map_err(ControlError::Runtime)?;
     runtime.block_on(async move {
+        runtime::spawn(async {
+            let Err(error) = alarms::drive().await;
+            tracing::debug!("the alarms use the timers of the runtime: {error}");
+        });
         daemon.resume_restart(process);
         runtime::spawn(Rc::clone(&daemon).route(connections));
         let ended = daemon.run(listeners, end.from_data, ready).await;
@@ -248,7 +253,8 @@ impl Daemon {
     fn start_tasks(self: &Rc<Self>) {
         let daemon = Rc::clone(self);
         let report = move || daemon.report();
-        let probes = Probes::new(&self.cx, report.clone());
+        let shared = shared_report::share(&self.cx.changes, report.clone());
+        let probes = Probes::new(&self.cx, shared.clone());
         // The first lookup of a peer's name must not wait behind the checks on the worker thread.
         self.peers.start();
         checks::start(&self.cx, &probes);
@@ -262,10 +268,10 @@ impl Daemon {
         runtime::spawn(Rc::clone(&self.holds).run());
         runtime::spawn(store_changes::run(Rc::clone(&self.cx)));
         self.observers.start();
-        runtime::spawn(events::run(Rc::clone(&self.cx), report.clone()));
+        runtime::spawn(events::run(Rc::clone(&self.cx), shared.clone()));
         let peers = Rc::clone(&self.peers);
         let link = move |peer| peers.state(peer);
-        runtime::spawn(Rc::clone(&self.activity).run(report.clone(), link.clone()));
+        runtime::spawn(Rc::clone(&self.activity).run(shared, link.clone()));
         let (daemon, backups) = (Rc::clone(self), Rc::clone(&self.backups));
         runtime::spawn(Rc::clone(&self.cluster).run(
             move || Report {

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
 
-use crate::admin::{Event, EventKind, Report, Status, changes, timestamp};
+use crate::admin::{Event, EventKind, Report, Status, changes, repeats, timestamp};
 use crate::control::common::{Context, resource_event};
 use crate::host::ticks::tick;
 
@@ -22,34 +22,39 @@ const VOLATILE_KEYS: [&str; 4] = [
 ];
 
 /// Records the changes of this node's status.
-pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Report) {
-    let history = &cx.history;
+pub(super) async fn run(cx: Rc<Context>, report: impl Fn() -> Rc<Report>) {
     let mut changed = cx.changes.subscribe();
     let mut before: Option<Status> = None;
     loop {
         changed.mark_unchanged();
-        let status = report().status;
-        let time = timestamp(SystemTime::now());
-        let is_worth_recording = |event: &Event| {
-            let is_volatile = |key: &String| VOLATILE_KEYS.contains(&key.as_str());
-            event.kind != EventKind::Change || !event.changes.keys().all(is_volatile)
-        };
-        let events = changes(before.as_ref(), &status, &time);
-        events
-            .into_iter()
-            .filter(is_worth_recording)
-            .for_each(|event| history.keep(event));
-        let found = before
-            .as_ref()
-            .map(|before| integrity_changes(before, &status));
-        if let Some(found) = found.filter(|f| !f.is_empty()) {
-            history.keep(resource_event(&status.resource, found));
+        let status = &report().status;
+        if !before
+            .as_mut()
+            .is_some_and(|before| repeats::is_repeated_by(before, status))
+        {
+            record(&cx, before.as_ref(), status);
+            before = Some(status.clone());
         }
-        before = Some(status);
         tokio::select! {
             _ = changed.changed() => {}
             () = tick(TICK) => {}
         }
+    }
+}
+
+fn record(cx: &Context, before: Option<&Status>, status: &Status) {
+    let is_worth_recording = |event: &Event| {
+        let is_volatile = |key: &String| VOLATILE_KEYS.contains(&key.as_str());
+        event.kind != EventKind::Change || !event.changes.keys().all(is_volatile)
+    };
+    let events = changes(before, status, &timestamp(SystemTime::now()));
+    events
+        .into_iter()
+        .filter(is_worth_recording)
+        .for_each(|event| cx.history.keep(event));
+    let found = before.map(|before| integrity_changes(before, status));
+    if let Some(found) = found.filter(|f| !f.is_empty()) {
+        cx.history.keep(resource_event(&status.resource, found));
     }
 }
 
@@ -103,7 +108,7 @@ mod tests {
         let recorded = bench.run(async {
             let shown = Rc::clone(&status);
             crate::control::runtime::spawn(run(Rc::clone(&bench.cx), move || {
-                shown.borrow().clone().into()
+                Rc::new(shown.borrow().clone().into())
             }));
             settle().await;
             for change in changes {

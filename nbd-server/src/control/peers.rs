@@ -186,7 +186,7 @@ impl Peers {
         let config = self.cx.config();
         LinkState {
             paths: self.path_statuses(peer),
-            ..self.links[peer].state(&config.nodes[peer].name, &config)
+            ..self.links[peer].state(&config.nodes[peer].name, self.cx.digest())
         }
     }
 

@@ -9,13 +9,14 @@
 //! - A dropped accept loses its connection. So listening and connecting use tokio's own sockets,
 //!   which are safe to cancel.
 
+mod direct;
 mod engine;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::pin::Pin;
 
 use nix::sys::socket::{MsgFlags, send, setsockopt, sockopt};
@@ -23,6 +24,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
+use self::direct::Direct;
 use self::engine::{Executor, Transport};
 use super::packets::packet_bytes;
 use crate::channel::Stream;
@@ -106,6 +108,8 @@ fn keep_alive(stream: &std::net::TcpStream) -> io::Result<()> {
 
 /// A connected stream socket, encrypted or not.
 pub struct Socket {
+    /// Replaces `transport`, except for a write that has to wait.
+    direct: OnceCell<Direct>,
     transport: Transport,
     /// A second descriptor of the same socket; `None` once it was handed over.
     stream: Option<Stream>,
@@ -143,6 +147,7 @@ impl Socket {
             }
         };
         Ok(Self {
+            direct: OnceCell::new(),
             transport: Transport::new(twin)?,
             stream: Some(stream),
             in_flight: Cell::new(0),
@@ -150,6 +155,19 @@ impl Socket {
             presented: RefCell::default(),
             writing: Cell::new(false),
         })
+    }
+
+    /// Makes the exchange of many short messages cheaper. No read may be in flight.
+    pub(super) fn expect_long_use(&self) {
+        let socket = self.stream.as_ref().map(|stream| match stream {
+            Stream::Unix(stream) => stream.as_fd(),
+            Stream::Tcp(stream) => stream.as_fd(),
+        });
+        if matches!(self.transport, Transport::Uring(_))
+            && let Some(Ok(direct)) = socket.map(Direct::new)
+        {
+            self.direct.get_or_init(|| direct);
+        }
     }
 
     /// Runs the TLS handshake, and returns the other side's certificate. All later I/O is
@@ -241,7 +259,10 @@ impl Socket {
     }
 
     async fn read_bytes(&self, max: usize) -> io::Result<Vec<u8>> {
-        self.counted(self.transport.read(max)).await
+        match self.direct.get() {
+            Some(direct) => direct.read(max).await,
+            None => self.counted(self.transport.read(max)).await,
+        }
     }
 
     /// Reads exactly `count` bytes.
@@ -270,9 +291,14 @@ impl Socket {
         self.write_bytes(bytes.unwrap_or(plain)).await
     }
 
-    async fn write_bytes(&self, bytes: Vec<u8>) -> io::Result<()> {
+    async fn write_bytes(&self, mut bytes: Vec<u8>) -> io::Result<()> {
         self.writing.set(true);
-        self.counted(self.transport.write_all(bytes)).await?;
+        if let Some(direct) = self.direct.get() {
+            bytes.drain(..direct.write(&bytes)?);
+        }
+        if !bytes.is_empty() {
+            self.counted(self.transport.write_all(bytes)).await?;
+        }
         self.writing.set(false);
         Ok(())
     }
@@ -404,4 +430,29 @@ pub async fn connect(address: SocketAddr, segment_bytes: Option<u32>) -> io::Res
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
     Ok(Stream::Tcp(stream))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_connection_carries_more_than_its_buffer_and_shows_its_end() {
+        use std::io::{Read, Write};
+        let (own, mut other) = std::os::unix::net::UnixStream::pair().unwrap();
+        let sent = Vec::from_iter((0..251).cycle().take(1 << 20));
+        let mut echoed = vec![0; sent.len()];
+        std::thread::spawn(move || {
+            other
+                .read_exact(&mut echoed)
+                .and_then(|()| other.write_all(&echoed))
+        });
+        crate::control::testing::Bench::new(1).run(async {
+            let socket = Socket::new(Stream::Unix(own)).unwrap();
+            socket.expect_long_use();
+            socket.write_all(sent.clone()).await.unwrap();
+            assert!(socket.read_exact(sent.len()).await.unwrap() == sent);
+            assert!(socket.read(1).await.unwrap().is_empty());
+        });
+    }
 }

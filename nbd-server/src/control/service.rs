@@ -325,8 +325,13 @@ impl Service {
             }
             ServiceRequest::Cancel(what) => lock(&self.state).cancel(&what),
         }
-        if before != lock(&self.state).view(now) {
-            self.cx.changes.announce();
+        let after = lock(&self.state).view(now);
+        if before != after {
+            // Knocks are routine, and a change of the status makes all checks frequent for a while.
+            match without_knocks(before) == without_knocks(after) {
+                true => self.cx.knocks.announce(),
+                false => self.cx.changes.announce(),
+            }
         }
         Ok(self.view(now))
     }
@@ -368,6 +373,17 @@ impl Service {
                 .to_owned()
         })
     }
+}
+
+fn without_knocks(mut view: ServiceView) -> ServiceView {
+    if let Some(offer) = view
+        .report
+        .as_mut()
+        .and_then(|report| report.offer.as_mut())
+    {
+        (offer.wanted_knocks, offer.sent_knocks) = (None, None);
+    }
+    view
 }
 
 fn severity(has_run: bool, serves: bool, absent_for: Duration) -> Severity {
@@ -522,5 +538,37 @@ mod tests {
             severity(true, true, presence::ABSENT_PERIOD),
             Severity::Degraded
         );
+    }
+
+    #[test]
+    fn a_knock_is_announced_only_to_peers_and_any_other_change_to_all() {
+        use crate::admin::offer::{Knocks, OfferReport};
+        let bench = crate::control::testing::Bench::new(2);
+        let service = Service::new(&bench.cx);
+        for (version, source_port, expected) in [
+            (1, 1, [true, false]),
+            (1, 1, [false, false]),
+            (1, 2, [false, true]),
+            (2, 3, [true, false]),
+        ] {
+            let watchers = [bench.cx.changes.subscribe(), bench.cx.knocks.subscribe()];
+            let wanted_knocks = Some(Knocks {
+                source_port,
+                ports: Vec::new(),
+            });
+            let offer = Some(OfferReport {
+                version,
+                wanted_knocks,
+                ..OfferReport::default()
+            });
+            let request = ServiceRequest::Report(ServiceReport {
+                offer,
+                ..ServiceReport::default()
+            });
+            service
+                .answer(request, crate::admin::tests::example)
+                .unwrap();
+            assert_eq!(watchers.map(|own| own.has_changed().unwrap()), expected);
+        }
     }
 }

@@ -126,7 +126,10 @@ impl StatusBuilder {
                     rate.sample(snapshot.at, peer.sync);
                 }
             }
-            let _ = tokio::time::timeout_at(tick(TICK).deadline(), changed.changed()).await;
+            tokio::select! {
+                _ = changed.changed() => {}
+                () = tick(TICK) => {}
+            }
         }
     }
 

@@ -433,11 +433,20 @@ fn events_begin_with_the_current_state() {
 
 #[test]
 fn news_come_at_once_then_at_a_change_or_at_the_limit() {
+    follow_news(false);
+    follow_news(true);
+}
+
+fn follow_news(omits_repeats: bool) {
     use crate::admin::protocol::{Request, Response};
     use crate::admin::service::ServiceRequest;
     let dir = TempDir::new().unwrap();
     let daemon = Daemon::start(&config(&dir, 2), 0);
     let mut client = daemon.client();
+    if omits_repeats {
+        let report = crate::admin::feed::status(&mut client).unwrap();
+        client.omit_repeats(&report).unwrap();
+    }
     let mut next = |limit_ms| {
         let began = std::time::Instant::now();
         client.submit(&Request::AwaitNews { limit_ms }).unwrap();

@@ -235,7 +235,10 @@ impl UsedDevice {
 
     /// Reads the kernel's facts about a device, given its directory in `/sys`.
     fn observe(root: &Path, path: PathBuf, volume: String, block: &Path) -> Option<Self> {
-        let partitions = fs::read_dir(block).ok()?.flatten().map(|e| e.path());
+        let entries = fs::read_dir(block).ok()?.flatten();
+        let partitions = entries
+            .filter(|e| !e.file_type().is_ok_and(|kind| kind.is_file()))
+            .map(|e| e.path());
         let partitions = partitions.filter(|dir| dir.join("partition").exists());
         let parts: Vec<_> = partitions.chain([block.to_owned()]).collect();
         let mounts = mounts_of(root, &parts);

@@ -1,6 +1,6 @@
 //! The observers of this host's facts. Each may block, and none touches a volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::admin::service::ServiceReport;
 use crate::config::history::History;
 use crate::config::service::Declared;
 use crate::config::{Config, Node, compare};
+use crate::host::memo::Memo;
 use crate::host::mount_table;
 
 /// The directory in which `systemctl enable` puts our units.
@@ -30,8 +31,11 @@ pub(crate) struct Observer {
 }
 
 pub(crate) fn all() -> Vec<Observer> {
+    let mut parsed = Memo::default();
     vec![
-        observer(&topics::CONFIG_FILE, config_file),
+        observer(&topics::CONFIG_FILE, move |config, node| {
+            config_file(config, node, &mut parsed)
+        }),
         observer(&topics::NOT_ENABLED, |config, _| {
             not_enabled(ENABLED_DIR.as_ref(), &config.resource)
         }),
@@ -115,19 +119,26 @@ pub fn observe(config: &Config, node: &Node) -> Facts {
     facts
 }
 
-fn config_file(runs: &Config, node: &Node) -> Seen<ConfigFile> {
+/// A valid config, with the checksums of its sections and of the keys of `[service]`.
+type Parsed = Option<(Config, [BTreeMap<String, u32>; 2])>;
+
+fn config_file(runs: &Config, node: &Node, parsed: &mut Memo<String, Parsed>) -> Seen<ConfigFile> {
     // The node reports the details as `no-restart`.
     const INVALID: &str = "its config file is missing or not valid";
     let text = Config::read(&runs.file)
         .ok()
         .and_then(|bytes| Config::text(&bytes))
         .ok_or(INVALID)?;
-    let file = Config::parse(&runs.file, &text).map_err(|_| INVALID)?;
+    let parsed = parsed.get(text, |text| {
+        let sums = [compare::checksums(text), compare::service_checksums(text)];
+        Some((Config::parse(&runs.file, text).ok()?, sums))
+    });
+    let (file, [sections, service_keys]) = parsed.as_ref().ok_or(INVALID)?;
     Ok(ConfigFile {
         history: History::load(&runs.file),
-        sections: compare::checksums(&text),
-        service_keys: compare::service_checksums(&text),
-        not_loaded: protection::not_loaded(&file, &node.name),
+        sections: sections.clone(),
+        service_keys: service_keys.clone(),
+        not_loaded: protection::not_loaded(file, &node.name),
         storage_digest: file.service.as_ref().map(Declared::storage_digest),
         step: protection::step(node)
             .map_err(|error| format!("cannot read the record of protect: {error}"))?,

@@ -3,10 +3,11 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use super::{Handler, TICK, send_line};
+use super::{Handler, TICK, send_with};
 use crate::admin::Health;
 use crate::admin::facts::Facts;
 use crate::admin::protocol::Response;
+use crate::admin::repeats::Codec;
 use crate::control::common::Context;
 use crate::control::runtime::Socket;
 use crate::host::ticks::tick;
@@ -21,18 +22,21 @@ const SERVICE_PERIOD: Duration = Duration::from_millis(500);
 pub(super) async fn repeat(
     cx: &Context,
     socket: &Socket,
+    follows_knocks: bool,
     mut send: impl AsyncFnMut() -> io::Result<Duration>,
 ) -> io::Result<()> {
-    let mut changed = cx.changes.subscribe();
+    let (mut changed, mut knocked) = (cx.changes.subscribe(), cx.knocks.subscribe());
     let hung_up = socket.read(1);
     tokio::pin!(hung_up);
     loop {
         // Any change after this line wakes the wait below.
         changed.mark_unchanged();
+        knocked.mark_unchanged();
         let pause = send().await?;
         tokio::select! {
             read = &mut hung_up => return read.map(drop),
             _ = changed.changed() => {}
+            _ = knocked.changed(), if follows_knocks => {}
             () = tick(pause) => {}
         }
     }
@@ -42,6 +46,7 @@ pub(super) async fn reports(
     cx: &Context,
     handler: &impl Handler,
     socket: &Socket,
+    mut codec: Codec,
     period: Duration,
 ) -> io::Result<()> {
     let mut sent: Option<(Instant, Facts)> = None;
@@ -51,7 +56,12 @@ pub(super) async fn reports(
             .as_ref()
             .is_none_or(|(at, old)| at.elapsed() >= FACTS_PERIOD || !old.agree_with(&facts))
         {
-            send_line(socket, &Response::Facts(facts.clone().bounded())).await?;
+            send_with(
+                &mut codec,
+                socket,
+                &Response::Facts(facts.clone().bounded()),
+            )
+            .await?;
             sent = Some((Instant::now(), facts));
         }
         // The progress of a resync is not announced as a change.
@@ -60,22 +70,23 @@ pub(super) async fn reports(
         } else {
             TICK
         };
-        send_line(socket, &Response::Status(report.into())).await?;
+        send_with(&mut codec, socket, &Response::Status(report.into())).await?;
         Ok(pause)
     };
-    repeat(cx, socket, send).await
+    repeat(cx, socket, false, send).await
 }
 
 pub(super) async fn service(
     cx: &Context,
     handler: &impl Handler,
     socket: &Socket,
+    mut codec: Codec,
 ) -> io::Result<()> {
     let send = async || {
         let mut view = handler.service();
         view.report = view.report.map(|report| report.for_peers());
-        send_line(socket, &Response::Service(view)).await?;
+        send_with(&mut codec, socket, &Response::Service(view)).await?;
         Ok(SERVICE_PERIOD)
     };
-    repeat(cx, socket, send).await
+    repeat(cx, socket, true, send).await
 }

@@ -11,9 +11,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::admin::{Finding, Role, Severity, faults};
-use crate::config::{Config, Volume};
+use crate::config::{Config, ConfigError, Volume};
 use crate::control::common::{Probes, Subject};
 use crate::host::file_id::FileId;
+use crate::host::memo::Memo;
 use crate::host::path_watch::PathWatch;
 use crate::tls::identity::Identity;
 
@@ -195,6 +196,7 @@ fn nearly_full(free_bytes: u64, total_bytes: u64, was_full: bool) -> Option<u64>
 struct StartFiles {
     /// A program that embeds the daemon may have no config file.
     had_config: bool,
+    parsed: Memo<Vec<u8>, Result<Config, ConfigError>>,
 }
 
 impl StartFiles {
@@ -206,8 +208,12 @@ impl StartFiles {
         } = subject;
         let (name, mut findings) = (&node.name, Vec::new());
         self.had_config |= config.file.exists();
-        let in_file = Config::load(&config.file);
-        if let Some(error) = in_file.as_ref().err().filter(|_| self.had_config) {
+        let bytes = Config::read(&config.file);
+        let parse = |bytes: &Vec<u8>| Config::from_bytes(&config.file, bytes);
+        let in_file = bytes
+            .as_ref()
+            .and_then(|bytes| self.parsed.get(bytes.clone(), parse).as_ref());
+        if let Some(error) = in_file.err().filter(|_| self.had_config) {
             // A new mistake is usually an edit in progress. On a standby it would go unnoticed.
             let is_standby = config.failover.is_some() && status.role != Role::Primary;
             let changed = fs::metadata(&config.file).and_then(|file| file.modified());
@@ -224,7 +230,7 @@ impl StartFiles {
         let expired = status
             .certificate_ends
             .is_some_and(|at| ends(at) < SystemTime::now());
-        if let Ok(next) = &in_file
+        if let Ok(next) = in_file
             && let Ok((_, node)) = next.node(name)
             && let Err(error) = Identity::load(next, node)
             && !expired

@@ -110,6 +110,7 @@ impl Commands {
             | Request::Facts { .. }
             | Request::Follow { .. }
             | Request::FollowService
+            | Request::OmitRepeats
             | Request::Points
             | Request::HasPoint { .. }
             | Request::ClosestPoint { .. }

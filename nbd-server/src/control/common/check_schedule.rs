@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch::Receiver;
 
 use super::changes::Changes;
+use crate::host::alarms::alarm;
 use crate::host::path_watch::PathWatch;
 use crate::host::ticks::tick;
 
@@ -95,7 +96,7 @@ impl CheckSchedule {
         if is_alert {
             own
         } else {
-            tokio::time::sleep(REST)
+            alarm(Instant::now() + REST)
         }
         .await;
     }

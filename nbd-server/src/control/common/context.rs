@@ -34,10 +34,13 @@ pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 #[derive(Debug)]
 pub(crate) struct Context {
     config: RefCell<Arc<Config>>,
+    digest: Cell<[u8; 16]>,
     /// This node's index.
     pub(crate) me: usize,
     pub(crate) data: DataHandle,
     pub(crate) changes: Changes,
+    /// The changes of the service's test packets, which concern only the `auto-failover` of a peer.
+    pub(crate) knocks: Changes,
     pub(crate) findings: Findings,
     pub(crate) history: History,
     pub(crate) host: HostWatch,
@@ -67,6 +70,8 @@ impl Context {
             worker: Worker::default(),
             undo: UndoOrders::default(),
             is_stopping: Cell::new(false),
+            digest: Cell::new(config.digest()),
+            knocks: Changes::default(),
             config: RefCell::new(config),
         }
     }
@@ -78,7 +83,13 @@ impl Context {
 
     /// Replaces the active config. Only a reload does that.
     pub(crate) fn set_config(&self, config: Arc<Config>) {
+        self.digest.set(config.digest());
         self.config.replace(config);
+    }
+
+    /// Returns the digest of the active config.
+    pub(crate) fn digest(&self) -> [u8; 16] {
+        self.digest.get()
     }
 
     /// Returns the schedule for a check of the status and of the paths in [`Self::host`].

@@ -29,13 +29,13 @@ pub(crate) struct Subject {
 #[derive(Clone)]
 pub(crate) struct Probes {
     cx: Rc<Context>,
-    report: Rc<dyn Fn() -> Report>,
+    report: Rc<dyn Fn() -> Rc<Report>>,
     needs_pauses: bool,
 }
 
 impl Probes {
     /// `report` returns the node's current status.
-    pub(crate) fn new(cx: &Rc<Context>, report: impl Fn() -> Report + 'static) -> Self {
+    pub(crate) fn new(cx: &Rc<Context>, report: impl Fn() -> Rc<Report> + 'static) -> Self {
         Self {
             cx: Rc::clone(cx),
             report: Rc::new(report),
@@ -109,7 +109,7 @@ impl Probes {
                 let subject = Subject {
                     config: cx.config(),
                     node: cx.node(),
-                    status: report().status,
+                    status: report().status.clone(),
                 };
                 let check = Arc::clone(&check);
                 let job = move || check.lock().unwrap_or_else(PoisonError::into_inner)(&subject);

@@ -10,7 +10,7 @@ use crate::admin::facts::Facts;
 use crate::admin::files::{summary_path, text_part};
 use crate::admin::offer::record_path;
 use crate::admin::protocol::{Request, Response};
-use crate::admin::service::{ServiceReport, ServiceRequest, ServiceView};
+use crate::admin::service::{ServiceRequest, ServiceView};
 use crate::admin::{AdminError, Report};
 use crate::channel::Stream;
 use crate::config::{Config, Node};
@@ -116,11 +116,7 @@ impl Daemon {
                 if let ServiceRequest::Report(report) = &request {
                     self.outages.note(&report.outages);
                 }
-                let before = self.service.current().report.map(ServiceReport::for_peers);
                 let view = self.service.answer(request, || self.report().status)?;
-                if view.report.clone().map(ServiceReport::for_peers) != before {
-                    self.cx.changes.announce();
-                }
                 Ok(Response::Service(ServiceView {
                     handicap: self.cluster.handicap(),
                     ..view

@@ -6,7 +6,6 @@
 use std::net::{IpAddr, SocketAddr};
 
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 
 use super::bursts::Opening;
 use super::link::{Damage, Ends};
@@ -15,6 +14,7 @@ use super::quality::{Burst, CONFIRM_PAUSE};
 use super::traffic::Traffic;
 use super::*;
 use crate::admin::paths::is_named;
+use crate::host::alarms::alarm;
 use crate::host::ticks::tick;
 
 /// The pause between two looks at the connection's counters.
@@ -98,7 +98,7 @@ pub(super) async fn watch(peers: Rc<Peers>, peer: usize) {
     loop {
         let (before, began) = (link.counters(), Instant::now());
         let pause = if has_compared {
-            sleep(CONFIRM_PAUSE)
+            alarm(began + CONFIRM_PAUSE)
         } else {
             tick(PERIOD)
         };

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::paths::{Paths, Route};
-use crate::config::{Config, Node};
+use crate::config::Node;
 use crate::control::common::LinkState;
 use crate::host::send_queues::SocketId;
 use crate::reactor::tcp_info::{TcpCounters, TcpInfo};
@@ -126,8 +126,8 @@ impl Default for Link {
 }
 
 impl Link {
-    /// Returns the state for other parts. `name` is the peer's name.
-    pub(super) fn state(&self, name: &str, config: &Config) -> LinkState {
+    /// Returns the state for other parts. `name` is the peer's, and `digest` that of this node's config.
+    pub(super) fn state(&self, name: &str, digest: [u8; 16]) -> LinkState {
         LinkState {
             is_up: self.up.get(),
             connection_count: self.connection_count.get(),
@@ -138,14 +138,14 @@ impl Link {
             standalone_reason: self.standalone_reason(),
             reason: self.reason.borrow().clone(),
             wrong_address: self.wrong_address.borrow().clone(),
-            notice: self.notice(name, config),
+            notice: self.notice(name, digest),
             paths: Vec::new(),
         }
     }
 
     /// Returns a warning about the peer `name`: lost large packets, or a different config.
-    fn notice(&self, name: &str, config: &Config) -> Option<String> {
-        let differs = self.differs_from(config).then(|| {
+    fn notice(&self, name: &str, digest: [u8; 16]) -> Option<String> {
+        let differs = self.differs_from(digest).then(|| {
             format!(
                 "{name} runs with another config file: run replctl adjust --all on the host with the right one"
             )
@@ -158,8 +158,8 @@ impl Link {
     }
 
     /// Returns whether the peer is connected and its config has other nodes, roles or addresses.
-    pub(super) fn differs_from(&self, config: &Config) -> bool {
-        self.up.get() && self.digest.get() != Some(config.digest())
+    pub(super) fn differs_from(&self, digest: [u8; 16]) -> bool {
+        self.up.get() && self.digest.get() != Some(digest)
     }
 
     /// Returns whether the peer is connected and too old to translate node numbers.

@@ -24,7 +24,7 @@ pub(super) async fn compare(peers: Rc<Peers>) {
         let config = peers.cx.config();
         for peer in config.peers_of(peers.cx.me) {
             let link = &peers.links[peer];
-            let due = adjusted || link.differs_from(&config) || peers.could_encrypt(peer);
+            let due = adjusted || link.differs_from(peers.cx.digest()) || peers.could_encrypt(peer);
             let due = due && link.up.get();
             if due
                 && !link.lacks_node_list()

@@ -13,7 +13,8 @@ use super::pace::URGENT_PAUSE;
 use super::path_probes::GRACE;
 use super::paths::Route;
 use super::*;
-use crate::host::ticks::tick;
+use crate::host::alarms::alarm;
+use crate::host::ticks;
 
 /// How often a working connection is examined. The kernel has no event for a retransmission.
 const IDLE_TICK: Duration = Duration::from_millis(500);
@@ -21,6 +22,8 @@ const IDLE_TICK: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(100);
 /// The longest silence of a working connection on a local network. Peers ping every 500 ms.
 const SILENCE_MAX: Duration = Duration::from_millis(750);
+/// The kernel measures the silence in steps of at least this length.
+const SILENCE_STEP: Duration = Duration::from_millis(1);
 /// The range of the pause between two replacements on one path. It doubles while they do not help.
 const REST_MIN: Duration = Duration::from_secs(1);
 const REST_MAX: Duration = Duration::from_secs(60);
@@ -48,20 +51,20 @@ impl Reviver {
         let link = &peers.links[peer];
         let info = || link.tcp_info();
         let stuck = || info().filter(is_stuck);
-        let until = async |is_stuck: bool| {
-            while stuck().is_some() != is_stuck {
-                let info = info().unwrap_or_default();
-                let is_late = info.timeouts > 0 || info.silence > IDLE_TICK;
-                let next = tick(if is_late { TICK } else { IDLE_TICK });
-                // With a spare path, an early look shortens the pause of the writes.
-                match SILENCE_MAX
-                    .checked_sub(info.silence)
-                    .filter(|_| peers.has_spare_paths(peer))
-                {
-                    Some(left) => drop(timeout(left + 2 * info.round_trip, next).await),
-                    None => next.await,
-                }
+        let until = async |wanted: bool| loop {
+            let info = info().unwrap_or_default();
+            if is_stuck(&info) == wanted {
+                break;
             }
+            let is_late = info.timeouts > 0 || info.silence > IDLE_TICK;
+            let mut next = ticks::next(if is_late { TICK } else { IDLE_TICK });
+            // With a spare path, an early look shortens the pause of the writes.
+            if let Some(left) = SILENCE_MAX.checked_sub(info.silence)
+                && peers.has_spare_paths(peer)
+            {
+                next = next.min(Instant::now() + left + 2 * info.round_trip + SILENCE_STEP);
+            }
+            alarm(next).await;
         };
         loop {
             until(true).await;

@@ -8,10 +8,14 @@ use super::{SOURCE, State, lock, severity};
 use crate::admin::{Role, faults};
 use crate::config::NodeRole;
 use crate::control::common::Context;
+use crate::host::alarms::alarm;
+use crate::host::ticks;
 use crate::node::pacemaker;
 
 /// How often an absence is checked.
 pub(super) const ABSENT_PERIOD: Duration = Duration::from_secs(1);
+/// The pause between two looks while reports arrive.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(2);
 /// The pause between two looks at a node that needs no `auto-failover`.
 const UNEXPECTED_PERIOD: Duration = Duration::from_secs(60);
 
@@ -43,8 +47,15 @@ pub(super) async fn watch(cx: Rc<Context>, state: Arc<Mutex<State>>) {
             turn.pause(tokio::time::sleep(ABSENT_PERIOD)).await;
         } else {
             let limit = valid_for.unwrap_or(UNEXPECTED_PERIOD);
-            turn.pause(tokio::time::timeout(limit, changed.changed()))
-                .await;
+            // A look at a tick is cheaper than a wake-up at the end of a report that is renewed by then.
+            let at = ticks::next(valid_for.map_or(limit, |_| RENEWAL_PERIOD)).min(now + limit);
+            let due = async {
+                tokio::select! {
+                    _ = changed.changed() => {}
+                    () = alarm(at) => {}
+                }
+            };
+            turn.pause(due).await;
         }
     }
 }

@@ -83,7 +83,7 @@ impl StatusBuilder {
         let mut codes = admin::Diagnosis::new(diagnosis, name_of);
         let peers = config.peers_of(self.cx.me).into_iter().zip(&report.peers);
         let mut dialled = peers.filter(|(_, peer)| peer.connection == Connection::Connecting);
-        codes.can_push = true;
+        (codes.can_push, codes.can_omit_repeats) = (true, true);
         codes.addresses = config.nodes[self.cx.me].addresses().collect();
         codes.wrong_address =
             dialled.find_map(|(index, _)| facts.links[index].wrong_address.clone());
