@@ -32,6 +32,8 @@ KEY_WORD = re.compile(
 )
 # Read-only commands, which are repeated until the cluster reaches the printed state.
 REPEATABLE = re.compile(r"replctl (status|check)\b")
+# The commands that run on a terminal, because a pipe gets another screen than the reader does.
+SHORT_ON_TERMINAL = re.compile(r"replctl (status|status --all|check)")
 REFRESH = bool(os.environ.get("REFRESH"))
 TAG = os.environ.get("TAG", "")
 FENCE = f"```console {TAG}".rstrip()
@@ -83,6 +85,8 @@ def run(hosts: Path, step: Step) -> tuple[int, list[str]]:
     name_file = hosts / "witness-name"
     name = name_file.read_text().strip() if name_file.exists() else WITNESS_NAME
     command = command.replace(WITNESS_NAME, name)
+    if SHORT_ON_TERMINAL.fullmatch(command):
+        command = f"NO_COLOR=1 script -qec '{command}' /dev/null < /dev/null"
     # Use a file, because a pipe would stay open in any daemon that the command starts.
     with tempfile.TemporaryFile("w+", dir=hosts) as output:
         code = subprocess.call(

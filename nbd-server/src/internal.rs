@@ -12,7 +12,7 @@ pub mod admin {
     pub use crate::admin::protocol::{Request, Response};
     pub use crate::admin::quorums::{plain_quorum_of, quorum_of};
     pub use crate::admin::silence::{Silence, SilenceKind};
-    pub use crate::admin::verdict::{Cause, Judgement, Reply};
+    pub use crate::admin::verdict::{Cause, Judgement, Reply, Unused};
 
     pub mod activity {
         pub use crate::admin::activity::*;

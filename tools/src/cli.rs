@@ -28,11 +28,12 @@ use nbd_server::internal::admin::Request;
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::send::{send, send_with_bar};
+use repl_base::nodes::ssh::is_caller_brief;
 use repl_base::system::host::host_name;
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::explain;
 use repl_base::ui::help::usage_text;
-use repl_base::ui::output::print;
+use repl_base::ui::output::{is_brief, print, set_brief};
 use repl_service::{check, failover};
 use repl_volume::create::Contents;
 use repl_volume::{attach, create};
@@ -55,6 +56,9 @@ pub struct Cli {
     /// Confirm with this name instead of a line on stdin; repeat it for each name that is asked for
     #[arg(long, global = true, display_order = 100, value_name = "NAME")]
     confirm: Vec<String>,
+    /// Print all details on a terminal too, as in a pipe
+    #[arg(long, global = true, display_order = 100)]
+    verbose: bool,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -97,6 +101,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> u8 {
     if let Verb::Ocf(args) = &cli.verb {
         return ocf::run(&cli.config, cli.node, args);
     }
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stdout());
+    set_brief(is_caller_brief().unwrap_or(is_terminal && !cli.verbose));
     let advice = managed::Advice::for_command(&cli.verb, &cli.config, cli.node.as_deref());
     match run(cli) {
         Ok(()) => {
@@ -299,7 +305,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
             repl_drbd::or_progress(shown, config, node, json)
         }
         Verb::Status { json, watch, .. } => {
-            let shown = show_status(config, node, named, json, watch);
+            let shown = match is_brief() && !json && !watch && access::may_ask_peers(config, node) {
+                true => all::show_brief(config, node, named),
+                false => show_status(config, node, named, json, watch),
+            };
             repl_drbd::or_progress(shown, config, node, json)
         }
         Verb::Top(args) => top::run(config, node, &args),

@@ -59,7 +59,7 @@ after pbx-b "replctl protect --revert --yes" "no other node can take over" "is r
 after pbx-b "replctl protect --yes" "^pbx is ok: pbx-a $ok"
 run pbx-b "replctl protect --revert --yes"
 after pbx-a "replctl protect --revert --yes" "^pbx is ok: pbx-a $by_hand" "protect|path-lost|auto-failover|service-down|/srv/pbx"
-after pbx-a "replctl demote" "^pbx is down: nobody serves: no node is Primary~"
+after pbx-a "replctl demote" "^pbx is down: the disk is not in use: the service is back"
 after pbx-b "replctl promote" "^pbx is ok: pbx-b $by_hand" no-primary
 both "! journalctl -u repld@pbx --since @$since | grep path-lost"
 

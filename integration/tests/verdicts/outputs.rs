@@ -46,7 +46,9 @@ fn compare_once(site: &Site, host: Node) -> Outcome {
     let has_codes = |text: &str, codes: &BTreeSet<&str>| {
         codes.iter().all(|code| text.contains(&format!("[{code}]")))
     };
-    let screen = screen.replace("is unknown here", "is down");
+    let screen = screen
+        .replace("is unknown here", "is down")
+        .replace("is not in use", "is down");
     if !screen.starts_with(&format!("pbx is {}", verdict.health)) || !has_codes(&screen, &codes) {
         return differs(&format!("its screen is:\n{screen}"));
     }

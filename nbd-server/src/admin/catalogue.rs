@@ -181,6 +181,9 @@ codes! {
     /// This variant is no interface.
     #[doc(hidden)]
     PacemakerSetting "pacemaker-setting",
+    /// This variant is no interface.
+    #[doc(hidden)]
+    NoAlerts "no-alerts",
 }
 
 impl Code {

@@ -10,6 +10,7 @@
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
 //! - [`pacemaker`] adds Pacemaker's view of a service that it runs.
+//! - [`unused`] tells a disk that nothing needs from an outage.
 //! - [`notices`] chooses the nodes' hints that are shown beside them.
 //! - [`older`] reads the reports of released nodes.
 
@@ -30,6 +31,7 @@ mod stopping;
 mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unused;
 mod words;
 
 use serde::Serialize;
@@ -42,6 +44,7 @@ use harm::{Answer, Harm};
 use redundancy::Redundancy;
 use rules::Difference;
 pub use stopping::Stopping;
+pub use unused::Unused;
 
 /// The result of querying one node. `None` if it was not asked, or the answer is still to come.
 pub type Reply<'a> = Option<Result<&'a Report, &'a Silence>>;
@@ -193,6 +196,10 @@ pub struct Judgement {
     /// Whether a majority refuses the asking host, which therefore cannot tell who serves.
     #[serde(skip)]
     pub is_locked_out: bool,
+    /// Why the lack of a Primary is no outage, if that is known.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub unused: Option<Unused>,
     /// Whether the differences include those from the active host.
     #[serde(skip)]
     has_model: bool,
@@ -259,6 +266,7 @@ impl Judgement {
                 .to_owned(),
             differences: cluster.differences.clone(),
             is_locked_out: cluster.is_locked_out(),
+            unused: Unused::of(&cluster),
             has_model: service
                 .primary()
                 .and_then(|name| cluster.report(name))

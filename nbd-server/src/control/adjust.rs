@@ -247,7 +247,7 @@ impl Reload<'_> {
             Some(peer) if closes => {
                 let name = &active.nodes[peer].name;
                 Err(refused(format!(
-                    "the connection with {name} is not encrypted yet: give {name} this host's secret, and keep insecure = true under [tls] until `replctl status` shows all connections as encrypted"
+                    "the connection with {name} is not encrypted yet: give {name} this host's secret, and keep insecure = true under [tls] until `replctl status --verbose` shows all connections as encrypted"
                 )))
             }
             _ => Ok(()),

@@ -134,14 +134,16 @@ fn config_file(runs: &Config, node: &Node, parsed: &mut Memo<String, Parsed>) ->
         Some((Config::parse(&runs.file, text).ok()?, sums))
     });
     let (file, [sections, service_keys]) = parsed.as_ref().ok_or(INVALID)?;
+    let record = protection::stored(node)
+        .map_err(|error| format!("cannot read the record of protect: {error}"))?;
     Ok(ConfigFile {
         history: History::load(&runs.file),
         sections: sections.clone(),
         service_keys: service_keys.clone(),
         not_loaded: protection::not_loaded(file, &node.name),
         storage_digest: file.service.as_ref().map(Declared::storage_digest),
-        step: protection::step(node)
-            .map_err(|error| format!("cannot read the record of protect: {error}"))?,
+        step: record.step,
+        reverted_at: record.reverted_at,
     })
 }
 

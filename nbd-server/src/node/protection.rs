@@ -49,13 +49,20 @@ pub fn task_path(config: &Config, node: &Node) -> PathBuf {
 /// # Errors
 /// Fails if the record exists and cannot be read.
 pub fn step(node: &Node) -> io::Result<Step> {
-    #[derive(Deserialize)]
-    struct Stored {
-        step: Step,
-    }
+    Ok(stored(node)?.step)
+}
+
+/// The keys of the record that `repld` reads.
+#[derive(Default, Deserialize)]
+pub(crate) struct Stored {
+    pub(crate) step: Step,
+    pub(crate) reverted_at: Option<(u64, u64)>,
+}
+
+pub(crate) fn stored(node: &Node) -> io::Result<Stored> {
     match std::fs::read(record_path(node)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Step::Idle),
-        bytes => Ok(serde_json::from_slice::<Stored>(&bytes?)?.step),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::default()),
+        bytes => Ok(serde_json::from_slice(&bytes?)?),
     }
 }
 

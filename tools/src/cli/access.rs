@@ -10,12 +10,21 @@ use repl_base::system::host::denial;
 
 use super::verb::Verb;
 
-/// Fails if the user lacks the permissions that `verb` needs on this host.
-pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), Failure> {
-    let key = match config.tls.files(&node.name) {
+/// Whether the user may read the key that a query of another node needs.
+pub(super) fn may_ask_peers(config: &Config, node: &Node) -> bool {
+    denial(&key_file(config, node)).is_none()
+}
+
+fn key_file(config: &Config, node: &Node) -> PathBuf {
+    match config.tls.files(&node.name) {
         Some(files) => files.key,
         None => config.secret_file(&node.name),
-    };
+    }
+}
+
+/// Fails if the user lacks the permissions that `verb` needs on this host.
+pub(super) fn require(verb: &Verb, config: &Config, node: &Node) -> Result<(), Failure> {
+    let key = key_file(config, node);
     let (socket, meta) = (node.admin_socket(), node.meta_path());
     // The exit code is the one that each verb has when it cannot do its work.
     let (paths, code): (Vec<PathBuf>, _) = match verb {

@@ -11,13 +11,16 @@ use nbd_server::internal::admin::Judgement;
 use nbd_server::internal::admin::feed::{self, Pace};
 use repl_base::Failure;
 use repl_base::nodes::queries::{Reply, connect, judge};
-use repl_base::ui::output::{Reader, print_styled};
+use repl_base::system::systemd::repld_unit;
+use repl_base::ui::output::{Reader, is_brief, print_styled};
 use repl_base::ui::status::Asked;
 use repl_base::ui::{explain, status};
 use repl_pacemaker::reporter::ask_all;
 use serde::Serialize;
 
-use super::requests::{Screen, StatusWithCodes, without_clock_values};
+use super::requests::{
+    Screen, StatusWithCodes, optional_report, show_status, without_clock_values,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The pace of `--watch`.
@@ -55,7 +58,7 @@ pub(super) fn show_all(
     if !watch {
         let replies = ask_all(config, node);
         let answered = require_an_answer(config, &replies);
-        let text = text(config, &replies, &screen, false)?;
+        let text = text(config, node, &replies, &screen, false)?;
         // If no node answers, the advice is part of the error.
         if answered.is_ok() || json {
             print_styled(&text)?;
@@ -107,11 +110,28 @@ pub(super) fn show_all(
             require_an_answer(config, &replies)?;
         }
         last = Some(shown);
-        if screen.redraw(&text(config, &replies, &screen, true)?)? == Reader::Closed {
+        if screen.redraw(&text(config, node, &replies, &screen, true)?)? == Reader::Closed {
             break;
         }
     }
     Ok(())
+}
+
+/// Prints the short screen for `status` without `--all`, and fails as that verb does in a pipe.
+pub(super) fn show_brief(config: &Config, node: &Node, named: bool) -> Result<(), Failure> {
+    // The detailed form has the messages for a renamed host, and for an absent `repld`.
+    if optional_report(node).is_some() {
+        let replies = ask_all(config, node);
+        if replies
+            .iter()
+            .flatten()
+            .any(|report| report.node == node.name)
+        {
+            return print_styled(&text(config, node, &replies, &Screen::new(false), false)?)
+                .map(drop);
+        }
+    }
+    show_status(config, node, named, false, false)
 }
 
 /// Fails if no node answered.
@@ -133,6 +153,7 @@ pub(super) fn require_an_answer(config: &Config, replies: &[Reply]) -> Result<()
 
 fn text(
     config: &Config,
+    me: &Node,
     replies: &[Reply],
     screen: &Screen,
     line: bool,
@@ -161,12 +182,21 @@ fn text(
         };
         return screen.json(&all, line);
     }
-    let table = status::all(
-        &config.resource,
-        &verdict,
-        &Vec::from_iter(asked),
-        screen.colour,
-    );
+    let asked = Vec::from_iter(asked);
+    if is_brief() {
+        return Ok(match verdict.unused {
+            Some(why) => status::unused(
+                config,
+                me,
+                repld_unit(config).as_deref(),
+                &verdict,
+                why,
+                screen.colour,
+            ),
+            None => status::brief(config, me, &verdict, &asked, screen.colour),
+        });
+    }
+    let table = status::all(&config.resource, &verdict, &asked, screen.colour);
     let codes = replies
         .iter()
         .flatten()
@@ -192,7 +222,14 @@ mod tests {
         status.peers[0].connection = nbd_server::admin::Connection::Connecting;
         let replies = [Ok(status.into()), Err(silence)];
         for json in [false, true] {
-            let all = text(&config, &replies, &Screen::new(json), false).unwrap();
+            let all = text(
+                &config,
+                &config.nodes[0],
+                &replies,
+                &Screen::new(json),
+                false,
+            )
+            .unwrap();
             let line = all.lines().rfind(|line| line.contains("cannot be queried"));
             assert_eq!(line.unwrap().contains("systemctl start"), json, "{all}");
         }

@@ -5,25 +5,34 @@ use std::fmt::Write;
 use clap::Command;
 use repl_base::ui::help::{self, VerbHelp};
 
-/// The verbs by task, in the order of the overview.
+/// The verbs by use, and then by task, in the order of the overview.
 const GROUPS: &[(&str, &str)] = &[
     (
-        "Setup",
-        "init create certs protect pacemaker drbd auto-failover web demo",
+        "For every use",
+        "init status check explain adjust can-stop web demo",
     ),
+    ("A plain disk", "promote demote attach detach"),
+    ("Under Pacemaker", "pacemaker drbd"),
     (
-        "Daily use",
-        "status promote demote move drill maintenance service files attach detach adjust backup \
-         restore suspend-io resume-io can-stop restart upgrade",
+        "A protected phone system",
+        "protect drill move maintenance service files auto-failover",
     ),
+    ("Backups and undo", "backup undo mark suspend-io resume-io"),
     (
-        "Membership",
-        "replace drop return invalidate confirm-stopped overrule-witness restore-vote connect \
-         disconnect",
+        "Going back, which replaces the present data",
+        "rewind restore",
     ),
-    ("Undo", "undo mark rewind"),
+    ("Updates", "restart upgrade"),
     ("Volumes", "add-volume resize remove-volume"),
-    ("Diagnosis", "check explain top events verify dump"),
+    (
+        "Hosts",
+        "create certs replace drop return connect disconnect",
+    ),
+    (
+        "Last resorts, which can lose data",
+        "invalidate confirm-stopped overrule-witness restore-vote",
+    ),
+    ("Diagnosis", "top events verify dump"),
 ];
 
 /// The verbs in the life of a protected service, in their order.

@@ -144,7 +144,7 @@ fn restore(before: &[OsString], after: &[OsString]) -> String {
     };
     let uri = uri().map_or("URI".to_owned(), |uri| format!("'{uri}'"));
     let whose = if uri == "URI" {
-        ", with the volume's URI from replctl status"
+        ", with the volume's URI from replctl status --verbose"
     } else {
         ""
     };

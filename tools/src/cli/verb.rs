@@ -29,6 +29,8 @@ pub(super) enum Verb {
     /// Prints one line per item: ok, WARN or FAIL, with a code for replctl explain. It changes
     /// nothing, and works before replctl create and while repld runs. Warnings do not change the
     /// exit code. The resource limits it reports are those of your shell, not of the systemd unit.
+    ///
+    /// A terminal gets only the names of the items that pass, and then the warnings and failures.
     Check,
     /// Show or set up TLS encryption
     ///
@@ -90,6 +92,7 @@ pub(super) enum Verb {
     /// changes, and the original directories stay.
     ///
     /// Then run it without options on every other data host. After an interruption, run it again.
+    /// --dry-run and --verbose also show the new config, and each step.
     Protect(Box<repl_protect::protect::ProtectArgs>),
     /// List the service's files outside its volumes, or carry them
     ///
@@ -118,12 +121,13 @@ pub(super) enum Verb {
         #[arg(long, conflicts_with_all = ["wait", "announce", "when_idle"])]
         withdraw: bool,
     },
-    /// Show the state of this node, or of all nodes
+    /// Show which node serves, and what needs a repair
     ///
     /// The first line has the health: ok, degraded or down. If something needs attention, the codes
-    /// under "what to do" name it, and replctl explain describes each code. With --all, the command
-    /// works from any host, even if repld is stopped there. Without --json and --watch, it also
-    /// names the data hosts whose config files differ.
+    /// under "what to do" name it, and replctl explain describes each code. A terminal gets a
+    /// short screen about the whole cluster. In a pipe, and with --verbose, --json or --watch, the
+    /// command shows only this node's view, unless you add --all. With --all, it works from any
+    /// host, even if repld is stopped there.
     Status {
         /// Query every node, and show which one serves and whether another may fail now
         #[arg(long)]
@@ -235,7 +239,7 @@ pub(super) enum Verb {
     /// The command is refused, and changes nothing, if a client could not reconnect or the new
     /// programs reject the config. On the Primary it needs feature level 2: see replctl upgrade.
     Restart(RestartArgs),
-    /// Enable new features after all nodes are upgraded
+    /// Enable new features after an update; cannot be undone
     ///
     /// After this command no node can go back to an older version. Run it on the Primary once every
     /// node runs the new version. Until then, old and new versions work together.

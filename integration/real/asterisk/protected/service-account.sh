@@ -14,7 +14,7 @@ END
 done
 # On a terminal the programs also need a session of their own.
 as "$active" asterisk "mkfifo /etc/asterisk/pipe.conf"
-run "$active" "(script -qc 'replctl check' /dev/null || :) | grep 'the service has 0 calls'"
+run "$active" "(script -qc 'replctl check --verbose' /dev/null || :) | grep 'the service has 0 calls'"
 wait_for 90 "repld has asked for the version" on "$active" "grep -q mariadbd $log"
 asked=$(on "$active" "sort -u $log | paste -sd ,")
 [ "$asked" = "asterisk asterisk,mariadb mysql,mariadbd mysql,my_print_defaults mysql" ] || die "the accounts were: $asked"

@@ -2,6 +2,8 @@
 # The guide's last step: the checks, a move, and a power cut. The service goes where the verdict says.
 for n in "${hosts[@]}"; do expect "$n" 0 "replctl check" '^ok  *pacemaker'; done
 expect "$standby" 0 "replctl status --all" "^$(block text verdict | sed 's/pbx-[ab]/pbx-./g')$"
+expect "$standby" 0 "NO_COLOR=1 script -qec 'replctl status' /dev/null | tee screen && [ \$(wc -l < screen) -le 12 ]" \
+    "^pbx is ok: $active serves.*Pacemaker" "$standby: Secondary, UpToDate (this host)"
 expect "$active" 0 "replctl can-stop" "the other nodes continue"
 run "$standby" "$cluster_shell node standby $active"
 wait_for 40 "the service moves" has_left "$active"

@@ -67,6 +67,9 @@ pub(crate) struct ConfigFile {
     pub(crate) step: Step,
     #[serde(default)]
     pub(crate) history: History,
+    /// The node's epoch and last record when `protect` returned the service to local directories.
+    #[serde(default)]
+    pub(crate) reverted_at: Option<(u64, u64)>,
 }
 
 /// The settings with which the host runs, as far as a failover depends on them.

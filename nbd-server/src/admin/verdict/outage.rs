@@ -5,7 +5,7 @@ use replicator::internal::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, is_connected};
 use super::fitness::flaws;
 use super::words::{after, are, list};
-use super::{Cause, Urgency, older, pacemaker};
+use super::{Cause, Unused, Urgency, older, pacemaker};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
@@ -15,7 +15,7 @@ fn has_disks(report: &Report, is_good: impl Fn(DiskState) -> bool) -> bool {
 }
 
 /// Whether the first promotion is still to come.
-fn is_new(cluster: &ClusterView<'_>) -> bool {
+pub(super) fn is_new(cluster: &ClusterView<'_>) -> bool {
     let is_recreated = |report| ailment(report) == Some(Ailment::NotAdmitted);
     cluster.reports().all(|r| r.epoch == 0 && !is_recreated(r))
 }
@@ -163,7 +163,12 @@ pub(super) fn cause(
         if cluster.has_pacemaker() == Some(true) {
             return Some(pacemaker::no_primary(cluster, &best.node));
         }
-        let (text, step) = if config.failover.is_none() || is_new(cluster) {
+        let (text, step) = if Unused::of(cluster).is_some() {
+            let text =
+                "for a phone system, see replctl help protect; for a plain disk, promote this node";
+            let step = Advice::replctl(config, &best.node, text, "promote");
+            ("no node is Primary", Some(step))
+        } else if config.failover.is_none() || is_new(cluster) {
             let text = "promote this node, unless a cluster manager does that";
             let step = Advice::replctl(config, &best.node, text, "promote");
             ("no node is Primary", Some(step))

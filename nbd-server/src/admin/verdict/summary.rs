@@ -4,7 +4,7 @@ use super::cluster_view::{ClusterView, Service};
 use super::interruption::Interruption;
 use super::redundancy::Redundancy;
 use super::words::{after, are, list};
-use super::{Cause, outage};
+use super::{Cause, Unused, outage};
 use crate::admin::{Code, Role, Suspended};
 
 /// Returns who serves, and the rest of the line.
@@ -64,6 +64,10 @@ pub(super) fn summary(
                 ),
             )
         }
+        _ if let Some(unused) = Unused::of(cluster) => (
+            "the disk is not in use".to_owned(),
+            format!(": {}", unused.words(cluster)),
+        ),
         (Service::Absent, _) if let Some(host) = outage::unseen_last_host(cluster) => (
             "no reachable node serves".to_owned(),
             format!(": {host} may serve alone, if it is only cut off; run replctl status there"),

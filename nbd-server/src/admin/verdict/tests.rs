@@ -10,6 +10,7 @@ mod placement;
 mod revival;
 pub(crate) mod scene;
 mod silent_primary;
+mod unused;
 mod votes;
 
 use replicator::internal::Ailment;

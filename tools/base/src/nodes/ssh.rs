@@ -242,7 +242,12 @@ impl<'a> Login<'a> {
         check: fn() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let mut command = self.command(&format!(
-            "export {NESTED}=1; exec {}",
+            "export {NESTED}={}; exec {}",
+            if crate::ui::output::is_brief() {
+                BRIEF
+            } else {
+                "1"
+            },
             self.replctl(arguments)
         ));
         let status = programs::lock_as_input().and_then(|input| {
@@ -276,6 +281,14 @@ impl Drop for Login<'_> {
 
 /// Marks a verb that [`Login::watch`] has started. A released version would refuse an option.
 const NESTED: &str = "REPLICATOR_NESTED";
+
+/// The value of that variable if the outer command has short screens.
+const BRIEF: &str = "brief";
+
+/// Whether the command that has started this process has short screens. `None` without one.
+pub fn is_caller_brief() -> Option<bool> {
+    std::env::var_os(NESTED).map(|value| value == BRIEF)
+}
 
 /// Whether this process is one step of another command, which also takes the next steps.
 pub fn is_nested() -> bool {

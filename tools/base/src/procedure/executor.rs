@@ -22,6 +22,11 @@ pub trait Procedure {
 
     /// Returns the command line that continues an interrupted run.
     fn next_attempt(&self) -> String;
+
+    /// Whether the steps are listed before the question, and not only as they run.
+    fn lists_steps(&self) -> bool {
+        true
+    }
 }
 
 /// The operator, the signals and the rescue of one run.
@@ -78,7 +83,9 @@ pub fn run<P: Procedure>(
         }
         Consent::DryRun => {}
         Consent::Ask if !plan.risks.is_empty() => {
-            runtime.say(&format!("The steps:{list}\n"));
+            if procedure.lists_steps() {
+                runtime.say(&format!("The steps:{list}\n"));
+            }
             runtime.confirm(&plan.risks.join("; "))?;
             // The question may have been open for hours.
             let now = procedure.plan().map_err(refused)?;

@@ -137,6 +137,8 @@ pub fn enable_repld(node: &Node, unit: &str) -> Result<(), Failure> {
     let command = words.map(shell::quoted).join(" ");
     let ended = Command::new(words[0])
         .args(&words[1..])
+        // The note about the new link would come before the command's result.
+        .envs(crate::ui::output::is_brief().then_some(("SYSTEMD_LOG_LEVEL", "warning")))
         .stdin(Stdio::null())
         .status();
     match ended {

@@ -1,6 +1,7 @@
 //! Writes to stdout, and wraps lines for terminals. A closed pipe is not an error.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nbd_server::admin::service::CallShare;
 
@@ -30,6 +31,18 @@ fn write(text: &str) -> Result<Reader, Failure> {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Reader::Closed),
         Err(error) => Err(Failure::Output(error)),
     }
+}
+
+static IS_BRIEF: AtomicBool = AtomicBool::new(false);
+
+/// Chooses the short screens for this process.
+pub fn set_brief(is_brief: bool) {
+    IS_BRIEF.store(is_brief, Ordering::Relaxed);
+}
+
+/// Whether screens leave their details out, as they do on a terminal without `--verbose`.
+pub fn is_brief() -> bool {
+    IS_BRIEF.load(Ordering::Relaxed)
 }
 
 /// The width to which lines are wrapped.

@@ -14,6 +14,7 @@ use crate::ui::output::readable;
 
 mod all;
 mod backup;
+mod brief;
 mod mounts;
 mod paths;
 mod served;
@@ -21,10 +22,13 @@ mod served;
 mod tests;
 mod top;
 mod undo;
+mod unused;
 pub use all::{Asked, all};
 pub use backup::line as backup_line;
+pub use brief::brief;
 pub use served::drill as drill_line;
 pub use top::{latency, number, top};
+pub use unused::screen as unused;
 
 #[derive(Clone, Copy)]
 enum Colour {
@@ -94,17 +98,23 @@ fn aligned(rows: &[Vec<Cell>], colour: bool) -> String {
 
 /// Formats each cause as a paragraph, with each command on a line of its own.
 fn paragraphs(causes: &[Cause], colour: bool) -> String {
+    let paragraph = |cause| format!("\n{}\n{}", title(cause), steps(cause, colour));
+    causes.iter().map(paragraph).collect()
+}
+
+fn title(cause: &Cause) -> String {
+    format!("{} [{}]", cause.text, cause.code)
+}
+
+fn steps(cause: &Cause, colour: bool) -> String {
     let mut out = String::new();
-    for cause in causes {
-        out += &format!("\n{} [{}]\n", cause.text, cause.code);
-        for step in &cause.advice {
-            out += &format!("  on {}: {}\n", step.host, step.text);
-            if let Some(loses) = &step.loses {
-                let warning = cell(format!("THIS CAN LOSE {loses}"), Colour::Bad);
-                out += &format!("  {}\n", paint(&warning, 0, colour));
-            }
-            out.extend(shown_command(step).map(|command| format!("    {command}\n")));
+    for step in &cause.advice {
+        out += &format!("  on {}: {}\n", step.host, step.text);
+        if let Some(loses) = &step.loses {
+            let warning = cell(format!("THIS CAN LOSE {loses}"), Colour::Bad);
+            out += &format!("  {}\n", paint(&warning, 0, colour));
         }
+        out.extend(shown_command(step).map(|command| format!("    {command}\n")));
     }
     out
 }
@@ -196,12 +206,7 @@ pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
     facts.extend(integrity(&status.integrity));
     facts.extend(verify_facts(&status.verify));
     facts.extend(encryption(&status.peers));
-    if status.memory_locked == Some(false) {
-        facts.push("MEMORY NOT LOCKED".to_owned());
-    }
-    if let Some(ms) = status.last_progress_ms.filter(|ms| *ms >= 1000) {
-        facts.push(format!("DATA THREAD STALLED for {} s", ms / 1000));
-    }
+    facts.extend(process_faults(status));
     if !facts.is_empty() {
         out.push_str(&format!("  {}\n", facts.join("; ")));
     }
@@ -270,6 +275,14 @@ pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
         );
     }
     out
+}
+
+fn process_faults(status: &Report) -> impl Iterator<Item = String> {
+    let unlocked = (status.memory_locked == Some(false)).then(|| "MEMORY NOT LOCKED".to_owned());
+    let stall = status.last_progress_ms.filter(|ms| *ms >= 1000);
+    unlocked
+        .into_iter()
+        .chain(stall.map(|ms| format!("DATA THREAD STALLED for {} s", ms / 1000)))
 }
 
 fn write_lease(lease: &WriteLeaseStatus) -> String {

@@ -25,7 +25,7 @@ pub struct ProtectArgs {
     /// Stop the service without waiting up to five minutes for a moment without calls
     #[arg(long)]
     pub(super) now: bool,
-    /// Run the checks and show the plan, but change nothing
+    /// Run the checks and show the plan with the new config, but change nothing
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not ask for confirmation
@@ -40,6 +40,11 @@ pub struct ProtectArgs {
 }
 
 impl ProtectArgs {
+    /// Whether the plan is shown in words, without the config and the steps.
+    pub(super) fn is_brief(&self) -> bool {
+        repl_base::ui::output::is_brief() && !self.dry_run
+    }
+
     pub(super) fn request(&self) -> Request {
         Request {
             reverts: self.undo,

@@ -108,6 +108,8 @@ pub(super) struct Peer {
 pub(super) struct Survey {
     pub(super) summary: String,
     pub(super) warnings: Vec<String>,
+    /// The subjects of the operator's tasks in a short summary. `None` with the full summary.
+    pub(super) tasks: Option<Vec<String>>,
     /// The text that the config gets.
     pub(super) additions: String,
     /// Whether the config file declares the service of this run already.

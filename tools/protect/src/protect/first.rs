@@ -19,7 +19,8 @@ use super::installed::Installed;
 use super::job::{DAEMON_WAIT, Job, say};
 use super::reload::{self, Edit};
 use super::{
-    carried, checks, freeswitch, network, plan, policy, probe_endpoint, running, section, transfer,
+    brief, carried, checks, freeswitch, network, plan, policy, probe_endpoint, running, section,
+    transfer,
 };
 
 /// The pause between two looks at a service that is starting.
@@ -92,12 +93,15 @@ pub(super) fn survey(
         .map(|profile| format!("{}, ", profile.name));
     let local = Local::of(others, &job.service, &stats, None);
     let (settings, of_settings) = freeswitch::preview(job)?;
-    Ok(Survey {
+    let found = format!(
+        "Found on {me}: {}{} in {} files.",
+        String::from_iter(names),
+        size::text(stats.bytes),
+        stats.files
+    );
+    let mut survey = Survey {
         summary: format!(
-            "Found on {me}: {}{} in {} files.\n\n{}{}{}{}{settings}",
-            String::from_iter(names),
-            size::text(stats.bytes),
-            stats.files,
+            "{found}\n\n{}{}{}{}{settings}",
             job.additions(),
             carried::text(job),
             local.text() + &left_behind,
@@ -121,7 +125,12 @@ pub(super) fn survey(
         units: job.note_units()?,
         probe_file: probe_endpoint::wanted_in(job),
         ..reload::survey(job, Edit::SectionAndSettings)?
-    })
+    };
+    if args.is_brief() {
+        brief::first(job, &survey, &found, &left_behind, &settings)
+            .replace_summary(facts, &mut survey);
+    }
+    Ok(survey)
 }
 
 /// Waits until the service runs or has failed. `auto-failover` limits the time of a start.

@@ -17,7 +17,7 @@ use super::args::ProtectArgs;
 use super::facts::{Facts, Survey};
 use super::job::{DAEMON_WAIT, Job, NOTICE_WAIT};
 use super::reload::{self, Edit};
-use super::{carried, checks, network, plan, policy, running, section, spare_path};
+use super::{brief, carried, checks, network, plan, policy, running, section, spare_path};
 
 /// Returns the directories of this host's config that the new section lacks.
 fn dropped_directories(job: &Job<'_>) -> Vec<PathBuf> {
@@ -90,7 +90,7 @@ pub(super) fn survey(
             .report
             .as_ref()
             .is_some_and(|report| report.files.stamp.is_some());
-    facts.survey = Survey {
+    let mut survey = Survey {
         summary,
         warnings: [warnings, local.warnings, watchers::warnings(&job.service)].concat(),
         is_configured: facts.survey.is_configured,
@@ -99,6 +99,10 @@ pub(super) fn survey(
         uncopied: dropped,
         ..reload::survey(job, Edit::SectionAndSettings)?
     };
+    if args.is_brief() {
+        brief::standby(job, &survey, &other.name).replace_summary(facts, &mut survey);
+    }
+    facts.survey = survey;
     Ok(())
 }
 

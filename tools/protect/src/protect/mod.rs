@@ -6,6 +6,7 @@
 
 mod apply;
 mod args;
+mod brief;
 mod carried;
 mod checks;
 mod commit_logs;
@@ -147,6 +148,10 @@ impl Procedure for Protect<'_> {
 
     fn apply(&mut self, step: &Step) -> Result<(), Failure> {
         apply::apply(&mut self.job, &step.change)
+    }
+
+    fn lists_steps(&self) -> bool {
+        !self.args.is_brief()
     }
 
     fn next_attempt(&self) -> String {

@@ -60,6 +60,8 @@ pub(super) struct Record {
     pub(super) restore: Option<super::restore::Progress>,
     /// The name under which `--undo` keeps each original directory.
     pub(super) asides: BTreeMap<PathBuf, PathBuf>,
+    /// The node's epoch and last record when the service left the disk. `repld` reads this key.
+    pub(super) reverted_at: Option<(u64, u64)>,
 }
 
 impl Record {

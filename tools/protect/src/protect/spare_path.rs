@@ -172,12 +172,18 @@ fn value(list: &[SocketAddr]) -> Value {
     Array::from_iter(list.iter().map(ToString::to_string)).into()
 }
 
+/// Returns the addresses that the config does not have yet.
+pub(super) fn added(job: &Job<'_>) -> Spares {
+    let (present, mut new) = (spares_of(job.config), job.record.spares.clone());
+    new.retain(|name, _| !present.contains_key(name));
+    new
+}
+
 /// Returns the plan's paragraph.
 pub(super) fn text(job: &Job<'_>) -> String {
-    let present = spares_of(job.config);
-    let new = job.record.spares.iter();
     let lines = String::from_iter(
-        new.filter(|(name, _)| !present.contains_key(*name))
+        added(job)
+            .iter()
             .map(|(name, list)| format!("  {name}: {KEY} = {}\n", value(list))),
     );
     match lines.is_empty() {

@@ -161,6 +161,12 @@ pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failur
     for (mount, dir) in present(&job.service.mounts)? {
         let (source, shown, volume) = (mount.source_of(dir), dir.display(), &mount.volume);
         match keep {
+            // A protected service uses these directories already, so a short screen omits them.
+            Some(Keep::Volume)
+                if job.record.was_supervised && repl_base::ui::output::is_brief() =>
+            {
+                kept.push(dir)
+            }
             Some(Keep::Volume) => {
                 say(&format!(
                     "      {shown} is not copied: {volume} has it already"

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use nbd_server::admin::Role;
 use nbd_server::admin::client::status_of;
 use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::protection::Step;
@@ -147,7 +148,13 @@ pub(super) fn mount_all(job: &mut Job<'_>) -> Result<(), Failure> {
 
 pub(super) fn forget(job: &mut Job<'_>) -> Result<(), Failure> {
     carried::forget(job)?;
+    // The disk stays in use after a standby has left.
+    let is_local = matches!(job.record.step, Step::Copying | Step::Returned);
+    let unused = status_of(job.node)
+        .ok()
+        .filter(|own| is_local && own.peers.iter().all(|peer| peer.role != Role::Primary));
     job.record = Record {
+        reverted_at: unused.and_then(|own| Some((own.epoch, own.seq.durable?))),
         formatting: job.record.formatting.take(),
         ..Record::default()
     };

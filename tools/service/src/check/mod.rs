@@ -17,6 +17,7 @@ mod peers;
 mod platform;
 mod repository;
 mod running;
+mod screen;
 mod services;
 mod start;
 mod tls;
@@ -30,8 +31,8 @@ use std::os::unix::fs::PermissionsExt;
 use nbd_server::config::{Config, Node, NodeRole};
 use repl_base::Failure;
 use repl_base::nodes::on_disk::is_running;
-use repl_base::ui::explain::{self, Code};
-use repl_base::ui::output::{counted, print, readable};
+use repl_base::ui::explain::Code;
+use repl_base::ui::output::{counted, is_brief, print, readable};
 
 pub use backing_files::free_bytes;
 pub use encryption::loses_encryption;
@@ -80,20 +81,8 @@ impl fmt::Display for Line {
     }
 }
 
-impl Line {
-    /// Scripts get one line. On a terminal the command has its own line, which is never wrapped.
-    fn shown(mut self, command: Option<&str>, is_terminal: bool) -> String {
-        let mut below = String::new();
-        match command {
-            Some(command) if is_terminal => {
-                below = format!("    {}\n", repl_base::text::line(command))
-            }
-            Some(command) => self.text += &format!(": run {command}"),
-            None => {}
-        }
-        readable(format!("{self}\n")) + &below
-    }
-}
+/// A line, and the command that repairs its problem.
+type Item = (Line, Option<String>);
 
 fn pass(what: &'static str, text: impl Into<String>) -> Line {
     Line {
@@ -189,22 +178,13 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
     steps.extend(hiding);
     steps.extend(adoption);
 
-    let is_terminal = std::io::stdout().is_terminal();
-    let mut text = readable(String::from_iter(
-        findings.iter().map(|finding| format!("{finding}\n")),
-    ));
-    for (line, command) in pacemaker(config, node) {
-        text += &line.clone().shown(command.as_deref(), is_terminal);
-        findings.push(line);
-    }
-    text.extend(steps.iter().map(|step| update::shown(step, is_terminal)));
-    // Only a terminal gets the hint: scripts expect every line to be a finding.
-    if is_terminal {
-        let codes = findings.iter().filter_map(|f| f.code);
-        let codes = codes.chain(steps.first().map(|_| Code::UpdateStep));
-        text += &readable(explain::hint_for(&[], codes));
-    }
-    print(&text)?;
+    let mut items = Vec::from_iter(findings.iter().map(|line| (line.clone(), None)));
+    items.extend(pacemaker(config, node));
+    items.extend(steps.iter().map(update::item));
+    print(&match std::io::stdout().is_terminal() {
+        true => screen::for_terminal(&node.name, &items, is_brief()),
+        false => screen::for_scripts(&items),
+    })?;
     match texts(&findings, Mark::Fail).as_slice() {
         [] => Ok(()),
         [only] => Err(Failure::Failed(only.clone())),
@@ -216,7 +196,7 @@ pub fn check(config: &Config, node: &Node) -> Result<(), Failure> {
 }
 
 /// Returns the lines about Pacemaker's configuration, each with its command.
-fn pacemaker(config: &Config, node: &Node) -> Vec<(Line, Option<String>)> {
+fn pacemaker(config: &Config, node: &Node) -> Vec<Item> {
     const WHAT: &str = "pacemaker";
     match repl_pacemaker::host::check(config, node) {
         Ok(Some(faults)) if faults.is_empty() => {
@@ -306,6 +286,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Line> {
         findings.extend(call_loss::check(config));
         findings.extend(services::check_settings(config, node));
         findings.extend(services::check_ways_back(config, node));
+        findings.extend(services::check_alerts(config, node));
     }
     findings.extend(start::sandbox(config, node));
     if !running {

@@ -168,6 +168,14 @@ pub(super) fn check_settings(config: &Config, node: &Node) -> Vec<Line> {
     differences.map(warn).collect()
 }
 
+/// Warns if neither a program nor a monitoring system would learn of a fault.
+pub(super) fn check_alerts(config: &Config, node: &Node) -> Option<Line> {
+    let text = "no alert would reach anybody, so a lost standby can go unnoticed: set command \
+                under [notify], and run replctl adjust --all";
+    (config.notify.is_none() && node.metrics_listen.is_none())
+        .then(|| warning("notify", Code::NoAlerts, text))
+}
+
 /// Warns if a protected service has no undo or no backup on this host.
 pub(super) fn check_ways_back(config: &Config, node: &Node) -> Vec<Line> {
     let mut findings = Vec::new();

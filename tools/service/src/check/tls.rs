@@ -47,7 +47,7 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
         let text = match identity {
             Some(_) => {
                 "insecure = true: unencrypted connections are also accepted; remove that line \
-                 once replctl status shows that all connections are encrypted"
+                 once replctl status --verbose shows that all connections are encrypted"
             }
             None => {
                 "insecure = true: anyone who can reach the replication addresses can read and \

@@ -15,7 +15,7 @@ use nbd_server::config::{Config, Node};
 use repl_base::nodes::queries::Reply;
 use repl_base::ui::explain::Code;
 
-use super::{is_data_node, warning};
+use super::{Item, is_data_node, warning};
 use crate::failover::is_set_up;
 use crate::protocols;
 use crate::update_step::Step;
@@ -50,24 +50,9 @@ pub(super) fn steps(
     steps
 }
 
-pub(super) fn shown(step: &Step, is_terminal: bool) -> String {
-    warning("update", Code::UpdateStep, &step.text).shown(step.command.as_deref(), is_terminal)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_has_its_own_line_only_on_a_terminal() {
-        let step = Step::run("old", "a && b");
-        assert_eq!(
-            shown(&step, false),
-            "WARN  update    old: run a && b [update-step]\n"
-        );
-        assert_eq!(
-            shown(&step, true),
-            "WARN  update    old [update-step]\n    a && b\n"
-        );
-    }
+pub(super) fn item(step: &Step) -> Item {
+    (
+        warning("update", Code::UpdateStep, &step.text),
+        step.command.clone(),
+    )
 }

@@ -74,10 +74,9 @@ pub(super) fn apply(hosts: &Hosts<'_>, step: &Step) -> Result<(), Failure> {
                 ""
             };
             let output = login.run(&login.replctl(&words), confirmation.as_bytes())?;
-            planned
-                .rest(&step.host, &String::from_utf8_lossy(&output))
-                .lines()
-                .for_each(say);
+            for line in planned.rest(&String::from_utf8_lossy(&output)) {
+                say(&format!("{}: {line}", step.host));
+            }
             Ok(())
         }
         Action::CreateNode => {

@@ -60,6 +60,10 @@ impl Procedure for Rollout<'_> {
     fn next_attempt(&self) -> String {
         self.request.command.clone()
     }
+
+    fn lists_steps(&self) -> bool {
+        !self.request.is_brief
+    }
 }
 
 /// Carries the request out on all hosts. Fails unless each of them has the config in the end.

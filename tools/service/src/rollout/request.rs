@@ -18,6 +18,8 @@ pub struct Request {
     pub(super) config: Config,
     pub(super) text: String,
     pub(super) consent: Consent,
+    /// Whether the screen leaves out the lines that would repeat others.
+    pub(super) is_brief: bool,
     /// The command line that repeats the request.
     pub(super) command: String,
     /// The only change that the hosts may get. `None` for `adjust --all`, which covers the whole file.
@@ -39,6 +41,7 @@ impl Request {
             config: Config::parse(&file, &text)?,
             text,
             consent,
+            is_brief: repl_base::ui::output::is_brief() && consent != Consent::DryRun,
             command,
             only: None,
             timeout_seconds: None,

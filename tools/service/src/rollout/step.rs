@@ -90,15 +90,15 @@ pub(super) struct Planned {
 }
 
 impl Planned {
-    /// Returns the other lines of that output, each after the host's name.
-    pub(super) fn rest(&self, host: &str, output: &str) -> String {
+    /// Returns the other lines of that output.
+    pub(super) fn rest(&self, output: &str) -> Vec<String> {
         let is_planned = |line: &str| match Line::of(line) {
             Line::AwaitsAllNodes => true,
             Line::NewData | Line::AwaitsStart => self.has_task,
             _ => self.files.iter().any(|file| lacks_file(line, file)),
         };
         let lines = output.lines().filter(|line| !is_planned(line));
-        lines.map(|line| format!("{host}: {line}\n")).collect()
+        lines.map(str::to_owned).collect()
     }
 }
 

@@ -25,7 +25,7 @@ use repl_base::nodes::secret;
 use repl_base::nodes::secret::HostSecret;
 use repl_base::procedure::rollback::Rollback;
 use repl_base::system::systemd;
-use repl_base::ui::output::print;
+use repl_base::ui::output::{is_brief, print};
 use repl_service::check;
 use repl_volume::create::{self, Contents};
 
@@ -179,6 +179,7 @@ pub(crate) fn init(
         secret::write(&config, node, std::slice::from_ref(secret), false)?;
         rollback.track_file(&config.secret_file(&node.name));
     }
+    let is_further_host = args.secret.is_some();
     args.secret = secret.map(|secret| secret.secret().text());
     write(&file, &text, args.force)?;
     rollback.commit();
@@ -198,6 +199,15 @@ pub(crate) fn init(
         Some(unit) => (Some(args.command()), start(&config, node, &unit)),
         None => (None, Ok(())),
     };
+    let is_short = is_brief() && args.start && started.is_ok();
+    if is_short {
+        print(&format!("{} is set up, and repld runs.\n", node.name))?;
+        if is_further_host {
+            return print(&steps::on_further_host(&config)).map(drop);
+        } else if args.undo.is_none() {
+            print(undo::HINT)?;
+        }
+    }
     // Print the steps even if the start failed: the other hosts need the same config and secret.
     print(&steps::text(
         &config,
@@ -209,7 +219,7 @@ pub(crate) fn init(
     if !plan.on_one_host() && repl_base::system::programs::is_in_path("pacemakerd") {
         print(steps::FOR_PACEMAKER)?;
     }
-    if args.undo.is_none() {
+    if args.undo.is_none() && !is_short {
         print(&undo::proposal(&config, node, plan.on_one_host()))?;
     }
     started

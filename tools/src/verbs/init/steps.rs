@@ -58,6 +58,16 @@ fn first_data_node(config: &Config) -> &Node {
 pub(super) const FOR_PACEMAKER: &str = "\nFor Pacemaker, format the volumes as above. Then unmount, \
     detach and demote, and read replctl help pacemaker.\n";
 
+/// Returns the text for a host that has got its command, and all later steps, from the first host.
+pub(super) fn on_further_host(config: &Config) -> String {
+    let mut steps = Steps::new(format!("Wrote {}.", config.file.display()));
+    steps.add(
+        "Continue with the first host's steps. This names the next one:",
+        [format!("{} status", replctl(config))],
+    );
+    steps.into_text()
+}
+
 /// Returns the commands that lead from the config file to mounted volumes.
 ///
 /// `local` is whether all nodes are on this host. After `--start`, `again` is the command to repeat

@@ -8,6 +8,10 @@ use nbd_server::shell::quoted;
 use repl_service::check;
 use repl_volume::undo::sizing::size_within;
 
+/// Stands for the proposal on a short screen.
+pub(super) const HINT: &str =
+    "Undo is off until replctl protect, or [undo] in the config, turns it on.\n";
+
 /// Returns the paragraph with the proposal.
 pub(super) fn proposal(config: &Config, me: &Node, on_one_host: bool) -> String {
     let data_nodes = config.nodes.iter().filter(|n| n.role == NodeRole::Data);

@@ -21,17 +21,39 @@ pub struct Asked<'a> {
 pub fn all(resource: &str, verdict: &Judgement, answers: &[Asked<'_>], colour: bool) -> String {
     let mut out = super::headline(resource, verdict, colour);
     out.push_str(&paragraphs(&verdict.causes, colour));
-    let mut nodes = headings("NODE,ROLE,HEALTH,DISK,BEHIND,NOT CONNECTED TO");
-    nodes.extend(answers.iter().map(|answer| node(answer, answers)));
     out.push_str(&aligned(&volumes(answers), colour));
     let reports = answers.iter().filter_map(|answer| answer.said.ok());
     out.push_str(&super::mounts::table(reports.clone(), colour));
     out.push_str(&super::undo::table(reports.clone(), colour));
     out.push_str(&super::paths::table(reports, colour));
-    out.push_str(&aligned(&nodes, colour));
+    out.push_str(&nodes(answers, colour));
 
+    out.push_str(&remark_lines(verdict, answers, |_| true));
+    let reports = answers.iter().filter_map(|answer| answer.said.ok());
+    out.push_str(&super::served::calls(reports.clone()));
+    out.push_str(&super::served::line(reports.clone()));
+    out.push_str(&super::served::drill(reports.clone()));
+    out.push_str(&super::backup::line(reports));
+    out.push_str(&progress(answers));
+    out
+}
+
+/// Formats the table of the nodes.
+pub(super) fn nodes(answers: &[Asked<'_>], colour: bool) -> String {
+    let mut rows = headings("NODE,ROLE,HEALTH,DISK,BEHIND,NOT CONNECTED TO");
+    rows.extend(answers.iter().map(|answer| node(answer, answers)));
+    aligned(&rows, colour)
+}
+
+/// Formats the remarks about the chosen nodes.
+pub(super) fn remark_lines(
+    verdict: &Judgement,
+    answers: &[Asked<'_>],
+    is_chosen: impl Fn(&Asked<'_>) -> bool,
+) -> String {
+    let mut out = String::new();
     let mut said = BTreeSet::new();
-    for answer in answers {
+    for answer in answers.iter().filter(|answer| is_chosen(answer)) {
         let remarks = match answer.said {
             Ok(status) => remarks(status, &verdict.causes),
             // The errors blame the other side, and the causes have the right steps.
@@ -51,12 +73,6 @@ pub fn all(resource: &str, verdict: &Judgement, answers: &[Asked<'_>], colour: b
             out.push_str(&format!("  {remarks}{text}\n"));
         }
     }
-    let reports = answers.iter().filter_map(|answer| answer.said.ok());
-    out.push_str(&super::served::calls(reports.clone()));
-    out.push_str(&super::served::line(reports.clone()));
-    out.push_str(&super::served::drill(reports.clone()));
-    out.push_str(&super::backup::line(reports));
-    out.push_str(&progress(answers));
     out
 }
 
@@ -109,7 +125,7 @@ fn views<'a>(name: &str, answers: &[Asked<'a>]) -> impl Iterator<Item = (&'a str
 }
 
 /// Returns whether the peer is connected. Only then is its reported state current.
-fn is_connected(peer: &PeerStatus) -> bool {
+pub(super) fn is_connected(peer: &PeerStatus) -> bool {
     peer.connection == Connection::Connected
 }
 
@@ -142,7 +158,7 @@ fn unreachable_remarks(
 }
 
 /// Returns the table of volumes, with the number of clients on each node.
-fn volumes(answers: &[Asked<'_>]) -> Vec<Vec<Cell>> {
+pub(super) fn volumes(answers: &[Asked<'_>]) -> Vec<Vec<Cell>> {
     let statuses = || answers.iter().filter_map(|answer| answer.said.ok());
     let mut rows = headings("VOLUME,SIZE,CLIENTS");
     // Prefer the Primary, which has the newest sizes.
@@ -174,7 +190,7 @@ fn volumes(answers: &[Asked<'_>]) -> Vec<Vec<Cell>> {
 }
 
 /// Formats a progress bar for each running resync and verification.
-fn progress(answers: &[Asked<'_>]) -> String {
+pub(super) fn progress(answers: &[Asked<'_>]) -> String {
     let mut out = String::new();
     let mut shown = BTreeSet::new();
     for status in answers.iter().filter_map(|answer| answer.said.ok()) {

@@ -8,7 +8,7 @@ use repl_testing::{assert_contains, example_status as example};
 
 use super::{Asked, all, bytes};
 
-fn config() -> Config {
+pub(super) fn config() -> Config {
     let mut text = String::from(
         "resource = \"pbx\"\njournal = { size = \"1GiB\" }\nvolume = [{ name = \"db\", size = \"8GiB\" }]\n",
     );

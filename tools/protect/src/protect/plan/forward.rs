@@ -221,7 +221,10 @@ pub(in crate::protect) fn has_joined(facts: &Facts) -> bool {
 
 pub(super) fn join(facts: &Facts, model: &Peer) -> Result<Plan, Failure> {
     let (me, survey, unit) = (&facts.me, &facts.survey, &facts.supervisor.unit);
-    let outcome = format!("{me} is a standby for the service.{}", drill_offer(facts));
+    let outcome = format!(
+        "{me} is a standby for the service.{}",
+        next_steps(facts, &[])
+    );
     if has_joined(facts) {
         let mut steps = Steps::default();
         steps.then([Change::ReloadSupervisor]);
@@ -269,21 +272,51 @@ fn configure_line(facts: &Facts) -> String {
     )
 }
 
-fn drill_offer(facts: &Facts) -> String {
+/// Returns the operator's remaining work. The hosts in `unprotected` still need this command.
+fn next_steps(facts: &Facts, unprotected: &[&Peer]) -> String {
     if facts.is_nested {
         return String::new();
     }
-    let drill = facts.command("drill");
-    format!("\n\nWhen all hosts are set up, prove that each can take over:\n  {drill}")
+    let join = |peer: &&Peer| {
+        (
+            format!("Now on {}, so that it can take over", peer.name),
+            "protect",
+        )
+    };
+    let mut steps = Vec::from_iter(unprotected.iter().map(join));
+    steps.push((
+        "When all hosts are set up, prove that each can take over".to_owned(),
+        "drill",
+    ));
+    let Some(tasks) = &facts.survey.tasks else {
+        return steps
+            .iter()
+            .map(|(text, verb)| format!("\n\n{text}:\n  {}", facts.command(verb)))
+            .collect();
+    };
+    steps.push((
+        "See what is still missing, such as alerts and a backup".to_owned(),
+        "check",
+    ));
+    let own = (!tasks.is_empty()).then(|| format!("Your tasks from above: {}.", tasks.join(", ")));
+    let commands = steps
+        .iter()
+        .map(|(text, verb)| format!("{text}:\n        {}", facts.command(verb)));
+    let lines = (1..)
+        .zip(own.into_iter().chain(commands))
+        .map(|(number, text)| format!("\n  {number}.  {text}"));
+    format!("\n\nLeft to do:{}", String::from_iter(lines))
 }
 
 pub(super) fn outcome(facts: &Facts) -> String {
-    let mut text = format!("The service on {} uses the replicated disk.", facts.me);
-    for peer in facts.peers.iter().filter(|_| !facts.is_nested) {
-        if peer.service == Service::Unsupervised || !peer.has_same_section {
-            let (name, protect) = (&peer.name, facts.command("protect"));
-            text += &format!("\n\nNow on {name}, so that it can take over:\n  {protect}");
-        }
-    }
-    text + &drill_offer(facts)
+    let is_unprotected =
+        |peer: &&Peer| peer.service == Service::Unsupervised || !peer.has_same_section;
+    let next = next_steps(
+        facts,
+        &Vec::from_iter(facts.peers.iter().filter(is_unprotected)),
+    );
+    format!(
+        "The service on {} uses the replicated disk.{next}",
+        facts.me
+    )
 }

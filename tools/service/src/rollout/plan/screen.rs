@@ -45,10 +45,22 @@ impl Planner<'_> {
             Consent::Ask => !risks.is_empty(),
             Consent::Given => false,
         };
+        let mut changes: Vec<(String, String)> = Vec::new();
+        for work in &self.works {
+            for text in self.changes(work, shows_previews) {
+                match changes
+                    .iter_mut()
+                    .find(|(_, known)| self.request.is_brief && *known == text)
+                {
+                    Some((hosts, _)) => *hosts += &format!(", {}", work.host.name),
+                    None => changes.push((work.host.name.clone(), text)),
+                }
+            }
+        }
         summary.extend(
-            self.works
+            changes
                 .iter()
-                .map(|work| self.changes(work, shows_previews)),
+                .map(|(hosts, text)| format!("{hosts}: {text}\n")),
         );
         summary += &self.missing_logins();
         if self.request.consent == Consent::Given {
@@ -71,8 +83,9 @@ impl Planner<'_> {
         }
     }
 
-    fn changes(&self, work: &Work<'_>, shows_preview: bool) -> String {
-        let (name, mut text) = (&work.host.name, String::new());
+    /// Returns the changes of one host, without its name.
+    fn changes(&self, work: &Work<'_>, shows_preview: bool) -> Vec<String> {
+        let mut texts = Vec::new();
         let lines = work
             .host
             .file
@@ -83,21 +96,26 @@ impl Planner<'_> {
                 true => "has edits that the new config lacks, and ",
                 false => "",
             };
-            text += &format!("{name}: its file {edits}changes in these lines:\n{lines}");
+            texts.push(format!(
+                "its file {edits}changes in these lines:\n{}",
+                lines.trim_end()
+            ));
+        }
+        // Without a question, the steps name the rest a moment later.
+        if self.request.is_brief && !shows_preview {
+            return texts;
         }
         for (file, _) in &work.companions {
-            text += &format!("{name}: gets {}\n", word(&file.path));
+            texts.push(format!("gets {}", word(&file.path)));
         }
         if work.gets_backup_timer {
-            text += &format!("{name}: gets the timer for backups\n");
+            texts.push("gets the timer for backups".to_owned());
         }
         if shows_preview {
             let stopped = "repld does not answer, so only replctl has checked the file";
-            text += &work
-                .planned()
-                .rest(name, work.host.preview().unwrap_or(stopped));
+            texts.extend(work.planned().rest(work.host.preview().unwrap_or(stopped)));
         }
-        text
+        texts
     }
 
     pub(super) fn missing_logins(&self) -> String {

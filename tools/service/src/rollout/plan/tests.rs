@@ -425,6 +425,16 @@ fn programs_and_the_timer_go_only_with_the_whole_config() {
 }
 
 #[test]
+fn a_short_screen_has_a_change_once_for_all_hosts() {
+    let mut cluster = change(&config("abc"), &(config("abc") + SCRUB));
+    assert!(cluster.plan_if(as_is).summary.matches("+ [scrub]").count() > 1);
+    cluster.request.is_brief = true;
+    let summary = cluster.plan_if(as_is).summary;
+    assert_eq!(summary.matches("+ [scrub]").count(), 1, "{summary}");
+    assert_contains(&summary, &["b, c"]);
+}
+
+#[test]
 fn risks_are_shown_with_the_previews_or_as_accepted() {
     let mut cluster = new_key();
     let harmless = |facts: &mut Facts| facts.hosts[0].answer = Answer::Preview(CANNOT_START.into());

@@ -1,0 +1,67 @@
+//! Recognises a disk that has no Primary because nothing uses it. In doubt, that state is an outage.
+
+use replicator::internal::Ailment;
+
+use super::cluster_view::{ClusterView, Service, ailment};
+use super::outage::is_new;
+use crate::admin::facts::topics::CONFIG_FILE;
+use crate::admin::{Code, Report};
+
+/// The reason why nothing uses the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unused {
+    /// No node that answers has ever had a Primary.
+    New,
+    /// Nothing has been promoted or written since `replctl protect` took the service off the disk.
+    Reverted,
+}
+
+impl Unused {
+    pub(super) fn of(cluster: &ClusterView<'_>) -> Option<Self> {
+        let is_awaited = |report: &Report| {
+            report
+                .service_state
+                .as_ref()
+                .is_some_and(|s| s.phase.is_some())
+                || report.has(Code::DrbdMove)
+                || report.has(Code::Unprotected)
+                || report.has(Code::DeadMount)
+                || report.has(Code::MountWaits)
+        };
+        if !matches!(cluster.service(), Service::Absent)
+            || cluster.config.failover.is_some()
+            || cluster.has_pacemaker() == Some(true)
+            || cluster.has_refusing_host()
+            || cluster.is_locked_out()
+            || cluster.reports().any(is_awaited)
+        {
+            return None;
+        }
+        let is_blank = |report| ailment(report) == Some(Ailment::NeverPromoted);
+        if is_new(cluster) && cluster.reports().any(is_blank) {
+            return Some(Self::New);
+        }
+        // Only a majority would know of a later promotion.
+        let epoch = cluster.reports().map(|report| report.epoch).max()?;
+        let is_unchanged = |report: &Report| {
+            let (then, seq) = report.facts.as_ref()?.get(&CONFIG_FILE).ok()?.reverted_at?;
+            // A node that has stayed Primary adds one record when it is demoted.
+            Some(then == epoch && report.seq.durable?.checked_sub(seq)? <= 1 && report.quorum?)
+        };
+        cluster
+            .reports()
+            .any(|report| is_unchanged(report) == Some(true))
+            .then_some(Self::Reverted)
+    }
+
+    /// Returns the reason in a few words.
+    pub(super) fn words(self, cluster: &ClusterView<'_>) -> String {
+        let away = Vec::from_iter(cluster.names().filter(|name| cluster.is_away(name)));
+        match self {
+            Self::New if away.is_empty() => "it is new".to_owned(),
+            // The absent nodes may have the data of an older cluster.
+            Self::New => format!("it is new here, and waits for {}", away.join(" and ")),
+            Self::Reverted => "the service is back in its local directories".to_owned(),
+        }
+    }
+}
