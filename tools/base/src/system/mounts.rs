@@ -42,9 +42,13 @@ pub fn may_be_volume(mount: &Mount) -> bool {
 
 /// Returns the mounts of this thread.
 pub fn read() -> Result<Vec<Mount>, String> {
-    let text = processes::read("thread-self", "mountinfo")
-        .map_err(|error| format!("cannot read the mounts: {error}"))?;
-    Ok(mount_table::parse(&text))
+    Ok(mount_table::parse(&read_text()?))
+}
+
+/// Returns the text that [`read`] parses.
+pub fn read_text() -> Result<String, String> {
+    processes::read("thread-self", "mountinfo")
+        .map_err(|error| format!("cannot read the mounts: {error}"))
 }
 
 /// Like [`read`], but empty after an error. So a mount that this table lacks may still exist.

@@ -2,10 +2,10 @@
 //! `cmdline`. [`read`] accepts names that are not UTF-8, which the crate `procfs` may reject.
 
 use std::fmt::Display;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::PathBuf;
 
-use nbd_server::lossy;
 use procfs::process::{Process, Stat};
 
 use crate::system::paths::entries_in;
@@ -20,7 +20,12 @@ pub fn dir(pid: impl Display) -> PathBuf {
 }
 
 pub fn read(pid: impl Display, file: &str) -> io::Result<String> {
-    lossy::read(dir(pid).join(file))
+    // These files have no size, so `fs::read` would ask for it in vain, and begin with tiny reads.
+    let mut bytes = Vec::with_capacity(8 << 10);
+    File::open(dir(pid).join(file))?
+        .take(u64::MAX)
+        .read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 pub fn stat(pid: i32) -> Option<Stat> {

@@ -157,7 +157,7 @@ impl<'a> Driver<'a> {
             self.networks(),
         );
         self.service.add_to(&mut report);
-        self.reporter.offer(report);
+        self.reporter.offer(report, self.news.due());
         self.replace_if_ordered();
         self.machine.has_ended()
     }

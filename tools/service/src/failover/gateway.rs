@@ -2,13 +2,15 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, UdpSocket};
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::admin::placement::{Attachments, Reach};
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::ticks;
 use nix::sys::socket::{
-    AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt,
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
 };
 use repl_base::system::shortage;
 use repl_base::system::step;
@@ -117,21 +119,22 @@ impl Gateway {
     fn watch(&self, address: IpAddr, interface: Option<String>) -> Result<(), String> {
         let shared = Arc::downgrade(&self.0);
         let work = move || {
-            let (mut history, mut number) = (History::default(), 0_u16);
+            let (mut history, mut pinger) = (History::default(), Pinger::new(address, interface));
             while let Some(shared) = shared.upgrade() {
+                let next_at = ticks::next(PERIOD);
                 let deadline = Instant::now() + PERIOD;
-                number = number.wrapping_add(1);
-                // A new socket follows changes of the routes, addresses and interfaces.
-                let reach = match open(address) {
-                    Ok(socket) => {
-                        let echo = Echo::new(address, number);
-                        let answer = echo.exchange(&socket, interface.as_deref(), deadline);
-                        history.record(answer.is_ok())
-                    }
-                    Err(error) => history.record_unsent(&error),
+                let result = pinger.ping(deadline);
+                shared.set(match &result {
+                    Ok(is_answered) => history.record(*is_answered),
+                    Err(error) => history.record_unsent(error),
+                });
+                // The count of the lost pings stands for a time, so each takes a whole period.
+                let next_at = if matches!(result, Ok(true)) {
+                    next_at
+                } else {
+                    deadline
                 };
-                shared.set(reach);
-                std::thread::sleep(deadline.saturating_duration_since(Instant::now()));
+                std::thread::sleep(next_at.saturating_duration_since(Instant::now()));
             }
         };
         step::spawn("gateway", work).map(drop)
@@ -142,12 +145,62 @@ impl Gateway {
     }
 }
 
+/// Sends the pings to one gateway.
+struct Pinger {
+    address: IpAddr,
+    interface: Option<String>,
+    number: u16,
+    was_answered: bool,
+    /// The socket is kept while the gateway answers. It is not connected, so each ping follows the
+    /// present routes and addresses.
+    kept: Option<UdpSocket>,
+}
+
+impl Pinger {
+    fn new(address: IpAddr, interface: Option<String>) -> Self {
+        Self {
+            address,
+            interface,
+            number: 0,
+            was_answered: false,
+            kept: None,
+        }
+    }
+
+    /// Returns whether the gateway has answered. Fails if this host gets no socket.
+    fn ping(&mut self, deadline: Instant) -> io::Result<bool> {
+        // A duplicate of an earlier reply must not count for this ping.
+        let is_empty = |socket: &UdpSocket| {
+            recv(socket.as_raw_fd(), &mut [0], MsgFlags::MSG_DONTWAIT) == Err(nix::Error::EAGAIN)
+        };
+        let socket = self
+            .kept
+            .take()
+            .filter(is_empty)
+            .map_or_else(|| open(self.address), Ok)?;
+        self.number = self.number.wrapping_add(1);
+        // Only a connected socket reports a refusal before the deadline.
+        let connects = !self.was_answered;
+        let exchange = || {
+            if let Some(name) = &self.interface {
+                setsockopt(&socket, sockopt::BindToDevice, &name.into())?;
+            }
+            if connects {
+                socket.connect((self.address, 0))?;
+            }
+            Echo::new(self.address, self.number).exchange(&socket, deadline)
+        };
+        self.was_answered = exchange().is_ok();
+        self.kept = (self.was_answered && !connects).then_some(socket);
+        Ok(self.was_answered)
+    }
+}
+
 /// Whether `address` answers one of a few pings. `None` if this host may not ping.
 pub fn answers(service: &Declared, address: IpAddr) -> Option<bool> {
-    for number in 0..SILENT_PINGS as u16 {
-        let (echo, deadline) = (Echo::new(address, number), Instant::now() + PERIOD);
-        let answer = echo.exchange(&open(address).ok()?, interface(service, address), deadline);
-        if answer.is_ok() {
+    let mut pinger = Pinger::new(address, interface(service, address).map(str::to_owned));
+    for _ in 0..SILENT_PINGS {
+        if pinger.ping(Instant::now() + PERIOD).ok()? {
             return Some(true);
         }
     }
@@ -162,9 +215,9 @@ fn open(address: IpAddr) -> io::Result<UdpSocket> {
         IpAddr::V6(_) => (AddressFamily::Inet6, SockProtocol::IcmpV6),
     };
     let open = |kind| socket(family, kind, SockFlag::SOCK_CLOEXEC, protocol);
-    Ok(open(SockType::Datagram)
-        .or_else(|_| open(SockType::Raw))?
-        .into())
+    let socket = UdpSocket::from(open(SockType::Datagram).or_else(|_| open(SockType::Raw))?);
+    socket.set_write_timeout(Some(PERIOD))?;
+    Ok(socket)
 }
 
 /// One echo request (RFC 792, RFC 4443).
@@ -177,13 +230,18 @@ impl Echo {
     fn new(to: IpAddr, number: u16) -> Self {
         let kind = if to.is_ipv4() { 8 } else { 128 };
         let pid = U32::new(std::process::id()).to_bytes();
-        // A ping socket replaces the identifier, so the data identifies this process.
+        let gateway = match to {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+            IpAddr::V6(ip) => ip,
+        };
+        // A ping socket replaces the identifier, so the data identifies this process and the gateway.
         let mut packet = [
             &[kind, 0, 0, 0],
             &pid[2..],
             &U16::new(number).to_bytes(),
             b"repl",
             &pid,
+            &gateway.octets(),
         ]
         .concat();
         // The kernel computes the checksum of ICMPv6.
@@ -195,18 +253,8 @@ impl Echo {
     }
 
     /// Sends the request, and waits for its reply.
-    fn exchange(
-        &self,
-        socket: &UdpSocket,
-        interface: Option<&str>,
-        deadline: Instant,
-    ) -> io::Result<()> {
-        if let Some(name) = interface {
-            setsockopt(socket, sockopt::BindToDevice, &name.into())?;
-        }
-        socket.connect((self.to, 0))?;
-        socket.set_write_timeout(Some(PERIOD))?;
-        socket.send(&self.packet)?;
+    fn exchange(&self, socket: &UdpSocket, deadline: Instant) -> io::Result<()> {
+        socket.send_to(&self.packet, (self.to, 0))?;
         let mut buffer = [0; 128];
         loop {
             // At the deadline the time-out is zero, which is an error.
@@ -299,5 +347,29 @@ mod tests {
             let mut all = Vec::from_iter((0..WINDOW).map(|_| history.record_unsent(&error.into())));
             assert_eq!(all.pop(), Some(reach));
         }
+    }
+
+    #[test]
+    fn the_reply_of_another_gateway_is_no_answer() {
+        let [own, mut other] = [1, 2].map(|host| Echo::new([192, 0, 2, host].into(), 7));
+        other.packet[0] = 0;
+        assert!(other.is_answered_by(&other.packet) && !own.is_answered_by(&other.packet));
+    }
+
+    #[test]
+    fn a_kept_socket_with_an_old_packet_is_replaced() {
+        // A UDP socket stands in for a ping socket, which needs a privilege. It cannot send to port 0.
+        let (address, socket) = (
+            [127, 0, 0, 1].into(),
+            UdpSocket::bind("127.0.0.1:0").unwrap(),
+        );
+        let mut pinger = Pinger::new(address, None);
+        socket
+            .send_to(b"old", socket.local_addr().unwrap())
+            .unwrap();
+        socket.peek(&mut [0]).unwrap();
+        (pinger.kept, pinger.was_answered) = (Some(socket), true);
+        let result = pinger.ping(Instant::now() + 60 * PERIOD);
+        assert!(!matches!(result, Ok(false)), "the old socket was used");
     }
 }

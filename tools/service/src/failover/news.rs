@@ -13,10 +13,11 @@ use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::service::{ServiceRequest, ServiceView};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::host::priority;
+use nbd_server::internal::host::{priority, ticks};
 use repl_base::Failure;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
+use supervisor::NodeView;
 
 use super::peers::Reports;
 use super::process::Process;
@@ -25,6 +26,10 @@ use super::{Clock, Moment, observe, say};
 
 /// The longest pause between two requests to a `repld` that is too old to send news.
 const POLL_PERIOD: Duration = Duration::from_millis(50);
+/// The longest pause between two statuses. After a second, the main loop would wake without one.
+const PAUSE_MAX: Duration = Duration::from_millis(995);
+/// The longest pause between two renewals of a lease.
+const HEARTBEAT_MAX: Duration = Duration::from_millis(500);
 /// The pause before reconnecting.
 const ABSENT: Duration = Duration::from_millis(100);
 
@@ -42,6 +47,8 @@ pub(super) struct Answer {
 struct Inbox {
     /// `None` while there is no connection.
     newest: Option<(Answer, ServiceView)>,
+    /// When the next status is expected.
+    due: Moment,
     /// The error that was received if the local `repld` belongs to a different node.
     other_node: Option<ClientError>,
 }
@@ -72,6 +79,11 @@ impl News {
     /// Takes and returns the error that names the other node, if `repld` belongs to one.
     pub(super) fn other_node(&self) -> Result<(), ClientError> {
         lock(&self.0).other_node.take().map_or(Ok(()), Err)
+    }
+
+    /// Returns the time at which the next status is expected.
+    pub(super) fn due(&self) -> Moment {
+        lock(&self.0).due
     }
 
     /// Returns the latest status, of any age, with the orders and the planned move.
@@ -127,9 +139,10 @@ impl Receiver {
     fn follow(&mut self) -> Result<(), ClientError> {
         let mut client = self.connect()?;
         // A `repld` that admits the connection refuses the next request only if it is too old.
-        let Response::Status(_) = client.request(&Request::Status)? else {
+        let Response::Status(first) = client.request(&Request::Status)? else {
             return Ok(());
         };
+        client.omit_repeats(&first)?;
         let mut due = Moment::default();
         loop {
             let asked_at = Moment::now();
@@ -175,11 +188,29 @@ impl Receiver {
             status: status.into(),
             process: self.process.clone(),
         };
-        let due = observe::node(&self.config, &answer, &Reports::default()).refresh_at();
-        lock(&self.inbox).newest = Some((answer, view));
+        let node = observe::node(&self.config, &answer, &Reports::default());
+        let until_tick = ticks::until_next(ticks::SHORTEST_PERIOD);
+        let due = next_status_at(node, Moment::now().after(until_tick));
+        let mut inbox = lock(&self.inbox);
+        (inbox.newest, inbox.due) = (Some((answer, view)), due);
+        drop(inbox);
         self.reader.unpark();
         due
     }
+}
+
+/// Returns when to get the next status: when it is needed, or earlier if that saves a wake-up.
+fn next_status_at(mut node: NodeView, tick: Moment) -> Moment {
+    let needed = node.refresh_at();
+    // A tick can be just before a renewal. With a short lease, another status would follow at once.
+    node.lease_left = node.lease.checked_sub(HEARTBEAT_MAX);
+    let suits_ticks =
+        !node.is_primary && node.refresh_at() >= node.at.after(ticks::SHORTEST_PERIOD);
+    needed.min(if suits_ticks {
+        tick
+    } else {
+        node.at.after(PAUSE_MAX)
+    })
 }
 
 /// A slow request to `repld` that runs in the background.
@@ -207,5 +238,35 @@ impl Asked {
     /// Whether the request has not completed.
     pub(super) fn is_open(&self) -> bool {
         self.0.as_ref().is_some_and(|task| !task.is_finished())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_is_never_later_than_needed_and_only_a_standby_with_a_long_lease_uses_the_tick() {
+        let ms = Duration::from_millis;
+        for (is_primary, lease_ms, left_ms, expected_ms) in [
+            (false, 4500, 4400, 200),
+            (false, 4500, 3000, 50),
+            (false, 2500, 2500, 500),
+            (true, 4500, 4500, 995),
+            (true, 4500, 4000, 580),
+        ] {
+            let node = NodeView {
+                is_primary,
+                primary: Some("a".to_owned()),
+                lease: ms(lease_ms),
+                lease_left: Some(ms(left_ms)),
+                ..NodeView::default()
+            };
+            assert!(Moment(ms(expected_ms)) <= node.refresh_at());
+            assert_eq!(
+                next_status_at(node, Moment(ms(200))),
+                Moment(ms(expected_ms))
+            );
+        }
     }
 }

@@ -152,8 +152,12 @@ fn relay(connect: Connect<'_>, mailbox: &Weak<Mutex<Mailbox>>, reader: &Thread) 
 /// Stores an answer, and wakes the `reader` unless it only confirms a current one.
 fn deliver(mailbox: &Mutex<Mailbox>, view: ServiceView, reader: &Thread) {
     let now = Moment::now();
-    let before = lock(mailbox).answer.replace((now, view.clone()));
-    if before.is_none_or(|(at, before)| before != view || now >= at.after(FRESH)) {
+    let mut mailbox = lock(mailbox);
+    let before = mailbox.answer.as_ref();
+    let is_new = before.is_none_or(|(at, before)| *before != view || now >= at.after(FRESH));
+    mailbox.answer = Some((now, view));
+    drop(mailbox);
+    if is_new {
         reader.unpark();
     }
 }
@@ -172,6 +176,7 @@ fn follow(
         let node = status.status.node;
         return Err(ClientError::Older { node });
     }
+    client.omit_repeats(&status)?;
     let service = |request| Request::Service { request };
     let show = service(ServiceRequest::Show);
     client.submit(if status.can_push() {

@@ -20,10 +20,10 @@ use repl_base::system::step;
 
 use super::{Clock, Moment};
 
-/// The longest pause between two reports. Only the main loop repeats one, so they end if it hangs.
+/// The usual pause between two reports. Only the main loop repeats one, so they end if it hangs.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A main loop that is awake anyway repeats the report this much earlier.
-const SLACK: Duration = Duration::from_millis(250);
+/// A report may be this late, so that the turn for the next status can send it.
+const SLACK: Duration = Duration::from_millis(50);
 /// The pause after a failed connection.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -52,12 +52,12 @@ impl Reporter {
         })
     }
 
-    /// Sends the report if it is new or due. Never blocks.
-    pub(super) fn offer(&mut self, report: ServiceReport) {
+    /// Sends the report if it is new, or due before the `next_turn`. Never blocks.
+    pub(super) fn offer(&mut self, report: ServiceReport, next_turn: Moment) {
         let now = Moment::now();
-        if report != self.last || now.after(SLACK) >= self.repeat_at {
+        if report != self.last || now.max(next_turn) >= self.repeat_at {
             *lock(&self.outbox) = Some((now, report.clone()));
-            (self.last, self.repeat_at) = (report, now.after(PERIOD));
+            (self.last, self.repeat_at) = (report, now.after(PERIOD + SLACK));
             let _ = self.signal.try_send(());
         }
     }
@@ -71,6 +71,15 @@ impl Reporter {
     }
 }
 
+fn connect(node: &Node) -> Option<Client> {
+    let mut client = Client::connect_to(node).ok()?;
+    let Response::Status(status) = client.request(&Request::Status).ok()? else {
+        return None;
+    };
+    client.omit_repeats(&status).ok()?;
+    Some(client)
+}
+
 fn relay(node: &Node, signals: &Receiver<()>, outbox: &Outbox) {
     // Without reports, a busy host would look as if it had no `auto-failover`.
     priority::raise_thread();
@@ -82,7 +91,7 @@ fn relay(node: &Node, signals: &Receiver<()>, outbox: &Outbox) {
     };
     for () in signals {
         while let Some((at, report)) = next() {
-            client = client.or_else(|| Client::connect_to(node).ok());
+            client = client.or_else(|| connect(node));
             let request = ServiceRequest::Report(report.clone());
             let answer = client
                 .as_mut()
@@ -233,6 +242,28 @@ mod tests {
                 describe(&own, ServiceView::default(), None, Reach::Steady, networks).fitness;
             assert_eq!(fitness.ready_in_epoch, for_older);
             assert_eq!(fitness.ready_epoch(), Some(4));
+        }
+    }
+
+    #[test]
+    fn a_change_is_sent_at_once_and_a_repeat_in_the_last_turn_before_it_is_due() {
+        let due = Moment::now().after(100 * PERIOD);
+        for (failures, repeat_at, next_turn, is_sent) in [
+            (0, due, due.before(SLACK), false),
+            (1, due, due.before(SLACK), true),
+            (0, due, due, true),
+            (0, Moment::now(), Moment::default(), true),
+        ] {
+            let ((signal, signals), mut report) = (sync_channel(1), ServiceReport::default());
+            let mut reporter = Reporter {
+                outbox: Arc::default(),
+                signal,
+                last: report.clone(),
+                repeat_at,
+            };
+            report.failures = failures;
+            reporter.offer(report, next_turn);
+            assert_eq!(signals.try_recv().is_ok(), is_sent);
         }
     }
 }

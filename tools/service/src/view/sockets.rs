@@ -1,5 +1,7 @@
 //! Reads the kernel's tables of sockets. An error means "unknown".
 
+mod listeners;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -46,7 +48,17 @@ pub(crate) fn all() -> io::Result<Vec<Socket>> {
     Ok([of(Transport::Tcp)?, of(Transport::Udp)?].concat())
 }
 
-pub(crate) fn of(transport: Transport) -> io::Result<Vec<Socket>> {
+/// Returns all UDP sockets, or the TCP sockets that listen.
+pub(crate) fn bound(transport: Transport) -> io::Result<Vec<Socket>> {
+    match transport {
+        // A kernel may lack the module `tcp_diag`.
+        Transport::Tcp => listeners::ask()
+            .or_else(|_| Ok(of(transport)?.into_iter().filter(Socket::listens).collect())),
+        Transport::Udp => of(transport),
+    }
+}
+
+fn of(transport: Transport) -> io::Result<Vec<Socket>> {
     let read = |version| processes::read("self", &format!("net/{}{version}", name_of(transport)));
     // A host without IPv6 lacks the second table.
     let (first, second) = (read("")?, or_absent(read("6"))?.unwrap_or_default());
@@ -87,4 +99,31 @@ pub(super) fn parse_unix(table: &str) -> io::Result<UnixListeners> {
     Ok(open
         .filter_map(|row| Some((row.inode, row.path.filter(|path| path.is_absolute())?)))
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_listeners_are_those_of_the_table_in_proc() {
+        // A host may lack IPv6.
+        for listener in ["127.0.0.1:0", "[::1]:0"]
+            .into_iter()
+            .flat_map(std::net::TcpListener::bind)
+        {
+            let address = listener.local_addr().unwrap();
+            let _connection = (std::net::TcpStream::connect(address), listener.accept());
+            let mut table = of(Transport::Tcp).unwrap();
+            table.retain(Socket::listens);
+            let [expected, found] = [table, bound(Transport::Tcp).unwrap()].map(|all| {
+                BTreeMap::from_iter(
+                    all.iter()
+                        .filter(|own| own.local == address)
+                        .map(|own| (own.inode, own.peer)),
+                )
+            });
+            assert_eq!((found.len(), found), (1, expected));
+        }
+    }
 }

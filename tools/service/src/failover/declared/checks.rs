@@ -24,6 +24,7 @@ pub(super) struct Checks<'a> {
     record: &'a Record,
     exchange: &'a Exchange,
     syncer: Syncer,
+    mount_fault: storage::MountFault,
     databases: Databases,
     /// The units' states, if the last check has found nothing wrong.
     healthy: Option<(Stamp, Vec<units::Unit>)>,
@@ -45,6 +46,7 @@ impl<'a> Checks<'a> {
             record,
             exchange,
             syncer,
+            mount_fault: storage::MountFault::default(),
             databases: Databases::among(&record.declared.units),
             healthy: None,
             unfinished: BTreeMap::new(),
@@ -75,7 +77,8 @@ impl<'a> Checks<'a> {
     fn attempt(&mut self) -> Result<Check, String> {
         let mut check = Check {
             at: Moment::now(),
-            storage_fault: storage::fault(self.record)?.or_else(|| self.syncer.failure()),
+            storage_fault: storage::fault_with(self.record, &mut self.mount_fault)?
+                .or_else(|| self.syncer.failure()),
             ..Check::default()
         };
         if check.storage_fault.is_none() {

@@ -70,6 +70,8 @@ pub(super) struct DeclaredService {
     config: Config,
     node: Node,
     declared: Declared,
+    storage_digest: u32,
+    probe_digest: u32,
     readiness: Readiness,
     audits: Watch,
     files: Arc<Files>,
@@ -104,6 +106,8 @@ impl DeclaredService {
             config: config.clone(),
             node: node.clone(),
             declared: declared.clone(),
+            storage_digest: declared.storage_digest(),
+            probe_digest: declared.probe_digest(),
             readiness: Readiness::watch(declared, &node.run_dir)?,
             audits: Watch::start(config, node, declared)?,
             files: Files::start(config, node, declared)?,
@@ -330,8 +334,8 @@ impl DeclaredService {
         self.audits.add_to(report);
         let seen = self.exposed.as_ref().map(|(_, seen)| seen);
         report.hardware = seen.map(|seen| seen.hardware.clone()).unwrap_or_default();
-        report.storage_digest = Some(self.declared.storage_digest());
-        report.probe_digest = Some(self.declared.probe_digest());
+        report.storage_digest = Some(self.storage_digest);
+        report.probe_digest = Some(self.probe_digest);
         report.obstacle = seen
             .and_then(|seen| seen.link.clone().err())
             .or(self.readiness.first_obstacle());

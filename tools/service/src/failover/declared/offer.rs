@@ -20,6 +20,7 @@ use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::offer::{OfferReport, Standing, Task, Work};
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::ticks;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
 
@@ -77,7 +78,11 @@ impl OfferWatch {
                     .survey
                     .iter()
                     .any(|own| own.is_urgent && own.outcome().is_none());
-                park_timeout(if is_urgent { URGENT_TICK } else { TICK });
+                park_timeout(if is_urgent {
+                    URGENT_TICK
+                } else {
+                    ticks::until_next(TICK)
+                });
             }
         };
         let worker = step::spawn("offer", work)?.thread().clone();

@@ -112,14 +112,15 @@ pub(super) fn source_for(server: SocketAddr) -> io::Result<IpAddr> {
         SocketAddr::V4(_) => ("0.0.0.0:0", Ipv4Addr::LOCALHOST.into()),
         SocketAddr::V6(_) => ("[::]:0", Ipv6Addr::LOCALHOST.into()),
     };
-    let route = UdpSocket::bind(any)?;
-    route.connect(server)?;
+
     if [server.ip(), loopback]
         .iter()
         .all(|ip| UdpSocket::bind((*ip, 0)).is_ok())
     {
         return Ok(loopback);
     }
+    let route = UdpSocket::bind(any)?;
+    route.connect(server)?;
     Ok(route.local_addr()?.ip())
 }
 

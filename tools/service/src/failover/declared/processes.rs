@@ -35,22 +35,24 @@ const APT_LOCK: &str = "/var/lib/dpkg/lock-frontend";
 
 /// Reads the host with all its processes.
 pub(super) fn whole_host(units: &ServiceUnits) -> io::Result<Host> {
-    host_with(units, all_pids()?)
+    host_with(units, all_pids()?, sockets::all()?)
 }
 
-/// Reads the host with only the service's processes, and then systemd.
+/// Reads the host with only the service's processes, and then systemd. TCP connections are left out.
 pub(super) fn service_on_host(units: &ServiceUnits) -> io::Result<Host> {
     let mut pids = pids_in(&groups::of(units.all()).map_err(io::Error::other)?)?;
     pids.push(SYSTEMD_PID);
-    host_with(units, pids)
+    let [tcp, udp] = [Transport::Tcp, Transport::Udp].map(sockets::bound);
+    host_with(units, pids, [tcp?, udp?].concat())
 }
 
-fn host_with(units: &ServiceUnits, pids: Vec<i32>) -> io::Result<Host> {
+fn host_with(units: &ServiceUnits, pids: Vec<i32>, sockets: Vec<Socket>) -> io::Result<Host> {
     let containers = containers::unit::read_groups(units.all()).map_err(io::Error::other)?;
     Ok(Host {
         units: units.clone(),
         container_pids: pids_in(&containers)?.into_iter().collect(),
-        ..Host::read(pids)?
+        processes: read_each(pids)?,
+        sockets,
     })
 }
 
@@ -75,7 +77,7 @@ pub(super) struct Holder {
 impl Port {
     /// Returns `None` if the probe has no port, or the kernel's tables cannot be read.
     pub(super) fn of(probe: &Probe) -> Option<Self> {
-        Self::among(probe, &sockets::of(destination(probe)?.0).ok()?)
+        Self::among(probe, &sockets::bound(destination(probe)?.0).ok()?)
     }
 
     pub(super) fn among(probe: &Probe, sockets: &[Socket]) -> Option<Self> {

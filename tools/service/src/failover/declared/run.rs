@@ -5,6 +5,7 @@ use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::host::ticks;
 use repl_base::system::systemd::bus;
 use repl_volume::attach;
 use supervisor::Probe;
@@ -162,7 +163,7 @@ impl Run {
                 shared.restarts != restarts
             });
             if passes {
-                self.pause(CHECK_PERIOD, |shared| {
+                self.pause(ticks::until_next(CHECK_PERIOD), |shared| {
                     is_restarted(shared) || stamp.is_outdated()
                 });
             }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use nbd_server::config::Node;
 use nbd_server::internal::config::VolumeMount;
-use nbd_server::internal::host::mount_table;
+use nbd_server::internal::host::{Memo, mount_table};
 use repl_base::system::anchor::{Anchor, ForeignLink};
 use repl_base::system::mounts::{self, Mounted};
 use repl_base::system::programs::UNLIMITED;
@@ -186,13 +186,23 @@ fn mount_at<'a>(table: &'a [mount_table::Mount], point: &Point) -> Option<&'a mo
 /// Describes a device or mount of the record that no longer works. Does no I/O on the volumes.
 /// Fails if their state is unknown.
 pub(super) fn fault(record: &Record) -> Result<Option<String>, String> {
-    let table = mounts::read()?;
+    fault_with(record, &mut MountFault::default())
+}
+
+/// The fault that a text of the mount table shows. The kernel has no event for a file system that an
+/// error has stopped, so the text is read each time.
+pub(super) type MountFault = Memo<String, Option<String>>;
+
+/// Like [`fault`], for a caller that checks the same record again and again.
+pub(super) fn fault_with(record: &Record, last: &mut MountFault) -> Result<Option<String>, String> {
+    let table = mounts::read_text()?;
     if let Some(device) = record.devices.iter().find(|device| !attach::works(device)) {
         // Every device seems to be gone while this process cannot read the kernel's files.
         mounts::read()?;
         return Ok(Some(format!("the device {} has failed", device.display())));
     }
-    Ok(mount_fault(&table, &record.points))
+    let judge = |table: &String| mount_fault(&mount_table::parse(table), &record.points);
+    Ok(last.get(table, judge).clone())
 }
 
 fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String> {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use nbd_server::internal::host::ticks;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
@@ -50,7 +51,8 @@ impl Syncer {
                 let mut schedule = Schedule::new(&volume);
                 let root = volume.root;
                 while wanted.strong_count() > 0 {
-                    if schedule.is_sync_due()
+                    let is_due = schedule.is_sync_due();
+                    if is_due
                         && let Err(error) = tree::sync_file_system(&root)
                         && error.raw_os_error() == Some(libc::EIO)
                         && let Some(failure) = wanted.upgrade()
@@ -60,7 +62,13 @@ impl Syncer {
                         });
                     }
                     lock(&synced_at)[index] = Instant::now();
-                    std::thread::sleep(PERIOD);
+                    // A slow sync must not be followed by the next one at once.
+                    let pause = ticks::until_next(PERIOD);
+                    std::thread::sleep(if is_due && pause < PERIOD * 9 / 10 {
+                        PERIOD
+                    } else {
+                        pause
+                    });
                 }
             };
             step::spawn("sync", sync)?;

@@ -226,8 +226,8 @@ struct Scout {
 impl Scout {
     fn look(&mut self) -> Option<Sight> {
         let kept = self.admin.take().and_then(ask_status);
-        let (client, status) = kept.or_else(|| ask_status(self.connect()?))?;
-        self.admin = Some(client);
+        let (mut client, status) = kept.or_else(|| ask_status(self.connect()?))?;
+        self.admin = client.omit_repeats(&status).is_ok().then_some(client);
         let volume = self.attachment.volume();
         let mut leases = status.write_leases.iter();
         let lease = leases.find(|l| l.volume == volume && l.number == self.attachment.lease.number);
