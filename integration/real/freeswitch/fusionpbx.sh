@@ -6,6 +6,7 @@
 #   FREESWITCH=DIR            as for freeswitch.sh, with mod_lua, mod_pgsql, mod_xml_cdr and mod_local_stream
 #   FUSIONPBX=DIR             the sources of fusionpbx/fusionpbx, branch 5.5
 #   FUSIONPBX_INSTALLER=DIR   the sources of fusionpbx/fusionpbx-install.sh
+#   CUTS=N                    the rounds of "power"; the default is 3
 . "$(dirname "$0")/../lib.sh"
 . "$here/freeswitch/fusionpbx-site.sh"
 . "$here/situations.sh"
