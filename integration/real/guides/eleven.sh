@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs "In eleven commands" of docs/guides/install.md exactly as printed. The package is installed
+# Runs "Three hosts, with the package" of docs/guides/install.md exactly as printed. The package is installed
 # on three hosts with systemd, in a User-mode Linux guest. Then the serving host is killed, and
 # another host must have the written data. Before that, two hosts follow "A disk" of the README.
 . "$(dirname "$0")/../lib.sh"
@@ -12,7 +12,7 @@ scratch
 
 share_hosts "$here/guides/eleven-guest.sh"
 share_package
-blocks eleven "In eleven commands" install
+blocks eleven "Three hosts, with the package" install
 blocks readme "A disk" ../../README
 grep -qxFf "$share/block-readme-1" "$share/block-eleven-1" || die "the README has another init command than the guide"
 # Count the commands: block 1 is typed on each host, and block 2 on one. Each program in a pipeline

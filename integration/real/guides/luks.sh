@@ -12,7 +12,7 @@ scratch
 share_hosts "$here/guides/luks-guest.sh"
 blocks encrypt "Encrypt a host" luks
 blocks erase "Erase the original directories" luks
-blocks check Check luks
+blocks check "Check the encryption" luks
 blocks unlock "If the key is missing" luks
 printf '%s\n' DISK=/dev/ubdb STICK=/dev/ubdc SWAP=/dev/ubdd > "$share/block-encrypt-1"
 echo "voicemail PIN 4711" > "$share/data"

@@ -40,7 +40,7 @@ power_on pbx-c
 on pbx-c "systemctl start repld@pbx"
 until_healthy pbx-a
 
-follow clients "Detach"
+follow clients "Detach a volume"
 follow clients "Attach and mount a volume"
 
 edit_configs '$a[scrub]\nevery = "1d"'

@@ -46,7 +46,7 @@ follow undo "Get a deleted directory back" 2
 
 TZ=$zone follow undo "Get a deleted directory back" 1
 on pbx-a "diff -r '$guides' $voicemail"
-on pbx-a "$(printed ../reference/undo "A table of PostgreSQL" sh)"
+on pbx-a "$(printed ../reference/undo "Get a PostgreSQL table back" sh)"
 [ "$(sql "$digest")" = "$before" ] || die "the table differs"
 wait_for 30 "pgbench goes on" commits_exceed "$(commits)"
 ! has_ended $load || die "pgbench has ended"

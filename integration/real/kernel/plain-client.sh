@@ -14,7 +14,7 @@ scratch
 
 share_hosts "$here/kernel/plain-client-guest.sh"
 blocks readme "A disk" ../../README
-blocks guide "With plain nbd-client" clients
+blocks guide "Attach with plain nbd-client" clients
 
 # The newer client runs on its own C library and libnl, and on this machine's GnuTLS.
 fetch_kernel unstable nbd-client nbd-client libc6 libnl-3-200 libnl-genl-3-200
