@@ -158,11 +158,11 @@ page_status() {
     steps "Get alerts"
     run pbx-b "test -x /usr/local/sbin/notify"
     power_off pbx-b
-    steps "What do I do?"
+    steps "How do I repair a fault?"
     wait_for 20 "an alert names pbx-b" on pbx-a "grep -q 'degraded.*pbx-b' $alerts"
     power_on pbx-b
     works_on pbx-a
-    steps "What happened earlier?"
+    steps "Which faults happened earlier?"
     typed pbx-a "replctl top"
 }
 
@@ -268,7 +268,7 @@ page_backup() {
     put pbx-b /usr/local/bin "$(command -v restic)"
     follow pbx-a enable
     run pbx-b "systemctl is-enabled replicator-backup@pbx.timer && stat -c %a /etc/replicator/restic.env | grep -x 600"
-    plain_steps "Set it up"
+    plain_steps "Set up backups"
     run pbx-a "mv /etc/asterisk/extensions.conf ."
     steps "Restore one file"
     run pbx-a "cmp {/etc/asterisk,.}/extensions.conf"
@@ -280,7 +280,7 @@ page_restore() {
     note_the_moment
     instead "yesterday 10:15" "$moment"
     drop_the_data
-    steps "On a running cluster"
+    steps "Restore on a running cluster"
     works_on pbx-a
 
     run pbx-a "replctl backup"

@@ -67,7 +67,7 @@ follow images "Back up an image"
 
 printed backup "A script with restic" sh | install /dev/stdin "$T/sbin/pbx-backup"
 for n in "${names[@]}"; do
-    printed backup "Set it up" ini > "$T/$n/etc/replicator/restic.env"
+    printed backup "Set up backups" ini > "$T/$n/etc/replicator/restic.env"
     printed backup "A script with restic" toml >> "$T/$n/etc/replicator/pbx.toml"
     # No new period may begin during the test.
     echo "hour = $(date -d '12 hours' +%-H)" >> "$T/$n/etc/replicator/pbx.toml"
@@ -76,7 +76,7 @@ done
 on pbx-b 'replctl backup --if-due && { replctl backup || code=$?; [ "$code" = 11 ]; }'
 says "backups run on pbx-a"
 on pbx-a ". /etc/replicator/restic.env && restic init"
-follow backup "Set it up"
+follow backup "Set up backups"
 on pbx-a "replctl backup --if-due"
 says "already has a good backup"
 

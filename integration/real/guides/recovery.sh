@@ -8,7 +8,7 @@ has_recording() { on "$1" "cmp $T/recording /srv/pbx/recording"; }
 boot() { power_on "$1" && on "$1" "systemctl start repld@pbx"; }
 # These hosts have no [service], so they also need the steps of clients.md.
 by_hand() { TAG=recovery follow clients "$@"; }
-force() { follow recovery "Two hosts are lost" && by_hand "Around a forced promotion" 2; }
+force() { follow recovery "Two hosts are lost" && by_hand "Mounts during a forced promotion" 2; }
 replace_pbx_a() { follow recovery "Replace a dead disk or host" && until_healthy pbx-b; }
 serve_after_power_cut() { serve pbx-a && on pbx-a "mount $T/pbx-a/disk0 /srv/pbx" && until_healthy pbx-a; }
 
@@ -88,7 +88,7 @@ power_off pbx-a
 power_off pbx-c
 wait_for 30 "pbx-b loses its quorum" holds pbx-b "" 'not s["quorum"]'
 "$T/bin/on" pbx-b "dd if=/dev/zero of=/srv/pbx/waits bs=4k count=1 conv=fsync" 2> /dev/null &
-by_hand "Around a forced promotion" 1
+by_hand "Mounts during a forced promotion" 1
 force
 has_recording pbx-b
 

@@ -273,7 +273,7 @@ load "$T/awseip-crm.xml" < <(reference_block crm awseip && echo 'property stonit
 (cd "$T/pcs" && reference_block pcs awseip | sh -e && pcs -f new.xml property set stonith-enabled=false) > "$T/page.log" 2>&1 &&
     config same "$T/awseip-crm.xml" "$T/pcs/new.xml" || die "the Elastic IP is another one in pcs's words"
 # The cluster test must have every fault that the manual lists.
-faults=$(sed -n '/^## What happens when/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$here/../../docs/reference/pacemaker.md" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
+faults=$(sed -n '/^## Faults and their effects/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$here/../../docs/reference/pacemaker.md" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
     die "docs/reference/pacemaker.md lists no faults"
 for fault in $faults; do
     grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/reference/pacemaker.md names a test $fault that does not exist"
