@@ -45,7 +45,7 @@ protect_site() {
     for n in pbx-a pbx-b pbx-w; do install_product $n; done
     run pbx-w "systemctl enable --now repl-witness"
     expect init-a pbx-a "init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5 --volume data=512MiB --start" \
-        "^pbx-a is set up.*--secret.*replctl protect"
+        "^pbx-a is set up.*--secret.*replctl protect.*Only for a plain disk.*mkfs.ext4"
     await unused-alone pbx-a status "^pbx is not in use.*waits for pbx-b.*replctl init"
     expect init-b pbx-b "$(grep -o 'init .* --secret.*' "$T/screen-init-a.log")" "^pbx-b is set up.*replctl status"
     lacks "secret|mkfs|repl-witness add"
@@ -56,7 +56,7 @@ protect_site() {
     local protect="protect --address $address/24 --gateway 192.0.2.1"
     expect dry-run pbx-a "$protect --dry-run" "directories = .*The steps"
     expect protect-a pbx-a "$protect" \
-        "Moves .*/etc/asterisk.*Stops .*asterisk.service.*act as root.* 2\. .*carrier.* 3\. .*:7789.*ends its calls.*to continue.*Left to do.*on pbx-b"
+        "Moves .*/etc/asterisk.*Stops .*asterisk.service.*act as root.* 2\. .*carrier.* 3\. .*:7789.* 5\. Before you continue, remove.*ends its calls.*to continue.*Left to do.*on pbx-b"
     lacks "directories = |The steps"
     expect protect-b pbx-b protect "^pbx-b can be a standby.*act as root.*to continue.*Left to do.*replctl drill"
     lacks "directories = |The steps"
@@ -93,17 +93,18 @@ run pbx-a "rm /srv/pbx/filler"
 find_roles
 
 run pbx-b "cp /etc/odbcinst.ini . && echo 'Port = 3307' >> /etc/odbcinst.ini"
-fault 3 pbx-a "differ in /etc/odbcinst.ini" "pbx-.: .*(copy|equal)"
+fault 3 pbx-a "differ in /etc/odbcinst.ini" "pbx-.: copy the right version"
+matches "apart from this difference: pbx-a serves" || die "the outlook has no limit: $(< "$screen")"
 run pbx-b "cp odbcinst.ini /etc/"
 find_roles
 
 run pbx-a "replctl service stop"
-fault 4 pbx-b "stopped" "pbx-a: .*start"
+fault 4 pbx-b "stopped" "pbx-a: .*replctl service start"
 run pbx-a "replctl service start"
 find_roles
 
 power_off pbx-b
-fault 5 pbx-a "pbx-b is down" "pbx-b: switch the host on"
+fault 5 pbx-a "pbx-b is down; pbx-a serves" "pbx-b: switch the host on"
 power_on pbx-b
 find_roles
 

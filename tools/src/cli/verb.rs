@@ -475,12 +475,14 @@ pub(super) enum Verb {
     /// Shows the requests, throughput and mean latency of each volume and each journal. It asks all
     /// nodes, so it works on any host. Press Ctrl-C to end it.
     Top(super::top::TopArgs),
-    /// List the times and marks that each node can go back to
+    /// List earlier times; attach --at gets a deleted file back
     ///
     /// Shows each node's recent and hourly points, their room, the gaps that outages have left, and
     /// the newest 100 marks. It changes nothing, and also works while this node's repld is stopped.
     ///
-    /// Its other name is replctl points. To go back to a point, use replctl rewind.
+    /// Its other name is replctl points. To get a deleted file back while calls go on, run replctl
+    /// attach VOLUME DEVICE --at TIME, mount the device, and copy the file. To take whole volumes
+    /// back, use replctl rewind.
     #[command(visible_alias = "points")]
     Undo(repl_volume::undo::list::ListArgs),
     /// Give the present state of all volumes a name

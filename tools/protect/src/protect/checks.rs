@@ -123,11 +123,16 @@ pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<String> {
     warnings.extend(outside.take(LINKS_MAX).map(|(link, to)| {
         format!("{link:?} is a link to {to:?}, which is not replicated. Add that with --directory.")
     }));
-    warnings.extend(job.record.addresses.iter().map(|(address, interface)| {
+    warnings.extend(own_addresses(job));
+    warnings
+}
+
+/// Returns a warning for each virtual address that this host has as its own.
+pub(super) fn own_addresses(job: &Job<'_>) -> Vec<String> {
+    Vec::from_iter(job.record.addresses.iter().map(|(address, interface)| {
         format!(
             "{interface} of this host has {address} now. Remove it from the network settings, or \
              two hosts can have it after a reboot."
         )
-    }));
-    warnings
+    }))
 }

@@ -127,6 +127,9 @@ pub(super) fn survey(
         ..reload::survey(job, Edit::SectionAndSettings)?
     };
     if args.is_brief() {
+        // The short screen has these among its tasks.
+        let listed = checks::own_addresses(job);
+        survey.warnings.retain(|text| !listed.contains(text));
         brief::first(job, &survey, &found, &left_behind, &settings)
             .replace_summary(facts, &mut survey);
     }

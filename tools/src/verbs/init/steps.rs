@@ -58,6 +58,17 @@ fn first_data_node(config: &Config) -> &Node {
 pub(super) const FOR_PACEMAKER: &str = "\nFor Pacemaker, format the volumes as above. Then unmount, \
     detach and demote, and read replctl help pacemaker.\n";
 
+const OR_FORMAT: &str = "Or format and mount the volumes";
+
+/// Adds to the steps, for a terminal, that `mkfs` does not follow `protect`.
+pub(super) fn for_terminal(steps: &str) -> String {
+    steps.replace(
+        OR_FORMAT,
+        "Only for a plain disk, WITHOUT replctl protect (mkfs erases the volume):\n\
+         Format and mount the volumes",
+    )
+}
+
 /// Returns the text for a host that has got its command, and all later steps, from the first host.
 pub(super) fn on_further_host(config: &Config) -> String {
     let mut steps = Steps::new(format!("Wrote {}.", config.file.display()));
@@ -175,7 +186,7 @@ pub(super) fn text(
             )],
         );
         steps.add(
-            &format!("Or format and mount the volumes, on only one host. {heading}"),
+            &format!("{OR_FORMAT}, on only one host. {heading}"),
             commands,
         );
     }

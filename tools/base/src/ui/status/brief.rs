@@ -14,6 +14,11 @@ use super::{
 };
 use crate::ui::explain::hint_for;
 
+/// The terminal's wording of the step for files that differ.
+const DIFFERENT_FILES: &str = "copy the right version of each file to the other host. If a file \
+    should move with the service, run replctl files carry PATH instead; if it is meant to differ, \
+    run replctl files local PATH";
+
 /// Formats the short screen on the host of `me`.
 pub fn brief(
     config: &Config,
@@ -56,6 +61,11 @@ pub fn brief(
 /// The first three lines have the verdict, the most urgent fault, and its first step.
 fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> String {
     let mut causes = verdict.causes.clone();
+    for step in causes.iter_mut().flat_map(|cause| &mut cause.advice) {
+        if step.text.starts_with("make each path equal,") {
+            step.text = DIFFERENT_FILES.into();
+        }
+    }
     if verdict.faults().next().is_none() {
         return headline(resource, verdict, colour) + &paragraphs(&causes, colour);
     }
@@ -70,21 +80,25 @@ fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> Stri
                 .node
                 .as_ref()
                 .is_some_and(|node| verdict.outlook.contains(node));
-    let top = if is_in_summary {
-        headline(resource, verdict, colour) + &title(&first)
+    let (fault, remedy) = (title(&first), steps(&first, colour));
+    let state = paint(&health(verdict.health), 0, colour);
+    let summary = &verdict.summary;
+    let top = if !is_in_summary {
+        let limit = if first.is(Code::OtherSettings) && summary.contains(" survives ") {
+            "apart from this difference: "
+        } else {
+            ""
+        };
+        format!("{resource} is {state}: {fault}\n{remedy}{limit}{summary}\n")
+    } else if verdict.health == Health::Degraded
+        && let Some((effect, cause)) = summary.rsplit_once(": ")
+        && cause.ends_with(" down")
+    {
+        format!("{resource} is {state}: {cause}; {effect}\n{fault}\n{remedy}")
     } else {
-        let state = paint(&health(verdict.health), 0, colour);
-        format!(
-            "{resource} is {state}: {}\n{}",
-            title(&first),
-            verdict.summary
-        )
+        format!("{}{fault}\n{remedy}", headline(resource, verdict, colour))
     };
-    format!(
-        "{top}\n{}{}",
-        steps(&first, colour),
-        paragraphs(&causes, colour)
-    )
+    top + &paragraphs(&causes, colour)
 }
 
 fn is_sound(answer: &Asked<'_>) -> bool {

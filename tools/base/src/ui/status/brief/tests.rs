@@ -83,9 +83,9 @@ fn the_first_line_names_the_first_fault_that_has_a_step() {
     });
     let lines = Vec::from_iter(text.lines());
     assert_eq!(lines[0], "pbx is degraded: it has failed [backup-failed]");
-    assert!(lines[1].starts_with("pbx-a serves"), "{text}");
+    assert!(lines[3].starts_with("pbx-a serves"), "{text}");
     assert_eq!(
-        lines[2..6],
+        [lines[1], lines[2], lines[4], lines[5]],
         [
             "  on pbx-a: repeat it",
             "    replctl backup",
