@@ -14,11 +14,6 @@ use super::{
 };
 use crate::ui::explain::hint_for;
 
-/// The terminal's wording of the step for files that differ.
-const DIFFERENT_FILES: &str = "copy the right version of each file to the other host. If a file \
-    should move with the service, run replctl files carry PATH instead; if it is meant to differ, \
-    run replctl files local PATH";
-
 /// Formats the short screen on the host of `me`.
 pub fn brief(
     config: &Config,
@@ -61,11 +56,6 @@ pub fn brief(
 /// The first three lines have the verdict, the most urgent fault, and its first step.
 fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> String {
     let mut causes = verdict.causes.clone();
-    for step in causes.iter_mut().flat_map(|cause| &mut cause.advice) {
-        if step.text.starts_with("make each path equal,") {
-            step.text = DIFFERENT_FILES.into();
-        }
-    }
     if verdict.faults().next().is_none() {
         return headline(resource, verdict, colour) + &paragraphs(&causes, colour);
     }
