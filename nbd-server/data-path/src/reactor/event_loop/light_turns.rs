@@ -21,8 +21,12 @@ impl<C: Core> Server<C> {
             && self.engine.now < self.due_at
     }
 
-    /// Whether a client has completed a request in this turn, or has closed its connection.
+    /// Whether a client has completed a request in this turn, has closed its connection, or waits
+    /// for memory that the core may have to free.
     pub(super) fn has_news_for_core(&self) -> bool {
-        self.engine.admitted_at == self.engine.now || self.writers.has_ended() || self.has_news
+        self.engine.admitted_at == self.engine.now
+            || self.writers.has_ended()
+            || self.has_news
+            || !self.parked.is_empty()
     }
 }
