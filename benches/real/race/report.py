@@ -65,7 +65,7 @@ FIGURES = [
     Figure("flush.median_ns", MS, "a commit, ms"),
     Figure("flush-direct.median_ns", MS, "a direct `O_DSYNC` write, ms"),
     *copy_figures("copy", "over 1 Gbit/s"),
-    *copy_figures("limit", "on disks at their limit of 125 MiB/s"),
+    *copy_figures("limit", "on disks at their limit (125 MiB/s)"),
     Figure("recordings.call_seconds_per_s", 1, "calls that can be recorded at once", "Calls that those disks can record at once"),
     Figure("silent.max_ns", SECOND, "the pause for a silent standby, which is each side's default time-out, s"),
     Figure("resync.total_ns", SECOND, "a resync of 24 MiB, s"),
@@ -128,13 +128,13 @@ def table(results: Results) -> str:
 
 
 def headlines(results: Results) -> str:
-    """The README's table. The best values of a line, within the tolerance, are bold."""
+    """The README's table. The best value of a line is bold, and so is each that agrees with it."""
     lines = []
     for figure in (figure for figure in FIGURES if figure.headline):
-        medians = [median(results[side, figure.key]) for side in RIVALS]
-        best = max(medians) if figure.key.endswith("_per_s") else min(medians)
-        texts = [cell(figure, [value]) for value in medians]
-        lines.append([figure.headline, *(f"**{text}**" if agree([value], [best]) else text for text, value in zip(texts, medians, strict=True))])
+        sides = [results[side, figure.key] for side in RIVALS]
+        best = sorted(sides, key=median, reverse=figure.key.endswith("_per_s"))[0]
+        texts = [(cell(figure, [median(rounds)]), agree(rounds, best)) for rounds in sides]
+        lines.append([figure.headline, *(f"**{text}**" if is_best else text for text, is_best in texts)])
     return markdown(["", *(SIDES[side] for side in RIVALS)], ["---"] + ["--:"] * len(RIVALS), lines)
 
 
