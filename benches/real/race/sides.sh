@@ -106,7 +106,7 @@ repld_prepare() {
     for host in a b c; do make_ext4 /dev/disk-$host /hosts/$host; done
 }
 
-# The side "raw" has what DRBD has. Its journal, store and data_dir are partitions of the one disk.
+# The side "raw" has neither TLS nor undo. Its journal, store and data_dir are partitions of the one disk.
 raw_storage() {
     printf '[tls]\ninsecure = true\n[journal]\nsize = "%sMiB"\ndevice = "/dev/disk-%%n1"\n' "$journal_mib"
     printf '[[volume]]\nname = "data"\nsize = "%sMiB"\nstore = "/dev/disk-%%n2"\n' $volume_mib
