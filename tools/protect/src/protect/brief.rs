@@ -70,7 +70,7 @@ pub(super) fn first(
             .lines()
             .map(|line| ("other servers", line.to_owned())),
     );
-    for (address, interface) in &job.record.addresses {
+    for (address, interface) in super::checks::held_addresses(job) {
         let text = format!(
             "Before you continue, remove {address} from this host's saved network settings, or \
              two hosts can have it after a reboot. It can stay on {interface} for now."

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::size;
-use nbd_server::internal::config::full_unit_name;
+use nbd_server::internal::config::{VirtualAddress, full_unit_name};
 use repl_base::Failure;
 use repl_base::system::tree::TreeStats;
 use repl_base::system::{anchor, mounts, programs};
@@ -127,9 +127,18 @@ pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<String> {
     warnings
 }
 
-/// Returns a warning for each virtual address that this host has as its own.
+/// Returns each virtual address that this host still has as its own, with its interface. The record
+/// of a protected service keeps them only for a revert.
+pub(super) fn held_addresses<'a>(
+    job: &'a Job<'_>,
+) -> impl Iterator<Item = &'a (VirtualAddress, String)> {
+    let all = job.record.addresses.iter();
+    all.filter(|_| !job.record.was_supervised)
+}
+
+/// Returns a warning for each of the [`held_addresses`].
 pub(super) fn own_addresses(job: &Job<'_>) -> Vec<String> {
-    Vec::from_iter(job.record.addresses.iter().map(|(address, interface)| {
+    Vec::from_iter(held_addresses(job).map(|(address, interface)| {
         format!(
             "{interface} of this host has {address} now. Remove it from the network settings, or \
              two hosts can have it after a reboot."
