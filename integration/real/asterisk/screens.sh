@@ -79,7 +79,7 @@ expect check-alerts pbx-a check "^pbx-a passes"
 lacks no-alerts
 run pbx-a "mkdir /opt/more && sed -i '/^directories = \[/a \"/opt/more\",' $file"
 expect adjust-directory pbx-a "adjust --all" "/opt/more.*ends its calls.*to continue"
-lacks "directories = |The steps|Moves"
+lacks "directories = |The steps|Moves|network settings"
 find_roles
 
 cut_cable pbx-b replication
@@ -104,7 +104,8 @@ run pbx-a "replctl service start"
 find_roles
 
 power_off pbx-b
-fault 5 pbx-a "pbx-b is down; pbx-a serves" "pbx-b: switch the host on"
+fault 5 pbx-a "pbx-b is down" "pbx-b: switch the host on"
+matches "pbx-a serves; no other node can take over" 6 || die "the effect is missing: $(< "$screen")"
 power_on pbx-b
 find_roles
 

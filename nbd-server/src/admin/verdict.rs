@@ -200,6 +200,10 @@ pub struct Judgement {
     #[doc(hidden)]
     #[serde(skip)]
     pub unused: Option<Unused>,
+    /// Whether another node would take over from the Primary.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub has_successor: bool,
     /// Whether the differences include those from the active host.
     #[serde(skip)]
     has_model: bool,
@@ -267,6 +271,7 @@ impl Judgement {
             differences: cluster.differences.clone(),
             is_locked_out: cluster.is_locked_out(),
             unused: Unused::of(&cluster),
+            has_successor: redundancy.is_some_and(Redundancy::has_successor),
             has_model: service
                 .primary()
                 .and_then(|name| cluster.report(name))

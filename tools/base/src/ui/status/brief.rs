@@ -53,7 +53,8 @@ pub fn brief(
     )
 }
 
-/// The first three lines have the verdict, the most urgent fault, and its first step.
+/// The first three lines have the verdict, the most urgent fault, and its first step. The summary
+/// comes first only if it describes an outage or a split.
 fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> String {
     let mut causes = verdict.causes.clone();
     if verdict.faults().next().is_none() {
@@ -63,30 +64,18 @@ fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> Stri
     let repair = verdict.faults().position(|cause| !cause.advice.is_empty());
     let repair = repair.filter(|at| causes[*at].advice[0].loses.is_none());
     let first = causes.remove(repair.unwrap_or(0));
-    let is_in_summary = verdict.health == Health::Down
-        || verdict.is_split()
-        || first.is(Code::NodeDown)
-            && first
-                .node
-                .as_ref()
-                .is_some_and(|node| verdict.outlook.contains(node));
-    let (fault, remedy) = (title(&first), steps(&first, colour));
-    let state = paint(&health(verdict.health), 0, colour);
-    let summary = &verdict.summary;
-    let top = if !is_in_summary {
-        let limit = if first.is(Code::OtherSettings) && summary.contains(" survives ") {
+    let fault = format!("{}\n{}", title(&first), steps(&first, colour));
+    let top = if verdict.health == Health::Down || verdict.is_split() {
+        headline(resource, verdict, colour) + &fault
+    } else {
+        let state = paint(&health(verdict.health), 0, colour);
+        // The summary counts on a standby whose difference does not prevent a start.
+        let limit = if first.is(Code::OtherSettings) && verdict.has_successor {
             "apart from this difference: "
         } else {
             ""
         };
-        format!("{resource} is {state}: {fault}\n{remedy}{limit}{summary}\n")
-    } else if verdict.health == Health::Degraded
-        && let Some((effect, cause)) = summary.rsplit_once(": ")
-        && cause.ends_with(" down")
-    {
-        format!("{resource} is {state}: {cause}; {effect}\n{fault}\n{remedy}")
-    } else {
-        format!("{}{fault}\n{remedy}", headline(resource, verdict, colour))
+        format!("{resource} is {state}: {fault}{limit}{}\n", verdict.summary)
     };
     top + &paragraphs(&causes, colour)
 }
