@@ -13,6 +13,7 @@
 # That build has feature level 1, so the resource has no write leases and no restart in place until
 # `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
 # RELEASED=31148070 is 0.3.0, at level 6. RELEASED=1ebca25f is 0.4.0, at level 7.
+# RELEASED=d1305a0f is 0.5.0, at level 8, so it needs no upgrade and is never excluded.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 need nbdcopy
@@ -27,6 +28,7 @@ level_now=8 old_level=1
 [ "$commit" != 86447a2d ] || old_level=3
 [ "$commit" != 31148070 ] || old_level=6
 [ "$commit" != 1ebca25f ] || old_level=7
+[ "$commit" != d1305a0f ] || old_level=8
 
 # by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {
@@ -212,7 +214,7 @@ wait_for 30 "pbx-a has undo points again" saves pbx-a
 say "a new node has taken over from it"
 
 list_steps pbx-b
-take_step "feature level"
+((old_level == level_now)) || take_step "feature level"
 has_no_steps pbx-b
 take_lease | grep -q '"export":"db@' || die "no write lease after the upgrade"
 ask '{"verb":"restart","reservation_ms":120000,"force":true}' | grep -q '"done"' || die "no restart after the upgrade"
