@@ -104,8 +104,7 @@ run pbx-a "replctl service start"
 find_roles
 
 power_off pbx-b
-fault 5 pbx-a "pbx-b is down" "pbx-b: switch the host on"
-matches "pbx-a serves; no other node can take over" 6 || die "the effect is missing: $(< "$screen")"
+fault 5 pbx-a "pbx-a serves; .*pbx-b is down" "pbx-b: switch the host on"
 power_on pbx-b
 find_roles
 

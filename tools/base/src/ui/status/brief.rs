@@ -54,7 +54,7 @@ pub fn brief(
 }
 
 /// The first three lines have the verdict, the most urgent fault, and its first step. The summary
-/// comes first only if it describes an outage or a split.
+/// comes first if it states the fault itself: an outage, a split or a lost node.
 fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> String {
     let mut causes = verdict.causes.clone();
     if verdict.faults().next().is_none() {
@@ -65,7 +65,7 @@ fn verdict_and_causes(resource: &str, verdict: &Judgement, colour: bool) -> Stri
     let repair = repair.filter(|at| causes[*at].advice[0].loses.is_none());
     let first = causes.remove(repair.unwrap_or(0));
     let fault = format!("{}\n{}", title(&first), steps(&first, colour));
-    let top = if verdict.health == Health::Down || verdict.is_split() {
+    let top = if verdict.health == Health::Down || verdict.is_split() || first.is(Code::NodeDown) {
         headline(resource, verdict, colour) + &fault
     } else {
         let state = paint(&health(verdict.health), 0, colour);
