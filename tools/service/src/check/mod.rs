@@ -275,7 +275,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     findings.extend(services::check(config, running));
     findings.extend(services::check_backup(config, node));
     if is_data_node(node) {
-        findings.extend(platform::check(config.service.is_some()));
+        findings.extend(platform::check(node, config.service.is_some()));
     }
     if let Some(declared) = config.service.as_ref().filter(|_| is_data_node(node)) {
         findings.extend(services::check_declared(declared));

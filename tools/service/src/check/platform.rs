@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use nbd_server::config::Node;
 use repl_base::ui::explain::Code;
 use repl_volume::attach;
 
@@ -13,15 +14,26 @@ const LINUX_MIN: (u32, u32) = (6, 1);
 const RHEL_9_MIN: [u32; 4] = [5, 14, 0, 362];
 
 /// `has_service` tells whether this host can get the service of `[service]`.
-pub(super) fn check(has_service: bool) -> Vec<Line> {
+pub(super) fn check(node: &Node, has_service: bool) -> Vec<Line> {
     let mut findings = of_kernel("/".as_ref());
-    findings.extend(has_service.then(attach::why_fuse).flatten().map(|why| {
-        let text = format!(
-            "the service would use nbdfuse, so a restart of repld would end its calls: {why}"
-        );
-        warning("client", Code::RiskyHost, text)
-    }));
+    if has_service {
+        findings.extend(fuse_risk(node).map(|text| warning("client", Code::RiskyHost, text)));
+    }
     findings
+}
+
+/// A running service keeps its device after the kernel's client is installed.
+fn fuse_risk(node: &Node) -> Option<String> {
+    let effect = "so a restart of repld would end its calls";
+    match attach::why_fuse() {
+        Some(why) => Some(format!("the service would use nbdfuse, {effect}: {why}")),
+        None => attach::uses_fuse(node).then(|| {
+            format!(
+                "the service still uses nbdfuse, {effect}: it gets the kernel's client at its \
+                 next start here, as in replctl drill"
+            )
+        }),
+    }
 }
 
 fn of_kernel(root: &Path) -> Vec<Line> {

@@ -50,6 +50,14 @@ pub fn why_fuse() -> Option<String> {
     programs::require(Method::Fuse, first).ok().map(|()| why)
 }
 
+/// Whether a volume of the node is attached for writing through nbdfuse.
+pub fn uses_fuse(node: &Node) -> bool {
+    let socket = as_it_runs(node).nbd_socket();
+    records(&socket).any(|(state, _)| {
+        state.method() == Method::Fuse && works(state.device()) && !is_read_only(state.device())
+    })
+}
+
 /// A program can keep a detached device open, and that device cannot be attached again.
 fn is_free(device: &Path) -> bool {
     !State::of(device).is_attached()

@@ -64,7 +64,7 @@ use lease::Terms;
 use lock::Lock;
 use state::State;
 
-pub use choice::{device_for, fail, lease_number, reconnects, why_fuse, works};
+pub use choice::{device_for, fail, lease_number, reconnects, uses_fuse, why_fuse, works};
 pub use detach::{DetachArgs, detach};
 pub use devices::{
     Attached, attached, devices, fail_waiting, holder_obstacles, in_use, replace_holders,
