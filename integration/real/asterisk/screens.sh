@@ -56,7 +56,7 @@ protect_site() {
     local protect="protect --address $address/24 --gateway 192.0.2.1"
     expect dry-run pbx-a "$protect --dry-run" "directories = .*The steps"
     expect protect-a pbx-a "$protect" \
-        "Moves .*/etc/asterisk.*Stops .*asterisk.service.*act as root.* 2\. .*carrier.* 3\. .*:7789.* 5\. Before you continue, remove.*ends its calls.*to continue.*Left to do.*on pbx-b"
+        "Moves .*/etc/asterisk.*Stops .*asterisk.service.*act as root.* 1\. Before you continue, remove.* 3\. .*carrier.* 4\. .*:7789.*ends its calls.*to continue.*Left to do.*on pbx-b"
     lacks "directories = |The steps"
     expect protect-b pbx-b protect "^pbx-b can be a standby.*act as root.*to continue.*Left to do.*replctl drill"
     lacks "directories = |The steps"
@@ -72,6 +72,12 @@ fits 12
 expect verbose pbx-a "status --verbose" "^pbx on pbx-a: Primary, ok.*epoch.*PEER"
 expect help pbx-a --help "A plain disk.*Under Pacemaker.*A protected phone system"
 expect check pbx-a check "^pbx-a passes.* warnings: WARN.*\[no-alerts]"
+# The file stands in for a module that was installed after the service's start.
+if matches "would use nbdfuse"; then
+    run pbx-a "touch /dev/nbd0"
+    expect check-module pbx-a check "still uses nbdfuse"
+    run pbx-a "rm /dev/nbd0"
+fi
 
 run pbx-a "printf '[notify]\ncommand = \"/usr/bin/logger\"\n' >> $file"
 expect adjust pbx-a "adjust --all" "pbx-b: changed: .notify"
@@ -93,7 +99,7 @@ run pbx-a "rm /srv/pbx/filler"
 find_roles
 
 run pbx-b "cp /etc/odbcinst.ini . && echo 'Port = 3307' >> /etc/odbcinst.ini"
-fault 3 pbx-a "differ in /etc/odbcinst.ini" "pbx-.: copy the right version"
+fault 3 pbx-a "differ in /etc/odbcinst.ini" "pbx-.: find out which host has the right version"
 matches "apart from this difference: pbx-a serves" || die "the outlook has no limit: $(< "$screen")"
 run pbx-b "cp odbcinst.ini /etc/"
 find_roles

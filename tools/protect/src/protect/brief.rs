@@ -50,6 +50,13 @@ pub(super) fn first(
     screen.adds(job, survey);
     screen.row("Watches", gateways::text(service).trim());
     screen.text += settings;
+    for (address, interface) in super::checks::held_addresses(job) {
+        let text = format!(
+            "Before you continue, remove {address} from this host's saved network settings, or \
+             two hosts can have it after a reboot. It can stay on {interface} for now."
+        );
+        screen.tasks.push(("network settings", text));
+    }
     let addresses = list(service.addresses.iter().map(|address| address.ip));
     if !job.record.was_supervised && !addresses.is_empty() {
         // Behind a provider, the phones use the address that it routes.
@@ -70,13 +77,6 @@ pub(super) fn first(
             .lines()
             .map(|line| ("other servers", line.to_owned())),
     );
-    for (address, interface) in super::checks::held_addresses(job) {
-        let text = format!(
-            "Before you continue, remove {address} from this host's saved network settings, or \
-             two hosts can have it after a reboot. It can stay on {interface} for now."
-        );
-        screen.tasks.push(("network settings", text));
-    }
     screen
 }
 

@@ -285,7 +285,8 @@ fn next_steps(facts: &Facts, unprotected: &[&Peer]) -> String {
     };
     let mut steps = Vec::from_iter(unprotected.iter().map(join));
     steps.push((
-        "When all hosts are set up, prove that each can take over".to_owned(),
+        "When all hosts are set up, prove that each can take over. The phones pause at each move"
+            .to_owned(),
         "drill",
     ));
     let Some(tasks) = &facts.survey.tasks else {
