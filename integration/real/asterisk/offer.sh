@@ -41,6 +41,8 @@ bind = 0.0.0.0:5061
 method = tlsv1_2
 cert_file = /run/cert.pem
 priv_key_file = /run/key.pem
+; Without a list, PJSIP logs a false error at the first handshake after each start.
+ca_list_file = /run/cert.pem
 
 [carrier]
 type = endpoint
