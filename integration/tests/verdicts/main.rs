@@ -49,7 +49,7 @@ use site::Site;
 /// The seeds of a default run. They cover each layout with and without `auto-failover`,
 /// maintenance, undo, `[service]`, a lost path or network, outages beside a second fault, and
 /// nodes that do not count.
-const SAMPLE: &str = "50001,40009,30000,30005,30018,30029,30035,20013,20577,256,25,122,139,52,53,6,7,1003,10003,10004,5001,5020";
+const SAMPLE: &str = "50001,40009,30000,30005,30018,30029,30035,20013,20577,256,25,122,139,52,53,5,6,7,1003,10003,10004,5001,5020";
 /// States mostly wait, so many more of them than processors can run at a time.
 const JOBS: usize = 5;
 /// The first argument of the process that runs one state in namespaces of its own.

@@ -180,20 +180,18 @@ impl Probe {
             if let Some(file) = &probe.file {
                 return write_and_compare(file, probe.round);
             }
-            let created =
-                create(dir).and_then(|file| write_and_compare(&file, probe.round).map(|()| file));
-            match created {
-                Ok(file) => probe.file = Some(file),
-                Err(error)
-                    if matches!(
-                        error.raw_os_error(),
-                        Some(libc::EROFS | libc::EIO | libc::EUCLEAN) | None
-                    ) =>
-                {
+            // A directory that is full or takes no new files says nothing about the node's own.
+            let file = match create(dir) {
+                Ok(file) => file,
+                Err(error) if is_one_of(&error, &[libc::EROFS, libc::EIO, libc::EUCLEAN]) => {
                     return Err(error);
                 }
-                // A directory that is full or takes no new files says nothing about the node's own.
-                Err(_) => {}
+                Err(_) => return Ok(()),
+            };
+            match write_and_compare(&file, probe.round) {
+                Ok(()) => probe.file = Some(file),
+                Err(error) if is_one_of(&error, &[libc::ENOSPC, libc::EDQUOT]) => {}
+                Err(error) => return Err(error),
             }
             Ok(())
         })
@@ -216,6 +214,12 @@ impl Probe {
             file.read_exact_at(&mut buffer[start..start + BLOCK_BYTES], 0)
         })
     }
+}
+
+fn is_one_of(error: &io::Error, codes: &[i32]) -> bool {
+    error
+        .raw_os_error()
+        .is_some_and(|code| codes.contains(&code))
 }
 
 fn create(dir: &Path) -> io::Result<File> {
