@@ -7,6 +7,7 @@ is_whole() {
     sleep 5
     [ "$(cluster 'concat(count(//resource[@id="repl" and @role="Unpromoted"]), " ", //resource[@id="pbx" and @role="Started"]/node/@name)')" = "2 pbx-a" ]
 }
+has_controller() { sleep 5 && on "$1" "crm_node --name" > /dev/null 2>&1; }
 is_mounted() { sleep 2 && mountpoint -q /srv/pbx; }
 # actions: prints the start, stop, promote and demote operations that Pacemaker has run last
 actions() { cibadmin --query --scope status | grep -oE 'id="[^"]*_last_0" operation_key="[^"]*"|last-rc-change="[0-9]*"' | paste -sd' ' | grep -oE 'operation_key="[^"]*" last-rc-change="[0-9]*"' | sort; }
@@ -35,7 +36,11 @@ for n in "${hosts[@]}"; do
     run "$n" "systemctl enable --now replicator-reset@pbx"
 done
 for n in "${hosts[@]}"; do run "$n" "rm -f /etc/systemd/system/{corosync,pacemaker}.service && systemctl daemon-reload && systemctl start corosync"; done
-for n in "${hosts[@]}"; do run "$n" "systemctl start pacemaker"; done
+# Three starts at once overload the guest's one processor, and pacemakerd then restarts its slow children.
+for n in "${hosts[@]}"; do
+    run "$n" "systemctl start pacemaker"
+    within 30 has_controller "$n"
+done
 within 60 is_mounted
 say "Pacemaker has mounted the volume"
 within 30 is_whole
