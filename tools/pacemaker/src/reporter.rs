@@ -21,7 +21,7 @@ use repl_base::system::programs::{output, poll};
 use repl_base::system::tree::cannot;
 
 use crate::cibadmin::{Cib, temporary, xml_of};
-use crate::view::{ELECTS, Scene, Shutdown};
+use crate::view::{Scene, Shutdown};
 use crate::votes::Votes;
 use crate::xml::Element;
 use crate::{cib, host};
@@ -30,6 +30,8 @@ use crate::{cib, host};
 const TRANSITIONS_MAX: usize = 4;
 /// The pause between two looks during an election, which follows the stop of a host.
 const ELECTION_PAUSE: Duration = Duration::from_millis(500);
+/// The reason for a missing view if the election lasts.
+const ELECTS: &str = "Pacemaker has not elected its controller yet";
 /// How long a verb waits for the unit before it asks Pacemaker's tools itself. The unit is quicker
 /// on an idle cluster. But it has a low priority, and it first completes a look that has begun.
 const UNIT_WAIT: Duration = Duration::from_secs(2);
@@ -53,14 +55,13 @@ fn depends_on_time(cib: &Element) -> bool {
 impl Reporter {
     fn look(&mut self, config: &Config, me: &str) -> Result<View, String> {
         let deadline = Instant::now() + TIME_LIMIT;
-        let is_final =
-            |seen: &Result<_, Failure>| !seen.as_ref().is_err_and(|why| why.line() == ELECTS);
         poll(
             TIME_LIMIT / 2,
             ELECTION_PAUSE,
             || self.look_until(config, me, deadline),
-            is_final,
+            |seen| !matches!(seen, Ok(None)),
         )
+        .and_then(|view| view.ok_or_else(|| Failure::Failed(ELECTS.to_owned())))
         .map_err(|failure| match left(deadline).as_secs() {
             0 => LATE.to_owned(),
             _ if Cib::LIVE.is_stopped(left(deadline)) => STOPPED.to_owned(),
@@ -68,12 +69,13 @@ impl Reporter {
         })
     }
 
+    /// Returns `None` during an election.
     fn look_until(
         &mut self,
         config: &Config,
         me: &str,
         deadline: Instant,
-    ) -> Result<View, Failure> {
+    ) -> Result<Option<View>, Failure> {
         let hosts = Vec::from_iter(config.nodes.iter().map(|node| node.name.clone()));
         let input = (
             Cib::LIVE.with_status(left(deadline))?,
@@ -84,7 +86,7 @@ impl Reporter {
             && *before == input
             && !depends_on_time(&input.0)
         {
-            return Ok(view.clone());
+            return Ok(Some(view.clone()));
         }
         let (cib, file) = (cib::resolved(&input.0), temporary(&input.0.to_string())?);
         let graph =
@@ -100,11 +102,9 @@ impl Reporter {
         let view = scene.view(&|shutdown, is_enough| {
             simulate(file.path(), shutdown, is_enough, deadline).map_err(|failure| failure.line())
         });
-        Ok(self
-            .0
-            .insert((input, view.map_err(Failure::Failed)?))
-            .1
-            .clone())
+        let view = view.map_err(Failure::Failed)?;
+        self.0 = view.clone().map(|view| (input, view));
+        Ok(view)
     }
 }
 
@@ -194,7 +194,7 @@ pub fn ask_all(config: &Config, me: &Node) -> Vec<Reply> {
     }
     let began = Instant::now();
     let view = fact::ask(&as_it_runs(me).run_dir, UNIT_WAIT)
-        .filter(|view| !view.as_ref().is_err_and(|why| why == LATE))
+        .filter(Result::is_ok)
         .unwrap_or_else(|| Reporter::default().look(config, &me.name));
     // The ages of facts are rounded down to seconds.
     let age_max = began.elapsed().saturating_sub(Duration::from_secs(1));

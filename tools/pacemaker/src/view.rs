@@ -14,8 +14,6 @@ use crate::graph::Graph;
 use crate::votes::Votes;
 use crate::xml::Element;
 
-pub(crate) const ELECTS: &str = "Pacemaker has not elected its controller yet";
-
 /// The shutdown of a node, by its name in Pacemaker.
 #[derive(Clone, Copy)]
 pub(crate) struct Shutdown<'a> {
@@ -97,10 +95,13 @@ impl Scene<'_> {
         ids.iter().copied().filter(runs).collect()
     }
 
-    pub(crate) fn view(&self, simulate: Simulate<'_>) -> Result<View, String> {
+    /// Returns `None` while Pacemaker elects its controller.
+    pub(crate) fn view(&self, simulate: Simulate<'_>) -> Result<Option<View>, String> {
         let (cib, mut all) = (self.graph.cib, self.status.all());
         let controller = all.find(|e| e.tag == "current_dc" && e.get("present") == "true");
-        let controller = controller.ok_or(ELECTS)?;
+        let Some(controller) = controller else {
+            return Ok(None);
+        };
         let mut ids = Vec::from_iter(self.graph.service().into_iter().map(Element::id));
         if ids.is_empty() {
             ids.push(self.graph.volume.id());
@@ -157,6 +158,6 @@ impl Scene<'_> {
             };
             view.stops.insert(host, after);
         }
-        Ok(view)
+        Ok(Some(view))
     }
 }

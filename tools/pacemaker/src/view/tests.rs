@@ -43,7 +43,7 @@ fn view(now: &Element, moved: &str, votes: u32) -> View {
             },
         )
     });
-    view.unwrap()
+    view.unwrap().unwrap()
 }
 
 #[test]
