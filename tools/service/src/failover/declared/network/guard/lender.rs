@@ -37,6 +37,8 @@ pub(super) struct Lender {
     timer: TimerFd,
     /// The deadline of the order that has set the timer.
     deadline: Mutex<Option<Moment>>,
+    /// The running loans, the newest last. `None` after [`Self::stop`].
+    loans: Mutex<Option<Vec<Loan>>>,
     /// A process id, or 0 until it is known.
     sender: AtomicI32,
     repld: AtomicI32,
@@ -47,6 +49,7 @@ impl Lender {
         let lender = Arc::new(Self {
             timer: TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?,
             deadline: Mutex::default(),
+            loans: Mutex::new(Some(Vec::new())),
             sender: AtomicI32::default(),
             repld: AtomicI32::default(),
         });
@@ -71,22 +74,45 @@ impl Lender {
         }
     }
 
+    /// Ends all loans, and begins no further ones. They would outlast the guard's process.
+    pub(super) fn stop(&self) {
+        *lock(&self.loans) = None;
+    }
+
     fn run(&self) {
         let kernel = soft_interrupt_threads();
         priority::raise_thread();
-        let raise_kernel = || Vec::from_iter(kernel.iter().copied().filter_map(Loan::begin));
-        // An earlier guard may have ended during its loans.
-        drop(raise_kernel());
+        // An earlier guard may have been killed during its loans.
+        self.lend(&kernel, |_| ());
         while self.timer.wait().is_ok() {
-            let _loans = raise_kernel();
-            for _ in (0..ROUNDS_MAX).take_while(|_| matches!(self.timer.get(), Ok(None))) {
-                let processes = [&self.sender, &self.repld].map(|pid| pid.load(Relaxed));
-                let threads = processes.into_iter().flat_map(runnable_threads);
-                for _loan in threads.filter_map(Loan::begin) {
-                    std::thread::sleep(LOAN_TIME);
-                }
-                std::thread::sleep(ROUND_PAUSE);
+            self.lend(&kernel, |_| self.lend_until_renewal());
+        }
+    }
+
+    fn lend_until_renewal(&self) {
+        for _ in (0..ROUNDS_MAX).take_while(|_| matches!(self.timer.get(), Ok(None))) {
+            let processes = [&self.sender, &self.repld].map(|pid| pid.load(Relaxed));
+            for thread in processes.into_iter().flat_map(runnable_threads) {
+                self.lend(&[thread], |is_lent| {
+                    if is_lent {
+                        std::thread::sleep(LOAN_TIME);
+                    }
+                });
             }
+            std::thread::sleep(ROUND_PAUSE);
+        }
+    }
+
+    /// Raises the ordinary ones of `threads` while `wait` runs, and tells it whether there are any.
+    fn lend(&self, threads: &[Pid], wait: impl FnOnce(bool)) {
+        let new = lock(&self.loans).as_mut().map_or(0..0, |loans| {
+            let start = loans.len();
+            loans.extend(threads.iter().copied().filter_map(Loan::begin));
+            start..loans.len()
+        });
+        wait(!new.is_empty());
+        if let Some(loans) = lock(&self.loans).as_mut() {
+            loans.drain(new);
         }
     }
 }
@@ -131,6 +157,26 @@ mod tests {
         }
     }
 
+    fn may_raise() -> bool {
+        let trial = Command::new("chrt").args(["20", "true"]).output();
+        trial.is_ok_and(|trial| trial.status.success())
+    }
+
+    #[test]
+    fn a_stop_ends_the_loans_for_good() {
+        if !may_raise() {
+            return repl_testing::report_skip("needs real-time priority");
+        }
+        priority::enable();
+        let (lender, own) = (Lender::start().unwrap(), [nix::unistd::gettid()]);
+        lender.lend(&own, |_| {
+            spin_until(19);
+            lender.stop();
+            spin_until(0);
+        });
+        lender.lend(&own, |is_lent| assert!(!is_lent));
+    }
+
     #[test]
     fn only_a_new_deadline_sets_the_timer() {
         let lender = Lender::start().unwrap();
@@ -144,8 +190,7 @@ mod tests {
 
     #[test]
     fn a_late_order_lends_priority_to_either_program_and_takes_it_back() {
-        let trial = Command::new("chrt").args(["20", "true"]).output();
-        if !trial.is_ok_and(|trial| trial.status.success()) {
+        if !may_raise() {
             return repl_testing::report_skip("needs real-time priority");
         }
         priority::enable();

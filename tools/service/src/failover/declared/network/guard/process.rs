@@ -57,9 +57,15 @@ fn serve(admin_socket: &Path) -> io::Result<()> {
     priority::protect_memory();
     priority::enable();
     priority::raise_thread();
-    let run_dir = admin_socket.parent().unwrap_or(admin_socket);
     let lender = Lender::start()?;
-    let mut inbox = Inbox::open(admin_socket, Arc::clone(&lender))?;
+    let result = follow_orders(admin_socket, &lender);
+    lender.stop();
+    result
+}
+
+fn follow_orders(admin_socket: &Path, lender: &Arc<Lender>) -> io::Result<()> {
+    let run_dir = admin_socket.parent().unwrap_or(admin_socket);
+    let mut inbox = Inbox::open(admin_socket, Arc::clone(lender))?;
     let mut duty: Option<Duty> = None;
     let (mut is_demoted, mut overdue) = (false, Duration::ZERO);
     loop {
