@@ -103,7 +103,8 @@ impl Lender {
         }
     }
 
-    /// Raises the ordinary ones of `threads` while `wait` runs, and tells it whether there are any.
+    /// Raises each thread with ordinary priority while `wait` runs. The argument of `wait` is true
+    /// if a thread was raised. Calls may nest, but only one thread may hold loans.
     fn lend(&self, threads: &[Pid], wait: impl FnOnce(bool)) {
         let new = lock(&self.loans).as_mut().map_or(0..0, |loans| {
             let start = loans.len();
