@@ -121,3 +121,18 @@ fn an_obstacle_is_named_only_if_it_bars_the_service() {
         );
     }
 }
+
+#[test]
+fn an_election_gives_no_view_and_no_error() {
+    let cib = example().configuration();
+    let status = "<result><summary><current_dc present='false'/></summary></result>";
+    let scene = Scene {
+        config: &repl_testing::Site::new("abw").config,
+        me: "pbx-b",
+        graph: &Graph::of(&cib, &|_| true).unwrap(),
+        status: &Element::parse(status).unwrap(),
+        votes: &Votes::parse("Expected votes: 3\nTotal votes: 3\nQuorum: 2\n1 1\n2 1").unwrap(),
+    };
+    let view = scene.view(&|_, _| Err("a simulation needs a controller".to_owned()));
+    assert_eq!(view, Ok(None));
+}
