@@ -54,7 +54,8 @@ follow() {
 follow host cargo demo
 follow host integration/test.sh
 ! grep -q '^skipped:' "$T/command.log" || die "root's run has skipped a test"
-! grep -E 'Compiling (replicator|tokio|nbd-server) ' "$T/home/clone/target/test-logs/build.log" || die "the tests do not reuse the demo's build"
+# Cargo also names nbd-server when it only adds repl-witness. repl-base shows a rebuild of that library.
+! grep -E 'Compiling (replicator|tokio|repl-base) ' "$T/home/clone/target/test-logs/build.log" || die "the tests do not reuse the demo's build"
 
 chown -R nobody: "$T/home"
 follow container cargo demo
