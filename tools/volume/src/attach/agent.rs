@@ -62,3 +62,51 @@ pub fn detach_all(node: Option<&Node>) -> Result<(), Failure> {
     }
     result
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use nbd_server::attached::ROOT;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// Runs the `ExecStopPost=` line of `repld`'s unit on the records in `dir`, and returns the
+    /// programs that it starts.
+    fn programs_after(service_result: &str, dir: &TempDir) -> Vec<String> {
+        let unit = include_str!("../../../systemd/repld@.service").replace("\\\n", " ");
+        let line = unit
+            .lines()
+            .find_map(|line| line.strip_prefix("ExecStopPost=+-"))
+            .unwrap()
+            .replace("$$", "$")
+            .replace(ROOT, ".")
+            .replace("/usr/sbin/replctl", "echo replctl")
+            .replace("sleep", "echo sleep");
+        let output = Command::new("sh")
+            .args(["-c", &line])
+            .current_dir(dir)
+            .env("SERVICE_RESULT", service_result)
+            .output();
+        let text = String::from_utf8(output.unwrap().stdout).unwrap();
+        let programs = text.lines().filter_map(|line| line.split(' ').next());
+        programs.map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn only_an_error_exit_or_a_device_of_the_agent_delays_the_next_repld() {
+        let dir = tempfile::tempdir().unwrap();
+        State::in_dir(&dir, "nbd0").set(Mark::Held).unwrap();
+        for result in ["signal", "core-dump", "success"] {
+            assert!(programs_after(result, &dir).is_empty(), "{result}");
+        }
+        assert_eq!(programs_after("exit-code", &dir), ["sleep"]);
+
+        for device in ["nbd1", "nbd2"] {
+            State::in_dir(&dir, device).set(Mark::Agent).unwrap();
+        }
+        assert_eq!(programs_after("signal", &dir), ["replctl"]);
+        assert_eq!(programs_after("exit-code", &dir), ["replctl", "sleep"]);
+    }
+}
