@@ -209,7 +209,7 @@ pub(super) fn detach(device: &Path, force: bool) -> Result<Detached, Failure> {
     if !is_attached(device) {
         return Ok(Detached::Completely);
     }
-    if force && probe::test_reads(device, bytes(device)) == Answer::Errors {
+    if force && probe::test_disconnected(device, bytes(device)) == Answer::Errors {
         return Ok(Detached::StillInUse);
     }
     let user = user(device)

@@ -19,6 +19,9 @@ use reader::DEVICE_FAILED;
 /// How long a device may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long the readers may take to start on a busy host.
+const START_TIME: Duration = Duration::from_secs(4);
+
 /// The number of offsets that one probe reads.
 const OFFSETS: u64 = 3;
 
@@ -35,20 +38,31 @@ pub(super) enum Answer {
 
 /// Probes a device of `bytes` bytes, or the backing file of a loop device.
 pub(super) fn test_reads(path: &Path, bytes: u64) -> Answer {
+    answer_of(start_reads(path, bytes), TIMEOUT)
+}
+
+/// Probes a device that was just disconnected. It answers at once, so only the readers can be slow.
+pub(super) fn test_disconnected(path: &Path, bytes: u64) -> Answer {
+    let reads = start_reads(path, bytes);
+    child::wait_for_all(&reads, START_TIME, || reads.iter().any(child::has_ended));
+    answer_of(reads, TIMEOUT)
+}
+
+/// Starts no read while one of an earlier probe hangs.
+fn start_reads(path: &Path, bytes: u64) -> Vec<Child> {
     // Each reader inherits this lock, so blocked processes do not pile up while a read hangs.
     let Some(Byte(held)) = Byte::try_take(&format!("replctl-probe:{}", path.display())) else {
-        return Answer::Unknown;
+        return Vec::new();
     };
     let blocks = bytes / BYTES as u64;
-    let reads: Vec<Child> = (0..OFFSETS)
+    (0..OFFSETS)
         .filter_map(|index| {
             let input = held.as_ref().and_then(|lock| lock.try_clone().ok());
             let input = input.map_or_else(Stdio::null, Stdio::from);
             let mut read = reader::command(path, blocks * index / OFFSETS);
             read.stdin(input).stdout(Stdio::null()).spawn().ok()
         })
-        .collect();
-    answer_of(reads, TIMEOUT)
+        .collect()
 }
 
 /// Waits for the first read that succeeds, and kills the others.
