@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::thread::sleep;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use repl_base::Failure;
 
@@ -12,6 +12,10 @@ use super::point::shown::Shown;
 use super::server::{self, Link};
 use super::state::State;
 use super::{AttachRequest, PAUSE, kernel};
+
+/// How long a check waits without a sign that the device will reconnect. At the end of a restart, a
+/// busy `repld` can miss a status request, and the holder is replaced. A failed check ends all calls.
+const GRACE: Duration = Duration::from_secs(3);
 
 /// Returns the message for a device that was detached by force but is still in use.
 pub(super) fn force_detached_message(device: &Path, user: Option<String>) -> String {
@@ -65,7 +69,6 @@ pub(super) fn check_attached(
             format!("{shown} is already attached read-write: run replctl detach {shown} first")
         }
         _ => match settled_link(state, request, check_only, deadline)? {
-            Link::Waiting if check_only && server::is_restarting(request.socket) => return Ok(()),
             Link::Waiting => waiting_message(state),
             Link::Lost => match state.failure() {
                 Some(why) => failed_message(device, &why),
@@ -92,15 +95,35 @@ fn settled_link(
     if state.is_held() && !check_only {
         control::start(state)?;
     }
+    let look = || match server::link(state, request) {
+        // For a check, a restart in place only suspends the I/O.
+        Link::Waiting if check_only && server::is_restarting(request.socket) => Link::Connected,
+        link => link,
+    };
+    // A check waits only for a reconnection that is due, as at the end of a restart.
+    let is_due =
+        || !check_only || (control::report(state).is_some() && server::is_primary(request.socket));
+    Ok(await_link(look, is_due, deadline))
+}
+
+/// Looks again while the device waits, unless no reconnection has been due for [`GRACE`].
+fn await_link(
+    mut look: impl FnMut() -> Link,
+    is_due: impl Fn() -> bool,
+    deadline: Instant,
+) -> Link {
+    let mut give_up_at = deadline;
     loop {
-        let link = server::link(state, request);
-        if link != Link::Waiting || Instant::now() + PAUSE >= deadline {
-            return Ok(link);
+        let link = look();
+        if link != Link::Waiting {
+            return link;
         }
-        // A check waits only for a reconnection that is due, as at the end of a restart.
-        let is_due = || control::report(state).is_some() && server::is_primary(request.socket);
-        if check_only && (server::is_restarting(request.socket) || !is_due()) {
-            return Ok(link);
+        give_up_at = match is_due() {
+            true => deadline,
+            false => give_up_at.min(Instant::now() + GRACE),
+        };
+        if Instant::now() + PAUSE >= give_up_at {
+            return link;
         }
         sleep(PAUSE);
     }
@@ -164,6 +187,21 @@ mod tests {
         }
         state.record_forced_detach().unwrap();
         refused(&state, &db, true, "detached by force");
+    }
+
+    #[test]
+    fn a_check_outlasts_a_missed_status_but_not_a_missing_primary() {
+        let deadline = Instant::now() + Duration::from_secs(600);
+        let after = |looks: u128| {
+            let mut waiting = (0..looks).map(|_| Link::Waiting);
+            let look = || waiting.next().unwrap_or(Link::Connected);
+            await_link(look, || false, deadline)
+        };
+        assert_eq!(after(1), Link::Connected);
+        assert_eq!(
+            after(2 * GRACE.as_millis() / PAUSE.as_millis()),
+            Link::Waiting
+        );
     }
 
     #[test]
