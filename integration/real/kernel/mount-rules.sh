@@ -9,5 +9,6 @@ need_guest
 scratch
 
 share_nodes
-boot mount-rules 640M "$here/kernel/mount-rules-guest.sh" "ubda=$T/disk"
+# The nodes and the holder take about 410 MiB, and the memory test needs 208 MiB more.
+boot mount-rules 704M "$here/kernel/mount-rules-guest.sh" "ubda=$T/disk"
 until_halted 1200
