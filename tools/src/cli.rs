@@ -328,7 +328,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         } => storage::hold_for(node, timeout * 1000, limit * 1000),
         Verb::SuspendIo { timeout, .. } => {
             let timeout_ms = timeout * 1000;
-            let bar = Waiting::start("suspend-io", timeout_ms);
+            let bar = || Waiting::start("suspend-io", timeout_ms);
             send_with_bar(bar, node, &Request::SuspendIo { timeout_ms })
         }
         Verb::Upgrade { timeout } => requests::upgrade(node, timeout * 1000),
@@ -364,22 +364,28 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Drop { peer, timeout } => {
             let peer = known_peer(config, node, peer)?;
             let timeout_ms = timeout * 1000;
-            let bar = Waiting::start("drop", timeout_ms);
+            let bar = || Waiting::start("drop", timeout_ms);
             send_with_bar(bar, node, &Request::Drop { peer, timeout_ms })
         }
         Verb::Return { peer, timeout } => {
             let peer = known_peer(config, node, peer)?;
             let timeout_ms = timeout * 1000;
-            let bar = Watcher::start(node, &peer);
-            send_with_bar(bar, node, &Request::Return { peer, timeout_ms })
+            let request = Request::Return {
+                peer: peer.clone(),
+                timeout_ms,
+            };
+            send_with_bar(|| Watcher::start(node, &peer), node, &request)
         }
         Verb::Replace { peer, timeout } => {
             let peer = known_peer(config, node, peer)?;
             repl_drbd::refuse_early_witness(config, node, &peer)?;
             confirm::replace(&peer)?;
             let timeout_ms = timeout * 1000;
-            let bar = Watcher::start(node, &peer);
-            send_with_bar(bar, node, &Request::Replace { peer, timeout_ms })
+            let request = Request::Replace {
+                peer: peer.clone(),
+                timeout_ms,
+            };
+            send_with_bar(|| Watcher::start(node, &peer), node, &request)
         }
         Verb::ConfirmStopped { peer } => {
             let peer = known_peer(config, node, peer)?;
@@ -408,7 +414,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 force,
                 timeout_ms,
             };
-            let resize = || send_with_bar(Waiting::start("resize", timeout_ms), node, &request);
+            let bar = || Waiting::start("resize", timeout_ms);
+            let resize = || send_with_bar(bar, node, &request);
             storage::growing(node, resize)?;
             if !force {
                 repl_drbd::warn_of_growth(node);
@@ -422,7 +429,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             lost_points::warn_of_cut(config, node, &volume, 0);
             confirm::volume(&volume, "is removed from all nodes, with its data")?;
             let timeout_ms = timeout * 1000;
-            let bar = Waiting::start("remove-volume", timeout_ms);
+            let bar = || Waiting::start("remove-volume", timeout_ms);
             send_with_bar(bar, node, &Request::RemoveVolume { volume, timeout_ms })
         }
         Verb::Dump {

@@ -1,13 +1,16 @@
 //! Forced promotion after two of three nodes are lost. P4 holds within each history: writes on one
 //! side of the fork never reach the other side.
 
+use std::fs;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use integration::{BOUND, Scene, small};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tools::cluster::exit;
+
+use crate::paused::Paused;
 
 fn force(scene: &Scene, node: usize, line: &str) -> (i32, String) {
     scene.ctl_with_input(node, &["promote", "--force"], line)
@@ -66,12 +69,45 @@ fn a_forced_promotion_forks_the_history_and_the_two_sides_stay_apart() {
     assert_eq!(refused.code, exit::OTHER_PRIMARY);
 }
 
-#[test]
-fn an_interrupted_promotion_says_that_it_goes_on() {
+/// Returns a cluster in which a promotion of node 2 waits for a majority.
+fn without_majority() -> Scene {
     let mut scene = Scene::serving(small());
     for node in [0, 1] {
         scene.cluster.kill(node).expect("killed");
     }
+    scene
+}
+
+/// Returns whether `pid` is a `replctl` with a handler for `signal`.
+fn catches(pid: Pid, signal: Signal) -> bool {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigCgt:"))
+        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    status.starts_with("Name:\treplctl\n")
+        && mask.is_some_and(|mask| mask >> (signal as i32 - 1) & 1 == 1)
+}
+
+fn has_running_thread(pid: Pid) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("our child");
+    threads
+        .flatten()
+        .filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok())
+        .any(|status| status.contains("State:\tR"))
+}
+
+fn assert_warned(signal: Signal, status: ExitStatus, stderr: &str) {
+    assert_eq!(status.signal(), Some(signal as i32), "{stderr}");
+    assert!(
+        stderr.contains("repld goes on with the command"),
+        "no warning: {stderr}"
+    );
+}
+
+#[test]
+fn an_interrupted_promotion_says_that_it_goes_on() {
+    let mut scene = without_majority();
     // A test runner in the background may pass an ignored SIGINT on.
     let child = Command::new("env")
         .arg("--default-signal=INT")
@@ -88,20 +124,46 @@ fn an_interrupted_promotion_says_that_it_goes_on() {
         .stderr(Stdio::piped())
         .spawn()
         .expect("replctl starts");
-    let catches_sigint = || {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;
-        let mask = status
-            .lines()
-            .find_map(|line| line.strip_prefix("SigCgt:"))?;
-        (u64::from_str_radix(mask.trim(), 16).ok()? & 2 != 0).then_some(())
-    };
+    let pid = Pid::from_raw(child.id().cast_signed());
     let installed = scene.cluster.wait("replctl catches SIGINT", BOUND, |_| {
-        Ok(catches_sigint().ok_or_else(|| "it has no handler".to_owned()))
+        let found = catches(pid, Signal::SIGINT).then_some(());
+        Ok(found.ok_or_else(|| "it has no handler".to_owned()))
     });
     installed.unwrap_or_else(|error| panic!("{error}"));
-    kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGINT).expect("sent");
+    kill(pid, Signal::SIGINT).expect("sent");
     let output = child.wait_with_output().expect("replctl ends");
-    assert_eq!(output.status.signal(), Some(Signal::SIGINT as i32));
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("repld goes on with the command"), "{text}");
+    assert_warned(Signal::SIGINT, output.status, &text);
+}
+
+/// Sends `signal` while the main thread is stopped in the call that installs the handler of `last`.
+fn interrupt_at_handler_of(last: Signal, signal: Signal) {
+    if !integration::machine::has_ptrace() {
+        return;
+    }
+    let mut scene = without_majority();
+    let line = format!("promote --timeout {}", BOUND.as_secs());
+    let paused = Paused::when(&scene, 2, &line, |pid, _| catches(pid, last));
+    kill(paused.pid(), signal).expect("sent");
+    let settled = scene
+        .cluster
+        .wait("the other threads have reacted", BOUND, |_| {
+            let is_idle = !has_running_thread(paused.pid());
+            Ok(is_idle.then_some(()).ok_or_else(|| "one runs".to_owned()))
+        });
+    settled.unwrap_or_else(|error| panic!("{error}"));
+    let (status, text) = paused.resume();
+    assert_warned(signal, status, &text);
+}
+
+#[test]
+fn a_signal_is_not_lost_while_its_handler_is_installed() {
+    for signal in [Signal::SIGINT, Signal::SIGTERM] {
+        interrupt_at_handler_of(signal, signal);
+    }
+}
+
+#[test]
+fn a_signal_between_two_handlers_gets_its_warning() {
+    interrupt_at_handler_of(Signal::SIGTERM, Signal::SIGINT);
 }

@@ -32,6 +32,7 @@ mod metrics;
 mod needrestart;
 mod oracle;
 mod pages;
+mod paused;
 mod points;
 mod programs;
 mod released;

@@ -2,7 +2,7 @@
 
 mod interruptions;
 mod origins;
-pub(crate) mod paused;
+pub(crate) mod steps;
 
 use std::ops::Range;
 

@@ -64,7 +64,7 @@ pub(super) fn adjust(
 
 /// Raises the feature level. An older `repld` takes its own level for the highest, and says nothing.
 pub(super) fn upgrade(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
-    let bar = Waiting::start("upgrade", timeout_ms);
+    let bar = || Waiting::start("upgrade", timeout_ms);
     send_with_bar(bar, node, &Request::Upgrade { timeout_ms })?;
     if let Some(report) = optional_report(node)
         && report.version != env!("CARGO_PKG_VERSION")
@@ -108,7 +108,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Invalidates the node's data. Without `force`, then waits until the node is UpToDate again.
 pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<(), Failure> {
     let began = Instant::now();
-    let bar = Waiting::start("invalidate", timeout_ms);
+    let bar = || Waiting::start("invalidate", timeout_ms);
     send_with_bar(bar, node, &Request::Invalidate { timeout_ms, force })?;
     if force {
         eprintln!(

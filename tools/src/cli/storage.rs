@@ -57,7 +57,8 @@ pub(super) fn add_volume(
 ) -> Result<(), Failure> {
     let listed = config.volumes.iter().find(|v| v.name == volume);
     let request = Request::AddVolume { volume, timeout_ms };
-    let add = || send_with_bar(Waiting::start("add-volume", timeout_ms), node, &request);
+    let bar = || Waiting::start("add-volume", timeout_ms);
+    let add = || send_with_bar(bar, node, &request);
     growing(node, add).map_err(|failure| {
         let store = listed.map(|volume| node.store_path(volume));
         let unmounted = store.and_then(|s| mounts::unmounted_above(&s, &node.sums_path()));

@@ -30,7 +30,7 @@ pub(super) fn promote(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
 
 fn send_promote(node: &Node, timeout_ms: u64, force: bool) -> Result<(), Failure> {
     let request = Request::Promote { timeout_ms, force };
-    send_with_bar(Waiting::start("promote", timeout_ms), node, &request)
+    send_with_bar(|| Waiting::start("promote", timeout_ms), node, &request)
 }
 
 /// Forces a promotion, and names the nodes that could still serve the old history.

@@ -2,7 +2,8 @@
 
 use super::moves::Guarded;
 use super::*;
-use crate::rewind::paused::{Paused, Step};
+use crate::paused::Paused;
+use crate::rewind::steps::Step;
 use crate::rewind::{await_undo, expect};
 
 #[test]

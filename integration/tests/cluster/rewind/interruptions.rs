@@ -2,8 +2,9 @@
 
 use std::os::unix::fs::FileExt;
 
-use super::paused::{Paused, Step};
+use super::steps::Step;
 use super::*;
+use crate::paused::Paused;
 use crate::write_leases::take;
 
 const REWIND: &str = "rewind --yes --to good";
@@ -37,7 +38,7 @@ fn halfway(scene: &mut Scene, at: usize, line: &str, db: &[u8]) -> Paused {
 fn fail_over(scene: &mut Scene, (from, to): (usize, usize), line: &str, db: &[u8]) {
     let paused = halfway(scene, from, line, db);
     scene.cluster.kill(from).expect("killed");
-    assert!(!paused.resume());
+    assert!(!paused.resume().0.success());
     scene.promote(to);
     assert!(VOLUMES.iter().all(|volume| is_locked(scene, to, volume)));
 }
@@ -124,7 +125,7 @@ fn a_failed_copy_unlocks_and_a_damaged_file_is_not_applied() {
     expect(&scene, A, REWIND, 12, "another replctl rewind");
     let path = scene.cluster.data_dir(A).join("undo.rewind");
     std::fs::remove_file(path.with_extension("rewind-new")).expect("removed");
-    assert!(!paused.resume() && images(&scene, A) == bad);
+    assert!(!paused.resume().0.success() && images(&scene, A) == bad);
 
     // The state before the first run stays known through any number of interrupted ones.
     drop(halfway(&mut scene, A, REWIND, &good[0]));
@@ -203,7 +204,7 @@ fn a_new_primary_finishes_as_advised_and_the_old_file_is_never_applied() {
     expect(&scene, B, "demote --force", 0, "");
     scene.promote(A);
     expect(&scene, A, "rewind --yes --finish", 0, "out of date");
-    assert!(!stalled.resume() && images(&scene, A) == later && !has_file(&scene, A));
+    assert!(!stalled.resume().0.success() && images(&scene, A) == later && !has_file(&scene, A));
 }
 
 #[test]

@@ -15,10 +15,16 @@ pub fn send(node: &Node, request: &Request) -> Result<(), Failure> {
     print_notice(call(node, request)?)
 }
 
-/// Like [`send`] for a slow command. `bar` is shown until the response arrives.
-pub fn send_with_bar<B>(bar: B, node: &Node, request: &Request) -> Result<(), Failure> {
+/// Like [`send`] for a slow command. The bar is shown until the response arrives.
+pub fn send_with_bar<B>(
+    start_bar: impl FnOnce() -> B,
+    node: &Node,
+    request: &Request,
+) -> Result<(), Failure> {
     let warning = "interrupted, but repld goes on with the command: see replctl status";
     let warned = signals::warn_of_interrupt(warning);
+    // The bar has a thread, which could take a signal while the handlers are installed.
+    let bar = start_bar();
     let answer = call(node, request);
     drop((warned, bar));
     print_notice(answer?)

@@ -5,14 +5,39 @@ use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+use nix::sys::signal::{SigSet, SigmaskHow};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGPIPE, SIGTERM};
 use signal_hook::flag::register;
 use signal_hook::low_level::{emulate_default_handler, pipe};
+
+/// Delays all signals to the calling thread while this value exists.
+///
+/// `signal_hook` installs a handler before it stores the action, and loses a signal in between. So
+/// register the first action under this value, and before other threads start. A thread that starts
+/// meanwhile never receives a signal.
+#[must_use]
+pub struct Delayed {
+    earlier_mask: SigSet,
+}
+
+impl Delayed {
+    pub fn begin() -> io::Result<Self> {
+        let earlier_mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        Ok(Self { earlier_mask })
+    }
+}
+
+impl Drop for Delayed {
+    fn drop(&mut self) {
+        let _ = self.earlier_mask.thread_set_mask();
+    }
+}
 
 /// Returns a flag that SIGTERM, SIGINT and SIGHUP set.
 ///
 /// An ignored SIGHUP stays ignored, so a command started with `nohup` outlives its terminal.
 pub fn termination_flag() -> io::Result<Arc<AtomicBool>> {
+    let _delayed = Delayed::begin()?;
     let flag = Arc::new(AtomicBool::new(false));
     for signal in termination_signals()? {
         register(signal, Arc::clone(&flag))?;
@@ -61,10 +86,10 @@ pub fn warn_of_interrupt(warning: &'static str) -> Option<InterruptGuard> {
 /// dropped. An ignored signal stays ignored. After an error there is merely no clean-up.
 pub fn on_interrupt(cleanup: impl Fn() + Send + Sync + 'static) -> Option<InterruptGuard> {
     static HANDLERS: OnceLock<Option<()>> = OnceLock::new();
-    (*HANDLERS.get_or_init(install_handlers))?;
+    // The clean-up is listed first, because a handler can run as soon as it exists.
     let guard: InterruptGuard = Arc::new(cleanup);
     CLEANUPS.lock().ok()?.push(Arc::downgrade(&guard));
-    Some(guard)
+    HANDLERS.get_or_init(install_handlers).map(|()| guard)
 }
 
 /// Never returns while the clean-ups of a signal run, so that the caller begins nothing new.
@@ -75,6 +100,7 @@ pub fn halt_if_interrupted() {
 }
 
 fn install_handlers() -> Option<()> {
+    let _delayed = Delayed::begin().ok()?;
     let status = super::processes::read("self", "status").ok()?;
     for signal in [SIGINT, SIGTERM]
         .into_iter()

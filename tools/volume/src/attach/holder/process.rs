@@ -12,7 +12,7 @@ use nbd_server::reactor::flusher::become_io_flusher;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::signal::Signal;
 use repl_base::system::paths::entries_in;
-use repl_base::system::programs;
+use repl_base::system::{programs, signals};
 
 use super::{Event, say, spawn};
 
@@ -56,6 +56,7 @@ pub(super) fn protect() {
 
 /// Turns the signals into events.
 pub(super) fn forward_signals(events: &Sender<Event>) -> io::Result<()> {
+    let _delayed = signals::Delayed::begin()?;
     for signal in [STOP, REPLACE, CHECK] {
         let event = move || match signal {
             STOP => Event::Stop,
