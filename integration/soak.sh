@@ -35,20 +35,17 @@ summary() {
     echo "soak: seed $seed, $((SECONDS - started)) s, $faults faults, $promotions promotions, $rows rows checked, $failures failures"
 }
 
-die() {
-    failures=1
-    echo "FAILED during $fault: $*"
+after_failure() {
     local kept=$here/../../target/soak-logs n
+    failures=1
+    echo "FAILED during $fault"
     rm -rf "$kept" && mkdir -p "$kept"
     cp "$T"/*.log "$T"/out/*.log "$T/pbx.toml" "$kept" 2> /dev/null
     for n in "${names[@]}"; do
         timeout 20 "$bin/replctl" --config "$config" --node "$n" status --json > "$kept/$n.status" 2>&1
-        echo "--- the end of $n's log"
-        tail -n 6 "$T/$n.log"
     done
     echo "logs: $(realpath "$kept")"
     summary
-    exit 1
 }
 
 # --- The network: one namespace for each node, on a switch whose links can be cut.
@@ -87,21 +84,15 @@ disk() { # FILE
 }
 
 # repld enters only its host's network, because its disks are mounts of this script.
-start() {
-    nsenter -t "$(< "$T/$1/parent")" -n "$bin/repld" --config "$config" --node "$1" >> "$T/$1.log" 2>&1 < /dev/null &
-    node_pid[$1]=$!
-}
+exec_in_network() { exec nsenter -t "$(< "$T/$1/parent")" -n "${@:2}"; }
+node_launcher=exec_in_network
 
 make_cluster() {
+    local n
     config=$T/pbx.toml
     {
-        echo 'resource = "pbx"'
-        local n
-        for n in "${names[@]}"; do
-            printf '\n[[node]]\nname = "%s"\naddress = "%s:7789"\n' "$n" "${address[$n]}"
-            printf 'data_dir = "%s/%%n/data"\nrun_dir = "%s/%%n/run"\n' "$T" "$T"
-        done
-        printf '\n[[volume]]\nname = "db"\nsize = "512MiB"\n\n[journal]\nsize = "512MiB"\n\n[tls]\ninsecure = true\n'
+        DATA_DIR=$T/%n/data RUN_DIR=$T/%n/run print_config 512MiB db=512MiB
+        printf '\n[tls]\ninsecure = true\n'
         # The disk timeout is long because all nodes share one disk with other tests.
         printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 20000\n'
     } > "$config"
@@ -143,7 +134,7 @@ detach_db() {
     fuse_pid=
 }
 
-up() { # NODE
+bring_up() { # NODE
     attach_db "$1"
     mount "$loop" "$fs" || die "mount on $1"
     start_postgres 120
@@ -244,7 +235,7 @@ take_over() {
     promote "$1"
     promotions=$((promotions + 1))
     primary=$1
-    up "$1"
+    bring_up "$1"
     check
     begin_load
 }
@@ -326,7 +317,7 @@ primary_store_hangs() {
     ctl "$old" demote --force || die "demote of $old while its store hangs"
     promote "$heir"
     promotions=$((promotions + 1)) primary=$heir
-    up "$primary"
+    bring_up "$primary"
     check
     begin_load
     wake "$file"
@@ -337,7 +328,7 @@ moved_by_hand() {
     ctl "$old" demote --force || die "demote of $old"
     promote "$heir"
     promotions=$((promotions + 1)) primary=$heir
-    up "$primary"
+    bring_up "$primary"
     check
     begin_load
 }
@@ -401,7 +392,7 @@ promote pbx-a
 attach_db pbx-a
 mkfs.ext4 -q -F "$loop" || die "mkfs.ext4"
 detach_db
-up pbx-a
+bring_up pbx-a
 sql -c 'create table calls (client int, n bigint, note text, primary key (client, n))' || die "create table"
 books
 begin_load

@@ -37,17 +37,12 @@ scratch
 mkdir "$T/results"
 
 declare -A host=()
-on() { nsenter -t "${host[$1]}" -n -- "${@:2}"; }
+exec_in_network() { exec nsenter -t "${host[$1]}" -n -- "${@:2}"; }
+node_launcher=exec_in_network
+shape_link() { (exec_in_network pbx-a tc qdisc "$@"); }
 is_apart() { [ "$(readlink "/proc/$1/ns/net")" != "$(readlink /proc/self/ns/net)" ]; }
 ip link add switch up type bridge || skip "no bridge"
 config=$T/pbx.toml
-{
-    printf 'resource = "pbx"\n[tls]\ninsecure = true\n[journal]\nsize = "512MiB"\n[policy]\ndisk_timeout_ms = 30000\n'
-    volume_lines db 16MiB
-    volume_lines calls 32MiB
-    volume_lines copy 640MiB
-    volume_lines empty 512GiB
-} > "$config"
 for i in 1 2 3; do
     n=${names[i - 1]}
     unshare -n sleep infinity &
@@ -55,13 +50,13 @@ for i in 1 2 3; do
     at_end "kill $!"
     wait_for 10 "$n has a network" is_apart $!
     ip link add "$n" up master switch type veth peer name eth0 netns "${host[$n]}" || skip "no veth"
-    on "$n" sh -c "ip address add 10.77.0.$i/24 dev eth0 && ip link set eth0 up && ip link set lo up"
-    printf '\n[[node]]\nname = "%s"\naddress = "10.77.0.%s:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "%s/%%n/run"\n' "$n" $i "$T" "$T" >> "$config"
+    (exec_in_network "$n" sh -c "ip address add 10.77.0.$i/24 dev eth0 && ip link set eth0 up && ip link set lo up")
+    node_address[$n]=10.77.0.$i:7789
 done
-start() {
-    nsenter -t "${host[$1]}" -n "$bin/repld" --config "$config" --node "$1" >> "$T/$1.log" 2>&1 < /dev/null &
-    node_pid[$1]=$!
-}
+{
+    DATA_DIR=$T/%n/data RUN_DIR=$T/%n/run print_config 512MiB db=16MiB calls=32MiB copy=640MiB empty=512GiB
+    printf '[tls]\ninsecure = true\n[policy]\ndisk_timeout_ms = 30000\n'
+} > "$config"
 for n in "${names[@]}"; do
     ctl "$n" create > /dev/null 2>> "$T/create.log" || die "create of $n"
     start "$n"
@@ -73,11 +68,11 @@ calls+=("--uri=$(uri pbx-a calls)")
 copy+=("--uri=$(uri pbx-a copy)" --iodepth=128 --size=640M)
 
 shape() {
-    on pbx-a tc qdisc del dev eth0 root 2> /dev/null
-    [ "$1" = unshaped ] || on pbx-a tc qdisc add dev eth0 root tbf rate "$1" burst 256k latency 50ms || skip "no tbf"
+    shape_link del dev eth0 root 2> /dev/null
+    [ "$1" = unshaped ] || shape_link add dev eth0 root tbf rate "$1" burst 256k latency 50ms || skip "no tbf"
 }
 has_applied_all() {
-    on pbx-a "$bin/replctl" --config "$config" --node pbx-a status --all --json 2> /dev/null | /usr/bin/python3 -Sc '
+    ctl pbx-a status --all --json 2> /dev/null | /usr/bin/python3 -Sc '
 import json, sys
 nodes = [node.get("status") for node in json.load(sys.stdin)["nodes"]]
 sys.exit(not all(nodes) or len({node["seq"][end] for node in nodes for end in ("committed", "applied")}) != 1)'

@@ -47,7 +47,7 @@ at_end "kill $watcher"
 # Once a minute, renew the callee's registration, and keep the recordings from filling their volume.
 until timeout 60 tail --pid $watcher -f /dev/null; do
     serves || continue
-    on "$active" find /srv/recordings -type f -mmin +2 -delete
+    enter "$active" find /srv/recordings -type f -mmin +2 -delete
     register_callee
 done
 wait $watcher || die "the watcher failed"

@@ -2,8 +2,8 @@
 # The faults of cluster.sh, and the checks after each one. A fault is a function fault_NAME, with an
 # optional prepare_NAME. Source this file after cluster-hosts.sh.
 
-status_json() { on "$1" timeout 5 replctl --config "$T/pbx.toml" status --json 2> /dev/null; }
-status_of() { on "$1" timeout 5 crm_mon -1 --output-as=xml 2> /dev/null; }
+status_json() { enter "$1" timeout 5 replctl --config "$T/pbx.toml" status --json 2> /dev/null; }
+status_of() { enter "$1" timeout 5 crm_mon -1 --output-as=xml 2> /dev/null; }
 
 # ask_crm_mon XPATH: prints the first non-empty result from any host. A host that has just
 # booted has no status yet.
@@ -32,8 +32,8 @@ settled() {
         + 100 * count(//clone[@id="ms_repl"]/resource[@role="Unpromoted" or @role="Slave"])
         + 1000 * count(//resource[@id="pbx" and @role="Started" and @failed="false"])' - 2> /dev/null)
     [ "$count" = $((1013 + 100 * (${#data_hosts[@]} - 1))) ] || return
-    [ "$(on "$at" timeout 5 crmadmin -q -S "$(dc)" 2>&1 | grep -c S_IDLE)" = 1 ] || return
-    on "$at" timeout 10 repl-fence --config "$T/pbx.toml" status > "$T/fences" 2> /dev/null && ! grep -q 'FENCED' <(tail -n +2 "$T/fences") || return
+    [ "$(enter "$at" timeout 5 crmadmin -q -S "$(dc)" 2>&1 | grep -c S_IDLE)" = 1 ] || return
+    enter "$at" timeout 10 repl-fence --config "$T/pbx.toml" status > "$T/fences" 2> /dev/null && ! grep -q 'FENCED' <(tail -n +2 "$T/fences") || return
     everybody_has_everything "$(active)"
 }
 everybody_has_everything() {
@@ -44,7 +44,7 @@ has_everything = lambda peer: peer["role"] == "Witness" or (peer["disk_state"] =
 sys.exit(not (status["role"] == "Primary" and all(p["connection"] == "Connected" and has_everything(p) for p in status["peers"])))' 2> /dev/null
 }
 
-answered() { cat "$T/rows" "$T/recordings" | wc -l; }
+acknowledged() { cat "$T/rows" "$T/recordings" | wc -l; }
 rows_answered() { wc -l < "$T/rows"; }
 recordings_answered() { wc -l < "$T/recordings"; }
 more_than() { [ "$(rows_answered)" -gt "$1" ] && [ "$(recordings_answered)" -gt "$2" ]; }
@@ -88,12 +88,12 @@ fault_power() {
 
 prepare_power_of_dc() {
     [ "$1" != "$(dc)" ] || return
-    on "$(observer)" crm_resource --resource ms_repl --move --promoted --node "$(dc)" > /dev/null 2>&1 || die "move to the DC"
-    wait_for 60 "the DC serves" serves "$(dc)"
-    on "$(observer)" crm_resource --resource ms_repl --clear > /dev/null 2>&1
+    enter "$(observer)" crm_resource --resource ms_repl --move --promoted --node "$(dc)" > /dev/null 2>&1 || die "move to the DC"
+    wait_for 60 "the DC serves" is_serving "$(dc)"
+    enter "$(observer)" crm_resource --resource ms_repl --clear > /dev/null 2>&1
     wait_for 60 "the hosts are whole after the move" settled
 }
-serves() { [ "$(active)" = "$1" ]; }
+is_serving() { [ "$(active)" = "$1" ]; }
 fault_power_of_dc() { fault_power "$1"; }
 
 fault_partition() {
@@ -111,17 +111,17 @@ fault_cable() {
     wait_for 30 "the hosts are whole without the cable" settled
     goes_on
     cables mend "$1" replication
-    serves "$1" && ! noted_more "$before" || die "Pacemaker has acted on the loss of one cable"
+    is_serving "$1" && ! noted_more "$before" || die "Pacemaker has acted on the loss of one cable"
 }
 reports_lost_path() { status_json "$1" | grep -q path-lost; }
 
 # Blocks replication on both networks, as a firewall would. All hosts stay in Corosync's cluster.
 fault_replication() {
     local end
-    for end in sport dport; do on "$1" ip rule add ipproto tcp $end 7789 blackhole || die "no rule on $1"; done
+    for end in sport dport; do enter "$1" ip rule add ipproto tcp $end 7789 blackhole || die "no rule on $1"; done
     goes_on
     # A host that has reset itself has lost the rules.
-    for end in sport dport; do on "$1" ip rule del ipproto tcp $end 7789 blackhole 2> /dev/null; done
+    for end in sport dport; do enter "$1" ip rule del ipproto tcp $end 7789 blackhole 2> /dev/null; done
 }
 
 fault_freeze() {
@@ -135,7 +135,7 @@ fault_freeze() {
 kill_on() {
     local before
     before=$(noted)
-    on "$1" pkill -KILL -x "${2:0:15}" || die "kill of $2 on $1"
+    enter "$1" pkill -KILL -x "${2:0:15}" || die "kill of $2 on $1"
     wait_for 30 "the end of $2 is noticed" noted_more "$before"
 }
 noted() { cat "$T"/*/host/alerts | grep -c ' node \|:stop \|:demote \|:start '; }
@@ -155,7 +155,7 @@ prepare_slow_repld() {
     wait_for 60 "the resource of the disk is started on $late" begins_on "$late" "$before"
 }
 starts_on() { grep -c ' repl:start ' "$T/$1/host/alerts"; }
-begins_on() { [ "$(starts_on "$1")" -gt "$2" ] || on "$1" pgrep -f 'replicator/volume start' > /dev/null; }
+begins_on() { [ "$(starts_on "$1")" -gt "$2" ] || enter "$1" pgrep -f 'replicator/volume start' > /dev/null; }
 fault_slow_repld() {
     fault_repld "$1"
     goes_on
@@ -167,23 +167,23 @@ fault_slow_repld() {
 fault_slow_start() {
     want slow Started
     wait_for 20 "the slow resource starts" slow_starts
-    on "$1" pkill -KILL -f 'cluster.py serve' || die "no recorder on $1"
+    enter "$1" pkill -KILL -f 'cluster.py serve' || die "no recorder on $1"
     wait_for 120 "the slow resource has started" slow_has_started
     goes_on
     want slow Stopped
 }
-slow_starts() { local n; for n in "${names[@]}"; do on "$n" pgrep -f 'heartbeat/Delay start' > /dev/null && return; done; return 1; }
+slow_starts() { local n; for n in "${names[@]}"; do enter "$n" pgrep -f 'heartbeat/Delay start' > /dev/null && return; done; return 1; }
 slow_has_started() { ! slow_starts && [ "$(ask_crm_mon '//resource[@id="slow"]/@role')" = Started ]; }
-want() { on "$(observer)" crm_resource --meta --resource "$1" --set-parameter target-role --parameter-value "$2" > /dev/null || die "$1 is to be $2"; }
+want() { enter "$(observer)" crm_resource --meta --resource "$1" --set-parameter target-role --parameter-value "$2" > /dev/null || die "$1 is to be $2"; }
 
 fault_corosync() { kill_on "$1" corosync; }
 fault_controld() { kill_on "$1" pacemaker-controld; }
 
 fault_move() {
-    on "$1" crm_standby -N "$1" -v on || die "standby"
+    enter "$1" crm_standby -N "$1" -v on || die "standby"
     wait_for 60 "another host serves" moved "$1"
     goes_on
-    on "$1" crm_standby -N "$1" -D
+    enter "$1" crm_standby -N "$1" -D
 }
 moved() { local to; to=$(active); [ -n "$to" ] && [ "$to" != "$1" ]; }
 
@@ -194,13 +194,13 @@ fault_upgrade() {
 }
 upgrade() {
     local pid
-    on "$1" crm_standby -N "$1" -v on || die "standby of $1"
+    enter "$1" crm_standby -N "$1" -v on || die "standby of $1"
     wait_for 60 "nothing runs on $1" runs_nothing "$1"
     installed "$1"
-    pid=$(on "$1" pgrep -x repld) || die "no repld on $1"
-    on "$1" kill -TERM "$pid"
+    pid=$(enter "$1" pgrep -x repld) || die "no repld on $1"
+    enter "$1" kill -TERM "$pid"
     wait_for 40 "the new repld of $1 runs, and has everything" upgraded "$1"
-    on "$1" crm_standby -N "$1" -D || die "$1 is not taken back"
+    enter "$1" crm_standby -N "$1" -D || die "$1 is not taken back"
     wait_for 60 "after the upgrade of $1 the hosts are whole" settled
 }
 runs_nothing() {
@@ -208,7 +208,7 @@ runs_nothing() {
 }
 upgraded() {
     local pid
-    pid=$(on "$1" pgrep -x repld) && [ "$(on "$1" stat -L -c %i "/proc/$pid/exe")" = "$(stat -c %i "$T/$1/sbin/repld")" ] &&
+    pid=$(enter "$1" pgrep -x repld) && [ "$(enter "$1" stat -L -c %i "/proc/$pid/exe")" = "$(stat -c %i "$T/$1/sbin/repld")" ] &&
         everybody_has_everything "$(active)"
 }
 
@@ -218,9 +218,9 @@ fault_others_off() {
     for n in $(others "$1"); do power_off "$n"; done
     # Wait until the lease has expired and the clients have logged their last answers.
     sleep 3
-    before=$(answered)
+    before=$(acknowledged)
     sleep "${2:-2}"
-    [ "$(answered)" = "$before" ] || die "$1 alone answers"
+    [ "$(acknowledged)" = "$before" ] || die "$1 alone answers"
     for n in $(others "$1"); do power_on "$n"; done
 }
 # The outage outlasts the timeout of any monitor that writes to the disk.
@@ -248,7 +248,7 @@ prepare_catch_up() {
     late=$(others "$1" | head -n 1)
     power_off "$late"
     goes_on
-    on "$1" dd if=/dev/urandom of=/srv/pbx/bulk bs=1M count=100 oflag=direct conv=notrunc status=none || die "the bulk of writes"
+    enter "$1" dd if=/dev/urandom of=/srv/pbx/bulk bs=1M count=100 oflag=direct conv=notrunc status=none || die "the bulk of writes"
     power_on "$late"
     wait_for 30 "$late is connected" connected "$1" "$late"
 }

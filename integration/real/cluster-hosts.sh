@@ -22,12 +22,10 @@ installed() {
     cp "$bin/repld" "$T/$1/sbin/repld.new" && mv "$T/$1/sbin/repld.new" "$T/$1/sbin/repld"
 }
 
-# on NODE COMMAND...: runs the command on that host
-on() {
-    local n=$1
-    shift
-    nsenter -t "$(cat "$T/$n/init")" -m -u -i -n -p -- "$@"
-}
+# enter NODE PROGRAM...: like `on`, but without a shell
+enter() { nsenter -t "$(cat "$T/$1/init")" -m -u -i -n -p -- "${@:2}"; }
+host_kind=cluster_host
+on_cluster_host() { enter "$1" bash -c "$2"; }
 
 power_on() {
     rm -f "$T/$1/host/ready" "$T/$1/host"/disk* "$T/$1/init"

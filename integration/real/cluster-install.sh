@@ -77,10 +77,10 @@ made() {
     shift
     empty_cib > "$cib"
     for file in "$@"; do
-        on "${names[0]}" env CIB_file="$cib" crm -F configure load update "$file" > "$file.log" 2>&1 || die "the configuration $file"
+        enter "${names[0]}" env CIB_file="$cib" crm -F configure load update "$file" > "$file.log" 2>&1 || die "the configuration $file"
         ! grep -i error "$file.log" || die "the configuration $file has errors"
     done
-    on "${names[0]}" crm_verify -x "$cib" -V || die "the configuration is not valid"
+    enter "${names[0]}" crm_verify -x "$cib" -V || die "the configuration is not valid"
 }
 
 # join_cluster CIB: starts Corosync and Pacemaker on all hosts, with this configuration

@@ -61,8 +61,8 @@ printf '#!/bin/sh\n[ "$*" = nbd ]\n' > "$T/bin/modprobe"
 printf '#!/bin/sh\n[ "$1" = 203.0.113.5 ] && shift && exec on pbx-w "$*"\n' > "$T/bin/ssh"
 chmod 755 "$T"/bin/*
 
-# on HOST COMMAND: runs a shell command on that host, and fails the test if the command fails
-on() { "$T/bin/on" "$@" > "$T/on.out" 2>&1 || die "$1# $2: $(cat "$T/on.out")"; }
+host_kind=console
+on_console() { "$T/bin/on" "$@"; }
 
 # follow PAGE HEADING [N]: runs the console blocks under a heading, or only the Nth one
 follow() {
@@ -84,9 +84,9 @@ printed() {
 
 uplink() { if [ "$1" = pbx-w ]; then echo internet; else echo replication; fi; }
 
-# power_off HOST: kills the host's daemons, removes its mounts and cuts its cable. `on` still works.
+# power_off HOST: kills the host's daemons, removes its mounts and cuts its cable. Commands still run there.
 power_off() {
-    "$T/bin/on" "$1" "
+    on "$1" "
         for unit in repld@pbx replicator-failover@pbx repl-witness; do systemctl kill -s KILL \$unit; done
         umount -l /mnt/old /srv/*
         for disk in $T/$1/disk?; do replctl detach --force --timeout 2 \$disk; done" > /dev/null 2>&1
@@ -99,13 +99,13 @@ power_on() { mend_cable "$1" "$(uplink "$1")"; }
 # holds HOST OPTIONS EXPRESSION: evaluates a Python expression on s, the JSON of `replctl status
 # OPTIONS`
 holds() {
-    "$T/bin/on" "$1" "replctl status $2 --json" 2> /dev/null |
+    on "$1" "replctl status $2 --json" 2> /dev/null |
         /usr/bin/python3 -c 'import json, sys; s = json.load(sys.stdin); sys.exit(not eval(sys.argv[1]))' "$3" 2> /dev/null
 }
 until_healthy() { wait_for 30 "the cluster is healthy" holds "$1" --all 's["verdict"]["health"] == "ok"'; }
 
 # serve HOST: promotes the host, and attaches the volume as the guides' /dev/nbd0
-serve() { on "$1" "replctl promote && replctl attach data $T/$1/disk0"; }
+serve() { run "$1" "replctl promote && replctl attach data $T/$1/disk0"; }
 
 # configure SED-SCRIPT: gives all hosts the config of install.md, edited, with sizes that fit here
 configure() {
@@ -124,10 +124,10 @@ install_cluster() {
     local n
     for n in "$@"; do
         power_on "$n"
-        on "$n" "rm -rf /var/lib/replicator/pbx && replctl create && systemctl start repld@pbx"
+        run "$n" "rm -rf /var/lib/replicator/pbx && replctl create && systemctl start repld@pbx"
     done
     serve "$1"
-    on "$1" "mkfs.ext4 -q $T/$1/disk0 && mount $T/$1/disk0 /srv/pbx"
+    run "$1" "mkfs.ext4 -q $T/$1/disk0 && mount $T/$1/disk0 /srv/pbx"
     until_healthy "$1"
 }
 
@@ -143,8 +143,8 @@ make_switch
 outside ip address add 10.0.0.254/24 dev br0
 for n in "${names[@]}"; do
     add_host "$n"
-    on "$n" "ip route replace default via 10.0.0.254"
+    run "$n" "ip route replace default via 10.0.0.254"
 done
 configure ""
-on pbx-a "replctl certs new"
+run pbx-a "replctl certs new"
 for n in pbx-b pbx-c; do cp -p "$T"/{pbx-a,$n}/etc/replicator/pbx.secret; done

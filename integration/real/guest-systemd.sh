@@ -140,8 +140,9 @@ watch_for_stall() {
 (watch_for_stall &)
 
 declare -A holder=() daemon=()
-# on HOST COMMAND: runs a shell command on that host
-on() {
+# A command of `on` runs in $share/source.
+host_kind=guest_host
+on_guest_host() {
     echo "$1# $2" >&2
     if [ "$1" = pbx-a ]; then
         (cd $share/source && bash -c "$2")

@@ -3,6 +3,14 @@
 # the guest, with $share set to the directory shared with the host. A guest can redefine keep() to
 # save its logs before the power-off.
 
+# The files of words.sh are in $T, and its checks end with `die`.
+T=/run
+# shellcheck source=words.sh
+. "$share/words.sh"
+# shellcheck source=config.sh
+. "$share/config.sh"
+die() { fail "$@"; }
+
 keep() { :; }
 off() {
     keep

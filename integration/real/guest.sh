@@ -28,7 +28,7 @@ boot() {
     choose_kernel
     share=$T/share
     mkdir -p "$share"
-    cp "$here/guest-words.sh" "$share/"
+    cp "$here"/{guest-words,words,config}.sh "$share/"
     : >> "$share/progress"
     cc -O2 -Wall -Wextra -Werror -shared -fPIC -o "$T/guest-registers.so" "$here/guest-registers.c" || die "cc"
     # This kernel may crash while it reboots. The loop then restarts it, if the guest announced the
@@ -104,7 +104,7 @@ END
     done
 }
 
-# share_nodes: prepares $share and the disk $T/disk for a guest that sources mount-nodes.sh
+# share_nodes: prepares $share and the disk $T/disk for a guest that sources guest-nodes.sh
 share_nodes() {
     mkdir -p "$T/share"
     cp "$bin/repld" "$bin/replctl" "$here/kernel/mount-writer.py" "$T/share/"

@@ -13,6 +13,8 @@ declare -A node_pid=()
 cleanups=()
 # A placeholder until `scratch` creates the test's directory.
 T=/nonexistent
+. "$here/words.sh"
+. "$here/config.sh"
 
 say() { printf '[%4d s] %s\n' "$SECONDS" "$*"; }
 skip() { echo "SKIP: $*"; exit 77; }
@@ -27,7 +29,17 @@ die() {
     echo "FAILED: $*" >&2
     # A status begins with its verdict, which the end of its log lacks.
     sed -n '1s/^/FAILED after this status: /p' "$T/status.log" >&2 2> /dev/null
+    after_failure
     exit 1
+}
+# A script can replace this function, to keep more than the ends of its logs.
+after_failure() { :; }
+
+# run HOST COMMAND: like `on`, but logs the command and its output, and fails the test if it fails
+run() {
+    echo "$1# $2" >> "$T/commands.log"
+    # Without the subshell, a guest that does not answer would end the test without a message.
+    (on "$@") >> "$T/commands.log" 2>&1 || die "on $1: $2: exit $?"
 }
 
 # confirmations COMMAND: prints the lines that a reader types when a command of the manual asks. The
@@ -163,11 +175,6 @@ free_ports() {
     echo $((range + offset - $1))
 }
 
-# volume_lines NAME SIZE: prints the config table of a volume
-volume_lines() {
-    printf '\n[[volume]]\nname = "%s"\nsize = "%s"\n' "$1" "$2"
-    [ -z "${DEVICES:-}" ] || printf 'store = "%s/%%n-%s"\n' "$DEVICES" "$1"
-}
 
 # cluster JOURNAL VOLUME=SIZE...: writes the config, then creates and starts three nodes.
 #
@@ -178,27 +185,19 @@ volume_lines() {
 #   DEVICES=DIR               journals and stores are DIR/NODE-journal and DIR/NODE-VOLUME
 #   MORE_CONFIG=TEXT          is appended to the config unchanged
 cluster() {
-    local journal=$1 n i=0 volume port address=127.0.0.1
-    shift
+    local n i=0 port address=127.0.0.1
+    local -A node_address=() node_keys=()
     port=$(free_ports ${#names[@]}) || exit
+    for n in "${names[@]}"; do
+        [ -z "${NETWORK:-}" ] || address=$NETWORK.$((i + 1))
+        node_address[$n]=$address:$((port + i))
+        [ -z "${NBD_LISTEN:-}" ] || node_keys[$n]="nbd_listen = \"${NBD_LISTEN%:*}:$((${NBD_LISTEN##*:} + i))\""
+        [ -z "${NETWORK:-}" ] || node_keys[$n]="nbd_listen = \"$address:10809\""
+        i=$((i + 1))
+    done
     config=$T/pbx.toml
     {
-        echo 'resource = "pbx"'
-        for n in "${names[@]}"; do
-            [ -z "${NETWORK:-}" ] || address=$NETWORK.$((i + 1))
-            printf '\n[[node]]\nname = "%s"\naddress = "%s:%s"\n' "$n" "$address" $((port + i))
-            printf 'data_dir = "%s/%%n/data"\nrun_dir = "%s/%%n/run"\n' "$T" "$T"
-            if [ -n "${NBD_LISTEN:-}" ]; then
-                printf 'nbd_listen = "%s:%s"\n' "${NBD_LISTEN%:*}" $((${NBD_LISTEN##*:} + i))
-            fi
-            [ -z "${NETWORK:-}" ] || printf 'nbd_listen = "%s:10809"\n' "$address"
-            i=$((i + 1))
-        done
-        for volume in "$@"; do
-            volume_lines "${volume%=*}" "${volume#*=}"
-        done
-        printf '\n[journal]\nsize = "%s"\n' "$journal"
-        [ -z "${DEVICES:-}" ] || printf 'device = "%s/%%n-journal"\n' "$DEVICES"
+        DATA_DIR=$T/%n/data RUN_DIR=$T/%n/run print_config "$@"
         # The disk timeout is long because all nodes share one disk with other tests.
         printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n'
         [ -z "${METRICS:-}" ] || printf '\n[metrics]\nlisten = "%s"\n' "$METRICS"
@@ -213,11 +212,20 @@ cluster() {
     for n in "${names[@]}"; do wait_for 30 "$n answers" answers "$n"; done
 }
 
-ctl() { local n=$1; shift; "$bin/replctl" --config "$config" --node "$n" "$@"; }
+# A script whose nodes are on hosts sets $node_launcher to a function like `exec_on`, which replaces its
+# subshell with a program on that host. programs_of[NODE] gives a node another version than $bin.
+node_launcher=
+declare -A programs_of=()
+
+# ctl NODE VERB...
+ctl() {
+    local command=("${programs_of[$1]:-$bin}/replctl" --config "$config" --node "$@")
+    if [ -z "$node_launcher" ]; then "${command[@]}"; else ("$node_launcher" "$1" "${command[@]}"); fi
+}
 answers() { ctl "$1" status --json > /dev/null 2>&1; }
 
 start() {
-    "$bin/repld" --config "$config" --node "$1" >> "$T/$1.log" 2>&1 < /dev/null &
+    ${node_launcher:+"$node_launcher" "$1"} "${programs_of[$1]:-$bin}/repld" --config "$config" --node "$1" >> "$T/$1.log" 2>&1 < /dev/null &
     node_pid[$1]=$!
 }
 

@@ -32,16 +32,11 @@ remove_machines() {
     for n in "${!number_of[@]}"; do power_off "$n"; done
 }
 
-# on NAME COMMAND: runs a shell command on that machine, in /root
-on() {
+# A command of `on` runs in /root, with pipefail.
+host_kind=machine
+on_machine() {
     if has_own_kernel "$1"; then on_guest "$@"; return; fi
     (in_group "$1/init.scope" nsenter -t "$(< "$T/$1/init")" -m -u -i -n -p -C -- "${clean_env[@]}" bash -o pipefail -c "cd; $2")
-}
-# run NAME COMMAND: like `on`, but logs the command and its output, and fails the test if it fails
-run() {
-    echo "$1# $2" >> "$T/commands.log"
-    # Without the subshell, a guest that does not answer would end the test without a message.
-    (on "$@") >> "$T/commands.log" 2>&1 || die "on $1: $2: exit $?"
 }
 
 # put NAME DIRECTORY FILE...: copies files to a machine that is on

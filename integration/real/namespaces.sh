@@ -103,6 +103,8 @@ start_bare_host() {
 }
 # exec_on NAME COMMAND...: replaces this subshell with a program on that bare host
 exec_on() { in_group "$1" nsenter -t "$(< "$T/$1/parent")" -m -u -i -n -- "${@:2}"; }
+host_kind=bare_host
+on_bare_host() { (exec_on "$1" env PATH="$(realpath "$bin"):$PATH" bash -c "$2"); }
 
 has_power() { [ -d "$T/cgroup/$1" ]; }
 freeze_host() { echo 1 > "$T/cgroup/$1/cgroup.freeze"; }

@@ -8,7 +8,7 @@
 start_saved_site() {
     local saved=${CARGO_TARGET_DIR:-$here/../../target}/sites/$1${DEBIAN:+-$DEBIAN} machines=() inputs n
     for n in "${!number_of[@]}"; do [ ! -d "$T/$n" ] || machines+=("$n"); done
-    inputs=$({ stat -c %y "$T/debian/complete"; cat "$here"/{lib,machine*,namespaces,saved-site}.sh "${@:3}"; } | cksum)
+    inputs=$({ stat -c %y "$T/debian/complete"; cat "$here"/{lib,words,machine*,namespaces,saved-site}.sh "${@:3}"; } | cksum)
     mkdir -p "${saved%/*}"
     # The machines must not inherit the lock.
     {

@@ -13,7 +13,6 @@ have_the_config() {
     local n
     for n in "$@"; do on "$active" "cat $file" | run "$n" "cmp - $file && ! ls /etc/replicator/*.pending" || exit; done
 }
-has_verdict() { wait_for 30 "the verdict has '$1'" on "$active" "replctl status --all | grep -- '$1' > /dev/null"; }
 runs_service() { on "$1" "systemctl -q is-active asterisk && ip -o address | grep -F ' $address/' > /dev/null"; }
 one_runs_service() { runs_service pbx-a || runs_service pbx-b; }
 # Waits until the command's children and all rescues have ended, and the service and both supervisors run.
@@ -42,7 +41,6 @@ add_pbx_c() {
     install_product pbx-c
     set_up_odbc pbx-c
     set_up_ssh pbx-a pbx-b pbx-c
-    printf '%s\n' '[[node]]' 'name = "pbx-c"' 'address = "10.0.0.3:7789"' 'data_dir = "/var/lib/replicator/pbx"' \
-        'run_dir = "/run/replicator/pbx"' "$@" | run "$active" "cat >> $file" || exit
+    node_lines pbx-c 10.0.0.3:7789 "$@" | run "$active" "cat >> $file" || exit
 }
 run_situations "$@"

@@ -4,8 +4,8 @@
 start_carrier() { (outside setsid "$here/asterisk/carrier.py" "$T/outage" >> "$T/carrier.log" 2>&1 &) }
 
 host_nft() { nsenter -t "$(< "$T/$1/init")" -n nft "${@:2}"; }
-# block HOST input|output MATCH: drops those packets until the situation ends
-block() {
+# block_packets HOST input|output MATCH: drops those packets until the situation ends
+block_packets() {
     host_nft "$1" -f - <<< "table inet own { chain $2 { type filter hook $2 priority 0; ${2:0:1}if lo accept; $3 drop; }; }" || die "no firewall"
     at_end "unblock $1"
 }

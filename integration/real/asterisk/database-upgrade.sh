@@ -25,8 +25,6 @@ set_up() {
     takes_calls old
 }
 
-has_verdict() { wait_for 30 "the verdict on $1 has '$2'" on "$1" "replctl status --all | tr '\n' ' ' | grep -E -- '$2' > /dev/null"; }
-
 # follow_guide LINES: runs those lines of the guide's block, such as 1,3
 follow_guide() {
     local lines line

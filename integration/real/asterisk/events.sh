@@ -2,7 +2,7 @@
 # The events of twin.sh. Each begins on a healthy site, and ends with its cause repaired. $active is
 # the host that serves. A sleep here is the length of an event.
 
-declare -A title=() action=() only_cluster=() allowed=() promise=() needs_kernel=()
+declare -A title=() action=() only_cluster=() allowed=() promise=() needs_kernel=() has_two_holders=()
 events=()
 
 # event NAME TITLE COMMAND...: an event for both sites. The functions below qualify the last event.
@@ -11,6 +11,8 @@ event() { events+=("$1") title[$1]=$2 action[$1]=$(printf '%q ' "${@:3}"); }
 cluster_event() { event "$@"; only_cluster[$1]=1; }
 # may end|silence PROMISE: the cluster may do worse, because of that promise
 may() { allowed[${events[-1]}]=$1 promise[${events[-1]}]=$2; }
+# The virtual address can be on two hosts for a moment, although only one of them uses it.
+doubles_address() { has_two_holders[${events[-1]}]=1; }
 on_kernel() { needs_kernel[${events[-1]}]=1; }
 
 no_lease="P4: a host without a lease must be silent"
@@ -40,7 +42,7 @@ event overload "A dump locks the call records for 25 s, during 800 calls" overlo
 
 cluster_event standby-reboot "The standby reboots" reboot_standby
 cluster_event standby-power "The standby loses power for 6 s" cut_standby_power 6
-cluster_event standby-address "The standby's network settings add the virtual address" add_address_to_standby
+cluster_event standby-address "The standby's network settings add the virtual address" add_address_to_standby; doubles_address
 cluster_event replication "All replication paths fail for 8 s" cut_replication 8
 cluster_event witness-restart "The witness is restarted" run pbx-w "systemctl restart repl-witness"
 cluster_event last-host "The standby loses power, and 8 s later the Internet line fails for 8 s" leave_last_host 8
@@ -50,7 +52,7 @@ cluster_event supervisor-pause "\`auto-failover\` is paused for 3 s" pause_super
 cluster_event supervisor-hang "\`auto-failover\` hangs" replace STOP replicator-failover@pbx; may silence "P4: nothing checks the lease meanwhile"
 cluster_event guard-kill "\`repl-guard\` is killed" kill_guard
 
-event stun-10 "The host is stopped for 10 s" stun 10; may end "$looks_dead"
+event stun-10 "The host is stopped for 10 s" stun 10; may end "$looks_dead"; doubles_address
 event cables-10 "The host's cables are pulled for 10 s" pull_cables 10; may end "$looks_dead"
 event phones-30 "The host loses the phones' network for 30 s" cut_phones 30; may end "Failover: the service goes to a host that the phones can reach"
 event asterisk-crash "Asterisk crashes" crash asterisk

@@ -40,8 +40,8 @@ share_type_on() {
     mkdir "$T/bin"
     {
         echo '#!/bin/bash'
-        declare -p T clean_env
-        declare -f type_on confirmations on in_group has_own_kernel
+        declare -p T clean_env host_kind
+        declare -f type_on confirmations on on_machine in_group has_own_kernel
         echo 'set -o pipefail; type_on "$@"'
     } | install /dev/stdin "$T/bin/type_on"
     printf '%s\n' 's/32GiB/1GiB/; s/48GiB/1536MiB/' "s|$T/pbx-./disk|/dev/old|" > "$T/replacements"
@@ -83,7 +83,6 @@ first_block() {
 
 # --- The state of the site.
 
-shows() { on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | grep -- "$2" > /dev/null; }
 # works_on HOST: waits until the cluster is ok, and checks the data and a call on that host
 works_on() {
     settle
@@ -333,7 +332,7 @@ repair_the_service() {
     local n
     for n in pbx-a pbx-b; do run $n "mv /usr/sbin/asterisk . && ln -s /bin/false /usr/sbin/asterisk"; done
     run pbx-b "systemctl kill -s KILL asterisk"
-    wait_for 60 "status names the failure" shows pbx-b service-failed
+    wait_for 60 "status names the failure" says pbx-b service-failed
     for n in pbx-a pbx-b; do run $n "mv asterisk /usr/sbin/"; done
     steps "The service does not answer"
     settle
@@ -357,7 +356,7 @@ rejoin() {
 
 force_promotions() {
     cut_power pbx-w pbx-a
-    wait_for 20 "the service is down" shows pbx-b "^pbx is down"
+    wait_for 20 "the service is down" says pbx-b "pbx is down"
     steps "Two hosts are lost"
     serves_on pbx-b
     rejoin

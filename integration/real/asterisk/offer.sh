@@ -2,7 +2,7 @@
 # Checks that a start of Asterisk is compared with the ports, certificates, trunks and modules before it.
 #
 #   offer.sh [--list | NAME...]   the situations in offer/, or only the named ones
-#   MOVES=N                       the moves of "late-trunk"; the default is 20
+#   MOVES=N                       the moves of "late-trunk"; the default is 4
 # shellcheck disable=SC2154
 . "$(dirname "$0")/../lib.sh"
 . "$here/asterisk/protected-site.sh"

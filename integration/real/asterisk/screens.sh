@@ -27,9 +27,9 @@ typed() {
 # matches PATTERN [LINES]: the pattern sees the screen, or its first lines, as one line
 matches() { [[ $(head -n "${2:-999}" "$screen" | tr -s '\n ' ' ') =~ $1 ]]; }
 # shows NAME HOST ARGUMENTS PATTERN [LINES]
-shows() { typed "${@:1:3}" && matches "${@:4}"; }
-expect() { shows "$@" || die "$1 fails, or lacks '$4': $(< "$screen")"; }
-await() { wait_for 20 "$1 has '$4'" shows "$@"; }
+screen_has() { typed "${@:1:3}" && matches "${@:4}"; }
+expect() { screen_has "$@" || die "$1 fails, or lacks '$4': $(< "$screen")"; }
+await() { wait_for 20 "$1 has '$4'" screen_has "$@"; }
 lacks() { ! matches "$1" || die "'$1' is in: $(< "$screen")"; }
 fits() { [ "$(wc -l < "$screen")" -le "$1" ] || die "more than $1 lines: $(< "$screen")"; }
 # fault NUMBER HOST CAUSE STEP

@@ -13,9 +13,9 @@ both() { run pbx-a "$1" && run pbx-b "$1"; }
 
 # set_up_hosts UNIT...: boots the machines with these units masked, and creates the replicated disk.
 # "postgresql" includes the unit of its cluster.
-set_up_hosts() {
-    local n unit init="replctl init pbx --volume data=384MiB --start"
-    init+=" --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
+set_up_hosts() { make_hosts; install_hosts "$@"; }
+make_hosts() {
+    local n unit
     need_root
     scratch
     fetch_debian
@@ -28,6 +28,12 @@ set_up_hosts() {
             mknod "$n" c 0 0 || die "cannot disable ${unit##*/}"
         done
     done
+    # `die` prints the end of these logs.
+    for n in pbx-a pbx-b; do ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"; done
+}
+install_hosts() {
+    local n unit init="replctl init pbx --volume data=384MiB --start"
+    init+=" --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --repl-witness pbx-w=203.0.113.5"
     power_on pbx-a pbx-b pbx-w
     put pbx-w /usr/bin "$bin/repl-witness"
     put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
@@ -39,8 +45,6 @@ set_up_hosts() {
             [ "$unit" != postgresql ] || unit+=" postgresql@$(postgresql_version)-main"
             run $n "systemctl mask $unit"
         done
-        # `die` prints the end of this log.
-        ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"
         printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
         put $n /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
         run $n "$init"
@@ -50,15 +54,15 @@ set_up_hosts() {
 }
 
 # set_up_site UNIT...: like set_up_hosts, with a small Asterisk and a small MariaDB
-set_up_site() {
-    set_up_hosts "$@"
+set_up_site() { make_hosts; install_site "$@"; }
+install_site() {
+    install_hosts "$@"
     both "(echo '[modules]'; printf 'load = res_%s.so\n' pjproject sorcery_{config,memory,astdb} pjsip) > /etc/asterisk/modules.conf"
     both "printf '[udp]\ntype=transport\nbind=0.0.0.0\n' > /etc/asterisk/pjsip.conf"
     both "rm $mariadb_data/ib_logfile0 && printf '[mysqld]\ninnodb_log_file_size=8M\n' > /etc/mysql/conf.d/small.cnf"
     both "rm -r ${mariadb_data:?}/* && mariadb-install-db --user=mysql > /dev/null"
 }
 
-says() { [[ $(on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | tr -s ' \n' ' ') == *$2* ]]; }
 serves() { wait_for 120 "$1 serves, and all is well" says "$1" "pbx is ok: $1 serves"; }
 # Waits until all is well, and sets $active and $standby.
 find_roles() {
@@ -75,11 +79,6 @@ finds() {
     run "$1" "(replctl check || :) | grep -- '$2.*not-replicated'"
 }
 
-# refused HOST TEXT COMMAND: the command must fail, and print the text
-refused() {
-    ! on "$1" "$3" > "$T/refused.log" 2>&1 < /dev/null || die "accepted on $1: $3"
-    grep -qF -- "$2" "$T/refused.log" || die "no '$2' from: $3"
-}
 
 # answers_sip IP: whether a request from the phones' network gets a response, from any address
 answers_sip() {

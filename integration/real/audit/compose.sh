@@ -35,8 +35,8 @@ END
 # note PORT [WORD]
 note() { outside curl -q -sf --noproxy '*' -m 10 "http://$address:$1/cgi-bin/note?${2:-}"; }
 has() { note "$1" | tee "$T/note.log" | grep -qw -- "$2"; }
-shows() { wait_for 30 "port $1 shows $2" has "$@"; }
-stores() { shows "$1" version && note "$@" | grep -qw "$2" || die "port $1 does not store $2"; }
+await_note() { wait_for 30 "port $1 shows $2" has "$@"; }
+stores() { await_note "$1" version && note "$@" | grep -qw "$2" || die "port $1 does not store $2"; }
 sets() { run "$active" "sed -i 's/^$1=.*/$1=$2/' /opt/pbx/.env"; }
 # The services are the last part of the file.
 adds_service() { run "$active" "cat >> $project && $compose up -d"; }
@@ -102,8 +102,8 @@ END
 
 settle() {
     find_roles
-    shows 7000 first
-    shows 7001 first
+    await_note 7000 first
+    await_note 7001 first
     runs "$standby" "" || die "a container runs on the standby"
 }
 

@@ -7,6 +7,7 @@
 . "$(dirname "$0")/../lib.sh"
 . "$here/audit/audit-site.sh"
 . "$here/restore/programs.sh"
+. "$here/saved-site.sh"
 . "$here/situations.sh"
 
 protect="replctl protect --yes --address $address/24"
@@ -31,8 +32,10 @@ fail_over() {
     wait_for 180 "pbx-b takes over" answers_sip $address
 }
 
+# Each situation spoils its site, so the hosts are saved.
 set_up() {
-    set_up_site
+    make_hosts
+    start_saved_site servers install_site "$bin"/{repld,replctl,repl-witness} "$here"/../../tools/{systemd,packages/witness}/* "$here/audit/audit-site.sh"
     run pbx-a "systemctl enable --now asterisk"
 }
 settle() { :; }

@@ -11,14 +11,6 @@ need nbdfuse fusermount3 losetup mkfs.ext4 findmnt pgrep
 scratch
 mkdir "$T/files"
 
-# does CODE NODE VERB...: runs replctl and checks its exit code. The output is in $T/said.
-does() {
-    local want=$1 code=0
-    shift
-    ctl "$@" > "$T/said" 2>&1 || code=$?
-    [ $code = "$want" ] || die "$*: exit $code, not $want: $(cat "$T/said")"
-}
-says() { grep -qF -- "$1" "$T/said" || die "it does not say \"$1\": $(cat "$T/said")"; }
 # kept NAME: prints the directory in which attach records the device $T/NAME
 kept() { local name=${T//-/%2d}; name=${name#/}; echo "/run/replicator-attached/${name//\//-}-$1"; }
 # data_clients COMPARISON: compares the number of connections to the volume data, such as "== 0"
@@ -39,17 +31,17 @@ at_end "umount -l $T/files"
 # answers within a second.
 names_primary() {
     does 1 pbx-b attach --timeout 1 data "$T/other"
-    grep -qF "pbx-a is Primary of pbx, not pbx-b" "$T/said"
+    grep -qF "pbx-a is Primary of pbx, not pbx-b" "$T/said.log"
 }
 wait_for 10 "the refusal on pbx-b names the Primary" names_primary
 does 1 pbx-a attach --timeout 1 --socket "$T/none/nbd.sock" data "$T/other"
-says "repld is not listening at $T/none/nbd.sock"
+expect_text "repld is not listening at $T/none/nbd.sock"
 say "who can not attach a volume is told why"
 
 mkdir "$T/path"
 for program in nbdfuse losetup setsid; do ln -s "$(command -v $program)" "$T/path/"; done
-PATH=$T/path "$bin/replctl" attach --socket "$T/pbx-a/run/nbd.sock" data "$T/disk" 2> "$T/said" && die "attached without fusermount3"
-says "fusermount3 is not found: install the package fuse3"
+PATH=$T/path "$bin/replctl" attach --socket "$T/pbx-a/run/nbd.sock" data "$T/disk" 2> "$T/said.log" && die "attached without fusermount3"
+expect_text "fusermount3 is not found: install the package fuse3"
 [ ! -e "$(kept disk)" ] || die "the refused attach left something behind"
 say "attach refuses to make a device that detach could not remove"
 
@@ -82,7 +74,7 @@ loops_are_gone() {
         [ "$(cat "/sys/block/$name/diskseq")" != "$number" ] || return 1
     done < "$T/loops"
 }
-try_attach() { PATH=$T/wrapped:$PATH ctl pbx-a attach --timeout "$1" data "$link" > "$T/said" 2>&1; }
+try_attach() { PATH=$T/wrapped:$PATH ctl pbx-a attach --timeout "$1" data "$link" > "$T/said.log" 2>&1; }
 # fails_after_mount SECONDS WHAT: attach must fail at a step after nbdfuse has mounted. If the first
 # attempt times out before that step, the timeout is doubled.
 fails_after_mount() {
@@ -90,10 +82,10 @@ fails_after_mount() {
     for ((seconds = $1; seconds < 30; seconds *= 2)); do
         rm -rf "$T/tried"
         try_attach $seconds && die "attached $2"
-        grep -qF "did not answer in time" "$T/said" || return 0
+        grep -qF "did not answer in time" "$T/said.log" || return 0
         nothing_left "nbdfuse is slow"
     done
-    die "attach $2 reports only its time-out: $(cat "$T/said")"
+    die "attach $2 reports only its time-out: $(cat "$T/said.log")"
 }
 mkdir "$T/wrapped"
 : > "$T/loops"
@@ -107,7 +99,7 @@ nothing_left "nbdfuse fails"
 wrap nbdfuse "mkdir $T/tried 2> /dev/null || exec sleep 60"'; exec "$real" "$@"'
 wrap losetup 'echo "no free loop device"; exit 1'
 fails_after_mount 3 "without a loop device"
-says "no free loop device"
+expect_text "no free loop device"
 nothing_left "losetup fails"
 rm "$T/wrapped/nbdfuse"
 
@@ -127,7 +119,7 @@ rm "$T/links"
 wrap losetup "$logged_losetup"
 mount -n -t tmpfs none /run || die "mount"
 for ((inodes = 3; ; inodes++)); do
-    [ $inodes -lt 30 ] || die "attach never succeeds: $(cat "$T/said")"
+    [ $inodes -lt 30 ] || die "attach never succeeds: $(cat "$T/said.log")"
     mount -n -o remount,nr_inodes=$inodes /run || die "remount"
     try_attach 1 && break
     nothing_left "/run has $inodes inodes"
@@ -141,12 +133,12 @@ say "a failed attach leaves no record, mount, process, loop device or link"
 
 does 0 pbx-a attach data "$T/disk"
 does 0 pbx-a detach "$T/dsik"
-says "$T/dsik is not attached, so nothing was detached; attached on this host:"
+expect_text "$T/dsik is not attached, so nothing was detached; attached on this host:"
 mkfs.ext4 -q "$T/disk" && mount "$T/disk" "$T/files" || die "no file system"
 echo text > "$T/files/text" && sync -f "$T/files"
 does 1 pbx-a attach data "$T/other"
-says "$T/disk, in use by the file system at $T/files"
-says "replctl detach $T/disk"
+expect_text "$T/disk, in use by the file system at $T/files"
+expect_text "replctl detach $T/disk"
 [ ! -e "$T/other" ] || die "there are two devices"
 does 0 pbx-a attach data "$T/disk"
 does 0 pbx-a attach --check data "$T/disk"
@@ -168,12 +160,12 @@ wait_for 10 "detach has released the leases" eval '! leased'
 attach pbx-a data
 wait_for 10 "the foreign client is counted" data_clients "> 0"
 does 1 pbx-a attach data "$T/disk"
-says "$loop"
+expect_text "$loop"
 does 0 pbx-a attach rec "$T/rec"
 detach
 wait_for 10 "the foreign client is gone" data_clients "== 0"
 does 0 pbx-a attach data "$T/disk"
-says_nothing() { [ ! -s "$T/said" ] || die "it says $(cat "$T/said")"; }
+says_nothing() { [ ! -s "$T/said.log" ] || die "it says $(cat "$T/said.log")"; }
 says_nothing
 say "also where somebody made the other one by hand"
 
@@ -213,7 +205,7 @@ read_fails() { "$bin/replctl" --read-device "$T/disk" 100 > /dev/null; [ $? = 74
 wait_for 10 "the reader reports the device's error" read_fails
 does 1 pbx-a attach --check data "$T/disk"
 does 1 pbx-a attach data "$T/disk"
-says "replctl detach $T/disk"
+expect_text "replctl detach $T/disk"
 start pbx-a
 wait_for 30 "pbx-a answers" answers pbx-a
 promote pbx-a
@@ -224,7 +216,7 @@ does 0 pbx-a detach --force "$T/disk"
 [ "$(realpath "$(findmnt -n -o SOURCE "$T/files")")" = "$(realpath "$T/disk")" ] || die "the mounted device has lost its name"
 does 1 pbx-a attach --check data "$T/disk"
 does 1 pbx-a attach --timeout 0 data "$T/disk"
-says "detached by force, but is still held by the file system at $T/files"
+expect_text "detached by force, but is still held by the file system at $T/files"
 does 1 pbx-a detach --timeout 0 "$T/disk"
 does 0 pbx-a detach --force "$T/disk"
 [ -b "$T/disk" ] || die "the mounted device has lost its name"
@@ -240,12 +232,12 @@ say "a device that is taken away under a mount keeps its name until that is gone
 does 0 pbx-a attach data "$T/disk"
 mount "$T/disk" "$T/files" || die "mount"
 kill9 pbx-a
-ctl pbx-a check > "$T/said" 2>&1
-says "[dead-mount]"
+ctl pbx-a check > "$T/said.log" 2>&1
+expect_text "[dead-mount]"
 start pbx-a
 wait_for 30 "pbx-a answers" answers pbx-a
 promote pbx-a
-names_it() { ctl "$@" 2>&1 | tr -s ' \n' ' ' > "$T/said"; grep -qF "the mount at $T/files on pbx-a gets I/O errors" "$T/said"; }
+names_it() { ctl "$@" 2>&1 | tr -s ' \n' ' ' > "$T/said.log"; grep -qF "the mount at $T/files on pbx-a gets I/O errors" "$T/said.log"; }
 wait_for 10 "status names the dead mount" names_it pbx-a status
 wait_for 10 "status --all names the dead mount" names_it pbx-b status --all
 wait_for 10 "check names the dead mount" names_it pbx-a check

@@ -55,8 +55,8 @@ wait_for 30 "pbx-b has no undo" lists pbx-a 'b["state"] == "off"'
 "$bin/replctl" --config "$config" --node pbx-a web > "$T/web.log" 2>&1 < /dev/null &
 at_end "kill $!"
 page=http://127.0.0.1:$port/
-shows() { curl -sf --noproxy '*' "$page" | grep -qF "$1"; }
+page_has() { curl -sf --noproxy '*' "$page" | grep -qF "$1"; }
 for text in '<rect class="gap"' '<bdi>&lt;b&gt;büro&lt;/b&gt; &amp; co</bdi>' '<bdi>missed</bdi>' 'undo is off'; do
-    wait_for 30 "the page shows $text" shows "$text"
+    wait_for 30 "the page shows $text" page_has "$text"
 done
 say "the page shows the gap and the marks"

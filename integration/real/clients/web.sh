@@ -8,6 +8,7 @@
 #   SHOTS=DIR integration/real/clients/web.sh      keeps screenshots in DIR
 . "$(dirname "$0")/../lib.sh"
 . "$here/browser.sh"
+. "$here/cluster-page.sh"
 need_browser
 need curl nbdcopy nginx openssl
 scratch
@@ -43,12 +44,12 @@ start_browser exec
 # --- Access control for viewing and for actions.
 
 curl -s "$(page pbx-c)/" | grep -q 'type="password"' || die "whoever has not logged in sees more than the way in"
-refused() { [ "$(curl -s -o /dev/null -w '%{http_code}' "$@")" = 403 ] || die "not refused: $*"; }
-refused "$(page pbx-c)/live"
-refused -H "Origin: http://elsewhere" -d "name=anna&password=a secret" "$(page pbx-c)/login"
-refused -d "name=anna&password=a secret" "$(page pbx-c)/login"
-refused -H "Origin: $(page pbx-c)" -d "node=pbx-a&service=asterisk&action=stop" "$(page pbx-c)/act"
-refused -X POST -d '"facts"' "$(page pbx-c)/node/ask"
+expect_403() { [ "$(curl -s -o /dev/null -w '%{http_code}' "$@")" = 403 ] || die "not refused: $*"; }
+expect_403 "$(page pbx-c)/live"
+expect_403 -H "Origin: http://elsewhere" -d "name=anna&password=a secret" "$(page pbx-c)/login"
+expect_403 -d "name=anna&password=a secret" "$(page pbx-c)/login"
+expect_403 -H "Origin: $(page pbx-c)" -d "node=pbx-a&service=asterisk&action=stop" "$(page pbx-c)/act"
+expect_403 -X POST -d '"facts"' "$(page pbx-c)/node/ask"
 browser open "$(page pbx-c)/"
 browser type "[name=name]" anna
 browser type "[name=password]" wrong
@@ -134,7 +135,7 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=p
 {
     echo "daemon off; master_process off; pid $T/nginx.pid; events {} http { access_log off;"
     for kind in client_body proxy fastcgi uwsgi scgi; do echo "${kind}_temp_path $T/nginx-$kind;"; done
-    awk '/^```/ { on = /nginx/; next } on' "$here/../../docs/guides/web.md" |
+    page=$here/../../docs/guides/web.md block nginx |
         sed "s|listen 443|listen 127.0.0.1:$((port + 3))|; s|/etc/ssl|$T|; s|:9784|:$((port + 2))|"
     echo "server { listen 127.0.0.1:$((port + 4)); location / { proxy_pass $(page pbx-c); } } }"
 } > "$T/nginx.conf"

@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154
+# shellcheck shell=bash disable=SC2154,SC2034
 # Runs a real DRBD 8.4 pair in two User-mode Linux guests, with repl-witness on the host, for the
 # from-drbd scripts. The guests can lose power. The service on pbx-a appends numbered records to an
 # XFS, and logs each durable one. Source this file after lib.sh.
@@ -43,40 +43,30 @@ power_off() {
 is_off() { ip link show "$1" | grep -q NO-CARRIER && ! grep -q ":$(stat -c %i "$T/$1/rest") " /proc/locks; }
 
 has_ended() { [ -s "$1" ] || { [ -e "${1%/*}/failed" ] && die "$(cat "${1%/*}/failed")"; }; }
-# try HOST COMMAND: runs a shell command in that guest, and prints its output
-try() {
+host_kind=drbd_guest
+on_drbd_guest() {
     local share=$T/$1/share n
     n=$(($(find "$share" -name 'command-*' | wc -l) + 1))
     echo "$2" > "$share/next" && mv "$share/next" "$share/command-$n"
     wait_for 120 "$1 has run $2" has_ended "$share/code-$n"
-    { echo "$1# $2" && cat "$share/output-$n"; } >> "$T/commands.log"
     cat "$share/output-$n"
     return "$(cat "$share/code-$n")"
 }
-on() { try "$@" > "$T/output" || die "on $1: $2"; }
-# refuses HOST COMMAND WORDS: checks that the command fails, and that its output has the words
-refuses() { ! try "$1" "$2" > "$T/output" && grep -q -- "$3" "$T/output" || die "on $1, $2 is not refused with \"$3\""; }
-# shows HOST WORDS...: whether the host's `replctl status` contains all the words
-shows() {
-    local words
-    try "$1" "replctl status" | tr -s ' \n' ' ' > "$T/output"
-    for words in "${@:2}"; do grep -q -- "$words" "$T/output" || return; done
-}
-is_synced() { try pbx-a "grep -q 'cs:Connected.*ds:UpToDate/UpToDate' /proc/drbd"; }
+is_synced() { on pbx-a "grep -q 'cs:Connected.*ds:UpToDate/UpToDate' /proc/drbd"; }
 
 acknowledged() { tail -n 1 "$T/pbx-a/share/acknowledged" | grep . || echo 0; }
 has_acknowledged() { [ "$(acknowledged)" -ge "$1" ]; }
 # serves DEVICE: checks that the service on pbx-a writes to that device, and has lost no record
 serves() {
     wait_for 60 "the service writes" has_acknowledged $(($(acknowledged) + 2))
-    on pbx-a "[ \$(findmnt -n -o SOURCE /srv/pbx) = $1 ]"
+    run pbx-a "[ \$(findmnt -n -o SOURCE /srv/pbx) = $1 ]"
     has_all_calls pbx-a
 }
 has_all_calls() {
     local last
     last=$(acknowledged)
     sort -c -n -u "$T/pbx-a/share/acknowledged" || die "the service has lost records, and used their numbers again"
-    on "$1" "[ \"\$(head -n $last /srv/pbx/calls)\" = \"\$(seq $last)\" ]"
+    run "$1" "[ \"\$(head -n $last /srv/pbx/calls)\" = \"\$(seq $last)\" ]"
 }
 # same_bytes FILE FILE: whether the volume's part of two disks or images is equal
 same_bytes() { cmp -n "$bytes" "$@" || die "${1#"$T"/} and ${2#"$T"/} differ"; }
@@ -86,11 +76,11 @@ same_bytes() { cmp -n "$bytes" "$@" || die "${1#"$T"/} and ${2#"$T"/} differ"; }
 interrupt() {
     local run="CUT='$2' HOW=$1 PATH=/run/cut:\$PATH sh -c 'echo \$\$ > /run/victim && exec $3'"
     if [ "$1" = kill ]; then
-        try pbx-a "$run" > /dev/null
+        on pbx-a "$run" > /dev/null
         [ $? = 137 ] || die "$3 does not get to the point \"$2\""
         return
     fi
-    on pbx-a "{ $run; echo ended > /mnt/share/cut; } > /mnt/share/interrupted.log 2>&1 &"
+    run pbx-a "{ $run; echo ended > /mnt/share/cut; } > /mnt/share/interrupted.log 2>&1 &"
     wait_for 120 "the point \"$2\"" test -e "$T/pbx-a/share/cut"
     [ ! -s "$T/pbx-a/share/cut" ] || die "$3 does not get to the point \"$2\": $(cat "$T/pbx-a/share/interrupted.log")"
     power_off pbx-a
@@ -98,11 +88,9 @@ interrupt() {
 }
 # Interruption points: after each step of the two commands, and inside the steps that change the
 # disks' owner.
-# shellcheck disable=SC2034
 switch_points=("after systemctl disable drbd" "after systemctl stop" "after umount" "after drbdadm secondary" "after drbdadm down"
     "before drbdadm -- --force wipe-md" "after drbdadm -- --force wipe-md" "before systemctl enable --now" "after systemctl enable --now"
     "before blockdev" "before mount -t" "after mount -t" "after systemctl start")
-# shellcheck disable=SC2034
 back_points=("after systemctl stop" "after umount" "before systemctl disable --now" "after systemctl disable --now" "before drbdmeta*restore-md"
     "after drbdmeta*restore-md" "after drbdadm adjust" "after drbdadm primary" "after mount -t" "after systemctl start" "after systemctl enable drbd")
 
@@ -132,22 +120,22 @@ END
     ln -s "$T/$n/guest.log" "$T/$n-guest.log"
 done
 
-for n in pbx-a pbx-b; do on $n "drbdadm down r0; drbdadm create-md --force r0 && drbdadm up r0 && systemctl enable drbd.service"; done
-wait_for 30 "DRBD connects" try pbx-a "grep -q cs:Connected /proc/drbd"
+for n in pbx-a pbx-b; do run $n "drbdadm down r0; drbdadm create-md --force r0 && drbdadm up r0 && systemctl enable drbd.service"; done
+wait_for 30 "DRBD connects" on pbx-a "grep -q cs:Connected /proc/drbd"
 # The three variables let mkfs.xfs make a file system this small.
-on pbx-a "drbdadm new-current-uuid --clear-bitmap r0 && drbdadm primary r0 &&
+accepted pbx-a "drbdadm new-current-uuid --clear-bitmap r0 && drbdadm primary r0 &&
     TEST_DIR=1 TEST_DEV=1 QA_CHECK_FS=1 mkfs.xfs -q -K /dev/drbd0 && blockdev --getsize64 /dev/drbd0"
-bytes=$(tail -n 1 "$T/output")
+bytes=$(tail -n 1 "$T/said.log")
 
 steps=$T/steps.log
 # prepare: follows the guide up to the switch
 prepare() {
-    try pbx-a "replctl init pbx --from-drbd r0 --repl-witness pbx-w=10.77.0.254" > "$steps" || die "init"
+    on pbx-a "replctl init pbx --from-drbd r0 --repl-witness pbx-w=10.77.0.254" > "$steps" || die "init"
     ! grep -q '^replctl: .*\(in use\|blank\)' "$steps" || die "init warns that DRBD uses its disks"
-    on pbx-b "$(step "$steps" "On every other host:")"
+    run pbx-b "$(step "$steps" "On every other host:")"
     for n in pbx-a pbx-b; do
-        try $n "printf '\n[policy]\nmemory = \"64MiB\"\ndisk_timeout_ms = 30000\nlease_ms = 3000\n' >> /etc/replicator/pbx.toml; sync; cat /etc/replicator/pbx.toml" > "$T/$n.toml"
+        on $n "printf '\n[policy]\nmemory = \"64MiB\"\ndisk_timeout_ms = 30000\nlease_ms = 3000\n' >> /etc/replicator/pbx.toml; sync; cat /etc/replicator/pbx.toml" > "$T/$n.toml"
     done
     cmp "$T/pbx-a.toml" "$T/pbx-b.toml" && grep -q '10.77.0.2:7790' "$T/pbx-a.toml" || die "the configs differ, or have DRBD's port"
-    try pbx-a "replctl certs witness" | witness add > /dev/null || die "the enrolment"
+    on pbx-a "replctl certs witness" | witness add > /dev/null || die "the enrolment"
 }

@@ -1,23 +1,15 @@
 #!/bin/bash
 # PID 1 of each guest of drbd-guests.sh: sets the host up, and runs the commands that appear in
 # $share.
-export PATH=/run/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
-mount -t proc proc /proc 2> /dev/null
-mount -t sysfs sys /sys 2> /dev/null
-mount -t devtmpfs dev /dev 2> /dev/null
-for dir in /run /mnt /srv /etc /var/lib /tmp; do mount -t tmpfs tmpfs $dir; done
-share=/mnt/share
-mkdir -p $share /run/{lock,bin,modules/lib/modules} /srv/{pbx,spool} /var/lib/{drbd,replicator}
-mount -t hostfs -o "$SHARE" none $share
-touch $share/up
-# shellcheck source=guest-words.sh
-. "$share/guest-words.sh"
+. "$(dirname "$0")/../guest-init.sh"
+PATH=/run/bin:$PATH
+for dir in /srv /etc /var/lib; do mount -t tmpfs tmpfs $dir; done
+mkdir -p /run/{lock,bin,modules/lib/modules} /srv/{pbx,spool} /var/lib/{drbd,replicator}
 
 ln -s "/usr/lib/uml/modules/$(uname -r)" /run/modules/lib/modules/
 export MODPROBE_OPTIONS="-d /run/modules"
 must modprobe -a drbd xfs
 must hostname "$NODE"
-must ip link set lo up
 must ip addr add "$ADDRESS/24" dev vec0
 must ip link set vec0 up
 must mount /dev/ubdc /var/lib/replicator

@@ -5,7 +5,7 @@
 . "$(dirname "$0")/../lib.sh"
 . "$here/drbd/drbd-guests.sh"
 
-on pbx-a "mount /dev/drbd0 /srv/pbx && systemctl start -- calls"
+run pbx-a "mount /dev/drbd0 /srv/pbx && systemctl start -- calls"
 prepare
 switch="replctl drbd switch r0 --service calls" back="replctl drbd switch-back r0"
 on_drbd() {
@@ -18,10 +18,10 @@ for how in kill power; do
     wanted $how || continue
     for i in "${!switch_points[@]}"; do
         interrupt $how "${switch_points[i]}" "$switch"
-        on pbx-a "$switch"
+        run pbx-a "$switch"
         serves /dev/nbd0
         [ -z "${back_points[i]:-}" ] || interrupt $how "${back_points[i]}" "$back"
-        on pbx-a "$back"
+        run pbx-a "$back"
         on_drbd
         say "$how ${switch_points[i]}, and on the way back ${back_points[i]:-nowhere}"
     done
@@ -30,68 +30,68 @@ wanted lost || exit 0
 
 for point in "after drbdadm down" "after drbdadm -- --force wipe-md" "before mount -t"; do
     interrupt kill "$point" "$switch"
-    on pbx-a "$back"
+    run pbx-a "$back"
     on_drbd
 done
 say "switch-back undoes an interrupted switch"
 
-on pbx-a "replctl drbd switch r0 | grep 'stop calls'"
-on pbx-b "echo r0 | replctl drbd join r0 --start"
-refuses pbx-b "echo r0 | replctl drbd discard r0" "pbx-a has not gone back"
-on pbx-a "$back"
-discard=$(step "$T/output" "Instead, on a host")
-wait_for 10 "the status after the way back" shows pbx-a "on pbx-b" "drbd discard r0"
-refuses pbx-b "echo r0 | $back --without-new-writes" "DRBD runs on pbx-a"
-on pbx-b "echo r0 | $discard"
+run pbx-a "replctl drbd switch r0 | grep 'stop calls'"
+run pbx-b "echo r0 | replctl drbd join r0 --start"
+refused pbx-b "pbx-a has not gone back" "echo r0 | replctl drbd discard r0"
+accepted pbx-a "$back"
+discard=$(step "$T/said.log" "Instead, on a host")
+wait_for 10 "the status after the way back" status_has pbx-a "" "on pbx-b" "drbd discard r0"
+refused pbx-b "DRBD runs on pbx-a" "echo r0 | $back --without-new-writes"
+run pbx-b "echo r0 | $discard"
 on_drbd
 say "the way back after a join"
 
 # The host of the switch returns while the other one is on its way back to the old copy.
-on pbx-a "$switch"
-on pbx-b "echo r0 | replctl drbd join r0 --start"
+run pbx-a "$switch"
+run pbx-b "echo r0 | replctl drbd join r0 --start"
 power_off pbx-a
-refuses pbx-b "echo r0 | replctl drbd discard r0" "the only way back"
-try pbx-b "echo r0 | CUT='before drbdadm primary' HOW=kill PATH=/run/cut:\$PATH sh -c 'echo \$\$ > /run/victim && exec $back --without-new-writes'" > /dev/null
+refused pbx-b "the only way back" "echo r0 | replctl drbd discard r0"
+on pbx-b "echo r0 | CUT='before drbdadm primary' HOW=kill PATH=/run/cut:\$PATH sh -c 'echo \$\$ > /run/victim && exec $back --without-new-writes'" > /dev/null
 power_on pbx-a
-on pbx-a "$switch"
-refuses pbx-b "$back" "pbx-a is back"
-on pbx-b "echo r0 | replctl drbd join r0 --start --wipe --discard-writes"
+run pbx-a "$switch"
+refused pbx-b "pbx-a is back" "$back"
+run pbx-b "echo r0 | replctl drbd join r0 --start --wipe --discard-writes"
 serves /dev/nbd0
-on pbx-a "$back"
-on pbx-b "echo r0 | replctl drbd discard r0"
+run pbx-a "$back"
+run pbx-b "echo r0 | replctl drbd discard r0"
 on_drbd
 say "an interrupted way back to the old copy is given up when the lost host returns"
 
 # The host that ran the switch is lost after the join. The other host serves its old copy, and keeps
 # it.
-on pbx-a "$switch && systemctl stop -- calls && touch /srv/pbx/after-the-switch && sync"
-on pbx-b "echo r0 | replctl drbd join r0 --start"
+run pbx-a "$switch && systemctl stop -- calls && touch /srv/pbx/after-the-switch && sync"
+run pbx-b "echo r0 | replctl drbd join r0 --start"
 power_off pbx-a
-refuses pbx-b "$back" "add --without-new-writes"
-on pbx-b "echo r0 | $back --without-new-writes && mount /dev/drbd0 /srv/pbx && [ ! -e /srv/pbx/after-the-switch ] && touch /srv/pbx/from-b"
+refused pbx-b "add --without-new-writes" "$back"
+run pbx-b "echo r0 | $back --without-new-writes && mount /dev/drbd0 /srv/pbx && [ ! -e /srv/pbx/after-the-switch ] && touch /srv/pbx/from-b"
 power_on pbx-a
-refuses pbx-a "echo r0 | replctl drbd discard r0" "add --discard-writes"
-on pbx-a "echo r0 | replctl drbd discard r0 --discard-writes"
-on pbx-b "drbdadm adjust r0 && umount /srv/pbx && drbdadm secondary r0"
+refused pbx-a "add --discard-writes" "echo r0 | replctl drbd discard r0"
+run pbx-a "echo r0 | replctl drbd discard r0 --discard-writes"
+run pbx-b "drbdadm adjust r0 && umount /srv/pbx && drbdadm secondary r0"
 wait_for 60 "DRBD has copied the disk" is_synced
-on pbx-a "drbdadm primary r0 && mount /dev/drbd0 /srv/pbx && [ -e /srv/pbx/from-b ] && systemctl start -- calls"
+run pbx-a "drbdadm primary r0 && mount /dev/drbd0 /srv/pbx && [ -e /srv/pbx/from-b ] && systemctl start -- calls"
 on_drbd
 say "lost after the join: pbx-b has served, and pbx-a has returned to DRBD"
 
 # The host that ran the switch is lost before the join, and its writes are kept. DRBD must refuse to
 # mix the two copies.
-on pbx-a "$switch"
+run pbx-a "$switch"
 serves /dev/nbd0
 power_off pbx-a
-on pbx-b "echo r0 | $back --without-new-writes && mount /dev/drbd0 /srv/pbx && touch /srv/pbx/given-up && umount /srv/pbx && drbdadm secondary r0"
+run pbx-b "echo r0 | $back --without-new-writes && mount /dev/drbd0 /srv/pbx && touch /srv/pbx/given-up && umount /srv/pbx && drbdadm secondary r0"
 power_on pbx-a
-on pbx-a "$switch"
-refuses pbx-b "echo r0 | replctl drbd join r0 --start" "add --discard-writes"
-on pbx-a "$back"
+run pbx-a "$switch"
+refused pbx-b "add --discard-writes" "echo r0 | replctl drbd join r0 --start"
+run pbx-a "$back"
 serves /dev/drbd0
 ! is_synced || die "DRBD has overwritten the writes of pbx-b"
-refuses pbx-b "echo r0 | replctl drbd discard r0" "add --discard-writes"
-on pbx-b "echo r0 | replctl drbd discard r0 --discard-writes"
-on pbx-a "drbdadm adjust r0"
+refused pbx-b "add --discard-writes" "echo r0 | replctl drbd discard r0"
+run pbx-b "echo r0 | replctl drbd discard r0 --discard-writes"
+run pbx-a "drbdadm adjust r0"
 on_drbd
 say "lost before the join: pbx-a has returned with all its writes"

@@ -61,7 +61,7 @@ logging {
   to_syslog: no
 }
 END
-    on $n "share=/mnt/share; . \$share/pacemaker"
+    run $n "share=/mnt/share; . \$share/pacemaker"
 done
 cat > "$T/pbx-a/share/configuration.xml" << 'END'
 <configuration>
@@ -96,10 +96,10 @@ cat > "$T/pbx-a/share/configuration.xml" << 'END'
   <op_defaults><meta_attributes id="op-meta"><nvpair id="op-timeout" name="timeout" value="120s"/></meta_attributes></op_defaults>
 </configuration>
 END
-runs_on() { try pbx-a "crm_resource --resource tel --locate" | grep -q "running on: $1"; }
-has_two_nodes() { try pbx-a "crm_mon -1" | grep -q 'Online: \[ first second \]'; }
+runs_on() { on pbx-a "crm_resource --resource tel --locate" | grep -q "running on: $1"; }
+has_two_nodes() { on pbx-a "crm_mon -1" | grep -q 'Online: \[ first second \]'; }
 wait_for 120 "the cluster has formed" has_two_nodes
-on pbx-a "cibadmin --replace --scope configuration --xml-file /mnt/share/configuration.xml &&
+run pbx-a "cibadmin --replace --scope configuration --xml-file /mnt/share/configuration.xml &&
     cibadmin --modify --xml-text '<cib validate-with=\"pacemaker-3.2\"/>'"
 wait_for 120 "the service runs" runs_on first
 calls=0
@@ -107,34 +107,34 @@ calls=0
 # then appends another
 calls() {
     runs_on first || die "the service does not run"
-    on pbx-a "[ \$(findmnt -n -o SOURCE /srv/pbx) = $1 ] && touch /srv/pbx/calls && seq $calls | cmp - /srv/pbx/calls &&
+    run pbx-a "[ \$(findmnt -n -o SOURCE /srv/pbx) = $1 ] && touch /srv/pbx/calls && seq $calls | cmp - /srv/pbx/calls &&
         echo $((calls + 1)) >> /srv/pbx/calls && sync -f /srv/pbx"
     calls=$((calls + 1))
 }
-configuration() { try pbx-a "cibadmin --query --scope resources && cibadmin --query --scope constraints"; }
+configuration() { on pbx-a "cibadmin --query --scope resources && cibadmin --query --scope constraints"; }
 calls /dev/drbd0
 configuration > "$T/before.xml"
 prepare
 switch=$(step "$steps" "The switch") back=$(step "$steps" "Only to go back")
 say "Pacemaker serves from DRBD"
 
-refuses pbx-a "$switch --service calls" "omit --service"
-refuses pbx-a "replctl drbd adopt r0" "Pacemaker manages ms"
-on pbx-a "$switch --dry-run | grep pacemaker-3.2"
+refused pbx-a "omit --service" "$switch --service calls"
+refused pbx-a "Pacemaker manages ms" "replctl drbd adopt r0"
+run pbx-a "$switch --dry-run | grep pacemaker-3.2"
 for point in "before crm_resource --wait" "after drbdadm down" "after systemctl enable --now" "before crm_resource --refresh"; do
     interrupt kill "$point" "$switch"
 done
-on pbx-a "$switch && ! systemctl is-enabled drbd.service"
+run pbx-a "$switch && ! systemctl is-enabled drbd.service"
 calls /dev/nbd0
-on pbx-b "$(step "$steps" "Then on every other host")"
+run pbx-b "$(step "$steps" "Then on every other host")"
 say "switched"
 
-refuses pbx-a "replctl drbd revert r0" "Pacemaker manages ms"
+refused pbx-a "Pacemaker manages ms" "replctl drbd revert r0"
 interrupt kill "after crm_attribute" "$back"
 interrupt power "after drbdmeta*restore-md" "$back"
 wait_for 120 "the cluster has formed" has_two_nodes
 interrupt kill "before crm_resource --refresh" "$back"
-on pbx-a "$back"
+run pbx-a "$back"
 calls /dev/drbd0
 wait_for 60 "DRBD has copied the disk" is_synced
 configuration | diff "$T/before.xml" - || die "the way back has not restored the configuration"
@@ -142,11 +142,11 @@ say "back on DRBD, with the old configuration"
 
 interrupt power "after drbdadm -- --force wipe-md" "$switch"
 wait_for 120 "the cluster has formed" has_two_nodes
-on pbx-a "$switch"
+run pbx-a "$switch"
 calls /dev/nbd0
-on pbx-b "echo r0 | $(step "$steps" "New writes have one copy")"
-wait_for 30 "pbx-b has connected" try pbx-a "replctl drbd finish r0 --dry-run" > /dev/null
-on pbx-a "$(step "$steps" "Finally") && crm_resource --wait && crm_standby --node first --update on"
+run pbx-b "echo r0 | $(step "$steps" "New writes have one copy")"
+wait_for 30 "pbx-b has connected" on pbx-a "replctl drbd finish r0 --dry-run" > /dev/null
+run pbx-a "$(step "$steps" "Finally") && crm_resource --wait && crm_standby --node first --update on"
 wait_for 120 "the service has moved" runs_on second
-on pbx-b "seq $calls | cmp - /srv/pbx/calls"
+run pbx-b "seq $calls | cmp - /srv/pbx/calls"
 say "switched again and finished: the second host serves every record"

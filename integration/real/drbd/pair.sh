@@ -4,10 +4,11 @@
 # drbd switch", and gets the manual's QDevice and fencing. The cluster then loses the link between
 # its hosts, its witness, and its active host.
 . "$(dirname "$0")/../lib.sh"
-for part in cluster-page cluster-hosts cluster-install drbd/stand-ins drbd/steps; do
-    # shellcheck source=/dev/null
-    . "$here/$part.sh"
-done
+. "$here/cluster-page.sh"
+. "$here/cluster-hosts.sh"
+. "$here/cluster-install.sh"
+. "$here/drbd/stand-ins.sh"
+. "$here/drbd/steps.sh"
 need_root
 need corosync corosync-qdevice corosync-qnetd pacemakerd crm pcs drbdadm nbdfuse losetup mkfs.xfs
 [ -e /dev/fuse ] || skip "no /dev/fuse"
@@ -80,14 +81,14 @@ join_cluster "$T/cib.xml"
 # typed HOST COMMANDS: runs an operator's commands. A direct start of repld becomes a systemctl
 # call, because the host already runs it.
 typed() {
-    on "$1" env PATH="$T/drbd:$PATH" bash -exc "${2//repld --config*&/systemctl enable --now repld@pbx}" >> "$T/typed.log" 2>&1 || die "on $1: $2"
+    enter "$1" env PATH="$T/drbd:$PATH" bash -exc "${2//repld --config*&/systemctl enable --now repld@pbx}" >> "$T/typed.log" 2>&1 || die "on $1: $2"
 }
-runs_on() { revive && on "$1" crm_resource --resource asterisk --locate 2> /dev/null | grep -q "running on: $1"; }
-is_healthy() { revive && on "$1" replctl status --all 2> /dev/null | grep -q '^pbx is ok' && [ "$(on "$1" crm_node --partition 2> /dev/null | wc -w)" = 2 ]; }
+runs_on() { revive && enter "$1" crm_resource --resource asterisk --locate 2> /dev/null | grep -q "running on: $1"; }
+is_healthy() { revive && enter "$1" replctl status --all 2> /dev/null | grep -q '^pbx is ok' && [ "$(enter "$1" crm_node --partition 2> /dev/null | wc -w)" = 2 ]; }
 calls=0
 # calls HOST: checks that the host's file system has every earlier record, then appends another
 calls() {
-    on "$1" timeout 60 sh -c "touch /srv/pbx/calls && seq $calls | cmp - /srv/pbx/calls && echo $((calls + 1)) >> /srv/pbx/calls && sync -f /srv/pbx" ||
+    enter "$1" timeout 60 sh -c "touch /srv/pbx/calls && seq $calls | cmp - /srv/pbx/calls && echo $((calls + 1)) >> /srv/pbx/calls && sync -f /srv/pbx" ||
         die "the file system on $1"
     calls=$((calls + 1))
 }
@@ -97,26 +98,26 @@ calls pbx-a
 say "the stand-in serves on pbx-a"
 
 steps=$T/steps.log
-on pbx-a env PATH="$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 --repl-witness pbx-w=10.0.0.3 \
+enter pbx-a env PATH="$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 --repl-witness pbx-w=10.0.0.3 \
     --data-dir "$T/%n/data" --journal 64MiB > "$steps" 2>&1 || die "init"
 typed pbx-b "$(step "$steps" "On every other host:") --force"
 printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n' >> "$config"
-on pbx-a replctl certs witness | "$bin/repl-witness" --dir "$T/witness" add > /dev/null || die "the enrolment"
+enter pbx-a replctl certs witness | "$bin/repl-witness" --dir "$T/witness" add > /dev/null || die "the enrolment"
 began=$SECONDS
 # This kernel has no NBD client.
 typed pbx-a "$(step "$steps" "The switch") --device /run/host/disk"
 wait_for 60 "the service is back" runs_on pbx-a
 calls pbx-a
 say "switched: $((SECONDS - began)) s from the first command to the next write"
-on pbx-a findmnt -n -o SOURCE /srv/pbx | grep -qvx "${disks[0]}" || die "the file system is still on DRBD's disk"
+enter pbx-a findmnt -n -o SOURCE /srv/pbx | grep -qvx "${disks[0]}" || die "the file system is still on DRBD's disk"
 
 typed pbx-b "echo r0 | $(step "$steps" "New writes have one copy")"
 typed pbx-a "$(step "$steps" "Finally")"
 # The first round adds the fence, and the second one its settings.
-for _ in 1 2; do typed pbx-a "$(on pbx-a replctl check | pacemaker_repairs); crm_resource --wait"; done
-on pbx-a replctl check | tee "$T/check.log" | grep '^ok  *pacemaker' > /dev/null || die "check warns of the converted configuration"
+for _ in 1 2; do typed pbx-a "$(enter pbx-a replctl check | pacemaker_repairs); crm_resource --wait"; done
+enter pbx-a replctl check | tee "$T/check.log" | grep '^ok  *pacemaker' > /dev/null || die "check warns of the converted configuration"
 wait_for 60 "both hosts are in the cluster" is_healthy pbx-a
-[ "$(on pbx-a pcs status resources | awk '$2 == "ClusterIP" { print $5 }')" = pbx-a ] || die "the address has moved"
+[ "$(enter pbx-a pcs status resources | awk '$2 == "ClusterIP" { print $5 }')" = pbx-a ] || die "the address has moved"
 typed pbx-a "pcs node standby pbx-a && crm_resource --wait && pcs node unstandby pbx-a"
 wait_for 60 "the service has moved" runs_on pbx-b
 calls pbx-b
@@ -124,24 +125,24 @@ wait_for 60 "both hosts are in the cluster" is_healthy pbx-b
 say "pbx-b has joined, and serves"
 
 # Without the heuristics, the QDevice would prefer the host with the lower node id.
-for ip in 10.0.0.1 192.168.1.1; do on pbx-b ip route add blackhole $ip; done
-is_quorate_alone() { [ "$(on pbx-b crm_node --partition)" = "pbx-b " ] && on pbx-b corosync-quorumtool -s | grep -q '^Quorate: *Yes'; }
+for ip in 10.0.0.1 192.168.1.1; do enter pbx-b ip route add blackhole $ip; done
+is_quorate_alone() { [ "$(enter pbx-b crm_node --partition)" = "pbx-b " ] && enter pbx-b corosync-quorumtool -s | grep -q '^Quorate: *Yes'; }
 wait_for 30 "pbx-b has the QDevice's vote" is_quorate_alone
 calls pbx-b
-on pbx-b crm_resource --wait && runs_on pbx-b || die "the service has left pbx-b"
-for ip in 10.0.0.1 192.168.1.1; do on pbx-b ip route del blackhole $ip; done
+enter pbx-b crm_resource --wait && runs_on pbx-b || die "the service has left pbx-b"
+for ip in 10.0.0.1 192.168.1.1; do enter pbx-b ip route del blackhole $ip; done
 wait_for 60 "both hosts are in the cluster" is_healthy pbx-b
 say "the link between the hosts was cut: pbx-b kept serving"
 
 kill9 witness
 kill9 qnetd
-votes() { on pbx-b corosync-quorumtool -s | grep -q "^Total votes: *$1"; }
+votes() { enter pbx-b corosync-quorumtool -s | grep -q "^Total votes: *$1"; }
 wait_for 30 "Corosync has lost the QDevice" votes 2
 calls pbx-b
 start_witness
 wait_for 60 "the QDevice is back" votes 3
 wait_for 60 "the witness is back" is_healthy pbx-b
-on pbx-b crm_resource --wait || die "Pacemaker does not settle"
+enter pbx-b crm_resource --wait || die "Pacemaker does not settle"
 say "the witness's machine was lost: pbx-b kept serving"
 
 began=$SECONDS

@@ -33,14 +33,6 @@ grow() {
     head -c $(($3 * 1048576 - old)) /dev/urandom >> "$file"
     losetup -c "${loops[$1-$2]}" || die "losetup -c"
 }
-# refused CODE TEXT VERB...: checks that the Primary refuses the verb with this exit code and text
-refused() {
-    local code=$1 text=$2
-    shift 2
-    ctl pbx-a "$@" > "$T/refused" 2>&1
-    [ $? = "$code" ] || die "$*: not $code: $(cat "$T/refused")"
-    grep -qF -- "$text" "$T/refused" || die "$*: it does not say $text: $(cat "$T/refused")"
-}
 size_of() { nbdinfo --size "$(uri pbx-a "$1")"; }
 # same VOLUME MIB: checks that the volume's devices are equal on all nodes
 same() {
@@ -72,10 +64,12 @@ gets_on() {
         '[ "$(ctl pbx-a status --json | /usr/bin/python3 -c "import json, sys; print(json.load(sys.stdin)[\"seq\"][\"committed\"])")" -gt '"$before"' ]'
 }
 gets_on
-refused 1 "pbx-" resize db 80MiB --timeout 5
+does 1 pbx-a resize db 80MiB --timeout 5
+expect_text "pbx-"
 grow pbx-a db 80
 grow pbx-b db 80
-refused 1 "pbx-c" resize db 80MiB --timeout 5
+does 1 pbx-a resize db 80MiB --timeout 5
+expect_text "pbx-c"
 [ "$(size_of db)" = $((48 << 20)) ] || die "it grew though pbx-c has no room"
 grow pbx-c db 80
 ctl pbx-a resize db 80MiB || die "resize"
@@ -98,7 +92,8 @@ for n in "${names[@]}"; do
 done
 litter pbx-c 0
 volume_lines rec 32MiB >> "$config"
-refused 1 "pbx-c: the new volume's store already contains data" add-volume rec --timeout 5
+does 1 pbx-a add-volume rec --timeout 5
+expect_text "pbx-c: the new volume's store already contains data"
 losetup -d "${loops[pbx-c-rec]}" && rm "$T/pbx-c-rec.disk" "$DEVICES/pbx-c-rec"
 device pbx-c rec 32M
 ctl pbx-a add-volume rec || die "add-volume"
@@ -138,7 +133,8 @@ echo rec | ctl pbx-a remove-volume rec || die "remove-volume"
 for n in "${names[@]}"; do
     cmp -n $((4 << 20)) "$DEVICES/pbx-a-rec" "$DEVICES/$n-rec" || die "a removed volume's device was touched"
 done
-refused 1 "store already contains data" add-volume rec --timeout 5
+does 1 pbx-a add-volume rec --timeout 5
+expect_text "store already contains data"
 /usr/bin/python3 - "$config" << 'PY'
 import sys
 text = open(sys.argv[1]).read()

@@ -21,15 +21,11 @@ for n in pbx-a pbx-b; do
 done
 config=$T/pbx.toml
 port=$(free_ports 3) || exit
+for n in "${names[@]}"; do node_address[$n]=127.0.0.1:$((port++)); done
+node_keys[${names[-1]}]='role = "witness"'
 {
-    printf 'resource = "pbx"\n[journal]\nsize = "%sMiB"\n[undo]\nsize = "%sMiB"\n' "$journal_mib" $((copy_mib * 14 / 10))
-    volume_lines db 16MiB
-    volume_lines recordings ${copy_mib}MiB
-    for n in "${names[@]}"; do
-        printf '[[node]]\nname = "%s"\naddress = "127.0.0.1:%s"\n' "$n" $((port++))
-        printf 'data_dir = "%s/%%n/disk/data"\nrun_dir = "%s/%%n/run"\n' "$T" "$T"
-    done
-    echo 'role = "witness"'
+    DATA_DIR=$T/%n/disk/data RUN_DIR=$T/%n/run print_config ${journal_mib}MiB db=16MiB recordings=${copy_mib}MiB
+    printf '[undo]\nsize = "%sMiB"\n' $((copy_mib * 14 / 10))
 } > "$config"
 for n in "${names[@]}"; do ctl "$n" create > "$T/create.log" 2>&1 || die "create of $n"; done
 for n in "${names[@]}"; do start "$n" && wait_for 30 "$n answers" answers "$n"; done

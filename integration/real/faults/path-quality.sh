@@ -15,14 +15,9 @@ RELEASED=${RELEASED:-1ebca25f} . "$here/release/released-build.sh"
 cases=(one_way single_path beside_released overload)
 check_names "${cases[*]}" "$@"
 need nft tc nbdcopy fsfreeze mkfs.ext4 /usr/bin/python3
-declare -A programs_of=()
-
-ctl() { (exec_on "$1" "${programs_of[$1]:-$bin}/replctl" --config "$config" --node "$@"); }
-start() {
-    REPLD_LOG=info,nbd_server::control::peers::doubts=debug \
-        exec_on "$1" "${programs_of[$1]:-$bin}/repld" --config "$config" --node "$1" >> "$T/$1.log" 2>&1 < /dev/null &
-    node_pid[$1]=$!
-}
+# The nodes are on hosts, but their files are not in the default places.
+host_kind=node node_launcher=exec_on
+export REPLD_LOG=info,nbd_server::control::peers::doubts=debug
 
 # Gives each host a disk in memory, which can stall.
 set_up() {
@@ -50,15 +45,11 @@ create() {
     config=$T/cluster/pbx.toml primary=$2 names=("${@:3}")
     rm -rf "$T/cluster" "$T"/disks/*/data "$T"/pbx-?.log
     mkdir "$T/cluster"
+    node_keys=()
+    for n in "${names[@]}"; do [ "$1" = 1 ] || node_keys[$n]="spare_addresses = [\"192.0.2.1${number_of[$n]}:7789\"]"; done
     {
-        echo 'resource = "pbx"'
-        for n in "${names[@]}"; do
-            printf '[[node]]\nname = "%s"\naddress = "10.0.0.%s:7789"\n' "$n" "${number_of[$n]}"
-            [ "$1" = 1 ] || printf 'spare_addresses = ["192.0.2.1%s:7789"]\n' "${number_of[$n]}"
-            printf 'data_dir = "%s/disks/%%n/data"\nrun_dir = "%s/%%n/run"\n' "$T" "$T"
-        done
-        volume_lines db 32MiB
-        printf '[journal]\nsize = "64MiB"\n[policy]\nmemory = "64MiB"\nlease_ms = 4500\n'
+        DATA_DIR=$T/disks/%n/data RUN_DIR=$T/%n/run print_config 64MiB db=32MiB
+        printf '[policy]\nmemory = "64MiB"\nlease_ms = 4500\n'
     } > "$config"
     ctl pbx-a certs new > /dev/null || die "no secret"
     for n in "${names[@]}"; do ctl "$n" create > /dev/null || die "create of $n"; done
@@ -91,8 +82,8 @@ finish() {
 }
 
 # shows NODE PATTERN [OPTION]
-shows() { sleep 0.5; ctl "$1" status "${@:3}" > "$T/status.log"; tr -s '\n ' ' ' < "$T/status.log" | grep -qE -- "$2"; }
-is_well() { shows "$primary" "^pbx is ok" --all && ! grep -q bad-path "$T/status.log"; }
+status_has_later() { sleep 0.5; status_has "$@"; }
+is_well() { status_has_later "$primary" --all "^pbx is ok" && ! grep -q bad-path "$T/status.log"; }
 # uses IP: whether the latest connection from pbx-a to pbx-b has that address
 uses() { [[ $(grep 'connected to pbx-b' "$T/pbx-a.log" | tail -n 1) == *" at $1" ]]; }
 count_rounds() { cat "$T"/pbx-?.log | grep -c 'bursts to'; }
@@ -110,7 +101,7 @@ one_way() {
         began=$SECONDS
         wait_for 8 "the $kind path is left" uses 192.0.2.12
         say "a $kind path is left after $((SECONDS - began)) s"
-        wait_for 20 "status names the path" shows pbx-a "path to pbx-b at 10.0.0.2:7789 ${sign_of[$kind]}.*bad-path"
+        wait_for 20 "status names the path" status_has_later pbx-a "" "path to pbx-b at 10.0.0.2:7789 ${sign_of[$kind]}.*bad-path"
         wait_for 20 "further bursts" has_rounds $(($(count_rounds) + 8))
         [ "$(grep 'connected to pbx-b' "$T/pbx-a.log" | grep -c 192.0.2.12)" = 1 ] && uses 192.0.2.12 || die "the $kind path was taken again"
         mend_networks
@@ -126,7 +117,7 @@ single_path() {
         create 1 pbx-a pbx-a pbx-b
         start_writes 48K 0.1
         spoil_network $kind replication pbx-a pbx-b
-        wait_for 20 "status names the path" shows pbx-a "path to pbx-b at 10.0.0.2:7789 ${sign_of[$kind]}.*bad-path"
+        wait_for 20 "status names the path" status_has_later pbx-a "" "path to pbx-b at 10.0.0.2:7789 ${sign_of[$kind]}.*bad-path"
         say "the only path ${sign_of[$kind]}"
         mend_networks
         [ $kind != lossy ] || wait_for 30 "all is well" is_well
@@ -172,7 +163,7 @@ overload() {
     local length=${OVERLOAD_SECONDS:-90} end disk stalls=0 copies n
     RANDOM=${TEST_SEED:-1}
     create 2 pbx-b pbx-a pbx-b pbx-c
-    wait_for 30 "the first paths are in use" eval '! shows pbx-b "192.0.2.1.:7789 in use" --all'
+    wait_for 30 "the first paths are in use" eval '! status_has_later pbx-b --all "192.0.2.1.:7789 in use"'
     truncate -s 0 "$T"/pbx-?.log
     # Larger packets save processor time.
     for n in "${names[@]}"; do (exec_on "$n" ip link set eth0 gso_max_segs 8); done

@@ -17,42 +17,33 @@ make_switch
 
 file=/etc/replicator/pbx.toml hosts=(pbx-a pbx-b) names=(pbx-a pbx-b arbiter)
 number_of["arbiter"]=3
-on() { (exec_on "$@"); }
-ctl() { on "$1" "$bin/replctl" "${@:2}"; }
-# start NODE [PROGRAMS]
-start() {
-    exec_on "$1" "${2:-$bin}/repld" --config $file >> "$T/$1.log" 2>&1 < /dev/null &
-    node_pid[$1]=$!
+config=$file node_launcher=exec_on
+# bring_up NODE [PROGRAMS]: only its repld is of that version
+bring_up() {
+    bin=${2:-$bin} start "$1"
     wait_for 30 "$1 answers" answers "$1"
 }
 stop() { kill "${node_pid[$1]}" && wait "${node_pid[$1]}" && unset "node_pid[$1]" || die "$1 does not stop"; }
-# shows NODE PATTERN [OPTION...]: whether the node's status has the pattern
-shows() { ctl "$1" status "${@:3}" > "$T/status.log" 2>&1; tr -s '\n ' ' ' < "$T/status.log" | grep -qE -- "$2"; }
 await_ok() {
     local n
     for n in "${names[@]}"; do wait_for 20 "the verdict on $n is ok" is_ok "$n"; done
 }
-is_ok() { shows "$1" '^pbx is ok' --all && ! grep -qE 'not tested|no answer|path.*\]' "$T/status.log"; }
+is_ok() { status_has "$1" --all '^pbx is ok' && ! grep -qE 'not tested|no answer|path.*\]' "$T/status.log"; }
 # filter RULE: replaces the rule for the packets that pbx-b receives or sends on the cable
 filter() {
-    on pbx-b nft "flush ruleset; table inet t {
+    run pbx-b "nft 'flush ruleset; table inet t {
         chain i { type filter hook input priority 0; ${1:+iif eth0 $1;} }
-        chain o { type filter hook postrouting priority 0; ${1:+oif eth0 $1;} }; }" || die "no filter"
+        chain o { type filter hook postrouting priority 0; ${1:+oif eth0 $1;} }; }'"
 }
 
 for n in "${names[@]}"; do start_bare_host "$n"; done
-on arbiter ip link del eth0
+run arbiter "ip link del eth0"
 # The filter must see single packets.
-for n in "${hosts[@]}"; do on "$n" ip link set eth0 gso_max_segs 1; done
-node() { printf '[[node]]\nname = "%s"\naddress = "%s:7789"\n%s\ndata_dir = "/var/lib/replicator/pbx"\nrun_dir = "/run/replicator/pbx"\n' "$@"; }
+for n in "${hosts[@]}"; do run "$n" "ip link set eth0 gso_max_segs 1"; done
+for n in "${hosts[@]}"; do node_keys[$n]="spare_addresses = [\"192.0.2.1${number_of[$n]}:7789\"]"; done
+node_address["arbiter"]=192.0.2.13:7789 node_keys["arbiter"]='role = "witness"'
 cat > "$T/pbx-a$file" << END
-resource = "pbx"
-$(node pbx-a 10.0.0.1 'spare_addresses = ["192.0.2.11:7789"]')
-$(node pbx-b 10.0.0.2 'spare_addresses = ["192.0.2.12:7789"]')
-$(node arbiter 192.0.2.13 'role = "witness"')
-$(volume_lines data 16MiB)
-[journal]
-size = "16MiB"
+$(print_config 16MiB data=16MiB)
 [policy]
 memory = "64MiB"
 lease_ms = 4000
@@ -72,9 +63,9 @@ ctl pbx-a certs new > /dev/null || die "no secret"
 for n in pbx-b arbiter; do cp -a "$T/pbx-a/etc/replicator/." "$T/$n/etc/replicator"; done
 for n in "${names[@]}"; do ctl "$n" create > /dev/null || die "create of $n"; done
 # The first promotion sets the feature level, which must let the released version return.
-start pbx-a && start pbx-b "$released/ci" && start arbiter
+bring_up pbx-a && bring_up pbx-b "$released/ci" && bring_up arbiter
 promote pbx-a
-stop pbx-b && start pbx-b
+stop pbx-b && bring_up pbx-b
 exec_on pbx-a "$bin/replctl" web >> "$T/web-a.log" 2>&1 &
 
 await_ok
@@ -83,17 +74,17 @@ tr -s '\n ' ' ' < "$T/check.log" | grep -q "a witness needs only one" || die "ch
 say "a witness need not reach the cable"
 
 stop pbx-b
-wait_for 10 "both paths to pbx-b are silent" shows pbx-a '192.0.2.12:7789 no answer'
-start pbx-b
+wait_for 10 "both paths to pbx-b are silent" status_has pbx-a "" '192.0.2.12:7789 no answer'
+bring_up pbx-b
 await_ok
 sed -i '/^spare_addresses/s/^/#/' "$T/pbx-b$file" && ctl pbx-b adjust || die "adjust"
-wait_for 10 "pbx-a names the config of pbx-b" shows pbx-a 'pbx-b does not listen at 192.0.2.12'
+wait_for 10 "pbx-a names the config of pbx-b" status_has pbx-a "" 'pbx-b does not listen at 192.0.2.12'
 ! grep -E 'path-lost|firewall' "$T/status.log" || die "a closed port is blamed on the network"
 sed -i 's/^#//' "$T/pbx-b$file" && ctl pbx-b adjust || die "adjust"
 await_ok
 ! grep -E 'path-lost|never worked' "$T"/{pbx-a,pbx-b,arbiter}.log || die "a sound network was reported"
-on pbx-b nft 'table inet t { chain i { type filter hook input priority 0; ip saddr 192.0.2.11 tcp dport 7789 reject with tcp reset; }; }'
-wait_for 10 "a firewall's refusal is a lost path" shows pbx-a path-lost
+run pbx-b "nft 'table inet t { chain i { type filter hook input priority 0; ip saddr 192.0.2.11 tcp dport 7789 reject with tcp reset; }; }'"
+wait_for 10 "a firewall's refusal is a lost path" status_has pbx-a "" path-lost
 filter ''
 say "neither a stopped peer nor its config is a lost path, but its firewall is"
 
@@ -105,7 +96,7 @@ node, = [n for n in json.load(sys.stdin)["nodes"] if n["node"] == sys.argv[1]]
 sys.exit(0 if node["status"] else str(node))' "$2" || die "$1 does not reach $2"
 }
 has_page() {
-    on pbx-b curl -sf --noproxy '*' http://127.0.0.1:9784/ | sed 's/<[^>]*>/ /g' | tr -s '\n ' ' ' > "$T/page.log"
+    on pbx-b "curl -sf --noproxy '*' http://127.0.0.1:9784/" | sed 's/<[^>]*>/ /g' | tr -s '\n ' ' ' > "$T/page.log"
     grep -q 'seen on pbx-a' "$T/page.log" && grep -q 'pbx-a serves' "$T/page.log" && ! grep -q 'pbx-a no answer' "$T/page.log"
 }
 # Uses a new web server each time, which has no earlier result and no open connection.
@@ -121,12 +112,13 @@ uses_all_tools() {
     reads_from_standby
     # Without the witness, a fence needs the other host.
     stop arbiter
-    on pbx-b "$bin/repl-fence" status > /dev/null && on pbx-a "$bin/repl-fence" fence pbx-b &&
-        on pbx-b "$bin/repl-fence" unfence pbx-b || die "repl-fence"
-    start arbiter
+    run pbx-b "repl-fence status"
+    run pbx-a "repl-fence fence pbx-b"
+    run pbx-b "repl-fence unfence pbx-b"
+    bring_up arbiter
 }
-await_spare() { wait_for 20 "replication takes the spare path" shows pbx-b '192.0.2.11:7789 in use'; }
-has_watch() { on pbx-b ss -Htnp dst "$1" | grep -q replctl; }
+await_spare() { wait_for 20 "replication takes the spare path" status_has pbx-b "" '192.0.2.11:7789 in use'; }
+has_watch() { on pbx-b "ss -Htnp dst $1" | grep -q replctl; }
 # Small packets would pass the cable too, so only the choice of repld leads to the spare path.
 follows_replication() {
     exec_on pbx-b "$bin/replctl" status --all --watch > /dev/null &
@@ -152,7 +144,7 @@ done
 say "a connection that stalls in or after its handshake is replaced"
 
 filter 'meta length > 1300 drop'
-start pbx-b "$released/ci"
+bring_up pbx-b "$released/ci"
 await_spare
 follows_replication
 uses_all_tools
@@ -160,13 +152,13 @@ say "the tools follow a repld of $commit"
 
 filter drop
 for n in "${hosts[@]}"; do stop "$n"; done
-for n in "${hosts[@]}"; do start "$n"; done
+for n in "${hosts[@]}"; do bring_up "$n"; done
 promote pbx-a
-for n in "${hosts[@]}"; do wait_for 10 "$n reports the cable" shows "$n" 'lost a path: pbx-. does not answer at 10.0.0'; done
+for n in "${hosts[@]}"; do wait_for 10 "$n reports the cable" status_has "$n" "" 'lost a path: pbx-. does not answer at 10.0.0'; done
 say "a dead cable is reported after both hosts restart"
 
 filter 'meta length > 1300 drop'
-on pbx-b ip route add blackhole 192.0.2.11
-wait_for 20 "replication takes small packets" shows pbx-a '10.0.0.2:7789 in use, loses large'
+run pbx-b "ip route add blackhole 192.0.2.11"
+wait_for 20 "replication takes small packets" status_has pbx-a "" '10.0.0.2:7789 in use, loses large'
 uses_all_tools
 say "the tools work where only small packets arrive"

@@ -13,7 +13,6 @@ MORE_CONFIG='lease_ms = 10000' cluster 64MiB db=16MiB idle=16MiB
 promote pbx-a
 
 write() { qemu-io -f raw -c "write 0 $1" "$(uri pbx-a db)" > /dev/null || die "a write of $1"; }
-shows() { ctl pbx-c "${@:2}" > "$T/screen.log" && grep -q -- "$1" "$T/screen.log"; }
 # top_has EXPRESSION: whether a Python expression holds for the keys of top's JSON
 top_has() {
     ctl pbx-c top --json | tee "$T/top.log" |
@@ -50,13 +49,13 @@ for port in $(sed -n 's/^address = ".*:\(.*\)"/\1/p' "$config" | tail -n 2); do
         skip "the kernel cannot limit a link"
 done
 start_writes 1M
-wait_for 30 "status names a link" shows "^the link from pbx-a to pbx-[bc] is slow.*slow-link" status --all
-cat "$T/screen.log"
-! grep -q "^pbx is ok" "$T/screen.log" || die "the verdict is ok"
-wait_for 30 "top names a link" shows "^writes wait for the link from pbx-a to pbx-[bc]" top
-cat "$T/screen.log"
+wait_for 30 "status names a link" shows pbx-c "replctl status --all" "^the link from pbx-a to pbx-[bc] is slow.*slow-link"
+cat "$T/said.log"
+! has_output "^pbx is ok" || die "the verdict is ok"
+wait_for 30 "top names a link" shows pbx-c "replctl top" "^writes wait for the link from pbx-a to pbx-[bc]"
+cat "$T/said.log"
 
 tc qdisc del dev lo root
-wait_for 30 "the warning ends" shows "^pbx is ok" status --all
+wait_for 30 "the warning ends" shows pbx-c "replctl status --all" "^pbx is ok"
 stop_writes
 say "a link at 2 Mbit/s is named until it is fast again"

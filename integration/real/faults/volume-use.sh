@@ -19,12 +19,8 @@ at_end "umount -l $T/bound '$files'"
 ctl pbx-a attach data "$T/disk" && mkfs.ext4 -q -N 128 "$T/disk" && mount "$T/disk" "$files" || die "no mount"
 mkdir "$files/etc" && mount --bind "$files/etc" "$T/bound" || die "no bind mount"
 
-# shows PATTERN...: whether the screen on another host matches all patterns
-shows() {
-    local pattern
-    ctl pbx-b status --all > "$T/status.log"
-    for pattern in "$@"; do grep -q -- "$pattern" "$T/status.log" || return 1; done
-}
+# other_shows PATTERN...: whether the screen on another host matches all patterns
+other_shows() { shows pbx-b "replctl status --all" "$@"; }
 of_df() { df -B1 --output="$1" "$files" | tail -n 1 | xargs; }
 in_json() {
     ctl pbx-a status --json | /usr/bin/python3 -c '
@@ -41,18 +37,18 @@ fill() { fallocate -l $((room * $1 / 100)) "$files/recording" || die "fallocate"
 room=$(of_df avail)
 
 fill 83
-wait_for 10 "a notice" shows "^pbx is ok" "data is running low on space" "data .* $(of_df pcent) .*$files on pbx-a"
+wait_for 10 "a notice" other_shows "^pbx is ok" "data is running low on space" "data .* $(of_df pcent) .*$files on pbx-a"
 wait_for 10 "the JSON agrees with df" agrees in_json
 wait_for 10 "the metrics agree with df" agrees in_metrics
 fill 95
-wait_for 10 "a warning" shows "^pbx is degraded: pbx-a serves; the disk survives" "almost out of space.*volume-full"
-cat "$T/status.log"
-bash -c "$(grep '^    du ' "$T/status.log")" | grep -qF "$files" || die "the advice does not list the mount"
+wait_for 10 "a warning" other_shows "^pbx is degraded: pbx-a serves; the disk survives" "almost out of space.*volume-full"
+cat "$T/said.log"
+bash -c "$(grep '^    du ' "$T/said.log")" | grep -qF "$files" || die "the advice does not list the mount"
 for n in pbx-a pbx-b; do wait_for 10 "$n may stop" ctl $n can-stop; done
 
 rm "$files/recording"
 for ((i = $(of_df iavail); i > 0; i--)); do : > "$files/$i"; done
-wait_for 10 "a warning about inodes" shows "^pbx is degraded" "data is out of inodes"
+wait_for 10 "a warning about inodes" other_shows "^pbx is degraded" "data is out of inodes"
 say "status warns of space and of inodes"
 
 # Measurements continue while the volume's writes wait.
@@ -65,6 +61,6 @@ wait_for 10 "a measurement during the hold" agrees in_json
 ctl pbx-a resume-io && wait $writer || die "the held write"
 
 umount "$T/bound" && umount "$files" || die "the mount is busy"
-is_unlisted() { [ -z "$(in_json)" ] && shows "^pbx is ok"; }
+is_unlisted() { [ -z "$(in_json)" ] && other_shows "^pbx is ok"; }
 wait_for 10 "the unmounted volume leaves the status" is_unlisted
 say "the volume was measured during a hold, and unmounted"

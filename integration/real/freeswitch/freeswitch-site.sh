@@ -74,10 +74,9 @@ END
 }
 
 # fs COMMAND: runs a command of the active FreeSWITCH
-fs() { on "$active" "fs_cli -p 'a&b' -x '$1'"; }
+fs_options="-p 'a&b'"
+fs() { on "$active" "fs_cli $fs_options -x '$1'"; }
 find_roles() { wait_for 30 "the cluster is ok" site_is_ok; find_active; }
-# shows HOST TEXT: waits until that host's verdict has the text
-shows() { wait_for 20 "$1 shows '$2'" on "$1" "(replctl status --all || :) | tr -s ' \n' ' ' | grep -- '$2' > /dev/null"; }
 
 # Each of these two faults makes the standby the active host. mend_site must follow.
 lose_power() { swap_roles; power_off "$standby"; }

@@ -46,7 +46,8 @@ END
 
 # sql STATEMENTS: runs them in the database of the active host
 sql() { on "$active" "cd /; sudo -u postgres psql -qAt -v ON_ERROR_STOP=1 fusionpbx" <<< "$1" || die "$1"; }
-fs() { on "$active" "fs_cli -x '$1'"; }
+# FusionPBX keeps the default password of the event socket.
+fs_options=
 
 # Adds the phones, keeps event_guard from banning them, and sets the two values that protect asks for.
 set_up_office() {

@@ -22,30 +22,30 @@ until replctl status --json > /dev/null 2>&1; do kill -0 $! && [ $SECONDS -lt 15
 END
 chmod 755 "$T/bin/systemctl"
 
-# on HOST COMMAND...
-on() { (exec_on "$1" env PATH="$T/bin:$(realpath "$bin"):$PATH" "${@:2}"); }
+# enter HOST PROGRAM...: like `on`, but without a shell, and with that stand-in for systemd
+enter() { (exec_on "$1" env PATH="$T/bin:$(realpath "$bin"):$PATH" "${@:2}"); }
 
 sed 's/^MemTotal:.*/MemTotal: 2010000 kB/' /proc/meminfo > "$T/meminfo"
-on pbx-a mount --bind "$T/meminfo" /proc/meminfo || die "cannot make pbx-a small"
+enter pbx-a mount --bind "$T/meminfo" /proc/meminfo || die "cannot make pbx-a small"
 
 init=(replctl init pbx --node pbx-a=10.0.0.1 --node pbx-b=10.0.0.2 --node pbx-c=10.0.0.3 --volume data=128MiB --journal 32MiB --start)
 touch "$T/pbx-a/run/broken"
-on pbx-a "${init[@]}" > "$T/pbx-a.init.log" 2>&1 && die "init on pbx-a: it does not say that it failed"
+enter pbx-a "${init[@]}" > "$T/pbx-a.init.log" 2>&1 && die "init on pbx-a: it does not say that it failed"
 rm "$T/pbx-a/run/broken"
 left=$(grep "^  systemctl enable" "$T/pbx-a.init.log") || die "it does not say how to go on"
-on pbx-a bash -c "$left" || die "$left"
-listens() { on pbx-b bash -c 'exec 3<> /dev/tcp/10.0.0.1/7789' 2> /dev/null; }
+enter pbx-a bash -c "$left" || die "$left"
+listens() { enter pbx-b bash -c 'exec 3<> /dev/tcp/10.0.0.1/7789' 2> /dev/null; }
 wait_for 30 "pbx-a listens" listens
-on pbx-b "${init[@]}" 2> "$T/second.log" && die "a second secret was made"
+enter pbx-b "${init[@]}" 2> "$T/second.log" && die "a second secret was made"
 grep -q "pbx-a is already set up.*--secret" "$T/second.log" || die "it does not say which secret is missing"
 again=$(grep -- --secret "$T/pbx-a.init.log") || die "it does not print the command for the others"
-for n in pbx-b pbx-c; do on "$n" bash -c "$again" > "$T/$n.init.log" 2>&1 || die "init on $n"; done
+for n in pbx-b pbx-c; do enter "$n" bash -c "$again" > "$T/$n.init.log" 2>&1 || die "init on $n"; done
 grep -q "replctl promote" "$T/pbx-a.init.log" || die "it does not say what comes next"
-on pbx-b "${init[@]}" 2> "$T/again.log" && die "it was done twice"
+enter pbx-b "${init[@]}" 2> "$T/again.log" && die "it was done twice"
 grep -q "already exists" "$T/again.log" || die "what is there is not named"
-on pbx-b replctl init fax "${init[@]:3}" 2> "$T/fax.log" && die "two resources have one address"
+enter pbx-b replctl init fax "${init[@]:3}" 2> "$T/fax.log" && die "two resources have one address"
 grep -q "use another port" "$T/fax.log" || die "it does not say that the address is taken: $(cat "$T/fax.log")"
-on pbx-a replctl promote || die "promote"
+enter pbx-a replctl promote || die "promote"
 say "three hosts, four commands: the volume is served"
 
 for n in "${names[@]}"; do
@@ -64,15 +64,15 @@ memory_stays_below 110 "when idle"
 
 head -c 128M /dev/urandom > "$T/image"
 export="nbd+unix:///data?socket=$T"
-on pbx-a replctl disconnect pbx-c || die "disconnect"
+enter pbx-a replctl disconnect pbx-c || die "disconnect"
 nbdcopy "$T/image" "$export/pbx-a/run/replicator/pbx/nbd.sock" || die "nbdcopy"
 # The image is larger than the journal, so pbx-c needs a resync.
-on pbx-a replctl connect pbx-c || die "connect"
-is_healthy() { on pbx-a replctl status --all | grep -q "^pbx is ok"; }
+enter pbx-a replctl connect pbx-c || die "connect"
+is_healthy() { enter pbx-a replctl status --all | grep -q "^pbx is ok"; }
 wait_for 30 "the cluster is healthy" is_healthy
 grep -qi resync "$T/pbx-c/run/pbx-c.log" || die "pbx-c had no resync"
 memory_stays_below 120 "after the resync"
 kill -KILL "$(cat "$T/pbx-a/run/pbx-a.pid")"
-on pbx-c replctl promote || die "promote on another host"
+enter pbx-c replctl promote || die "promote on another host"
 nbdcopy "$export/pbx-c/run/replicator/pbx/nbd.sock" - | cmp - "$T/image" || die "pbx-c has something else"
 say "the first one is dead, another one has everything"

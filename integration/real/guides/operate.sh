@@ -6,7 +6,7 @@ need e2fsck resize2fs
 
 # edit_configs SED-SCRIPT: changes the config on all hosts
 edit_configs() { sed -i "$1" "$T"/pbx-?/etc/replicator/pbx.toml; }
-has_file() { on "$1" "grep -x old /srv/pbx/file"; }
+has_file() { run "$1" "grep -x old /srv/pbx/file"; }
 # service_report HOST EXPRESSION: evaluates a Python expression on the latest report of
 # auto-failover
 service_report() {
@@ -25,31 +25,31 @@ mkdir "$T/files"
 echo old > "$T/files/file"
 for n in "${names[@]}"; do power_on "$n"; done
 for n in pbx-a pbx-b; do
-    on $n "mkdir /var/lib/replicator/pbx && mkfs.ext4 -q -b 4096 -d $T/files /var/lib/replicator/pbx/data.img 256M"
+    run $n "mkdir /var/lib/replicator/pbx && mkfs.ext4 -q -b 4096 -d $T/files /var/lib/replicator/pbx/data.img 256M"
 done
 follow from-drbd "Adopt a disk" 1
 has_file pbx-a
 follow from-drbd "Adopt a disk" 2
-on pbx-c "replctl create && systemctl start repld@pbx"
-on pbx-a "echo pbx-c | replctl replace pbx-c"
+run pbx-c "replctl create && systemctl start repld@pbx"
+run pbx-a "echo pbx-c | replctl replace pbx-c"
 until_healthy pbx-a
 
 power_off pbx-c
 follow status "One node in detail"
 power_on pbx-c
-on pbx-c "systemctl start repld@pbx"
+run pbx-c "systemctl start repld@pbx"
 until_healthy pbx-a
 
 follow clients "Detach a volume"
 follow clients "Attach and mount a volume"
 
 edit_configs '$a[scrub]\nevery = "1d"'
-for n in "${names[@]}"; do on "$n" "replctl adjust | grep -F 'changed: [scrub]'"; done
+for n in "${names[@]}"; do run "$n" "replctl adjust | grep -F 'changed: [scrub]'"; done
 
 volume=$(printed operate "Add a volume" toml) || exit
 for n in "${names[@]}"; do echo "${volume/GiB/MiB}" >> "$T/$n/etc/replicator/pbx.toml"; done
 follow clients "Add a volume"
-on pbx-a "mountpoint /srv/recordings"
+run pbx-a "mountpoint /srv/recordings"
 follow clients "Remove a volume"
 wait_for 30 "the store is renamed" test -e "$T/pbx-a/var/lib/replicator/pbx/recordings.img.removed"
 edit_configs '/^\[\[volume\]\]/ { N; /recordings/ { N; d } }'
@@ -58,24 +58,24 @@ follow clients "Grow a volume"
 edit_configs 's/"256MiB"/"512MiB"/'
 # The test's hosts use nbdfuse, which gets the new size only when it is attached again.
 disk=$T/pbx-a/disk0
-on pbx-a "umount /srv/pbx && replctl detach $disk && replctl attach data $disk && e2fsck -fp $disk && resize2fs $disk && mount $disk /srv/pbx"
-on pbx-a "test \$(df --output=size -m /srv/pbx | tail -n 1) -gt 400"
+run pbx-a "umount /srv/pbx && replctl detach $disk && replctl attach data $disk && e2fsck -fp $disk && resize2fs $disk && mount $disk /srv/pbx"
+run pbx-a "test \$(df --output=size -m /srv/pbx | tail -n 1) -gt 400"
 
 until_healthy pbx-a
 follow operate "Take a host out of service"
 until_healthy pbx-a
 
-on pbx-a "umount /srv/pbx && replctl detach $T/pbx-a/disk0"
+run pbx-a "umount /srv/pbx && replctl detach $T/pbx-a/disk0"
 printf '#!/bin/sh\nexec sleep infinity\n' > "$T/bin/service"
 chmod 755 "$T/bin/service"
 edit_configs "\$a[failover]\ncommand = \"$T/bin/service\""
-for n in "${names[@]}"; do on "$n" "replctl adjust && systemctl start replicator-failover@pbx"; done
+for n in "${names[@]}"; do run "$n" "replctl adjust && systemctl start replicator-failover@pbx"; done
 for n in "${names[@]}"; do wait_for 30 "auto-failover reports on $n" service_report "$n" report; done
 wait_for 30 "the service runs on pbx-a" service_report pbx-a 'report["phase"] == "running"'
 follow ../../README "A protected phone system"
 follow operate "Move the service"
 # An adopted disk starts at feature level 0.
-on pbx-b "replctl upgrade"
+run pbx-b "replctl upgrade"
 follow operate "Update without stopping the service"
 
 for page in from-drbd status clients operate ../../README; do all_followed $page; done

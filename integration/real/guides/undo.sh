@@ -5,10 +5,8 @@
 pgbin=$(printf '%s\n' /usr/lib/postgresql/*/bin | sort -V | tail -n 1)
 need runuser blkid "$pgbin/initdb"
 
-pg() { on pbx-a "runuser -u postgres -- $pgbin/$1"; }
-sql() { pg "psql -qAtX -v ON_ERROR_STOP=1 pbx -c \"$1\"" && cat "$T/on.out"; }
-says() { grep -qF -- "$1" "$T/on.out" || die "no \"$1\" in: $(cat "$T/on.out")"; }
-refused() { on "$1" "! $2" && says "$3"; }
+pg() { accepted pbx-a "runuser -u postgres -- $pgbin/$1"; }
+sql() { pg "psql -qAtX -v ON_ERROR_STOP=1 pbx -c \"$1\"" && cat "$T/said.log"; }
 commits() { sql 'select count(*) from pgbench_history'; }
 commits_exceed() { [ "$(commits)" -gt "$1" ]; }
 is_after() { [ "$EPOCHSECONDS" -gt "$1" ]; }
@@ -21,7 +19,7 @@ install_cluster "${names[@]}"
 voicemail=/srv/pbx/var/spool/asterisk/voicemail
 a=$T/pbx-a/disk1 b=$T/pbx-b/disk1
 for n in pbx-a pbx-b; do at_end "'$T/bin/on' $n 'umount -l /mnt/old-data'"; done
-on pbx-a "install -d -o postgres /srv/pbx/postgresql /run/postgresql
+run pbx-a "install -d -o postgres /srv/pbx/postgresql /run/postgresql
     mkdir -p ${voicemail%/*} && cp -r '$guides' $voicemail"
 pg "initdb --no-sync -k --wal-segsize 1 /srv/pbx/postgresql"
 at_end "'$T/bin/on' pbx-a 'runuser -u postgres -- $pgbin/pg_ctl stop -m immediate -D /srv/pbx/postgresql'"
@@ -33,20 +31,20 @@ digest="select md5(string_agg(calls::text, '' order by n)) from calls"
 before=$(sql "$digest")
 "$T/bin/on" pbx-a "runuser -u postgres -- $pgbin/pgbench -n -c 2 -R 50 -T 3600 pbx" > "$T/pgbench.log" 2>&1 &
 load=$!
-on pbx-a "sync -f /srv/pbx && replctl attach data $a --at now --timeout 120 && replctl detach $a"
+run pbx-a "sync -f /srv/pbx && replctl attach data $a --at now --timeout 120 && replctl detach $a"
 wait_for 30 "the table is ten seconds old" is_after $((EPOCHSECONDS + 10))
 
 # In this zone, it is 10:15:10 now.
 zone=$(date -u -d "@$((EPOCHSECONDS - 36910))" +PBX%T)
 sql "drop table calls"
-on pbx-a "rm -r $voicemail && sync -f /srv/pbx"
-on pbx-a "replctl attach data $a --at now --timeout 120 | tail -n 1 | sh"
-on pbx-a "cd /mnt/old-data && test -e postgresql && test ! -e ${voicemail#/srv/pbx/}"
+run pbx-a "rm -r $voicemail && sync -f /srv/pbx"
+run pbx-a "replctl attach data $a --at now --timeout 120 | tail -n 1 | sh"
+run pbx-a "cd /mnt/old-data && test -e postgresql && test ! -e ${voicemail#/srv/pbx/}"
 follow undo "Get a deleted directory back" 2
 
 TZ=$zone follow undo "Get a deleted directory back" 1
-on pbx-a "diff -r '$guides' $voicemail"
-on pbx-a "$(printed ../reference/undo "Get a PostgreSQL table back" sh)"
+run pbx-a "diff -r '$guides' $voicemail"
+run pbx-a "$(printed ../reference/undo "Get a PostgreSQL table back" sh)"
 [ "$(sql "$digest")" = "$before" ] || die "the table differs"
 wait_for 30 "pgbench goes on" commits_exceed "$(commits)"
 ! has_ended $load || die "pgbench has ended"
@@ -60,26 +58,26 @@ timeout 300 runuser -u postgres -- $pgbin/pgbench -n -t 100 pbx
 replctl mark "during the backup"
 nbdcopy "\$REPLICATOR_URI_data" - | cmp - $T/first.img
 END
-on pbx-a "replctl backup -- sh $T/copy"
+run pbx-a "replctl backup -- sh $T/copy"
 say "a backup holds no write, and its image stays the same"
 
-TZ=$zone on pbx-a "replctl attach data $a --at 10:15"
-says "already shows"
-label=$(sed -n '1s/.* shows data at //p' "$T/on.out")
-on pbx-a "replctl attach --check data $a --at '$label'"
-refused pbx-a "replctl attach data $a --at now" "as it was at $label"
-refused pbx-a "replctl attach data $a" "as it was at"
-refused pbx-a "replctl attach --check data $a" "as it was at"
-refused pbx-a "replctl attach data $T/pbx-a/disk0 --at now" "choose another device"
-refused pbx-a "replctl attach data $T/pbx-a/disk2 --at -1h" "its oldest point"
-on pbx-a "replctl mark twice && replctl mark twice"
-refused pbx-a "replctl attach data $T/pbx-a/disk2 --at twice" "2 marks have this name"
-refused pbx-a "replctl detach --timeout 0 $a" "in use"
+TZ=$zone accepted pbx-a "replctl attach data $a --at 10:15"
+expect_text "already shows"
+label=$(sed -n '1s/.* shows data at //p' "$T/said.log")
+run pbx-a "replctl attach --check data $a --at '$label'"
+refused pbx-a "as it was at $label" "replctl attach data $a --at now"
+refused pbx-a "as it was at" "replctl attach data $a"
+refused pbx-a "as it was at" "replctl attach --check data $a"
+refused pbx-a "choose another device" "replctl attach data $T/pbx-a/disk0 --at now"
+refused pbx-a "its oldest point" "replctl attach data $T/pbx-a/disk2 --at -1h"
+run pbx-a "replctl mark twice && replctl mark twice"
+refused pbx-a "2 marks have this name" "replctl attach data $T/pbx-a/disk2 --at twice"
+refused pbx-a "in use" "replctl detach --timeout 0 $a"
 pg "pg_ctl stop -t 300 -D /srv/pbx/postgresql"
 wait $load
 # pg_ctl can return before the server has exited.
-on pbx-a "timeout 60 sh -c 'while fuser -s /srv/pbx/postgresql; do sleep 0.1; done'"
-on pbx-a "umount /srv/pbx && replctl detach $T/pbx-a/disk0 && replctl demote"
+run pbx-a "timeout 60 sh -c 'while fuser -s /srv/pbx/postgresql; do sleep 0.1; done'"
+run pbx-a "umount /srv/pbx && replctl detach $T/pbx-a/disk0 && replctl demote"
 serve pbx-a
 until_healthy pbx-a
 say "a mounted point is not taken for the live volume"
@@ -87,18 +85,18 @@ say "a mounted point is not taken for the live volume"
 pid=$(server pbx-a)
 kill -KILL "$pid" || die "the point has no server"
 wait_for 10 "the server ends" has_ended "$pid"
-refused pbx-a "replctl attach data $a --at '$label'" "its server has stopped"
+refused pbx-a "its server has stopped" "replctl attach data $a --at '$label'"
 follow undo "Get a deleted directory back" 2
-on pbx-a "replctl detach $a && test ! -L $a && rmdir /run/replicator-points"
+run pbx-a "replctl detach $a && test ! -L $a && rmdir /run/replicator-points"
 all_followed undo
 
-on pbx-b "systemctl stop repld@pbx && replctl attach data $b --at latest --read-only"
-says "may be behind"
+accepted pbx-b "systemctl stop repld@pbx && replctl attach data $b --at latest --read-only"
+expect_text "may be behind"
 store=/var/lib/replicator/pbx/data.img
-on pbx-b "nbdcopy nbd+unix://?socket=\$(echo /run/replicator-points/*/nbd.sock) - | cmp - $store"
-on pbx-b "nbdcopy $b - | cmp - $store"
+run pbx-b "nbdcopy nbd+unix://?socket=\$(echo /run/replicator-points/*/nbd.sock) - | cmp - $store"
+run pbx-b "nbdcopy $b - | cmp - $store"
 pid=$(server pbx-b)
 [ -n "$pid" ] || die "the point has no server"
-on pbx-b "replctl detach $b"
+run pbx-b "replctl detach $b"
 wait_for 10 "detach ends the server" has_ended "$pid"
 say "the newest point of a stopped Secondary equals its store"

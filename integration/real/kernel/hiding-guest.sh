@@ -49,11 +49,10 @@ has_label() { [ "/dev/disk/by-label/$1" -ef "$2" ]; }
 is_settled() { udevadm settle && [ -e "$1" ]; }
 has_followed() { [ ! -e /run/replicator/pbx.stores-changed ] && [ "$(systemctl is-active replicator-hide@pbx)" = inactive ]; }
 restart_a() { must systemctl restart repld@pbx; within 60 has_followed; }
-check() { said=$(on pbx-a "replctl check" | tee -a /dev/stderr); }
-says() { grep -qE "$1" <<< "$said" || fail "no line matches \"$1\""; }
-omits() { ! grep -E "$1" <<< "$said" || fail "a line matches \"$1\""; }
+check() { try pbx-a "replctl check"; cat $T/said.log >&2; }
+omits() { ! has_output "$1" || fail "a line matches \"$1\""; }
 # advised PATTERN: prints the pattern's group in the last output
-advised() { sed -nE "s#.*$1.*#\\1#p" <<< "$said"; }
+advised() { sed -nE "s#.*$1.*#\\1#p" $T/said.log; }
 
 create_cluster() {
     run pbx-a "udevadm settle && vgcreate host /dev/ubde2 && lvcreate -L 20M -n late host &&
@@ -72,10 +71,10 @@ END
     list_volume part /dev/disk/by-partlabel/part
     list_volume array /dev/md/array
     list_volume nameless /dev/ubdf
-    said=$(replctl create 2>&1 | tee -a /dev/stderr)
+    replctl create 2>&1 | tee $T/said.log >&2
     must is_hidden /dev/ubdb
     must not is_hidden /dev/ubdf
-    says 'ubdf.* no lasting name'
+    expect_output 'ubdf.* no lasting name'
     must b create
     start_b
     restart_a
@@ -100,14 +99,14 @@ fill_volumes() {
         LABEL=other defaults /dev/nbd0 noauto,_netdev > /etc/fstab
     run pbx-a "mount -t tmpfs boot /boot && touch -d yesterday /boot/initrd.img-$(uname -r)"
     check
-    says 'ubdd.* visible to the initramfs'
+    expect_output 'ubdd.* visible to the initramfs'
     omits 'ubdb.* visible to'
-    says 'line 1 of /etc/fstab .* can mount the store of volume data'
-    says 'line 2 of /etc/fstab .* stops the next boot'
+    expect_output 'line 1 of /etc/fstab .* can mount the store of volume data'
+    expect_output 'line 2 of /etc/fstab .* stops the next boot'
     omits 'line [34] of|udev.*update-step'
     run pbx-a "mkdir /run/broken && ln -s /bin/false /run/broken/blkid"
     PATH=/run/broken:$PATH check
-    says 'cannot tell whether /etc/fstab names volume data: blkid'
+    expect_output 'cannot tell whether /etc/fstab names volume data: blkid'
     sed -i '2,$d; s/\r//' /etc/fstab
     run pbx-a "replctl detach /dev/nbd0 && replctl demote"
     say "a label leads to the attached volume, and check names the lines of fstab"
@@ -159,12 +158,12 @@ boot_renamed() {
     restart_a
     must systemctl start replicator-hide@pbx
     check
-    says 'wrong-store'
+    expect_output 'wrong-store'
     is_all_hidden
     say "the disk that has got a store's name is not hidden, although the config names it"
 
-    says 'ubdd.* visible to LVM'
-    says 'ubde1.* visible to mdadm'
+    expect_output 'ubdd.* visible to LVM'
+    expect_output 'ubde1.* visible to mdadm'
     must vgs inner
     printf 'devices {\n%s\n}\n' "$(advised 'add (global_filter.*) to the section')" > /etc/lvm/lvm.conf
     advised 'add the line (ARRAY.*) to /etc' > /etc/mdadm/mdadm.conf
@@ -199,20 +198,20 @@ keep_configured_link() {
     within 30 is_hidden /dev/ubdc
     must has_label data /dev/ubdc
     check
-    says 'keeps the link /dev/disk/by-label/data .* set store to /dev/disk/by-id/data'
+    expect_output 'keeps the link /dev/disk/by-label/data .* set store to /dev/disk/by-id/data'
     say "a link that the config uses stays"
 }
 
 write_from_outside() {
     run pbx-a "systemctl stop repld@pbx && mount -o X-mount.mkdir /dev/ubdc /srv/pbx && head -c 12M /dev/urandom > /srv/pbx/new"
-    said=$(timeout 60 repld 2>&1)
-    says 'first save any files'
+    timeout 60 repld > $T/said.log 2>&1
+    expect_output 'first save any files'
     check
-    says 'is mounted on /srv/pbx.* first save'
+    expect_output 'is mounted on /srv/pbx.* first save'
     must umount /srv/pbx
     restart_a
     check
-    says 'first save the files.*invalidate'
+    expect_output 'first save the files.*invalidate'
     say "after writes to a store, the advice begins with saving those files"
 }
 

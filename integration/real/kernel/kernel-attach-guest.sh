@@ -2,65 +2,15 @@
 # PID 1 of the second guest of kernel.sh. Tests "replctl attach" with the kernel's client, on three
 # nodes inside the guest. The resource is below feature level 2 until the last part, so nbd-client
 # attaches the devices. mount.sh tests the holder.
-export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
-mount -t proc proc /proc 2> /dev/null
-mount -t sysfs sys /sys 2> /dev/null
-mount -t devtmpfs dev /dev 2> /dev/null
-for dir in /run /mnt /tmp; do mount -t tmpfs tmpfs $dir; done
-share=/mnt/share disk=/mnt/disk
-mkdir $share $disk /mnt/fs
-mount -t hostfs -o "$SHARE" none $share
-touch $share/up
+. "$(dirname "$0")/../guest-nodes.sh"
 
-# shellcheck source=guest-words.sh
-. "$share/guest-words.sh"
-keep() {
-    cp "$disk"/*.log $share 2> /dev/null
-    sync
-}
-exec 2> $share/commands.log
-
-must ip link set lo up
-must insmod "/usr/lib/uml/modules/$(uname -r)/kernel/drivers/block/nbd.ko" nbds_max=4
-must mount /dev/ubda $disk
-mkdir $disk/share
-
-names=(pbx-a pbx-b pbx-c)
-declare -A pid=()
-{
-    echo 'resource = "pbx"'
-    port=7789
-    for n in "${names[@]}"; do
-        printf '[[node]]\nname = "%s"\naddress = "127.0.0.1:%s"\n' "$n" $port
-        printf 'data_dir = "%s/%%n/data"\nrun_dir = "/run/%%n"\n' $disk
-        port=$((port + 1))
-    done
-    printf '[[volume]]\nname = "data"\nsize = "64MiB"\n[[volume]]\nname = "rec"\nsize = "64MiB"\n'
-    printf '[journal]\nsize = "64MiB"\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n'
-} > /run/pbx.toml
-replctl() { $share/replctl --config /run/pbx.toml --node pbx-a "$@"; }
-start() {
-    $share/repld --config /run/pbx.toml --node "$1" >> "$disk/$1.log" 2>&1 &
-    pid[$1]=$!
-}
-kill9() {
-    kill -KILL "${pid[$1]}"
-    wait "${pid[$1]}" 2> /dev/null
-}
-answers() { $share/replctl --config /run/pbx.toml --node "$1" status > /run/status 2> /dev/null; }
+ONLY_SOCKETS=1 write_config data=64MiB rec=64MiB
+replctl() { ctl pbx-a "$@"; }
 has_quorum() { answers pbx-a && grep -q '; quorum' /run/status; }
 no_quorum() { answers pbx-a && grep -q 'NO QUORUM' /run/status; }
-# does CODE VERB...: runs replctl and checks its exit code. The output is in /run/said.
-does() {
-    local want=$1 code=0
-    shift
-    replctl "$@" > /run/said 2>&1 || code=$?
-    [ $code = "$want" ] || fail "$*: exit $code, not $want: $(cat /run/said)"
-}
-says() { grep -qF -- "$1" /run/said || fail "it does not say \"$1\": $(cat /run/said)"; }
 attached() { [ -e "/sys/block/$1/pid" ]; }
 detached() { ! attached "$1"; }
-by_hand() { must nbd-client -unix /run/pbx-a/nbd.sock -N "$1" -b 4096 "${@:3}" "$2"; }
+attach_by_hand() { must nbd-client -unix /run/pbx-a/nbd.sock -N "$1" -b 4096 "${@:3}" "$2"; }
 
 # A resource that begins with an adopted disk has feature level 0.
 mkdir -p $disk/pbx-a/data
@@ -70,7 +20,7 @@ start pbx-a
 within 30 answers pbx-a
 must replctl promote
 for n in pbx-b pbx-c; do
-    must $share/replctl --config /run/pbx.toml --node "$n" create > /dev/null
+    must ctl "$n" create > /dev/null
     start "$n"
     within 30 answers "$n"
     must replctl replace --timeout 300 "$n" <<< "$n"
@@ -78,26 +28,26 @@ done
 
 # with CLIENT: tests attach and detach. CLIENT names the client in the progress message.
 with() {
-    does 0 attach data /dev/nbd0
-    does 0 attach data /dev/nbd0
-    does 0 attach --check data /dev/nbd0
-    does 1 attach data /dev/nbd1
-    says "/dev/nbd0"
+    does 0 pbx-a attach data /dev/nbd0
+    does 0 pbx-a attach data /dev/nbd0
+    does 0 pbx-a attach --check data /dev/nbd0
+    does 1 pbx-a attach data /dev/nbd1
+    expect_text "/dev/nbd0"
     detached nbd1 || fail "there are two devices"
-    does 0 attach rec /dev/nbd1
-    does 0 detach /dev/nbd1
+    does 0 pbx-a attach rec /dev/nbd1
+    does 0 pbx-a detach /dev/nbd1
     detached nbd1 || fail "/dev/nbd1 is still attached"
-    does 0 detach /dev/nbd0
-    does 0 detach /dev/nbd0
+    does 0 pbx-a detach /dev/nbd0
+    does 0 pbx-a detach /dev/nbd0
     detached nbd0 || fail "/dev/nbd0 is still attached"
     # A process has the device open while it is not attached.
     exec 5< /dev/nbd0
-    does 1 attach --check data /dev/nbd0
-    does 1 attach --timeout 0 data /dev/nbd0
-    says "has it open"
+    does 1 pbx-a attach --check data /dev/nbd0
+    does 1 pbx-a attach --timeout 0 data /dev/nbd0
+    expect_text "has it open"
     exec 5<&-
-    does 0 attach data /dev/nbd0
-    does 0 detach /dev/nbd0
+    does 0 pbx-a attach data /dev/nbd0
+    does 0 pbx-a detach /dev/nbd0
     say "attached and detached by $1"
 }
 with "nbd-client 3.24"
@@ -110,17 +60,17 @@ few_pids() {
     "$@"
     echo 32768 > /proc/sys/kernel/pid_max
 }
-few_pids by_hand data /dev/nbd0
+few_pids attach_by_hand data /dev/nbd0
 must mkfs.ext4 -q -F -E lazy_itable_init=0,lazy_journal_init=0 /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 echo old > /mnt/fs/text
 must sync -f /mnt/fs
-does 1 attach data /dev/nbd1
-says "/dev/nbd0, in use by the file system at /mnt/fs"
-does 1 attach data /run/disk
-says "/dev/nbd0"
-does 0 attach rec /dev/nbd1
-does 0 detach /dev/nbd1
+does 1 pbx-a attach data /dev/nbd1
+expect_text "/dev/nbd0, in use by the file system at /mnt/fs"
+does 1 pbx-a attach data /run/disk
+expect_text "/dev/nbd0"
+does 0 pbx-a attach rec /dev/nbd1
+does 0 pbx-a detach /dev/nbd1
 must umount /mnt/fs
 say "a device that nbd-client attached counts as well"
 
@@ -136,18 +86,18 @@ occupy() {
 }
 ! pgrep -x nbd-client >&2 || fail "nbd-client still runs"
 few_pids occupy "$(cat /sys/block/nbd0/pid)"
-does 0 detach --force /dev/nbd0
+does 0 pbx-a detach --force /dev/nbd0
 detached nbd0 || fail "it says that /dev/nbd0 is detached, and it is not"
 say "a process that has the number of an nbd-client of before keeps nothing attached"
 
 # Another program has reattached the device, so the record of `attach` is stale.
-does 0 attach data /dev/nbd0
+does 0 pbx-a attach data /dev/nbd0
 must nbd-client -d /dev/nbd0
-by_hand rec /dev/nbd0
-does 0 attach data /dev/nbd1
-does 1 attach data /dev/nbd0
-does 0 detach /dev/nbd1
-does 0 detach /dev/nbd0
+attach_by_hand rec /dev/nbd0
+does 0 pbx-a attach data /dev/nbd1
+does 1 pbx-a attach data /dev/nbd0
+does 0 pbx-a detach /dev/nbd1
+does 0 pbx-a detach /dev/nbd0
 detached nbd0 || fail "/dev/nbd0 is still attached"
 say "what is written down of a device ends with it"
 
@@ -160,7 +110,7 @@ restore() {
         eval "${line//\/srv\/pbx/\/mnt\/fs}" || fail "$line: exit $?"
     done < $share/restore
 }
-does 0 attach data /dev/nbd0
+does 0 pbx-a attach data /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 [ "$(cat /mnt/fs/text)" = old ] || fail "the file is not there"
 must umount /mnt/fs
@@ -173,25 +123,25 @@ say "a backup is restored as docs/guides/images.md says"
 
 # attach must warn about another client, such as a restore that is still running.
 must umount /mnt/fs
-does 0 detach /dev/nbd0
+does 0 pbx-a detach /dev/nbd0
 # nbdcopy stays connected, because nothing reads its output.
 # shellcheck disable=SC2216
 nbdcopy 'nbd+unix:///data?socket=/run/pbx-a/nbd.sock' - | sleep infinity &
 other=$!
 has_clients() { answers pbx-a && grep -q '^  clients: detach' /run/status; }
 within 20 has_clients
-does 0 attach data /dev/nbd0
-says "other clients are connected to data"
+does 0 pbx-a attach data /dev/nbd0
+expect_text "other clients are connected to data"
 kill $other
 must mount /dev/nbd0 /mnt/fs
 
 # Without a majority, I/O on the device must wait indefinitely.
-kill9 pbx-b
-kill9 pbx-c
+end KILL pbx-b
+end KILL pbx-c
 within 30 no_quorum
 (echo waited > /mnt/fs/text && sync -f /mnt/fs && touch /run/written) &
 writer=$!
-does 0 attach --check data /dev/nbd0
+does 0 pbx-a attach --check data /dev/nbd0
 [ "$(cat /sys/kernel/debug/nbd/nbd0/timeout 2> /dev/null || echo 0)" = 0 ] || fail "the device has a time-out"
 [ ! -e /run/written ] || fail "it was written without a majority"
 start pbx-b
@@ -200,33 +150,33 @@ within 60 test -e /run/written
 wait $writer || fail "the writer met an error"
 say "without a majority a write waits"
 
-kill9 pbx-a
+end KILL pbx-a
 dd if=/dev/nbd0 of=/dev/null bs=4096 count=1 status=none || fail "nothing of it is cached: this shows nothing"
-does 1 attach --check data /dev/nbd0
+does 1 pbx-a attach --check data /dev/nbd0
 start pbx-a
 within 30 answers pbx-a
 must replctl promote
-does 1 attach --check data /dev/nbd0
-does 1 attach data /dev/nbd0
+does 1 pbx-a attach --check data /dev/nbd0
+does 1 pbx-a attach data /dev/nbd0
 umount /mnt/fs
-does 0 detach /dev/nbd0
-does 0 attach data /dev/nbd0
+does 0 pbx-a detach /dev/nbd0
+does 0 pbx-a attach data /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 [ "$(cat /mnt/fs/text)" = waited ] || fail "the file is not there"
 must umount /mnt/fs
-does 0 detach /dev/nbd0
+does 0 pbx-a detach /dev/nbd0
 say "a device whose server is gone, or was restarted, is not attached, whatever is cached"
 
-does 0 attach --take-over data /dev/nbd0
+does 0 pbx-a attach --take-over data /dev/nbd0
 [ ! -e /run/replicator-attached/dev-nbd0/holder ] || fail "a device has a holder below feature level 2"
-does 0 resize --timeout 120 data 96MiB
+does 0 pbx-a resize --timeout 120 data 96MiB
 [ "$(cat /sys/block/nbd0/size)" = $((96 << 11)) ] || fail "the device has not grown"
 within 30 replctl upgrade
 must mount /dev/nbd0 /mnt/fs
-does 12 restart
-says /dev/nbd0
+does 12 pbx-a restart
+expect_text /dev/nbd0
 must umount /mnt/fs
-does 0 detach /dev/nbd0
+does 0 pbx-a detach /dev/nbd0
 with "a holder"
 say "a device from before the upgrade keeps working, and bars a restart"
 touch $share/passed

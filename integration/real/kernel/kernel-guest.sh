@@ -1,18 +1,7 @@
 #!/bin/bash
-# PID 1 of the first guest of kernel.sh. The root is the host's /, read-only, and $SHARE is the
-# directory shared with the host.
-export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
-mount -t proc proc /proc 2> /dev/null
-mount -t sysfs sys /sys 2> /dev/null
-mount -t devtmpfs dev /dev 2> /dev/null
-mount -t tmpfs tmpfs /run
-mount -t tmpfs tmpfs /mnt
-mkdir /mnt/share /mnt/fs
-share=/mnt/share
-mount -t hostfs -o "$SHARE" none $share
+# PID 1 of the first guest of kernel.sh, which is only a client.
+. "$(dirname "$0")/../guest-init.sh"
 
-# shellcheck source=guest-words.sh
-. "$share/guest-words.sh"
 host() { # NAME: waits until the host has created that file
     local i
     for ((i = 0; i < 900; i++)); do
@@ -23,11 +12,9 @@ host() { # NAME: waits until the host has created that file
 }
 same() { [ "$(sha256sum < "/mnt/fs/$1")" = "$(cat "/run/sum-$1")" ] || fail "$1 has changed"; }
 
-must ip link set lo up
 must ip addr add 10.77.0.1/24 dev vec0
 must ip link set vec0 up
-must insmod "/usr/lib/uml/modules/$(uname -r)/kernel/drivers/block/nbd.ko" nbds_max=4
-touch /mnt/share/up
+load_nbd
 
 tls=/mnt/share/tls
 must nbd-client -b 4096 -N db "$SERVER" 10809 /dev/nbd0 -cacertfile $tls/ca-cert.pem -certfile $tls/client-cert.pem -keyfile $tls/client-key.pem

@@ -50,13 +50,11 @@ say "stores are equal, and each is the file system"
 guest_ended() { ! guest_runs; }
 wait_for 60 "the first guest has ended" guest_ended
 rm -r "$T/share"
-mkdir -p "$T/share/newer"
-cp "$bin/repld" "$bin/replctl" "$T/share/"
+share_nodes
+mkdir "$T/share/newer"
 # NBD_CLIENT=PATH tests a real nbd-client instead of the imitation of 3.27.1.
 cp "${NBD_CLIENT:-$here/kernel/newer-nbd-client}" "$T/share/newer/nbd-client"
 sed -n '/^## Restore a whole volume$/,/^## /s/^pbx-a# //p' "$here/../../docs/guides/images.md" > "$T/share/restore"
 [ -s "$T/share/restore" ] || die "docs/guides/images.md has no commands to restore a backup"
-truncate -s 1G "$T/disk"
-mkfs.ext4 -q -F "$T/disk"
 boot attach 640M "$here/kernel/kernel-attach-guest.sh" "ubda=$T/disk"
 until_halted 1200

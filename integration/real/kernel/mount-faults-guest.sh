@@ -1,7 +1,7 @@
 #!/bin/bash
 # PID 1 of the guest of mount-faults.sh. Each part begins and ends with pbx-a as Primary, and
 # without a device.
-. "$(dirname "$0")/mount-nodes.sh"
+. "$(dirname "$0")/../guest-nodes.sh"
 
 record=/run/replicator-attached/dev-nbd0
 attach() { does 0 pbx-a attach --timeout 120 "$@" raw /dev/nbd0; }
@@ -113,14 +113,14 @@ open_device() {
     attach
     exec 5<> /dev/nbd0
     does 1 pbx-a detach --timeout 0 /dev/nbd0
-    says "is in use by"
+    expect_text "is in use by"
     exec 5>&-
     writes
     # No process has the device open, and nothing has claimed it.
     [ -e /dev/loop-control ] || must insmod "/usr/lib/uml/modules/$(uname -r)/kernel/drivers/block/loop.ko"
     loop=$(losetup --find --show /dev/nbd0) || fail "no loop device"
     does 1 pbx-a detach --timeout 0 /dev/nbd0
-    says "loop device"
+    expect_text "loop device"
     must losetup -d "$loop"
     writes
     detach
@@ -144,7 +144,7 @@ waiting() {
     write_later
     within 10 reports mount-waits
     does 1 pbx-a check
-    says "reconnects only to this host"
+    expect_text "reconnects only to this host"
     does 0 pbx-b demote
     promote pbx-a
     lands
@@ -158,9 +158,9 @@ waiting() {
 refuses_restart() {
     cp $config /run/good.toml
     sed -i "$2" $config
-    ! ctl "$1" restart 2> /run/said || fail "restart has accepted the edit $2"
-    says "nothing was restarted"
-    says "$3"
+    ! ctl "$1" restart 2> /run/said.log || fail "restart has accepted the edit $2"
+    expect_text "nothing was restarted"
+    expect_text "$3"
     cp /run/good.toml $config
 }
 
@@ -208,7 +208,7 @@ restored() {
     does 0 pbx-a detach /dev/nbd1
     write_later
     does 1 pbx-a attach --timeout 120 raw /dev/nbd0
-    says "restore from a snapshot"
+    expect_text "restore from a snapshot"
     ends_with 1
     detach
     say "the device fails on a restored cluster, which has written past its known record"

@@ -1,6 +1,6 @@
 #!/bin/bash
 # PID 1 of the guest of mount.sh.
-. "$(dirname "$0")/mount-nodes.sh"
+. "$(dirname "$0")/../guest-nodes.sh"
 
 writer() { /usr/bin/python3 -S $share/mount-writer.py "$@"; }
 as_postgres() { setpriv --reuid postgres --regid postgres --clear-groups "$POSTGRES/$1" "${@:2}"; }
@@ -68,7 +68,7 @@ loss() {
     eval "$2"
     read -r to _ < /proc/uptime
     # A restart spends most of its time on preparations, while the old program serves.
-    [ "$1" != "replctl restart" ] || outage=$(sed -n 's/.*after a pause of \([0-9.]*\) s/\1/p' /run/said)
+    [ "$1" != "replctl restart" ] || outage=$(sed -n 's/.*after a pause of \([0-9.]*\) s/\1/p' /run/said.log)
     echo "$from $to ${outage:--} $1" >> /run/losses
     both_write
     say "survived: $1"
@@ -92,8 +92,8 @@ does 0 pbx-a attach --check files /dev/nbd0
 within 30 settled pbx-b
 
 does 1 pbx-b attach --timeout 0 files /dev/nbd2
-says pbx-a
-says --take-over
+expect_text pbx-a
+expect_text --take-over
 say "another host's attach is refused, and told who has the volume"
 
 loss "killed on another host, pbx-c promoted" 'end KILL pbx-b; promote pbx-c'
@@ -115,7 +115,7 @@ within 30 settled pbx-b
 bytes() { echo $(($(cat "/sys/block/$1/size") * 512)); }
 has_bytes() { [ "$(bytes "$1")" = "$2" ]; }
 does 1 pbx-b resize --grow files 80MiB
-says "not attached on this host"
+expect_text "not attached on this host"
 does 0 pbx-b resize --timeout 120 files 80MiB
 within 10 has_bytes nbd0 $((80 << 20))
 say "a device on another host than the Primary learns its new size"
@@ -141,7 +141,7 @@ grows files nbd0 /mnt/ext4 128
 grows db nbd1 /mnt/xfs 448
 both_write
 say "ext4 and XFS have grown while mounted"
-shows_use() { does 0 pbx-a status; grep -q "^  $1 .*% .*$2 on pbx-a" /run/said; }
+shows_use() { does 0 pbx-a status; grep -q "^  $1 .*% .*$2 on pbx-a" /run/said.log; }
 within 10 shows_use files /mnt/ext4
 within 10 shows_use db /mnt/xfs
 

@@ -1,6 +1,6 @@
 #!/bin/bash
 # PID 1 of the guest of mount-rules.sh.
-. "$(dirname "$0")/mount-nodes.sh"
+. "$(dirname "$0")/../guest-nodes.sh"
 
 put() { dd if=/dev/zero of="/dev/$1" bs=1M count=1 oflag=direct conv=nocreat status=none; }
 # attached NODE OPTION...: attaches /dev/nbd0, and keeps it open as a mount does
@@ -42,9 +42,9 @@ end KILL pbx-a
 write_later
 within 10 waits nbd0
 does 1 pbx-a attach --check raw /dev/nbd0
-says "its I/O waits"
+expect_text "its I/O waits"
 does 1 pbx-a attach --timeout 0 raw /dev/nbd1
-says "already attached on this host"
+expect_text "already attached on this host"
 promote pbx-b
 start pbx-a
 within 30 settled pbx-b
@@ -60,7 +60,7 @@ must put nbd0
 does 0 pbx-a attach --timeout 120 --take-over raw /dev/nbd1
 within 10 no_holder nbd0
 does 1 pbx-b attach --check raw /dev/nbd0
-says "disconnected for good"
+expect_text "disconnected for good"
 write_later
 failed "another host has taken the volume over"
 must put nbd1
@@ -99,7 +99,7 @@ kill -KILL "$(holder nbd0)"
 end KILL pbx-a
 write_later
 does 1 pbx-a attach --check raw /dev/nbd0
-says "its holder"
+expect_text "its holder"
 does 0 pbx-a detach --force --timeout 60 /dev/nbd0
 failed "detach --force, without a server and without a holder"
 again pbx-a
@@ -134,8 +134,8 @@ if [[ $(uname -r) = 6.1.* ]]; then
     mkdir /run/bin
     printf '#!/bin/sh\nexec nsenter --net=/proc/1/ns/net /usr/sbin/nbd-client "$@"\n' > /run/bin/nbd-client
     chmod 755 /run/bin/nbd-client
-    PATH=/run/bin:$PATH unshare --net $share/replctl --config $config --node pbx-a attach raw /dev/nbd0 2> /run/said || fail "attach: $(cat /run/said)"
-    says "no NBD over netlink"
+    PATH=/run/bin:$PATH unshare --net $share/replctl --config $config --node pbx-a attach raw /dev/nbd0 2> /run/said.log || fail "attach: $(cat /run/said.log)"
+    expect_text "no NBD over netlink"
     no_holder nbd0 || fail "a holder runs without netlink"
     must put nbd0
 fi

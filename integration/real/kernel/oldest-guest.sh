@@ -1,67 +1,23 @@
 #!/bin/bash
 # PID 1 of the guest of oldest.sh.
-export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C
-mount -t proc proc /proc 2> /dev/null
-mount -t sysfs sys /sys 2> /dev/null
-mount -t devtmpfs dev /dev 2> /dev/null
-for dir in /run /mnt /tmp; do mount -t tmpfs tmpfs $dir; done
-share=/mnt/share disk=/mnt/disk
-mkdir $share $disk /mnt/fs
-mount -t hostfs -o "$SHARE" none $share
-touch $share/up
+. "$(dirname "$0")/../guest-nodes.sh"
 
-# shellcheck source=guest-words.sh
-. "$share/guest-words.sh"
-keep() {
-    for n in "${names[@]}"; do ctl "$n" status > "$share/$n.status.log" 2>&1; done
-    cp "$disk"/*.log $share 2> /dev/null
-    sync
-}
-
-must ip link set lo up
-must insmod "/usr/lib/uml/modules/$(uname -r)/kernel/drivers/block/nbd.ko" nbds_max=4
-must mount /dev/ubda $disk
-
-names=(pbx-a pbx-b pbx-c)
-declare -A pid=()
-{
-    echo 'resource = "pbx"'
-    port=7789
-    for n in "${names[@]}"; do
-        printf '[[node]]\nname = "%s"\naddress = "127.0.0.1:%s"\nnbd_listen = "127.0.0.1:%s"\n' "$n" $port $((port + 1000))
-        printf 'data_dir = "%s/%%n/data"\nrun_dir = "/run/%%n"\n' $disk
-        port=$((port + 1))
-    done
-    printf '[[volume]]\nname = "db"\nsize = "128MiB"\n[journal]\nsize = "64MiB"\n'
-    printf '[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n[metrics]\nlisten = "/run/%%n/metrics.sock"\n'
-} > /run/pbx.toml
-
-ctl() { $share/replctl --config /run/pbx.toml --node "$@"; }
-start() {
-    $share/repld --config /run/pbx.toml --node "$1" >> "$disk/$1.log" 2>&1 &
-    pid[$1]=$!
-}
-kill9() {
-    kill -KILL "${pid[$1]}"
-    wait "${pid[$1]}" 2> /dev/null
-}
-# answers NODE: whether the node answers. Its status is then in /run/status, on one line.
-answers() {
-    ctl "$1" status --json > /run/answer 2> /dev/null && tr -d ' \n' < /run/answer > /run/status
-}
+MORE_CONFIG=$'[metrics]\nlisten = "/run/%n/metrics.sock"' write_config db=128MiB
+# read_status NODE: whether the node answers. Its status is then in /run/status, on one line.
+read_status() { ctl "$1" status --json > /run/answer 2> /dev/null && tr -d ' \n' < /run/answer > /run/status; }
 # shown TEXT: prints how often the text occurs in /run/status
 shown() { grep -oF "$1" /run/status | wc -l; }
-# settled PRIMARY: whether both peers are up to date
-settled() {
-    answers "$1" || return
+# has_caught_up PRIMARY: whether both peers are up to date
+has_caught_up() {
+    read_status "$1" || return
     [ "$(shown '"connection":"Connected"')" = 2 ] && [ "$(shown '"behind_bytes":0,')" = 2 ] &&
         [ "$(shown '"disk_state":"UpToDate"')" = 3 ]
 }
 applied() { # NODE: whether its store has every committed record
-    answers "$1" && grep -qE '"committed":([0-9]+),.*"applied":\1[,}]' /run/status
+    read_status "$1" && grep -qE '"committed":([0-9]+),.*"applied":\1[,}]' /run/status
 }
-# attach NODE DEVICE OPTION...
-attach() {
+# attach_by_hand NODE DEVICE OPTION...
+attach_by_hand() {
     local node=$1 device=$2
     shift 2
     must nbd-client -unix "/run/$node/nbd.sock" -N db -b 4096 "$@" "$device"
@@ -70,7 +26,7 @@ attach() {
 agent() {
     env OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=disk OCF_RESOURCE_TYPE=nbd HA_RSCTMP=/run/resource-agents \
         OCF_RESKEY_volume=db OCF_RESKEY_device="$2" OCF_RESKEY_socket="/run/$1/nbd.sock" OCF_RESKEY_replctl=$share/replctl \
-        $share/nbd "$3" >> "$disk/agent.log" 2>&1
+        $share/nbd "$3" >> /run/agent.log 2>&1
 }
 # file NAME SIZE COUNT: writes and syncs a file, and records its checksum
 file() {
@@ -85,10 +41,10 @@ for n in "${names[@]}"; do
 done
 for n in "${names[@]}"; do within 30 answers "$n"; done
 must ctl pbx-a promote
-grep -q 'io_uring, with SINGLE_ISSUER' $disk/pbx-a.log || fail "the ring is not the one that this kernel has"
-say "three repld on Linux $(uname -r), $(sed -n 's/.*\(the I\/O engine is.*\)/\1/p' $disk/pbx-a.log)"
+grep -q 'io_uring, with SINGLE_ISSUER' /run/pbx-a.log || fail "the ring is not the one that this kernel has"
+say "three repld on Linux $(uname -r), $(sed -n 's/.*\(the I\/O engine is.*\)/\1/p' /run/pbx-a.log)"
 
-attach pbx-a /dev/nbd0 -C 2
+attach_by_hand pbx-a /dev/nbd0 -C 2
 # Disable lazy initialization, whose kernel thread would still be writing when the device dies.
 must mkfs.ext4 -q -F -E lazy_itable_init=0,lazy_journal_init=0 /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
@@ -98,12 +54,12 @@ must umount /mnt/fs
 must nbd-client -d /dev/nbd0
 say "attached twice over, mkfs.ext4, mount, write, fstrim and umount on pbx-a"
 
-must nbd-client 127.0.0.1 8789 -N db -b 4096 /dev/nbd0
+must nbd-client 127.0.0.1 10809 -N db -b 4096 /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 same pbx-a
 file second 300K 20
 must sync -f /mnt/fs
-kill9 pbx-a
+end KILL pbx-a
 umount -l /mnt/fs
 nbd-client -d /dev/nbd0
 must ctl pbx-b promote
@@ -118,8 +74,8 @@ say "killed under the mount on pbx-a, promoted and mounted on pbx-b: same checks
 
 file third 4K 500
 start pbx-a
-within 30 settled pbx-b
-kill9 pbx-b
+within 30 has_caught_up pbx-b
+end KILL pbx-b
 # The agent's stop must succeed although the device is mounted and its server is dead.
 must agent pbx-b /dev/nbd1 stop
 agent pbx-b /dev/nbd1 monitor
@@ -152,14 +108,13 @@ must ctl pbx-c detach /dev/nbd2
 ctl pbx-c attach --check db /dev/nbd2 2> /dev/null && fail "it is still attached"
 must nbdcopy "nbd+unix:///db?socket=/run/pbx-c/nbd.sock" $disk/copy.img
 start pbx-b
-within 30 settled pbx-c
+within 30 has_caught_up pbx-c
 must ctl pbx-c demote
 for n in "${names[@]}"; do
     within 30 applied "$n"
     kill -TERM "${pid[$n]}"
     wait "${pid[$n]}" || fail "$n did not stop cleanly"
 done
-cp $disk/*.log $share
 must umount $disk
 say "all caught up and stopped"
 touch $share/passed

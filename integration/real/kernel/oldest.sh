@@ -9,10 +9,8 @@ need_guest
 [ -e /usr/lib/ocf/lib/heartbeat/ocf-shellfuncs ] || skip "no resource agents (package resource-agents)"
 scratch
 
-truncate -s 1G "$T/disk"
-mkfs.ext4 -q -F "$T/disk"
-mkdir "$T/share"
-cp "$bin/repld" "$bin/replctl" "$here/../../tools/ocf/nbd" "$T/share/"
+share_nodes
+cp "$here/../../tools/ocf/nbd" "$T/share/"
 boot oldest 640M "$here/kernel/oldest-guest.sh" "ubda=$T/disk"
 until_halted 1200
 

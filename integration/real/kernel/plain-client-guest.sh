@@ -153,18 +153,11 @@ must replctl promote
 disconnect
 say "under Pacemaker, its recovery is the first step for a device of replctl attach"
 
-cat > /etc/replicator/rec.toml << END
-resource = "rec"
-journal = { size = "16MiB" }
-policy = { memory = "64MiB", disk_timeout_ms = 30000 }
-volume = [{ name = "data", size = "32MiB" }]
-[[node]]
-name = "pbx-a"
-address = "127.0.0.1:7790"
-nbd_listen = "127.0.0.1:10810"
-data_dir = "/var/lib/replicator/rec"
-run_dir = "/run/replicator/rec"
-END
+names=(pbx-a) node_address["pbx-a"]=127.0.0.1:7790 node_keys["pbx-a"]='nbd_listen = "127.0.0.1:10810"'
+{
+    RESOURCE=rec DATA_DIR=/var/lib/replicator/rec RUN_DIR=/run/replicator/rec print_config 16MiB data=32MiB
+    printf '[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n'
+} > /etc/replicator/rec.toml
 connect nbd0
 run pbx-a "replctl ${rec[*]} create && systemctl start repld@rec && replctl ${rec[*]} promote &&
     nbd-client 127.0.0.1 10810 -N data /dev/nbd1 && udevadm settle && echo , | sfdisk -q /dev/nbd1 && udevadm settle &&

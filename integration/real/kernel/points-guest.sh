@@ -1,6 +1,6 @@
 #!/bin/bash
 # PID 1 of the guest of points.sh.
-. "$(dirname "$0")/mount-nodes.sh"
+. "$(dirname "$0")/../guest-nodes.sh"
 
 for module in loop fuse dm-mod; do
     find "/usr/lib/uml/modules/$(uname -r)" -name $module.ko -exec insmod {} \;
@@ -23,8 +23,8 @@ follow() {
     local command
     sed -n "s/\bdata\b/$2/; s|/srv/pbx|/mnt/$2|; s/^pbx-a# //p" "$share/block-undo-$1" > /run/commands
     while read -r -u 3 command; do
-        [[ $command != mount* ]] || command=$(grep '^ *mount ' /run/said) || fail "attach prints no mount line"
-        eval "$command" > /run/said 2>&1 || fail "$command: $(cat /run/said)"
+        [[ $command != mount* ]] || command=$(grep '^ *mount ' /run/said.log) || fail "attach prints no mount line"
+        eval "$command" > /run/said.log 2>&1 || fail "$command: $(cat /run/said.log)"
     done 3< /run/commands
 }
 

@@ -69,19 +69,19 @@ no_server() { ! pgrep -f "nbdfuse.*$(socket "$1")" > /dev/null; }
 wait_for 20 "the loop device is gone" no_loop "$T"
 
 # Kill the server under the device. The agent must still stop it, and then report it as not running.
-run() {
+nbd_agent() {
     local code=0
     env OCF_ROOT=/usr/lib/ocf OCF_RESOURCE_INSTANCE=repl-test-nbd OCF_RESKEY_volume=data OCF_RESKEY_socket="$(socket pbx-a)" \
         OCF_RESKEY_device="$T/disk" "$agents/nbd" "$1" >> "$T/nbd.log" 2>&1 || code=$?
     [ $code = "$2" ] || die "$1 of nbd: exit $code, not $2"
 }
-run start 0
-run monitor 0
+nbd_agent start 0
+nbd_agent monitor 0
 dd if="$T/disk" of=/dev/null bs=4096 count=1 iflag=direct status=none || die "the device can not be read"
 kill9 pbx-a
-run stop 0
-run monitor 7
-run stop 0
+nbd_agent stop 0
+nbd_agent monitor 7
+nbd_agent stop 0
 say "the same by hand"
 by_hand() {
     local code=0
@@ -169,17 +169,17 @@ validate() {
 say "what is still mounted when the device is stopped does not keep the file system from being started again"
 promote pbx-a
 for taken_away in no yes; do
-    run start 0
+    nbd_agent start 0
     files start 0
     # systemd runs this command after repld was killed.
     [ $taken_away = no ] || by_hand pbx-a 0 detach --force "$T/disk"
-    run stop 0
+    nbd_agent stop 0
     ! mountpoint -q "$T/files" || die "the device is stopped, and its file system still mounted"
 done
-run start 0
+nbd_agent start 0
 files start 0
 files stop 0
-run stop 0
+nbd_agent stop 0
 wait_for 20 "pbx-a is demoted" ctl pbx-a demote
 
 say "crm_resource asks for the parameters"

@@ -49,7 +49,7 @@ promoted() {
         count(//clone[@id="'"$1"'"]/resource[@role="Unpromoted" or @role="Slave"]), " ",
         string(//clone[@id="'"$1"'"]/resource[@role="Promoted" or @role="Master"]/node/@name))' - 2> /dev/null)
     [ "${seen% *}" = "3 2" ] && [ -n "${seen##* }" ] || return
-    [ "$(on "$at" timeout 5 crmadmin -q -S "$(dc)" 2>&1 | grep -c S_IDLE)" = 1 ] || return
+    [ "$(enter "$at" timeout 5 crmadmin -q -S "$(dc)" 2>&1 | grep -c S_IDLE)" = 1 ] || return
     [ "$1" != ms_repl ] || everybody_has_everything "${seen##* }" || return
     echo "${seen##* }"
 }

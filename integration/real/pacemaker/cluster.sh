@@ -75,15 +75,10 @@ python() { /usr/bin/python3 "$here/cluster.py" "$@"; }
 
 network
 
+for n in "${names[@]}"; do node_keys[$n]="spare_addresses = [\"$phones.${number_of[$n]}:7789\"]"; done
+[ -z "$witness" ] || node_keys[$witness]+=$'\nrole = "witness"'
 {
-    echo 'resource = "pbx"'
-    for i in 1 2 3; do
-        printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
-            "${names[i - 1]}" $net $i "$T"
-        echo "spare_addresses = [\"$phones.$i:7789\"]"
-        [ "${names[i - 1]}" != "$witness" ] || echo 'role = "witness"'
-    done
-    printf '\n[[volume]]\nname = "data"\nsize = "640MiB"\n\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "64MiB"\n'
+    DATA_DIR=$T/%n/data print_config 64MiB data=640MiB probe=4MiB
     printf '\n[undo]\nsize = "256MiB"\n'
     # The disk timeout is long because all nodes share one disk with other tests.
     printf '\n[policy]\nmemory = "96MiB"\ndisk_timeout_ms = 30000\n\n[tls]\ninsecure = true\n'
@@ -112,7 +107,7 @@ for n in "${names[@]}"; do
     power_on "$n"
 done
 first=${names[0]}
-for n in "${names[@]}"; do wait_for 30 "$n answers" on "$n" replctl --config "$T/pbx.toml" status > /dev/null 2>&1; done
+for n in "${names[@]}"; do wait_for 30 "$n answers" enter "$n" replctl --config "$T/pbx.toml" status > /dev/null 2>&1; done
 say "the disk is promoted for the first time, and gets its file system and database"
 {
     block sh first | here_as
@@ -131,7 +126,7 @@ timeout 60 sh -c 'while fuser -sm /srv/pbx; do sleep 0.1; done'
 END
     block sh last | here_as
 } > "$T/first"
-on "$first" env PATH="/usr/local/bin:$PATH" sh -ex "$T/first" > "$T/first.log" 2>&1 || die "the file system and the database"
+enter "$first" env PATH="/usr/local/bin:$PATH" sh -ex "$T/first" > "$T/first.log" 2>&1 || die "the file system and the database"
 made "$T/cib.xml" "$T/cluster.crm"
 join_cluster "$T/cib.xml"
 
@@ -144,7 +139,7 @@ writers+=($!)
 at_end "kill $!"
 wait_for 180 "all hosts are in the cluster, and serve" settled
 say "rows and recordings are answered by $(active)"
-on "$first" crm_verify -L -V || die "the cluster's configuration"
+enter "$first" crm_verify -L -V || die "the cluster's configuration"
 
 if [ -n "$hold" ]; then
     for n in "${names[@]}"; do echo "$n: nsenter -t $(cat "$T/$n/init") -m -u -i -n -p"; done
@@ -161,17 +156,17 @@ fi
 for fault in "${faults[@]}"; do under "$fault"; done
 
 primary=$(active) fault="the mark"
-on_primary() { on "$primary" replctl --config "$T/pbx.toml" "$@"; }
+on_primary() { enter "$primary" replctl --config "$T/pbx.toml" "$@"; }
 mkdir "$T/marked" && cp "$T"/rows "$T"/recordings* "$T/marked" || die "no copy of the answered writes"
 on_primary upgrade && on_primary mark "before the mistake" || die "no mark"
 goes_on
 kill "${writers[@]}"
-on "$primary" runuser -u postgres -- "$pgbin/psql" -qc 'drop table calls' || die "drop table"
+enter "$primary" runuser -u postgres -- "$pgbin/psql" -qc 'drop table calls' || die "drop table"
 on_primary rewind --yes --to "before the mistake" 2> "$T/said" && die "a rewind under the running group"
 grep -q "crm resource stop GROUP" "$T/said" || die "the refusal does not name the way: $(cat "$T/said")"
-on "$primary" timeout 150 crm --wait resource stop g_pbx || die "the group does not stop"
+enter "$primary" timeout 150 crm --wait resource stop g_pbx || die "the group does not stop"
 on_primary rewind --yes --to "before the mistake" || die "rewind"
-on "$primary" timeout 150 crm resource start g_pbx || die "the group does not start"
+enter "$primary" timeout 150 crm resource start g_pbx || die "the group does not start"
 wait_for 150 "after the rewind the hosts are whole again" settled
 # Pacemaker counts the recorder as started before it listens.
 recorder_listens() { outside timeout 5 bash -c ": < /dev/tcp/$vip/$port" 2> /dev/null; }
@@ -180,12 +175,12 @@ outside /usr/bin/python3 "$here/cluster.py" check $vip $port "$T"/marked/{rows,r
 say "a rewind has brought the dropped table back; $(cat "$T/check")"
 
 say "everything is stopped"
-for n in "${names[@]}"; do on "$n" crm_standby -N "$n" -v on || die "standby of $n"; done
+for n in "${names[@]}"; do enter "$n" crm_standby -N "$n" -v on || die "standby of $n"; done
 nobody_serves() { ! active > /dev/null && [ "$(for n in "${data_hosts[@]}"; do status_json "$n"; done | grep -o '"committed": *[0-9]*' | sort -u | wc -l)" = 1 ]; }
 wait_for 60 "nobody serves, and all know what is committed" nobody_serves
 for n in "${names[@]}"; do
     touch "$T/$n/host/halt"
-    on "$n" pkill -TERM -x repld
+    enter "$n" pkill -TERM -x repld
     wait_for 30 "repld of $n has stopped" test -e "$T/$n/host/halted"
 done
 for n in "${data_hosts[@]:1}"; do

@@ -13,7 +13,7 @@ timeouts='disk_timeout_ms = 30000'
 # said LANGUAGE NAME: prints a block of docs/guides/pbx.md
 # run_said HOST NAME: runs such a block on the host
 said() { page=$(realpath "$here/../../docs/guides/pbx.md") block "$@"; }
-run_said() { said sh "$2" > "$T/$2.sh" && on "$1" sh -ex "$T/$2.sh" > "$T/$2.log" 2>&1 || die "$2, as docs/guides/pbx.md has it"; }
+run_said() { said sh "$2" > "$T/$2.sh" && enter "$1" sh -ex "$T/$2.sh" > "$T/$2.log" 2>&1 || die "$2, as docs/guides/pbx.md has it"; }
 
 # Creates the network, and the files that all hosts share.
 install_pbx() {
@@ -30,20 +30,16 @@ install_pbx() {
     chmod 755 "$T"
 
     network
+    config=$T/pbx.toml
     {
-        echo 'resource = "pbx"'
-        for i in 1 2 3; do
-            printf '\n[[node]]\nname = "%s"\naddress = "%s.%d:7789"\ndata_dir = "%s/%%n/data"\nrun_dir = "/run/replicator/pbx"\n' \
-                "${names[i - 1]}" $net $i "$T"
-        done
-        # The volume from install.md. pbx-setup.sh tests the steps that add the rest to a running
-        # cluster.
-        printf '\n[[volume]]\nname = "data"\nsize = "512MiB"\n\n'
+        # The volume data is that of install.md. pbx-setup.sh tests the steps that add the rest to a
+        # running cluster.
+        DATA_DIR=$T/%n/data print_config 128MiB data=512MiB
         # No early start under Pacemaker, which cannot signal the promotion to a running service.
         said toml volumes | sed "s/256GiB/128MiB/; ${pacemaker:+/^early = /d}"
-        printf '\n[[volume]]\nname = "probe"\nsize = "4MiB"\n\n[journal]\nsize = "128MiB"\n'
+        volume_lines probe 4MiB
         printf '\n[policy]\nmemory = "96MiB"\n%s\n\n[tls]\ninsecure = true\n' "$timeouts"
-    } > "$T/pbx.toml"
+    } > "$config"
     lay_out
     # The stand-in for apt-get only checks that the packages are installed.
     printf '#!/bin/sh\nshift && exec dpkg-query -W "$@"\n' > "$T/usr/sbin/apt-get"
@@ -65,11 +61,11 @@ boot_pbx() {
         build_host "$n"
         power_on "$n"
     done
-    for n in "${names[@]}"; do wait_for 30 "$n answers" on "$n" replctl status > /dev/null 2>&1; done
+    for n in "${names[@]}"; do wait_for 30 "$n answers" enter "$n" replctl status > /dev/null 2>&1; done
     run_said "${names[0]}" packages
     run_said "${names[0]}" setup
     if [ -n "$pacemaker" ]; then
-        on "${names[0]}" replctl demote || die "demote"
+        enter "${names[0]}" replctl demote || die "demote"
         pacemaker_joins
     else
         for n in "${names[@]}"; do run_said "$n" start; done
@@ -77,7 +73,7 @@ boot_pbx() {
 }
 
 # has_address HOST: whether the host is up and has the virtual address
-has_address() { has_power "$1" && on "$1" ip -o address show dev eth1 | grep -qF " $vip/"; }
+has_address() { has_power "$1" && enter "$1" ip -o address show dev eth1 | grep -qF " $vip/"; }
 serves() {
     for active in "${names[@]}"; do has_address "$active" && return; done
     return 1
@@ -87,4 +83,4 @@ is_whole() {
     local n
     for n in "${names[@]}"; do [ "$n" = "$active" ] || caught_up "$n" "$active" || return; done
 }
-ctl() { on "$1" replctl "${@:2}"; }
+node_launcher=enter

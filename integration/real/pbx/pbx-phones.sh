@@ -24,7 +24,7 @@ answered() {
     awk -F'\t' -v m="$2" -v c="$3" -v t="${4:-0}" '$4 == "R" && $3 > t && $6 ~ m && $7 ~ / 200 / { n++ } END { exit n < c }' "$round/$1.txt" 2> /dev/null
 }
 
-sql() { on "$active" setpriv --reuid kamailio --regid kamailio --clear-groups "$pgbin/psql" -h /run/postgresql -v ON_ERROR_STOP=1 -AtF ' ' kamailio "$@"; }
+sql() { enter "$active" setpriv --reuid kamailio --regid kamailio --clear-groups "$pgbin/psql" -h /run/postgresql -v ON_ERROR_STOP=1 -AtF ' ' kamailio "$@"; }
 
 # enrol NAME COUNT: creates the accounts of the caller, the callee and COUNT more phones, and their
 # files in $round
@@ -38,7 +38,7 @@ insert into subscriber (username, domain, ha1)
     on conflict do nothing;
 END
     # Real accounts are old, so a checkpoint keeps these out of the recovery after the loss.
-    on "$active" setpriv --reuid postgres --regid postgres --clear-groups "$pgbin/psql" -q -h /run/postgresql -c checkpoint postgres || die "no checkpoint"
+    enter "$active" setpriv --reuid postgres --regid postgres --clear-groups "$pgbin/psql" -q -h /run/postgresql -c checkpoint postgres || die "no checkpoint"
     accounts callee1 > "$round/callee.csv"
     # shellcheck disable=SC2046 # one word each
     accounts $(seq -f "$1-%g" "$2") > "$round/phones.csv"
@@ -61,15 +61,15 @@ pick_up() {
     wait_for 10 "phones register" answered phones REGISTER 50
     call=$(awk -F'	' '{ print $5; exit }' "$round/caller.txt")
     # Copy the recordings before the sync, so that everything in the copy is durable.
-    on "$active" tar -C /srv/recordings/pcaps -c . | tar -C "$round" --one-top-level=synced -x
-    on "$active" sync -f /srv/recordings
+    enter "$active" tar -C /srv/recordings/pcaps -c . | tar -C "$round" --one-top-level=synced -x
+    enter "$active" sync -f /srv/recordings
 }
 
 # compare_after KILLED: checks that the call continues on $active, and that its registrations, call
 # record and recordings have survived
 compare_after() {
     local i lost count record name file before heard
-    on "$active" kamcmd -s unix:/run/pbx/kamailio dlg.list | grep -q "call-id: $call" || wrong "calls: $active does not know the call"
+    enter "$active" kamcmd -s unix:/run/pbx/kamailio dlg.list | grep -q "call-id: $call" || wrong "calls: $active does not know the call"
     # If the caller fails, it sends no BYE, and the callee would wait forever.
     wait "$caller" || { wrong "calls: the call failed for the caller"; kill "$callee"; }
     wait "$callee" || wrong "calls: the call failed for the callee"
@@ -92,7 +92,7 @@ compare_after() {
         *) wrong "calls: the record of the call is '$record'" ;;
     esac
 
-    on "$active" tar -C /srv/recordings/pcaps -c . | tar -C "$round" --one-top-level=recorded -x
+    enter "$active" tar -C /srv/recordings/pcaps -c . | tar -C "$round" --one-top-level=recorded -x
     # Everything that was recorded before the last sync must be unchanged.
     for file in "$round"/synced/*.pcap; do
         name=${file##*/} name=${name%.pcap}

@@ -17,14 +17,14 @@ printed_here() {
 step() {
     local commands
     commands=$(printed_here "$1" sh "$2") && [ -n "$commands" ] || die "pbx.md has no step $2"
-    on "$1" "set -e; $commands"
+    accepted "$1" "set -e; $commands"
 }
 
 install_cluster "${names[@]}"
 step pbx-a empty
 for n in "${names[@]}"; do printed_here "$n" toml volumes >> "$T/$n/etc/replicator/pbx.toml"; done
 for n in pbx-b pbx-c pbx-a; do step $n adjust; done
-grep -q "volume recordings is new" "$T/on.out" || die "adjust printed: $(cat "$T/on.out")"
+expect_text "volume recordings is new"
 for n in "${names[@]}"; do step "$n" restart; done
 for n in "${names[@]}"; do
     {
@@ -40,8 +40,8 @@ wait_for 30 "both Secondaries are up to date" holds pbx-a "" \
     'all(p["connection"] == "Connected" and p["disk_state"] == "UpToDate" for p in s["peers"])'
 
 say "another host finds the database and the directory for recordings"
-on pbx-a "replctl demote"
+run pbx-a "replctl demote"
 serve pbx-b
-on pbx-b "mount $T/pbx-b/disk0 /srv/pbx && test -s /srv/pbx/postgresql/PG_VERSION"
-on pbx-b "replctl attach recordings $T/pbx-b/disk1 && mount -o X-mount.mkdir $T/pbx-b/disk1 /srv/recordings"
-on pbx-b "test -d /srv/recordings/pcaps"
+run pbx-b "mount $T/pbx-b/disk0 /srv/pbx && test -s /srv/pbx/postgresql/PG_VERSION"
+run pbx-b "replctl attach recordings $T/pbx-b/disk1 && mount -o X-mount.mkdir $T/pbx-b/disk1 /srv/recordings"
+run pbx-b "test -d /srv/recordings/pcaps"

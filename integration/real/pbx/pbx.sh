@@ -63,8 +63,8 @@ for fault in "${planted[@]}"; do plant "$fault"; done
 
 boot_pbx
 
-# moved HOST: whether another host serves, and this one does not
-moved() {
+# has_moved HOST: whether another host serves, and this one does not
+has_moved() {
     for active in "${names[@]}"; do [ "$active" = "$1" ] || ! has_address "$active" || break; done
     [ "$active" != "$1" ] && has_address "$active" && ! has_address "$1"
 }
@@ -89,9 +89,9 @@ report() {
 
 # The kinds of loss, and the recovery from each.
 lose_power() { power_off "$1"; }
-lose_repld() { on "$1" pkill -KILL -x repld; }
-lose_pbx() { on "$1" pkill -KILL -x kamailio; }
-lose_stop() { on "$1" pkill -TERM -f "replctl auto-failover"; }
+lose_repld() { enter "$1" pkill -KILL -x repld; }
+lose_pbx() { enter "$1" pkill -KILL -x kamailio; }
+lose_stop() { enter "$1" pkill -TERM -f "replctl auto-failover"; }
 back_from_power() { power_on "$1"; }
 back_from_repld() { :; }
 back_from_pbx() { :; }
@@ -103,14 +103,14 @@ declare -F "lose_$loss" > /dev/null || { echo "pbx.sh: --loss is power, repld, p
 prepare_anew() {
     local before
     wait_for 60 "$1 is prepared" is_prepared "$1" ''
-    before=$(on "$1" cat /run/pbx/standby)
-    on "$1" pkill -KILL -x kamailio
+    before=$(enter "$1" cat /run/pbx/standby)
+    enter "$1" pkill -KILL -x kamailio
     wait_for 60 "$1 is prepared anew" is_prepared "$1" "$before"
 }
 # is_prepared HOST BEFORE: whether standby programs wait on the host, with other pids than BEFORE
 is_prepared() {
     local now
-    now=$(on "$1" cat /run/pbx/standby 2> /dev/null) && [ -n "$now" ] && [ "$now" != "$2" ]
+    now=$(enter "$1" cat /run/pbx/standby 2> /dev/null) && [ -n "$now" ] && [ "$now" != "$2" ]
 }
 
 # lose_host NAME: causes the loss during a call and registrations, and collects the problems in
@@ -126,7 +126,7 @@ lose_host() {
     [ -z "$pacemaker" ] || beside_dummy "$killed"
     # Run no other check before this, because it would take processor time from the failover.
     wait_for 60 "phones register again" answered phones REGISTER 40 "$killed"
-    if [ "$loss" = pbx ]; then stays "$lost" || die "$lost does not go on"; else wait_for 30 "another host serves" moved "$lost"; fi
+    if [ "$loss" = pbx ]; then stays "$lost" || die "$lost does not go on"; else wait_for 30 "another host serves" has_moved "$lost"; fi
     say "$lost was lost, $active serves; in seconds: $(report "$killed")"
     [ -z "$pacemaker" ] || compare_with_dummy
     compare_after "$killed"
@@ -154,7 +154,7 @@ wait_for 60 "the disk is whole" is_whole
 ways=(stop repld) before=$active
 way=${ways[${SWEEP//[!0-9]/0} % 2]}
 "lose_$way" "$before"
-wait_for 30 "another host takes over" moved "$before"
+wait_for 30 "another host takes over" has_moved "$before"
 say "$active serves, after $before lost its $way, with faults: ${planted[*]}"
 lose_host planted
 found=$(printf '%s\n' "${wrong[@]%%:*}" | sort -u | xargs)

@@ -38,12 +38,6 @@ set_up() {
     run pbx-a "systemctl restart notes"
 }
 
-# refused HOST TEXT COMMAND: the command must fail, and print the text
-refused() {
-    ! on "$1" "$3" > "$T/refused.log" 2>&1 < /dev/null || die "accepted on $1: $3"
-    grep -qF -- "$2" "$T/refused.log" || die "no '$2' from: $3"
-}
-shows() { on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | grep -F -- "$2" > /dev/null; }
 has_newest() { run "$1" "systemctl is-active notes && [ ! -e stale ] && grep -x pbx-a $data/origin"; }
 has_lease() { run "$1" "grep -x 'lease_ms = $2' $file && replctl status --json | grep '\"lease_ms\": *$2'"; }
 is_protected() {
@@ -103,7 +97,7 @@ round_trip() {
     attributes=$(getfattr --absolute-names -d -m - "$origin")
     run pbx-a "ln $data/origin /etc/notes/link && echo pbx | ${protect/--yes/}"
     is_protected pbx-a
-    wait_for 20 "status names the next host" shows pbx-b "pbx-b cannot take over"
+    wait_for 20 "status names the next host" says pbx-b "pbx-b cannot take over"
     refused pbx-a "not set up for the service" "replctl can-stop"
     refused pbx-b "--address differs" "${protect/2.10/2.20}"
     interrupted pbx-b KILL 2 "$protect" || die "no kill"
@@ -212,7 +206,7 @@ END
     run pbx-a "replctl protect --yes && mv /srv/more/opt/new/{old,new}"
     is_protected pbx-a
     run pbx-b "systemctl start replicator-failover@pbx"
-    wait_for 20 "status names the old section" shows pbx-a "pbx-b cannot take over the service"
+    wait_for 20 "status names the old section" says pbx-a "pbx-b cannot take over the service"
     refused pbx-a "replctl protect" "replctl move pbx-b"
     run pbx-b "replctl protect --yes && grep /opt/new $file && $undo"
     run pbx-a "$undo && [ \$(ls /opt/new) = new -a \$(ls /opt/new.before-protect) = old ] && umount /opt/new"
@@ -248,7 +242,7 @@ kills() {
     for ((at = 1; ${#is_open}; at++)); do
         is_open=
         if interrupted pbx-a KILL $at "RESCUE=no $protect"; then
-            wait_for 20 "status names the interruption" shows pbx-a "did not finish on pbx-a"
+            wait_for 20 "status names the interruption" says pbx-a "did not finish on pbx-a"
             refused pbx-b "has not finished on pbx-a" "$protect"
             run pbx-a "grep -Fx '[service]' $file || systemctl start notes"
             run pbx-a "replctl protect --yes"
@@ -256,7 +250,7 @@ kills() {
         fi
         is_protected pbx-a
         interrupted pbx-a KILL $at "RESCUE=no $undo" && is_open=yes
-        ! shows pbx-a "did not finish on pbx-a" || ! grep -E 'systemctl|adjust|run replctl promote' "$T/status.log" || die "the advice works against the revert"
+        ! says pbx-a "did not finish on pbx-a" || ! grep -E 'systemctl|adjust|run replctl promote' "$T/status.log" || die "the advice works against the revert"
         run pbx-a "$undo"
         is_local pbx-a
         interrupted pbx-a KILL $at "RESCUE=no $protect" > /dev/null
@@ -351,7 +345,9 @@ plans() {
     run pbx-a "cp protected.toml $file && $undo"
 }
 
-[ $# != 0 ] || set -- refusals round_trip settings source_address drill written_section used_volume former_unit plans failures kills rescues rescue_repeats power_cut new_directory
+cases=(refusals round_trip settings source_address drill written_section used_volume former_unit plans failures kills rescues rescue_repeats power_cut new_directory)
+check_names "${cases[*]}" "$@"
+[ $# != 0 ] || set -- "${cases[@]}"
 need_root
 need setfacl setfattr
 scratch

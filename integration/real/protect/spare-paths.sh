@@ -57,7 +57,8 @@ remove() {
 has_no_port="[ \$(ss -Hltn sport = 7789 | wc -l) = 1 ]"
 
 # says HOST TEXT COMMAND: the command must succeed, and print the text
-says() { run "$1" "$3 > said 2>&1 && tr -s '\n ' ' ' < said | grep -F -- '$2' || ! cat said"; }
+# expect_wrapped HOST TEXT COMMAND: the command must succeed, and print the text, which may be wrapped
+expect_wrapped() { accepted "$1" "{ $3; } 2>&1 | tr -s '\n ' ' '" && expect_text "$2"; }
 # have_spares IP...: all hosts run one config, with these spare addresses, and have no finding
 have_spares() {
     local n
@@ -78,10 +79,10 @@ on_both() { run pbx-a "${1//%/1}" && run pbx-b "${1//%/2}"; }
 three_hosts() {
     create pbx-a=10.0.0.1 pbx-b=10.0.0.2 pbx-c=10.0.0.3
     power_off pbx-c
-    says pbx-a "pbx-c cannot be checked" "! $protect"
+    expect_wrapped pbx-a "pbx-c cannot be checked" "! $protect"
     power_on pbx-c
     wait_for 20 "pbx-c is back" on pbx-a "$protect --dry-run > /dev/null 2>&1"
-    says pbx-a 'pbx-c: spare_addresses = ["192.0.2.13:7789"]' "$protect"
+    expect_wrapped pbx-a 'pbx-c: spare_addresses = ["192.0.2.13:7789"]' "$protect"
     power_off pbx-c
     run pbx-b "$join"
     power_on pbx-c
@@ -95,7 +96,7 @@ witness_and_kills() {
     two_hosts
     killed pbx-a 1 "$protect"
     run pbx-a "$join"
-    says pbx-b "contradicts the config of pbx-a" "! $join --no-spare-path"
+    expect_wrapped pbx-b "contradicts the config of pbx-a" "! $join --no-spare-path"
     killed pbx-b 1 "$join"
     run pbx-b "$join"
     have_spares 192.0.2.1{1,2}
@@ -143,16 +144,16 @@ one_network() {
 obstacles() {
     two_hosts
     run pbx-a "printf '[tls]\ninsecure = true\n' >> $file"
-    says pbx-a "because the config allows connections without TLS" "$protect --dry-run"
+    expect_wrapped pbx-a "because the config allows connections without TLS" "$protect --dry-run"
     run pbx-a "cp first.toml $file && ip address add 198.18.0.11/24 dev eth1"
-    says pbx-a "198.18.0.11 is not a private address" "$notes --address 198.18.0.10/24 --dry-run"
+    expect_wrapped pbx-a "198.18.0.11 is not a private address" "$notes --address 198.18.0.10/24 --dry-run"
     run pbx-a "ip address del 198.18.0.11/24 dev eth1 && ip address add 172.16.0.11/24 dev eth1"
-    says pbx-a "pbx-b reports no address of its own" "$notes --address 172.16.0.10/24 --dry-run"
+    expect_wrapped pbx-a "pbx-b reports no address of its own" "$notes --address 172.16.0.10/24 --dry-run"
     # The phones use the first address of pbx-a, which becomes the virtual one.
     run pbx-a "ip address add 172.16.0.21/24 dev eth1 valid_lft 900 preferred_lft 900"
     run pbx-b "ip address add 172.16.0.22/24 dev eth1 valid_lft 900 preferred_lft 900"
-    says pbx-a "172.16.0.21 from DHCP" "$notes --address 172.16.0.11/24"
-    says pbx-b "172.16.0.22 from DHCP" "$join"
+    expect_wrapped pbx-a "172.16.0.21 from DHCP" "$notes --address 172.16.0.11/24"
+    expect_wrapped pbx-b "172.16.0.22 from DHCP" "$join"
     have_spares 172.16.0.2{1,2}
     cut_cable pbx-b replication
     wait_for 10 "the hosts use the spare path" on pbx-a "ss -Htn dst 172.16.0.22 > sockets && [ -s sockets ]"
@@ -179,7 +180,7 @@ ipv6() {
     have_spares '[fd00::11]' '[fd00::12]'
     run pbx-a "replctl service stop"
     outside ip address add fd00::10/64 dev br1 nodad
-    says pbx-b "warning: 02:00:00:00:01:fe answers for fd00::10" "{ $force < /dev/null; [ \$? = 2 ]; }"
+    expect_wrapped pbx-b "warning: 02:00:00:00:01:fe answers for fd00::10" "{ $force < /dev/null; [ \$? = 2 ]; }"
     outside ip address del fd00::10/64 dev br1
     run pbx-a "replctl service start"
 }

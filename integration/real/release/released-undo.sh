@@ -14,7 +14,6 @@ RELEASED=${RELEASED:-1ebca25f} . "$here/release/released-build.sh"
 . "$here/release/update-steps.sh"
 names=(pbx-a) new=$bin old=$released/ci round=0
 if [ -n "${PACK:-}" ]; then old=$new; else build_released; fi
-on() { as_node "$@"; }
 
 # points KEY: prints that key of each point, oldest first
 points() {

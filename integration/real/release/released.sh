@@ -168,7 +168,6 @@ with_undo() {
 saves() { ctl "$1" status --json | grep -q '"state": "saving"'; }
 too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version"; }
 
-on() { as_node "$@"; }
 systemctl() { [ "$*" = "restart repld@pbx" ] && install new "$checked"; }
 
 install_programs "$released/ci"

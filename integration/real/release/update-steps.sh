@@ -1,6 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# Follows the steps that `replctl check` prints after an update. The script that sources this file
-# defines `on HOST COMMAND`.
+# Follows the steps that `replctl check` prints after an update.
 
 # list_steps HOST: the other functions use this list
 list_steps() {
@@ -24,10 +23,3 @@ take_step() {
 # For nodes that share one machine. install_programs DIRECTORY replaces the files in $T/sbin, as a
 # package does.
 install_programs() { command install -D -t "$T/sbin" "$1"/{repld,replctl} || die "install"; }
-# as_node NODE COMMAND: runs a printed command for that node
-as_node() {
-    local node=$1
-    # shellcheck disable=SC2317
-    replctl() { [ "$1" != --config ] || shift 2; ctl "$node" "$@"; }
-    eval "$2"
-}

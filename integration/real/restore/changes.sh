@@ -124,7 +124,7 @@ failover() {
     noise large 24M && sync -f "$T/live" && rm "$T/live/large"
     umount "$T/live" && ctl pbx-b detach "$T/device" > /dev/null || die "cannot detach on pbx-b"
     ctl pbx-b backup --enable > "$T/said.log" 2>&1 && ctl pbx-b backup > "$T/said.log" 2>&1 || die "no backup on pbx-b"
-    says "reading all files"
+    expect_output "reading all files"
     start pbx-a
     wait_for 60 "pbx-a has caught up" caught_up pbx-a pbx-b
     ctl pbx-b demote || die "demote"

@@ -35,8 +35,7 @@ install_restic() {
     put "$1" /usr/local/bin "$(command -v restic)" "$here"/restore/{kill-once,killed-restore}
     put "$1" /etc/replicator "$T/restic.env"
 }
-shows() { on "$1" "replctl status --all" 2>&1 | tee "$T/status.log" | grep -- "$2" > /dev/null; }
-await_ok() { wait_for 60 "the cluster is ok" shows "$active" '^pbx is ok'; }
+await_ok() { wait_for 60 "the cluster is ok" says "$active" "pbx is ok"; }
 back_up() { run "$active" "replctl backup"; }
 
 set_up() {
@@ -66,7 +65,7 @@ set_up() {
         run $n "systemctl daemon-reload && systemctl try-restart replicator-backup@pbx.timer"
     done
     for n in pbx-a pbx-b; do run $n "! replctl check | grep -e no-backup -e no-undo"; done
-    wait_for 60 "the timer has made a backup" shows pbx-b "last good backup"
+    wait_for 60 "the timer has made a backup" says pbx-b "last good backup"
 }
 
 # With several clusters in the repository, the guide's commands would need --at.
@@ -85,7 +84,8 @@ burn() {
     active=pbx-c
 }
 
-# buy MACHINE...: boots new machines, on which asterisk and mysql have each other's ids
+# buy MACHINE...: boots new machines, on which asterisk has the id that mysql had, and mysql an unused one.
+# A swap would not do, because it hides a mapping that is the wrong way round.
 buy() {
     local n
     power_on "$@"
@@ -97,9 +97,9 @@ buy() {
 systemctl stop asterisk mariadb
 a=$(id -u asterisk) m=$(id -u mysql)
 for id in $a $m; do find /etc /var /run /usr/share/asterisk /usr/local /usr/lib/mysql -xdev -uid $id -print0 > $id; done
-sed -i "s/^asterisk:x:$a:/asterisk:x:$m:/; s/^mysql:x:$m:/mysql:x:$a:/" /etc/passwd
+sed -i "s/^asterisk:x:$a:/asterisk:x:$m:/; s/^mysql:x:$m:/mysql:x:777:/" /etc/passwd
 xargs -0 chown -h $m < $a
-xargs -0 chown -h $a < $m
+xargs -0 chown -h 777 < $m
 systemctl start mariadb asterisk
 END
     done
@@ -150,7 +150,7 @@ with_kills() {
         await_rescue
         if on "$active" "grep -qs '\"writing\"' /var/lib/replicator/pbx/protect.json"; then
             run "$active" "! mountpoint $mariadb_data"
-            wait_for 20 "status names the restore" shows "$active" "restore did not finish on $active"
+            wait_for 20 "status names the restore" says "$active" "restore did not finish on $active"
         else
             wait_for 60 "the phones come back by themselves" has_phones
         fi
@@ -266,7 +266,7 @@ lost_half_way() {
     power_off "$first"
     active=pbx-b
     run pbx-b "! replctl service start && ! pidof asterisk mariadbd"
-    wait_for 20 "status names the cause" shows pbx-b "half restored"
+    wait_for 20 "status names the cause" says pbx-b "half restored"
     # The way back must lead to the state before the first attempt, and not to the half-restored one.
     way_back=$(on pbx-b "replctl restore --abandon" | grep -o 'replctl rewind --to .*') || die "--abandon names no way back"
     run pbx-b "replctl restore --yes | tee said && grep -F 'to undo it: $way_back ' said"
@@ -274,7 +274,7 @@ lost_half_way() {
     run pbx-b "$way_back --yes"
     has_all_data
     power_on "$first"
-    wait_for 20 "status names the old restore" shows pbx-b "restore did not finish on $first"
+    wait_for 20 "status names the old restore" says pbx-b "restore did not finish on $first"
     grep -q 'restore --abandon' "$T/status.log" && ! grep -q 'restore --yes' "$T/status.log" || die "the advice would replace the data without a question"
     run "$first" "replctl restore --yes"
     active=$first
@@ -299,7 +299,7 @@ alone_with_kills() {
     power_on pbx-c
     has_old_data
     # The backup still has the old address, and the service now has its section.
-    wait_for 30 "the service runs" shows pbx-c "pbx-c serves"
+    wait_for 30 "the service runs" says pbx-c "pbx-c serves"
     run pbx-c "replctl restore --yes --alone && grep -x 'bind = $address' /etc/asterisk/pjsip.conf"
     has_all_data
     follow fire 7p

@@ -12,8 +12,8 @@
 
 use() { printf 'export %s\n' "RESTIC_REPOSITORY=$1" "RESTIC_PASSWORD=test" "${@:2}" > "$T/restic.env"; }
 count_is() { [ "$(find "$repo/snapshots" -type f | wc -l)" = "$1" ] || die "the repository does not have $1 backups"; }
-shows() { ctl "$1" status > "$T/said.log" 2>&1; grep -q -- "$2" "$T/said.log"; }
-lacks() { ! shows "$@"; }
+reports() { shows "$1" "replctl status" "$2"; }
+lacks() { ! reports "$@"; }
 configure() { printf '%s\n' "$@" >> "$config" && a adjust; }
 keep_little() { configure 'keep = "1d"' 'keep_months = 0'; }
 noise() { head -c "$2" /dev/urandom > "$T/live/$1"; }
@@ -56,13 +56,13 @@ released() {
     a backup --enable --facts
     [ -z "${REFRESH:-}" ] || sed "s|$T|/site|g" "$T/said.log" > "$here/../../tools/protect/src/backup/enable/facts.json"
     a backup --enable
-    says "adopt unknown"
+    expect_output "adopt unknown"
     grep -qx 'keep = "1d"' "$config" || die "the old retention is lost"
     a backup
     count_is 4
-    refused "nothing was changed" backup --adopt unknown
+    a_refuses "nothing was changed" backup --adopt unknown
     ctl pbx-a check > "$T/said.log" 2>&1
-    says "backup --adopt unknown .update-step"
+    expect_output "backup --adopt unknown .update-step"
     a backup --adopt unknown <<< pbx
     ! grep "adopt unknown" <(ctl pbx-a check 2>&1) || die "check still asks for the adoption"
     a backup
@@ -75,8 +75,8 @@ destinations() {
     echo accounts > "$T/live/pjsip.conf" && echo untouched > "$T/marker" && install -d -o nobody "$T/home"
     a backup
     setpriv --reuid nobody sh -ec 'cd $0; mkdir own; ln -s ../../marker own/.downloaded; ln -s .. link' "$T/home" || die "no links"
-    refused "another account can write" restore --to "$T/home/own"
-    refused "another account can change" restore --to "$T/home/link/new"
+    a_refuses "another account can write" restore --to "$T/home/own"
+    a_refuses "another account can change" restore --to "$T/home/link/new"
     mkdir "$T/of-root"
     with_program restic "[[ \$* != *--include=/data* ]] || { mv $T/home/{trial,moved}; ln -s ../of-root $T/home/trial; }
         exec restic \"\$@\"" a restore --to "$T/home/trial"
@@ -84,9 +84,9 @@ destinations() {
     restores
     mount --bind "$T/home" "$T/trial/data/lost+found"
     at_end "umount $T/trial/data/lost+found"
-    refused "a file system is mounted" restore --to "$T/trial"
+    a_refuses "a file system is mounted" restore --to "$T/trial"
     umount "$T/trial/data/lost+found" && unmount_volume
-    refused "nothing was changed.*another account" restore --yes --scratch "$T/home"
+    a_refuses "nothing was changed.*another account" restore --yes --scratch "$T/home"
     [ "$(< "$T/marker")" = untouched ] && [ -e "$T/home/moved" ] && [ ! -e "$T/new" ] || die "other files have changed"
 }
 
@@ -97,11 +97,11 @@ rot() {
     a backup
     change "$(large_pack)"
     echo accounts > "$T/live/pjsip.conf"
-    refused "is damaged.*--repair" backup
+    a_refuses "is damaged.*--repair" backup
     damaged=$(last_id)
-    wait_for 10 "the alert" shows pbx-a backup-damaged
-    refused "cannot be restored" restore --to "$T/trial"
-    says '^  data/greeting\\u001b'
+    wait_for 10 "the alert" reports pbx-a backup-damaged
+    a_refuses "cannot be restored" restore --to "$T/trial"
+    expect_output '^  data/greeting\\u001b'
     ! grep -q $'\e' "$T/said.log" || die "a file's name controls the terminal"
     cmp "$T"/{live,trial/data}/pjsip.conf && [ ! -e "$T/trial/data/$name" ] || die "the trial has the wrong files"
     a backup --repair --yes
@@ -118,8 +118,8 @@ neighbours() {
     first=$(last_id)
     rm "$T/live"/*.wav
     change "$(large_pack)"
-    refused "stay damaged.*$first" backup --repair
-    refused "cannot be restored" restore --to "$T/trial" --at "$first"
+    a_refuses "stay damaged.*$first" backup --repair
+    a_refuses "cannot be restored" restore --to "$T/trial" --at "$first"
     [ "$(find "$T/trial" -name '*.wav' | wc -l)" -ge 18 ] || die "the repair has lost sound files"
     a backup --repair --yes
     restores
@@ -128,7 +128,7 @@ neighbours() {
 reverted() {
     begin
     mkdir "$T/live/.protect" && touch "$T/live"/{.directories,.protect/old}
-    refused "only old copies" backup
+    a_refuses "only old copies" backup
     touch "$T/live/other"
     a backup
 }
@@ -144,16 +144,16 @@ loss() {
     # With a share to read, restic 0.14 would retry the missing file for minutes.
     configure "read_percent = 0" "hour = $(date -d '12 hours' +%-H)"
     rm "$(large_pack)" "$T/live"/old*
-    refused "is damaged" backup
+    a_refuses "is damaged" backup
     a backup --if-due
-    says "skipped.*--repair"
-    refused "stay damaged.*$first" backup --repair
+    expect_output "skipped.*--repair"
+    a_refuses "stay damaged.*$first" backup --repair
     count_is 3
-    refused "cannot be restored" restore --to "$T/trial" --at "$first"
-    says '^  data/old \[1\]'
+    a_refuses "cannot be restored" restore --to "$T/trial" --at "$first"
+    expect_output '^  data/old \[1\]'
     cmp "$T"/{live,trial/data}/pjsip.conf || die "an undamaged file is not saved"
     a backup --repair --yes
-    says "deleted the damaged backups.*$first"
+    expect_output "deleted the damaged backups.*$first"
     restores
 }
 
@@ -164,7 +164,7 @@ metadata() {
     for kind in index snapshots; do
         change "$(find "$repo/$kind" -type f | head -n 1)"
         rm -r "$T/cache"/*
-        refused "is damaged" backup
+        a_refuses "is damaged" backup
         a backup --repair
         restores
     done
@@ -175,13 +175,13 @@ shares() {
     configure "read_percent = 50"
     noise greeting 3M
     a backup
-    says "part 1 of 2"
+    expect_output "part 1 of 2"
     a backup
-    says "part 2 of 2"
+    expect_output "part 2 of 2"
     change "$(large_pack)"
-    ! ctl pbx-a backup > "$T/said.log" 2>&1 || refused "is damaged" backup
+    ! ctl pbx-a backup > "$T/said.log" 2>&1 || a_refuses "is damaged" backup
     sed -i 's/^read_percent.*/read_percent = 0/' "$config" && a adjust
-    refused "is damaged" backup
+    a_refuses "is damaged" backup
 }
 
 clusters() {
@@ -192,14 +192,14 @@ clusters() {
     first=$(last_id)
     back_up_on 2020-03-01
     begin
-    says "another cluster"
+    expect_output "another cluster"
     keep_little
     echo second > "$T/live/office"
     for day in 1 2 3; do back_up_on 2020-02-0$day; done
     count_is 4
     restores
     new_cluster pbx-a
-    refused "several clusters" restore --yes
+    a_refuses "several clusters" restore --yes
     a restore --list
     a restore --yes --at "$first"
     mount_volume
@@ -213,18 +213,18 @@ enabling() {
     chmod 644 "$T/restic.env"
     cp "$config" "$T/plain.toml"
     printf '[scrub]\nevery = "3d"\n' >> "$config"
-    refused "nothing was changed.*other edits.*: scrub" backup --enable
+    a_refuses "nothing was changed.*other edits.*: scrub" backup --enable
     cp "$T/plain.toml" "$config"
     if chattr +i "$config"; then
         ctl pbx-a backup --enable > "$T/said.log" 2>&1
         chattr -i "$config"
-        says "nothing was changed.*chattr"
+        expect_output "nothing was changed.*chattr"
     else
         skip_check "no immutable files"
     fi
     a backup --enable --dry-run
-    says "create the repository"
-    refused "cannot be used with" backup --dry-run --repair
+    expect_output "create the repository"
+    a_refuses "cannot be used with" backup --dry-run --repair
     [ ! -e "$repo" ] && cmp "$config" "$T/plain.toml" || die "a refusal or a dry run has changed the host"
     for step in "let only" create open add "let repld"; do
         exec 7< <(exec "$bin/replctl" --config "$config" --node pbx-a backup --enable)
@@ -234,7 +234,7 @@ enabling() {
     exec 7<&-
     a backup --enable
     a adjust --dry-run
-    says "nothing has changed"
+    expect_output "nothing has changed"
     mount_volume
     a backup
     restores
@@ -254,7 +254,7 @@ identity() {
     echo later > "$T/live/file"
     a backup
     restores
-    says "a clock was wrong"
+    expect_output "a clock was wrong"
     a restore --list
     [ "$(grep -c '(this one)' "$T/said.log")" = 2 ] || die "the cluster has lost a backup"
 }
@@ -265,7 +265,7 @@ strangers() {
     begin
     back_up_on 2019-01-01
     unmount_volume
-    refused "several clusters" restore --yes
+    a_refuses "several clusters" restore --yes
 }
 
 elsewhere() {
@@ -273,15 +273,15 @@ elsewhere() {
     mount_volume
     use "$T/local"
     a backup --enable
-    says "warning.*own disk"
+    expect_output "warning.*own disk"
     a backup
-    wait_for 10 "the finding" shows pbx-a "own disk.*backup-storage"
+    wait_for 10 "the finding" reports pbx-a "own disk.*backup-storage"
     ctl pbx-b backup --enable 2> "$T/said.log" || die "no backups on pbx-b"
     use "$repo"
     a backup --enable
-    wait_for 20 "the comparison" shows pbx-a "but pbx-b to.*backup-storage"
+    wait_for 20 "the comparison" reports pbx-a "but pbx-b to.*backup-storage"
     ctl pbx-a check > "$T/said.log" 2>&1
-    says "but pbx-b to"
+    expect_output "but pbx-b to"
     ctl pbx-b backup --if-due 2> "$T/said.log" || die "the timer fails on pbx-b"
     wait_for 20 "the end of the finding" lacks pbx-a backup-storage
 }
@@ -294,7 +294,7 @@ full() {
     noise recording 2M
     # Not even a lock fits.
     cat /dev/zero > "$T/storage/filler" 2> /dev/null
-    refused "storage is full.*keep" backup
+    a_refuses "storage is full.*keep" backup
     count_is 3
     keep_little
     a backup
@@ -315,8 +315,8 @@ append_only() {
     a backup --enable
     keep_little
     for day in 1 2 3; do back_up_on 2020-01-0$day; done
-    says "warning: expired backups were not removed"
-    wait_for 10 "the notice" shows pbx-a "were not removed"
+    expect_output "warning: expired backups were not removed"
+    wait_for 10 "the notice" reports pbx-a "were not removed"
     count_is 3
     restores
 }
@@ -326,14 +326,14 @@ variables() {
     echo test > "$T/password"
     printf '%s\n' "RESTIC_REPOSITORY_FILE=$T/place" "RESTIC_PASSWORD_FILE=$T/password" RESTIC_HOST=other RESTIC_PROGRESS_FPS=60 > "$T/restic.env"
     begin
-    says "$T/place"
-    says "$T/password"
+    expect_output "$T/place"
+    expect_output "$T/password"
     ln -s $'caf\xe9' "$T/live/link"
     a backup
     if grep -q "not UTF-8" "$T/said.log"; then rm "$T/live/link" && a backup; fi
     restores
     sed -i "s|$T/password|password|" "$T/restic.env"
-    refused "absolute path" backup
+    a_refuses "absolute path" backup
 }
 
 # Like a unit, the backup has a session of its own.

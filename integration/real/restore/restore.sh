@@ -48,11 +48,11 @@ head -c 30M /dev/urandom > "$T/ext4/large"
 head -c 4100K /dev/urandom | dd of="$T/raw.dev" conv=fsync status=none
 state > "$T/good"
 
-refused "restic.env" backup --enable
+a_refuses "restic.env" backup --enable
 printf '\xef\xbb\xbfRESTIC_REPOSITORY=%s\r\nRESTIC_PASSWORD="a b"\r\n' "$T/repository" > "$T/restic.env"
 a backup --enable
 a backup --enable
-refused "no backups" restore --yes
+a_refuses "no backups" restore --yes
 a backup
 good=$(repository list snapshots)
 rm -r "$T"/{ext4,xfs}/dir && touch "$T/xfs/later" && head -c 30M /dev/urandom > "$T/ext4/large"
@@ -62,44 +62,44 @@ a backup
 count_is 2
 say "a second backup keeps the first one of the day"
 
-with_program restic 'restic "$@" || exit; [ $1 != backup ] || exit 3' refused "restic failed" backup
+with_program restic 'restic "$@" || exit; [ $1 != backup ] || exit 3' a_refuses "restic failed" backup
 count_is 2
 echo 'timeout = "3s"' >> "$config" && a adjust
-with_program restic 'exec sleep 3600' refused "was ended after 3s" backup
+with_program restic 'exec sleep 3600' a_refuses "was ended after 3s" backup
 ctl pbx-a status > "$T/said.log"
-says "was ended after"
-refused "was ended after 3s" backup -- sleep 3600
+expect_output "was ended after"
+a_refuses "was ended after 3s" backup -- sleep 3600
 sed -i 's/^timeout = .*/keep = "1d"\nkeep_months = 0/' "$config" && a adjust
 for day in 1 2; do repository backup --host pbx --tag replctl --time "2020-01-0$day 02:00:00" "$T/users"; done
 a backup --adopt unknown --yes
 repository backup --host other --tag replctl --time "2019-01-01 02:00:00" "$T/users"
 with_program restic '[ $1 != backup ] || set -- "$@" --exclude large; exec restic "$@"' a backup
 a restore --list
-says 2019-01-01
-says 2020-01-02
+expect_output 2019-01-01
+expect_output 2020-01-02
 ! grep 2020-01-01 "$T/said.log" || die "an expired backup stays"
 say "a failed backup leaves no snapshot, a hung one ends, and an old one expires"
 
-refused "is in use" restore --yes
-refused "is not empty" restore --to "$T/cache"
+a_refuses "is in use" restore --yes
+a_refuses "is not empty" restore --to "$T/cache"
 for _ in 1 2; do a restore --to "$T/trial" --at "$good"; done
 cmp "$T"/{trial/,}xfs/hard || die "the trial differs"
 detach_all
 before=$(committed)
-refused "but the volume had" restore --yes
-refused "nothing was changed" restore --at "$good"
+a_refuses "but the volume had" restore --yes
+a_refuses "nothing was changed" restore --at "$good"
 sed 's/a b/wrong/' "$T/restic.env" > "$T/other.env"
-refused "wrong password" restore --yes --from "$T/other.env"
+a_refuses "wrong password" restore --yes --from "$T/other.env"
 sed 's/repository/damaged/' "$T/restic.env" > "$T/other.env"
 cp -a "$T/repository" "$T/damaged"
 find "$T/damaged/data" -size +5M -exec dd if=/dev/zero of={} bs=4k seek=1000 count=1 conv=notrunc status=none \;
-refused "cannot be restored.*Nothing was changed" restore --yes --at "$good" --from "$T/other.env"
+a_refuses "cannot be restored.*Nothing was changed" restore --yes --at "$good" --from "$T/other.env"
 echo rot >> "$T/damaged/snapshots/$good"
-refused "nothing was changed.*${good:0:8}" restore --yes --from "$T/other.env"
+a_refuses "nothing was changed.*${good:0:8}" restore --yes --from "$T/other.env"
 mount -t tmpfs -o size=8M,X-mount.mkdir small "$T/small" && at_end "umount $T/small"
-refused "free some space" restore --yes --scratch "$T/small"
+a_refuses "free some space" restore --yes --scratch "$T/small"
 user_is ""
-refused "useradd .*voice" restore --yes
+a_refuses "useradd .*voice" restore --yes
 [ "$(committed)" = "$before" ] && [ ! -e "$T/pbx-a/data/pbx.download" ] || die "a refused restore has changed something"
 say "an incomplete or damaged backup, a wrong password and too little room change nothing"
 
@@ -108,16 +108,16 @@ attach_all
 mount_all
 chattr +i "$T/ext4/large" && chattr +a "$T/ext4/dir" && chattr +i "$T/xfs/later" || die chattr
 detach_all
-refused "chattr -ia ./dir ./large.*have their old data" restore --yes --at "$good"
-refused "chattr -ia ./later.*have their old data" restore --yes --at "$good" --volume xfs
+a_refuses "chattr -ia ./dir ./large.*have their old data" restore --yes --at "$good"
+a_refuses "chattr -ia ./later.*have their old data" restore --yes --at "$good" --volume xfs
 has_state later
 chattr -ia "$T"/{ext4/large,ext4/dir,xfs/later} || die chattr
 detach_all
 say "immutable and append-only files are refused before the first write"
 
 user_is 4002
-with_program rsync 'kill -TERM $PPID; exec sleep 3600' refused "half restored" restore --yes --at "$good"
-refused "has not finished" backup
+with_program rsync 'kill -TERM $PPID; exec sleep 3600' a_refuses "half restored" restore --yes --at "$good"
+a_refuses "has not finished" backup
 nbdcopy "$(uri pbx-a raw)" - | cmp -n 1M - /dev/zero || die "a half-restored image has its header"
 a restore --yes
 way_back=$(grep -o 'rewind --to.*' "$T/said.log")
@@ -133,10 +133,10 @@ umount "$T"/{ext4,xfs} && debugfs -w -R "clri dir" "$T/ext4.dev" 2> /dev/null &&
 dd if=/dev/zero of="$T/raw.dev" bs=4100K count=1 conv=fsync status=none
 detach_all
 for program in blkid e2fsck; do
-    with_program $program "exit 127" refused "$program .*127" restore --yes --at "$good"
+    with_program $program "exit 127" a_refuses "$program .*127" restore --yes --at "$good"
 done
 a restore --yes --at "$good"
-says "ext4 is damaged"
+expect_output "ext4 is damaged"
 has_state good
 detach_all
 say "destroyed file systems are made anew"

@@ -2,15 +2,9 @@
 # Tests a protected service with two networks beside that of the phones: a trunk's, which has a
 # router, and an office's, which has only a link. A file stands for the number of calls.
 . "$(dirname "$0")/../lib.sh"
-. "$here/machines.sh"
-. "$here/asterisk/installed.sh"
-need_root
-scratch
-fetch_debian
+. "$here/service/service-site.sh"
 cable_of[trunk]=3 cable_of[office]=4
-make_machines "$debian" pbx-a pbx-b pbx-w
-for n in pbx-a pbx-b pbx-w; do without_phone_system $n; done
-power_on pbx-a pbx-b pbx-w
+boot_service_hosts pbx-a pbx-b pbx-w
 outside ip address add 198.51.100.1/24 dev br3
 
 file=/etc/replicator/pbx.toml
@@ -24,7 +18,6 @@ cat > "$T/phones.service" << 'END'
 [Service]
 ExecStart=/usr/bin/socat UDP4-RECVFROM:5060,bind=198.51.100.10,fork PIPE
 END
-printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
 put pbx-w /usr/bin "$bin/repl-witness"
 put pbx-w /usr/lib/systemd/system -m644 "$here"/../../tools/packages/witness/*.service
 run pbx-w "systemctl enable --now repl-witness"
@@ -37,18 +30,12 @@ for n in pbx-a pbx-b; do
     configure_trunk $n
     put $n /usr/sbin "$bin"/{repld,replctl}
     put $n /usr/lib/systemd/system -m644 "$here"/../../tools/systemd/* "$T/phones.service"
-    put $n /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
-    ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"
     run $n "ip address add 198.18.0.1${number_of[$n]}/24 dev eth4 && mkdir /var/lib/phones && echo 0 > /calls && : > /counts"
     run $n "$init"
     init=$(grep -- --secret "$T/commands.log" | tail -n 1)
 done
 on pbx-a "replctl certs witness" | run pbx-w "repl-witness add"
 
-says() { [[ $(on pbx-a "replctl status --all" 2>&1 | tee "$T/status.log" | tr -s '\n ' ' ') == *$1* ]]; }
-await() { wait_for 30 "status says: $1" says "$1"; }
-# refused HOST TEXT COMMAND: the command must fail, and print the text
-refused() { ! on "$1" "$3" > "$T/refused.log" 2>&1 && grep -qF -- "$2" "$T/refused.log" || die "no '$2' from: $3"; }
 plan_has() { run pbx-a "$protect --dry-run $1 > plan; cat plan; [ \"\$(grep -E '^(other_)?gateways? =' plan | tr -d '\"' | xargs)\" = '$2' ]"; }
 server() { on "$1" "systemctl show -P InvocationID phones"; }
 has_counts() { [ "$(on "$1" "wc -l < /counts")" -ge "$2" ]; }

@@ -2,60 +2,27 @@
 # Tests where a declared service runs, on three hosts with systemd: the gateway over IPv4 and IPv6,
 # the preferred host, maintenance, and a service that fails everywhere.
 . "$(dirname "$0")/../lib.sh"
-. "$here/machines.sh"
-. "$here/asterisk/installed.sh"
-need_root
-scratch
-fetch_debian
-make_machines "$debian" "${names[@]}"
-for n in "${names[@]}"; do without_phone_system "$n"; done
-power_on "${names[@]}"
+. "$here/service/service-site.sh"
+boot_service_hosts "${names[@]}"
 
-{
-    echo 'resource = "pbx"'
-    for n in "${names[@]}"; do
-        printf '[[node]]\nname = "%s"\naddress = "10.0.0.%s:7789"\n' "$n" "${number_of[$n]}"
-        printf 'data_dir = "/var/lib/replicator/pbx"\nrun_dir = "/run/replicator/pbx"\n'
-    done
-    volume_lines data 32MiB
-    cat << 'END'
-[journal]
-size = "32MiB"
-[policy]
-memory = "64MiB"
-lease_ms = 4500
-[tls]
-insecure = true
-[service]
+cat > "$T/units/phones.service" << 'END'
+[Service]
+ExecStartPre=/bin/sh -c 'echo %H >> /srv/pbx/starts; test ! -e /run/broken'
+ExecStart=/bin/sleep infinity
+END
+create_nodes data=32MiB << 'END'
 mount = { data = "/srv/pbx" }
 units = ["phones"]
 gateway = "192.0.2.1"
 prefer = "pbx-c"
 END
-} > "$T/pbx.toml"
-cat > "$T/phones.service" << 'END'
-[Service]
-ExecStartPre=/bin/sh -c 'echo %H >> /srv/pbx/starts; test ! -e /run/broken'
-ExecStart=/bin/sleep infinity
-END
-printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
-outside ip address add 2001:db8::fe/64 dev br1 nodad
 for n in "${names[@]}"; do
-    put "$n" /usr/sbin "$bin"/{repld,replctl}
-    put "$n" /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T/phones.service"
-    put "$n" /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
-    put "$n" /etc/replicator -m600 "$T/pbx.toml"
-    ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"
     # pbx-b gets ping sockets, and the others need raw ones.
     [ "$n" = pbx-b ] && range="0 0" || range="1 0"
     nsenter -t "$(< "$T/$n/init")" -n sysctl -q net.ipv4.ping_group_range="$range" || die "sysctl"
-    run "$n" "ip address add 2001:db8::${number_of[$n]}/64 dev eth1 nodad"
-    run "$n" "replctl create && systemctl start repld@pbx"
 done
 
 everywhere() { for n in "${names[@]}"; do run "$n" "$1"; done; }
-says() { [[ $(on pbx-a "replctl status --all" 2>&1 | tee "$T/status.log") == *$1* ]]; }
-await() { wait_for 30 "status says: $1" says "$1"; }
 # has_been_on HOST...: checks where the service was started since the last call. It runs on the last.
 has_been_on() {
     local hosts

@@ -2,41 +2,9 @@
 # Tests the packet filter, the guard and the addresses of a declared service. Its units keep sending
 # to a trunk from the host's own addresses, and the trunk must receive nothing without a lease.
 . "$(dirname "$0")/../lib.sh"
-. "$here/machines.sh"
-. "$here/asterisk/installed.sh"
-need_root
-scratch
-fetch_debian
-make_machines "$debian" "${names[@]}"
-watch_addresses
-for n in "${names[@]}"; do without_phone_system "$n"; done
-power_on "${names[@]}"
-# `die` prints the end of these files.
-for n in pbx-a pbx-b; do ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"; done
+. "$here/service/service-site.sh"
+boot_service_hosts "${names[@]}"
 
-{
-    echo 'resource = "pbx"'
-    for n in "${names[@]}"; do
-        printf '[[node]]\nname = "%s"\naddress = "10.0.0.%s:7789"\n' "$n" "${number_of[$n]}"
-        printf 'data_dir = "/var/lib/replicator/pbx"\nrun_dir = "/run/replicator/pbx"\n'
-    done
-    volume_lines data 32MiB
-    cat << 'END'
-[journal]
-size = "32MiB"
-[policy]
-memory = "64MiB"
-lease_ms = 4500
-[tls]
-insecure = true
-[service]
-address = ["192.0.2.10/24", "2001:db8::10/64"]
-mount = { data = "/srv/pbx" }
-units = ["caller", "parts.target", "listener.socket"]
-probe = "command:echo $(nice) $(cat /proc/self/oom_score_adj) $(cut -d ' ' -f 41 /proc/self/stat) >> /probe"
-END
-} > "$T/pbx.toml"
-mkdir "$T/units"
 # talk NAME PROTOCOL...: sends lines from a sub-group of its unit, and exits at any error
 cat > "$T/talk" << 'END'
 #!/bin/bash -e
@@ -60,25 +28,20 @@ printf '[Unit]\nPartOf=parts.target\n[Service]\nDelegate=yes\nExecStart=/usr/sbi
 printf '[Service]\nDelegate=yes\nExecStart=/usr/sbin/talk bystander udp\n' > "$T/units/bystander.service"
 printf '[Socket]\nListenDatagram=5001\n' > "$T/units/listener.socket"
 printf '[Unit]\nPartOf=listener.socket\n[Service]\nExecStart=/bin/cat\nStandardInput=socket\nStandardOutput=append:/heard\n' > "$T/units/listener.service"
-printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
-outside ip address add 2001:db8::fe/64 dev br1 nodad
+create_nodes data=32MiB << 'END'
+address = ["192.0.2.10/24", "2001:db8::10/64"]
+mount = { data = "/srv/pbx" }
+units = ["caller", "parts.target", "listener.socket"]
+probe = "command:echo $(nice) $(cat /proc/self/oom_score_adj) $(cut -d ' ' -f 41 /proc/self/stat) >> /probe"
+END
 trunk=$T/trunk.log heard=$T/pbx-a/changes/heard
 for port in UDP6-RECV:5000 TCP6-LISTEN:5000,fork; do
     (outside chroot "$debian" socat -u "$port" - >> "$trunk" 2> /dev/null < /dev/null &)
 done
-for n in "${names[@]}"; do
-    put "$n" /usr/sbin "$bin"/{repld,replctl} "$T/talk"
-    put "$n" /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T"/units/*
-    put "$n" /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
-    put "$n" /etc/replicator -m600 "$T/pbx.toml"
-    run "$n" "ip address add 2001:db8::${number_of[$n]}/64 dev eth1 nodad"
-    run "$n" "replctl create && systemctl start repld@pbx"
-done
+for n in "${names[@]}"; do put "$n" /usr/sbin "$T/talk"; done
 run pbx-a "replctl promote --timeout 120"
 run pbx-a "replctl attach data /dev/data && mkfs.ext4 -q /dev/data && replctl detach /dev/data"
 
-holders() { address_history "$1" | tail -n 1 | cut -s -d ' ' -f 2-; }
-addresses_are_on() { [ "$(holders 192.0.2.10),$(holders 2001:db8::10)" = "$1,$1" ]; }
 reports() { [[ $(on "$1" "replctl status --json" | tee "$T/status.log") == *"$2"* ]]; }
 pid_of() { on pbx-a "systemctl show -P MainPID $1"; }
 guards() { on pbx-a "pgrep -x repl-guard"; }

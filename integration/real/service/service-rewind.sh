@@ -1,29 +1,24 @@
 #!/bin/bash
 # Marks and rewinds the mounted volume of a declared service, on one host with systemd.
 . "$(dirname "$0")/../lib.sh"
-. "$here/machines.sh"
-. "$here/asterisk/installed.sh"
-need_root
-scratch
-fetch_debian
-make_machines "$debian" pbx-a
-without_phone_system pbx-a
-power_on pbx-a
+. "$here/service/service-site.sh"
+names=(pbx-a) undo=/var/lib/replicator/pbx/undo
+boot_service_hosts pbx-a
 
-cat > "$T/pbx.toml" << 'END'
-resource = "pbx"
-volume = [{ name = "data", size = "32MiB" }]
-journal = { size = "32MiB" }
-undo = { size = "16MiB" }
-policy = { memory = "64MiB", disk_timeout_ms = 30000, lease_ms = 6000 }
-tls = { insecure = true }
-service = { mount = { data = "/srv/pbx" }, units = ["app"] }
-[[node]]
-name = "pbx-a"
-address = "10.0.0.1:7789"
-data_dir = "/var/lib/replicator/pbx"
-run_dir = "/run/replicator/pbx"
-undo_dir = "/var/lib/replicator/pbx/undo"
+node_keys["pbx-a"]="undo_dir = \"$undo\""
+cat > "$T/pbx.toml" << END
+$(print_config 32MiB data=32MiB)
+[undo]
+size = "16MiB"
+[policy]
+memory = "64MiB"
+disk_timeout_ms = 30000
+lease_ms = 6000
+[tls]
+insecure = true
+[service]
+mount = { data = "/srv/pbx" }
+units = ["app"]
 END
 cat > "$T/app.service" << 'END'
 [Service]
@@ -33,7 +28,6 @@ END
 put pbx-a /usr/sbin "$bin"/{repld,replctl}
 put pbx-a /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover}@.service "$T/app.service"
 put pbx-a /etc/replicator -m600 "$T/pbx.toml"
-undo=/var/lib/replicator/pbx/undo
 run pbx-a "mkdir -p $undo && mkfs.ext4 -q -m 0 $undo.img 64M && mount -o loop $undo.img $undo"
 run pbx-a "replctl create && systemctl start repld@pbx && replctl promote --timeout 120"
 run pbx-a "replctl attach data /dev/data && mkfs.ext4 -q /dev/data && replctl detach /dev/data"

@@ -2,65 +2,26 @@
 # Runs a small declared service on three hosts with systemd: two volumes, an IPv4 and an IPv6
 # address, two units and a probe. No address may ever be on two hosts.
 . "$(dirname "$0")/../lib.sh"
-. "$here/machines.sh"
-. "$here/asterisk/installed.sh"
-need_root
-scratch
-fetch_debian
-make_machines "$debian" "${names[@]}"
-watch_addresses
-for n in "${names[@]}"; do without_phone_system "$n"; done
-power_on "${names[@]}"
-# `die` prints the end of these files.
-for n in "${names[@]}"; do ln -s "$T/$n/changes/failover.log" "$T/$n-failover.log"; done
+. "$here/service/service-site.sh"
+boot_service_hosts "${names[@]}"
 
-addresses=(192.0.2.10 2001:db8::10)
-{
-    echo 'resource = "pbx"'
-    for n in "${names[@]}"; do
-        printf '[[node]]\nname = "%s"\naddress = "10.0.0.%s:7789"\n' "$n" "${number_of[$n]}"
-        printf 'data_dir = "/var/lib/replicator/pbx"\nrun_dir = "/run/replicator/pbx"\n'
-    done
-    volume_lines data 32MiB
-    volume_lines calls 32MiB
-    cat << 'END'
-[journal]
-size = "32MiB"
-[policy]
-memory = "64MiB"
-lease_ms = 4500
-[tls]
-insecure = true
-[service]
+cat > "$T/units/base.service" << 'END'
+[Service]
+ExecStartPre=/bin/sh -c 'rm -f /run/hangs; echo +%N@%H >> /var/lib/state/log'
+ExecStart=/bin/sleep infinity
+ExecStopPost=-/bin/sh -c 'echo -%N@%H >> /var/lib/state/log'
+END
+cp "$T/units/base.service" "$T/units/top.service"
+create_nodes data=32MiB calls=32MiB << 'END'
 address = ["192.0.2.10/24", "2001:db8::10/64"]
 mount = { data = "/srv/pbx", calls = "/srv/calls" }
 directories = { data = ["/var/lib/state"], calls = ["/var/spool/the calls"] }
 units = ["base", "top"]
 probe = "command:test ! -e /run/hangs && test ! -e /run/broken"
 END
-} > "$T/pbx.toml"
-cat > "$T/base.service" << 'END'
-[Service]
-ExecStartPre=/bin/sh -c 'rm -f /run/hangs; echo +%N@%H >> /var/lib/state/log'
-ExecStart=/bin/sleep infinity
-ExecStopPost=-/bin/sh -c 'echo -%N@%H >> /var/lib/state/log'
-END
-cp "$T/base.service" "$T/top.service"
-printf '[Service]\nStandardError=append:/failover.log\n' > "$T/log.conf"
-outside ip address add 2001:db8::fe/64 dev br1 nodad
-for n in "${names[@]}"; do
-    put "$n" /usr/sbin "$bin"/{repld,replctl}
-    put "$n" /etc/systemd/system -m644 "$here"/../../tools/systemd/{repld,replicator-failover,replicator-web}@.service "$T"/{base,top}.service
-    put "$n" /etc/systemd/system/replicator-failover@.service.d -m644 "$T/log.conf"
-    put "$n" /etc/replicator -m600 "$T/pbx.toml"
-    run "$n" "ip address add 2001:db8::${number_of[$n]}/64 dev eth1 nodad && mkdir /var/lib/state"
-    run "$n" "replctl create && systemctl start repld@pbx"
-done
+for n in "${names[@]}"; do run "$n" "mkdir /var/lib/state"; done
 
-says() { [[ $(on "$1" "replctl status --all" 2>&1 | tee "$T/status.log") == *$2* ]]; }
 is_ok() { says "$1" "pbx is ok: ${2:-$1} serves"; }
-holders() { address_history "$1" | tail -n 1 | cut -s -d ' ' -f 2-; }
-addresses_are_on() { [ "$(holders "${addresses[0]}"),$(holders "${addresses[1]}")" = "$1,$1" ]; }
 log_ends() { [[ $(on "$1" "xargs < /var/lib/state/log") == *"$2" ]]; }
 top_pid() { on "$1" "systemctl show -P MainPID top"; }
 is_clean() { on "$1" "! grep -q ' /srv/\| /var/lib/state\| /var/spool' /proc/mounts && ! systemctl -q is-active base top"; }

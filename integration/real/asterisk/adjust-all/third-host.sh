@@ -14,7 +14,7 @@ power_off pbx-c
 fails "$active" "not confirmed on pbx-c" "printf '[scrub]\nevery = \"1d\"\n' >> $file && replctl adjust --all"
 fails "$standby" "not confirmed on pbx-c" "sed -i s/1d/2d/ $file && replctl adjust --all"
 power_on pbx-c
-has_verdict "pbx-c has missed a change"
+has_verdict "$active" "pbx-c has missed a change"
 run "$active" "replctl adjust --all && replctl certs roll --all && replctl certs roll --finish --all"
 have_the_config "$standby" pbx-c
 find_roles

@@ -2,7 +2,7 @@
 # A drill fails on a host that drops SIP. That host is the last choice until a start shows the repair.
 # After a failover, it hands the service back once the call has ended.
 home=$active failed=$standby
-block "$failed" input "tcp dport 5061"
+block_packets "$failed" input "tcp dport 5061"
 fails "$home" "without service" "replctl drill 2>&1 < /dev/null | tr -s '\n ' ' '; false"
 drill_says 1 "reaches TCP port $address:5061" "the drill failed on $failed:"
 run "$failed" "systemctl restart replicator-failover@pbx"

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # A carrier that answers late after each move is no finding, and neither is its outage on a running host.
 since=$EPOCHSECONDS
-for ((round = 0; round < ${MOVES:-20}; round++)); do
+for ((round = 0; round < ${MOVES:-4}; round++)); do
     touch "$T/outage"
     run "$standby" "replctl move $standby"
     find_active

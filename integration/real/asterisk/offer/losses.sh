@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # The drill and the verdict name each item that a standby lacks, until it works or is accepted.
 spoils_site
-block "$standby" input "udp dport 16000-20000"
-block "$standby" output "udp dport 5090"
+block_packets "$standby" input "udp dport 16000-20000"
+block_packets "$standby" output "udp dport 5090"
 issue 110 "$standby"
 run "$standby" "rm /run/tcp.conf && mv /usr/lib/asterisk/modules/app_echo.so ."
 names=("phones lack TCP port $address:5060" "reaches [^;]*audio port $address:20000"
@@ -12,8 +12,8 @@ has_verdict "$active" 'last drill: FAILED'
 has_verdict "$active" "^pbx is degraded.*last ran on $standby, it lacked"
 
 # These would have cut the drill short. The service stays on a host that the operator has chosen.
-block "$standby" input "udp dport 5060"
-block "$standby" input "tcp dport 5061"
+block_packets "$standby" input "udp dport 5060"
+block_packets "$standby" input "tcp dport 5061"
 names+=("reaches UDP port $address:5060, TCP port $address:5061 and audio")
 run "$standby" "replctl move $standby"
 find_active

@@ -2,8 +2,6 @@
 # replctl adjust --all: refusals, a host's own edits, and a host without ssh. The call goes on.
 file=/etc/replicator/pbx.toml
 are_equal() { on "$active" "cat $file" | run "$standby" "cmp - $file" || exit; }
-# has_verdict PATTERN
-has_verdict() { wait_for 30 "the verdict has '$1'" on "$active" "replctl status --all | tr '\n' ' ' | grep -E -- '$1' > /dev/null"; }
 scrub_every() { run "$1" "sed -i 's/^every = .*/every = \"$2\"/' $file"; }
 
 start_held_call
@@ -20,7 +18,7 @@ are_equal
 scrub_every "$standby" 2d
 fails "$active" '- every = "2d"' "replctl adjust --all"
 run "$standby" "echo broken >> $file"
-has_verdict "^pbx is degraded.*would not start again"
+has_verdict "$active" "^pbx is degraded.*would not start again"
 run "$active" "replctl adjust --all --yes"
 run "$standby" "grep 2d $file.replaced"
 are_equal
@@ -29,11 +27,11 @@ run "$standby" "systemctl stop ssh"
 scrub_every "$active" 3d
 fails "$active" "not confirmed on $standby" "replctl adjust --all"
 mapfile -t steps < <(sed -n 's/^  \(pbx-.#\)/\1/p' "$T/fails.log" | grep -v '# diff')
-has_verdict "^pbx is degraded.*$standby has missed a change.*on $active: [^:]*replctl adjust --all"
+has_verdict "$active" "^pbx is degraded.*$standby has missed a change.*on $active: [^:]*replctl adjust --all"
 fails "$standby" "on $active first" "replctl adjust --all --yes"
 run "$standby" "systemctl start ssh"
 for step in "${steps[@]}"; do run "${step%%#*}" "${step#*#}"; done
-has_verdict "^pbx is ok"
+has_verdict "$active" "^pbx is ok"
 
 run "$active" "replctl --config before.toml adjust --all && cmp $file before.toml"
 are_equal

@@ -12,10 +12,10 @@ drill_finds() {
 }
 
 kind sip-firewall disruptive
-upkeep_sip_firewall() { block "$standby" input "udp dport 5060"; drill_finds 5060; unblock "$standby"; drill_says 0; }
+upkeep_sip_firewall() { block_packets "$standby" input "udp dport 5060"; drill_finds 5060; unblock "$standby"; drill_says 0; }
 
 kind audio-firewall disruptive
-upkeep_audio_firewall() { block "$standby" input "udp dport 10000-30000"; drill_finds audio; unblock "$standby"; drill_says 0; }
+upkeep_audio_firewall() { block_packets "$standby" input "udp dport 10000-30000"; drill_finds audio; unblock "$standby"; drill_says 0; }
 
 kind trunk-route disruptive
 upkeep_trunk_route() {

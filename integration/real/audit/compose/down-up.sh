@@ -10,4 +10,4 @@ run "$active" "$compose up -d"
 serves "$active"
 stores 7000 after
 moves
-shows 7000 "trunk=later .* before after"
+await_note 7000 "trunk=later .* before after"

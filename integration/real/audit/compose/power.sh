@@ -9,10 +9,10 @@ wait_for 30 "the record is on the volume" on "$active" "grep -rqF '\"TRUNK=last\
 wait_for 30 "the restart policies go" on "$active" "docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' store front | xargs | grep -x 'no no'"
 stores 7001 cut
 power_off "$active"
-shows 7001 cut
-shows 7000 trunk=last
+await_note 7001 cut
+await_note 7000 trunk=last
 power_on "$active"
 runs "$active" "" || die "a container has started at boot"
 active=$standby
 mends "lacked the image localhost/phone:4"
-shows 7000 version=4
+await_note 7000 version=4

@@ -11,10 +11,10 @@ image "$active" 6 unused
 warns "docker save ???????????? "
 mends "the image localhost/phone:6"
 moves
-shows 7005 first
+await_note 7005 first
 copied=$SECONDS
 run "$active" "sed -i '/^  data:/,\$d' $project && $compose up -d --remove-orphans"
-shows 7000 version=6
+await_note 7000 version=6
 # A container from the first 10 s after a copy counts as that copy.
 while [ $SECONDS -le $((copied + 11)) ]; do sleep 1; done
 run "$active" "docker inspect -f '{{range \$k, \$v := .Config.Labels}}{{\$k}}={{println \$v}}{{end}}' front > labels &&
@@ -24,7 +24,7 @@ serves "$active"
 # The next host would report the removed container's port as lost.
 wait_for 30 "port 7005 leaves the offer" on "$active" "! grep -qs :7005 /var/lib/replicator/pbx/offer.json"
 moves
-shows 7000 trunk=clone
+await_note 7000 trunk=clone
 
 run "$active" "systemctl stop replicator-compose@pbx && echo broken > /var/lib/replicator-compose/pbx.json && systemctl start replicator-compose@pbx"
 warns "had no usable record"

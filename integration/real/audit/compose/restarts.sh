@@ -2,7 +2,7 @@
 # A crash or a stop of one container leaves the others alone, and no restart moves the service.
 pid=$(pid_of front)
 run "$active" "kill -9 $(pid_of store)"
-shows 7001 first
+await_note 7001 first
 run "$active" "$compose stop store"
 warns "the container store does not run"
 run "$active" "$compose run -T --rm store busybox sleep 2 && $compose start store"
@@ -10,6 +10,6 @@ serves "$active"
 [ "$(pid_of front)" = "$pid" ] || die "the server was restarted"
 for command in "$compose restart" "$compose restart front" "systemctl restart docker"; do
     run "$active" "$command"
-    shows 7000 first
+    await_note 7000 first
     serves "$active"
 done

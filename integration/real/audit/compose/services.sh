@@ -23,7 +23,7 @@ adds_service << 'END'
 END
 mends "/opt/pbx/my web.env"
 moves
-shows 7002 "trunk=third colour=blue"
+await_note 7002 "trunk=third colour=blue"
 run "$active" "docker exec side busybox nslookup -type=a rows. | grep 172.30.0.9"
 run "$active" "sed -i '/^  side:/,\$d; s/^  web:/  panel:/; s/name: web/name: panel/' $project && $compose up -d --remove-orphans"
 moves

@@ -16,4 +16,4 @@ run "$active" "replctl files carry --yes && grep replicator-compose@pbx $file"
 serves "$active"
 [ "$(pid_of front)" = "$pid" ] || die "the change has restarted the server"
 moves
-shows 7000 "version=5 trunk=single"
+await_note 7000 "version=5 trunk=single"

@@ -5,7 +5,7 @@ run "$standby" "$compose down && TRUNK=stray docker-compose up -d --no-deps fron
 wait_for 30 "the standby stops the project" runs "$standby" ""
 serves "$active"
 moves
-shows 7000 first
+await_note 7000 first
 ! has 7000 stray || die "the standby's own container runs"
 run "$standby" "docker network prune -f"
 moves

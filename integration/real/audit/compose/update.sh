@@ -10,7 +10,7 @@ run "$active" "$compose up -d"
 mends "the image localhost/phone:2 is * on $active, but"
 sets TAG unpulled
 moves
-shows 7000 "version=3 trunk=new"
+await_note 7000 "version=3 trunk=new"
 sets TAG 2
 pid=$(pid_of front)
 run "$active" "$compose up -d"

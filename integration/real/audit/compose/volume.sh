@@ -16,5 +16,5 @@ done
 run "$active" "replctl adjust --all --yes"
 serves "$active"
 moves
-shows 7004 page
+await_note 7004 page
 run "$active" "sed -i '/^  fax:/,\$d' $project && $compose up -d --remove-orphans"

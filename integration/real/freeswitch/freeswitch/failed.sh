@@ -8,7 +8,7 @@ press "dial 1015" 1014
 await_phones talking 1014 1015
 press filter 1003
 press "refuse 488" 1003 1004 1006 1009
-shows "$standby" "only 7 of 8 can be expected to return"
+await_status "$standby" "only 7 of 8 can be expected to return"
 lose_power
 press forget 1010
 are_recovered 1000 1012

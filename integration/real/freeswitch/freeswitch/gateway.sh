@@ -15,7 +15,7 @@ done
 fs "sofia profile external rescan" > /dev/null
 has_registered() { fs "sofia status" | grep -w REGED > /dev/null; }
 wait_for 10 "the gateway registers" has_registered
-block "$standby" output "udp dport 5090"
-block "$standby" input "udp dport 30000-32768"
+block_packets "$standby" output "udp dport 5090"
+block_packets "$standby" input "udp dport 30000-32768"
 drill_says 1 "$active: offers [^:]* certificates, [0-9] trunks and [0-9]+ modules" "reaches audio port $address:32768 there" \
     'lack the trunk "account" and the trunk "carrier",' "the drill failed on $standby:"

@@ -9,7 +9,7 @@ for ((batch = 0; batch * at_once < ${CALLS:-50}; batch++)); do
     while read -r word rest <&3; do
         [ "$word" = ready ] || { echo "$word $rest" >> "$T/histories.log"; continue; }
         mend_site
-        shows "$standby" "and $rest of $rest would return"
+        await_status "$standby" "and $rest of $rest would return"
         ${faults[turn++ % 2]}
         reports_returned "$rest of $rest"
         echo >&4

@@ -8,6 +8,6 @@ power_off "$lost"
 press forget 1000 1001
 sleep 65
 mend_cable pbx-w internet
-shows "$standby" "0 calls on $standby"
+await_status "$standby" "0 calls on $standby"
 power_on "$lost"
 has_no_old_call "a long stop"

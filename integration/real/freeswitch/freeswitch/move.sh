@@ -2,7 +2,7 @@
 # The same ten calls survive several moves, and then a crash of the server.
 connect {1000..1018..2}
 for ((round = 1; round <= ${CUTS:-3}; round++)); do
-    shows "$standby" "10 calls on $active; calls are stored for recovery, and 10 of 10 would return"
+    await_status "$standby" "10 calls on $active; calls are stored for recovery, and 10 of 10 would return"
     press mark {1000..1019}
     swap_roles
     run "$active" "replctl move $active 2>&1 | grep 'interrupts 10 calls'"

@@ -3,9 +3,9 @@
 file=/etc/freeswitch/autoload_configs/switch.conf.xml
 connect 1000
 run "$active" "sed -i '/<settings>/a <param name=\"core-db-name\" value=\"other\"/>' $file"
-shows "$standby" "degraded.*remove core-db-name"
+await_status "$standby" "degraded.*remove core-db-name"
 run "$standby" "grep 'the move ends 1 call' <(replctl move $standby 2>&1)"
 await_phones idle 1000 1001
 run "$standby" "sed -i '/value=\"other\"/d' $file"
-shows "$standby" "degraded.*systemctl restart freeswitch"
+await_status "$standby" "degraded.*systemctl restart freeswitch"
 run "$standby" "systemctl restart freeswitch"

@@ -13,7 +13,7 @@ dial_from_trunk 1004
 press "dial relayed-port-5070" 1005
 hear_themselves {1000..1005}
 for fault in lose_power move_service; do
-    shows "$standby" "only 4 of 6 can be expected to return"
+    await_status "$standby" "only 4 of 6 can be expected to return"
     press mark {1000..1005}
     $fault
     await_phones 'talking [0-9]+ [0-9.]+ [1-9]' {1000..1005}

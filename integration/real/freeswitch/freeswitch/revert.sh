@@ -14,10 +14,10 @@ settle
 [ "$(fs 'global_getvar domain')" = 192.0.2.11 ] || die "the mailboxes have another domain"
 run pbx-a "replctl drill --yes"
 connect 1000
-shows pbx-b "is ok.*1 call on pbx-a; calls would not be recovered"
+await_status pbx-b "is ok.*1 call on pbx-a; calls would not be recovered"
 run pbx-b "grep 'on pbx-a first' <(replctl protect --recover-calls --yes 2>&1)"
 run pbx-a "replctl protect --recover-calls --yes --now"
-shows pbx-b "degraded.*another recover_calls"
+await_status pbx-b "degraded.*another recover_calls"
 run pbx-a "! replctl move pbx-b"
 run pbx-b "replctl protect --yes"
 settle

@@ -7,7 +7,7 @@ await_phones "talking 1000" 1000
 await_stored_legs 1
 press "dial 1003" 1002
 await_phones ringing 1003
-shows "$standby" "2 calls on $active;.* 1 of 2 "
+await_status "$standby" "2 calls on $active;.* 1 of 2 "
 move_service
 reports_returned "1 of 1"
 await_phones "talking 1000 [0-9.]+ 1" 1000

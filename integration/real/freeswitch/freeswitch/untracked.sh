@@ -3,11 +3,11 @@
 run "$active" "sed -i /track-calls/d /etc/freeswitch/sip_profiles/internal.xml"
 fs reloadxml > /dev/null
 connect 1000
-shows "$standby" "degraded.*the SIP profile internal lacks track-calls.*systemctl restart freeswitch"
+await_status "$standby" "degraded.*the SIP profile internal lacks track-calls.*systemctl restart freeswitch"
 run "$active" "systemctl restart freeswitch"
 settle
 # The settings are right, but the server cannot write.
 run "$active" "chmod a-w /var/lib/freeswitch/db/calls.db"
 connect 1000
-shows "$standby" "degraded.*calls would not be recovered"
+await_status "$standby" "degraded.*calls would not be recovered"
 run "$active" "systemctl restart freeswitch"
