@@ -1,8 +1,9 @@
 # shellcheck shell=bash disable=SC2154,SC2034
 # The faults of asterisk.sh. Each begins on a healthy cluster, checks the result that the guide
-# states, and repairs the fault. $victim is the host that was active.
+# states, and repairs the fault. $victim is the host that was active. All other faults are among the
+# events of twin.sh, which makes the same checks of the records and the address.
 
-faults=(power start-on-standby frozen-asterisk phones replication isolated killed-supervisor frozen-supervisor reboot upgrade)
+faults=(power frozen-asterisk isolated frozen-supervisor reboot upgrade)
 
 # survive FAULT
 survive() {
@@ -38,36 +39,11 @@ fault_power() {
     is_idle "$victim" || die "the phone system runs on $victim after its boot"
 }
 
-fault_start_on_standby() {
-    local unit
-    for unit in asterisk mariadb; do
-        run "$standby" "! systemctl start $unit"
-        wait_for 10 "the log of $unit says why" on "$standby" "journalctl -b -u $unit | grep 'may not start here' > /dev/null"
-    done
-    is_idle "$standby" || die "the phone system runs on the standby"
-}
-
 fault_frozen_asterisk() {
     end_by STOP asterisk
     serves_on "$victim"
     settle
     end_by STOP asterisk
-    serves_on "$standby"
-}
-
-fault_phones() {
-    cut_cable "$victim" phones
-    serves_on "$standby"
-    mend_cable "$victim" phones
-}
-
-# The calls during the cut must reach the standby afterwards.
-fault_replication() {
-    cut_paths "$victim"
-    serves_on "$victim"
-    mend_paths "$victim"
-    settle
-    run "$victim" "replctl move $standby"
     serves_on "$standby"
 }
 
@@ -82,15 +58,6 @@ fault_isolated() {
     mend_cable "$victim" phones
     mend_cable "$victim" replication
     wait_for 30 "$victim stops the service and unmounts" is_idle "$victim"
-}
-
-fault_killed_supervisor() {
-    local asterisk
-    asterisk=$(main_pid asterisk)
-    end_by KILL replicator-failover@pbx
-    settle
-    serves_on "$victim"
-    ! is_gone "$asterisk" || die "the next auto-failover has restarted Asterisk"
 }
 
 # The host is also cut off, so that the standby takes over while auto-failover cannot act.

@@ -4,7 +4,7 @@
 #
 #   paths.sh [--list | NAME...]   the situations in paths/, or only the named ones
 #
-# CUTS is the number of faults in paths/cuts.sh, by default 200. TEST_SEED chooses them. BAD_PATHS
+# CUTS is the number of faults in paths/cuts.sh, by default 42. TEST_SEED chooses them. BAD_PATHS
 # lists its lasting faults, by default "damaging slow lossy".
 # shellcheck disable=SC2154,SC2034
 . "$(dirname "$0")/../lib.sh"

@@ -1,7 +1,8 @@
 #!/bin/bash
 # Runs Asterisk and MariaDB twice, side by side: on one unprotected host, and as "replctl protect"
 # leaves them, with no time-out changed. Both hold a call with audio, and get the events of
-# events.sh. After each, both must take a new call and store its record.
+# events.sh. After each, both must take a new call and store its record. The cluster must also keep
+# all earlier records, and its virtual address must not have been on two hosts.
 #
 # The script prints the table of docs/reference/figures.md. It fails if the cluster ends a call that
 # the single host keeps, or is silent for much longer, unless the event names the promise for that.
@@ -53,10 +54,17 @@ start_twin() {
 # Runs an event, and writes the fate of the call to $T/result. The call goes on from one event to the
 # next, and each result begins where the previous one ended.
 undergo() {
+    local records changes
     find_active
+    records=$(count_records %) changes=$(address_history "$address" | wc -l)
     echo "--- $1, at $(date +%T)" >> "$T/commands.log"
     if is_cluster || [ -z "${only_cluster[$1]:-}" ]; then eval "${action[$1]}"; fi
     settle_site
+    if is_cluster; then
+        has_records % "$records" || die "$1 has lost call records"
+        [ -n "${has_two_holders[$1]:-}" ] || ! address_history "$address" | tail -n +$((changes + 1)) | grep 'pbx-a pbx-b' ||
+            die "$1 has put the address on two hosts"
+    fi
     takes_calls "$1-$SECONDS"
     call_since "$(< "$T/mark")" > "$T/result"
     set_mark

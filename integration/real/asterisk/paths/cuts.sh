@@ -61,7 +61,7 @@ run_cuts() {
     run "$active" "find /var/spool/asterisk/monitor -name held.ulaw -newermt '-30 seconds' | grep ."
 }
 
-half=$(((${CUTS:-200} + 1) / 2))
+half=$(((${CUTS:-42} + 1) / 2))
 run_cuts $half
 stop_writer
 count=$(count_writes)

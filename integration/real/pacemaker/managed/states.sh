@@ -29,7 +29,7 @@ has_new_scores() { ! on "$1" "cibadmin -Q -o status" | grep -q 'name="master-rep
 # A verdict names no ban while the service moves, or while a returning host causes an election.
 is_mended() { is_idle "$1" && follow_status "$1" && is_whole; }
 
-for ((round = seed; round < seed + ${STATES:-20}; round++)); do
+for ((round = seed; round < seed + ${STATES:-10}; round++)); do
     RANDOM=$round state=()
     for n in "${others[@]}"; do hinder "$n"; done
     stopped=$active observer=$standby

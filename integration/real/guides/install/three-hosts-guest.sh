@@ -1,13 +1,13 @@
 #!/bin/bash
-# The guest of eleven.sh.
+# The guest of install.sh for three hosts with the package.
 . "$(dirname "$0")/guest-systemd.sh"
 
 start_hosts
 say "three hosts, each with systemd $(systemctl --version | sed -n '1s/ (.*//; 1s/systemd //p') as PID 1, kernel $(uname -r)"
 for n in pbx-a pbx-b pbx-c; do
-    page $n eleven-1 1
+    page $n three-1 1
     # The first host prints the command for the other hosts.
-    init=${again:-$(block eleven-1 2)}
+    init=${again:-$(block three-1 2)}
     again=$(run $n "$init" | grep -- --secret) || fail "$n does not print the command for the others"
     [ "$(on $n "systemctl is-active repld@pbx; systemctl is-enabled repld@pbx" | paste -sd' ')" = "active enabled" ] || fail "repld is not started on $n"
     say "$n: the package is installed, the node is started"
@@ -27,7 +27,7 @@ page pbx-c readme-2 6 '$'
 say "the README's disk has moved from pbx-a to pbx-c"
 
 # Serve on pbx-b, which is killed later.
-page pbx-b eleven-2
+page pbx-b three-2
 run pbx-b "dd if=/dev/urandom of=/srv/pbx/recording bs=1M count=16 conv=fsync status=none"
 sum=$(run pbx-b "sha256sum < /srv/pbx/recording")
 say "mounted on pbx-b: $(run pbx-b "df -h --output=size /srv/pbx | tail -n 1") for files"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The guest of hosts.sh.
+# The guest of install.sh for the set-up without the package.
 . "$(dirname "$0")/guest-systemd.sh"
 
 sums() { run "$1" "cd /srv/pbx && find . -type f -exec sha256sum {} + | sort"; }

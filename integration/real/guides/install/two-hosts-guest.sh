@@ -1,5 +1,5 @@
 #!/bin/bash
-# The guest of two-hosts.sh. The witness runs on pbx-c.
+# The guest of install.sh for two hosts. The witness runs on pbx-c.
 . "$(dirname "$0")/guest-systemd.sh"
 
 start_hosts
