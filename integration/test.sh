@@ -3,13 +3,15 @@
 # profile "ci".
 #
 #   integration/test.sh                  the default run
-#   integration/test.sh changed [BASE]   the parts that the changes since BASE can affect, the quickest
-#                                        first. Uncommitted and new files count. BASE is the upstream
-#                                        branch by default, or else HEAD. It can also be FROM..TO
+#   integration/test.sh changed [BASE]   up to 60 minutes of the parts that the changes since BASE can
+#                                        affect, the quickest first. It names those that it leaves out.
+#                                        Uncommitted and new files count. BASE is the upstream branch by
+#                                        default, or else HEAD. It can also be FROM..TO
 #   integration/test.sh ci               every check that a change must pass
-#   integration/test.sh all              before a release: every part, by default with SWEEP=all
+#   integration/test.sh all [--fresh]    before a release: every part, by default with SWEEP=all. It keeps
+#                                        each earlier pass that no change affects, except with --fresh
 #   integration/test.sh PART...          only these parts. PART/NAME is one situation; PART/ names them
-#   integration/test.sh --dry-run ...    only prints the chosen parts, and their packages
+#   integration/test.sh --dry-run ...    only prints the chosen parts, their packages and their estimate
 #   integration/test.sh --help           this text, and the parts of each run
 #
 # Environment variables:
@@ -38,10 +40,11 @@ cd "$(dirname "$0")/.." || exit 1
 # Debian leaves the sbin directories out of a normal user's PATH.
 export PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin LC_ALL=C CARGO_TERM_COLOR=never
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}") logs=$target/test-logs
-arguments=() only_prints=
+arguments=() only_prints='' fresh=
 for word in "$@"; do
     case $word in
         --dry-run | --help | -h) only_prints+=$word ;;
+        --fresh) fresh=yes ;;
         *) arguments+=("$word") ;;
     esac
 done
@@ -56,7 +59,9 @@ export TEST_SEED=${TEST_SEED:-${SWEEP/all/7}}
 export PROPTEST_RNG_SEED=$TEST_SEED
 
 . integration/runner/table.sh
+. integration/runner/changed.sh
 . integration/runner/report.sh
+. integration/runner/results.sh
 . integration/runner/machine.sh
 . integration/runner/commands.sh
 . integration/runner/schedule.sh
@@ -89,12 +94,20 @@ case $#:${1:-} in
     *) for name in "$@"; do want_named "$name"; done ;;
 esac
 complete_choice
+[[ -z $fresh || $* == all ]] || refuse "--fresh belongs to all"
+# The results need git, which lists the files of the checkout.
+if [ "$*" = all ] && git rev-parse --git-dir > /dev/null 2>&1; then
+    take_up_results
+    count_part=count_and_record
+fi
 sort_wanted $order
 if [ -n "$only_prints" ] || [ $order = quickest ]; then
     for name in "${wanted[@]}"; do printf '%-20s %s\n' "$name" "${reason_of[$name]//[[:cntrl:]]/?}"; done
 fi
 if [ -n "$only_prints" ]; then
+    print_left_out
     say "packages: $(packages_for "${wanted[@]}" | xargs)"
+    say "${#wanted[@]} parts, estimated at $((($(cold_seconds "${wanted[@]}") + 59) / 60)) minutes on two cores"
     exit 0
 fi
 
@@ -111,6 +124,8 @@ sort -rn -o "$logs/times" "$logs/times"
 mapfile -t missing < <(missing_for "${wanted[@]}")
 [ ${#missing[@]} = 0 ] || echo "missing packages: ${missing[*]} (apt-get install ${missing[*]})"
 
+count_kept_parts
+print_left_out
 repeat_failures
 echo "$SECONDS s"
 echo "$passed passed, $failed failed, $skipped skipped"

@@ -109,6 +109,7 @@ run() {
         scripts) check_scripts ;;
         python) check_python ;;
         links) integration/links.py ;;
+        named-blocks) /usr/bin/python3 -B integration/runner/manual_lint.py ;;
         # Use the same features as the tests, or everything would be built twice.
         build) cargo build --locked --profile ci --bins -p nbd-server -p tools -p integration -p benches -p demo --features nbd-server/record ;;
         lint) cargo clippy --locked --profile ci --workspace --all-targets --features simulator/planted,benches/pieces -- -D warnings ;;

@@ -18,6 +18,8 @@ at_once=${AT_ONCE:-3}
 [[ $at_once =~ ^[1-9][0-9]*$ ]] || refuse "AT_ONCE must be 1 or more"
 read -ra cores < <(/usr/bin/python3 -Sc 'import os; print(*sorted(os.sched_getaffinity(0))[:2])' 2> /dev/null || echo 0)
 export PORTS=12000
+# The function that counts a part at its end.
+count_part=ended
 
 # sort_wanted quickest|stages: the builds come first. The quickest parts give an early answer. Stages,
 # each with its longest part first, end sooner.
@@ -113,6 +115,7 @@ stop_all() {
     local pid
     for pid in "${running[@]}"; do kill -TERM -- "-$pid"; done
     wait
+    [ $count_part = ended ] || say "stopped; the same command takes up the rest"
     exit 130
 }
 
@@ -137,7 +140,7 @@ run_wanted() {
     [ -p "$logs/.pause" ] || mkfifo "$logs/.pause" || exit
     while begin_what_fits; [ ${#running[@]} != 0 ]; do
         await_part
-        ended "$name" $((SECONDS - begun[$name])) "$code"
+        $count_part "$name" $((SECONDS - begun[$name])) "$code"
         case $name:$code in
             *:0) ;;
             build:*) give_up cargo alone guest site script suite ;;

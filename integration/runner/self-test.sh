@@ -1,12 +1,14 @@
 #!/bin/bash
-# Tests the runner: that parts.txt matches the scripts, the budget of ci, the packages, which parts a change
-# chooses, the schedule, skips, the ports, and the results of situations. It starts no cluster.
+# Tests the runner: that parts.txt matches the scripts, the budgets, the packages, which parts a change chooses,
+# the results of all, the schedule, skips, the ports, the results of situations, the library's words, and the
+# lints of the scripts. It starts no cluster.
 # shellcheck disable=SC2034,SC2317
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 export SWEEP=1 LC_ALL=C
 unset AT_ONCE TEST_SKIPS_FILE
 . integration/runner/table.sh
+. integration/runner/changed.sh
 read_table
 root=$PWD work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -25,21 +27,30 @@ named_files() {
 covers() {
     local name
     has_path "$1" "$2" && return
-    for name in "${!longer_of[@]}"; do
-        [[ "${longer_of[$name]} " == *" $1 "* ]] && has_path "$name" "$2" && return
-    done
+    for name in ${shorter_of[$1]:-}; do has_path "$name" "$2" && return; done
+    return 1
+}
+# sourced_by FILE...: prints the files, and all that they always source
+sourced_by() {
+    local more
+    printf '%s\n' "$@"
+    mapfile -t more < <(sed -nE 's,^(\w+=\S+ )?\. "(\$here|\$\(dirname "\$0"\)/\.\.)/([a-z/-]+\.sh)".*,integration/real/\3,p' "$@" | grep -v /lib.sh)
+    [ ${#more[@]} = 0 ] || sourced_by "${more[@]}"
 }
 check_rows() {
     local name file verb verbs='backup|certs|demo|drbd|dump|init|ocf|protect|restart|restore|rewind|verify|web'
     for name in "${!script_of[@]}"; do
+        for file in $(sourced_by "${script_of[$name]}"); do
+            has_path "$name" "$file" || wrong "$name sources $file; add that to its row in parts.txt"
+        done
         [ "${run_of[$name]}" != changed ] || continue
         for file in $(named_files "${script_of[$name]}"); do
-            # lib.sh and the runner choose all of ci. Nearly every commit has the changelog, which tests/docs.rs checks.
-            [[ -f $file && $file != @(integration/real/lib.sh|integration/runner/*|CHANGELOG.md) ]] || continue
-            [[ ${run_of[$name]} != all || $file == integration/* ]] || continue
+            # The runner chooses all of ci. Nearly every commit has the changelog, which tests/docs.rs checks.
+            [[ -f $file && $file != @(integration/runner/*|CHANGELOG.md) ]] || continue
+            [[ ${run_of[$name]} != @(all|release) || $file == integration/* ]] || continue
             covers "$name" "$file" || wrong "$name reads $file; add that to its row in parts.txt"
         done
-        [[ ${run_of[$name]} != all && -z ${longer_of[$name]:-} ]] || continue
+        [[ ${run_of[$name]} != @(all|release) && -z ${longer_of[$name]:-} ]] || continue
         for verb in $(grep -v '^ *#' "${script_of[$name]}" | grep -oE "(replctl|\bctl \S+) ($verbs)\b" | sed 's/.* //' | sort -u); do
             case $verb in
                 drbd | web) file=tools/$verb/src ;;
@@ -63,17 +74,25 @@ check_patterns() {
         wrong "no file matches $word in parts.txt"
     done < <(table_rows | sed 's/ = .*//' | tr -s ' ' '\n' | grep / | sort -u)
 }
-# A long form replaces its short one, which would hide a situation that was renamed.
-check_short_forms() {
+# A row's situations must exist, and all must run each one.
+check_situations() {
     local name situation known
-    for name in "${!longer_of[@]}"; do
-        [ "${kind_of[$name]}" = site ] && known=$(situations_of "$name") || continue
-        for situation in ${command_of[$name]#*.sh}; do is_in "$situation" "$known" || wrong "$name names $situation, which does not exist"; done
+    local -A known_by=() run_by=()
+    for name in "${!script_of[@]}"; do
+        known=${known_by[${script_of[$name]}]=$(situations_of "$name")}
+        [ -n "$known" ] || continue
+        for situation in ${command_of[$name]#*.sh}; do
+            [[ $situation == --* ]] || is_in "$situation" "$known" || wrong "$name names $situation, which does not exist"
+        done
+        ! is_in_run "$name" all || run_by[${script_of[$name]}]+=" $(situations_in "$name")"
+    done
+    for name in "${!run_by[@]}"; do
+        for situation in ${known_by[$name]}; do is_in "$situation" "${run_by[$name]}" || wrong "no part of all runs $situation of $name"; done
     done
 }
 check_rows
 check_patterns
-check_short_forms
+check_situations
 for name in "${without_row[@]}"; do wrong "${script[$name]} has no row in parts.txt"; done
 equals "$(script=([new]=new.sh); find_scripts() { :; }; table_rows() { :; }; without_row=(); read_table; echo "${without_row[*]} ${run_of[new]}")" "new all"
 
@@ -87,18 +106,12 @@ echo "ci takes about $estimate s of its $budget s"
 equals "$(add_part fio one ci script 100; add_part fio two ci alone 100; of_run ci cold_seconds)" $((estimate + 150))
 for name in lint core tests verdicts mount cluster manual-short; do is_in_run $name ci || wrong "ci must keep $name"; done
 for name in "${!script_of[@]}"; do
-    [[ ${command_of[$name]} != *@(DEBIAN=sid|LINUX=newest)* ]] || ! is_in_run "$name" ci || wrong "$name uses Debian unstable; move it to all in parts.txt"
+    [[ ${command_of[$name]} != *@(DEBIAN|LINUX|RESTIC|COMPOSE|LAYOUT)=* || ${run_of[$name]} == release ]] ||
+        wrong "$name is a variant; give it the run release in parts.txt"
 done
 
 # --- Packages.
 
-# sourced_by FILE...: prints the files, and all that they always source
-sourced_by() {
-    local more
-    printf '%s\n' "$@"
-    mapfile -t more < <(sed -nE 's,^(\w+=\S+ )?\. "(\$here|\$\(dirname "\$0"\)/\.\.)/([a-z/-]+\.sh)".*,integration/real/\3,p' "$@" | grep -v /lib.sh)
-    [ ${#more[@]} = 0 ] || sourced_by "${more[@]}"
-}
 # undeclared PART: prints each program that its script or a situation needs, and that its packages lack
 undeclared() {
     local files package program
@@ -168,30 +181,72 @@ chooses() {
         if is_in "${name#!}" "$chosen"; then [[ $name != !* ]]; else [[ $name == !* ]]; fi || wrong "$1 must choose $name, but chooses: $chosen"
     done
 }
-for path in 'a new file' tools/src/verbs/new/mod.rs integration/test.sh integration/real/lib.sh; do
+for path in 'a new file' tools/src/verbs/new/mod.rs integration/test.sh; do
     equals "$(choice want_affected "$path")" "$(choice want_run ci)"
 done
-chooses tools/web/src/view.rs build compile lint tests-verbs web web-move !tests !core !manual-short
-chooses tools/protect/src/protect/restore/plan.rs restore fire manual-short !protect
-chooses tools/protect/src/protect/plan/revert.rs tests-verbs protect protected manual-short !repository !twin-short !tests !fio
-chooses tools/protect/src/files/edits.rs tests-verbs protected !fio
-chooses tools/service/src/rollout/plan.rs tests adjust-all paths-short !web !fio !kernel !core
+chooses tools/web/src/view.rs build compile lint tests-verbs web web-move !tests !core !manual-short !web-picture
+chooses tools/protect/src/protect/restore/plan.rs restore fire-short repository-short manual-short !fire !restore-current !protect-short
+chooses tools/protect/src/protect/plan/revert.rs tests-verbs protect-short protected-short manual-short !protect !twin-short !tests !fio
+chooses tools/protect/src/files/edits.rs tests-verbs protected-short !fio
+chooses tools/service/src/rollout/plan.rs tests adjust-all-short paths-short !adjust-all !web !fio !kernel !core
+chooses tools/pacemaker/src/reporter.rs managed-short cluster !managed !managed-13
+chooses tools/volume/src/hiding/rules.rs hiding
 chooses nbd-server/quorum/src/lib.rs core tests mount !web
 equals "$(crate_dirs quorum | xargs)" "nbd-server/quorum replicator"
 ! is_in tools/testing "$(crate_dirs repl-base | xargs)" || wrong "a crate of the tests counts as a part of the programs"
 equals "$( (add_paths @one +gone) 2> /dev/null; echo $?)" 2
 chooses tools/service/src/failover/tests.rs tests-unit !tests !service
-chooses tools/supervisor/src/lease.rs core tests verdicts twin !twin-short !fio
-chooses tools/supervisor/src/provider.rs cloud
+chooses tools/supervisor/src/lease.rs core tests verdicts twin-short !twin !fio
+chooses tools/supervisor/src/provider.rs cloud-short
 chooses replicator/src/lib.rs core tests mount cluster manual-short !fio !twin-short !oldest
 chooses replicator/src/replica/copies/resync.rs resync full flips
-chooses replicator/src/wire/mod.rs released-final update-in-call
+chooses replicator/src/wire/mod.rs released-0.5 update-in-call !released-0.2
 chooses nbd-server/data-path/src/nbd/transmission.rs fio qemu kernel tests-plain-short
-chooses nbd-server/data-path/src/reactor/ring.rs tests-plain oldest soak !tests-plain-short
-chooses tools/service/src/failover/declared/run.rs protected audit-short twin-short year-short !protected-short
-chooses docs/guides/cloud.md links tests-unit cloud !lint
-chooses integration/real/asterisk/protected/new.sh scripts protected !when-idle-short
-equals "$(choice want_affected .gitignore)" links
+chooses nbd-server/data-path/src/reactor/ring.rs tests-plain-short oldest !soak
+chooses tools/service/src/failover/declared/run.rs protected-short audit-short twin-short year-short !protected
+chooses docs/guides/cloud.md links tests-unit named-blocks cloud-short !lint
+chooses docs/guides/operate.md manual
+equals "$(choice want_affected .gitignore)" "links named-blocks"
+
+# A changed script runs whole, and a variant only for its own files.
+chooses integration/real/restore/fire.sh scripts fire !fire-short
+chooses integration/real/asterisk/asterisk.sh asterisk !asterisk-13
+chooses integration/real/machine-debian.sh asterisk-13 !managed-13
+chooses integration/soak.sh soak
+# A helper chooses one user for each kind of host.
+scripts_for() (want_affected "$1"; for name in "${wanted[@]}"; do is_lint "$name" || echo "${host_of[$name]:-nodes}"; done | sort | xargs)
+equals "$(scripts_for integration/real/machines.sh)" "asterisk audit guest-machine machines managed"
+equals "$(scripts_for integration/real/lib.sh)" \
+    "asterisk audit bare console drbd guest guest-machine machines managed nodes pacemaker systemd-guest"
+# Changed situations share a site, and have the settings of their part.
+situations_for() (want_affected "${@:2}"; is_in "$1" "${wanted[@]}" && echo ${command_of[$1]})
+folder=integration/real/asterisk/offer
+equals "$(situations_for offer.changed $folder/{idle,known}.sh)" "$folder.sh idle known"
+folder=integration/real/pacemaker/managed
+equals "$(situations_for managed-update.changed $folder/update.sh)" "LAYOUT=kernel RELEASED=d1305a0f $folder.sh update"
+chooses $folder/deleted.sh scripts !managed.changed !managed-short
+
+# within_budget PATH...: prints the run's lines about the parts that it leaves out
+within_budget() (
+    want_affected "$@"
+    complete_choice
+    [ "$(cold_seconds "${wanted[@]}")" -le 3600 ] || wrong "changed takes over an hour for $1" >&2
+    for name in "${parts[@]}"; do
+        is_in "$name" "${wanted[@]}" || is_included "$name" "${wanted[@]}" || [ -n "${left_out[$name]:-}" ] || ! can_affect "$1" "$name" ||
+            wrong "$1 affects $name, which neither runs nor is named" >&2
+    done
+    print_left_out
+)
+equals "$(within_budget replicator/src/replica/node/turn.rs)" ""
+equals "$(within_budget integration/real/machines.sh | grep -c budget)" 0
+[[ $(within_budget docs/guides/pacemaker.md) == *'short forms stand for them: managed'$'\n'*'or soaks: managed-13'* ]] || wrong "a guide's long parts are not named"
+# Every script, and one file from each folder of the product, stand for a change of everything.
+mapfile -t product < <(git ls-files replicator nbd-server tools | awk -F / '!/tests/ && !seen[$1, $2, $3, NF > 4 ? $4 : ""]++')
+[[ $(within_budget "${product[@]}" "${script[@]}" integration/test.sh) == *'do not fit into the budget: '* ]] || wrong "a change of everything leaves nothing out"
+# The short forms keep their place when all of the product has changed.
+chosen=$(choice want_affected "${product[@]}")
+for name in managed-short fire-short protect-short twin-short; do is_in $name "$chosen" || wrong "a change of the whole product lacks $name"; done
+
 equals "$(choice want_named audit/revert)" "audit.revert build"
 for name in audit/typo fire/reboot service/any manual/--list; do equals "$(choice want_named $name 2> /dev/null; echo $?)" 2; done
 equals "$( (add_part gone gone ci script 1) 2> /dev/null; echo $?)" 2
@@ -210,6 +265,42 @@ equals "$(changes HEAD~..HEAD)" "old,renamed"
 equals "$(changes mian; echo $?) $(changes a..b; echo $?)" "2 2"
 git branch -q -u main
 equals "$(changes)" "edited,old,renamed,new ü"
+
+# --- The results of all.
+
+# run_all FAILING-PART: prints the parts that run, the older results, and the counts
+run_all() (
+    target=$work/target logs=$work REPLICATOR_PROGRAMS=$work/programs failing=$1 only_prints='' fresh=${FRESH:-}
+    . "$root/integration/runner/report.sh"
+    . "$root/integration/runner/results.sh"
+    wanted=(build fio qemu web links)
+    take_up_results > /dev/null
+    echo "${wanted[*]}"
+    for name in "${wanted[@]}"; do
+        touch "$logs/$name".{log,time,skips}
+        [ "$name" != qemu ] || echo "qemu (a check)" > "$logs/$name.skips"
+        [ "$name" != "${STOP_AT:-}" ] || exit
+        [ "$name" != "${EDIT_IN:-}" ] || echo edit >> "integration/real/clients/$name.sh"
+        [ "$name" != "$failing" ]
+        count_and_record "$name" 1 $? > /dev/null
+    done
+    count_kept_parts > "$work/kept"
+    sed -E 's/ [0-9a-f]{12} of commit [^:]*//' "$work/kept"
+    echo "$passed passed, $failed failed, $skipped skipped"
+)
+all_says() { run_all "$@" | paste -sd ';'; }
+mkdir -p "$work/programs" integration/real/clients tools/web/src && echo one > "$work/programs/repld"
+equals "$(STOP_AT=web all_says none)" "build fio qemu web links"
+equals "$(all_says web)" "build web links;skipped: qemu (a check);4 passed, 1 failed, 1 skipped"
+equals "$(all_says none)" "build web;skipped: qemu (a check);5 passed, 0 failed, 1 skipped"
+echo fix > tools/web/src/view.rs && echo two > "$work/programs/repld"
+equals "$(all_says none)" "build web links;skipped: qemu (a check);older results, with the build: fio qemu;5 passed, 0 failed, 1 skipped"
+echo fix > integration/real/lib.sh
+equals "$(EDIT_IN=fio all_says none)" "build fio qemu web links;5 passed, 0 failed, 1 skipped"
+rm integration/real/clients/fio.sh
+equals "$(run_all none | sed -n 1p && STOP_AT=build SWEEP=2 run_all none)" $'build fio links\nbuild fio qemu web links'
+run_all none > /dev/null
+equals "$(STOP_AT=build FRESH=yes run_all none)" "build fio qemu web links"
 
 # --- The schedule.
 
@@ -272,5 +363,65 @@ printf 'has_no_ned\ntrue\n' > mistyped.sh
 equals "$(situations mistyped)" "site,failed mistyped,exit 1"
 equals "$(situations none)" "exit 2"
 equals "$(FAULT='die wrong' situations good) $(FAULT='skip missing' situations good)" "exit 1 exit 77"
+
+# --- The library's words.
+
+# ends_with COMMAND: prints "yes" or "no" for a command that returns, and "ended" if it ends the test
+ends_with() (
+    . "$root/integration/real/lib.sh"
+    T=$(mktemp -d -p "$work")
+    ctl() { printf 'pbx is ok: %s\n  serves\n' "$1"; [ "$2" = status ]; }
+    (if eval "$1" > /dev/null 2>&1; then echo yes; else echo no; fi) 2> /dev/null | grep . || echo ended
+)
+while IFS='|' read -r expected command; do equals "$command: $(ends_with "$command" < /dev/null)" "$command: $expected"; done << 'END'
+yes|on a true
+no|on a false
+yes|run a true
+ended|run a false
+no|try a false
+ended|accepted a false
+yes|refused a "is ok" "replctl promote"
+ended|refused a "is down" "replctl promote"
+ended|refused a "is ok" "replctl status"
+yes|does 1 a promote && has_output "^pbx" serves && expect_output "^ +serves$" && expect_text "ok: a"
+ended|does 0 a promote
+no|try a "echo one" && has_output one two
+ended|try a "echo one" && expect_output one two
+ended|try a "echo one" && expect_text o.e
+yes|shows a "replctl promote" "^pbx is ok: a$"
+no|shows a "replctl status" "a.*serves"
+yes|says a "ok: ? serves" && status_has b "" "^pbx is ok: b serves" ok
+no|says a "is down"
+no|status_has a --all ok down
+END
+
+# --- The lints of the scripts, on a copy with one fault at a time.
+
+mkdir "$work/copy" && (cd "$root" && git ls-files -z -co --exclude-standard docs '*.md' '*.toml' integration/real integration/*.sh benches/real tools ':!tools/*.rs' |
+    tar -c --null --ignore-failed-read -T - 2> /dev/null) | tar -xC "$work/copy" && cd "$work/copy" || exit 1
+# finds LINT EDIT MESSAGE...: the lint must print each message after the edit
+finds() {
+    local output message
+    eval "$2" || wrong "cannot make the faults for $1"
+    output=$(/usr/bin/python3 -B "$root/integration/runner/$1.py" "$PWD" 2>&1) && wrong "$1 passes after: $2"
+    for message in "${@:3}"; do [[ $output == *$message* ]] || wrong "$1 does not say: $message"; done
+}
+/usr/bin/python3 -B "$root/integration/runner/word_lint.py" || wrong "a script breaks a rule of the library"
+finds manual_lint "sed -i 's/^.\\{3\\}sh init/&s/' docs/guides/asterisk.md
+    sed -i 's/^.\\{3\\}text fire/&s/' docs/guides/restore.md
+    sed -i 's/^#* Blocks are damaged/&!/' docs/guides/recovery.md
+    sed -i 's/^#* Replace the secret/&!/' docs/guides/security.md
+    sed -i 's/^## Encrypt a host/&!/' docs/guides/luks.md
+    sed -i 's/^## Restore a whole volume/&!/' docs/guides/images.md
+    rm integration/real/protect/interrupt docs/guides/cloud.md" \
+    'guide.sh:*asterisk.md has no block ???sh init' 'fire.sh:*restore.md has no block ???text fire' 'recovery.sh:*under "Blocks are damaged"' \
+    'manual.sh:*security.md has no*"Replace the secret"' 'luks.sh:*has no 5. block under "Encrypt a host"' 'kernel.sh:*no heading "## Restore a whole' \
+    'protect.sh:*no file integration/real/protect/interrupt' 'steps.sh:*no file *cloud.md' 'restore.md: no script reads the block ???text fires'
+finds word_lint "cd integration/real && echo 'on() { :; }' >> clients/fio.sh && echo 'function power_on { :; }' >> clients/copy.sh &&
+    echo 'both() { :; }' >> asterisk/offer/idle.sh && echo 'within() { :; }' >> kernel/mount-guest.sh && echo 'says() { :; }' >> console.sh &&
+    echo 'enter() { :; }' >> pbx/pbx-hosts.sh &&
+    printf 'says pbx-a down\\ntrue\\necho \"[[node]]\"\\n' >> clients/qemu.sh && cd ../.." \
+    'fio.sh:*words.sh defines on;' 'copy.sh:*machines.sh defines power_on' 'idle.sh:*protected-site.sh defines both' 'mount-guest.sh:*defines within' \
+    'console.sh:*defines says' 'pbx.sh:*both define enter' 'qemu.sh:*says only returns a code' 'qemu.sh:*use print_config'
 
 [ ! -e "$work/failures" ]
