@@ -9,7 +9,7 @@
 #                                        default, or else HEAD. It can also be FROM..TO
 #   integration/test.sh ci               every check that a change must pass
 #   integration/test.sh all [--fresh]    before a release: every part, by default with SWEEP=all. It keeps
-#                                        each earlier pass that no change affects, except with --fresh
+#                                        each pass whose row names no changed file, except with --fresh
 #   integration/test.sh PART...          only these parts. PART/NAME is one situation; PART/ names them
 #   integration/test.sh --dry-run ...    only prints the chosen parts, their packages and their estimate
 #   integration/test.sh --help           this text, and the parts of each run
@@ -97,7 +97,7 @@ complete_choice
 [[ -z $fresh || $* == all ]] || refuse "--fresh belongs to all"
 # The results need git, which lists the files of the checkout.
 if [ "$*" = all ] && git rev-parse --git-dir > /dev/null 2>&1; then
-    take_up_results
+    keep_valid_results
     count_part=count_and_record
 fi
 sort_wanted $order
@@ -124,6 +124,7 @@ sort -rn -o "$logs/times" "$logs/times"
 mapfile -t missing < <(missing_for "${wanted[@]}")
 [ ${#missing[@]} = 0 ] || echo "missing packages: ${missing[*]} (apt-get install ${missing[*]})"
 
+forget_failed_parts
 count_kept_parts
 print_left_out
 repeat_failures

@@ -5,17 +5,18 @@
 # a rank the quickest part comes first:
 #
 #   1  lints
-#   2  parts whose own files have changed, and changed situations
+#   2  parts whose own files have changed, and changed situations, up to half of the budget
 #   3  short forms of the parts that test the changed code, and a short user of a changed helper
-#   4  parts that test the changed code and have no short form, and the long forms that ci has
+#   4  the rest of rank 2, parts that test the changed code and have no short form, and the long forms
+#      that ci has
 
 changed_budget_seconds=3600
 changed_paths=()
 declare -A rank_of=() proposed_by=() left_out=() changed_situations_of=()
 declare -A why_left_out=(
     [budget]="they do not fit into the budget"
-    [long]="their short forms stand for them"
-    [helper]="another user of the changed helper stands for them"
+    [long]="their short forms run instead"
+    [helper]="another user of the changed helper runs instead"
     [release]="they are variants, figures or soaks"
 )
 
@@ -54,18 +55,10 @@ propose_for_code() {
     [ -n "${longer_of[$1]:-}" ] || for short in ${shorter_of[$1]:-}; do propose 3 "$short" "$2"; done
 }
 
-# is_better_user PART OTHER: a part that only a release needs comes last
-is_better_user() {
-    local cost=${core_seconds_of[$1]} other_cost=${core_seconds_of[$2]}
-    [ "${run_of[$1]}" != release ] || cost=$((cost + 100000))
-    [ "${run_of[$2]}" != release ] || other_cost=$((other_cost + 100000))
-    [ "$cost" -lt "$other_cost" ]
-}
-
 # propose_for_test_file PATH PART...: these parts read a file of integration/real. Takes its owners, and
 # the quickest other user for each kind of host that no owner has.
 propose_for_test_file() {
-    local name user host
+    local name user host quickest
     local -A user_on=() has_owner=()
     for name in "${@:2}"; do
         host=${host_of[$name]:-nodes}
@@ -74,10 +67,12 @@ propose_for_test_file() {
             has_owner[$host]=yes
             continue
         fi
-        if [ "${run_of[$name]}" = release ]; then left_out[$name]=release; else left_out[$name]=helper; fi
+        [ "${run_of[$name]}" != release ] || { left_out[$name]=release; continue; }
+        left_out[$name]=helper
         for user in "$name" ${shorter_of[$name]:-}; do
             [ "$user" = "$name" ] || can_affect "$1" "$user" || continue
-            [ -n "${user_on[$host]:-}" ] && ! is_better_user "$user" "${user_on[$host]}" || user_on[$host]=$user
+            quickest=${user_on[$host]:-$user}
+            [ "${core_seconds_of[$user]}" -gt "${core_seconds_of[$quickest]}" ] || user_on[$host]=$user
         done
     done
     for host in "${!user_on[@]}"; do
@@ -139,19 +134,29 @@ propose_for() {
 # estimate_with PART: prints the seconds of the wanted parts and that one
 estimate_with() (want "$1"; complete_choice; cold_seconds "${wanted[@]}")
 
-# want_affected PATH...
-want_affected() {
-    local path name
-    for path in "$@"; do propose_for "$path"; done
-    propose_situations
-    while read -r _ _ name; do
-        if [ "$(estimate_with "$name")" -le $changed_budget_seconds ]; then
+# want_rank RANK SECONDS: adds the proposed parts of that rank, while the estimate stays within the seconds.
+# The others move to the last rank.
+want_rank() {
+    local name
+    while read -r _ name; do
+        if [ "$(estimate_with "$name")" -le "$2" ]; then
             want "$name" "${proposed_by[$name]}"
             unset "left_out[$name]"
         else
-            left_out[$name]=budget
+            left_out[$name]=budget rank_of[$name]=4
         fi
-    done < <(for name in "${!rank_of[@]}"; do echo "${rank_of[$name]} ${core_seconds_of[$name]} $name"; done | sort -k 1,1n -k 2,2n -k 3)
+    done < <(for name in "${!rank_of[@]}"; do [ "${rank_of[$name]}" != "$1" ] || echo "${core_seconds_of[$name]} $name"; done | sort -k 1,1n -k 2)
+}
+
+# want_affected PATH...
+want_affected() {
+    local path
+    for path in "$@"; do propose_for "$path"; done
+    propose_situations
+    want_rank 1 $changed_budget_seconds
+    want_rank 2 $((changed_budget_seconds / 2))
+    want_rank 3 $changed_budget_seconds
+    want_rank 4 $changed_budget_seconds
 }
 
 # Names the parts that the changes can affect, but that do not run. A short form is not missed if its

@@ -1,11 +1,11 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# Keeps the results of "all", so that a later run takes up the rest. Source this file after report.sh.
+# Keeps the results of "all", so that a later run needs only the remaining parts. Source this file after report.sh.
 #
 #   $results/PART         a part that has passed. Its lines are the id of its sources, its settings, its
-#                         build, its counts, and then the checks that it has skipped
+#                         commit, its counts, and then the checks that it has skipped
 #   $results/sources/ID   the checksum of each file of the checkout at that time
 #
-# A result holds until a file changes that can affect its part, by the rows of parts.txt.
+# A result holds until a file changes that its row in parts.txt names, or the part fails in any run.
 
 results=$target/test-results
 kept_parts=()
@@ -43,24 +43,24 @@ holds_for() {
     ! is_affected "$1" "${paths[@]}"
 }
 
-# settings_of PART: prints the part's command, and the variables that choose or shorten its checks
+# settings_of PART: prints the part's command, the variables that choose or shorten its checks, and what
+# makes this machine skip some
 settings_of() {
     local name
-    printf %s "${command_of[$1]:-}"
-    for name in SWEEP TEST_SEED DEBIAN LINUX RELEASED RESTIC COMPOSE LAYOUT CLUSTER_SHELL DATABASE STATES CUTS BAD_PATHS MOVES DAYS \
-        VERDICT_SEEDS FREESWITCH FUSIONPBX; do
+    printf %s "${command_of[$1]:-} user=$EUID"
+    for name in SWEEP TEST_SEED SEEDS VERDICT_SEEDS NEXTEST_PROFILE NO_INSTALL DEBIAN LINUX RELEASED RESTIC COMPOSE LAYOUT CLUSTER_SHELL \
+        DATABASE NBD_CLIENT ENCRYPTED LEASE_MS STATES CUTS BAD_PATHS MOVES DAYS ROUNDS CALLS INTERRUPTIONS OVERLOAD_SECONDS \
+        AUTO_FAILOVER_FAULTS FREESWITCH FUSIONPBX; do
         [ ! -v $name ] || printf ' %s=%q' $name "${!name}"
     done
     echo
 }
 
-# Prints the id of the built programs.
-build_id() { cat "$REPLICATOR_PROGRAMS"/repl{d,ctl,-fence,-witness} 2> /dev/null | sha1sum | cut -c 1-12; }
-
 # Moves the parts whose result still holds from $wanted to $kept_parts, and deletes the other results.
-take_up_results() {
+keep_valid_results() {
     local name lines rest=()
     sources=$(save_sources) || exit
+    commit=$(git describe --always --dirty 2> /dev/null)
     for name in "${wanted[@]}"; do
         lines=()
         [[ -n $fresh || ! -e $results/$name ]] || mapfile -t lines < "$results/$name"
@@ -84,29 +84,34 @@ count_and_record() {
     ended "$@" > "$logs/$1.report"
     cat "$logs/$1.report"
     [[ $3 == 0 && $failed == "$failed_before" && $1 != packages ]] && holds_for "$1" "$sources" "$(save_sources)" || return 0
-    [ "$1" != build ] || build="$(build_id) of commit $(git describe --always --dirty 2> /dev/null)"
     {
         echo "$sources"
         settings_of "$1"
-        # A lint does not use the programs.
-        if is_lint "$1"; then echo; else echo "${build:-}"; fi
+        echo "$commit"
         echo $((passed - passed_before)) $((skipped - skipped_before))
         grep '^skipped: ' "$logs/$1.report"
     } > "$results/$1.new"
     mv "$results/$1.new" "$results/$1"
 }
 
-# Adds the kept results to the counts, and names those that have run with other programs than today's.
+# A pass of "all" no longer counts once the part, a short form or a situation has failed.
+forget_failed_parts() {
+    local name longer
+    for name in "${failed_parts[@]}"; do
+        for longer in "${name%%.*}" ${longer_of[$name]:-}; do rm -f "${results:?}/$longer"; done
+    done
+}
+
+# Adds the kept results to the counts, and names those that have run with other files than today's.
 count_kept_parts() {
-    local name lines counts present
+    local name lines counts
     local -A older=()
-    [ ${#kept_parts[@]} = 0 ] || present=$(build_id)
     for name in "${kept_parts[@]}"; do
         mapfile -t lines < "$results/$name"
         read -ra counts <<< "${lines[3]}"
         passed=$((passed + counts[0])) skipped=$((skipped + counts[1]))
         [ ${#lines[@]} = 4 ] || printf '%s\n' "${lines[@]:4}"
-        [[ -z ${lines[2]} || ${lines[2]} == "$present "* ]] || older[${lines[2]}]+=" $name"
+        [ "${lines[0]}" = "$sources" ] || older[${lines[2]:-unknown}]+=" $name"
     done
-    for name in "${!older[@]}"; do echo "older results, with the build $name:${older[$name]}"; done | sort
+    for name in "${!older[@]}"; do echo "older results, with the build and scripts of $name:${older[$name]}"; done | sort
 }

@@ -115,7 +115,7 @@ stop_all() {
     local pid
     for pid in "${running[@]}"; do kill -TERM -- "-$pid"; done
     wait
-    [ $count_part = ended ] || say "stopped; the same command takes up the rest"
+    [ $count_part = ended ] || say "stopped; for the remaining parts, run: integration/test.sh all"
     exit 130
 }
 

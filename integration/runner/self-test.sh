@@ -38,9 +38,11 @@ sourced_by() {
     [ ${#more[@]} = 0 ] || sourced_by "${more[@]}"
 }
 check_rows() {
-    local name file verb verbs='backup|certs|demo|drbd|dump|init|ocf|protect|restart|restore|rewind|verify|web'
+    local name file files verb verbs='backup|certs|demo|drbd|dump|init|ocf|protect|restart|restore|rewind|verify|web'
     for name in "${!script_of[@]}"; do
-        for file in $(sourced_by "${script_of[$name]}"); do
+        files=("${script_of[$name]}")
+        ! has_situation_files "$name" || for file in $(situations_in "$name"); do files+=("${files[0]%.sh}/$file.sh"); done
+        for file in $(sourced_by "${files[@]}"); do
             has_path "$name" "$file" || wrong "$name sources $file; add that to its row in parts.txt"
         done
         [ "${run_of[$name]}" != changed ] || continue
@@ -213,6 +215,9 @@ chooses integration/real/restore/fire.sh scripts fire !fire-short
 chooses integration/real/asterisk/asterisk.sh asterisk !asterisk-13
 chooses integration/real/machine-debian.sh asterisk-13 !managed-13
 chooses integration/soak.sh soak
+chooses integration/real/cluster-faults.sh cluster !vendors
+chooses integration/real/asterisk/events.sh twin
+chooses integration/real/pacemaker/managed-site.sh managed-short !managed-kernel
 # A helper chooses one user for each kind of host.
 scripts_for() (want_affected "$1"; for name in "${wanted[@]}"; do is_lint "$name" || echo "${host_of[$name]:-nodes}"; done | sort | xargs)
 equals "$(scripts_for integration/real/machines.sh)" "asterisk audit guest-machine machines managed"
@@ -239,13 +244,14 @@ within_budget() (
 )
 equals "$(within_budget replicator/src/replica/node/turn.rs)" ""
 equals "$(within_budget integration/real/machines.sh | grep -c budget)" 0
-[[ $(within_budget docs/guides/pacemaker.md) == *'short forms stand for them: managed'$'\n'*'or soaks: managed-13'* ]] || wrong "a guide's long parts are not named"
+[[ $(within_budget docs/guides/pacemaker.md) == *'short forms run instead: managed'$'\n'*'or soaks: managed-13'* ]] || wrong "a guide's long parts are not named"
 # Every script, and one file from each folder of the product, stand for a change of everything.
 mapfile -t product < <(git ls-files replicator nbd-server tools | awk -F / '!/tests/ && !seen[$1, $2, $3, NF > 4 ? $4 : ""]++')
 [[ $(within_budget "${product[@]}" "${script[@]}" integration/test.sh) == *'do not fit into the budget: '* ]] || wrong "a change of everything leaves nothing out"
 # The short forms keep their place when all of the product has changed.
 chosen=$(choice want_affected "${product[@]}")
 for name in managed-short fire-short protect-short twin-short; do is_in $name "$chosen" || wrong "a change of the whole product lacks $name"; done
+is_in protected-short "$(choice want_affected tools/protect/src/files/edits.rs "${script[@]}")" || wrong "changed scripts displace the tests of the code"
 
 equals "$(choice want_named audit/revert)" "audit.revert build"
 for name in audit/typo fire/reboot service/any manual/--list; do equals "$(choice want_named $name 2> /dev/null; echo $?)" 2; done
@@ -270,11 +276,11 @@ equals "$(changes)" "edited,old,renamed,new ü"
 
 # run_all FAILING-PART: prints the parts that run, the older results, and the counts
 run_all() (
-    target=$work/target logs=$work REPLICATOR_PROGRAMS=$work/programs failing=$1 only_prints='' fresh=${FRESH:-}
+    target=$work/target logs=$work failing=$1 only_prints='' fresh=${FRESH:-}
     . "$root/integration/runner/report.sh"
     . "$root/integration/runner/results.sh"
     wanted=(build fio qemu web links)
-    take_up_results > /dev/null
+    keep_valid_results > /dev/null
     echo "${wanted[*]}"
     for name in "${wanted[@]}"; do
         touch "$logs/$name".{log,time,skips}
@@ -285,21 +291,23 @@ run_all() (
         count_and_record "$name" 1 $? > /dev/null
     done
     count_kept_parts > "$work/kept"
-    sed -E 's/ [0-9a-f]{12} of commit [^:]*//' "$work/kept"
+    sed -E 's/ and scripts of [^:]*//' "$work/kept"
     echo "$passed passed, $failed failed, $skipped skipped"
 )
 all_says() { run_all "$@" | paste -sd ';'; }
-mkdir -p "$work/programs" integration/real/clients tools/web/src && echo one > "$work/programs/repld"
+mkdir -p integration/real/clients tools/web/src
 equals "$(STOP_AT=web all_says none)" "build fio qemu web links"
 equals "$(all_says web)" "build web links;skipped: qemu (a check);4 passed, 1 failed, 1 skipped"
 equals "$(all_says none)" "build web;skipped: qemu (a check);5 passed, 0 failed, 1 skipped"
-echo fix > tools/web/src/view.rs && echo two > "$work/programs/repld"
+echo fix > tools/web/src/view.rs
 equals "$(all_says none)" "build web links;skipped: qemu (a check);older results, with the build: fio qemu;5 passed, 0 failed, 1 skipped"
 echo fix > integration/real/lib.sh
 equals "$(EDIT_IN=fio all_says none)" "build fio qemu web links;5 passed, 0 failed, 1 skipped"
 rm integration/real/clients/fio.sh
 equals "$(run_all none | sed -n 1p && STOP_AT=build SWEEP=2 run_all none)" $'build fio links\nbuild fio qemu web links'
 run_all none > /dev/null
+(target=$work/target failed_parts=(qemu.changed); . "$root/integration/runner/results.sh"; forget_failed_parts)
+equals "$(run_all none | sed -n 1p)" "build qemu"
 equals "$(STOP_AT=build FRESH=yes run_all none)" "build fio qemu web links"
 
 # --- The schedule.
@@ -420,8 +428,11 @@ finds manual_lint "sed -i 's/^.\\{3\\}sh init/&s/' docs/guides/asterisk.md
 finds word_lint "cd integration/real && echo 'on() { :; }' >> clients/fio.sh && echo 'function power_on { :; }' >> clients/copy.sh &&
     echo 'both() { :; }' >> asterisk/offer/idle.sh && echo 'within() { :; }' >> kernel/mount-guest.sh && echo 'says() { :; }' >> console.sh &&
     echo 'enter() { :; }' >> pbx/pbx-hosts.sh &&
+    echo 'true; try() { :; }' >> clients/tls.sh && printf 'on a \"b && c\"\\ntrue\\n' >> clients/web.sh &&
+    echo 'for n in a; do ! shows a b c; true; done' >> clients/tools.sh &&
     printf 'says pbx-a down\\ntrue\\necho \"[[node]]\"\\n' >> clients/qemu.sh && cd ../.." \
     'fio.sh:*words.sh defines on;' 'copy.sh:*machines.sh defines power_on' 'idle.sh:*protected-site.sh defines both' 'mount-guest.sh:*defines within' \
-    'console.sh:*defines says' 'pbx.sh:*both define enter' 'qemu.sh:*says only returns a code' 'qemu.sh:*use print_config'
+    'console.sh:*defines says' 'pbx.sh:*both define enter' 'qemu.sh:*says only returns a code' 'qemu.sh:*use print_config' \
+    'tls.sh:*defines try' 'web.sh:*on only returns a code' 'tools.sh:*shows only returns a code'
 
 [ ! -e "$work/failures" ]
