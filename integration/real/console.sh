@@ -89,7 +89,7 @@ power_off() {
     on "$1" "
         for unit in repld@pbx replicator-failover@pbx repl-witness; do systemctl kill -s KILL \$unit; done
         umount -l /mnt/old /srv/*
-        for disk in $T/$1/disk?; do replctl detach --force --timeout 2 \$disk; done" > /dev/null 2>&1
+        for disk in $T/$1/disk?; do replctl detach --force --timeout 2 \$disk; done" > /dev/null 2>&1 || :
     cut_cable "$1" "$(uplink "$1")"
 }
 

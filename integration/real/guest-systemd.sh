@@ -150,7 +150,6 @@ on_guest_host() {
         nsenter -t "${holder[$1]}" -m -u -i -n -p -C bash -c "cd $share/source; $2"
     fi
 }
-run() { on "$@" || fail "on $1: $2: exit $?"; }
 # block N [FROM [TO]]: prints lines of a code block from the guides
 block() { sed -n "${2:-1},${3:-${2:-\$}}p" "$share/block-$1"; }
 # page HOST N [FROM [TO]]: runs those lines on the host, and fails if any line fails

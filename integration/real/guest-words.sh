@@ -25,6 +25,8 @@ fail() {
     [ -e "$share/failed" ] || echo "$*" > "$share/failed"
     off
 }
+run() { on "$@" || fail "on $1: $2: exit $?"; }
+wait_for() { within "$1" "${@:3}"; }
 must() { "$@" || fail "$*: exit $?"; }
 # within SECONDS COMMAND...: repeats the command until it succeeds. As with wait_for in lib.sh, the
 # real limit is five times SECONDS, because guests are very slow on a busy machine.

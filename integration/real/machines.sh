@@ -81,7 +81,7 @@ power_off() {
 
 # reboot_machine NAME: shuts the machine down cleanly, and boots it again
 reboot_machine() {
-    on "$1" "systemctl reboot --no-block"
+    on "$1" "systemctl reboot --no-block" || :
     wait_for 60 "$1 shuts down" is_empty "$1"
     power_off "$1"
     power_on "$1"

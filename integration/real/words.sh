@@ -5,7 +5,7 @@
 # ends the test.
 #
 #   question                  check
-#   on                        run (in lib.sh and guest-systemd.sh)
+#   on                        run (in lib.sh and guest-words.sh)
 #   try                       accepted, refused, does
 #   shows                     await_output
 #   says, status_has          await_status
@@ -52,7 +52,7 @@ expect_text() { grep -qF -- "$1" "$T/said.log" || die "no '$1' in: $(< "$T/said.
 
 # shows HOST COMMAND PATTERN...: whether the command prints all patterns, with any exit code
 shows() {
-    try "$1" "$2" < /dev/null
+    try "$1" "$2" < /dev/null || :
     has_output "${@:3}"
 }
 await_output() { wait_for 10 "$1# $2 shows ${*:3}" shows "$@"; }

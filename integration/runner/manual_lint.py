@@ -171,7 +171,9 @@ class Shell:
         """Returns the values of a variable that the script sets to a text, or loops over."""
         if not (name := re.fullmatch(r"\$([a-z_]+)", word)):
             return [word]
-        setting = re.compile(rf"""^{name[1]}="([^"$]*)"$|\bfor {name[1]} in ([\w ./-]+); do""")
+        setting = re.compile(
+            rf"""^ *(?:local )?{name[1]}="([^"$]*)"$|\bfor {name[1]} in ([\w ./-]+); do"""
+        )
         for line in reversed(self.script.lines):
             if line.number <= before.number and (found := setting.search(line.text)):
                 return [found[1]] if found[1] else found[2].split()

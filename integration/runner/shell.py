@@ -15,6 +15,9 @@ COMMAND = re.compile(
     r"(?:^|[;&|({!]|\b(?:do|then|else|if|until|while)\s|\bwait_for \d+ \"[^\"]*\")\s*"
     r"(?=((?:\w+=(?:\$\([^)]*\)|\S*) )*)([a-z_]+)(?:[ ;)]|$))"
 )
+CLOSING = {'"': '"', "'": "'", "$(": ")", "${": "}", "(": ")"}
+# In an outline, this stands for a line break that does not end the command.
+CONTINUED = "\v"
 WORD = re.compile(r"""[ \t]*((?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s;&|<>()"'\\])+)""")
 
 
@@ -47,6 +50,25 @@ class Script:
     functions: dict[str, int] = field(default_factory=dict)
     outer_functions: set[str] = field(default_factory=set)
     sources: list[str] = field(default_factory=list)
+
+    @cached_property
+    def outline(self) -> str:
+        """The code, with "_" for all that is quoted or substituted. Each line keeps its number."""
+        by_number = {line.number: line.text for line in self.lines}
+        text = "\n".join(by_number.get(n, "") for n in range(1, max(by_number, default=0) + 1))
+        out, ends = [], [""]
+        for token in re.findall(r"\\[\s\S]|\$[({]| #[^\n]*|[\s\S]", text):
+            was_inside = len(ends) > 1
+            if token.startswith(" #") and ends[-1] in ("", ")"):
+                continue
+            for part in token if token.startswith(" #") or ends[-1] == "'" else [token]:
+                if part == ends[-1]:
+                    ends.pop()
+                elif ends[-1] != "'" and part in CLOSING and (part != "(" or ends[-1] == ")"):
+                    ends += [CLOSING[part]] if (part, ends[-1]) != ("'", '"') else []
+            is_inside = was_inside or len(ends) > 1 or token.startswith("\\")
+            out.append((CONTINUED if "\n" in token else "_") if is_inside else token)
+        return "".join(out)
 
     def calls(self, names: set[str]) -> list[Call]:
         """Returns each command with one of these names."""
@@ -84,6 +106,8 @@ def read(root: Path, path: str) -> Script:
         if heredoc := HEREDOC.search(text):
             end_word = heredoc[1]
         ends_here = text in ("}", ")")
+        for name in re.findall(r"; +([\w-]+)\(\) *[({]", text):
+            script.functions.setdefault(name, number)
         if definition := DEFINITION.match(text):
             name = definition[2] or definition[3]
             script.functions.setdefault(name, number)

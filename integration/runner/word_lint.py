@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from fnmatch import fnmatch
 from pathlib import Path
 
-from shell import REAL, Script, Scripts
+from shell import CONTINUED, REAL, Script, Scripts
 
 # The library's files for scripts on this machine, and for those inside a guest.
 ON_HOST = ["lib", "words", "config", "namespaces", "machines", "machine-debian", "machine-kernel"]
@@ -24,7 +24,14 @@ HOOKS = {"keep", "after_failure", "set_up", "settle", "protect_site"}
 # Each file that makes a kind of host switches its power in its own way.
 HOST_KINDS = ["cluster-hosts", "console", "drbd/drbd-guests"]
 POWER = {"power_on", "power_off"}
-QUESTION = re.compile(r" *(says|shows|status_has|has_output) ")
+# A question that is a whole statement: nothing tests it, and nothing reads its output.
+QUESTION = re.compile(
+    r"(?:(?<![&|])\n|;|\b(?:do|then|else)\b|\{ )[ \v]*(?:! )?"
+    r"(on|try|says|shows|status_has|has_output) [^\n;&|>]*(?:> /dev/null(?: 2>&1)? *)?(?=[\n;]|$)"
+)
+# What may follow such a question: the end of its function or condition, a reader of its block's
+# output, or its code.
+USE = re.compile(r"(?:[\s;]|fi|esac|done|2>&1)*(?:[})>|]|(?:then|do|else|elif)\b|[^\n]*\$\?)")
 # This guest of a benchmark has only BusyBox, and none of the library.
 WITHOUT_LIBRARY = "benches/real/*-guest.sh"
 
@@ -57,12 +64,12 @@ def clashes(scripts: Scripts, script: Script) -> Iterator[str]:
 
 
 def unused_answers(script: Script) -> Iterator[str]:
-    for before, line, after in zip(script.lines, script.lines[1:], [*script.lines[2:], None]):
-        if question := QUESTION.match(line.text):
-            is_tested = re.search(r"\|\||&&|\\$", line.text) or before.text.endswith(("&&", "||"))
-            is_result = after is not None and after.text.strip() == "}"
-            if not is_tested and not is_result:
-                yield f"{line.number}: {question[1]} only returns a code; words.sh names its check"
+    code = script.outline
+    for question in QUESTION.finditer(code):
+        if not USE.match(code, question.end()):
+            before = code[: question.start(1)]
+            number = before.count("\n") + before.count(CONTINUED) + 1
+            yield f'{number}: {question[1]} only returns a code; use its check, or add "|| :"'
 
 
 def own_configs(root: Path, script: Script) -> Iterator[str]:

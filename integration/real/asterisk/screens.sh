@@ -26,7 +26,7 @@ typed() {
 }
 # matches PATTERN [LINES]: the pattern sees the screen, or its first lines, as one line
 matches() { [[ $(head -n "${2:-999}" "$screen" | tr -s '\n ' ' ') =~ $1 ]]; }
-# shows NAME HOST ARGUMENTS PATTERN [LINES]
+# screen_has NAME HOST ARGUMENTS PATTERN [LINES]
 screen_has() { typed "${@:1:3}" && matches "${@:4}"; }
 expect() { screen_has "$@" || die "$1 fails, or lacks '$4': $(< "$screen")"; }
 await() { wait_for 20 "$1 has '$4'" screen_has "$@"; }

@@ -51,7 +51,7 @@ run pbx-a "$switch"
 run pbx-b "echo r0 | replctl drbd join r0 --start"
 power_off pbx-a
 refused pbx-b "the only way back" "echo r0 | replctl drbd discard r0"
-on pbx-b "echo r0 | CUT='before drbdadm primary' HOW=kill PATH=/run/cut:\$PATH sh -c 'echo \$\$ > /run/victim && exec $back --without-new-writes'" > /dev/null
+on pbx-b "echo r0 | CUT='before drbdadm primary' HOW=kill PATH=/run/cut:\$PATH sh -c 'echo \$\$ > /run/victim && exec $back --without-new-writes'" > /dev/null || :
 power_on pbx-a
 run pbx-a "$switch"
 refused pbx-b "pbx-a is back" "$back"

@@ -212,7 +212,7 @@ run pbx-c "rm -r $data && cp $T/config $file"
 await_output pbx-c "replctl status --all" "^pbx-c is down.*\[not-mounted\]" "^ +systemctl stop .* replctl create "
 run pbx-c "replctl create"
 bring_up pbx-c
-try pbx-a "echo pbx-c | replctl replace pbx-c --timeout 3"
+try pbx-a "echo pbx-c | replctl replace pbx-c --timeout 3" || :
 verdict degraded "pbx-c lacks the volume more.*\[stale-config\]" "^ +replctl adjust$"
 run pbx-c "cat $T/more >> $file && replctl adjust"
 mended "a new host with an old config"

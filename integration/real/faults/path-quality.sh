@@ -81,7 +81,7 @@ finish() {
     done
 }
 
-# shows NODE PATTERN [OPTION]
+# status_has_later NODE OPTIONS PATTERN...
 status_has_later() { sleep 0.5; status_has "$@"; }
 is_well() { status_has_later "$primary" --all "^pbx is ok" && ! grep -q bad-path "$T/status.log"; }
 # uses IP: whether the latest connection from pbx-a to pbx-b has that address

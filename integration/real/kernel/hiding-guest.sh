@@ -49,7 +49,7 @@ has_label() { [ "/dev/disk/by-label/$1" -ef "$2" ]; }
 is_settled() { udevadm settle && [ -e "$1" ]; }
 has_followed() { [ ! -e /run/replicator/pbx.stores-changed ] && [ "$(systemctl is-active replicator-hide@pbx)" = inactive ]; }
 restart_a() { must systemctl restart repld@pbx; within 60 has_followed; }
-check() { try pbx-a "replctl check"; cat $T/said.log >&2; }
+check() { try pbx-a "replctl check" || :; cat $T/said.log >&2; }
 omits() { ! has_output "$1" || fail "a line matches \"$1\""; }
 # advised PATTERN: prints the pattern's group in the last output
 advised() { sed -nE "s#.*$1.*#\\1#p" $T/said.log; }

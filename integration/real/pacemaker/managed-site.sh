@@ -214,7 +214,7 @@ last_decisions() {
 
 # shut_down HOST: the bound is below the wait of the shutdown guard
 shut_down() {
-    on "$1" "systemctl poweroff --no-block"
+    on "$1" "systemctl poweroff --no-block" || :
     wait_for 30 "$1 shuts down" is_empty "$1"
     power_off "$1"
 }

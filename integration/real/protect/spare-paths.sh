@@ -56,7 +56,6 @@ remove() {
 }
 has_no_port="[ \$(ss -Hltn sport = 7789 | wc -l) = 1 ]"
 
-# says HOST TEXT COMMAND: the command must succeed, and print the text
 # expect_wrapped HOST TEXT COMMAND: the command must succeed, and print the text, which may be wrapped
 expect_wrapped() { accepted "$1" "{ $3; } 2>&1 | tr -s '\n ' ' '" && expect_text "$2"; }
 # have_spares IP...: all hosts run one config, with these spare addresses, and have no finding

@@ -23,7 +23,7 @@ each "crm_standby -D; systemctl start replicator-pacemaker@pbx"
 
 # A stopped Pacemaker is no standby, and the advice is to start it.
 settle
-for n in "${others[@]}"; do on "$n" "systemctl stop --no-block pacemaker"; done
+for n in "${others[@]}"; do run "$n" "systemctl stop --no-block pacemaker"; done
 for n in "${others[@]}"; do run "$n" "systemctl stop pacemaker"; done
 wait_for 20 "both hosts are named" gives "$active" 10 "replctl can-stop" "${others[@]/%/ is offline in Pacemaker}"
 ! grep standby "$T/said.log" || die "a stopped Pacemaker counts as a standby"
