@@ -49,13 +49,15 @@ def read(path):
         "operations": ops,
         "constraints": sorted(constraints),
         "properties": pairs(root.find("crm_config"), "cluster_property_set"),
+        "levels": sorted([level.get(key) for key in ("target", "index", "devices")] for level in root.iter("fencing-level")),
         "defaults": pairs(root.find("rsc_defaults") or root, "meta_attributes"),
     }
 
 
 def sound(path):
     cib = read(path)
-    expiry = cib["defaults"].get("failure-timeout")
+    sets = [cib["defaults"]] + [meta for _, _, meta, _ in cib["resources"].values()]
+    expiry = min((meta["failure-timeout"] for meta in sets if "failure-timeout" in meta), key=seconds, default=None)
     if expiry is None:
         return
     longest = seconds(cib["properties"].get("stonith-timeout", "60s")), "stonith-timeout"

@@ -41,11 +41,11 @@ else
     cp "$here/cluster-corosync.conf" "$share/corosync.conf"
     corosync-keygen -l -k "$share/authkey" > "$T/keygen.log" || die "no key for Corosync"
     # Adapt the guide's configuration. Dummy replaces the systemd unit, for which Pacemaker needs
-    # D-Bus, and IPsrcaddr, which cannot stop on an interface with two networks. Three hosts on one
-    # emulated processor need longer timeouts and fewer monitors. crm is slow in the guest, so it
-    # runs here, with the package's agents.
+    # D-Bus, and the source address, which this test does not use. Three hosts on one emulated
+    # processor need longer timeouts and fewer monitors. crm is slow in the guest, so it runs here,
+    # with the package's agents.
     { guide_without reset cl_reset g_pbx && reference_block crm postgresql; } |
-        sed -E 's/systemd:asterisk|ocf:heartbeat:IPsrcaddr params.*=24/Dummy/; s/ asterisk / pbx /; s/timeout=[2-4]0s/timeout=120s/g; s/interval=(5|10)s/interval=60s/g' > "$T/cluster.crm"
+        sed -E 's/systemd:asterisk|ocf:replicator:source params ip=[0-9.]*/Dummy/; s/ asterisk / pbx /; s/timeout=[2-4]0s/timeout=120s/g; s/interval=(5|10)s/interval=60s/g' > "$T/cluster.crm"
     echo 'location kernel_client ms_repl role=Promoted 1000: pbx-a' >> "$T/cluster.crm"
     empty_cib > "$share/cib.xml"
     # shellcheck disable=SC2016

@@ -20,7 +20,7 @@ dtd=/usr/share/resource-agents/ra-api-1.dtd
 ocf_rng=/usr/share/pcs/data/ocf-1.1.rng
 fence_rng=/usr/share/cluster/relaxng/metadata.rng
 
-for agent in volume nbd; do
+for agent in volume nbd source; do
     # The meta-data action must work with an empty environment and a minimal PATH.
     env -i PATH=/bin:/usr/bin "$agents/$agent" meta-data > "$T/$agent.xml" || die "$agent has no metadata"
     xmllint --noout "$T/$agent.xml" || die "the metadata of $agent"
@@ -189,6 +189,8 @@ validate volume 2 config="$config" node=nobody "$replctl"
 validate volume 5 config=/nonexistent/pbx.toml "$replctl"
 validate nbd 0 volume=data socket="$(socket pbx-a)" device="$T/disk"
 validate nbd 6 volume=data client=carrier-pigeon
+validate source 0 ip=192.168.1.100
+validate source 6 ip=fd00::100
 
 say "ocft asks both, state by state"
 mkdir -p /var/lib/resource-agents
@@ -248,19 +250,60 @@ load() {
         [ "$(xmllint --xpath "count(//primitive[@id='$id'])" "$1")" = 1 ] || die "$1 lacks $id"
     done
 }
-# printed SHELL: the configuration for nodes with a domain, and one further node
-printed() {
-    CIB_file=$T/nodes.xml replctl --config "$T/hosts.toml" --node pbx-a pacemaker --mount data=/srv/pbx --address 192.168.1.100/24 \
-        --address fd00::100/64 --shell "$1" 2> "$T/printed.log"
+# load_printed RESOURCE OPTION...: prints the configuration for $T/crm.xml and for $T/pcs/new.xml, and
+# loads each with its shell. The two must stay equal.
+load_printed() {
+    local print=(replctl --config "$T/$1-hosts.toml" --node pbx-a pacemaker --client kernel "${@:2}")
+    sed -E "s|^run_dir.*|run_dir = \"/run/replicator/$1\"|; s|^resource.*|resource = \"$1\"|; s|127.0.0.1:([0-9]*)([0-9])|10.0.0.1\2:7789|" \
+        "$config" > "$T/$1-hosts.toml"
+    CIB_file=$T/crm.xml "${print[@]}" --shell crm > "$T/printed.crm" 2> "$T/said.log" || die "replctl pacemaker"
+    load "$T/crm.xml" < "$T/printed.crm"
+    # Leave out the commands that read or push the CIB, because no cluster is running.
+    (cd "$T/pcs" && CIB_file=new.xml "${print[@]}" --shell pcs | grep '^pcs -f\|^ ' | sh -e) > "$T/page.log" 2>&1 || die "the script for pcs"
+    config same "$T/crm.xml" "$T/pcs/new.xml" || die "the configuration is another one in pcs's words"
 }
-sed -E 's|^run_dir.*|run_dir = "/run/replicator/pbx"|; s|127.0.0.1:([0-9]*)([0-9])|10.0.0.1\2:7789|' "$config" > "$T/hosts.toml"
-nodes=$(printf '<node id="%s" uname="%s.lan"/>' 1 pbx-a 2 pbx-b 3 pbx-c 4 mail)
-empty_cib | sed "s|<nodes/>|<nodes>$nodes</nodes>|" | tee "$T"/{crm,pcs/new}.xml > "$T/nodes.xml"
-printed crm > "$T/printed.crm" || die "replctl pacemaker"
-load "$T/crm.xml" < "$T/printed.crm"
-# Leave out the commands that read or push the CIB, because no cluster is running.
-(cd "$T/pcs" && printed pcs | grep '^pcs -f\|^ ' | sh -e) > "$T/page.log" 2>&1 || die "the script for pcs"
-config same "$T/crm.xml" "$T/pcs/new.xml" || die "the configuration is another one in pcs's words"
+# new_cluster NODE...: gives both shells a cluster with the crmsh configuration on stdin
+new_cluster() {
+    local nodes='' n
+    for ((n = 1; n <= $#; n++)); do nodes+="<node id=\"$n\" uname=\"${!n}\"/>"; done
+    empty_cib | sed "s|<nodes/>|<nodes>$nodes</nodes>|" > "$T/crm.xml"
+    CIB_file=$T/crm.xml crm -F configure load update - > "$T/page.log" 2>&1 && cp "$T/crm.xml" "$T/pcs/new.xml" || die "no cluster"
+}
+# The nodes have a domain, and there is a further one.
+new_cluster {pbx-a,pbx-b,pbx-c,mail}.lan <<< "property cluster-name=pbx"
+load_printed pbx --mount data=/srv/pbx --address 192.168.1.100/24 --address fd00::100/64
+expect_output "no device can fence mail.lan" "property no-quorum-policy from unset to freeze" "default requires from unset to fencing"
+
+say "the configurations of two disks only add to a cluster that has other resources"
+# orders FIRST THEN: whether the scheduler has that order, in a cluster whose nodes have just started
+orders() {
+    crm_simulate -Q -x "$T/crm.xml" -R -q 1 -u pbx-a -u pbx-b -u pbx-c -D "$T/graph.dot" > "$T/page.log" 2>&1 || die "crm_simulate"
+    grep -qE "^\"$1.* -> \"$2" "$T/graph.dot"
+}
+new_cluster pbx-a pbx-b pbx-c << END
+primitive fence stonith:fence_scsi params devices=/dev/sdx meta provides=unfencing
+primitive files ocf:pacemaker:Dummy
+location files_here files 0: pbx-a
+property stonith-timeout=240s no-quorum-policy=stop symmetric-cluster=false
+rsc_defaults mine: resource-stickiness=50
+END
+cp "$T/crm.xml" "$T/before.xml"
+load_printed pbx --mount data=/srv/pbx --address 192.168.1.100/24
+expect_output "restarts the resources that require unfencing.*: files$" "level 1 of pbx-c from unset to fence,fence_2$"
+load_printed rec --mount data=/srv/rec --address 192.168.1.101/24
+expect_output "source already sets the source address" "fencing levels lack the new device"
+for part in crm_config rsc_defaults "primitive[@id='fence']" "primitive[@id='files']"; do
+    [ "$(xmllint --xpath "//$part" "$T/before.xml")" = "$(xmllint --xpath "//$part" "$T/crm.xml")" ] || die "the load has changed $part"
+done
+orders "stonith 'on'" files_start || die "the admin's resource no longer waits for unfencing"
+orders repl_rec:._monitor_0 ms_repl_rec_start || die "the second disk does not start"
+! orders "stonith 'on'" "(repl|disk)" || die "a change of a fence device would restart the service"
+
+say "the default joins the admin's own defaults"
+new_cluster pbx-a pbx-b pbx-c <<< $'primitive mail ocf:pacemaker:Dummy\nproperty stonith-enabled=false\nrsc_defaults mine: failure-timeout=1h'
+load_printed pbx --mount data=/srv/pbx
+expect_output "property stonith-enabled from false to true"
+[ "$(xmllint --xpath "count(//rsc_defaults/*[@id='mine']/nvpair)" "$T/crm.xml")" = 2 ] || die "the default is in another set"
 
 empty_cib > "$T/guide.xml"
 load "$T/guide.xml" < <(block crm)

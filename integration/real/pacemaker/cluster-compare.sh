@@ -32,7 +32,7 @@ compared_resources() {
     cat << END
 primitive power stonith:fence_power meta target-role=Stopped op monitor interval=30s timeout=20s
 primitive dummy ocf:pacemaker:Stateful op monitor interval=3s role=Promoted timeout=20s on-fail=demote op monitor interval=4s role=Unpromoted timeout=20s
-clone ms_dummy dummy meta promotable=true promoted-max=1 notify=true interleave=true target-role=Stopped
+clone ms_dummy dummy meta promotable=true promoted-max=1 notify=true interleave=true resource-stickiness=200 failure-timeout=180s target-role=Stopped
 primitive dummy_address IPaddr2 params ip=$dummy_vip cidr_netmask=24 arp_count=2 \
     op start timeout=20s interval=0s op stop timeout=20s interval=0s op monitor interval=5s timeout=20s
 colocation dummy_with_promoted inf: dummy_address ms_dummy:Promoted

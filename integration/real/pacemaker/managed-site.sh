@@ -171,6 +171,7 @@ set_up() {
 # The writer's lines have the time, the host, and the id of its start.
 last_host() { tail -n 1 "$T/storage/acks" | cut -d ' ' -f 2; }
 starts() { cut -d ' ' -f 3 "$T/storage/acks" | uniq | wc -l; }
+has_restarted() { [ "$(starts)" -gt "$1" ]; }
 # serves [HOST]: whether a further line is acknowledged within a second
 serves() {
     local before
@@ -180,6 +181,11 @@ serves() {
 }
 has_left() { serves && [ "$(last_host)" != "$1" ]; }
 is_idle() { run "$1" "crm_resource --wait --timeout 300s"; }
+
+# sends_from HOST ADDRESS: whether that is the source of its traffic to a phone, and beyond the router
+sends_from() { gives "$1" 0 "ip route get 192.0.2.77; ip route get 203.0.113.1" "^192.0.2.77 dev eth1 src $2 " "via 192.0.2.1 dev eth1 src $2 "; }
+# host_routes HOST: prints its routes, without those of ocf:replicator:source
+host_routes() { on "$1" "ip route | grep -v ' proto 82 ' | sort"; }
 
 is_whole() {
     serves && on "$(last_host)" "replctl status --all" > "$T/status.log" 2>&1 &&

@@ -14,7 +14,7 @@ pacemaker_joins() {
         cat << END
 alert trace "/usr/sbin/cluster-alert"
 primitive dummy ocf:pacemaker:Stateful op monitor interval=3s role=Promoted timeout=20s on-fail=demote op monitor interval=4s role=Unpromoted timeout=20s
-clone ms_dummy dummy meta promotable=true promoted-max=1 notify=true interleave=true
+clone ms_dummy dummy meta promotable=true promoted-max=1 notify=true interleave=true resource-stickiness=200 failure-timeout=180s
 primitive dummy_address IPaddr2 params ip=$dummy_vip cidr_netmask=24 op monitor interval=5s timeout=20s
 colocation dummy_with_promoted inf: dummy_address ms_dummy:Promoted
 order dummy_after_promotion Mandatory: ms_dummy:promote dummy_address:start

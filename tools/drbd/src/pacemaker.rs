@@ -21,6 +21,7 @@ use repl_base::ui::output::print;
 use repl_pacemaker::cib::{self, node_named};
 use repl_pacemaker::cibadmin::{CIB_FILE, Cib, temporary, xml_of};
 use repl_pacemaker::from_drbd::{self, Managed, Target, Volume};
+use repl_pacemaker::host::agent_path;
 use repl_pacemaker::xml::Element;
 
 use super::migration::{Actions, Migration};
@@ -261,8 +262,7 @@ fn target(migration: &Migration<'_>, cib: &Element) -> Result<Target, Failure> {
 }
 
 fn require_agent(agent: &str, package: &str) -> Result<(), Failure> {
-    let root = std::env::var_os("OCF_ROOT").map_or("/usr/lib/ocf".into(), PathBuf::from);
-    let path = root.join("resource.d").join(agent);
+    let path = agent_path(agent);
     match path.exists() {
         true => Ok(()),
         false => Err(Failure::Failed(format!(

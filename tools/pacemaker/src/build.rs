@@ -1,15 +1,15 @@
 //! Makes the elements of Pacemaker's configuration.
 
-use crate::cib::{META, PARAMETERS};
-use crate::table::{self, Names, Operation, Place};
+use crate::cib::{self, META, PARAMETERS};
+use crate::table::{self, Operation, Place};
 use crate::xml::Element;
 
 pub(crate) type Values = Vec<(&'static str, String)>;
 
-/// Returns the advised settings for one place.
-pub(crate) fn settings(place: Place, names: Names) -> Values {
+/// Returns the advised meta attributes for one kind of resource.
+pub(crate) fn settings(place: Place) -> Values {
     let there = table::SETTINGS.iter().filter(|s| s.place == place);
-    there.map(|s| (s.name(names), s.value.to_owned())).collect()
+    there.map(|s| (s.names[0], s.value.to_owned())).collect()
 }
 
 /// Returns a set of names and values for the element `owner`, unless there are none.
@@ -20,6 +20,16 @@ pub(crate) fn set(tag: &str, owner: &str, values: &[(&str, String)]) -> Option<E
         Element::new("nvpair", &[("id", &id), ("name", name), ("value", value)])
     };
     (!values.is_empty()).then(|| Element::new(tag, &[("id", &set)]).with(values.iter().map(pair)))
+}
+
+/// Adds the meta attributes that a new resource does not have yet.
+pub(crate) fn with_meta(mut resource: Element, more: &[(&str, String)]) -> Element {
+    let own = cib::pairs(&resource, META).map(|e| (e.get("name"), e.get("value").to_owned()));
+    let is_new = |(name, _): &&(&str, String)| cib::own_meta(&resource, name).is_none();
+    let all = Vec::from_iter(own.chain(more.iter().filter(is_new).cloned()));
+    let meta = set(META, resource.id(), &all);
+    resource.children.retain(|child| child.tag != META);
+    resource.with(meta)
 }
 
 pub(crate) fn duration(seconds: u64) -> String {
@@ -70,8 +80,26 @@ pub(crate) fn primitive(
 pub(crate) fn fence(id: &str, config: &str, renamed: &[String]) -> Element {
     let mut parameters = vec![("config", config.to_owned())];
     parameters.extend((!renamed.is_empty()).then(|| ("pcmk_host_map", renamed.join(";"))));
-    let meta = set(META, id, &settings(Place::Fence, Names::default()));
+    let meta = set(META, id, &settings(Place::Fence));
     primitive(id, "stonith:fence_repl", &parameters, table::FENCE).with(meta)
+}
+
+/// Returns one fencing level of a node. All its `devices` must succeed.
+pub(crate) fn level(id: &str, node: &str, index: u32, devices: &str) -> Element {
+    let mut level = Element::new("fencing-level", &[("id", id), ("target", node)]);
+    level.set("index", &index.to_string());
+    level.set("devices", devices);
+    level
+}
+
+/// Returns a resource that makes `ip` the source of the host's traffic through its network.
+pub(crate) fn source(id: &str, ip: &str) -> Element {
+    primitive(
+        id,
+        "ocf:replicator:source",
+        &[("ip", ip.to_owned())],
+        table::SOURCE,
+    )
 }
 
 /// Returns a clone that does nothing. Pacemaker unfences a running host only for a resource that
@@ -88,8 +116,12 @@ pub(crate) fn reset_clone(id: &str, unit: &str) -> Element {
     clone(primitive(id, &format!("systemd:{unit}"), &[], table::RESET))
 }
 
+pub(crate) fn clone_id(primitive: &str) -> String {
+    format!("cl_{primitive}")
+}
+
 fn clone(primitive: Element) -> Element {
-    Element::new("clone", &[("id", &format!("cl_{}", primitive.id()))]).with([primitive])
+    Element::new("clone", &[("id", &clone_id(primitive.id()))]).with([primitive])
 }
 
 /// Returns the unit that resets a fenced host, given that of `repld`.
@@ -120,12 +152,20 @@ pub(crate) fn order(resource: &str, on: &str, is_clone: bool) -> Element {
     after
 }
 
+/// Lets `resource` run on a node, without a preference for it.
+pub(crate) fn allowed_on(id: &str, resource: &str, node: &str) -> Element {
+    let attributes = [
+        ("id", id),
+        ("rsc", resource),
+        ("node", node),
+        ("score", "0"),
+    ];
+    Element::new("rsc_location", &attributes)
+}
+
 /// Keeps `resource` and its probes from a node that has no data.
 pub(crate) fn never_on(id: &str, resource: &str, node: &str) -> Element {
-    let mut ban = Element::new(
-        "rsc_location",
-        &[("id", id), ("rsc", resource), ("node", node)],
-    );
+    let mut ban = allowed_on(id, resource, node);
     ban.set("score", "-INFINITY");
     ban.set("resource-discovery", "never");
     ban

@@ -1,9 +1,11 @@
 //! Reads single values from Pacemaker's configuration.
 
-use crate::xml::Element;
+use crate::xml::{COMMENT, Element};
 
 pub(crate) const PARAMETERS: &str = "instance_attributes";
 pub(crate) const META: &str = "meta_attributes";
+/// The set of properties that wins against all others.
+const FIRST_SET: &str = "cib-bootstrap-options";
 /// The first schema that has the role `Promoted`.
 const SCHEMA_MIN: (u32, u32) = (3, 7);
 /// Pacemaker takes any score from this one on as infinite.
@@ -49,11 +51,31 @@ pub(crate) fn own_meta<'a>(resource: &'a Element, name: &str) -> Option<&'a str>
     value(pairs(resource, META), name)
 }
 
-/// Returns a value of a section such as `rsc_defaults`. Sets that a rule limits do not count.
+/// Returns the sets of a section such as `rsc_defaults`, the decisive one first. Sets that a rule
+/// limits do not count.
+pub(crate) fn general_sets<'a>(cib: &'a Element, section: &str) -> Vec<&'a Element> {
+    let sets = cib.section(section).iter().filter(|set| set.tag != COMMENT);
+    let mut general =
+        Vec::from_iter(sets.filter(|set| set.children.iter().all(|child| child.tag != "rule")));
+    general.sort_by_key(|set| (set.id() != FIRST_SET, -score(set.get("score")).unwrap_or(0)));
+    general
+}
+
+/// Returns a value of the [`general_sets`].
 pub(crate) fn in_section<'a>(cib: &'a Element, section: &str, name: &str) -> Option<&'a str> {
-    let sets = cib.section(section).iter();
-    let general = sets.filter(|set| set.children.iter().all(|child| child.tag != "rule"));
-    value(general.flat_map(|set| &set.children), name)
+    let sets = general_sets(cib, section).into_iter();
+    value(sets.flat_map(|set| &set.children), name)
+}
+
+/// Whether resources run only where a constraint allows it.
+pub(crate) fn is_opt_in(cib: &Element) -> bool {
+    property(cib, "symmetric-cluster").is_some_and(|value| !is_true(value))
+}
+
+/// Whether an element outside the status has this id.
+pub(crate) fn has_id(cib: &Element, id: &str) -> bool {
+    let sections = cib.children.iter().filter(|e| e.tag != "status");
+    sections.flat_map(Element::all).any(|e| e.id() == id)
 }
 
 pub fn property<'a>(cib: &'a Element, name: &str) -> Option<&'a str> {

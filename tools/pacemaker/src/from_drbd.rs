@@ -4,7 +4,7 @@
 //! `target-role` is touched: a constraint stops the service.
 
 use crate::build::{self, primitive};
-use crate::cib::{has_old_schema, is_agent, is_true, pairs, parameter, property};
+use crate::cib::{has_old_schema, is_agent, is_opt_in, pairs, parameter};
 use crate::table;
 use crate::xml::Element;
 
@@ -246,7 +246,7 @@ impl Managed {
         );
         self.replace_primitive(cib, &volume);
         let followers = self.followers(cib);
-        let is_opt_in = property(cib, "symmetric-cluster").is_some_and(|value| !is_true(value));
+        let is_opt_in = is_opt_in(cib);
         for (index, volume) in target.volumes.iter().enumerate() {
             let id = self.device_id(index);
             let parameters =

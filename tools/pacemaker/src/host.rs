@@ -1,6 +1,6 @@
 //! Looks at the Pacemaker of this host.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
@@ -12,6 +12,7 @@ use repl_base::system::systemd;
 
 use crate::cibadmin::Cib;
 use crate::graph::Graph;
+use crate::rules::routes::{self, Network};
 use crate::rules::{self, Fault, Site};
 use crate::table::Names;
 use crate::votes::Votes;
@@ -72,6 +73,34 @@ pub(crate) fn renamed(config: &Config, cib: &Element) -> Vec<String> {
         .collect()
 }
 
+/// Returns Pacemaker's names for the hosts that have the data.
+pub(crate) fn data_hosts(config: &Config, cib: &Element) -> Vec<String> {
+    let hosts = config.nodes.iter().filter(|n| n.role == NodeRole::Data);
+    let name = |n: &Node| cib::node_named(cib, &n.name).unwrap_or_else(|| n.name.clone());
+    hosts.map(name).collect()
+}
+
+/// Returns the script of a resource agent such as `heartbeat/IPaddr2`.
+pub fn agent_path(agent: &str) -> PathBuf {
+    let root = std::env::var_os("OCF_ROOT").map_or("/usr/lib/ocf".into(), PathBuf::from);
+    root.join("resource.d").join(agent)
+}
+
+fn network() -> Result<Network, Failure> {
+    let json = |words: &[&str]| {
+        let text = ask("ip", &[&["-json", "-4"], words].concat())?;
+        serde_json::from_str(&text).map_err(|e| Failure::Failed(format!("ip printed no JSON: {e}")))
+    };
+    // A missing agent fails in another way, which the verdict names.
+    let agent = nbd_server::lossy::read(agent_path("heartbeat/IPsrcaddr")).unwrap_or_default();
+    let interfaces = json(&["address", "show", "up"])?;
+    Ok(Network::of(
+        &interfaces,
+        &json(&["route", "show", "table", "all"])?,
+        &agent,
+    ))
+}
+
 pub(crate) fn config_file(config: &Config) -> String {
     let file = std::path::absolute(&config.file).unwrap_or_else(|_| config.file.clone());
     file.display().to_string()
@@ -106,12 +135,17 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Fault>>, Failure
         config_file: config_file(config),
         names: Names::of(version("cibadmin")?),
         renamed: renamed(config, &cib),
+        hosts: data_hosts(config, &cib),
         voters: config.nodes.len(),
         corosync_votes: Votes::ask(TIME_LIMIT).ok().map(|votes| votes.expected),
         reset_unit: reset.filter(|unit| !enabled.contains(unit)),
         enabled,
         lacks_fuser: has_data && !is_in_path("fuser"),
         disconnects_clients: config.policy.disconnect_clients_after_ms != 0,
+        network: match has_data && !routes::addresses(&graph).is_empty() {
+            true => network()?,
+            false => Network::default(),
+        },
     };
     Ok(Some(rules::judge(&graph, &site)))
 }

@@ -1,12 +1,13 @@
 //! Puts the whole configuration of one service together.
 
-use std::net::Ipv4Addr;
+mod cluster;
 
 use nbd_server::internal::config::VirtualAddress;
 
-use crate::build::{self, Values, primitive, set, settings};
-use crate::cib::META;
-use crate::table::{self, Names, Place};
+use crate::build::{self, primitive, set, settings};
+use crate::cib::{self, META};
+use crate::fences;
+use crate::table::{self, Names, Place, REQUIRES};
 use crate::xml::Element;
 
 /// The resource whose ids have no suffix.
@@ -22,15 +23,20 @@ pub(crate) struct Layout {
     pub(crate) mounts: Vec<Mount>,
     pub(crate) fs_type: String,
     pub(crate) addresses: Vec<VirtualAddress>,
-    /// The routers of this host's default routes.
-    pub(crate) routers: Vec<Ipv4Addr>,
     pub(crate) units: Vec<String>,
-    pub(crate) data_hosts: usize,
+    /// Pacemaker's names for the hosts that have the data.
+    pub(crate) hosts: Vec<String>,
     /// Pacemaker's nodes that have no data.
     pub(crate) other_nodes: Vec<String>,
+    /// Those of the other nodes that are no witnesses either.
+    pub(crate) strangers: Vec<String>,
     /// See [`build::fence`].
     pub(crate) renamed: Vec<String>,
     pub(crate) names: Names,
+    /// The cluster's present configuration, [`cib::resolved`].
+    pub(crate) cluster: Element,
+    /// The ids in it that already belong to this disk.
+    pub(crate) own_ids: Vec<String>,
 }
 
 pub(crate) struct Mount {
@@ -41,9 +47,9 @@ pub(crate) struct Mount {
     pub(crate) block_bytes: Option<u32>,
 }
 
-/// Gives out ids that are valid, and differ from each other and from those of another disk.
+/// Gives out ids that are valid, and differ from each other and from those of other resources.
 struct Ids<'a> {
-    resource: &'a str,
+    layout: &'a Layout,
     taken: Vec<String>,
 }
 
@@ -53,13 +59,19 @@ impl Ids<'_> {
         if !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
             name.insert_str(0, "p_");
         }
-        let id = build::free_id(&name, |id| self.taken.iter().any(|own| own == id));
+        let is_foreign =
+            |id: &str| cib::has_id(&self.layout.cluster, id) && !self.layout.is_own(id);
+        let id = build::free_id(&name, |id| {
+            self.taken.iter().any(|own| own == id)
+                || is_foreign(id)
+                || is_foreign(&build::clone_id(id))
+        });
         self.taken.push(id.clone());
         id
     }
 
     fn of(&mut self, name: &str) -> String {
-        match self.resource {
+        match self.layout.resource.as_str() {
             USUAL_RESOURCE => self.exact(name),
             other => self.exact(&format!("{name}_{other}")),
         }
@@ -67,44 +79,61 @@ impl Ids<'_> {
 }
 
 impl Layout {
-    /// Returns the element `configuration`.
+    /// Returns the element `configuration`, with all that the cluster lacks.
     pub(crate) fn configuration(&self) -> Element {
         let mut ids = Ids {
-            resource: &self.resource,
+            layout: self,
             taken: Vec::new(),
         };
-        let fence = build::fence(&ids.of("fence"), &self.config_file, &self.renamed);
-        let unfencing = build::unfencing_clone(&ids.exact("unfence"));
-        let reset = self.repld_unit.as_deref().map(build::reset_unit);
-        let reset = reset.map(|unit| build::reset_clone(&ids.of("reset"), &unit));
+        let (mut fence, mut unfencing, mut reset) = (None, None, None);
+        if self.needs_fence() {
+            fence = Some(build::fence(
+                &ids.of("fence"),
+                &self.config_file,
+                &self.renamed,
+            ));
+            unfencing = (!fences::has_unfencing_clone(&self.cluster))
+                .then(|| build::unfencing_clone(&ids.exact("unfence")));
+            let unit = self.repld_unit.as_deref().map(build::reset_unit);
+            reset = unit.map(|unit| build::reset_clone(&ids.of("reset"), &unit));
+        }
         let (clone, group) = (self.promotable_clone(&mut ids), self.group(&mut ids));
         let mut constraints = vec![
             build::colocation(group.id(), clone.id(), true),
             build::order(group.id(), clone.id(), true),
         ];
-        for node in &self.other_nodes {
-            constraints.extend(
-                reset
-                    .iter()
-                    .chain([&clone, &group])
-                    .map(Element::id)
-                    .map(|id| {
-                        build::never_on(&ids.exact(&format!("{id}_never_on_{node}")), id, node)
-                    }),
-            );
+        for top in fence.iter().chain(&unfencing) {
+            constraints.extend(self.locations(&mut ids, top.id(), &self.strangers));
         }
-        let section = |tag, set_tag, place| {
-            Element::new(tag, &[]).with(set(set_tag, tag, &settings(place, self.names)))
-        };
-        Element::new("configuration", &[]).with([
+        for top in reset.iter().chain([&clone, &group]) {
+            constraints.extend(self.locations(&mut ids, top.id(), &self.other_nodes));
+        }
+
+        let tops = [fence, reset, Some(clone), Some(group)]
+            .into_iter()
+            .flatten();
+        let resources = Element::new("resources", &[]).with(tops);
+        let meta = self.own_meta(&self.loaded(&resources));
+        let tops = resources.children.into_iter();
+        let default = self
+            .sets_default()
+            .then(|| (REQUIRES.names[0], REQUIRES.value.to_owned()));
+        let section =
+            |tag, set_tag, values: &[_]| Element::new(tag, &[]).with(set(set_tag, tag, values));
+        let new = Element::new("configuration", &[]).with([
             Element::new("resources", &[])
-                .with([fence, unfencing])
-                .with(reset)
-                .with([clone, group]),
+                .with(unfencing)
+                .with(tops.map(|top| build::with_meta(top, &meta))),
             Element::new("constraints", &[]).with(constraints),
-            section("crm_config", "cluster_property_set", Place::Property),
-            section("rsc_defaults", META, Place::Default),
-        ])
+            section("crm_config", "cluster_property_set", &self.properties()),
+            section("rsc_defaults", META, default.as_slice()),
+        ]);
+        // crmsh can only replace all levels at once.
+        let levels = match self.cluster.section("fencing-topology") {
+            [] => self.missing_levels(&new),
+            _ => Vec::new(),
+        };
+        new.with([Element::new("fencing-topology", &[]).with(levels)])
     }
 
     fn promotable_clone(&self, ids: &mut Ids<'_>) -> Element {
@@ -118,9 +147,9 @@ impl Layout {
             &parameters,
             table::VOLUME,
         );
-        let (id, mut meta) = (ids.of("ms_repl"), settings(Place::Clone, self.names));
+        let (id, mut meta) = (ids.of("ms_repl"), settings(Place::Clone));
         if !self.other_nodes.is_empty() {
-            meta.push(("clone-max", self.data_hosts.to_string()));
+            meta.push(("clone-max", self.hosts.len().to_string()));
         }
         Element::new("clone", &[("id", &id)])
             .with([volume])
@@ -175,13 +204,8 @@ impl Layout {
                 table::ADDRESS,
             ));
         }
-        for values in self.sources() {
-            members.push(primitive(
-                &ids.of("source"),
-                "ocf:heartbeat:IPsrcaddr",
-                &values,
-                table::SOURCE,
-            ));
+        for address in self.sources() {
+            members.push(build::source(&ids.of("source"), &address.ip.to_string()));
         }
         for unit in &self.units {
             members.push(primitive(
@@ -191,40 +215,25 @@ impl Layout {
                 table::UNIT,
             ));
         }
-        let meta = set(META, &id, &settings(Place::Group, self.names));
+        let meta = set(META, &id, &settings(Place::Group));
         Element::new("group", &[("id", &id)])
             .with(members)
             .with(meta)
     }
 
-    /// Returns the parameters that make the first address of each IPv4 network the source of replies.
-    fn sources(&self) -> Vec<Values> {
-        let (mut networks, mut all) = (Vec::new(), Vec::new());
-        for &VirtualAddress { ip, prefix_bits } in &self.addresses {
-            let (std::net::IpAddr::V4(ip), ..32) = (ip, prefix_bits) else {
-                continue;
-            };
-            let network_of = |ip: Ipv4Addr| ip & Ipv4Addr::from(u32::MAX << (32 - prefix_bits));
-            let network = network_of(ip);
-            if networks.contains(&network) {
-                continue;
-            }
-            networks.push(network);
-            let mut values = vec![
-                ("ipaddress", ip.to_string()),
-                ("cidr_netmask", prefix_bits.to_string()),
-            ];
-            // By default the agent changes the default route, and fails if that leads elsewhere.
-            if !self
-                .routers
-                .iter()
-                .any(|router| network_of(*router) == network)
+    /// Returns the first address of each IPv4 network, unless another resource sets its source.
+    fn sources(&self) -> Vec<VirtualAddress> {
+        let mut sources = Vec::<VirtualAddress>::new();
+        for &address in &self.addresses {
+            if address.ip.is_ipv4()
+                && address.prefix_bits < 32
+                && !sources.iter().any(|first| first.contains(address.ip))
+                && self.other_source(address).is_none()
             {
-                values.push(("destination", format!("{network}/{prefix_bits}")));
+                sources.push(address);
             }
-            all.push(values);
         }
-        all
+        sources
     }
 }
 

@@ -1,6 +1,7 @@
 //! All code that reads or writes Pacemaker's configuration, the CIB.
 //!
 //! - [`xml`] and [`cib`] read it, and [`graph`] follows its groups and constraints.
+//! - [`fences`] finds out what its fence devices do.
 //! - [`table`] has the advised settings, and [`build`] makes elements of them.
 //! - [`layout`] puts a whole configuration together, and [`shells`] words it for crmsh and pcs.
 //! - [`rules`] judges any configuration by the table, and [`from_drbd`] converts that of DRBD.
@@ -18,6 +19,7 @@ extern crate repl_base;
 mod build;
 pub mod cib;
 pub mod cibadmin;
+mod fences;
 pub mod from_drbd;
 mod graph;
 pub mod host;

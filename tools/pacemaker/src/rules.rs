@@ -2,9 +2,10 @@
 //!
 //! The repairs use Pacemaker's own tools, which work beside both crmsh and pcs.
 
-mod commands;
+pub(crate) mod commands;
 mod fencing;
 mod operations;
+pub(crate) mod routes;
 #[cfg(test)]
 mod tests;
 mod ties;
@@ -39,6 +40,8 @@ pub(crate) struct Site {
     pub(crate) names: Names,
     /// See [`crate::build::fence`].
     pub(crate) renamed: Vec<String>,
+    /// Pacemaker's names for the hosts that have the data.
+    pub(crate) hosts: Vec<String>,
     /// The number of nodes in our config.
     pub(crate) voters: usize,
     pub(crate) corosync_votes: Option<u32>,
@@ -48,6 +51,7 @@ pub(crate) struct Site {
     pub(crate) reset_unit: Option<String>,
     pub(crate) lacks_fuser: bool,
     pub(crate) disconnects_clients: bool,
+    pub(crate) network: routes::Network,
 }
 
 pub(crate) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
@@ -64,6 +68,7 @@ pub(crate) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
     faults.extend(SETTINGS.iter().filter_map(|one| setting(graph, site, one)));
     faults.extend(operations::judge(graph));
     faults.extend(host(graph, site));
+    faults.extend(routes::judge(graph, &site.network));
     faults
 }
 

@@ -1,10 +1,14 @@
 //! Words the configuration of a [`Layout`](crate::layout::Layout) for crmsh and for pcs.
 
+use crate::build;
 use crate::cib::{self, META, PARAMETERS};
 use crate::xml::Element;
 
 /// The length from which a statement continues on the next line.
 const COLUMNS: usize = 120;
+
+/// The set in which crmsh puts the defaults, unless it gets an id.
+const CRM_DEFAULTS: &str = "rsc-options";
 
 /// Whether both shells, and the agents' own scripts, take `text` as one plain word.
 pub(crate) fn is_plain(text: &str) -> bool {
@@ -66,13 +70,29 @@ fn statement(head: &str, parts: &[Vec<String>]) -> String {
 fn in_order(configuration: &Element) -> impl Iterator<Item = &Element> {
     let tops = configuration.section("resources").iter();
     let resources = tops.flat_map(|top| top.children.iter().chain([top]));
-    resources
-        .chain(configuration.section("constraints"))
-        .chain(&configuration.children)
+    resources.chain(configuration.section("constraints")).chain(
+        configuration
+            .children
+            .iter()
+            .filter(|e| !e.children.is_empty()),
+    )
 }
 
-/// Returns the input of `crm configure load update`.
-pub(crate) fn crm(configuration: &Element) -> String {
+/// Returns the id of the cluster's set of defaults for all resources.
+fn defaults_of(cluster: &Element) -> Option<&str> {
+    Some(cib::general_sets(cluster, "rsc_defaults").first()?.id())
+}
+
+/// Returns the option of a location that prevents probes, if it has one.
+fn discovery(location: &Element) -> String {
+    match location.get("resource-discovery") {
+        "" => String::new(),
+        value => format!(" resource-discovery={value}"),
+    }
+}
+
+/// Returns the input of `crm configure load update` for this cluster.
+pub(crate) fn crm(configuration: &Element, cluster: &Element) -> String {
     let of = |e: &Element| {
         let (id, meta) = (e.id(), clause("meta", &values(e, META)));
         let [resource, with, node] = ["rsc", "with-rsc", "node"].map(|key| e.get(key));
@@ -91,10 +111,28 @@ pub(crate) fn crm(configuration: &Element) -> String {
                 format!("order {id} Mandatory: {first}:promote {then}:start\n")
             }
             "rsc_location" => {
-                format!("location {id} {resource} resource-discovery=never -inf: {node}\n")
+                let score = e.get("score").replace("INFINITY", "inf");
+                format!("location {id} {resource}{} {score}: {node}\n", discovery(e))
             }
             "crm_config" => statement("property", &[values(e, "cluster_property_set")]),
-            "rsc_defaults" => statement("rsc_defaults", &[values(e, META)]),
+            "rsc_defaults" => {
+                let new = build::free_id(CRM_DEFAULTS, |id| cib::has_id(cluster, id));
+                let head = match defaults_of(cluster).unwrap_or(&new) {
+                    CRM_DEFAULTS => "rsc_defaults".to_owned(),
+                    set => format!("rsc_defaults {set}:"),
+                };
+                statement(&head, &[values(e, META)])
+            }
+            "fencing-topology" => {
+                let level = |level: &Element| match level.get("index") {
+                    "1" => format!("{}: {}", level.get("target"), level.get("devices")),
+                    _ => level.get("devices").to_owned(),
+                };
+                statement(
+                    "fencing_topology",
+                    &[e.children.iter().map(level).collect()],
+                )
+            }
             _ => return None,
         })
     };
@@ -102,7 +140,7 @@ pub(crate) fn crm(configuration: &Element) -> String {
 }
 
 /// Returns a shell script for this version of pcs. Only its last line changes the cluster.
-pub(crate) fn pcs(configuration: &Element, version: [u32; 3]) -> String {
+pub(crate) fn pcs(configuration: &Element, cluster: &Element, version: [u32; 3]) -> String {
     let run = |head: &str, parts: &[_]| statement(&format!("pcs -f new.xml {head}"), parts);
     let of = |e: &Element| {
         let (id, meta) = (e.id(), values(e, META));
@@ -141,12 +179,23 @@ pub(crate) fn pcs(configuration: &Element, version: [u32; 3]) -> String {
                 };
                 let head = format!("constraint location add {id} {resource} {node}");
                 run(
-                    &format!("{head} {key}-INFINITY resource-discovery=never"),
+                    &format!("{head} {key}{}{}", e.get("score"), discovery(e)),
                     &[],
                 )
             }
             "crm_config" => run("property set", &[values(e, "cluster_property_set")]),
-            "rsc_defaults" => run("resource defaults update", &[meta]),
+            "rsc_defaults" => {
+                let verb =
+                    defaults_of(cluster).map_or("create".to_owned(), |set| format!("update {set}"));
+                run(&format!("resource defaults set {verb} meta"), &[meta])
+            }
+            "fencing-topology" => String::from_iter(e.children.iter().map(|level| {
+                let words = ["index", "target", "devices"].map(|key| level.get(key));
+                run(
+                    &format!("stonith level add {}", words.join(" ").replace(',', " ")),
+                    &[],
+                )
+            })),
             _ => return None,
         })
     };

@@ -21,7 +21,7 @@ pub(crate) struct Operation {
 }
 
 /// Pacemaker's time-out for an operation that has none.
-pub(crate) const TIMEOUT_DEFAULT_S: u64 = 20;
+const TIMEOUT_DEFAULT_S: u64 = 20;
 
 const ANY: (u64, &str) = (0, "");
 const STARTS: (u64, &str) = (TIMEOUT_DEFAULT_S, "a slow start bans the host");
@@ -114,7 +114,7 @@ pub(crate) const FENCE: &[Operation] = &[monitor(30, 20, None)];
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     Property,
-    /// A default of all resources.
+    /// A default of all resources, or else a meta attribute of each of ours.
     Default,
     /// A meta attribute of the promotable clone.
     Clone,
@@ -202,6 +202,12 @@ impl Setting {
         self.names[names as usize]
     }
 
+    /// Returns the name that a property already has in this cluster, or else that of the version.
+    pub(crate) fn name_in(&self, cib: &Element, names: Names) -> &'static str {
+        self.property(cib)
+            .map_or(self.name(names), |(name, _)| name)
+    }
+
     /// Returns the name and the value of a property. The later name wins.
     pub(crate) fn property<'a>(&self, cib: &'a Element) -> Option<(&'static str, &'a str)> {
         let mut names = self.names.into_iter().rev();
@@ -218,12 +224,13 @@ pub(crate) const FENCE_TIMEOUT: Setting = setting(Place::Property, "stonith-time
         |value| cib::seconds(value).is_none_or(|seconds| seconds >= 30),
         "a fence can time out while it waits for the lease, which blocks the failover",
     );
+pub(crate) const STICKINESS: Setting = setting(Place::Default, "resource-stickiness", "200");
 pub(crate) const FAILURE_TIMEOUT: Setting = setting(Place::Default, "failure-timeout", "180s");
 /// A change of the fence device restarts every resource that requires unfencing, which is the
 /// default. The service needs no such order, because a fenced node gets no promotion score.
 pub(crate) const REQUIRES: Setting = setting(Place::Default, "requires", "fencing");
 
-pub(crate) const SETTINGS: [Setting; 16] = [
+pub(crate) const SETTINGS: [Setting; 12] = [
     setting(Place::Fence, "provides", "unfencing").tested(
         Scope::OurFence,
         |value| value == "unfencing",
@@ -239,7 +246,6 @@ pub(crate) const SETTINGS: [Setting; 16] = [
     setting(Place::Clone, "notify", "true"),
     setting(Place::Clone, "interleave", "true"),
     setting(Place::Group, "multiple-active", "stop_unexpected"),
-    FENCING,
     FENCE_TIMEOUT,
     setting(Place::Property, "no-quorum-policy", "freeze").tested(
         Scope::OnlyOurFence,
@@ -253,10 +259,53 @@ pub(crate) const SETTINGS: [Setting; 16] = [
     ),
     setting(Place::Property, "dc-deadtime", "2s"),
     setting(Place::Property, "cluster-recheck-interval", "60s"),
-    setting(Place::Default, "resource-stickiness", "200"),
-    FAILURE_TIMEOUT,
-    REQUIRES,
 ];
+
+/// Describes the change of a setting that applies to the whole cluster.
+pub(crate) fn change(kind: &str, name: &str, old: Option<&str>, new: &str) -> String {
+    format!(
+        "the cluster's {kind} {name} from {} to {new}",
+        old.unwrap_or("unset")
+    )
+}
+
+/// Returns the time-out of an operation, or else the default one.
+pub(crate) fn timeout_s(cib: &Element, op: Option<&Element>) -> Option<u64> {
+    let own = op.and_then(|op| match op.get("timeout") {
+        "" => cib::own_meta(op, "timeout"),
+        text => Some(text),
+    });
+    let text = own.or_else(|| cib::in_section(cib, "op_defaults", "timeout"));
+    text.map_or(Some(TIMEOUT_DEFAULT_S), cib::seconds)
+}
+
+/// Returns the longest time-out of any fence, start or stop. Pacemaker forgets a failure that
+/// expires during one of them.
+pub(crate) fn longest_action_s(cib: &Element) -> u64 {
+    let fence = FENCE_TIMEOUT
+        .property(cib)
+        .map_or(FENCE_TIMEOUT.value, |(_, value)| value);
+    let actions = cib
+        .all()
+        .filter(|e| e.tag == "op" && e.get("name") != "monitor");
+    let timeouts = actions.map(Some).chain([None]).map(|op| timeout_s(cib, op));
+    timeouts
+        .chain([cib::seconds(fence)])
+        .flatten()
+        .max()
+        .unwrap_or(0)
+}
+
+/// Returns the seconds of a `failure-timeout` that can end during an action. Zero means never.
+pub(crate) fn expires_within(value: &str, action_s: u64) -> Option<u64> {
+    cib::seconds(value).filter(|seconds| (1..=action_s).contains(seconds))
+}
+
+/// Returns the advised `failure-timeout` beside an action of this length.
+pub(crate) fn failure_timeout_s(action_s: u64) -> u64 {
+    let usual_s = cib::seconds(FAILURE_TIMEOUT.value).unwrap_or(0);
+    action_s.saturating_add(action_s / 2).max(usual_s)
+}
 
 pub(crate) fn is_fencing_on(cib: &Element) -> bool {
     FENCING

@@ -20,7 +20,7 @@ use crate::graph::device_of;
 use crate::layout::{Layout, Mount};
 use crate::table::Names;
 use crate::xml::Element;
-use crate::{cib, host, shells};
+use crate::{build, cib, host, shells};
 
 /// The first version with `multiple-active=stop_unexpected`.
 const VERSION_MIN: [u32; 3] = [2, 1, 3];
@@ -228,29 +228,37 @@ fn other_nodes(config: &Config, live: &Element) -> Result<Vec<String>, Failure> 
     Ok(nodes)
 }
 
-/// Refuses a configuration whose load would replace another resource, or run the disk twice.
-fn check_ids(config: &Config, new: &Element, live: &Element) -> Result<(), Failure> {
-    let resources = |cib| {
-        Element::section(cib, "resources")
-            .iter()
-            .flat_map(Element::all)
+/// Returns the ids of the resources and constraints that Pacemaker already has for this disk.
+fn own_ids(config: &Config, repld_unit: Option<&str>, live: &Element) -> Vec<String> {
+    let Some(graph) = host::graph(config, live) else {
+        return Vec::new();
     };
-    let present = host::graph(config, live).map(|graph| graph.volume.id());
-    if let Some(id) = present.filter(|id| resources(new).all(|e| e.id() != *id)) {
+    let reset = repld_unit.map(build::reset_unit);
+    let resets = cib::primitives(live).filter(|e| Some(e.get("type")) == reset.as_deref());
+    let all = graph
+        .service()
+        .into_iter()
+        .chain([graph.volume])
+        .chain(graph.fence)
+        .chain(resets);
+    let mut ids = Vec::from_iter(all.flat_map(|e| cib::lineage(live, e)).map(Element::id));
+    let constraints = live.section("constraints").iter();
+    let constraints = Vec::from_iter(constraints.filter(|e| ids.contains(&e.get("rsc"))));
+    ids.extend(constraints.into_iter().map(Element::id));
+    ids.into_iter().map(str::to_owned).collect()
+}
+
+/// Refuses a configuration whose load would run the disk, or a part of the service, twice.
+fn check_load(config: &Config, layout: &Layout, new: &Element) -> Result<(), Failure> {
+    let present = host::graph(config, &layout.cluster).map(|graph| graph.volume.id());
+    if let Some(id) = present.filter(|id| !cib::has_id(new, id)) {
         return refuse(format!(
             "Pacemaker already runs this disk as {id}: run replctl check for what that \
              configuration lacks"
         ));
     }
-    for old in resources(live).filter(|e| ["primitive", "group", "clone"].contains(&&*e.tag)) {
-        let is_shared = cib::primitives(old).all(|e| cib::is_agent(e, "pacemaker", "Dummy"));
-        if present.is_none() && !is_shared && resources(new).any(|e| e.id() == old.id()) {
-            return refuse(format!(
-                "Pacemaker already has a resource {}, which the load would replace: rename or \
-                 delete it first",
-                old.id()
-            ));
-        }
+    if let Some(conflict) = layout.conflict(new) {
+        return refuse(conflict);
     }
     if present.is_some() {
         eprintln!(
@@ -306,48 +314,49 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
     if version < VERSION_MIN {
         return refuse("this configuration needs Pacemaker 2.1.3 or later: update it first");
     }
-    let live = Cib::LIVE.with_status(TIME_LIMIT).unwrap_or_else(|_| {
+    let live = Cib::LIVE.with_status(TIME_LIMIT).ok();
+    let is_known = live.is_some();
+    if !is_known {
         eprintln!(
-            "replctl: warning: Pacemaker does not answer here, so its nodes and resources are not \
-             taken into account"
+            "replctl: warning: Pacemaker does not answer here, so the result suits only a new \
+             cluster. In any other, it can replace resources and settings: print it on a host \
+             where Pacemaker runs"
         );
-        Element::new("cib", &[])
-    });
-    let live = cib::resolved(&live);
+    }
+    let live = cib::resolved(&live.unwrap_or_default());
     let plain = |path: String| word(&path).or_else(|why| refuse(format!("{path}: {why}")));
     let routes =
         procfs::net::route().or_else(|e| refuse(format!("cannot read the routes: {e}")))?;
+    let all_plain =
+        |names: Vec<String>| names.into_iter().map(plain).collect::<Result<Vec<_>, _>>();
+    let other_nodes = all_plain(other_nodes(config, &live)?)?;
+    let is_stranger = |name: &&String| {
+        let mut ours = config.nodes.iter();
+        ours.all(|n| n.name != **name && cib::node_named(&live, &n.name).as_ref() != Some(name))
+    };
+    let repld_unit = systemd::repld_unit(config);
     let layout = Layout {
         resource: config.resource.clone(),
         config_file: plain(host::config_file(config))?,
-        repld_unit: systemd::repld_unit(config),
+        own_ids: own_ids(config, repld_unit.as_deref(), &live),
+        repld_unit,
         socket: plain(node.nbd_socket().display().to_string())?,
         mounts: mounts(config, node, args, &live),
         fs_type: args.fs_type.clone(),
         addresses: args.address.clone(),
-        routers: routes
-            .iter()
-            .filter(|r| r.mask.is_unspecified())
-            .map(|r| r.gateway)
-            .collect(),
         units: args.unit.clone(),
-        data_hosts: config
-            .nodes
-            .iter()
-            .filter(|n| n.role == NodeRole::Data)
-            .count(),
-        other_nodes: other_nodes(config, &live)?
-            .into_iter()
-            .map(plain)
-            .collect::<Result<_, _>>()?,
-        renamed: host::renamed(config, &live)
-            .into_iter()
-            .map(plain)
-            .collect::<Result<_, _>>()?,
+        hosts: all_plain(host::data_hosts(config, &live))?,
+        strangers: other_nodes.iter().filter(is_stranger).cloned().collect(),
+        other_nodes,
+        renamed: all_plain(host::renamed(config, &live))?,
         names: Names::of(version),
+        cluster: live,
     };
-    let configuration = layout.configuration();
-    check_ids(config, &configuration, &live)?;
+    let (live, configuration) = (&layout.cluster, layout.configuration());
+    check_load(config, &layout, &configuration)?;
+    for warning in layout.warnings(&configuration) {
+        eprintln!("replctl: warning: {warning}");
+    }
     warn_of_units(&args.unit);
     for address in args.address.iter().filter(|a| !is_local(a.ip, &routes)) {
         eprintln!("replctl: warning: {address} is no address in a network of this host");
@@ -355,25 +364,32 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
     if !is_in_path(&format!("fsck.{}", args.fs_type)) {
         eprintln!("replctl: warning: this host has no fsck.{}", args.fs_type);
     }
-    if host::graph(config, &live).is_none() {
+    if host::graph(config, live).is_none() {
         warn_of_clients(config, node);
     }
     let has_only_pcs = is_in_path("pcs") && !is_in_path("crm");
     let (load, text) = match args.shell.or(has_only_pcs.then_some(Shell::Pcs)) {
         Some(Shell::Pcs) => (
             "sh FILE",
-            shells::pcs(&configuration, host::version("pcs")?),
+            shells::pcs(&configuration, live, host::version("pcs")?),
         ),
         _ => (
             "crm configure load update FILE",
-            shells::crm(&configuration),
+            shells::crm(&configuration, live),
         ),
     };
     print(&text)?;
     // crmsh would store a comment in the configuration.
+    for change in layout.changes(&configuration).iter().filter(|_| is_known) {
+        eprintln!("replctl: the load changes {change}");
+    }
+    let fencing = match cib::primitives(&configuration).any(cib::is_fence) {
+        true => "With this configuration, a fenced host resets itself",
+        false => "The cluster's own fencing can stop every host, so fence_repl is left out",
+    };
     eprintln!(
-        "replctl: nothing was changed. With this configuration, a fenced host resets itself. Load \
-         it with {load}, and then run replctl check on each host"
+        "replctl: nothing was changed. {fencing}. Load it with {load}, and then run replctl check \
+         on each host"
     );
     Ok(())
 }
@@ -409,17 +425,23 @@ mod tests {
     }
 
     #[test]
-    fn a_load_replaces_no_resource_of_the_admin() {
-        let (site, new) = (repl_testing::Site::new("abc"), example().configuration());
-        for (id, is_free) in [("ipmi", true), ("fence", false), ("asterisk", false)] {
-            let live =
-                Element::new("resources", &[]).with([Element::new("primitive", &[("id", id)])]);
-            assert_eq!(
-                check_ids(&site.config, &new, &live).is_ok(),
-                is_free,
-                "{id}"
-            );
-        }
+    fn a_disk_that_pacemaker_runs_keeps_its_ids() {
+        let config = repl_testing::Site::new("abc").config;
+        let mut layout = Layout {
+            config_file: host::config_file(&config),
+            other_nodes: vec!["mail".into()],
+            cluster: Element::parse("<cib><resources><primitive id='fence'/></resources></cib>")
+                .unwrap(),
+            ..example()
+        };
+        let first = layout.configuration();
+        layout.cluster = layout.loaded(&first);
+        layout.own_ids = own_ids(&config, layout.repld_unit.as_deref(), &layout.cluster);
+        let second = layout.configuration();
+        assert!(check_load(&config, &layout, &second).is_ok());
+        assert!(cib::has_id(&second, "fence_2"));
+        let is_new = |e: &&Element| !e.id().is_empty() && !cib::has_id(&first, e.id());
+        assert_eq!(second.all().find(is_new), None);
     }
 
     #[test]

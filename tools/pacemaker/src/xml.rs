@@ -5,9 +5,9 @@ use std::fmt;
 use roxmltree::{Document, Node};
 
 /// The tag of a comment, whose only attribute is its text.
-const COMMENT: &str = "!--";
+pub(crate) const COMMENT: &str = "!--";
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Element {
     pub tag: String,
     attributes: Vec<(String, String)>,

@@ -3,7 +3,6 @@
 # detached, and not in a restart in place.
 device=$(echo /dev/nbd0 | adapted)
 fences() { on "$standby" "grep -c 'Operation .\(off\|reboot\). targeting' /var/log/pacemaker/pacemaker.log"; }
-has_restarted() { [ "$(starts)" -gt "$1" ]; }
 fenced=$(fences)
 ! has_own_kernel "$active" || undisturbed run "$active" "replctl restart"
 for _ in 1 2; do

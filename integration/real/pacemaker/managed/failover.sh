@@ -10,6 +10,7 @@ wait_for 40 "the service moves" has_left "$active"
 expect "$standby" 0 "replctl status --all" "$active is in standby"
 follow_status "$standby"
 settle
+sends_from "$active" 192.0.2.10 || die "$active does not send from the virtual address"
 
 query() { [ -z "${DATABASE:-}" ] || expect "$active" 0 "cd /; runuser -u postgres -- psql -c '$1'" "${@:2}"; }
 query "drop table if exists calls; create table calls as select 4711"

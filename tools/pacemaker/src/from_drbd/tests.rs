@@ -1,4 +1,5 @@
 use super::*;
+use crate::cib::is_true;
 
 const CIB: &str = r#"<cib validate-with="pacemaker-3.9"><configuration><crm_config/><resources>
 <clone id="attr-clone"><primitive id="attr" provider="linbit" type="drbd-attr"/></clone>

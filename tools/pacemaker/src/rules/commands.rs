@@ -19,6 +19,17 @@ pub(super) fn modify(element: &Element) -> String {
     cibadmin("modify", "resources", element)
 }
 
+/// Replaces the resource that has the tag and id of `element`.
+pub(super) fn replace(element: &Element) -> String {
+    cibadmin("replace", "resources", element)
+}
+
+/// Adds fencing levels, and changes those whose ids exist.
+pub(super) fn levels(levels: Vec<Element>) -> String {
+    let topology = Element::new("fencing-topology", &[]).with(levels);
+    cibadmin("modify --allow-create", "configuration", &topology)
+}
+
 pub(super) fn property(name: &str, value: &str) -> String {
     format!("crm_attribute --name {name} --update {value}")
 }
@@ -29,13 +40,24 @@ pub(super) fn parameter(owner: &Element, name: &str, value: &str) -> String {
 }
 
 /// Sets a meta attribute of a resource, or else the default for all.
-pub(super) fn meta(owner: Option<&Element>, name: &str, value: &str) -> String {
+pub(crate) fn meta(owner: Option<&Element>, name: &str, value: &str) -> String {
     match owner {
         Some(owner) => parameter(owner, name, value) + " --meta",
         None => format!("crm_attribute --type rsc_defaults --name {name} --update {value}"),
     }
 }
 
+/// Deletes a meta attribute of a resource, or else the default for all.
+pub(super) fn delete_meta(owner: Option<&Element>, name: &str) -> String {
+    match owner.map(|owner| quoted(owner.id())) {
+        Some(id) => format!("crm_resource --resource {id} --delete-parameter {name} --meta"),
+        None => format!("crm_attribute --type rsc_defaults --name {name} --delete"),
+    }
+}
+
 pub(super) fn free_id(cib: &Element, wanted: &str) -> String {
-    build::free_id(wanted, |id| cib.all().any(|element| element.id() == id))
+    build::free_id(wanted, |id| {
+        cib.all()
+            .any(|e| e.id() == id || e.id() == build::clone_id(id))
+    })
 }

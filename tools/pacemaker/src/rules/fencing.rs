@@ -1,15 +1,11 @@
 //! Judges the fence devices, and what happens to a host that `fence_repl` has fenced.
 
 use super::{Fault, Site, commands};
-use crate::build;
-use crate::cib::{self, is_fence, parameter, primitives};
+use crate::cib::{self, parameter, primitives};
 use crate::graph::Graph;
 use crate::table::{self, FENCING, REQUIRES, Scope};
 use crate::xml::Element;
-
-fn other_fences<'a>(graph: &Graph<'a>) -> impl Iterator<Item = &'a Element> {
-    primitives(graph.cib).filter(|e| is_fence(e) && e.get("type") != "fence_repl")
-}
+use crate::{build, fences};
 
 /// Says which third vote is missing. Without it, `fence_repl` cannot replace a power fence.
 fn missing_vote(site: &Site) -> Option<&'static str> {
@@ -22,16 +18,14 @@ fn missing_vote(site: &Site) -> Option<&'static str> {
     }
 }
 
-fn stops_hosts(graph: &Graph<'_>) -> bool {
-    other_fences(graph).next().is_some() || table::has_watchdog(graph.cib)
-}
-
 pub(super) fn applies(graph: &Graph<'_>, site: &Site, scope: Scope) -> bool {
     let has_ours = graph.fence.is_some() && table::is_fencing_on(graph.cib);
     match scope {
         Scope::All => true,
         Scope::OurFence => has_ours,
-        Scope::OnlyOurFence => has_ours && !stops_hosts(graph) && missing_vote(site).is_none(),
+        Scope::OnlyOurFence => {
+            has_ours && !fences::has_other_means(graph.cib) && missing_vote(site).is_none()
+        }
     }
 }
 
@@ -42,18 +36,12 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
     let Some(fence) = graph.fence else {
         return Vec::new();
     };
-    let mut faults = Vec::from_iter(unfencing(graph));
+    let mut faults = Vec::from_iter(
+        unfencing(graph)
+            .into_iter()
+            .chain(levels(graph, site, fence)),
+    );
     let id = fence.id();
-    let mut levels = graph.cib.section("fencing-topology").iter();
-    let has_level = levels.any(|level| level.get("devices").split(',').any(|own| own == id));
-    if let Some(other) = primitives(graph.cib).find(|e| is_fence(e) && e.id() != id && !has_level) {
-        let text = format!(
-            "without fencing levels, Pacemaker uses only one of {id} and {}: register them for \
-             each host, as reference/pacemaker.md shows under Fencing",
-            other.id()
-        );
-        faults.push(Fault::new(text, None));
-    }
     if !site.renamed.is_empty() && parameter(fence, "pcmk_host_map").is_none() {
         faults.push(Fault::new(
             format!("{id} does not know Pacemaker's names for the hosts, so it fences none"),
@@ -75,9 +63,34 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
     faults
 }
 
+fn levels(graph: &Graph<'_>, site: &Site, fence: &Element) -> Option<Fault> {
+    let (cib, id) = (graph.cib, fence.id());
+    let missing = fences::missing_levels(cib, id, &site.hosts);
+    let devices = Vec::from_iter(
+        missing
+            .iter()
+            .flat_map(|level| fences::devices_of(cib, level)),
+    );
+    // Only the admin knows whether fence_repl may stand in for a power fence that has failed.
+    if let Some(power) = devices.iter().find(|e| !fences::is_fabric(cib, e)) {
+        let text = format!(
+            "without fencing levels, Pacemaker uses only one of {id} and {}: register them for \
+             each host, as reference/pacemaker.md shows under Fencing",
+            power.id()
+        );
+        return Some(Fault::new(text, None));
+    }
+    let other = devices.iter().find(|e| e.id() != id)?.id();
+    let text = format!(
+        "no fencing level joins {id} and {other}, so a fenced host can keep one of their disks"
+    );
+    Some(Fault::new(text, commands::levels(missing)))
+}
+
 fn no_fencing(graph: &Graph<'_>, site: &Site) -> Option<Fault> {
-    let has_device = graph.fence.is_some() || stops_hosts(graph);
-    let vote = missing_vote(site).filter(|_| !stops_hosts(graph));
+    let has_other = fences::has_other_means(graph.cib);
+    let has_device = graph.fence.is_some() || has_other;
+    let vote = missing_vote(site).filter(|_| !has_other);
     let text = match (table::is_fencing_on(graph.cib), has_device) {
         (true, true) => vote.map(|_| "fence_repl cannot settle which of two hosts goes on")?,
         (true, false) => "there is no fence device, so Pacemaker never replaces a dead host",
@@ -92,51 +105,115 @@ fn no_fencing(graph: &Graph<'_>, site: &Site) -> Option<Fault> {
             None,
         ));
     }
-    let mut steps = Vec::new();
+    let mut repair = Repair::default();
     if !has_device {
         // In this order, the first unfencing restarts nothing.
-        steps.push(commands::meta(None, REQUIRES.names[0], REQUIRES.value));
+        repair.spare_service(graph);
         let id = commands::free_id(graph.cib, "fence");
         let fence = build::fence(&id, &site.config_file, &site.renamed);
-        steps.push(commands::create("resources", &fence));
+        repair.steps.push(commands::create("resources", &fence));
     }
-    let name = FENCING
+    if let Some((name, old)) = FENCING
         .property(graph.cib)
-        .map_or(FENCING.name(site.names), |(name, _)| name);
-    steps.push(commands::property(name, FENCING.value));
-    Some(Fault::new(text, steps.join(" && ")))
+        .filter(|(_, value)| !cib::is_true(value))
+    {
+        repair.steps.push(commands::property(name, FENCING.value));
+        repair
+            .changes
+            .push(table::change("property", name, Some(old), FENCING.value));
+    }
+    repair.of(text)
+}
+
+/// The commands against one fault, and their changes to the whole cluster.
+#[derive(Default)]
+struct Repair {
+    steps: Vec<String>,
+    changes: Vec<String>,
+}
+
+impl Repair {
+    fn of(self, text: &str) -> Option<Fault> {
+        let text = match self.changes.is_empty() {
+            true => text.to_owned(),
+            false => format!("{text}. The repair changes {}", self.changes.join(", and ")),
+        };
+        (!self.steps.is_empty()).then(|| Fault::new(text, self.steps.join(" && ")))
+    }
+
+    /// Lets the disk and the service require fencing in place of unfencing. No other resource loses
+    /// what it would require without `fence_repl`.
+    fn spare_service(&mut self, graph: &Graph<'_>) {
+        let (cib, name) = (graph.cib, REQUIRES.names[0]);
+        if fences::may_set_default(cib) {
+            let kept = fences::with_quorum_by_default(cib);
+            self.steps
+                .extend(kept.map(|e| commands::meta(Some(e), name, "quorum")));
+            self.steps.push(commands::meta(None, name, REQUIRES.value));
+            self.changes
+                .push(table::change("default", name, None, REQUIRES.value));
+        } else {
+            self.set_requires(graph, |e| fences::waits_for_unfencing(cib, e));
+        }
+    }
+
+    /// Sets `requires=fencing` for the chosen resources of the disk and the service.
+    fn set_requires(&mut self, graph: &Graph<'_>, is_chosen: impl Fn(&Element) -> bool) {
+        let name = REQUIRES.names[0];
+        let all = graph.service().into_iter().chain([graph.volume]);
+        for resource in all.filter(|e| is_chosen(e)) {
+            let owner = cib::meta(graph.cib, resource, name).and_then(|(_, owner)| owner);
+            let owner = owner.unwrap_or_else(|| graph.top(resource));
+            let step = commands::meta(Some(owner), name, REQUIRES.value);
+            if !self.steps.contains(&step) {
+                self.steps.push(step);
+            }
+        }
+    }
 }
 
 /// Only a resource that can restart without harm should require unfencing, and one must.
 fn unfencing(graph: &Graph<'_>) -> Option<Fault> {
-    let name = REQUIRES.names[0];
-    let requires =
-        |e: &&Element| cib::meta(graph.cib, e, name).is_none_or(|(v, _)| v == "unfencing");
-    // The disks of another fabric fence need the order.
-    if other_fences(graph).any(|e| cib::own_meta(e, "provides").is_some()) {
+    // The service may use a disk of that device, and so need the order.
+    if let Some(device) = fences::other_fabric(graph.cib) {
+        return other_unfencing(graph, device);
+    }
+    let (cib, mut repair) = (graph.cib, Repair::default());
+    let mut service = graph.service().into_iter().chain([graph.volume]);
+    let text = if service.any(|e| fences::waits_for_unfencing(cib, e)) {
+        repair.spare_service(graph);
+        "the service requires unfencing, so each change of the fence device restarts it"
+    } else {
+        "no clone requires unfencing, so a host that returns without a reboot stays fenced"
+    };
+    if !fences::has_unfencing_clone(cib) {
+        let clone = build::unfencing_clone(&commands::free_id(cib, "unfence"));
+        repair.steps.push(commands::create("resources", &clone));
+    }
+    repair.of(text)
+}
+
+/// The configuration of version 0.6.0 set the default `requires=fencing` beside any device.
+fn other_unfencing(graph: &Graph<'_>, device: &Element) -> Option<Fault> {
+    let (cib, name) = (graph.cib, REQUIRES.names[0]);
+    if cib::in_section(cib, "rsc_defaults", name) != Some(REQUIRES.value)
+        || fences::has_unfenced_resources(cib)
+    {
         return None;
     }
-    let service = graph.service().into_iter().chain([graph.volume]);
-    let owners = service
-        .filter(requires)
-        .map(|e| cib::meta(graph.cib, e, name)?.1);
-    let mut steps = Vec::from_iter(owners.map(|owner| commands::meta(owner, name, REQUIRES.value)));
-    steps.dedup();
-    let text = match steps.is_empty() {
-        true => "no clone requires unfencing, so a host that returns without a reboot stays fenced",
-        false => "the service requires unfencing, so each change of the fence device restarts it",
-    };
-    let clones = graph
-        .cib
-        .section("resources")
-        .iter()
-        .filter(|top| cib::is_clone(top));
-    let mut others = clones
-        .flat_map(primitives)
-        .filter(|e| e.id() != graph.volume.id());
-    if !others.any(|e| cib::meta(graph.cib, e, name).is_some() && requires(&e)) {
-        let clone = build::unfencing_clone(&commands::free_id(graph.cib, "unfence"));
-        steps.push(commands::create("resources", &clone));
-    }
-    (!steps.is_empty()).then(|| Fault::new(text, steps.join(" && ")))
+    let mut repair = Repair::default();
+    repair.set_requires(graph, |e| {
+        cib::meta(cib, e, name).is_some_and(|(_, owner)| owner.is_none())
+    });
+    repair.steps.push(commands::delete_meta(None, name));
+    repair.changes.push(table::change(
+        "default",
+        name,
+        Some(REQUIRES.value),
+        "unset",
+    ));
+    repair.of(&format!(
+        "no resource waits until {} has unfenced its host, so one can start without its disk",
+        device.id()
+    ))
 }

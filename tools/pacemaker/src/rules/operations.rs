@@ -4,7 +4,7 @@ use super::{Fault, commands};
 use crate::build::{self, duration};
 use crate::cib::{self, is_agent, seconds};
 use crate::graph::Graph;
-use crate::table::{self, FAILURE_TIMEOUT, FENCE_TIMEOUT, Operation, TIMEOUT_DEFAULT_S};
+use crate::table::{self, FAILURE_TIMEOUT, Operation, timeout_s};
 use crate::xml::Element;
 
 pub(super) fn judge(graph: &Graph<'_>) -> Vec<Fault> {
@@ -24,10 +24,7 @@ pub(super) fn judge(graph: &Graph<'_>) -> Vec<Fault> {
                 .filter_map(|op| operation(graph.cib, resource, op)),
         );
     }
-    for fault in resources
-        .iter()
-        .filter_map(|e| failure_timeout(graph.cib, e))
-    {
+    for fault in resources.iter().filter_map(|e| failure_timeout(graph, e)) {
         if !faults.contains(&fault) {
             faults.push(fault);
         }
@@ -41,15 +38,6 @@ fn operations(top: &Element) -> impl Iterator<Item = &Element> {
 
 fn interval_s(op: &Element) -> Option<u64> {
     seconds(op.get("interval"))
-}
-
-fn timeout_s(cib: &Element, op: Option<&Element>) -> Option<u64> {
-    let own = op.and_then(|op| match op.get("timeout") {
-        "" => cib::own_meta(op, "timeout"),
-        text => Some(text),
-    });
-    let text = own.or_else(|| cib::in_section(cib, "op_defaults", "timeout"));
-    text.map_or(Some(TIMEOUT_DEFAULT_S), seconds)
 }
 
 /// Whether `op` does the job of `advised`.
@@ -117,25 +105,22 @@ fn operation(cib: &Element, resource: &Element, advised: &Operation) -> Option<F
     ))
 }
 
-/// Pacemaker forgets a failure that expires during a fence, a start or a stop.
-fn failure_timeout(cib: &Element, resource: &Element) -> Option<Fault> {
-    let name = FAILURE_TIMEOUT.names[0];
-    let (found, owner) = cib::meta(cib, resource, name)?;
-    let fence = FENCE_TIMEOUT
-        .property(cib)
-        .map_or(FENCE_TIMEOUT.value, |(_, value)| value);
-    let actions = operations(cib).filter(|op| op.get("name") != "monitor");
-    let timeouts = actions.map(Some).chain([None]).map(|op| timeout_s(cib, op));
-    let longest = timeouts.chain([seconds(fence)]).flatten().max()?;
-    let found = seconds(found).filter(|s| (1..=longest).contains(s))?;
-    let wanted = longest
-        .saturating_add(longest / 2)
-        .max(seconds(FAILURE_TIMEOUT.value)?);
+/// The repair overrides a default, because other resources may rely on that.
+fn failure_timeout<'a>(graph: &Graph<'a>, resource: &'a Element) -> Option<Fault> {
+    let (name, longest_s) = (FAILURE_TIMEOUT.names[0], table::longest_action_s(graph.cib));
+    let (found, owner) = cib::meta(graph.cib, resource, name)?;
+    let found_s = table::expires_within(found, longest_s)?;
+    let owner = owner.unwrap_or_else(|| graph.top(resource));
     Some(Fault::new(
         format!(
-            "with {name}={found}s, a failure can expire during an action of {longest} s, and \
-             Pacemaker shows a dead service as started"
+            "with {name}={found_s}s, a failure of {} can expire during an action of {longest_s} s, \
+             and Pacemaker shows a dead service as started",
+            owner.id()
         ),
-        commands::meta(owner, name, &duration(wanted)),
+        commands::meta(
+            Some(owner),
+            name,
+            &duration(table::failure_timeout_s(longest_s)),
+        ),
     ))
 }

@@ -1,11 +1,15 @@
 //! `integration/real/pacemaker/managed.sh` runs the commands on a real cluster.
 
+use serde_json::json;
+
 use super::*;
+use crate::build;
 use crate::layout::tests::example;
 use crate::xml::Element;
 
 fn site() -> Site {
     Site {
+        hosts: example().hosts,
         voters: 3,
         reset_unit: Some("replicator-reset@pbx".into()),
         ..Site::default()
@@ -32,10 +36,27 @@ fn assert_faults(found: &[String], wanted: &[&str]) {
     );
 }
 
-/// Returns the printed configuration after `edits`. Each is the end of an id, which deletes that
+/// Returns the printed configuration with the properties and defaults of version 0.6.0.
+fn released() -> Element {
+    let mut cib = example().configuration();
+    cib.remove(&|e| ["resource-stickiness", "failure-timeout"].contains(&e.get("name")));
+    for (section, name, value) in [
+        ("crm_config", "stonith-enabled", "true"),
+        ("crm_config", "stonith-timeout", "60s"),
+        ("rsc_defaults", "resource-stickiness", "200"),
+        ("rsc_defaults", "failure-timeout", "180s"),
+    ] {
+        let section = cib.children.iter_mut().find(|e| e.tag == section).unwrap();
+        let pair = Element::new("nvpair", &[("id", name), ("name", name), ("value", value)]);
+        section.children[0].children.push(pair);
+    }
+    cib
+}
+
+/// Returns that configuration after `edits`. Each is the end of an id, which deletes that
 /// element, or `END KEY=VALUE`.
 fn edited(edits: &str) -> Element {
-    let mut cib = example().configuration();
+    let mut cib = released();
     for edit in edits.split_terminator(", ") {
         let before = cib.clone();
         match Vec::from_iter(edit.split([' ', '=']))[..] {
@@ -70,9 +91,6 @@ fn each_fault_of_the_printed_configuration_gets_its_own_warning() {
         ("asterisk-monitor-interval-5s", "asterisk has no monitor"),
         ("promote-interval-0s", "promote of repl has a time-out of only 20 s"),
         ("files-monitor-interval-30s timeout=1min", "timeout=\"24h\""),
-        ("failure-timeout value=100", "failure-timeout --update 180s"),
-        ("files-start-interval-0s timeout=10m", "failure-timeout --update 900s"),
-        ("stonith-timeout name=fencing-timeout, stonith-timeout value=4min", "--update 360s"),
         ("stonith-timeout value=5s", "has stonith-timeout=5s"),
         ("stonith-enabled value=no", "fencing is off"),
         ("stonith-enabled value=no, stonith-enabled name=fencing-enabled", "fencing-enabled --update true"),
@@ -107,7 +125,7 @@ fn tuning_and_other_spellings_get_no_warning() {
 
 /// Returns the printed configuration without its group, and with these constraints.
 fn ungrouped(constraints: &str) -> Element {
-    let mut cib = example().configuration();
+    let mut cib = released();
     let group = cib.children[0].children.pop().unwrap();
     cib.children[0]
         .children
@@ -224,12 +242,226 @@ fn a_second_fence_device_needs_levels() {
     let mut cib = edited("");
     cib.append(
         "resources",
-        &crate::build::primitive("power", "stonith:fence_ipmilan", &[], &[]),
+        &build::primitive("power", "stonith:fence_ipmilan", &[], &[]),
     );
     assert_faults(&faults(&cib, &site()), &["only one of fence and power"]);
-    let levels =
-        Element::parse("<fencing-topology><fencing-level devices='fence'/></fencing-topology>");
-    assert_faults(&faults(&cib.with(levels), &site()), &[]);
+    for devices in ["power", "fence", "fence,power"] {
+        assert_faults(&faults(&with_level(cib.clone(), devices), &site()), &[]);
+    }
+}
+
+/// Adds a fencing level for all hosts.
+fn with_level(mut cib: Element, devices: &str) -> Element {
+    let level = [
+        ("id", "all"),
+        ("target-pattern", ".*"),
+        ("devices", devices),
+    ];
+    cib.append("fencing-topology", &Element::new("fencing-level", &level));
+    cib
+}
+
+fn with_resource(mut cib: Element, id: &str, agent: &str, requires: &str) -> Element {
+    let meta = Vec::from_iter((!requires.is_empty()).then(|| ("requires", requires.to_owned())));
+    cib.append(
+        "resources",
+        &build::with_meta(build::primitive(id, agent, &[], &[]), &meta),
+    );
+    cib
+}
+
+#[test]
+fn the_fences_of_all_disks_share_a_level() {
+    let mut cib = with_resource(edited(""), "fence_rec", "stonith:fence_repl", "quorum");
+    cib.children[0]
+        .children
+        .last_mut()
+        .unwrap()
+        .children
+        .extend(build::set(
+            cib::PARAMETERS,
+            "fence_rec",
+            &[("config", "/etc/replicator/rec.toml".to_owned())],
+        ));
+    let level = r#"target="c" index="1" devices="fence,fence_rec""#;
+    assert_faults(&faults(&cib, &site()), &[level]);
+    let partly = with_level(cib.clone(), "fence_rec");
+    assert_faults(
+        &faults(&partly, &site()),
+        &[r#"id="all" target-pattern=".*" devices="fence_rec,fence""#],
+    );
+    assert_faults(&faults(&with_level(cib, "fence_rec,fence"), &site()), &[]);
+}
+
+#[test]
+fn a_short_failure_timeout_is_overridden_only_for_our_resources() {
+    for (edits, value) in [
+        ("failure-timeout value=100", "180s"),
+        ("files-start-interval-0s timeout=10m", "900s"),
+        (
+            "stonith-timeout name=fencing-timeout, stonith-timeout value=4min",
+            "360s",
+        ),
+    ] {
+        let wanted = ["ms_repl", "g_pbx"].map(|id| {
+            format!("--resource {id} --set-parameter failure-timeout --parameter-value {value}")
+        });
+        assert_faults(&faults(&edited(edits), &site()), &[&wanted[0], &wanted[1]]);
+    }
+}
+
+const DEFAULT: &str = "rsc_defaults-meta_attributes-requires";
+
+#[test]
+fn a_repair_sets_the_default_requires_only_if_the_admin_has_none() {
+    let sets_default = "--type rsc_defaults --name requires --update fencing";
+    let overrides = "--resource g_pbx --set-parameter requires --parameter-value fencing";
+    for (edits, wanted, unwanted) in [
+        (
+            DEFAULT.to_owned(),
+            "default requires from unset to fencing",
+            "g_pbx",
+        ),
+        (
+            format!("{DEFAULT} value=unfencing"),
+            overrides,
+            sets_default,
+        ),
+        (
+            format!("{DEFAULT}, cl_unfence, fence"),
+            sets_default,
+            "g_pbx",
+        ),
+        (
+            format!("{DEFAULT} value=unfencing, fence"),
+            overrides,
+            sets_default,
+        ),
+        (
+            format!("{DEFAULT} value=quorum, fence"),
+            "fence_repl",
+            "--name requires",
+        ),
+        (
+            "stonith-enabled value=off".to_owned(),
+            "stonith-enabled from off to true",
+            "requires",
+        ),
+    ] {
+        let found = faults(&edited(&edits), &site());
+        assert_faults(&found, &[wanted]);
+        assert!(!found[0].contains(unwanted), "{found:?}");
+    }
+    let cib = with_resource(edited(DEFAULT), "far", "ocf:pacemaker:remote", "");
+    assert_faults(
+        &faults(&cib, &site()),
+        &["far --set-parameter requires --parameter-value quorum"],
+    );
+}
+
+#[test]
+fn a_default_that_disables_the_unfencing_of_another_device_is_removed() {
+    let with_scsi = |edits| {
+        with_level(
+            with_resource(edited(edits), "scsi", "stonith:fence_scsi", ""),
+            "scsi,fence",
+        )
+    };
+    let found = faults(&with_scsi(""), &site());
+    assert_faults(&found, &["no resource waits until scsi"]);
+    repl_testing::assert_contains(
+        &found[0],
+        &[
+            "from fencing to unset",
+            "--resource g_pbx ",
+            "--resource ms_repl ",
+            "--name requires --delete",
+        ],
+    );
+    assert_faults(&faults(&with_scsi(DEFAULT), &site()), &[]);
+    let chosen = with_resource(
+        with_scsi(""),
+        "shelf",
+        "ocf:heartbeat:LVM-activate",
+        "unfencing",
+    );
+    assert_faults(&faults(&chosen, &site()), &[]);
+}
+
+/// The lines of `IPsrcaddr` in the versions 4.12 and 4.16 of resource-agents.
+const OLD_AGENT: &str = "$CMDCHANGE $ROUTE_WO_SRC src $1 ||";
+const NEW_AGENT: &str = "$CMDCHANGE $ROUTE_WO_SRC dev $INTERFACE $PROTO src $1 ||";
+
+/// Judges a host whose default route has these flags. `source` is that of its network's route.
+fn route_faults(cib: &Element, agent: &str, flags: &[&str], source: Option<&str>) -> Vec<String> {
+    let interfaces =
+        json!([{"ifname": "eth1", "addr_info": [{"local": "192.168.1.1", "prefixlen": 24}]}]);
+    let mut all = vec![
+        json!({"dst": "default", "gateway": "192.168.1.254", "dev": "eth1", "flags": flags}),
+        json!({"dst": "192.168.1.0/25", "dev": "eth1", "prefsrc": "192.168.1.100", "flags": []}),
+        json!({"type": "local", "dst": "192.168.1.1", "dev": "eth1", "table": "local", "flags": []}),
+    ];
+    all.extend(
+        source.map(
+            |ip| json!({"dst": "192.168.1.0/24", "dev": "eth1", "prefsrc": ip, "metric": 100}),
+        ),
+    );
+    let network = routes::Network::of(&interfaces, &all.into(), agent);
+    faults(cib, &Site { network, ..site() })
+}
+
+fn with_ipsrcaddr(more: &[(&str, String)]) -> Element {
+    let parameters = [&[("ipaddress", "192.168.1.100".to_owned())], more].concat();
+    let mut cib = released();
+    cib.change_all(&mut |e| {
+        if e.id() == "source" {
+            *e = build::primitive("source", "ocf:heartbeat:IPsrcaddr", &parameters, &[]);
+        }
+    });
+    cib
+}
+
+#[test]
+fn ipsrcaddr_is_replaced_only_on_a_host_where_it_fails() {
+    let (cib, own) = (with_ipsrcaddr(&[]), Some("192.168.1.1"));
+    let found = route_faults(&cib, OLD_AGENT, &["onlink"], own);
+    assert_faults(&found, &["source cannot start on this host"]);
+    repl_testing::assert_contains(
+        &found[0],
+        &[
+            "asterisk --set-parameter is-managed --parameter-value false",
+            "g_pbx --set-parameter ordered --parameter-value false",
+            r#"provider="replicator" type="source""#,
+            "; crm_resource --resource g_pbx --delete-parameter ordered",
+            "; crm_resource --resource asterisk --delete-parameter is-managed",
+        ],
+    );
+    let mut ordered = cib.clone();
+    ordered.append("constraints", &build::order("asterisk", "source", false));
+    assert_faults(
+        &route_faults(&ordered, OLD_AGENT, &["onlink"], own),
+        &["restarts the resources after it: cibadmin --replace"],
+    );
+    let narrow = with_ipsrcaddr(&[("destination", "192.168.1.0/24".to_owned())]);
+    assert_faults(&route_faults(&cib, OLD_AGENT, &[], own), &[]);
+    assert_faults(&route_faults(&cib, NEW_AGENT, &["onlink"], own), &[]);
+    assert_faults(&route_faults(&narrow, OLD_AGENT, &["onlink"], own), &[]);
+    assert_faults(&route_faults(&released(), OLD_AGENT, &["onlink"], own), &[]);
+}
+
+#[test]
+fn a_route_that_ipsrcaddr_has_lost_or_left_behind_is_restored() {
+    let command =
+        "ip route replace 192.168.1.0/24 dev eth1 proto kernel scope link src 192.168.1.1";
+    let (old, new, moving) = (with_ipsrcaddr(&[]), released(), Some("192.168.1.100"));
+    let with_metric = format!("{command} metric 100");
+    assert_faults(&route_faults(&new, OLD_AGENT, &[], None), &[command]);
+    assert_faults(&route_faults(&new, OLD_AGENT, &[], moving), &[&with_metric]);
+    assert_faults(
+        &route_faults(&old, OLD_AGENT, &["onlink"], moving),
+        &["would lose", "cannot start"],
+    );
+    assert_faults(&route_faults(&old, OLD_AGENT, &[], moving), &[]);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use nbd_server::shell::quoted;
 
 use super::{Scene, base, running};
 use crate::cib::{self, is_true};
-use crate::table;
 use crate::xml::Element;
+use crate::{fences, table};
 
 /// A fact has a limited size.
 const OBSTACLES_MAX: usize = 16;
@@ -26,6 +26,19 @@ struct Finder<'a> {
     /// A host on which Pacemaker answers.
     here: String,
     found: Vec<Obstacle>,
+}
+
+/// Some versions of `crm_mon` escape an agent's reason twice.
+fn unescaped(text: &str) -> String {
+    let entities = [
+        ("&apos;", "'"),
+        ("&quot;", "\""),
+        ("&lt;", "<"),
+        ("&gt;", ">"),
+        ("&amp;", "&"),
+    ];
+    let replace = |text: String, (entity, plain): &(&str, &str)| text.replace(entity, plain);
+    entities.iter().fold(text.to_owned(), replace)
 }
 
 fn has_property(scene: &Scene<'_>, name: &str) -> bool {
@@ -172,10 +185,7 @@ impl Finder<'_> {
     /// unless the admin has stopped it.
     fn fences(&mut self, settled: &Element) {
         let cib = self.scene.graph.cib;
-        let is_usable = |device: &Element| {
-            let role = cib::meta(cib, device, "target-role");
-            !role.is_some_and(|(role, _)| role.eq_ignore_ascii_case("stopped"))
-        };
+        let is_usable = |device| fences::is_enabled(cib, device);
         let devices = Vec::from_iter(cib::primitives(cib).filter(|e| cib::is_fence(e)));
         let is_needed = table::is_fencing_on(cib) && running(settled).next().is_some();
         if is_needed && !table::has_watchdog(cib) && !devices.iter().copied().any(is_usable) {
@@ -278,7 +288,7 @@ impl Finder<'_> {
                 .flat_map(|e| [e.get("exitreason"), e.get("exitstatus")]);
             let reason = words
                 .filter(|text| !text.is_empty())
-                .map(|text| format!(" ({text})"));
+                .map(|text| format!(" ({})", unescaped(text)));
             self.add(
                 Some(host),
                 Kind::Failure,

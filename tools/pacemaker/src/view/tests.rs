@@ -82,7 +82,7 @@ fn an_obstacle_is_named_only_if_it_bars_the_service() {
         format!(
             "<node_history><node name='pbx-b.lan'><resource_history id='files' fail-count='{count}' \
              migration-threshold='3'/></node></node_history><failures><failure op_key='files_start_0' \
-             node='pbx-b.lan' exitcode='{code}' exitreason='no fuser'/></failures>"
+             node='pbx-b.lan' exitcode='{code}' exitreason='no &amp;apos;fuser&amp;apos;'/></failures>"
         )
     };
     let online = "online='true'";
@@ -103,15 +103,19 @@ fn an_obstacle_is_named_only_if_it_bars_the_service() {
         (
             online,
             failed(3, 1),
-            "files has a fail count of 3 on pbx-b (no fuser)",
+            "files has a fail count of 3 on pbx-b (no 'fuser')",
         ),
-        (online, failed(1, 5), "files has failed on pbx-b (no fuser)"),
+        (
+            online,
+            failed(1, 5),
+            "files has failed on pbx-b (no 'fuser')",
+        ),
         (online, failed(2, 1), ""),
         // A failed probe has no count.
         (
             online,
             failed(0, 5).replace("id='files'", "id='other'"),
-            "files has failed on pbx-b (no fuser)",
+            "files has failed on pbx-b (no 'fuser')",
         ),
     ] {
         let found = view(&status("pbx-a.lan", SERVICE, of_b, &more), "", 3).obstacles;
