@@ -83,15 +83,27 @@ read -r ended silence < <(call_since "$mark")
 [ "$ended" = 0 ] || die "the call has ended"
 say "the call has lasted; its longest silence was $silence s"
 
-# The guard must not leave the kernel's threads raised. The test sends the last order itself, because
-# a stop of the service in this guest takes longer than a loan.
-run pbx-a "timeout 60 bash -ex" << 'END'
-socket=$(find /run/replicator -name guard.sock)
-kill -STOP "$(systemctl show -P MainPID replicator-failover@pbx)"
-until ps -o cls= -C ksoftirqd/0 | grep FF; do sleep 0.1; done
-perl -MSocket -e 'socket(S, AF_UNIX, SOCK_DGRAM, 0); send(S, $ARGV[1], 0, pack_sockaddr_un($ARGV[0])) or die $!' "$socket" \
-    '{"addresses": [], "until": {"secs": 0, "nanos": 0}, "stage": "released"}'
-while pgrep --runstates R,S,D -x repl-guard; do sleep 0.1; done
-ps -o cls= -C ksoftirqd/0 | grep TS
+# The guard must not leave the kernel's threads raised, at a signal or at its last order. The test sends
+# that order itself, because a stop of the service in this guest takes longer than a loan.
+run pbx-a "timeout 120 bash -ex" << 'END'
+supervisor=$(systemctl show -P MainPID replicator-failover@pbx)
+# end_during_loan COMMAND...
+end_during_loan() {
+    kill -STOP "$supervisor"
+    until ps -o cls= -C ksoftirqd/0 | grep FF; do sleep 0.1; done
+    "$@"
+    while pgrep --runstates R,S,D -x repl-guard; do sleep 0.1; done
+    ps -o cls= -C ksoftirqd/0 | grep TS
+    kill -CONT "$supervisor"
+}
+release() {
+    perl -MSocket -e 'socket(S, AF_UNIX, SOCK_DGRAM, 0); send(S, $ARGV[1], 0, pack_sockaddr_un($ARGV[0])) or die $!' \
+        "$(find /run/replicator -name guard.sock)" '{"addresses": [], "until": {"secs": 0, "nanos": 0}, "stage": "released"}'
+}
+end_during_loan kill -TERM "$(pgrep -x repl-guard)"
+# The new guard lends only after its first order.
+until guard=$(pgrep --runstates R,S -x repl-guard) && ls -l "/proc/$guard/fd" | grep pidfd; do sleep 0.1; done
+end_during_loan release
 END
+wait_for 10 "the loan is logged" grep -q "the guard raises ksoftirqd" "$T/pbx-a/share/journal"
 say "a guard that ends during a loan leaves ksoftirqd ordinary"

@@ -267,12 +267,14 @@ pub(super) fn run_guard_if_asked() -> Option<u8> {
     guard::run_if_asked()
 }
 
+/// The queue of [`log`]. Its first use starts the thread that prints it.
+static LINES: LazyLock<SyncSender<String>> = LazyLock::new(|| {
+    let (sender, lines) = sync_channel::<String>(LOG_LINES_MAX);
+    let _ = step::spawn("log", move || lines.iter().for_each(|line| say(&line)));
+    sender
+});
+
 /// Logs a line from another thread, because a full log must not delay the silence.
 fn log(line: String) {
-    static LINES: LazyLock<SyncSender<String>> = LazyLock::new(|| {
-        let (sender, lines) = sync_channel::<String>(LOG_LINES_MAX);
-        let _ = step::spawn("log", move || lines.iter().for_each(|line| say(&line)));
-        sender
-    });
     let _ = LINES.try_send(line);
 }

@@ -5,20 +5,23 @@
 //! programs, so when an order is late, it lets each of their runnable threads run for a moment.
 //!
 //! The kernel's `ksoftirqd` threads are ordinary too. While one of them waits for its processor,
-//! Linux 6.1 delivers no packet there. A renewal needs several, so they stay raised until it is done.
+//! Linux before 6.5 delivers no packet there. A renewal needs several, so on such a kernel they stay
+//! raised until it is done.
 
 use std::io;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use nbd_server::internal::host::priority::{self, Loan};
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use nix::sys::utsname::uname;
 use nix::unistd::Pid;
-use procfs::process::{Process, all_processes};
+use procfs::process::{Process, Stat, all_processes};
 use repl_base::system::mutex::lock;
 
-use crate::failover::Moment;
+use super::super::{LINES, log};
+use crate::failover::{Clock, Moment};
 
 /// Long enough to leave a lock, and short beside the 20 ms between two packets of audio.
 const LOAN_TIME: Duration = Duration::from_millis(2);
@@ -31,6 +34,11 @@ const RENEWAL_SHARE: u32 = 8;
 const DATA_THREAD: &str = "data";
 /// The parent of the kernel's threads.
 const KERNEL_PARENT_PID: i32 = 2;
+/// The first version with commit d15121be7485, `Revert "softirq: Let ksoftirqd do its job"`. The
+/// stable series 6.1 has not taken it.
+const FIRST_PROMPT_KERNEL: (u32, u32) = (6, 5);
+/// RHEL 9 calls all its kernels 5.14.0, and has taken that commit after this build of 9.2.
+const LAST_DEFERRING_RHEL_BUILD: u32 = 284;
 
 pub(super) struct Lender {
     /// Expires when the next order is late, so that a healthy host has no further wake-ups.
@@ -80,12 +88,30 @@ impl Lender {
     }
 
     fn run(&self) {
-        let kernel = soft_interrupt_threads();
+        let threads = soft_interrupt_threads();
+        let ids = |is_meant: &dyn Fn(&&Stat) -> bool| {
+            let meant = threads.iter().filter(is_meant);
+            Vec::from_iter(meant.map(|stat| Pid::from_raw(stat.pid)))
+        };
+        let is_needed = uname().is_ok_and(|name| defers_packets(&name.release().to_string_lossy()));
+        let kernel = ids(&|_| is_needed);
+        // An ordinary thread that starts on a busy processor could stall while it holds a lock.
+        LazyLock::force(&LINES);
         priority::raise_thread();
-        // An earlier guard may have been killed during its loans.
-        self.lend(&kernel, |_| ());
+        // An earlier guard may have been killed during its loans. That of 0.6.0 lent on all kernels.
+        self.lend(&ids(&|stat| stat.rt_priority != Some(0)), |_| ());
         while self.timer.wait().is_ok() {
-            self.lend(&kernel, |_| self.lend_until_renewal());
+            let mut lent_at = None;
+            self.lend(&kernel, |is_lent| {
+                if is_lent {
+                    lent_at = Some(Moment::now());
+                    log("the lease's renewal is late: the guard raises ksoftirqd".to_owned());
+                }
+                self.lend_until_renewal();
+            });
+            if let Some(time) = lent_at.map(|at| Moment::now().since(at).as_secs_f32()) {
+                log(format!("the guard has lowered ksoftirqd after {time:.1} s"));
+            }
         }
     }
 
@@ -118,16 +144,26 @@ impl Lender {
     }
 }
 
+/// Whether the kernel with this release leaves all received packets to a runnable `ksoftirqd`.
+/// Returns false if the release cannot be read.
+fn defers_packets(release: &str) -> bool {
+    let numbers = release.split(['.', '-']).map_while(|n| n.parse().ok());
+    match Vec::<u32>::from_iter(numbers)[..] {
+        [5, 14, 0, build, ..] if release.contains(".el9") => build <= LAST_DEFERRING_RHEL_BUILD,
+        [major, minor, ..] => (major, minor) < FIRST_PROMPT_KERNEL,
+        _ => false,
+    }
+}
+
 /// Returns the `ksoftirqd` of each processor. They serve the whole machine, so only the guard of a
 /// unit may raise them. A container sees none.
-fn soft_interrupt_threads() -> Vec<Pid> {
+fn soft_interrupt_threads() -> Vec<Stat> {
     if std::env::var_os(super::OF_UNIT).is_none() {
         return Vec::new();
     }
     (all_processes().into_iter().flatten())
         .filter_map(|process| process.ok()?.stat().ok())
         .filter(|stat| stat.ppid == KERNEL_PARENT_PID && stat.comm.starts_with("ksoftirqd/"))
-        .map(|stat| Pid::from_raw(stat.pid))
         .collect()
 }
 
@@ -176,6 +212,25 @@ mod tests {
             spin_until(0);
         });
         lender.lend(&own, |is_lent| assert!(!is_lent));
+    }
+
+    #[test]
+    fn only_kernels_that_defer_packets_need_the_loan() {
+        for (release, is_needed) in [
+            ("6.1.0-41-amd64", true),
+            ("6.1.176", true),
+            ("6.4.16+", true),
+            ("6.5.0-rc1", false),
+            ("6.12.48+deb13-amd64", false),
+            ("7.0.1", false),
+            ("5.14.0-284.30.1.el9_2.x86_64", true),
+            ("5.14.0-362.8.1.el9_3.x86_64", false),
+            ("5.14.0-611.el9.x86_64", false),
+            ("5.15.0-302.167.6.el9uek.x86_64", true),
+            ("custom", false),
+        ] {
+            assert_eq!(defers_packets(release), is_needed, "{release}");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nbd_server::admin::Role;
@@ -20,7 +21,7 @@ use nbd_server::restart;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::stat::{Mode, umask};
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
-use repl_base::system::processes;
+use repl_base::system::{processes, signals};
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal};
 
 use super::super::filter::{self, Filter};
@@ -57,18 +58,25 @@ fn serve(admin_socket: &Path) -> io::Result<()> {
     priority::protect_memory();
     priority::enable();
     priority::raise_thread();
+    // A signal must not end the process during a loan.
+    let is_terminated = signals::termination_flag()?;
     let lender = Lender::start()?;
-    let result = follow_orders(admin_socket, &lender);
+    let result = follow_orders(admin_socket, &lender, &is_terminated);
     lender.stop();
     result
 }
 
-fn follow_orders(admin_socket: &Path, lender: &Arc<Lender>) -> io::Result<()> {
+fn follow_orders(
+    admin_socket: &Path,
+    lender: &Arc<Lender>,
+    is_terminated: &AtomicBool,
+) -> io::Result<()> {
     let run_dir = admin_socket.parent().unwrap_or(admin_socket);
     let mut inbox = Inbox::open(admin_socket, Arc::clone(lender))?;
     let mut duty: Option<Duty> = None;
     let (mut is_demoted, mut overdue) = (false, Duration::ZERO);
-    loop {
+    // The signal also interrupts the wait.
+    while !is_terminated.load(Ordering::Relaxed) {
         let before = Moment::now();
         let left = duty
             .as_ref()
@@ -114,9 +122,10 @@ fn follow_orders(admin_socket: &Path, lender: &Arc<Lender>) -> io::Result<()> {
             duty.carry_out(run_dir, now, overdue);
         }
         if overdue >= ORPHAN_TIME && duty.as_ref().is_none_or(Duty::is_orphaned) {
-            return Ok(());
+            break;
         }
     }
+    Ok(())
 }
 
 /// The order in force.
