@@ -183,6 +183,10 @@ pub mod host {
     pub mod priority {
         pub use crate::reactor::priority::*;
     }
+
+    pub mod thin {
+        pub use crate::reactor::thin::*;
+    }
 }
 
 pub mod migration {

@@ -6,7 +6,9 @@ pub use data_path::reactor::{
     holes, link, peer, pool, queues, replies, ring, runs, sealed, sizes, slab, stage, summary, tag,
     trouble,
 };
-pub(crate) use data_path::reactor::{bpf, event_loop, exec, launch, priority, publisher, tcp_info};
+pub(crate) use data_path::reactor::{
+    bpf, event_loop, exec, launch, priority, publisher, tcp_info, thin,
+};
 
 #[allow(deprecated)]
 pub use crate::compat::reactor::*;

@@ -416,7 +416,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             };
             let bar = || Waiting::start("resize", timeout_ms);
             let resize = || send_with_bar(bar, node, &request);
-            storage::growing(node, resize)?;
+            let resized = nbd_server::config::Volume::named(&volume, size);
+            storage::growing(node, resize)
+                .map_err(|failure| storage::with_local_cause(failure, node, &resized))?;
             if !force {
                 repl_drbd::warn_of_growth(node);
             }

@@ -142,6 +142,7 @@ codes! {
     BadDirectory "bad-directory",
     FileSystem "file-system",
     LittleSpace "little-space",
+    ThinPool "thin-pool",
     NotMounted "not-mounted",
     WrongNode "wrong-node",
     DamagedMeta "damaged-meta",

@@ -11,15 +11,18 @@ use repl_base::Failure;
 use repl_base::nodes::send::{send, send_with_bar};
 use repl_base::ui::bar::Waiting;
 use repl_base::ui::output::print;
+use repl_volume::create::pools;
 
-/// Warns if this host's file systems cannot hold the stores of these volumes once they are full.
+/// Warns if this host's file systems or thin pools cannot hold the stores of these volumes once they
+/// are full.
 pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {
     if node.role != NodeRole::Data {
         return;
     }
     let stores = volumes.iter().map(|v| (node.store_path(v), v.size_bytes));
-    for shortage in space::shortages(stores) {
-        eprintln!("replctl: warning: {}", shortage.warning());
+    let shortages = space::shortages(stores.clone()).into_iter();
+    for text in (shortages.map(|shortage| shortage.warning())).chain(pools::warnings(stores)) {
+        eprintln!("replctl: warning: {text}");
     }
 }
 
@@ -47,8 +50,27 @@ pub(super) fn growing(
     Ok(())
 }
 
-/// Adds a volume. Nodes report only an error number, so this names the mount point that this host
-/// lacks.
+/// Adds the cause that this host sees to a refusal to make room for `volume`. Nodes report only an
+/// error number.
+pub(super) fn with_local_cause(failure: Failure, node: &Node, volume: &Volume) -> Failure {
+    let cause = || {
+        let store = node.store_path(volume);
+        let unmounted = mounts::unmounted_above(&store, &node.sums_path());
+        let unmounted = unmounted.map(|why| format!("{why}: mount it first"));
+        unmounted.or_else(|| pools::refuse_zeroes(&store, volume.size_bytes).err())
+    };
+    match &failure {
+        Failure::Refused(error) if error.code == ExitCode::Failed => match cause() {
+            Some(why) => {
+                AdminError::new(error.code, format!("{error}. On {}, {why}", node.name)).into()
+            }
+            None => failure,
+        },
+        _ => failure,
+    }
+}
+
+/// Adds a volume of the config.
 pub(super) fn add_volume(
     config: &Config,
     node: &Node,
@@ -59,16 +81,9 @@ pub(super) fn add_volume(
     let request = Request::AddVolume { volume, timeout_ms };
     let bar = || Waiting::start("add-volume", timeout_ms);
     let add = || send_with_bar(bar, node, &request);
-    growing(node, add).map_err(|failure| {
-        let store = listed.map(|volume| node.store_path(volume));
-        let unmounted = store.and_then(|s| mounts::unmounted_above(&s, &node.sums_path()));
-        match (failure, unmounted) {
-            (Failure::Refused(error), Some(why)) if error.code == ExitCode::Failed => {
-                let text = format!("{error}. On {}, {why}: mount it first", node.name);
-                AdminError::new(error.code, text).into()
-            }
-            (failure, _) => failure,
-        }
+    growing(node, add).map_err(|failure| match listed {
+        Some(volume) => with_local_cause(failure, node, volume),
+        None => failure,
     })
 }
 

@@ -339,6 +339,7 @@ impl BackingFiles {
             return Err(DiskError::Os(Errno::ENOMEM as i32));
         }
         self.check_space(own, volumes)?;
+        self.check_pools(own, volumes)?;
         for (id, volume) in volumes.iter() {
             let slot = usize::from(id.0);
             if self.stores.len() <= slot {

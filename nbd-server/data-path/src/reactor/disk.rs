@@ -6,6 +6,7 @@
 
 mod active;
 mod closer;
+mod sparing;
 mod undo;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use replicator::types::{BLOCK_BYTES_U64, Ticket, Time, VolumeId};
 
 use self::active::{Active, Counted, Next, Work, next_step, segments_after};
 use self::closer::Closer;
+use self::sparing::Sparing;
 use super::backing_files::{BackingFiles, Moved, Movers, Wanted};
 use super::file::{DirectFile, OpenedFile};
 use super::pool::{Pool, PoolBuffer};
@@ -92,6 +94,7 @@ pub struct Disks {
     /// The results of operations that finished without a ring completion.
     ended: VecDeque<DiskDone>,
     zeroes: PoolBuffer,
+    sparing: Sparing,
     recorder: Recorder,
     meters: Arc<Meters>,
     watch: Watch,
@@ -109,7 +112,7 @@ pub struct Disks {
 
 impl Disks {
     /// Takes ownership of the open files. An operation counts as hung after `timeout_nanos`.
-    /// Returns `None` if `pool` has no room for the buffer of zeroes.
+    /// Returns `None` if `pool` has no room for the buffers that zeroing needs.
     pub fn new(files: Files, pool: &Pool, timeout_nanos: u64) -> Option<Self> {
         let mut zeroes = pool.alloc_connection(ZERO_BLOCKS)?;
         zeroes.bytes_mut().fill(0);
@@ -120,6 +123,7 @@ impl Disks {
             waiting: VecDeque::with_capacity(4 * OPERATIONS_MAX),
             ended: VecDeque::with_capacity(OPERATIONS_MAX),
             zeroes,
+            sparing: Sparing::new(pool)?,
             recorder: Recorder::default(),
             meters: Arc::default(),
             watch: Watch::new(timeout_nanos),
@@ -157,7 +161,7 @@ impl Disks {
 
     /// Returns the number of operations that wait for a free slot.
     pub fn waiting(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.sparing.waiting.len()
     }
 
     /// Records all later writes and flushes with `recorder`, starting with the list of files.
@@ -240,11 +244,10 @@ impl Disks {
                 length,
                 may_deallocate,
             } => {
-                let can_deallocate = store(volume).is_some_and(DirectFile::can_deallocate);
-                let work = if may_deallocate && can_deallocate {
-                    Work::Deallocate
-                } else {
-                    Work::ZeroRange
+                let work = match store(volume).filter(|_| may_deallocate) {
+                    Some(store) if store.properties.skips_zeroes => Work::AwaitBuffer,
+                    Some(store) if store.can_deallocate() => Work::Deallocate,
+                    _ => Work::ZeroRange,
                 };
                 (store(volume), offset, (length, work))
             }
@@ -308,7 +311,10 @@ impl Disks {
             work,
             counted,
         };
-        if active.is_durable() && !self.active.is_full() {
+        if matches!(active.work, Work::AwaitBuffer) {
+            self.sparing.waiting.push_back(active);
+            self.start_sparing(ring, now);
+        } else if active.is_durable() && !self.active.is_full() {
             self.begin(ring, active);
         } else {
             self.waiting.push_back(active);
@@ -364,6 +370,11 @@ impl Disks {
                 let into = (buffer.clone(), active.done as usize, left as usize);
                 ring.read(tag, target, offset, into);
             }
+            Work::AwaitBuffer => unreachable!("`start_sparing` replaces this work"),
+            Work::FindData(buffer) => {
+                let into = (buffer.clone(), 0, active.piece() as usize);
+                ring.read(tag, target, offset, into);
+            }
             Work::Write { parts, durable } => {
                 // Where RWF_DSYNC is unreliable, a separate flush follows the write instead.
                 let durable = *durable && active.file.syncs_writes();
@@ -381,8 +392,8 @@ impl Disks {
                 recorder.note(|| zero(mode, length));
                 ring.fallocate(tag, target, mode, (offset, length));
             }
-            Work::WriteZeroes => {
-                let (mut segments, mut left) = (Segments::new(), left);
+            Work::WriteZeroes | Work::ClearData { .. } => {
+                let (mut segments, mut left) = (Segments::new(), active.piece());
                 while left > 0 && segments.len() < PARTS_MAX {
                     let length = left.min(self.zeroes.bytes().len() as u64);
                     segments.push(Segment {
@@ -411,7 +422,7 @@ impl Disks {
         completion: Completion<Tag>,
     ) -> Option<DiskDone> {
         let active = self.active.get_mut(key)?;
-        if !matches!(active.work, Work::Read(_)) {
+        if !matches!(active.work, Work::Read(_) | Work::FindData(_)) {
             let result = completion.result;
             self.recorder.note(|| Event::Ended { key, result });
         }
@@ -454,8 +465,13 @@ impl Disks {
             length,
             counted,
             began,
+            work,
             ..
         } = self.active.remove(key)?;
+        if let Work::FindData(buffer) | Work::ClearData { buffer, .. } = work {
+            self.sparing.buffers.push(buffer);
+            self.start_sparing(ring, now);
+        }
         if let Some(Counted { file, kind }) = counted {
             let work = self.meters.disk(file, kind);
             work.duration.observe(now.since(began));

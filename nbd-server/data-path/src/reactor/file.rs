@@ -24,6 +24,7 @@ use replicator::types::BLOCK_BYTES;
 use super::pool::{Pool, PoolBuffer};
 use super::ring::{Medium, Target};
 use super::submission;
+use super::thin::Storage;
 use crate::host::file_id::FileId;
 use crate::host::lock::{self, ClaimError};
 
@@ -102,6 +103,8 @@ pub(super) struct Properties {
     pub(super) device: bool,
     /// Whether a range can be deallocated without writing zeroes to it.
     pub(super) can_deallocate: bool,
+    /// Whether this is thin storage that is zeroed only where it holds data.
+    pub(super) skips_zeroes: bool,
     /// The kind of storage behind the file.
     pub(super) medium: Medium,
     /// Whether the submission of an operation can wait for the disk.
@@ -169,6 +172,7 @@ impl OpenedFile {
         let properties = Properties {
             device: metadata.file_type().is_block_device(),
             can_deallocate: can_deallocate(&metadata),
+            skips_zeroes: skips_zeroes(&metadata),
             medium,
             can_sleep: submission::can_sleep(&metadata, medium),
         };
@@ -189,6 +193,8 @@ impl OpenedFile {
     /// Returns the file with its recorded size brought up to date.
     pub(super) fn with_current_size(mut self) -> io::Result<Self> {
         self.bytes = self.file.seek(SeekFrom::End(0))?;
+        // The new space is zeroed next, and the pool's settings may have changed.
+        self.properties.skips_zeroes = skips_zeroes(&self.file.metadata()?);
         Ok(self)
     }
 }
@@ -302,6 +308,10 @@ fn can_deallocate(metadata: &Metadata) -> bool {
     // Newer kernels report explicitly that a device's write-zeroes deallocates.
     let unmaps = limit("write_zeroes_unmap_max_bytes").is_some_and(|bytes| bytes > 0);
     limit("write_zeroes_max_bytes") != Some(0) && (discards || unmaps)
+}
+
+fn skips_zeroes(metadata: &Metadata) -> bool {
+    metadata.file_type().is_block_device() && Storage::of(metadata).skips_zeroes
 }
 
 /// Reads a queue attribute of a block device from sysfs. Returns `None` for a regular file.

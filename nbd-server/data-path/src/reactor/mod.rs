@@ -20,6 +20,7 @@
 //! | `exec` | descriptors and signals across a restart in place |
 //! | `bpf`, `priority` | packet filters, priority and locked memory: system calls without a safe wrapper |
 //! | `point_reads` | concurrent reads for the process that serves an undo point |
+//! | `thin` | thin storage below the files, and the free space of its pools |
 //! | `tcp_info` | the kernel's state of a TCP connection |
 //! | [`record`] | the I/O trace for power-cut tests |
 //! | [`counting_allocator`] | the count of allocations for tests |
@@ -58,6 +59,8 @@ mod submission;
 pub mod summary;
 pub mod tag;
 pub mod tcp_info;
+#[doc(hidden)]
+pub mod thin;
 pub mod trouble;
 mod undo_file;
 
@@ -87,7 +90,7 @@ pub const OPERATIONS_MAX: u32 = (1 + disk::OPERATIONS_MAX + 3 * CLIENTS_MAX + 2 
 pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
 
 /// The size of the pool's connection share. It holds the buffers of all connections, the disks'
-/// buffer of zeroes, and the bounce buffers for startup reads.
+/// buffer of zeroes, and the bounce buffers for startup reads. The disks reuse the room of those.
 const CONNECTION_BLOCKS: u32 = CLIENTS_MAX as u32 * (link::BULK_BLOCKS + stage::SEALED_BLOCKS + 1)
     + PEERS_MAX as u32 * (link::BULK_BLOCKS + stage::SEALED_BLOCKS + peer::FRAME_BLOCKS)
     + 5 * 256;

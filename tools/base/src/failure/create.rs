@@ -155,6 +155,10 @@ pub enum CreateError {
         /// The underlying error.
         source: io::Error,
     },
+    /// A thin pool cannot take the journal or the zeroes, or cannot keep a store unchanged.
+    #[doc(hidden)]
+    #[error("{0}")]
+    ThinPool(String),
     /// A system call failed.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {

@@ -9,6 +9,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use nbd_server::config::{Node, Volume};
 use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
@@ -18,6 +19,7 @@ use repl_base::system::tree::{self, TreeStats, cannot};
 use repl_base::system::{confined, mounts};
 use repl_service::failover::manifest::{self, PROTECT_DRAFTS as DRAFTS};
 use repl_service::files::edits::hidden;
+use repl_volume::create::pools;
 
 use super::args::Keep;
 use super::job::{Job, say};
@@ -112,15 +114,19 @@ pub(super) fn withdraw_unused(job: &Job<'_>) -> Result<(), Failure> {
         .try_for_each(|(mount, dir)| withdraw(mount, dir))
 }
 
-/// Refuses unless the directories exist, and fit on their mounted volume.
-fn check_copy(mount: &VolumeMount) -> Result<(), Failure> {
+/// Refuses unless the directories exist, and fit on their mounted volume and in the thin pool of
+/// this host's store.
+fn check_copy(node: &Node, mount: &VolumeMount) -> Result<(), Failure> {
     if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
         let text = format!("neither this host nor the volume has the directory {dir:?}: create it");
         return Err(Failure::Failed(text));
     }
     let drafts = TreeStats::of(mount.directories.iter().map(|dir| draft_of(mount, dir)))?;
     let remedy = "attach and mount the volume, and enlarge it with replctl resize --grow";
-    TreeStats::of(&mount.directories)?.check_room(&mount.point, &drafts, remedy)
+    let trees = TreeStats::of(&mount.directories)?;
+    trees.check_room(&mount.point, &drafts, remedy)?;
+    let store = node.store_path(&Volume::named(&mount.volume, 0));
+    pools::refuse_copy(&store, trees.bytes.saturating_sub(drafts.bytes)).map_err(Failure::Failed)
 }
 
 /// Notes the parts of the section without which the service runs now, and checks their copy.
@@ -146,7 +152,7 @@ pub(super) fn note_uncopied(job: &mut Job<'_>) -> Result<(), Failure> {
             lacking
                 .directories
                 .retain(|dir| !mount.source_of(dir).exists());
-            check_copy(&lacking)?;
+            check_copy(job.node, &lacking)?;
         }
     }
     Ok(())
@@ -198,7 +204,7 @@ pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failur
             tree::sync(&mount.point)?;
         }
         mount.directories.retain(|dir| !kept.contains(&dir));
-        check_copy(mount)?;
+        check_copy(job.node, mount)?;
     }
     job.pending.retain(|mount| !mount.directories.is_empty());
     Ok(())

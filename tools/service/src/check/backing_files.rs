@@ -284,8 +284,14 @@ fn creation_note(dir: &Path, base: &Path) -> &'static str {
     if base == dir { "" } else { ", will be created" }
 }
 
-/// Returns the free space on the file system of a directory, which need not exist yet.
+/// Returns the space for new files in a directory, which need not exist yet. A thin pool below its
+/// file system can lower it.
 pub fn free_bytes(dir: &Path) -> Option<u64> {
+    let pool_bytes = create::pools::room_bytes(dir).unwrap_or(u64::MAX);
+    Some(free_in_file_system(dir)?.min(pool_bytes))
+}
+
+fn free_in_file_system(dir: &Path) -> Option<u64> {
     let stat = statvfs(&nearest_existing(dir)).ok()?;
     Some(stat.blocks_available() * stat.fragment_size())
 }
@@ -352,7 +358,7 @@ fn data_dir(config: &Config, node: &Node, created: bool) -> Vec<Line> {
             ),
         ));
     }
-    let Some(free) = free_bytes(&base).filter(|_| !created && is_data_node(node)) else {
+    let Some(free) = free_in_file_system(&base).filter(|_| !created && is_data_node(node)) else {
         return findings;
     };
     let on_it = |path: &Path| !mounts::is_for_devices(path) && is_beside_meta(node, path);

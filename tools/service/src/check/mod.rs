@@ -15,6 +15,7 @@ mod fstab;
 mod host;
 mod peers;
 mod platform;
+mod pools;
 mod repository;
 mod running;
 mod screen;
@@ -269,6 +270,7 @@ fn check_this_host(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     if is_data_node(node) && !running {
         findings.extend(contents::check(config, node));
     }
+    findings.extend(pools::check(config, node));
     findings.extend(open_data_dir(node));
     findings.extend(encryption::check(config, node));
     findings.extend(host::check(config, running));

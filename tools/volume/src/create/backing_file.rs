@@ -6,17 +6,19 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nbd_server::inspect::{Kind, inspect};
+use nbd_server::internal::host::thin::{self, Storage};
 use nbd_server::lock::{self, ClaimError};
 use nbd_server::mounts;
 use nix::errno::Errno;
-use nix::fcntl::{FallocateFlags, fallocate};
+use nix::fcntl::{FallocateFlags, FcntlArg, OFlag, fallocate, fcntl};
 use nix::libc;
 use repl_base::procedure::rollback::Rollback;
+use repl_base::ui::bar;
 
 use super::{CreateError, failed, image, make_dir, report_wait, sync_name};
 
 const BLOCK_BYTES: usize = 4096;
-/// The size of one write of zeroes.
+/// The size of one read, or of one write of zeroes.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// The regular file or block device for a journal, store, checksum file or stage.
@@ -193,7 +195,7 @@ impl BackingFile {
                 sync_name(path)
             }
             Self::Device { path, file, .. } => {
-                zero_device(file, path, bytes)?;
+                zero_store(file, path, bytes)?;
                 file.sync_all().map_err(failed("sync", path))
             }
         }
@@ -219,7 +221,7 @@ impl BackingFile {
     /// Creates a journal: the label, followed by zeroes.
     ///
     /// The zeroes are really written, so that overwriting them needs no file system metadata
-    /// update.
+    /// update, and no space from a thin pool.
     pub(super) fn make_journal(
         &self,
         bytes: u64,
@@ -316,7 +318,49 @@ fn preallocate(file: &File, (offset, bytes): (u64, u64)) -> io::Result<()> {
     }
 }
 
-/// Zeroes the first `bytes` of a device, with `FALLOC_FL_ZERO_RANGE` if the device supports it.
+/// Zeroes the first `bytes` of a device, and leaves as much of them unallocated as is safe.
+fn zero_store(file: &File, path: &Path, bytes: u64) -> Result<(), CreateError> {
+    if !Storage::below(path).skips_zeroes {
+        // Unlike a discard, this guarantees zeroes, or fails.
+        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        return match i64::try_from(bytes).map(|length| fallocate(file, hole, 0, length)) {
+            Ok(Ok(())) => Ok(()),
+            _ => zero_device(file, path, bytes),
+        };
+    }
+    // Overwriting old data would need new space if a snapshot shares it. The data that a failed or
+    // partial discard leaves is overwritten next.
+    let _ = thin::discard(file, bytes);
+    if Storage::below(path).is_empty() {
+        return Ok(());
+    }
+    // The reads must not displace the host's page cache.
+    let direct = fcntl(file, FcntlArg::F_SETFL(OFlag::O_DIRECT)).map_err(io::Error::from);
+    (direct.and_then(|_| clear_data(file, bytes))).map_err(failed("zero", path))
+}
+
+/// Reads the first `bytes` of a device, and overwrites the parts that are not zero.
+fn clear_data(file: &File, bytes: u64) -> io::Result<()> {
+    let (mut chunk, zeroes) = (Aligned::zeroed(CHUNK_BYTES), Aligned::zeroed(CHUNK_BYTES));
+    let bar = bar::bytes(bytes, "looking for old data");
+    for start in (0..bytes).step_by(CHUNK_BYTES) {
+        let length = (bytes - start).min(CHUNK_BYTES as u64);
+        let chunk = &mut chunk.bytes_mut()[..length as usize];
+        file.read_exact_at(chunk, start)?;
+        let mut at = start;
+        while let Some(data) = thin::first_data(&chunk[(at - start) as usize..], at) {
+            let zeroes = &zeroes.bytes()[..(data.end - data.start) as usize];
+            file.write_all_at(zeroes, data.start)?;
+            at = data.end;
+        }
+        bar.inc(length);
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+/// Zeroes and allocates the first `bytes` of a device, with `FALLOC_FL_ZERO_RANGE` if the device
+/// supports it.
 fn zero_device(file: &File, path: &Path, bytes: u64) -> Result<(), CreateError> {
     let length = i64::try_from(bytes).map_err(|_| failed("write", path)(Errno::EFBIG.into()))?;
     let flags = FallocateFlags::FALLOC_FL_ZERO_RANGE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
@@ -391,6 +435,21 @@ mod tests {
         assert!(
             std::fs::read(device.path()).unwrap() == [[0; 4096], [0; 4096], [7; 4096]].concat()
         );
+    }
+
+    #[test]
+    fn only_old_data_is_overwritten_on_thin_storage() {
+        let (file, bytes) = (tempfile::tempfile().unwrap(), 2 * CHUNK_BYTES as u64 + 4096);
+        let chunk = CHUNK_BYTES as u64;
+        for at in [0, 1 << 20, chunk - 1, chunk, bytes - 1, bytes] {
+            file.write_all_at(&[7], at).unwrap();
+        }
+        clear_data(&file, bytes).unwrap();
+        let mut found = vec![1; bytes as usize + 1];
+        file.read_exact_at(&mut found, 0).unwrap();
+        assert!(found == [vec![0; bytes as usize], vec![7]].concat());
+        let blocks = std::os::unix::fs::MetadataExt::blocks(&file.metadata().unwrap());
+        assert!(blocks * 512 < 1 << 20, "{blocks} sectors");
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod drbd;
 mod format;
 mod image;
 mod owners;
+pub mod pools;
 mod seed;
 #[cfg(test)]
 mod tests;
@@ -153,6 +154,7 @@ pub fn check_take_over(config: &Config, node: &Node, wipe: bool) -> Result<(), C
     }
     BackingFile::inspect_file(&node.sums_path(), wipe)?;
     let stage = BackingFile::inspect_file(&node.stage_path(), wipe)?;
+    pools::refuse(config, node, Contents::Image)?;
     check_space(config, node, [&stage].into_iter())
 }
 
@@ -246,6 +248,7 @@ fn format_node(
     let volumes = || config.volumes.iter().map(|volume| volume.size_bytes);
     let replaced = stores.iter().filter(|_| !keeps).map(|(store, _)| store);
     check_space(config, node, replaced.chain([&stage]))?;
+    pools::refuse(config, node, contents)?;
     let format = format::node_format(config, node, contents)?;
     if let Some(undo) = config.undo_file(node) {
         make_dir(undo.dir())?;

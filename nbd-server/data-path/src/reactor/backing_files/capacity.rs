@@ -11,8 +11,9 @@ use replicator::meta::volumes::Volumes;
 use replicator::store::sums::{self, STRIPE_BYTES};
 use replicator::types::VolumeId;
 
-use super::{BackingFiles, is_file, require_blank, truncate};
+use super::{BackingFiles, Store, is_file, require_blank, truncate};
 use crate::host::{mounts, space};
+use crate::reactor::thin::{self, Storage};
 
 /// New checksums must leave as much space free as they take, up to this much: the stores, the
 /// metadata and a resync need the same file system.
@@ -46,10 +47,40 @@ impl BackingFiles {
         }
     }
 
-    /// Logs the file systems that cannot hold their stores once these are full.
+    /// Refuses volumes whose zeroes would fill a thin pool. Runs before any file is changed.
+    pub(super) fn check_pools(&self, own: &Volumes, volumes: &Volumes) -> Result<(), DiskError> {
+        let refuse = |text: String| {
+            tracing::error!("{text}");
+            DiskError::Os(Errno::ENOSPC as i32)
+        };
+        let mut demands = Vec::new();
+        for (id, volume) in volumes.iter() {
+            let old = own.get(id).filter(|old| old.name == volume.name);
+            let old_bytes = old.map_or(0, |old| old.bytes);
+            let store = old.and_then(|_| self.stores.get(usize::from(id.0))?.as_ref());
+            let path = match store {
+                _ if old_bytes >= volume.bytes => None,
+                Some(store) => Some(store.path.clone()),
+                None => (self.finder)(&volume.name).map(|(path, _)| path),
+            };
+            let Some(path) = path else { continue };
+            let zeroes = Storage::below(&path).zeroing(&path, volume.bytes, old_bytes);
+            demands.extend(zeroes.map_err(refuse)?);
+        }
+        let shortage = thin::shortages(&demands).pop();
+        shortage.map_or(Ok(()), |shortage| Err(refuse(shortage.refusal())))
+    }
+
+    /// Logs the file systems and thin pools that cannot hold their stores once these are full.
     pub(super) fn warn_of_sparse_stores(&self) {
         let stores = self.stores.iter().flatten();
-        for shortage in space::shortages(stores.map(|s| (s.path.clone(), s.bytes))) {
+        for shortage in space::shortages(stores.clone().map(|s| (s.path.clone(), s.bytes))) {
+            tracing::warn!("{}", shortage.warning());
+        }
+        let demands = stores.flat_map(|Store { path, bytes, .. }| {
+            Storage::below(path).filling(path, *bytes, space::allocated_bytes(path))
+        });
+        for shortage in thin::shortages(&Vec::from_iter(demands)) {
             tracing::warn!("{}", shortage.warning());
         }
     }

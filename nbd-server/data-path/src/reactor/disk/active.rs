@@ -3,12 +3,13 @@
 use nix::errno::Errno;
 use replicator::io::{DiskError, Parts, SideFile};
 use replicator::memory::Buffer;
-use replicator::types::{BLOCK_BYTES, Ticket, Time};
+use replicator::types::{BLOCK_BYTES, BLOCK_BYTES_U64, Ticket, Time};
 
 use crate::channel::meters::{DiskFile, DiskKind};
 use crate::reactor::file::DirectFile;
 use crate::reactor::pool::PoolBuffer;
 use crate::reactor::ring::{Segment, Segments};
+use crate::reactor::thin;
 use crate::reactor::trouble::{Doing, Operation, is_no_room};
 
 /// The maximum number of consecutive immediate retries of an interrupted operation.
@@ -64,6 +65,14 @@ pub(super) enum Work {
     Deallocate,
     ZeroRange,
     WriteZeroes,
+    /// The way to zero thin storage. Once it has a buffer, it alternates between the next two.
+    AwaitBuffer,
+    FindData(PoolBuffer),
+    /// Writes zeroes up to the offset `until`.
+    ClearData {
+        buffer: PoolBuffer,
+        until: u64,
+    },
     Flush,
 }
 
@@ -78,16 +87,41 @@ impl Active {
         self.failing_since = None;
     }
 
-    /// Returns the length of the next `fallocate` call.
+    /// Returns the length of the next step of a zeroing.
     pub(super) fn piece(&self) -> u64 {
         let (at, left) = (self.offset + self.done, self.length - self.done);
-        match self.work {
+        match &self.work {
             Work::Deallocate if self.file.is_device() => {
                 left.min(HOLE_PIECE_BYTES - at % HOLE_PIECE_BYTES)
             }
             Work::ZeroRange => left.min(ZERO_PIECE_BYTES),
+            Work::FindData(buffer) => left.min(u64::from(buffer.blocks()) * BLOCK_BYTES_U64),
+            Work::ClearData { until, .. } => until - at,
             _ => left,
         }
+    }
+
+    /// Continues after a step of `FindData` or `ClearData` that has moved that many bytes.
+    fn next_sparing(&mut self, moved: u64) -> Next {
+        self.reset_retries();
+        let at = self.offset + self.done;
+        match &self.work {
+            Work::FindData(buffer) => match thin::first_data(&buffer.bytes()[..moved as usize], at)
+            {
+                Some(data) => {
+                    let (buffer, until) = (buffer.clone(), data.end);
+                    self.done = data.start - self.offset;
+                    self.work = Work::ClearData { buffer, until };
+                }
+                None => self.done += moved,
+            },
+            Work::ClearData { buffer, until } if at + moved == *until => {
+                self.work = Work::FindData(buffer.clone());
+                self.done += moved;
+            }
+            _ => self.done += moved,
+        }
+        self.next()
     }
 
     fn next(&mut self) -> Next {
@@ -126,6 +160,7 @@ impl Active {
                 Work::Read(_) => Doing::Reading,
                 Work::Write { .. } => Doing::Writing,
                 Work::Deallocate | Work::ZeroRange | Work::WriteZeroes => Doing::Zeroing,
+                Work::AwaitBuffer | Work::FindData(_) | Work::ClearData { .. } => Doing::Zeroing,
                 Work::Flush => Doing::Flushing,
             },
             offset: self.offset,
@@ -172,6 +207,12 @@ pub(super) fn next_step(active: &mut Active, result: Result<u32, Errno>) -> Next
             active.work = Work::WriteZeroes;
             Next::Continue
         }
+        // A write can repair a sector that cannot be read.
+        (Err(_), Work::FindData(buffer)) => {
+            let (buffer, until) = (buffer.clone(), active.offset + active.done + active.piece());
+            active.work = Work::ClearData { buffer, until };
+            Next::Continue
+        }
         (Err(errno), _) => Next::Ended(Err(DiskError::Os(errno as i32))),
         (Ok(_), Work::Flush) => Next::Ended(Ok(())),
         (Ok(_), Work::Deallocate | Work::ZeroRange) => {
@@ -180,6 +221,9 @@ pub(super) fn next_step(active: &mut Active, result: Result<u32, Errno>) -> Next
             active.next()
         }
         (Ok(0), _) => Next::Ended(Err(DiskError::Short)),
+        (Ok(moved), Work::FindData(_) | Work::ClearData { .. }) => {
+            active.next_sparing(moved.into())
+        }
         (Ok(moved), _) => {
             active.reset_retries();
             active.done += u64::from(moved);

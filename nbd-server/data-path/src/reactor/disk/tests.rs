@@ -16,6 +16,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 mod faults;
+mod sparing;
 
 const FILE_BYTES: u64 = 8 << 20;
 const VOLUME: VolumeId = VolumeId(0);

@@ -245,14 +245,15 @@ fn device(path: &Path) -> Option<u64> {
         .find_map(|dir| Some(dir.metadata().ok()?.dev()))
 }
 
-/// Measures the room for the download, and for the growth of sparse stores.
+/// Measures the room for the download, and for the growth of sparse and thin stores.
 fn shortages(job: &Job<'_>, work: &Work) -> Vec<String> {
-    let (mut shortages, mut growth_bytes) = (Vec::new(), 0);
+    let (mut shortages, mut growth_bytes, mut copies) = (Vec::new(), 0, Vec::new());
     for volume in work.source.volumes() {
         let Some(own) = job.config.volumes.iter().find(|v| v.name == volume.name) else {
             continue;
         };
         let (store, used_bytes) = (job.node.store_path(own), volume.contents.used_bytes);
+        copies.push((store.clone(), used_bytes));
         let file = store.metadata().ok().filter(|file| file.is_file());
         let bytes = file.map_or(0, |file| used_bytes.saturating_sub(file.blocks() * 512));
         if device(&store) == device(&work.download) {
@@ -267,5 +268,6 @@ fn shortages(job: &Job<'_>, work: &Work) -> Vec<String> {
     let remedy = "free some space or inodes, or name another disk with --scratch";
     let room = work.source.check_room(&work.download, growth_bytes, remedy);
     shortages.extend(room.err().map(|why| why.to_string()));
+    shortages.extend(repl_volume::create::pools::refuse_contents(copies).err());
     shortages
 }

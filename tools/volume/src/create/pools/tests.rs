@@ -1,0 +1,131 @@
+//! Tests of the decisions, on a pool with 200 MiB free.
+
+use repl_testing::assert_contains;
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+
+/// Returns a thin volume with a size and a used part in MiB.
+fn device(name: &str, mib: u64, used_mib: u64, clears_chunks: bool) -> Place {
+    let volume = ThinVolume {
+        device: name.into(),
+        pool: ThinPool {
+            name: "vg/pool".into(),
+            is_lvm: true,
+            free_bytes: 200 * MIB,
+            clears_chunks,
+        },
+        bytes: mib * MIB,
+        used_bytes: used_mib * MIB,
+        is_direct: true,
+    };
+    Place {
+        path: Path::new("/dev/vg").join(name),
+        bytes: mib * MIB,
+        held_bytes: 0,
+        storage: Storage {
+            is_device: true,
+            skips_zeroes: clears_chunks,
+            volumes: vec![volume],
+            ..Storage::default()
+        },
+    }
+}
+
+/// Returns a new file in a file system on a thin volume.
+fn file(mib: u64, clears_chunks: bool) -> Place {
+    let mut place = device("root", 4096, 100, clears_chunks);
+    (place.path, place.bytes) = ("/var/file".into(), mib * MIB);
+    (place.storage.is_device, place.storage.skips_zeroes) = (false, false);
+    place.storage.volumes[0].is_direct = false;
+    place
+}
+
+#[test]
+fn a_large_thin_store_is_created_with_a_warning() {
+    let stores = [device("data", 1024, 0, true)];
+    let found = judge(Some(&file(64, true)), &stores, &[], None);
+    assert_eq!((found.refusal, found.warnings.len()), (None, 1));
+    let words = ["vg/pool has 200 MiB free", "/dev/vg/data, /var/file"];
+    assert_contains(&found.warnings[0], &words);
+}
+
+#[test]
+fn the_journal_must_fit_as_a_device_and_as_a_file() {
+    for journal in [device("journal", 190, 0, true), file(190, true)] {
+        let text = refusal(&journal, &[], &[]).unwrap_err();
+        assert_contains(
+            &text,
+            &["would take 190 MiB", "lvextend --size +9M vg/pool"],
+        );
+    }
+    assert_eq!(
+        refusal(&device("journal", 190, 190, true), &[], &[]),
+        Ok(())
+    );
+}
+
+#[test]
+fn the_journal_and_the_zeroes_share_a_pool_that_does_not_clear() {
+    let stores = [device("data", 128, 0, false)];
+    assert_eq!(refusal(&file(32, false), &stores, &[]), Ok(()));
+    let found = judge(Some(&file(64, false)), &stores, &[], None);
+    assert_contains(&found.refusal.unwrap(), &["192 MiB", "--zero y vg/pool"]);
+    assert!(found.warnings.is_empty());
+}
+
+#[test]
+fn a_kept_store_must_not_have_chunks_that_would_show_old_data() {
+    for (store, is_stable) in [
+        (device("data", 64, 63, false), false),
+        (device("data", 64, 64, false), true),
+        (device("data", 64, 0, true), true),
+        (file(64, false), true),
+    ] {
+        let kept = [store];
+        assert_eq!(refusal(&file(16, true), &[], &kept).is_ok(), is_stable);
+        assert_eq!(judge(None, &[], &kept, None).warnings.is_empty(), is_stable);
+    }
+}
+
+#[test]
+fn a_created_node_needs_room_for_the_rest_of_its_stores_and_its_undo_file() {
+    let stores = [device("data", 1024, 900, true)];
+    assert_eq!(judge(None, &[], &stores, None), Findings::default());
+    let found = judge(None, &[], &stores, Some(&file(100, true)));
+    assert_contains(&found.warnings[0], &["can take another 224 MiB"]);
+}
+
+#[test]
+fn storage_that_cannot_be_judged_is_named() {
+    let mut store = device("data", 64, 0, false);
+    store.storage.volumes.clear();
+    store.storage.has_undefined_holes = true;
+    let found = judge(Some(&file(16, true)), &[store.clone()], &[], None);
+    assert_contains(&found.warnings[0], &["zeroes all 64 MiB"]);
+    store.storage.unknown = Some("Permission denied".into());
+    let found = judge(None, &[], &[store], None);
+    assert_eq!(found.warnings.len(), 1);
+    assert_contains(&found.warnings[0], &["not checked (Permission denied)"]);
+}
+
+#[test]
+fn a_zvol_has_the_space_that_zfs_makes_available_to_it() {
+    let examine = |device: &str, list: Result<&str, &str>| {
+        let mut storage = Storage {
+            zvols: vec![(device.into(), true)],
+            ..Storage::default()
+        };
+        let device_of = |name: &str| Some(Path::new("/dev").join(name.replace("tank/", "zd")));
+        let list = list.map(String::from).map_err(String::from);
+        add_zvols(&mut storage, list, device_of);
+        storage
+    };
+    let list = Ok("tank/0\t1\t1\t1\ntank/16\t1073741824\t25165824\t104857600\n");
+    let demands = examine("zd16", list).filling(Path::new("/dev/zd16"), 1024 * MIB, 0);
+    let words = ["pool of the zvol tank/16 has 100 MiB", "1000 MiB"];
+    assert_contains(&thin::shortages(&demands)[0].warning(), &words);
+    assert!(examine("zd32", list).unknown.is_some());
+    assert_eq!(examine("zd0", Err("no zfs")).unknown.unwrap(), "no zfs");
+}
