@@ -172,9 +172,13 @@ for unmapping in lbpu=1 lbpws=1; do
     must is_zero /dev/sda 16
 done
 san_volume lbprz=0 lbpu=1
-must dd if=/dev/zero of=/dev/sda bs=1M count=16 oflag=direct status=none
+# scsi_debug does not report its type of provisioning, so this page adds "thin".
+printf '\0\xb2\0\4\0\x80\2\0' > /run/page
+must mount --bind /run/page /sys/block/sda/device/vpd_pgb2
 try pbx-a "replctl check"
 expect_output "^WARN +space .*is thin, but does not promise"
+accepted pbx-a "replctl create"
+! is_unmapped || fail "create has relied on zeroes that the disk does not promise"
 say "a SAN volume stays unmapped if it promises zeroes, and check names one that does not"
 
 touch $share/passed
