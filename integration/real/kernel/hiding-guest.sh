@@ -7,7 +7,7 @@
 #   pool       a disk, by its serial number                  a partition with LVM
 #   part       a partition, by its label                     a RAID member
 #   array      a RAID device                                 ext4
-#   nameless   a disk without a serial number                ext4
+#   nameless   a disk whose serial number is set too late    ext4
 #   late       a logical volume, added and removed later     ext4
 
 before_systemd() {
@@ -27,6 +27,8 @@ KERNEL=="ubd?", ATTR{size}=="65536", ENV{ID_SERIAL}="a \"disk*", SYMLINK+="disk/
 KERNEL=="ubd?", ATTR{size}=="67584", ENV{ID_SERIAL}="a \"disk 2"
 KERNEL=="ubd?", ATTR{size}=="69632", ENV{ID_SERIAL}="pool", SYMLINK+="disk/by-id/pool l1 l2 l3 l4 l5 l6 l7 l8 l9"
 END
+    # Like Google's rules, this one sets a serial number after ours have run.
+    echo 'KERNEL=="ubde*|ubdf", ENV{ID_SERIAL}="late-%k"' > /etc/udev/rules.d/65-late-serials.rules
     modprobe -d /mnt/modules -a dm-mod raid1
     modprobe -d /mnt/modules nbd nbds_max=1
     ip link set lo up
@@ -71,16 +73,28 @@ END
     list_volume part /dev/disk/by-partlabel/part
     list_volume array /dev/md/array
     list_volume nameless /dev/ubdf
-    replctl create 2>&1 | tee $T/said.log >&2
+    run pbx-a "mkfs.ext4 -q -L old /dev/ubdb"
+    printf '# old data\r\nLABEL=old /srv/old ext4 defaults\r\n' > /etc/fstab
+    for option in --adopt --wipe; do refused pbx-a "waits for line 2 of /etc/fstab" "replctl create $option"; done
+    must holds_label /dev/ubdb old
+    : > /etc/fstab
+    say "create refuses a disk that the boot needs"
+
+    replctl create --wipe 2>&1 | tee $T/said.log >&2
+    must is_hidden /dev/ubde1
     must is_hidden /dev/ubdb
     must not is_hidden /dev/ubdf
-    expect_output 'ubdf.* no lasting name'
+    expect_output 'ubdf.* does not match its rule'
     must b create
     start_b
     restart_a
-    advised 'add the line (.*) to /etc' > /etc/udev/rules.d/62-disk-names.rules
-    run pbx-a "$(advised 'and run (udevadm.*)')"
+    check
+    omits 'udev.*update-step'
+    advised 'ubdf.*add the line (.*) to /etc' > /etc/udev/rules.d/62-disk-names.rules
+    run pbx-a "$(advised 'and run (udevadm.*) .exposed-store')"
     must is_hidden /dev/ubdf
+    check
+    omits 'cannot be hidden'
     say "create hides the stores, and its line hides a disk without a name"
 }
 
@@ -116,10 +130,28 @@ holds_label() { [ "$(blkid -p -o value -s LABEL "$1")" = "$2" ]; }
 update_cluster() {
     run pbx-a "systemctl stop replicator-hide@pbx.path && rm $rules && udevadm control --reload && udevadm trigger --settle /dev/ubdb"
     must has_label data /dev/ubdb
+    echo '/dev/disk/by-label/data /srv/old ext4 defaults' >> /etc/fstab
+    must udevadm trigger --settle /dev/ubdd
     check
     run pbx-a "$(advised 'not hidden from udev.*: run (.*) .update-step')"
+    must is_hidden /dev/ubdd
+    must has_label data /dev/ubdb
+    check
+    expect_output 'ubdb.* needed at boot by line 2 of /etc/fstab'
+    omits 'udev.*update-step'
+    sed -i '2d' /etc/fstab
+    run pbx-a "$(advised 'ubdb.* needed at boot.* and run (.*) .exposed-store')"
     must test ! -e /dev/disk/by-label/data
-    say "the update step hides the stores of a running node"
+    say "the update step hides the stores of a running node, except one that the boot needs"
+
+    echo 'KERNEL=="ubdb", SYMLINK+="disk/by-label/data"' > /etc/udev/rules.d/70-own.rules
+    run pbx-a "udevadm control --reload && udevadm trigger --settle /dev/ubdb"
+    check
+    sed -i "s/^/$(advised 'add the condition (.*) to it'), /" /etc/udev/rules.d/70-own.rules
+    run pbx-a "$(advised 'from a later rule.* and run (.*) .exposed-store')"
+    must test ! -e /dev/disk/by-label/data
+    rm /etc/udev/rules.d/70-own.rules
+    say "check names a later rule that undoes the hiding"
 }
 
 add_and_remove_volume() {

@@ -5,9 +5,9 @@ use nbd_server::config::{Config, Node};
 use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::ui::explain::Code;
-use repl_volume::hiding::{Store, Survey};
+use repl_volume::hiding::{Store, Survey, fstab};
 
-use super::{Line, fstab, is_data_node, pass, update, warning};
+use super::{Line, is_data_node, pass, update, warning};
 use crate::update_step::Step;
 
 /// Returns the findings, and the step that hides the stores of an older version.

@@ -11,7 +11,6 @@ mod cluster;
 mod contents;
 mod encryption;
 mod exposure;
-mod fstab;
 mod host;
 mod peers;
 mod platform;

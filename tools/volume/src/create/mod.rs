@@ -105,6 +105,24 @@ fn refuse_other_node(config: &Config, node: &Node) -> Result<(), CreateError> {
     })
 }
 
+/// Refuses a device that a boot needs. Hiding or wiping it would stop the boot.
+fn refuse_needed_at_boot(config: &Config, node: &Node) -> Result<(), CreateError> {
+    let stores = config.volumes.iter().map(|volume| node.store_path(volume));
+    let paths = stores.chain([node.journal_path()]);
+    for path in paths.filter(|_| node.role == NodeRole::Data) {
+        let why = match hiding::needed_at_boot(&path) {
+            Ok(None) => continue,
+            Ok(Some(place)) => format!(
+                "the next boot would stop, because it waits for {place}. Remove that, or give it the \
+                 option noauto, and run this command again"
+            ),
+            Err(why) => format!("it is unknown whether a boot needs it: {why}"),
+        };
+        return Err(failed("use", &path)(io::Error::other(why)));
+    }
+    Ok(())
+}
+
 /// Formats `node`. With `wipe`, replaces an existing node, except for stores that `contents` keeps.
 ///
 /// # Errors
@@ -148,6 +166,7 @@ pub fn check_take_over(config: &Config, node: &Node, wipe: bool) -> Result<(), C
     refuse_unmounted(config, node)?;
     refuse_other_node(config, node)?;
     refuse_foreign(config, node)?;
+    refuse_needed_at_boot(config, node)?;
     let journal = BackingFile::inspect(&node.journal_path(), wipe)?;
     if let Some(bytes) = journal.device_bytes() {
         config.check_journal(journal.path(), bytes)?;
@@ -169,6 +188,10 @@ fn format_node(
     // These checks precede the lock, whose error message would advise stopping the other node.
     refuse_other_node(config, node)?;
     refuse_foreign(config, node)?;
+    // DRBD's service has stopped by now, so a take-over must go on. It leaves such a disk visible.
+    if release.is_none() {
+        refuse_needed_at_boot(config, node)?;
+    }
     make_dir(&node.data_dir)?;
     make_dir(&node.run_dir)?;
     let _lock = DataDirLock::take(&node.data_dir, &report_wait)?;

@@ -9,6 +9,12 @@ use repl_base::system::{blkid, programs};
 /// How long a device may take to answer.
 const LIMIT: Duration = Duration::from_secs(10);
 
+pub(super) const LVM: &str = "LVM2_member";
+pub(super) const RAID: &str = "linux_raid_member";
+/// The contents that a boot activates by itself. A new partition table may hold them too: the kernel
+/// shows its partitions only after `repld` has stopped.
+pub(super) const ASSEMBLED: [&str; 5] = [LVM, RAID, "bcache", "gpt", "dos"];
+
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     /// The file or device that was read.
@@ -47,5 +53,10 @@ impl Contents {
             links: keys.into_iter().filter_map(link).collect(),
             failure: blkid::failure_in(&output, path),
         })
+    }
+
+    /// Whether a boot may make further devices from these contents.
+    pub(super) fn may_hold_devices(&self) -> bool {
+        self.failure.is_some() || ASSEMBLED.contains(&self.kind.as_str())
     }
 }

@@ -24,12 +24,17 @@ pub(super) fn number_at(path: &Path) -> Option<String> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Device {
+pub(super) struct Device {
     /// The values by their keys in a rule, such as `ENV{ID_SERIAL}`.
     values: BTreeMap<String, String>,
 }
 
 impl Device {
+    /// Returns a device that has only these values.
+    pub(super) fn with(values: BTreeMap<String, String>) -> Self {
+        Self { values }
+    }
+
     /// Returns the value that a rule compares with this key. A missing value is empty.
     pub(super) fn value(&self, key: &str) -> &str {
         self.values.get(key).map_or("", String::as_str)
@@ -40,8 +45,20 @@ impl Device {
     }
 
     /// Returns the kernel's name in `/dev`.
-    pub fn node(&self) -> &Path {
+    pub(super) fn node(&self) -> &Path {
         self.property("DEVNAME").as_ref()
+    }
+
+    /// Whether the rules of any resource have matched the device.
+    pub(super) fn is_marked(&self) -> bool {
+        !self.property(super::rules::MARK).is_empty()
+    }
+
+    /// Whether this is a volume of ours or of DRBD, by its name.
+    pub(super) fn is_replicated(&self) -> bool {
+        ["/dev/nbd", "/dev/drbd"]
+            .iter()
+            .any(|start| self.property("DEVNAME").starts_with(start))
     }
 
     pub(super) fn number(&self) -> String {
@@ -52,18 +69,18 @@ impl Device {
         format!("/sys{}", self.property("DEVPATH")).into()
     }
 
-    pub fn links(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn links(&self) -> impl Iterator<Item = &str> {
         self.property("DEVLINKS").split_ascii_whitespace()
     }
 }
 
 /// The devices, with each disk before its partitions.
 #[derive(Debug, Default)]
-pub struct Devices(pub(super) Vec<Device>);
+pub(super) struct Devices(pub(super) Vec<Device>);
 
 impl Devices {
     /// Reads udev's database. A host without udev has no entries.
-    pub fn read() -> Result<Self, Failure> {
+    pub(super) fn read() -> Result<Self, Failure> {
         if !has_udev() {
             return Ok(Self::default());
         }
@@ -99,7 +116,7 @@ impl Devices {
         self.0.iter().find(|device| device.number() == number)
     }
 
-    pub fn at(&self, path: &Path) -> Option<&Device> {
+    pub(super) fn at(&self, path: &Path) -> Option<&Device> {
         self.numbered(&number_at(path)?)
     }
 
@@ -110,7 +127,7 @@ impl Devices {
     }
 
     /// Returns a device with its partitions, and all devices that are built on them.
-    pub fn stack(&self, device: &Device) -> Vec<&Device> {
+    pub(super) fn stack(&self, device: &Device) -> Vec<&Device> {
         let mut all = self.with_partitions(device);
         let holders = all
             .iter()

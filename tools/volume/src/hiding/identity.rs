@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::devices::{Device, Devices};
+use super::names::{SERIAL, SHORT_SERIAL, WWN, follows_disk};
 
 /// The key with which the admin names a disk that has no lasting name.
 pub(super) const GIVEN_NAME: &str = "ENV{REPLICATOR_DISK}";
 const TYPE: &str = "ENV{DEVTYPE}";
-const SERIAL: &str = "ENV{ID_SERIAL}";
-const SHORT_SERIAL: &str = "ENV{ID_SERIAL_SHORT}";
+const NUMBER: &str = "ATTR{partition}";
 const MAPPING: &str = "ENV{DM_UUID}";
 const PARTITION: &str = "ENV{ID_PART_ENTRY_UUID}";
 
@@ -21,9 +21,9 @@ const NAMES: [&[&str]; 7] = [
     &[MAPPING],
     &["ENV{MD_UUID}"],
     &["ATTR{loop/backing_file}"],
-    &["ENV{ID_WWN}", SHORT_SERIAL],
+    &[WWN, SHORT_SERIAL],
     &[SERIAL],
-    &["ENV{ID_WWN}"],
+    &[WWN],
 ];
 
 /// The values that a device must have, by their keys in a rule.
@@ -31,21 +31,18 @@ const NAMES: [&[&str]; 7] = [
 pub(super) struct Identity(BTreeMap<String, String>);
 
 impl Identity {
-    /// Returns `None` if the device has no lasting name, or shares it with another of `all`.
-    pub(super) fn of(device: &Device, all: &Devices) -> Option<Self> {
+    /// Returns the names that follow the disk and match no other of `all`, best first.
+    pub(super) fn candidates(device: &Device, all: &Devices) -> Vec<Self> {
         let (place, alone): (&[&str], Option<&[&str]>) =
             match (device.value(TYPE), device.value(PARTITION)) {
-                ("partition", "") => (&[TYPE, "ATTR{partition}"], None),
+                ("partition", "") => (&[TYPE, NUMBER], None),
                 ("partition", _) => (&[TYPE, PARTITION], Some(&[])),
                 _ => (&[TYPE], None),
             };
-        // Without a serial number, `ID_SERIAL` has only the vendor and the model.
-        let is_model =
-            !device.property("ID_MODEL").is_empty() && device.value(SHORT_SERIAL).is_empty();
         let value = |key: &&str| {
             let value = device.value(key);
-            let is_name = *key != SERIAL || !is_model;
-            (is_name && can_match(value)).then(|| ((*key).to_owned(), value.to_owned()))
+            let is_name = can_match(value) && follows_disk(key, device, all);
+            is_name.then(|| ((*key).to_owned(), value.to_owned()))
         };
         let identity = |name: &[&str]| {
             name.iter()
@@ -54,12 +51,32 @@ impl Identity {
                 .collect::<Option<_>>()
                 .map(Self)
         };
-        let mut candidates = NAMES.into_iter().chain(alone).filter_map(identity);
-        candidates.find(|found| {
-            all.0
-                .iter()
-                .all(|other| other == device || !found.matches(other))
-        })
+        let candidates = NAMES.into_iter().chain(alone).filter_map(identity);
+        candidates.filter(|found| found.is_unique(all)).collect()
+    }
+
+    /// Returns what remains of a recorded identity without the names of slots, which version 0.6.0
+    /// accepted. Returns `None` if that could be another disk, or a clone has appeared.
+    pub(super) fn corrected(&self, all: &Devices) -> Option<Self> {
+        let recorded = Device::with(self.0.clone());
+        let device = self.device_in(all).unwrap_or(&recorded);
+        let mut rest = self.clone();
+        rest.0.retain(|key, _| follows_disk(key, device, all));
+        let has_name = rest.0.keys().any(|key| key != TYPE && key != NUMBER);
+        Some(rest).filter(|rest| has_name && rest.is_unique(all))
+    }
+
+    /// Whether no other disk can have this identity.
+    pub(super) fn is_safe(&self, all: &Devices) -> bool {
+        self.corrected(all).as_ref() == Some(self)
+    }
+
+    pub(super) fn device_in<'a>(&self, all: &'a Devices) -> Option<&'a Device> {
+        all.0.iter().find(|device| self.matches(device))
+    }
+
+    fn is_unique(&self, all: &Devices) -> bool {
+        all.0.iter().filter(|device| self.matches(device)).count() <= 1
     }
 
     /// Returns the identity of the single paths, if this is a multipath disk.
@@ -114,7 +131,9 @@ mod tests {
     /// Returns the conditions for the first device, without `ENV` and the braces.
     fn named(lines: &[&str]) -> Option<String> {
         let all = Devices::sample(lines);
-        let identity = Identity::of(all.numbered("8:0").unwrap(), &all)?;
+        let identity = Identity::candidates(all.numbered("8:0").unwrap(), &all)
+            .into_iter()
+            .next()?;
         Some(identity.conditions().replace("ENV{", "").replace('}', ""))
     }
 
@@ -127,6 +146,11 @@ mod tests {
             &[
                 "vdb/vdb1 ID_PART_ENTRY_UUID=p",
                 "vdc/vdc1 ID_PART_ENTRY_UUID=p",
+            ],
+            &["sdb ID_SERIAL=0QEMU_QEMU_HARDDISK_drive-scsi1 ID_SERIAL_SHORT=drive-scsi1"],
+            &[
+                "nvme0n1 ID_SERIAL=m_s_1 ID_SERIAL_SHORT=s ID_WWN=nvme.73-1",
+                "nvme0n2 ID_SERIAL_SHORT=s",
             ],
             &["vdb ID_SERIAL=a|b"],
             &["vdb ID_SERIAL=a\\"],

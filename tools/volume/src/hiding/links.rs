@@ -42,7 +42,7 @@ pub(super) fn endangered(chain: &[PathBuf], device: &Device) -> Vec<String> {
 }
 
 /// Returns the link for a tag of fstab, such as `LABEL`, in udev's encoding.
-pub fn link_of_tag(tag: &str, value: &str) -> Option<PathBuf> {
+pub(super) fn link_of_tag(tag: &str, value: &str) -> Option<PathBuf> {
     let encoded =
         |c: char| match c.is_ascii_alphanumeric() || !c.is_ascii() || "#+-.:=@_".contains(c) {
             true => c.to_string(),

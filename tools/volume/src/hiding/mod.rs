@@ -5,17 +5,22 @@
 //! ours. A rule names its disk by an [`identity`] that survives a renaming.
 //!
 //! A path in the config may lead to another disk after a reboot. So a rule is made only for a disk
-//! that `create` has just taken, or that the running `repld` has recognized and holds.
+//! that `create` has just taken, or that the running `repld` has recognized and holds. A disk that
+//! the [`boot`] needs stays visible.
 
+mod boot;
 mod contents;
 mod devices;
+pub mod fstab;
 mod identity;
 mod links;
+mod names;
 mod plan;
 mod rules;
 mod scanners;
 mod survey;
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -23,15 +28,14 @@ use std::time::Duration;
 use nbd_server::admin::client::{Client, ClientError, status_of};
 use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
 use nbd_server::internal::host::{durable, lock_file};
-use nbd_server::running;
+use nbd_server::{lossy, running};
 use repl_base::Failure;
 use repl_base::system::paths::{paths_in, real};
 use repl_base::system::tree::cannot;
 use repl_base::system::{processes, programs};
 
-pub use contents::Contents;
-pub use devices::{Device, Devices};
-pub use links::link_of_tag;
+use boot::Needs;
+use devices::Devices;
 use plan::{Place, Plan};
 pub use survey::{Store, Survey};
 
@@ -48,6 +52,18 @@ pub fn unit(config: &Config) -> Option<String> {
     Some(format!("replicator-hide@{}", instance.display()))
 }
 
+/// Returns the setting because of which a boot may need the device at `path`, such as a line of fstab.
+pub(crate) fn needed_at_boot(path: &Path) -> Result<Option<String>, Failure> {
+    let Some(number) = devices::number_at(path) else {
+        return Ok(None);
+    };
+    let all = Devices::read()?;
+    let Some(disk) = all.numbered(&number) else {
+        return Ok(None);
+    };
+    Ok(Needs::read(&all)?.place_for(disk, &all)?.map(str::to_owned))
+}
+
 /// Hides the stores that this process has taken for a new node. A failure is only a warning,
 /// because each start of `repld` repeats the attempt.
 pub fn begin(config: &Config, node: &Node) {
@@ -60,7 +76,7 @@ pub fn begin(config: &Config, node: &Node) {
     if !has_work(config, &places) {
         return;
     }
-    if let Err(why) = update(config, || Ok(Some(places))) {
+    if let Err(why) = update(config, |_| Ok(places)) {
         eprintln!(
             "replctl: warning: the stores are not hidden from udev: {why}; run replctl check"
         );
@@ -69,16 +85,27 @@ pub fn begin(config: &Config, node: &Node) {
 
 /// Prints the ways in which this host can still use the stores of a new node.
 pub fn warn(config: &Config, node: &Node) {
-    // `begin` has reported an error of udev.
-    let survey = Survey::of(config, node).into_iter();
-    for text in survey.flat_map(|survey| survey.warnings(config)) {
+    let texts = Survey::of(config, node).and_then(|survey| match survey.stores.is_empty() {
+        true => Ok(Vec::new()),
+        false => Ok([
+            survey.warnings(config),
+            fstab::warnings(config, node, None, &survey)?,
+        ]
+        .concat()),
+    });
+    let unknown = |why| {
+        vec![format!(
+            "cannot tell whether the stores are hidden from udev: {why}; run replctl check"
+        )]
+    };
+    for text in texts.unwrap_or_else(unknown) {
         eprintln!("replctl: warning: {text}");
     }
 }
 
 /// Ends the hiding of all stores. A failure is only a warning, because DRBD works on hidden disks.
 pub fn end(config: &Config) {
-    if let Err(why) = update(config, || Ok(Some(Vec::new()))) {
+    if let Err(why) = update(config, |_| Ok(Vec::new())) {
         eprintln!(
             "replctl: warning: the disks are still hidden from udev: {why}; run rm -f {} && udevadm \
              control --reload && udevadm trigger -s block",
@@ -87,9 +114,18 @@ pub fn end(config: &Config) {
     }
 }
 
-/// Makes the rules match the stores of the running `repld`. Without it, the rules stay.
+/// Makes the rules match the stores of the running `repld`. Without it, the rules only lose the
+/// names that could match another disk.
 pub fn follow(config: &Config, node: &Node) -> Result<(), Failure> {
-    update(config, || places_in_use(config, node))
+    update(config, |present| {
+        let entries = rules::entries(present).into_iter();
+        let unknown = || {
+            entries
+                .map(|entry| (entry.volume, Place::Unknown))
+                .collect()
+        };
+        Ok(places_in_use(config, node)?.unwrap_or_else(unknown))
+    })
 }
 
 fn places_in_use(config: &Config, node: &Node) -> Result<Option<Vec<(String, Place)>>, Failure> {
@@ -129,10 +165,10 @@ fn has_work(config: &Config, places: &[(String, Place)]) -> bool {
     has_device || rules::file(&config.resource).exists()
 }
 
-/// `observe` returns all volumes with the places of their stores, or `None` if they are unknown.
+/// `observe` gets the present rules, and returns all volumes with the places of their stores.
 fn update(
     config: &Config,
-    observe: impl FnOnce() -> Result<Option<Vec<(String, Place)>>, Failure>,
+    observe: impl FnOnce(&str) -> Result<Vec<(String, Place)>, Failure>,
 ) -> Result<(), Failure> {
     if unit(config).is_none() || !devices::has_udev() {
         return Ok(());
@@ -141,19 +177,47 @@ fn update(
     let lock = Path::new(LOCK);
     let held = lock_file::open(lock).and_then(|file| file.lock().map(|()| file));
     let _held = held.map_err(cannot("lock", lock))?;
-    let Some(places) = observe()?.filter(|places| has_work(config, places)) else {
-        return Ok(());
-    };
     let file = rules::file(&config.resource);
+    let mut places = observe(&text_of(&file)?)?;
+    if !has_work(config, &places) {
+        return Ok(());
+    }
     // A device that has just appeared has no properties yet. The plan refuses it if this wait fails.
     let _ = udevadm(&["settle", "--timeout=5"], &[]);
-    let plan = Plan::new(
-        &config.resource,
-        &rules::read(&file)?,
-        &places,
-        &Devices::read()?,
-    );
-    apply(&file, &plan.map_err(Failure::Failed)?)
+    let (mut all, mut missed) = (Devices::read()?, Vec::new());
+    spare_needed_disks(&mut places, &all)?;
+    // udev's database has the values after all rules, and ours may see others. So the names of a
+    // disk are tried in turn.
+    loop {
+        let plan = Plan::new(&config.resource, &text_of(&file)?, &places, &all, &missed);
+        apply(&file, &plan.map_err(Failure::Failed)?)?;
+        all = Devices::read()?;
+        let mut names = Vec::from_iter(
+            rules::entries(&text_of(&file)?)
+                .into_iter()
+                .map(|entry| entry.disk),
+        );
+        names.retain(|name| {
+            !missed.contains(name) && name.device_in(&all).is_some_and(|disk| !disk.is_marked())
+        });
+        if names.is_empty() {
+            return Ok(());
+        }
+        missed.extend(names);
+    }
+}
+
+/// Keeps each disk visible that is so now, and that a boot needs.
+fn spare_needed_disks(places: &mut [(String, Place)], all: &Devices) -> Result<(), Failure> {
+    for (_, place) in places {
+        if let Place::Device { number, .. } = place
+            && let Some(disk) = all.numbered(number).filter(|disk| !disk.is_marked())
+            && Needs::read(all)?.place_for(disk, all)?.is_some()
+        {
+            *place = Place::Visible;
+        }
+    }
+    Ok(())
 }
 
 fn apply(file: &Path, plan: &Plan) -> Result<(), Failure> {
@@ -175,6 +239,14 @@ fn apply(file: &Path, plan: &Plan) -> Result<(), Failure> {
         udevadm(&["trigger", "--action=change", "--settle"], &plan.events)?;
     }
     Ok(())
+}
+
+/// Returns a file's text, which is empty if there is no file.
+fn text_of(file: &Path) -> Result<String, Failure> {
+    match lossy::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        text => text.map_err(cannot("read", file)),
+    }
 }
 
 fn udevadm(words: &[&str], devices: &[PathBuf]) -> Result<String, Failure> {

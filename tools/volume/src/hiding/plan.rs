@@ -10,7 +10,8 @@ use super::rules::{self, Entry, MARK};
 /// The place of a volume's store.
 #[derive(Debug)]
 pub(super) enum Place {
-    File,
+    /// A file, or a disk that must stay visible.
+    Visible,
     Device {
         number: String,
         /// The names through which the config reaches the device.
@@ -28,7 +29,7 @@ impl Place {
                 number,
                 chain: links::chain(path),
             },
-            None if path.is_file() => Self::File,
+            None if path.is_file() => Self::Visible,
             None => Self::Unknown,
         }
     }
@@ -45,24 +46,35 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// `present` is the text of the rules, and `places` has all volumes of the node.
+    /// `present` is the text of the rules, and `places` has all volumes of the node. Rules with the
+    /// identities in `missed` have not matched their disks.
     pub(super) fn new(
         resource: &str,
         present: &str,
         places: &[(String, Place)],
         all: &Devices,
+        missed: &[Identity],
     ) -> Result<Self, String> {
         let (old, mut new) = (rules::entries(present), Vec::new());
         for (volume, place) in places {
+            let before = old.iter().find(|entry| entry.volume == *volume);
             new.extend(match place {
-                Place::File => None,
-                Place::Unknown => old.iter().find(|entry| entry.volume == *volume).cloned(),
+                Place::Visible => None,
+                Place::Unknown => before.and_then(|entry| {
+                    let disk = entry.disk.corrected(all)?;
+                    Some(Entry { disk, ..entry.clone() })
+                }),
                 Place::Device { number, chain } => {
                     let is_known = |d: &&Device| !d.property("USEC_INITIALIZED").is_empty();
                     let device = all.numbered(number).filter(is_known).ok_or_else(|| {
                         format!("udev has not examined the store of volume {volume} yet: run udevadm trigger -s block")
                     })?;
-                    Identity::of(device, all).map(|disk| Entry {
+                    let is_hidden = device.property(MARK) == resource;
+                    let works = |disk: &Identity| is_hidden && before.is_some_and(|entry| entry.disk == *disk);
+                    // If all have missed, the best one stays, from which `check` learns of that.
+                    let candidates = Identity::candidates(device, all).into_iter();
+                    let best = candidates.min_by_key(|disk| (!works(disk), missed.contains(disk)));
+                    best.map(|disk| Entry {
                         volume: volume.clone(),
                         disk,
                         kept_links: links::endangered(chain, device),
@@ -85,6 +97,7 @@ impl Plan {
             events: all.0.iter().filter(needs_event).map(Device::sys).collect(),
             releases_disk: old
                 .iter()
+                .filter(|was| !missed.contains(&was.disk))
                 .any(|was| new.iter().all(|is| is.disk != was.disk)),
             text,
         })
@@ -108,7 +121,7 @@ mod tests {
 
     fn plan(present: &str, place: Option<Place>, lines: &[&str]) -> Result<Plan, String> {
         let places = Vec::from_iter(place.map(|place| ("db".to_owned(), place)));
-        Plan::new("pbx", present, &places, &Devices::sample(lines))
+        Plan::new("pbx", present, &places, &Devices::sample(lines), &[])
     }
 
     fn written() -> String {
@@ -136,7 +149,7 @@ mod tests {
 
     #[test]
     fn a_removed_or_moved_store_is_released_but_not_that_of_another_resource() {
-        for place in [None, Some(Place::File)] {
+        for place in [None, Some(Place::Visible)] {
             let made = plan(&written(), place, &[HIDDEN, "vdd REPLICATOR_STORE=x"]).unwrap();
             assert_eq!(made.text.as_deref(), Some(""));
             assert!(made.releases_disk && made.events == [Path::new("/sys/vdc")]);
@@ -156,6 +169,66 @@ mod tests {
         .unwrap();
         assert_eq!(made.text, None);
         assert_eq!(made.events, ["/sys/vdc", "/sys/vdc/vdc1"].map(Path::new));
+    }
+
+    #[test]
+    fn an_older_rule_loses_the_name_of_a_slot_wherever_the_store_is() {
+        let rules = |more: &str| {
+            let disk = format!(r#""ENV{{ID_SERIAL}}":"QEMU_HARDDISK_QM00003",{more}"#);
+            format!(r#"# {{"volume":"db","disk":{{{disk}}},"kept_links":[]}}"#)
+        };
+        let (disk, slot) = (
+            rules(r#""ENV{DEVTYPE}":"disk""#),
+            "sdb ID_SERIAL=QEMU_HARDDISK_QM00003 REPLICATOR_STORE=pbx",
+        );
+        for place in [first(""), Some(Place::Unknown)] {
+            let made = plan(&disk, place, &[slot]).unwrap();
+            assert!(made.text.as_deref() == Some("") && made.events == [Path::new("/sys/sdb")]);
+        }
+        let without_disk = |rules: &str| {
+            plan(rules, Some(Place::Unknown), &[])
+                .unwrap()
+                .text
+                .unwrap()
+        };
+        assert_eq!(without_disk(&disk), "");
+        let partition = without_disk(&rules(
+            r#""ENV{DEVTYPE}":"partition","ENV{ID_PART_ENTRY_UUID}":"p""#,
+        ));
+        assert!(partition.contains("ENTRY_UUID}==\"p\"") && !partition.contains("QM00003"));
+    }
+
+    #[test]
+    fn a_clone_that_appears_is_not_hidden() {
+        let made = plan(
+            &written(),
+            Some(Place::Unknown),
+            &[HIDDEN, "vdd ID_SERIAL=own"],
+        );
+        assert_eq!(made.unwrap().text.as_deref(), Some(""));
+    }
+
+    #[test]
+    fn a_name_that_has_missed_is_followed_by_the_next_one_which_then_stays() {
+        let line = "vdb/vdb1 ID_SERIAL=late ID_PART_ENTRY_UUID=p";
+        let best = plan("", first(""), &[line]).unwrap().text.unwrap();
+        let mut missed = vec![rules::entries(&best).remove(0).disk];
+        let (places, all) = (
+            [("db".to_owned(), first("").unwrap())],
+            Devices::sample(&[line]),
+        );
+        let second = Plan::new("pbx", &best, &places, &all, &missed).unwrap();
+        let text = second.text.unwrap();
+        assert!(!second.releases_disk && !text.contains("late"));
+        let hidden = format!("{line} REPLICATOR_STORE=pbx");
+        assert_eq!(plan(&text, first(""), &[&hidden]), Ok(Plan::default()));
+        missed.push(rules::entries(&text).remove(0).disk);
+        assert_eq!(
+            Plan::new("pbx", &text, &places, &all, &missed)
+                .unwrap()
+                .text,
+            Some(best)
+        );
     }
 
     #[test]

@@ -1,11 +1,7 @@
 //! The text of a resource's udev rules. Its comments are also the record of the hidden disks.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use nbd_server::lossy;
-use repl_base::Failure;
-use repl_base::system::tree::cannot;
 use serde::{Deserialize, Serialize};
 
 use super::devices::Device;
@@ -15,6 +11,8 @@ use super::links;
 pub(super) const DIR: &str = "/etc/udev/rules.d";
 /// The property that has the resource's name on each hidden device.
 pub(super) const MARK: &str = "REPLICATOR_STORE";
+/// The type that replaces that of the contents.
+const TYPE: &str = "replicator_store";
 /// The directory in `/dev` with a link to each hidden device.
 pub(super) const LINKS: &str = "replicator-stores";
 
@@ -25,14 +23,6 @@ const SINGLE_LINKS: usize = 8;
 /// ones that assemble, `64-btrfs`. A disk has no serial number before the rules that probe it.
 pub(super) fn file(resource: &str) -> PathBuf {
     Path::new(DIR).join(format!("63-replicator-stores-{resource}.rules"))
-}
-
-/// Returns the file's text, which is empty if there is no file.
-pub(super) fn read(file: &Path) -> Result<String, Failure> {
-    match lossy::read(file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        text => text.map_err(cannot("read", file)),
-    }
 }
 
 /// One hidden store.
@@ -51,6 +41,16 @@ impl Entry {
                 .disk
                 .of_paths()
                 .is_some_and(|paths| paths.matches(device))
+    }
+
+    /// Whether udev's database has neither the type nor a link of the device's contents. The host's
+    /// own rules can run after ours.
+    pub(super) fn is_in_effect(&self, device: &Device) -> bool {
+        let is_kept = |link: &str| self.kept_links.iter().any(|kept| kept == link);
+        device.property("ID_FS_TYPE") == TYPE
+            && device
+                .links()
+                .all(|link| !links::is_of_contents(link) || is_kept(link))
     }
 
     fn selection(&self) -> String {
@@ -127,7 +127,7 @@ LABEL="replicator_store"
 {of_contents}
 # Without a type, bcache would probe the disk again. Without a usage, systemd would wait for an
 # encrypted one.
-ENV{{{MARK}}}="{resource}", ENV{{ID_FS_TYPE}}="replicator_store", ENV{{ID_FS_USAGE}}="raid", ENV{{UDISKS_IGNORE}}="1"
+ENV{{{MARK}}}="{resource}", ENV{{ID_FS_TYPE}}="{TYPE}", ENV{{ID_FS_USAGE}}="raid", ENV{{UDISKS_IGNORE}}="1"
 ENV{{ID_FS_UUID}}="", ENV{{ID_FS_UUID_ENC}}="", ENV{{ID_FS_UUID_SUB}}="", ENV{{ID_FS_UUID_SUB_ENC}}=""
 ENV{{ID_FS_LABEL}}="", ENV{{ID_FS_LABEL_ENC}}="", ENV{{ID_FS_VERSION}}=""
 {restorations}

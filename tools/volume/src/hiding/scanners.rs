@@ -8,15 +8,10 @@ use repl_base::system::paths::{paths_in, real, settings_text};
 use repl_base::system::programs::{self, is_in_path};
 use repl_base::system::systemd;
 
-use super::contents::Contents;
+use super::contents::{ASSEMBLED, Contents, LVM, RAID};
 use super::rules::LINKS;
 
-const LVM: &str = "LVM2_member";
-const RAID: &str = "linux_raid_member";
 const ZFS: &str = "zfs_member";
-/// The contents that an initramfs activates by itself. A new partition table may hold them too: the
-/// kernel shows its partitions only after `repld` has stopped.
-const ASSEMBLED: [&str; 5] = [LVM, RAID, "bcache", "gpt", "dos"];
 const ZFS_SCAN: &str = "zfs-import-scan.service";
 /// How long LVM may scan. It also reads attached volumes, which may be waiting for their quorum.
 const SCAN_LIMIT: Duration = Duration::from_secs(20);

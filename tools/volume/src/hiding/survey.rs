@@ -8,15 +8,29 @@ use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_base::system::paths::real;
 
+use super::boot::Needs;
 use super::contents::Contents;
 use super::devices::{self, Device, Devices};
 use super::identity::{self, GIVEN_NAME, Identity};
 use super::links;
 use super::rules::{self, Entry, MARK};
 use super::scanners::Scanners;
+use super::text_of;
 
 /// The file for the admin's names. It sorts before the rules that use them.
 const NAMES_FILE: &str = "/etc/udev/rules.d/62-disk-names.rules";
+
+/// The reason why the rules cannot hide a store.
+#[derive(Debug)]
+enum Obstacle {
+    /// A boot waits for a name on the disk, because of this setting.
+    Boot(String),
+    NoName,
+    /// The rule does not match, although udev's database has its values.
+    Missed,
+    /// The rule matches, and a later one shows the contents again.
+    Undone,
+}
 
 /// A store on a block device.
 #[derive(Debug, Default)]
@@ -25,8 +39,7 @@ pub struct Store {
     /// The kernel's name of the device.
     pub path: PathBuf,
     pub is_hidden: bool,
-    /// Whether a rule can name the device.
-    pub has_name: bool,
+    obstacle: Option<Obstacle>,
     /// The contents of the device, and of each partition inside it.
     pub contents: Vec<Contents>,
     /// The places where the host has mounted those contents.
@@ -44,12 +57,14 @@ pub struct Survey {
     pub stores: Vec<Store>,
     /// Whether the rules hide the disk of a volume that was removed.
     pub has_stale_rule: bool,
+    /// Whether a rule can match another disk than its store.
+    pub has_unsafe_rule: bool,
 }
 
 impl Survey {
     pub fn of(config: &Config, node: &Node) -> Result<Self, Failure> {
         let entries = match super::unit(config) {
-            Some(_) => rules::entries(&rules::read(&rules::file(&config.resource))?),
+            Some(_) => rules::entries(&text_of(&rules::file(&config.resource))?),
             None => Vec::new(),
         };
         let volumes = on_disk::volumes(config, node);
@@ -57,7 +72,7 @@ impl Survey {
         let mut paths =
             Vec::from_iter(names.map(|name| (name, node.store_path(&Volume::named(name, 0)))));
         paths.retain(|(_, path)| node.role == NodeRole::Data && devices::number_at(path).is_some());
-        let all = match paths.is_empty() {
+        let all = match paths.is_empty() && entries.is_empty() {
             true => Devices::default(),
             false => Devices::read()?,
         };
@@ -67,6 +82,7 @@ impl Survey {
             has_stale_rule: entries
                 .iter()
                 .any(|entry| volumes.find(&entry.volume).is_none()),
+            has_unsafe_rule: entries.iter().any(|entry| !entry.disk.is_safe(&all)),
         })
     }
 
@@ -83,6 +99,23 @@ impl Survey {
     }
 }
 
+impl Obstacle {
+    fn find(device: &Device, has_rule: bool, all: &Devices) -> Result<Option<Self>, Failure> {
+        if has_rule && device.is_marked() {
+            return Ok(Some(Self::Undone));
+        }
+        if let Some(place) = Needs::read(all)?.place_for(device, all)? {
+            return Ok(Some(Self::Boot(place.to_owned())));
+        }
+        Ok(match has_rule {
+            true => Some(Self::Missed),
+            false => Identity::candidates(device, all)
+                .is_empty()
+                .then_some(Self::NoName),
+        })
+    }
+}
+
 impl Store {
     fn observe(
         volume: &str,
@@ -91,9 +124,18 @@ impl Store {
         all: &Devices,
     ) -> Result<Self, Failure> {
         // After a renaming, the rule knows the disk better than the config does.
-        let entry = entries.iter().find(|entry| entry.volume == volume);
-        let recorded = entry.and_then(|entry| all.0.iter().find(|d| entry.disk.matches(d)));
+        let entry = entries
+            .iter()
+            .find(|entry| entry.volume == volume && entry.disk.is_safe(all));
+        let recorded = entry.and_then(|entry| entry.disk.device_in(all));
         let device = recorded.or_else(|| all.at(&path));
+        let is_hidden = entry
+            .zip(recorded)
+            .is_some_and(|(entry, device)| entry.is_in_effect(device));
+        let obstacle = match device.filter(|_| !is_hidden) {
+            Some(device) => Obstacle::find(device, recorded.is_some(), all)?,
+            None => None,
+        };
         let nodes = |devices: &[&Device]| match device {
             Some(_) => Vec::from_iter(devices.iter().map(|d| d.node().to_owned())),
             None => vec![real(&path)],
@@ -106,8 +148,8 @@ impl Store {
         Ok(Self {
             volume: volume.to_owned(),
             path: parts[0].clone(),
-            is_hidden: recorded.is_some_and(|d| !d.property(MARK).is_empty()),
-            has_name: device.is_some_and(|d| Identity::of(d, all).is_some()),
+            is_hidden,
+            obstacle,
             contents: parts
                 .iter()
                 .map(|part| Contents::of(part))
@@ -119,6 +161,11 @@ impl Store {
             device: device.cloned(),
             has_mapped_partitions: stack.iter().skip(1).any(is_mapped),
         })
+    }
+
+    /// Whether the store is hidden, or `replicator-hide@.service` would hide it.
+    pub fn can_be_hidden(&self) -> bool {
+        self.device.is_some() && self.obstacle.is_none()
     }
 
     /// Names the store at the start of a sentence.
@@ -134,7 +181,7 @@ impl Store {
         let mut faults = Vec::from_iter(
             self.device
                 .as_ref()
-                .and_then(|device| self.obstacle(device, unit)),
+                .and_then(|device| self.why_visible(device, unit)),
         );
         if let Some(link) = &self.inner_link {
             let names = self.device.iter().flat_map(Device::links);
@@ -177,7 +224,7 @@ impl Store {
     }
 
     /// Explains why no rule can hide the device.
-    fn obstacle(&self, device: &Device, unit: Option<&str>) -> Option<String> {
+    fn why_visible(&self, device: &Device, unit: Option<&str>) -> Option<String> {
         let effect =
             "so it cannot be hidden from udev, and the host may mount it without replication";
         let name = device.node().file_name()?.to_string_lossy();
@@ -185,19 +232,39 @@ impl Store {
             // The loop device of a trial is gone after a reboot.
             return (!name.starts_with("loop")).then(|| format!("has a config that no unit reads, {effect}: move the config to /etc/replicator, and use repld@.service"));
         };
+        let (path, start) = (
+            self.path.display(),
+            format!("systemctl start {}", nbd_server::shell::quoted(unit)),
+        );
+        let look_again =
+            format!("udevadm control --reload && udevadm trigger --settle {path} && {start}");
         let place = match device.property("ID_PATH") {
             "" => identity::condition("KERNEL", &name),
             port => identity::condition("ENV{ID_PATH}", port),
         };
-        (!self.has_name).then(|| {
-            format!(
-                "has no lasting name of its own, {effect}: give the disk a serial number. Or, only if no other disk \
-                 can take its place, add the line {place}, {GIVEN_NAME}=\"{}-{name}\" to {NAMES_FILE}, start \
-                 repld, and run udevadm control --reload && udevadm trigger --settle {} && systemctl start {}",
-                self.volume,
-                self.path.display(),
-                nbd_server::shell::quoted(unit)
-            )
+        let naming = format!(
+            "only if no other disk can take its place, add the line {place}, {GIVEN_NAME}=\"{}-{name}\" to \
+             {NAMES_FILE}, start repld, and run {look_again}",
+            self.volume
+        );
+        Some(match self.obstacle.as_ref()? {
+            Obstacle::Boot(place) => format!(
+                "may be needed at boot by {place}, {effect}: remove that, or give it the option noauto. Then start \
+                 repld, and run {start}"
+            ),
+            Obstacle::NoName => format!(
+                "has no lasting name of its own, {effect}: give the disk a serial number, or a clone of it a new \
+                 UUID. Or, {naming}"
+            ),
+            Obstacle::Missed => format!(
+                "does not match its rule, probably because a later rule of this host sets its serial number, \
+                 {effect}: {naming}"
+            ),
+            Obstacle::Undone => format!(
+                "gets the type or a link of its contents from a later rule of this host, {effect}: find that rule \
+                 with udevadm test {}, add the condition ENV{{{MARK}}}==\"\" to it, and run {look_again}",
+                device.sys().display()
+            ),
         })
     }
 }
@@ -215,19 +282,24 @@ mod tests {
 
     #[test]
     fn each_obstacle_to_the_hiding_has_its_line() {
-        let (unit, named) = (Some("u"), || Store {
-            has_name: true,
-            ..Store::default()
-        });
+        let (unit, named) = (Some("u"), Store::default);
+        let with = |obstacle| Store {
+            obstacle: Some(obstacle),
+            ..named()
+        };
         assert_eq!(
             warnings("vdb", unit, named()) + &warnings("loop0", None, named()),
             ""
         );
         assert!(warnings("vdb", None, named()).contains("move the config"));
+        for obstacle in [Obstacle::NoName, Obstacle::Missed] {
+            let text = warnings("vdb ID_PATH=pci-1", unit, with(obstacle));
+            assert!(text.contains("ENV{ID_PATH}==\"pci-1\", ENV{REPLICATOR_DISK}="));
+        }
         assert!(
-            warnings("vdb ID_PATH=pci-1", unit, Store::default())
-                .contains("ENV{ID_PATH}==\"pci-1\", ENV{REPLICATOR_DISK}=")
+            warnings("vdb", unit, with(Obstacle::Boot("line 3".into()))).contains("by line 3,")
         );
+        assert!(warnings("vdb", unit, with(Obstacle::Undone)).contains("udevadm test /sys/vdb,"));
         let linked = Store {
             inner_link: Some("/l".into()),
             ..named()

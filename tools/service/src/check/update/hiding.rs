@@ -1,4 +1,4 @@
-//! The step that hides the stores of an older version from udev.
+//! The step that corrects the udev rules of an older version, or adds them.
 
 use nbd_server::admin::Report;
 use nbd_server::config::Config;
@@ -14,6 +14,7 @@ struct Facts {
     /// Whether a store that could be hidden is not.
     is_exposed: bool,
     has_stale_rule: bool,
+    has_unsafe_rule: bool,
     /// Whether `repld` runs, and has recognized all its stores.
     is_recognized: bool,
     /// Whether the unit of `repld` starts the path unit at each boot.
@@ -26,9 +27,9 @@ pub(in crate::check) fn step(
     report: Option<&Report>,
     survey: &Survey,
 ) -> Option<Step> {
-    let named = || survey.stores.iter().filter(|store| store.has_name);
-    let unit =
-        hiding::unit(config).filter(|_| named().next().is_some() || survey.has_stale_rule)?;
+    let named = || survey.stores.iter().filter(|store| store.can_be_hidden());
+    let has_wrong_rule = survey.has_stale_rule || survey.has_unsafe_rule;
+    let unit = hiding::unit(config).filter(|_| named().next().is_some() || has_wrong_rule)?;
     let path = format!("{unit}.path");
     let show = |names, unit: &str| systemd::ask(&["show", "--property", names], unit).ok();
     let wants = show("Wants", &systemd::repld_unit(config)?)?;
@@ -36,6 +37,7 @@ pub(in crate::check) fn step(
     let facts = Facts {
         is_exposed: named().any(|store| !store.is_hidden),
         has_stale_rule: survey.has_stale_rule,
+        has_unsafe_rule: survey.has_unsafe_rule,
         is_recognized: report.is_some_and(|own| own.strange_stores == Some(false)),
         has_units: wants.contains(&path)
             && systemd::property(&state, "LoadState=") == Some("loaded"),
@@ -45,7 +47,9 @@ pub(in crate::check) fn step(
 }
 
 fn decide(unit: &str, facts: Facts) -> Option<Step> {
-    let text = if facts.is_exposed {
+    let text = if facts.has_unsafe_rule {
+        "a rule for udev names a slot or a clone, so it can hide another disk than the store and stop a boot"
+    } else if facts.is_exposed {
         "the stores are not hidden from udev, so a boot can mount them without replication"
     } else if facts.has_stale_rule {
         "the disk of a removed volume is still hidden from udev"
@@ -59,7 +63,7 @@ fn decide(unit: &str, facts: Facts) -> Option<Step> {
             "{text}: install this version's units, or remove older copies as in \
              {MANUAL_DIR}/reference/packages.md, and run systemctl daemon-reload"
         ))
-    } else if facts.is_recognized {
+    } else if facts.is_recognized || facts.has_unsafe_rule {
         Step::run(
             text,
             format!("systemctl start {0}.path {0}.service", quoted(unit)),
@@ -81,6 +85,7 @@ mod tests {
         let done = Facts {
             is_exposed: false,
             has_stale_rule: false,
+            has_unsafe_rule: false,
             is_recognized: true,
             has_units: true,
             is_watching: true,
@@ -97,6 +102,14 @@ mod tests {
             (done, None),
             (exposed, Some(true)),
             (unwatched, Some(true)),
+            (
+                Facts {
+                    has_unsafe_rule: true,
+                    is_recognized: false,
+                    ..done
+                },
+                Some(true),
+            ),
             (
                 Facts {
                     has_stale_rule: true,

@@ -4,57 +4,17 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::admin::{Report, Role, Suspended};
 use nbd_server::config::{Config, Node, Volume};
-use nbd_server::internal::host::mount_table::unescape;
 use repl_base::Failure;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
 use repl_base::system::paths::{real, settings_text};
-use repl_volume::attach;
-use repl_volume::hiding::{Contents, Devices, Survey, link_of_tag};
 
-/// With one of these options, a missing device does not lead to the emergency shell.
-const OPTIONAL: [&str; 4] = ["noauto", "nofail", "_netdev", "x-systemd.automount"];
-
-/// One line of the table.
-#[derive(Debug)]
-struct Entry {
-    number: usize,
-    /// The first two fields, as they are written.
-    shown: String,
-    /// The device. A tag is replaced by its link.
-    source: PathBuf,
-    /// `mount` scans all disks for a tag whose link is missing.
-    is_tag: bool,
-    is_required: bool,
-}
-
-fn parse(table: &str) -> Vec<Entry> {
-    let entry = |(number, line): (usize, &str)| {
-        let line = line.trim_start_matches('\u{feff}').trim_start();
-        let mut fields = line.split_ascii_whitespace();
-        let (source, point) = (
-            fields.next().filter(|_| !line.starts_with('#'))?,
-            fields.next()?,
-        );
-        let mut options = fields.nth(1).unwrap_or_default().split(',');
-        let plain = unescape(source);
-        let link = plain
-            .to_string_lossy()
-            .split_once('=')
-            .and_then(|(tag, value)| {
-                let unquoted = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-                link_of_tag(tag, unquoted('"').or(unquoted('\'')).unwrap_or(value))
-            });
-        Some(Entry {
-            number,
-            shown: format!("{source} {point}"),
-            is_tag: link.is_some(),
-            source: Some(link.unwrap_or(plain)).filter(|path| path.is_absolute())?,
-            is_required: !options.any(|option| OPTIONAL.contains(&option)),
-        })
-    };
-    (1..).zip(table.lines()).filter_map(entry).collect()
-}
+use super::boot::{Entry, FSTAB, parse_fstab};
+use super::contents::Contents;
+use super::devices::Devices;
+use super::survey::Survey;
+use super::text_of;
+use crate::attach;
 
 /// The names by which a line can reach one volume.
 #[derive(Debug, Default)]
@@ -87,13 +47,14 @@ impl Names {
     }
 }
 
-pub(super) fn warnings(
+/// Returns each such line with its remedy. `report` is that of the running `repld`.
+pub fn warnings(
     config: &Config,
     node: &Node,
     report: Option<&Report>,
     survey: &Survey,
 ) -> Result<Vec<String>, Failure> {
-    let entries = parse(&settings_text("/etc/fstab"));
+    let entries = parse_fstab(&text_of(FSTAB.as_ref())?);
     if entries.is_empty() {
         return Ok(Vec::new());
     }
@@ -169,7 +130,7 @@ fn observe(
 
 /// `target` is the entry's source with its links resolved.
 fn judge(entry: &Entry, target: &PathBuf, all: &[Names], nbdtab: &str) -> Option<String> {
-    let line = format!("line {} of /etc/fstab ({})", entry.number, entry.shown);
+    let line = &entry.place;
     // Another disk may have the same label, and then has the link.
     let is_inside = |names: &Names| {
         names.links.contains(&entry.source)
@@ -239,34 +200,16 @@ mod tests {
 
     #[test]
     fn unreadable_contents_are_reported_if_a_line_depends_on_them() {
-        let warns = |table, names: &Names| doubt(&parse(table), names).is_some();
+        let warns = |table, names: &Names| doubt(&parse_fstab(table), names).is_some();
         let mut names = Names::default();
         assert!(!warns("UUID=1 /srv", &names));
-        let mut unread = Contents::default();
-        unread.failure = Some("blkid has failed".into());
-        names.add(&unread);
+        names.add(&Contents {
+            failure: Some("blkid has failed".into()),
+            ..Contents::default()
+        });
         names.add(&Contents::default());
         assert!(warns("UUID=1 /srv", &names));
         assert!(!warns("/dev/sda1 /srv", &names));
-    }
-
-    #[test]
-    fn a_line_is_the_same_however_it_was_typed_and_saved() {
-        for line in [
-            "LABEL=a\\040b/ü /srv ext4 ro,nofail",
-            "\u{feff}LABEL=\"a\\040b/ü\"\t/srv ext4 nofail\r\n",
-            " # LABEL=x /old\r\n\r\nproc /proc\nword\n  LABEL='a\\040b/ü' /srv ext4 noauto 0 2",
-            "/dev/disk/by-label/a\\x20b\\x2fü /srv ext4 _netdev",
-        ] {
-            let [entry] = &parse(line)[..] else {
-                panic!("{line}")
-            };
-            assert_eq!(entry.source, Path::new("/dev/disk/by-label/a\\x20b\\x2fü"));
-            assert!(
-                !entry.is_required && entry.number == line.lines().count(),
-                "{line}"
-            );
-        }
     }
 
     #[test]
@@ -286,7 +229,7 @@ mod tests {
             ("/dev/nbd0", "noauto,_netdev", "/dev/nbd0", "---"),
             ("/dev/nbd12", "defaults", "/dev/nbd12", "---"),
         ] {
-            let entry = &parse(&format!("{source} /srv ext4 {options}"))[0];
+            let entry = &parse_fstab(&format!("{source} /srv ext4 {options}"))[0];
             let result = |(is_device, is_hidden)| {
                 let names = Names {
                     volume: "db".into(),
