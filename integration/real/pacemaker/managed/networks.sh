@@ -38,6 +38,7 @@ expect pbx-b 0 "ip route show default" "proto static"
 expect pbx-c 0 "ip route show default" "proto static metric"
 for n in "${hosts[@]}"; do host_routes "$n" > "$T/$n.routes"; done
 run pbx-a "crm_attribute --name stop-all-resources --delete"
+settle
 
 are_routes_right() {
     local n source
@@ -48,8 +49,9 @@ are_routes_right() {
 }
 declare -A renewal=([pbx-a]="ifdown eth1 && ifup eth1" [pbx-b]="networkctl reconfigure eth1" [pbx-c]="nmcli connection up ethernet-eth1")
 for host in "${hosts[@]}"; do
-    run "$host" "crm_resource --clear -r g_pbx && crm_resource --force --move -r g_pbx -N $host"
+    [ "$active" = "$host" ] || run "$host" "crm_resource --move -r g_pbx -N $host"
     wait_for 40 "$host serves" serves "$host"
+    run "$host" "crm_resource --clear -r g_pbx"
     settle
     are_routes_right "$host" || die "the routes are wrong while $host serves"
     expect "$host" 0 "replctl check" '^ok  *pacemaker'
