@@ -18,6 +18,7 @@ give_own_kernel() {
 
 # boot_guest NAME: replaces this subshell with the guest.
 boot_guest() {
+    [ ! -e "$T/$1/emulated" ] || boot_emulator "$1"
     ln -s "$1/guest.log" "$T/$1-kernel.log"
     # One processor runs the whole host, so it needs priority to meet its time-outs.
     in_group "$1" nsenter -t "$(< "$T/switch")" -n nice -n -10 bash -c '. "$0/lib.sh"; . "$0/guest.sh"; T=$1; boot "${@:2}"; wait' \

@@ -220,9 +220,9 @@ chooses integration/real/asterisk/events.sh twin
 chooses integration/real/pacemaker/managed-site.sh managed-short !managed-kernel
 # A helper chooses one user for each kind of host.
 scripts_for() (want_affected "$1"; for name in "${wanted[@]}"; do is_lint "$name" || echo "${host_of[$name]:-nodes}"; done | sort | xargs)
-equals "$(scripts_for integration/real/machines.sh)" "asterisk audit guest-machine machines managed"
+equals "$(scripts_for integration/real/machines.sh)" "asterisk audit emulator guest-machine machines managed"
 equals "$(scripts_for integration/real/lib.sh)" \
-    "asterisk audit bare console drbd guest guest-machine machines managed nodes pacemaker systemd-guest"
+    "asterisk audit bare console drbd emulator guest guest-machine machines managed nodes pacemaker systemd-guest"
 # Changed situations share a site, and have the settings of their part.
 situations_for() (want_affected "${@:2}"; is_in "$1" "${wanted[@]}" && echo ${command_of[$1]})
 folder=integration/real/asterisk/offer
