@@ -5,13 +5,16 @@
 //! is still writable, which causes no I/O. Every [`WRITE_PERIOD`] it overwrites one block, flushes
 //! it and reads it back. That is 8 MB of data a day, however many clusters a witness serves. A
 //! block device has no room for a probe, so it is only read.
+//!
+//! A write of no bytes reaches no disk, and waits only while the file system is frozen. So the probe
+//! can tell a freeze from a disk that hangs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -27,6 +30,8 @@ const WRITE_PERIOD: Duration = Duration::from_secs(45);
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// The shortest time after which a probe counts as hung. An SD card can take seconds for a flush.
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(15);
+/// A write of no bytes that takes this long has met a freeze.
+const FROZEN_AFTER: Duration = Duration::from_millis(200);
 const BLOCK_BYTES: usize = 4096;
 /// The name that the probe's file has between its creation and its removal.
 const FILE: &str = ".write-test";
@@ -41,6 +46,7 @@ pub(crate) struct Fault {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Cause {
     ReadOnly,
+    Frozen,
     Hangs,
     Fails(String),
 }
@@ -54,37 +60,71 @@ impl From<io::Error> for Cause {
     }
 }
 
+/// The step in which the probe's thread is, and may be blocked.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Progress(Arc<Mutex<Step>>);
+
+#[derive(Debug, Clone, Default)]
+struct Step {
+    path: PathBuf,
+    empty_write_since: Option<Instant>,
+}
+
+impl Progress {
+    fn step(&self) -> MutexGuard<'_, Step> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn begin(&self, path: &Path) {
+        path.clone_into(&mut self.step().path);
+    }
+
+    /// Runs a write of no bytes to a file in `dir`.
+    fn write_nothing<T>(&self, dir: &Path, write: impl FnOnce() -> T) -> T {
+        self.begin(dir);
+        self.step().empty_write_since = Some(Instant::now());
+        let result = write();
+        self.step().empty_write_since = None;
+        result
+    }
+
+    /// Returns the directory on whose frozen file system the probe waits.
+    pub(crate) fn frozen_dir(&self) -> Option<PathBuf> {
+        let step = self.step();
+        (step.empty_write_since?.elapsed() >= FROZEN_AFTER).then(|| step.path.clone())
+    }
+
+    /// Returns the fault of a probe that is overdue.
+    fn overdue(&self) -> Fault {
+        let (path, cause) = match self.frozen_dir() {
+            Some(dir) => (dir, Cause::Frozen),
+            None => (self.step().path.clone(), Cause::Hangs),
+        };
+        Fault { path, cause }
+    }
+}
+
 /// Probes the disks of the files and directories that `paths` returns, and reports each result.
 /// `paths` also returns the time after which a probe counts as hung.
 pub(crate) async fn watch(
     worker: &Worker,
+    progress: &Progress,
     paths: impl Fn() -> (Vec<PathBuf>, Duration),
     report: impl Fn(Option<Fault>),
 ) -> std::convert::Infallible {
     let probes = Arc::new(Mutex::new(Probes::default()));
-    let current = Arc::new(Mutex::new(PathBuf::new()));
     loop {
         let ((paths, hang_timeout), probes, shown) =
-            (paths(), Arc::clone(&probes), Arc::clone(&current));
+            (paths(), Arc::clone(&probes), progress.clone());
         let job = worker.run(move || {
-            let begin = |path: &Path| {
-                path.clone_into(&mut shown.lock().unwrap_or_else(PoisonError::into_inner))
-            };
             let mut probes = probes.lock().unwrap_or_else(PoisonError::into_inner);
-            probes.check(&paths, Instant::now(), begin)
+            probes.check(&paths, Instant::now(), &shown)
         });
         tokio::pin!(job);
         let result = if let Ok(result) = tokio::time::timeout(hang_timeout, &mut job).await {
             result
         } else {
-            let path = current
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone();
-            report(Some(Fault {
-                path,
-                cause: Cause::Hangs,
-            }));
+            report(Some(progress.overdue()));
             job.await
         };
         // Without a thread the last result stays.
@@ -100,11 +140,11 @@ pub(crate) async fn watch(
 struct Probes(BTreeMap<PathBuf, Probe>);
 
 impl Probes {
-    /// Returns the first fault. Calls `begin` before each step that may block.
-    fn check(&mut self, paths: &[PathBuf], now: Instant, begin: impl Fn(&Path)) -> Option<Fault> {
+    /// Returns the first fault.
+    fn check(&mut self, paths: &[PathBuf], now: Instant, progress: &Progress) -> Option<Fault> {
         let (mut before, mut fault) = (std::mem::take(&mut self.0), None);
         for path in paths {
-            begin(path);
+            progress.begin(path);
             let (place, device) = match fs::metadata(path) {
                 Ok(found) if found.file_type().is_block_device() => {
                     (path.clone(), Some(found.rdev()))
@@ -125,7 +165,7 @@ impl Probes {
             let mut probe = before.remove(&place).unwrap_or_default();
             let result = match device {
                 Some(number) => probe.check_device(&place, number, now),
-                None => probe.check_directory(&place, now),
+                None => probe.check_directory(&place, now, progress),
             };
             let path = place.clone();
             fault = fault.or(result.err().map(|cause| Fault { path, cause }));
@@ -167,13 +207,18 @@ impl Probe {
         result
     }
 
-    fn check_directory(&mut self, dir: &Path, now: Instant) -> Result<(), Cause> {
+    fn check_directory(
+        &mut self,
+        dir: &Path,
+        now: Instant,
+        progress: &Progress,
+    ) -> Result<(), Cause> {
         if let Some(file) = &self.file {
             if fstatvfs(file).is_ok_and(|stat| stat.flags().contains(FsFlags::ST_RDONLY)) {
                 return Err(Cause::ReadOnly);
             }
             // Since Linux 6.15, ext4 stops writing after an error without setting that flag.
-            file.write_at(&[], 0)?;
+            progress.write_nothing(dir, || file.write_at(&[], 0))?;
         }
         self.when_due(now, |probe| {
             probe.round = probe.round.wrapping_add(1);
@@ -268,7 +313,7 @@ mod tests {
         let mut probes = Probes::default();
         for second in 0..3 * WRITE_PERIOD.as_secs() {
             let now = start + Duration::from_secs(second);
-            assert_eq!(probes.check(&paths, now, |_| ()), None);
+            assert_eq!(probes.check(&paths, now, &Progress::default()), None);
         }
         let rounds: Vec<_> = probes.0.values().map(|probe| probe.round).collect();
         assert_eq!(rounds, [3]);
@@ -285,6 +330,17 @@ mod tests {
     }
 
     #[test]
+    fn only_a_write_of_no_bytes_that_waits_is_a_freeze() {
+        let progress = Progress::default();
+        progress.write_nothing("/dir".as_ref(), || {
+            progress.step().empty_write_since = Instant::now().checked_sub(FROZEN_AFTER);
+            assert_eq!(progress.frozen_dir(), Some("/dir".into()));
+            assert_eq!(progress.overdue().cause, Cause::Frozen);
+        });
+        assert_eq!(progress.overdue().cause, Cause::Hangs);
+    }
+
+    #[test]
     fn the_first_of_several_faults_is_reported_and_a_path_that_left_is_forgotten() {
         let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let paths = dirs
@@ -297,8 +353,14 @@ mod tests {
         {
             probes.0.entry(path.clone()).or_default().last = Some((now, result));
         }
-        assert_eq!(probes.check(&paths, now, |_| ()).unwrap().path, paths[1]);
-        assert_eq!(probes.check(&paths[..1], now, |_| ()), None);
+        assert_eq!(
+            probes
+                .check(&paths, now, &Progress::default())
+                .unwrap()
+                .path,
+            paths[1]
+        );
+        assert_eq!(probes.check(&paths[..1], now, &Progress::default()), None);
         assert_eq!(probes.0.len(), 1);
     }
 }

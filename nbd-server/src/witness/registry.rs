@@ -21,7 +21,7 @@ use super::cluster::Cluster;
 use super::enrolment::Enrolment;
 use super::trust::Trust;
 use crate::admin::roster::Roster;
-use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT};
+use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT, Progress};
 use crate::host::durable;
 use crate::host::worker::Worker;
 
@@ -92,7 +92,7 @@ impl Registry {
             }
         };
         let paths = || (vec![self.dir.clone()], HANG_TIMEOUT);
-        disk_probe::watch(&Worker::default(), paths, report).await;
+        disk_probe::watch(&Worker::default(), &Progress::default(), paths, report).await;
     }
 
     pub(super) fn disk_fault(&self) -> Option<Fault> {

@@ -72,13 +72,30 @@ fn file_system(node: &str, path: &Path) -> String {
     format!("the file system of {} on {node}", path.display())
 }
 
-fn probed_disk(node: &str, fault: &Fault) -> String {
+/// Another program has frozen the file system of `dir`. The disk may be sound.
+pub(crate) fn frozen(code: Code, severity: Severity, node: &str, dir: &Path) -> Finding {
+    let text = format!("{} is frozen, so writes to it wait", file_system(node, dir));
+    let work = format!(
+        "let the snapshot that has frozen it end. If that hangs, or none runs, thaw it with fsfreeze -u {}",
+        quoted(&dir.to_string_lossy())
+    );
+    Finding::new(code, severity, text, &work).with_advice([Advice::manual(node, &work)])
+}
+
+/// The finding for a probe's fault. `effect` follows the disk's state in its text.
+fn probed_disk(code: Code, node: &str, fault: &Fault, effect: &str) -> Finding {
     let state = match &fault.cause {
+        Cause::Frozen => return frozen(code, Severity::Degraded, node, &fault.path),
         Cause::ReadOnly => "is read-only".to_owned(),
         Cause::Hangs => "does not answer".to_owned(),
         Cause::Fails(error) => format!("fails ({error})"),
     };
-    format!("the disk of {} on {node} {state}", fault.path.display())
+    let path = fault.path.display();
+    repair_disk(
+        code,
+        node,
+        &format!("the disk of {path} on {node} {state}, so {effect}"),
+    )
 }
 
 fn repair_disk(code: Code, node: &str, text: &str) -> Finding {
@@ -92,23 +109,20 @@ fn repair_disk(code: Code, node: &str, text: &str) -> Finding {
 /// A probe has found that a disk of a data node would fail the next write.
 pub(crate) fn idle_disk(node: &str, fault: &Fault) -> Finding {
     let (code, effect) = match fault.cause {
-        Cause::Hangs => (Code::DiskHangs, "waits"),
-        _ => (Code::DiskFailed, "fails"),
+        Cause::Hangs | Cause::Frozen => (Code::DiskHangs, "the next write waits"),
+        _ => (Code::DiskFailed, "the next write fails"),
     };
-    repair_disk(
-        code,
-        node,
-        &format!("{}, so the next write {effect}", probed_disk(node, fault)),
-    )
+    probed_disk(code, node, fault, effect)
 }
 
 /// A probe has found that a witness could not record its next vote.
 pub(crate) fn witness_disk(node: &str, fault: &Fault) -> Finding {
-    let text = format!(
-        "{}, so that witness cannot vote when a host fails",
-        probed_disk(node, fault)
-    );
-    repair_disk(Code::WitnessDisk, node, &text)
+    probed_disk(
+        Code::WitnessDisk,
+        node,
+        fault,
+        "that witness cannot vote when a host fails",
+    )
 }
 
 /// The same fault as the Primary repeats it, with the text that the witness has sent.

@@ -30,5 +30,5 @@ pub(super) async fn watch(cx: Rc<Context>) {
         };
         cx.findings.set("disks", Vec::from_iter(fault.map(finding)));
     };
-    disk_probe::watch(&cx.worker, paths, report).await;
+    disk_probe::watch(&cx.worker, &cx.disk_probe, paths, report).await;
 }

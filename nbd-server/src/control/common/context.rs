@@ -24,6 +24,7 @@ use crate::channel::{Command, DataHandle, Snapshot};
 use crate::config::undo::UndoFile;
 use crate::config::{Config, Node, NodeRole};
 use crate::host::clock::now as boottime;
+use crate::host::disk_probe::Progress;
 use crate::host::worker::Worker;
 use crate::node::history::Writer;
 
@@ -46,6 +47,7 @@ pub(crate) struct Context {
     pub(crate) host: HostWatch,
     pub(crate) looks: Looks,
     pub(crate) worker: Worker,
+    pub(crate) disk_probe: Progress,
     pub(crate) undo: UndoOrders,
     is_stopping: Cell<bool>,
 }
@@ -68,6 +70,7 @@ impl Context {
             host: HostWatch::start(),
             looks: Looks::default(),
             worker: Worker::default(),
+            disk_probe: Progress::default(),
             undo: UndoOrders::default(),
             is_stopping: Cell::new(false),
             digest: Cell::new(config.digest()),

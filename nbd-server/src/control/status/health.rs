@@ -1,6 +1,7 @@
 //! Findings that follow from the data thread's snapshot and from the clock. They need no I/O, so
 //! they are computed for each status.
 
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use replicator::internal::Ailment;
@@ -39,6 +40,7 @@ impl StatusBuilder {
             &mut status,
             &snapshot.view,
             &snapshot.trouble,
+            self.cx.disk_probe.frozen_dir(),
         ));
         findings.extend(unlisted(&config, &status, diagnosis));
         findings.extend(unknown_volumes(&config, &status, diagnosis));
@@ -106,6 +108,7 @@ fn disk(
     status: &mut Status,
     view: &View,
     trouble: &Trouble,
+    frozen_dir: Option<PathBuf>,
 ) -> Option<Finding> {
     let advice = trouble.advice;
     Some(match (&trouble.failure, &trouble.silence) {
@@ -122,7 +125,10 @@ fn disk(
             } else {
                 Severity::Down
             };
-            faults::disk_hangs(severity, silence)
+            match frozen_dir {
+                Some(dir) => faults::frozen(admin::Code::DiskHangs, severity, &node.name, &dir),
+                None => faults::disk_hangs(severity, silence),
+            }
         }
         (Some(failure), None) => faults::disk_error(config, node, view.serving, failure, advice),
         (None, None) => return None,
