@@ -111,6 +111,7 @@ pub(super) fn survey(
             checks::warnings(job, &stats),
             super::local_dirs::warnings(job)?,
             running::warnings(job),
+            Vec::from_iter(repl_service::check::snapshot_risk(job.node)),
             network::warnings(&job.service),
             Vec::from_iter(no_gateways),
             local.warnings,

@@ -19,6 +19,7 @@ mod repository;
 mod running;
 mod screen;
 mod services;
+mod snapshots;
 mod start;
 mod tls;
 mod undo;
@@ -36,6 +37,7 @@ use repl_base::ui::output::{counted, is_brief, print, readable};
 
 pub use backing_files::free_bytes;
 pub use encryption::loses_encryption;
+pub use snapshots::snapshot_risk;
 
 /// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Checks the traits of the distribution under which the promises do not hold, or are not tested.
+//! Checks the traits of the platform under which the promises do not hold, or are not tested.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use nbd_server::config::Node;
 use repl_base::ui::explain::Code;
 use repl_volume::attach;
 
-use super::{Line, warning};
+use super::{Line, snapshot_risk, warning};
 
 /// `docs/guides/install.md` states these two requirements.
 const LINUX_MIN: (u32, u32) = (6, 1);
@@ -16,6 +16,7 @@ const RHEL_9_MIN: [u32; 4] = [5, 14, 0, 362];
 /// `has_service` tells whether this host can get the service of `[service]`.
 pub(super) fn check(node: &Node, has_service: bool) -> Vec<Line> {
     let mut findings = of_kernel("/".as_ref());
+    findings.extend(snapshot_risk(node).map(|text| warning("snapshot", Code::RiskyHost, text)));
     if has_service {
         findings.extend(fuse_risk(node).map(|text| warning("client", Code::RiskyHost, text)));
     }
