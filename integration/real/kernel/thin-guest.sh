@@ -46,7 +46,7 @@ place pbx-b-db /dev/vg/b
 accepted pbx-b "replctl create"
 uses_at_most pool 0
 expect_output "warning: the thin pool vg/pool has 32 MiB free.* 48 MiB"
-try pbx-b "replctl check"
+try pbx-b "replctl check" || :
 expect_output "^WARN +space .*vg/pool has 32 MiB free.*\[thin-pool\]"
 say "create takes nothing from a pool, and check names a pool that cannot hold its store"
 
@@ -67,7 +67,7 @@ refuses_journal() {
     refused pbx-a "the thin pool vg/pool has" "replctl create"
     uses_at_most pool "$before"
     [ ! -e $disk/pbx-a-db ] || fail "a refused create has made a store"
-    try pbx-a "replctl check"
+    try pbx-a "replctl check" || :
     expect_output "^FAIL +space .*vg/pool .*journal would take 64 MiB.*\[thin-pool\]"
 }
 volume pool journal 128M
@@ -89,13 +89,13 @@ follow lvchange $T/advice.log
 accepted pbx-c "replctl create"
 uses_at_most raw 0
 must lvchange -qq -y --zero n vg/raw
-try pbx-c "replctl check"
+try pbx-c "replctl check" || :
 expect_output "^WARN +space .*vg/raw does not clear new chunks"
 forget pbx-c
 follow lvextend $T/advice.log
 accepted pbx-c "replctl create"
 [ "$(used_kib raw)" = $((48 << 10)) ] || fail "the store in vg/raw is not written in full"
-try pbx-c "replctl check"
+try pbx-c "replctl check" || :
 ! has_output thin-pool || fail "check warns of a store that is written in full"
 say "a pool that does not clear new chunks gets all zeroes or none, and both remedies work"
 
@@ -175,7 +175,7 @@ san_volume lbprz=0 lbpu=1
 # scsi_debug does not report its type of provisioning, so this page adds "thin".
 printf '\0\xb2\0\4\0\x80\2\0' > /run/page
 must mount --bind /run/page /sys/block/sda/device/vpd_pgb2
-try pbx-a "replctl check"
+try pbx-a "replctl check" || :
 expect_output "^WARN +space .*is thin, but does not promise"
 accepted pbx-a "replctl create"
 ! is_unmapped || fail "create has relied on zeroes that the disk does not promise"
