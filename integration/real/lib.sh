@@ -219,8 +219,8 @@ declare -A programs_of=()
 
 # ctl NODE VERB...
 ctl() {
-    local command=("${programs_of[$1]:-$bin}/replctl" --config "$config" --node "$@")
-    if [ -z "$node_launcher" ]; then "${command[@]}"; else ("$node_launcher" "$1" "${command[@]}"); fi
+    local ctl_words=("${programs_of[$1]:-$bin}/replctl" --config "$config" --node "$@")
+    if [ -z "$node_launcher" ]; then "${ctl_words[@]}"; else ("$node_launcher" "$1" "${ctl_words[@]}"); fi
 }
 answers() { ctl "$1" status --json > /dev/null 2>&1; }
 
