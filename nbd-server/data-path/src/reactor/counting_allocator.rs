@@ -23,6 +23,21 @@ pub fn allocations() -> u64 {
     ALLOCATIONS.load(Ordering::Relaxed)
 }
 
+/// Returns the number of allocations that the calling thread makes in `work`.
+#[cfg(test)]
+pub(crate) fn allocations_of(work: impl FnOnce()) -> u64 {
+    #[global_allocator]
+    static ALLOCATOR: Counting = Counting;
+    // The tests share the counter.
+    static TURN: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _turn = TURN.lock();
+    let before = allocations();
+    COUNTED.set(true);
+    work();
+    COUNTED.set(false);
+    allocations() - before
+}
+
 /// The system's allocator, with a counter.
 #[derive(Debug)]
 pub struct Counting;

@@ -6,7 +6,8 @@
 //! stay until the ring ends.
 //!
 //! The ring's thread owns the queue, and gives each worker one call at a time. It never waits for a
-//! worker, which may have a lower priority.
+//! worker, which may have a lower priority. It does not start one either, because that allocates
+//! (P8): a [`Starter`] does.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, RawFd};
@@ -32,7 +33,10 @@ pub(in crate::reactor::ring) struct Workers {
     busy: Vec<(Worker, Job)>,
     /// The last of these has run most recently, and is used first.
     idle: Vec<Worker>,
-    /// Each worker signals its results here.
+    starter: Starter,
+    /// Whether the host has just refused a new thread.
+    is_refused: bool,
+    /// The workers and the starter signal their results here.
     bell: Arc<EventFd>,
 }
 
@@ -53,12 +57,15 @@ impl Job {
 
 impl Workers {
     pub(super) fn new(operations: usize) -> io::Result<Self> {
-        let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
+        let flags = EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK;
+        let bell = Arc::new(EventFd::from_flags(flags)?);
         Ok(Self {
             queued: Vec::with_capacity(operations),
             busy: Vec::with_capacity(operations),
             idle: Vec::with_capacity(operations),
-            bell: Arc::new(bell),
+            starter: Starter::spawn(&bell)?,
+            is_refused: false,
+            bell,
         })
     }
 
@@ -73,8 +80,9 @@ impl Workers {
         self.queued.push(Job { slot, file, call });
     }
 
-    /// Starts each queued call whose lane has room.
+    /// Starts each queued call whose lane has room, and orders a worker if none is idle.
     pub(super) fn start_queued(&mut self, ended: &mut Ended) {
+        let is_refused = std::mem::take(&mut self.is_refused);
         self.queued.retain(|job| {
             let lane = self
                 .busy
@@ -84,10 +92,14 @@ impl Workers {
             if running == LANE_THREADS_MAX {
                 return true;
             }
-            match self.idle.pop().or_else(|| Worker::spawn(&self.bell).ok()) {
+            match self.idle.pop() {
                 Some(worker) => {
                     worker.start(*job);
                     self.busy.push((worker, *job));
+                }
+                None if !is_refused => {
+                    self.starter.order();
+                    return true;
                 }
                 // The host allows no more threads, but this lane will free one.
                 None if running > 0 => return true,
@@ -98,7 +110,7 @@ impl Workers {
         });
     }
 
-    /// Takes the results of the workers that have finished.
+    /// Takes the results of the workers that have finished, and a new worker.
     pub(super) fn collect(&mut self, ended: &mut Ended) {
         // Reset the eventfd first, so that a later result signals it again.
         let _ = self.bell.read();
@@ -108,6 +120,12 @@ impl Workers {
             result.is_some()
         });
         self.idle.extend(finished.map(|(worker, _)| worker));
+        match self.starter.take() {
+            // It was ordered for a call without a worker, so `idle` has room.
+            Some(Some(worker)) => self.idle.push(worker),
+            Some(None) => self.is_refused = true,
+            None => {}
+        }
     }
 }
 
@@ -118,56 +136,107 @@ impl AsFd for Workers {
     }
 }
 
-/// The handle of a thread. Once it is dropped, the thread ends after its current call.
-struct Worker {
+/// The handle of a thread that answers one job at a time. Once the handle is dropped, the thread ends
+/// after its current job.
+struct Helper<J, R> {
     thread: Thread,
-    shared: Arc<Shared>,
+    shared: Arc<Shared<J, R>>,
 }
 
-#[derive(Default)]
-struct Shared {
-    job: Mailbox<Job>,
-    result: Mailbox<CallResult>,
+type Worker = Helper<Job, CallResult>;
+
+struct Shared<J, R> {
+    job: Mailbox<J>,
+    result: Mailbox<R>,
     must_end: AtomicBool,
 }
 
-impl Worker {
-    fn spawn(bell: &Arc<EventFd>) -> io::Result<Self> {
-        let shared = Arc::<Shared>::default();
+impl<J, R> Default for Shared<J, R> {
+    fn default() -> Self {
+        Self {
+            job: Mailbox::default(),
+            result: Mailbox::default(),
+            must_end: AtomicBool::new(false),
+        }
+    }
+}
+
+impl<J: Send + 'static, R: Send + 'static> Helper<J, R> {
+    fn spawn(
+        name: &str,
+        bell: &Arc<EventFd>,
+        run: impl Fn(J) -> R + Send + 'static,
+    ) -> io::Result<Self> {
+        let shared = Arc::<Shared<J, R>>::default();
         let (theirs, bell) = (Arc::clone(&shared), Arc::clone(bell));
         let builder = thread::Builder::new()
-            .name("disk".into())
+            .name(name.into())
             .stack_size(STACK_BYTES);
         let thread = builder
-            .spawn(move || work(&theirs, &bell))?
+            .spawn(move || work(&theirs, &bell, run))?
             .thread()
             .clone();
         Ok(Self { thread, shared })
     }
 
-    fn start(&self, job: Job) {
+    fn start(&self, job: J) {
         self.shared.job.put(job);
         self.thread.unpark();
     }
 }
 
-impl Drop for Worker {
+impl<J, R> Drop for Helper<J, R> {
     fn drop(&mut self) {
         self.shared.must_end.store(true, Ordering::Release);
         self.thread.unpark();
     }
 }
 
-fn work(shared: &Shared, bell: &EventFd) {
+fn work<J, R>(shared: &Shared<J, R>, bell: &EventFd, run: impl Fn(J) -> R) {
     while !shared.must_end.load(Ordering::Acquire) {
         let Some(job) = shared.job.take() else {
             thread::park();
             continue;
         };
-        // SAFETY: the job has no result yet, so its slot still owns the file and the memory.
-        shared.result.put(unsafe { job.call.run(job.file) });
+        shared.result.put(run(job));
         // The write fails only if the counter is full, and the eventfd is then readable anyway.
         let _ = bell.write(1);
+    }
+}
+
+fn make_call(job: Job) -> CallResult {
+    // SAFETY: the job has no result yet, so its slot still owns the file and the memory.
+    unsafe { job.call.run(job.file) }
+}
+
+/// The thread that starts the workers, one at a time.
+struct Starter {
+    helper: Helper<(), Option<Worker>>,
+    is_busy: bool,
+}
+
+impl Starter {
+    fn spawn(bell: &Arc<EventFd>) -> io::Result<Self> {
+        let theirs = Arc::clone(bell);
+        let start = move |()| Worker::spawn("disk", &theirs, make_call).ok();
+        Ok(Self {
+            helper: Helper::spawn("disk-starter", bell, start)?,
+            is_busy: false,
+        })
+    }
+
+    /// Orders a worker, unless one is on its way.
+    fn order(&mut self) {
+        if !std::mem::replace(&mut self.is_busy, true) {
+            self.helper.start(());
+        }
+    }
+
+    /// Returns the answer to an order, which has no worker if the host has refused the thread.
+    fn take(&mut self) -> Option<Option<Worker>> {
+        let answer = self.helper.shared.result.take();
+        self.is_busy &= answer.is_none();
+        answer
     }
 }
 
@@ -212,19 +281,57 @@ mod tests {
     use nix::poll::{PollFd, PollFlags, poll};
 
     use super::*;
+    use crate::reactor::counting_allocator::allocations_of;
     use crate::reactor::ring::call::Room;
+
+    fn await_results(workers: &mut Workers, ended: &mut Ended, count: usize) {
+        workers.start_queued(ended);
+        while ended.len() < count {
+            let bell = PollFd::new(workers.as_fd(), PollFlags::POLLIN);
+            assert_eq!(poll(&mut [bell], 60_000_u16), Ok(1), "only {ended:?}");
+            workers.collect(ended);
+            workers.start_queued(ended);
+        }
+    }
 
     fn await_slots(workers: &mut Workers, count: usize) -> Vec<u32> {
         let mut ended = Ended::new();
-        while ended.len() < count {
-            workers.start_queued(&mut ended);
-            let bell = PollFd::new(workers.as_fd(), PollFlags::POLLIN);
-            assert_eq!(poll(&mut [bell], 60_000_u16), Ok(1), "only {ended:?}");
-            workers.collect(&mut ended);
-        }
+        await_results(workers, &mut ended, count);
         let mut slots = Vec::from_iter(ended.iter().map(|(slot, _)| slot.0));
         slots.sort_unstable();
         slots
+    }
+
+    /// Checks P8.
+    #[test]
+    fn a_call_that_needs_a_new_thread_allocates_nothing() {
+        let file = tempfile::tempfile().unwrap();
+        let (mut workers, mut ended) = (Workers::new(1).unwrap(), Ended::with_capacity(1));
+        let allocations = allocations_of(|| {
+            // SAFETY: the call uses no memory, and the file outlives it.
+            unsafe { workers.queue(SlotId(0), file.as_raw_fd(), DiskCall::DataSync) };
+            await_results(&mut workers, &mut ended, 1);
+        });
+        assert_eq!((allocations, ended[0].1), (0, Ok(0)));
+    }
+
+    #[test]
+    fn a_refused_thread_fails_only_the_calls_whose_lane_has_no_worker() {
+        let files = [(); 2].map(|()| tempfile::tempfile().unwrap());
+        let (mut workers, mut ended) = (Workers::new(3).unwrap(), Ended::new());
+        workers.starter.helper = Helper::spawn("refuser", &workers.bell, |()| None).unwrap();
+        workers.idle.push(Worker {
+            thread: thread::current(),
+            shared: Arc::default(),
+        });
+        for (slot, file) in (0..).zip([&files[0], &files[0], &files[1]]) {
+            // SAFETY: the calls use no memory, and the files outlive them.
+            unsafe { workers.queue(SlotId(slot), file.as_raw_fd(), DiskCall::DataSync) };
+        }
+        await_results(&mut workers, &mut ended, 1);
+        assert_eq!((ended[0].0.0, ended[0].1), (2, Err(Errno::EAGAIN)));
+        assert_eq!((ended.len(), workers.queued.len()), (1, 1));
+        assert!(!workers.starter.is_busy, "a refusal causes the next order");
     }
 
     #[test]
@@ -254,9 +361,13 @@ mod tests {
         // The disk recovers, and the same threads serve its whole queue.
         for (worker, _) in &mut workers.busy {
             let (shared, bell) = (Arc::clone(&worker.shared), Arc::clone(&workers.bell));
-            worker.thread = thread::spawn(move || work(&shared, &bell)).thread().clone();
+            worker.thread = thread::spawn(move || work(&shared, &bell, make_call))
+                .thread()
+                .clone();
         }
         assert_eq!(await_slots(&mut workers, 100), Vec::from_iter(0..100));
-        assert_eq!(workers.idle.len(), LANE_THREADS_MAX + 2);
+        // The second healthy call may have taken the first one's worker, before its own was ready.
+        let ordered = usize::from(workers.starter.is_busy);
+        assert_eq!(workers.idle.len() + ordered, LANE_THREADS_MAX + 2);
     }
 }
