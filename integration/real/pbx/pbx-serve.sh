@@ -19,7 +19,9 @@ chmod -R a+rX "$T/pbx"
 mkdir "$T/bin"
 # mock NAME SCRIPT: replaces a program with a shell script
 mock() { printf '#!/bin/sh\n%s\n' "$2" > "$T/bin/$1" && chmod 755 "$T/bin/$1"; }
-for program in replctl mkfs.ext4 mount umount; do mock $program 'exit 0'; done
+real_mount=$(command -v mount) real_umount=$(command -v umount)
+for program in replctl mkfs.ext4 mount; do mock $program 'exit 0'; done
+mock umount "echo \"\$*\" >> $T/unmounted"
 mock arping 'exit 1'
 mock ip "[ \"\$2\" != add ] || [ ! -e $T/no-address ] || exit 2; exec $(command -v ip) \"\$@\""
 printf '%s\n' ADDRESS=10.9.9.9/32 INTERFACE=lo DOMAIN=pbx.example "DATA=$T/data" "RECORDINGS=$T/recordings" \
@@ -88,9 +90,14 @@ ip address add 10.9.9.9/32 dev lo && ln -s /run/pbx-postgresql/.s.PGSQL.5432 /ru
 touch no-address
 # A crash can leave a file with its new length, but without the new data.
 truncate -s +100 data/redis/appendonlydir/*.incr.aof
+# Only the first of these mounts has a device of the service as its source.
+touch disk0 disk1 && "$real_mount" -t tmpfs "$T/disk1" recordings && "$real_mount" --bind data data || die "no mounts"
+at_end "$real_umount --lazy $T/data $T/recordings"
+: > unmounted
 start_early
 logged "repairing its log" && [ "$(redis-cli -n 1 get call)" = ports ] || die "Redis's log was not repaired"
 echo primary >&3
 wait_for 10 "the service gives up" logged "cannot add"
 wait $serve && die "the service exited with 0"
 ! logged "virtual address added" || die "the service reported an address that it does not have"
+[ "$(< unmounted)" = "--lazy $T/recordings"$'\n'"$T/recordings" ] || die "the start and the stop have unmounted: $(xargs < unmounted)"
