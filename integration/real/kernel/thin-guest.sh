@@ -59,6 +59,34 @@ must lvremove -qq -y vg/old
 uses_at_most pool 0
 say "create --wipe gives the old data back, and needs no space beside a snapshot"
 
+# The zeroing hangs in the middle of this store, which is a suspended volume.
+volume pool middle 16M
+printf '%s\n' "0 32768 linear /dev/vg/b 0" "32768 32768 linear /dev/vg/middle 0" "65536 32768 linear /dev/vg/b 65536" |
+    must dmsetup create --noudevsync parts
+must dmsetup mknodes parts
+place pbx-b-db /dev/mapper/parts
+accepted pbx-b "replctl create --wipe"
+for mib in 3 20 40; do fill /dev/mapper/parts 1M $mib 1; done
+must dmsetup suspend --noudevsync vg-middle
+$share/replctl --config $config --node pbx-b create --wipe >&2 &
+creating=$!
+within 30 is_zero /dev/vg/b 16
+must kill -KILL $creating
+must dmsetup resume --noudevsync vg-middle
+wait $creating
+[ $? = 137 ] || fail "create has ended before the kill"
+[ ! -e $disk/pbx-b/data/meta ] || fail "a store that was not zeroed to its end has metadata"
+timeout 30 $share/repld --config $config --node pbx-b > /run/killed.log 2>&1
+grep -q "replctl create" /run/killed.log || fail "repld does not refuse the node: $(< /run/killed.log)"
+accepted pbx-b "replctl create --wipe"
+must is_zero /dev/mapper/parts 48
+must dmsetup remove --noudevsync parts
+must lvremove -qq -y vg/middle
+place pbx-b-db /dev/vg/b
+accepted pbx-b "replctl create --wipe"
+uses_at_most pool 0
+say "a create that is killed while it zeroes leaves no node that starts, and can be repeated"
+
 # refuses_journal PATH
 refuses_journal() {
     local before

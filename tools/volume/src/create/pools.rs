@@ -90,13 +90,22 @@ pub fn refuse_zeroes(store: &Path, bytes: u64) -> Result<(), String> {
 
 /// Refuses to add that many bytes to a store, unless its pool has the room.
 pub fn refuse_copy(store: &Path, bytes: u64) -> Result<(), String> {
-    first_refusal(&examine(store).writing(store, bytes))
+    copy_refusal(&Place::at(store.to_owned(), bytes))
+}
+
+/// The size of `copy` is that of the new data. Its file system may put that into unused chunks.
+fn copy_refusal(copy: &Place) -> Result<(), String> {
+    first_refusal(&copy.storage.writing(&copy.path, copy.bytes))
 }
 
 /// Refuses stores whose pools lack the room for contents of these sizes.
 pub fn refuse_contents(stores: Vec<(PathBuf, u64)>) -> Result<(), String> {
-    let demands = |(path, bytes)| Place::at(path, bytes).filling();
-    first_refusal(&Vec::from_iter(stores.into_iter().flat_map(demands)))
+    let stores = stores.into_iter();
+    contents_refusal(stores.map(|(path, bytes)| Place::at(path, bytes)))
+}
+
+fn contents_refusal(stores: impl Iterator<Item = Place>) -> Result<(), String> {
+    first_refusal(&Vec::from_iter(stores.flat_map(|store| store.filling())))
 }
 
 /// Returns the free space of the pool below a directory, if that is less than its volume can take.

@@ -99,6 +99,16 @@ fn the_first_host_copies_before_it_stops_the_units() {
     assert!(plan.outcome.ends_with("replctl drill"));
 }
 
+/// `ChooseDirectories` refuses a copy that would fill the volume, or the thin pool of its store.
+#[test]
+fn the_room_for_a_copy_is_checked_before_it_begins_and_before_the_units_stop() {
+    let steps = changes(plan(&first(|_| ()), &PROTECT));
+    let place = |is: fn(&Change) -> bool| steps.iter().position(is).unwrap();
+    let check = place(|change| matches!(change, Change::ChooseDirectories(_)));
+    assert!(check < place(|change| matches!(change, Change::CopyLive)));
+    assert!(check < place(|change| matches!(change, Change::RetireUnits(_))));
+}
+
 #[test]
 fn each_plan_asks_for_its_own_risk() {
     for (facts, request, risk) in [

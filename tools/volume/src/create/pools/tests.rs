@@ -51,6 +51,29 @@ fn a_large_thin_store_is_created_with_a_warning() {
     assert_contains(&found.warnings[0], &words);
 }
 
+/// Returns that many MiB of data for a thin store of 1 GiB, of which 300 MiB are used.
+fn data(name: &str, mib: u64) -> Place {
+    Place {
+        bytes: mib * MIB,
+        ..device(name, 1024, 300, true)
+    }
+}
+
+#[test]
+fn a_copy_by_protect_must_fit_beside_the_used_part_of_its_store() {
+    assert_eq!(copy_refusal(&data("a", 180)), Ok(()));
+    let text = copy_refusal(&data("a", 190)).unwrap_err();
+    assert_contains(&text, &["thin pool vg/pool", "would take 190 MiB"]);
+}
+
+#[test]
+fn restored_contents_reuse_the_used_parts_and_share_their_pool() {
+    let restore = |a, b| contents_refusal([data("a", a), data("b", b)].into_iter());
+    assert_eq!(restore(480, 10), Ok(()));
+    let text = restore(400, 390).unwrap_err();
+    assert_contains(&text, &["/dev/vg/a, /dev/vg/b would take 190 MiB"]);
+}
+
 #[test]
 fn the_journal_must_fit_as_a_device_and_as_a_file() {
     for journal in [device("journal", 190, 0, true), file(190, true)] {

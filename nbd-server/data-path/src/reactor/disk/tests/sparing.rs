@@ -3,6 +3,7 @@
 use std::os::unix::fs::FileExt;
 
 use super::*;
+use crate::reactor::counting_allocator::allocations_of;
 
 const UNIT: u64 = 64 << 10;
 
@@ -45,6 +46,63 @@ fn only_the_data_within_the_range_is_overwritten() {
     expected[last as usize..].fill(7);
     assert!(bench.file("store") == expected);
     assert!(allocated_bytes(&file) <= 7 * UNIT);
+}
+
+/// Handles the next completions of the ring, and collects the results of finished operations.
+fn step(bench: &mut Bench, completions: &mut Vec<Completion<Tag>>) {
+    while completions.is_empty() {
+        bench.ring.enter(Some(Duration::from_secs(5))).unwrap();
+        bench.ring.reap(completions);
+    }
+    for completion in completions.drain(..) {
+        let Tag::Disk(key) = completion.tag else {
+            panic!("only disk operations were begun");
+        };
+        let ended = (bench.disks).completed(&mut bench.ring, Time(0), key, completion);
+        bench.ended.extend(ended);
+    }
+}
+
+/// Checks P1 and P3. The journal keeps a record until its operation has ended and the store is flushed.
+/// After a crash the replay meets a store that has any subset of the writes.
+#[test]
+fn a_zeroing_ends_only_after_its_last_write_and_its_replay_completes_any_part() {
+    const BYTES: u64 = 16 * UNIT;
+    let inside = [UNIT, 4 * UNIT, 9 * UNIT, BYTES - 4096];
+    let mut expected = vec![0; FILE_BYTES as usize];
+    expected[..4096].fill(7);
+    expected[BYTES as usize..][..4096].fill(7);
+    for lost_writes in 0..1 << inside.len() {
+        let left = (0..inside.len()).filter(|bit| lost_writes >> bit & 1 == 1);
+        let offsets = Vec::from_iter(left.map(|bit| inside[bit]).chain([0, BYTES]));
+        let (mut bench, _) = thin_bench(&offsets);
+        bench.start(1, zero(4096, BYTES - 4096, true));
+        while bench.ended.is_empty() {
+            step(&mut bench, &mut Vec::new());
+        }
+        assert_eq!(bench.ended[0].1, Ok(()));
+        assert!(bench.disks.active.is_empty(), "a write is in flight");
+        assert!(bench.file("store") == expected, "{lost_writes:b}");
+    }
+}
+
+/// Checks P8, also for the operations that wait for a buffer.
+#[test]
+fn zeroing_allocates_nothing() {
+    let offsets = Vec::from_iter((0..FILE_BYTES).step_by(4 * UNIT as usize));
+    let (mut bench, _) = thin_bench(&offsets);
+    let mut completions = Vec::with_capacity(OPERATIONS_MAX);
+    bench.ended.reserve(offsets.len());
+    let allocations = allocations_of(|| {
+        for offset in &offsets {
+            bench.start(*offset, zero(*offset, 4 * UNIT, true));
+        }
+        while bench.ended.len() < offsets.len() {
+            step(&mut bench, &mut completions);
+        }
+    });
+    assert_eq!(allocations, 0);
+    assert!(bench.file("store").iter().all(|byte| *byte == 0));
 }
 
 #[test]

@@ -81,6 +81,14 @@ impl Scene {
 }
 
 #[test]
+fn a_restore_that_would_fill_a_thin_pool_is_refused_on_every_host() {
+    let text = "the thin pool vg/pool has 200 MiB free";
+    for scene in [Scene::living(), Scene::new_host()] {
+        scene.refuses(text, |s| s.backup.shortages.push(text.into()));
+    }
+}
+
+#[test]
 fn a_running_cluster_has_a_short_plan() {
     let scene = Scene::living();
     let expected = [
