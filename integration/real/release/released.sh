@@ -13,7 +13,8 @@
 # That build has feature level 1, so the resource has no write leases and no restart in place until
 # `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
 # RELEASED=31148070 is 0.3.0, at level 6. RELEASED=1ebca25f is 0.4.0, at level 7.
-# RELEASED=d1305a0f is 0.5.0, at level 8, so it needs no upgrade and is never excluded.
+# RELEASED=d1305a0f is 0.5.0, and RELEASED=e71e5833 is 0.6.0. Both are at level 8, so they need no
+# upgrade and are never excluded.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 need nbdcopy
@@ -29,6 +30,7 @@ level_now=8 old_level=1
 [ "$commit" != 31148070 ] || old_level=6
 [ "$commit" != 1ebca25f ] || old_level=7
 [ "$commit" != d1305a0f ] || old_level=8
+[ "$commit" != e71e5833 ] || old_level=8
 
 # by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {
@@ -170,13 +172,20 @@ too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version";
 
 systemctl() { [ "$*" = "restart repld@pbx" ] && install new "$checked"; }
 
+# names_older PATTERN: check compares version numbers, and the current build keeps that of the last
+# release until the next one is prepared
+names_older() {
+    if [ "$(version_of "$released/ci")" = "$(version_of "$bin")" ]; then lacks_step "$1"; else has_step "$1"; fi
+}
+version_of() { "$1/repld" --version 2> /dev/null; }
+
 install_programs "$released/ci"
 bin=$T/sbin cluster 16MiB db=24MiB
 by old promote pbx-a
 begin_load
 goes_on "at the start"
 list_steps pbx-c
-has_step "repld runs from $T/sbin/repld, which is an older version"
+names_older "repld runs from $T/sbin/repld, which is an older version"
 install_programs "$bin"
 for n in pbx-c pbx-b; do
     list_steps $n
@@ -185,7 +194,7 @@ for n in pbx-c pbx-b; do
 done
 move pbx-b
 list_steps pbx-b
-has_step "pbx-a runs an older version"
+names_older "pbx-a runs an older version"
 lacks_step 'running repld\|pbx-c\|: run '
 refuses_upgrade pbx-a
 is_early_build || wait_for 30 "old and new nodes encrypt" encrypts pbx-b
