@@ -284,6 +284,25 @@ rescues() {
     done
 }
 
+# The revert enables a unit that auto-failover has started, but none that had only been started by hand.
+started_by_hand() {
+    run pbx-a "systemctl disable notes && $protect && $undo && systemctl is-active notes"
+    ! on pbx-a "systemctl -q is-enabled notes" || die "the revert has enabled a unit that was started by hand"
+    # Without a record of the units, the revert finds them running and disabled too.
+    run pbx-a "$protect && sed -i 's/^  \"units\":/  \"lost\":/' /var/lib/replicator/pbx/protect.json && $undo && systemctl is-enabled notes"
+}
+
+hyper_v() {
+    local n init="replctl init other --volume data=1MiB --config /root/other/other.toml"
+    init+=" --node pbx-a=10.0.0.1:7900 --node pbx-b=10.0.0.2:7900 --node pbx-w=203.0.113.5:7900"
+    for n in pbx-a pbx-b; do run $n "cp /bin/sleep /usr/sbin/hv_vss_daemon && systemd-run -q -u agent hv_vss_daemon infinity"; done
+    for n in pbx-a pbx-b; do wait_for 10 "the agent runs" on $n "grep -qx hv_vss_daemon /proc/\$(systemctl show -P MainPID agent)/comm"; done
+    run pbx-a "$init --data-dir /root/other/data --run-dir /run/other > said 2>&1 && rm -r other && grep hv_vss_daemon said"
+    for n in pbx-a pbx-b; do run $n "$protect > said 2>&1 && grep hv_vss_daemon said && systemctl stop agent"; done
+    run pbx-b "$undo"
+    run pbx-a "$undo"
+}
+
 # A rescue that keeps failing leaves a unit alone that it has started, and that the operator has stopped since.
 rescue_repeats() {
     local extra=/etc/systemd/system/fragile.service n
@@ -345,7 +364,7 @@ plans() {
     run pbx-a "cp protected.toml $file && $undo"
 }
 
-cases=(refusals round_trip settings source_address drill written_section used_volume former_unit plans failures kills rescues rescue_repeats power_cut new_directory)
+cases=(refusals round_trip started_by_hand hyper_v settings source_address drill written_section used_volume former_unit plans failures kills rescues rescue_repeats power_cut new_directory)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"
 need_root

@@ -249,7 +249,9 @@ impl<'a> Job<'a> {
         names.extend(self.service.units.clone());
         for name in &names {
             if self.record.units.iter().all(|unit| unit.name != *name) {
-                self.record.units.push(UnitState::of(name));
+                let is_supervised = units::is_in_use(&self.failover_unit)
+                    || repl_service::failover::is_set_up(self.node);
+                self.record.units.push(UnitState::of(name, is_supervised));
             }
         }
         Ok(names)

@@ -103,7 +103,8 @@ pub(super) fn copy_back(job: &mut Job<'_>) -> Result<(), Failure> {
     if job.record.was_supervised && job.record.step != Step::Returned {
         for unit in &mut job.record.units {
             if !has_data || job.service.units.contains(&unit.name) {
-                (unit.is_active, unit.is_enabled) = (has_data, has_data);
+                unit.is_active = has_data;
+                unit.is_enabled = has_data && !unit.was_started_by_hand;
             }
         }
         if !has_data {

@@ -99,21 +99,27 @@ pub(super) struct UnitState {
     pub(super) name: String,
     pub(super) is_enabled: bool,
     pub(super) is_active: bool,
+    /// Whether the unit ran without being enabled, and `auto-failover` had not started it.
+    #[serde(default)]
+    pub(super) was_started_by_hand: bool,
     /// The restart policy, if this is the unit of a container that has one.
     #[serde(default)]
     restart_policy: Option<String>,
 }
 
 impl UnitState {
-    pub(super) fn of(unit: &str) -> Self {
+    /// `is_supervised` tells whether `auto-failover` may have started the unit.
+    pub(super) fn of(unit: &str, is_supervised: bool) -> Self {
         let container = Name::of_unit(unit).and_then(|name| name.find().ok()?);
+        let (is_enabled, is_active) = (unit_is("is-enabled", unit), unit_is("is-active", unit));
         Self {
             name: unit.to_owned(),
-            is_enabled: unit_is("is-enabled", unit),
+            is_enabled,
+            was_started_by_hand: is_active && !is_enabled && !is_supervised,
             restart_policy: container.as_ref().and_then(|found| found.restart_policy()),
             is_active: container.is_some_and(|found| found.is_running())
                 || Project::of_unit(unit).is_some_and(|project| project.is_running())
-                || unit_is("is-active", unit),
+                || is_active,
         }
     }
 
