@@ -58,6 +58,7 @@ kill -KILL "$auto"
 run_auto_failover
 starts "the service starts after auto-failover was killed"
 [ "$(< "$T/m/fs/file")" = kept ] || die "the file is lost"
+[ "$(grep -c 'was frozen, and is thawed' "$T/auto.log")" = 1 ] || die "the log does not name the thaw once"
 say "a new auto-failover removes what its predecessor's command has left, also if that is frozen"
 
 kill -KILL "$command"

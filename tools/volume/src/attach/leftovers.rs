@@ -154,6 +154,15 @@ fn attribute(block: &Path, name: &str) -> Option<String> {
     Some(lossy::read(block.join(name)).ok()?.trim().to_owned())
 }
 
+/// Returns the log line for a volume's file system whose freeze an unmount had to end.
+pub fn thaw_warning(point: &Path) -> String {
+    format!(
+        "warning: {} was frozen, and is thawed for its unmount: repeat any snapshot or backup that \
+         was running",
+        point.display()
+    )
+}
+
 /// Unmounts everything that depends on these devices, from the top down.
 fn unmount(blocks: &[PathBuf], say: &dyn Fn(&str)) {
     let numbers: Vec<_> = blocks.iter().filter_map(|b| attribute(b, "dev")).collect();
@@ -181,8 +190,8 @@ fn unmount(blocks: &[PathBuf], say: &dyn Fn(&str)) {
     }
     for mount in mounts.iter().rev() {
         // A frozen file system keeps its device after the unmount. The thaw of any other fails.
-        if is_own(mount) {
-            on(mount, "fsfreeze", &["--unfreeze"]);
+        if is_own(mount) && matches!(on(mount, "fsfreeze", &["--unfreeze"]), Some(Ok(_))) {
+            say(&thaw_warning(&mount.point));
         }
         let point = mount.point.display();
         match on(mount, "umount", &["--no-canonicalize", "-i", "--lazy"]) {

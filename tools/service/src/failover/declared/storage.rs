@@ -229,13 +229,12 @@ pub(super) fn unmount(record: &Record, cancel: Cancel<'_>) {
         let Ok(mounted) = step::call(UNLIMITED, cancel, move || Mounted::find(&mount)) else {
             continue;
         };
-        // A file system that was frozen for a backup would keep its device.
+        // A frozen file system would keep its device, and have no path left for its thaw.
         let mut thaw = Command::new("fsfreeze");
-        step::run(
-            thaw.arg("--unfreeze").arg(mounted.path()),
-            UNLIMITED,
-            cancel,
-        );
+        thaw.arg("--unfreeze").arg(mounted.path());
+        if step::run(&mut thaw, UNLIMITED, cancel).code == Some(0) {
+            say(&attach::leftovers::thaw_warning(&point.path));
+        }
         let _ = mounted.unmount(UNLIMITED, cancel);
     }
     // A container or a shell may still use a file system. It loses the device, but not its writes.
