@@ -17,6 +17,8 @@ attach_both() {
 cluster files=64MiB db=320MiB
 queue() { (cd "/sys/block/$1/queue" && cat scheduler nr_requests max_sectors_kb wbt_lat_usec | paste -sd ' '); }
 default_queue=$(queue nbd0)
+declare -A timeout_ms=([nbd0]=30000 [nbd1]=45000)
+echo "${timeout_ms[nbd1]}" > /sys/block/nbd1/queue/io_timeout || fail "cannot set io_timeout"
 attach_both pbx-a
 [[ $(queue nbd0) = "[none]"*" 32 128 2000" ]] || fail "the queue has the settings $(queue nbd0)"
 [ "$(cat /sys/block/nbd0/queue/write_cache)" = "write through" ] || fail "the device has a write cache"
@@ -159,7 +161,7 @@ must umount /mnt/ext4 /mnt/xfs
 for device in nbd0 nbd1; do
     does 0 pbx-a detach /dev/$device
     within 10 no_holder $device
-    [ "$(cat /sys/block/$device/queue/io_timeout)" = 30000 ] || fail "/dev/$device keeps its short timer"
+    [ "$(cat /sys/block/$device/queue/io_timeout)" = "${timeout_ms[$device]}" ] || fail "/dev/$device has not got its timer back"
     [ "$(queue $device)" = "$default_queue" ] || fail "/dev/$device keeps the settings $(queue $device)"
 done
 [ ! -e /run/replicator-attached ] || fail "records are left: $(ls -R /run/replicator-attached)"

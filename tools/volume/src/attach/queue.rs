@@ -36,7 +36,9 @@ pub(super) fn without_write_cache(flags: TransmissionFlags) -> u16 {
 /// device works without the settings that a kernel or a container does not offer.
 pub(super) fn configure(state: &State) {
     let device = state.device();
-    let former = SETTINGS.iter().filter_map(|(name, _)| {
+    // The holder sets `io_timeout` itself.
+    let names = SETTINGS.iter().map(|(name, _)| *name).chain(["io_timeout"]);
+    let former = names.filter_map(|name| {
         let text = fs::read_to_string(attribute(device, &format!("queue/{name}"))).ok()?;
         Some(format!("{name} {}\n", chosen(&text)))
     });
