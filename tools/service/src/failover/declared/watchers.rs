@@ -58,13 +58,24 @@ fn is_affected(service: &Declared, path: &str) -> bool {
     roots(service).any(|root| real.starts_with(root))
 }
 
+/// Returns an extended regular expression for a path that is not part of a longer name, and not below
+/// another directory. A hyphen may precede it, as in rsyslog's `-/var/log/messages`.
+fn pattern_of(path: &Path) -> String {
+    let mut pattern = "(^|[^[:alnum:]._])".to_owned();
+    for c in path.to_string_lossy().trim_end_matches('/').chars() {
+        pattern.extend(r"\.[()*+?{|^$".contains(c).then_some('\\'));
+        pattern.push(c);
+    }
+    pattern + "($|[^[:alnum:]._-])"
+}
+
 /// Whether these files or directories of settings name a directory of the service.
 fn is_mentioned(service: &Declared, settings: &[&str]) -> bool {
-    let patterns = Vec::from_iter(roots(service).map(|root| root.to_string_lossy())).join("\n");
+    let patterns = Vec::from_iter(roots(service).map(|root| pattern_of(root))).join("\n");
     settings.iter().any(|path| Path::new(path).exists())
         && run(
             "grep",
-            &[&["-RqsF", "--", &patterns][..], settings].concat(),
+            &[&["-RqsE", "--", &patterns][..], settings].concat(),
         )
         .is_ok()
 }
@@ -325,6 +336,34 @@ mod tests {
     use nbd_server::internal::config::VolumeMount;
 
     use super::*;
+
+    #[test]
+    fn settings_mention_a_directory_only_with_whole_components() {
+        let mounts = vec![VolumeMount {
+            volume: "data".into(),
+            point: "/srv/a.b+(c)".into(),
+            directories: vec!["/log/pbx".into()],
+        }];
+        let service = Declared {
+            mounts,
+            ..Declared::default()
+        };
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, is_named) in [
+            ("/log/pbx", true),
+            ("local0.* -/log/pbx/full", true),
+            ("file(\"/log/pbx\");", true),
+            ("/log/pbx2 /log/pbx* IN_CREATE", true),
+            ("- /srv/a.b+(c)/log", true),
+            ("/srv/axbbc", false),
+            ("/log/pbx2 /log/pbx.log /log/pbx-old/a /log/pbx_b", false),
+            ("/var/log/pbx/full", false),
+        ] {
+            std::fs::write(&file, text).unwrap();
+            let settings = [file.path().to_str().unwrap()];
+            assert_eq!(is_mentioned(&service, &settings), is_named, "{text}");
+        }
+    }
 
     #[test]
     fn only_the_jails_that_read_the_service_are_restarted() {
