@@ -237,16 +237,27 @@ impl Assignment {
     }
 }
 
+/// Whether an earlier entry of [`present`] has the same interface and network. The kernel then
+/// removes no other address with this one.
+fn is_secondary(present: &[(String, VirtualAddress)], index: usize) -> bool {
+    let (name, address) = &present[index];
+    present[..index].iter().any(|(other, earlier)| {
+        without_label(other) == without_label(name)
+            && earlier.prefix_bits == address.prefix_bits
+            && earlier.contains(address.ip)
+    })
+}
+
 /// Removes the address from every interface. Returns whether one had it.
 pub(super) fn remove(ip: IpAddr) -> io::Result<bool> {
     let mut was_there = false;
-    for (name, address) in present()?
-        .into_iter()
-        .filter(|(_, address)| address.ip == ip)
-    {
-        let interface = named(&name)?;
-        if ip.is_ipv4() {
-            // Otherwise the host's own address goes too, if it was added after this one.
+    let present = present()?;
+    let found = present.iter().enumerate();
+    for (index, (name, address)) in found.filter(|(_, (_, address))| address.ip == ip) {
+        let (interface, address) = (named(name)?, *address);
+        if ip.is_ipv4() && !is_secondary(&present, index) {
+            // Otherwise the host's own address goes too, if it was added after this one. The old
+            // value is not restored, because the guard may be removing another address.
             let setting = format!(
                 "/proc/sys/net/ipv4/conf/{}/promote_secondaries",
                 interface.name
@@ -277,6 +288,23 @@ fn describe(address: VirtualAddress, interface: &Interface) -> AddressMessage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_is_secondary_only_after_another_of_its_network_and_interface() {
+        for (name, other, follows) in [
+            ("lan", "10.0.0.1/24", true),
+            ("lan:1", "10.0.0.1/24", true),
+            ("wan", "10.0.0.1/24", false),
+            ("lan", "10.0.0.1/16", false),
+            ("lan", "10.0.1.1/24", false),
+        ] {
+            let mut present = [(name, other), ("lan", "10.0.0.9/24")]
+                .map(|(name, address)| (name.to_owned(), address.parse().unwrap()));
+            assert_eq!(is_secondary(&present, 1), follows, "{name} {other}");
+            present.reverse();
+            assert!(!is_secondary(&present, 0));
+        }
+    }
 
     #[test]
     fn an_address_goes_to_the_smallest_network_that_contains_it() {
