@@ -200,6 +200,10 @@ pub struct Judgement {
     #[doc(hidden)]
     #[serde(skip)]
     pub unused: Option<Unused>,
+    /// The hosts that still have `[service]` after the service has returned to local directories.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub unreverted: Vec<String>,
     /// Whether another node would take over from the Primary.
     #[doc(hidden)]
     #[serde(skip)]
@@ -271,6 +275,10 @@ impl Judgement {
             differences: cluster.differences.clone(),
             is_locked_out: cluster.is_locked_out(),
             unused: Unused::of(&cluster),
+            unreverted: unused::missed_reverts(&cluster)
+                .into_iter()
+                .filter_map(|cause| cause.node)
+                .collect(),
             has_successor: redundancy.is_some_and(Redundancy::has_successor),
             has_model: service
                 .primary()

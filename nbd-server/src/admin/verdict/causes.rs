@@ -51,6 +51,11 @@ fn of_nodes(
         let cause = Cause::new(Code::SplitBrain, None, Urgency::First, text);
         return vec![cause.with(repairs::end_split(cluster.config, one, other))];
     }
+    // Any other repair would put the service on the volumes again, whose data is old.
+    let missed_reverts = super::unused::missed_reverts(cluster);
+    if !missed_reverts.is_empty() {
+        return missed_reverts;
+    }
     let primary = service.serving();
     let mut causes = links::find(cluster, primary);
     causes.extend(votes::find(cluster, primary));

@@ -4,8 +4,10 @@ use replicator::internal::Ailment;
 
 use super::cluster_view::{ClusterView, Service, ailment};
 use super::outage::is_new;
-use crate::admin::facts::topics::CONFIG_FILE;
-use crate::admin::{Code, Report};
+use super::{Cause, Urgency};
+use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile};
+use crate::admin::inventory::Step;
+use crate::admin::{Advice, Code, Report};
 
 /// The reason why nothing uses the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,17 +43,7 @@ impl Unused {
         if is_new(cluster) && cluster.reports().any(is_blank) {
             return Some(Self::New);
         }
-        // Only a majority would know of a later promotion.
-        let epoch = cluster.reports().map(|report| report.epoch).max()?;
-        let is_unchanged = |report: &Report| {
-            let (then, seq) = report.facts.as_ref()?.get(&CONFIG_FILE).ok()?.reverted_at?;
-            // A node that has stayed Primary adds one record when it is demoted.
-            Some(then == epoch && report.seq.durable?.checked_sub(seq)? <= 1 && report.quorum?)
-        };
-        cluster
-            .reports()
-            .any(|report| is_unchanged(report) == Some(true))
-            .then_some(Self::Reverted)
+        is_reverted(cluster).then_some(Self::Reverted)
     }
 
     /// Returns the reason in a few words.
@@ -64,4 +56,43 @@ impl Unused {
             Self::Reverted => "the service is back in its local directories".to_owned(),
         }
     }
+}
+
+fn config_file(report: &Report) -> Option<ConfigFile> {
+    report.facts.as_ref()?.get(&CONFIG_FILE).ok()
+}
+
+/// Whether nothing has been promoted or written since the service returned to local directories.
+fn is_reverted(cluster: &ClusterView<'_>) -> bool {
+    let epoch = cluster.reports().map(|report| report.epoch).max();
+    let is_unchanged = |report: &Report| {
+        let (then, seq) = config_file(report)?.reverted_at?;
+        // A node that has stayed Primary adds one record when it is demoted. Only a majority would
+        // know of a later promotion.
+        Some(then == epoch? && report.seq.durable?.checked_sub(seq)? <= 1 && report.quorum?)
+    };
+    cluster
+        .reports()
+        .any(|report| is_unchanged(report) == Some(true))
+}
+
+/// Returns a cause for each host that was off during `replctl protect --revert`.
+pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
+    let is_protected = |report: &&Report| {
+        config_file(report)
+            .is_some_and(|file| file.step == Step::Protected && file.storage_digest.is_some())
+    };
+    let cause = |report: &Report| {
+        let name = &*report.node;
+        let text = format!("the service is back in local directories, and {name} has missed that");
+        let step = Advice::replctl(
+            cluster.config,
+            name,
+            "revert it too",
+            "protect --revert --yes",
+        );
+        Cause::new(Code::Unprotected, Some(name), Urgency::First, text).with([step])
+    };
+    let hosts = cluster.reports().filter(|_| is_reverted(cluster));
+    hosts.filter(is_protected).map(cause).collect()
 }

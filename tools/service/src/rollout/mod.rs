@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use nbd_server::config::{Config, Node};
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
+use repl_base::nodes::queries::{ask_all, judge};
 use repl_base::procedure::{self, Confirm, Lock, Plan, Procedure, Process, refused};
 use repl_base::ui::output::{print, to_json};
 
@@ -71,8 +72,19 @@ pub fn run(request: &Request, me: &str, confirm: Confirm<'_>) -> Result<(), Fail
     let config = &request.config;
     let busy = "another replctl adjust --all is running on this host: wait for it";
     let _lock = Lock::take(&lock_path(config), busy).map_err(refused)?;
+    let node = config.local_node(me)?.1;
+    if judge(config, &ask_all(config, node))
+        .unreverted
+        .contains(&node.name)
+    {
+        return Err(refused(Failure::Failed(format!(
+            "the other hosts have reverted the service, and this config would stop it: run `{} \
+             protect --revert` here",
+            replctl(config)
+        ))));
+    }
     let mut rollout = Rollout {
-        hosts: Hosts::log_in(config, config.local_node(me)?.1).map_err(refused)?,
+        hosts: Hosts::log_in(config, node).map_err(refused)?,
         request,
         facts: facts::Facts::default(),
         has_begun: false,

@@ -59,3 +59,27 @@ fn a_reverted_disk_is_unused_until_anything_may_have_used_it() {
         assert_eq!(scene.verdict().unused, None, "{index}");
     }
 }
+
+#[test]
+fn a_host_that_has_missed_the_revert_is_told_only_to_revert() {
+    let mut scene = without_primary(Scene::with_failover("abc"), 3);
+    let reverted = ConfigFile {
+        reverted_at: Some((3, 20)),
+        ..ConfigFile::default()
+    };
+    let protected = ConfigFile {
+        step: crate::admin::inventory::Step::Protected,
+        storage_digest: Some(1),
+        ..ConfigFile::default()
+    };
+    for (name, file) in [("a", reverted), ("c", protected)] {
+        let facts = scene.report(name).facts.get_or_insert_default();
+        facts.set(&CONFIG_FILE, Ok(file));
+    }
+    assert_eq!(scene.codes(), ["unprotected"]);
+    assert_eq!(scene.verdict().unreverted, ["c"]);
+    assert!(scene.commands()[0].contains("protect --revert"));
+    // A new `protect` promotes its host.
+    scene.of("c").epoch = 4;
+    assert!(scene.verdict().unreverted.is_empty());
+}
