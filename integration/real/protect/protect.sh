@@ -292,6 +292,31 @@ started_by_hand() {
     run pbx-a "$protect && sed -i 's/^  \"units\":/  \"lost\":/' /var/lib/replicator/pbx/protect.json && $undo && systemctl is-enabled notes"
 }
 
+# The host's routes survive, and the plan names the units that it stops for good.
+others_things() {
+    run pbx-a "ip address add 192.0.2.10/24 dev eth1 && ip route add 198.51.100.0/24 via 192.0.2.1 src 192.0.2.10"
+    refused pbx-a "would lose its routes" "$protect"
+    run pbx-a "set -e; $(grep '^ *ip route change' "$T/refused.log")"
+    run pbx-a "systemd-run -q -u billing -p Requires=notes.service sleep infinity"
+    run pbx-a "$protect > said 2>&1 && grep 'systemd stops billing.service' said && ip route | grep 198.51.100"
+    run pbx-a "$undo && ip route del 198.51.100.0/24 && ip address del 192.0.2.10/24 dev eth1"
+}
+
+missed_revert() {
+    local n
+    run pbx-a "$protect"
+    run pbx-b "$protect"
+    wait_for 20 "all is well" on pbx-a "replctl status --all > /dev/null"
+    power_off pbx-b
+    wait_for 20 "pbx-a continues alone" says pbx-a "pbx-a serves*pbx-b"
+    run pbx-a "$undo"
+    power_on pbx-b
+    for n in pbx-a pbx-b; do wait_for 20 "$n names the step" says $n "pbx-b has missed that*protect --revert --yes"; done
+    refused pbx-b "this config would stop it" "replctl adjust --all --yes"
+    run pbx-b "replctl protect --revert --yes && ! systemctl is-active notes && cmp $file first.toml"
+    wait_for 20 "the disk is unused" says pbx-a "not in use"
+}
+
 hyper_v() {
     local n init="replctl init other --volume data=1MiB --config /root/other/other.toml"
     init+=" --node pbx-a=10.0.0.1:7900 --node pbx-b=10.0.0.2:7900 --node pbx-w=203.0.113.5:7900"
@@ -364,7 +389,7 @@ plans() {
     run pbx-a "cp protected.toml $file && $undo"
 }
 
-cases=(refusals round_trip started_by_hand hyper_v settings source_address drill written_section used_volume former_unit plans failures kills rescues rescue_repeats power_cut new_directory)
+cases=(refusals round_trip started_by_hand others_things missed_revert hyper_v settings source_address drill written_section used_volume former_unit plans failures kills rescues rescue_repeats power_cut new_directory)
 check_names "${cases[*]}" "$@"
 [ $# != 0 ] || set -- "${cases[@]}"
 need_root

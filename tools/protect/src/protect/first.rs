@@ -85,6 +85,7 @@ pub(super) fn survey(
         transfer::note_uncopied(job)?;
     } else if !plan::is_repeated(facts.progress) {
         checks::volumes(job)?;
+        network::check_routes(&held)?;
         (job.record.units, job.record.addresses) = (Vec::new(), held);
     }
     let names = systems::of_units(&job.service.units)
@@ -111,6 +112,7 @@ pub(super) fn survey(
             checks::warnings(job, &stats),
             super::local_dirs::warnings(job)?,
             running::warnings(job),
+            Vec::from_iter(super::dependents::warning(&job.service.units)?),
             Vec::from_iter(repl_service::check::snapshot_risk(job.node)),
             network::warnings(&job.service),
             Vec::from_iter(no_gateways),

@@ -68,6 +68,7 @@ pub(super) fn survey(
     }));
     dropped.retain(|dir| job.record.uncopied.directories.contains(dir));
     warnings.extend(no_sqlite);
+    warnings.extend(super::dependents::warning(&job.service.units)?);
     warnings.extend(repl_service::check::snapshot_risk(job.node));
     warnings.extend(ties::warnings(job.config, &[], &job.service, Data::Unused));
     warnings.extend(super::local_dirs::warnings(job)?);

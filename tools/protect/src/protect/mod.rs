@@ -11,6 +11,7 @@ mod carried;
 mod checks;
 mod commit_logs;
 mod containers;
+mod dependents;
 mod facts;
 mod first;
 mod freeswitch;

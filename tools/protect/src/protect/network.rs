@@ -2,7 +2,7 @@
 
 use nbd_server::internal::config::{Declared, VirtualAddress};
 use repl_base::Failure;
-use repl_base::system::programs::change;
+use repl_base::system::programs::{ask, change};
 use repl_service::failover::{announce, interfaces, source};
 
 /// Returns the virtual addresses that this host has now, each with its interface. Refuses an
@@ -25,6 +25,38 @@ pub(super) fn check(service: &Declared) -> Result<Vec<(VirtualAddress, String)>,
         .into_iter()
         .map(|(name, address)| (address, name))
         .collect())
+}
+
+/// Refuses while a route of this host has one of its `held` addresses as the source. The kernel
+/// deletes such a route together with the address, which `auto-failover` is about to remove.
+pub(super) fn check_routes(held: &[(VirtualAddress, String)]) -> Result<(), Failure> {
+    for (address, _) in held.iter().filter(|(address, _)| address.ip.is_ipv4()) {
+        let table = ask("ip", &["-4", "-oneline", "route", "show", "table", "all"])?;
+        let commands = without_source(&table, &address.ip.to_string());
+        if !commands.is_empty() {
+            return Err(Failure::Failed(format!(
+                "this host would lose its routes whose source is {}. Take that source out of its \
+                 network settings, and run:\n{}",
+                address.ip,
+                commands.join("\n")
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the commands that remove this source from the routes in the output of `ip route`.
+fn without_source(table: &str, ip: &str) -> Vec<String> {
+    let command = |line: &str| {
+        let is_setting = |word: &&str| !matches!(*word, "\\" | "linkdown" | "dead");
+        let mut words = Vec::from_iter(line.split_whitespace().filter(is_setting));
+        let place = words.windows(2).position(|pair| pair == ["src", ip])?;
+        words.drain(place..place + 2);
+        // The kernel makes its own routes again for the host's other address.
+        let is_of_kernel = words.windows(2).any(|pair| pair == ["proto", "kernel"]);
+        (!is_of_kernel).then(|| format!("    ip route change {}", words.join(" ")))
+    };
+    table.lines().filter_map(command).collect()
 }
 
 /// Refuses a virtual address that another machine has. Call this only while no host has the service.
@@ -89,4 +121,24 @@ pub(super) fn restore(addresses: &[(VirtualAddress, String)]) -> Result<(), Fail
         )?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_admins_routes_with_that_source_are_changed() {
+        let table = "\
+default via 192.0.2.1 dev eth1 proto dhcp src 192.0.2.10 metric 100
+198.51.100.0/24 via 192.0.2.1 dev eth1 table 7 src 192.0.2.10 linkdown
+203.0.113.0/24 via 192.0.2.1 dev eth1 src 192.0.2.101
+192.0.2.0/24 dev eth1 proto kernel scope link src 192.0.2.10
+local 192.0.2.10 dev eth1 table local proto kernel scope host src 192.0.2.10";
+        assert_eq!(
+            super::without_source(table, "192.0.2.10"),
+            [
+                "    ip route change default via 192.0.2.1 dev eth1 proto dhcp metric 100",
+                "    ip route change 198.51.100.0/24 via 192.0.2.1 dev eth1 table 7"
+            ]
+        );
+    }
 }

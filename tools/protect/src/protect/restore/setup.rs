@@ -93,7 +93,11 @@ pub(super) fn observe(
         .map_err(|why| Failure::Failed(format!("{why}. --provider sets another one, or none")))?;
     running::check(job)?;
     network::check(&job.service)
-        .and_then(|_| network::check_free(&job.service))
+        .and_then(|held| match repl_service::failover::is_set_up(job.node) {
+            true => Ok(()),
+            false => network::check_routes(&held),
+        })
+        .and_then(|()| network::check_free(&job.service))
         .map_err(|why| Failure::Failed(format!("{why}; --address sets another virtual address")))?;
     others.compare(&job.service, &work.fit.stats(), None)?;
     warnings.extend(policy::choose(job, others, None)?);
