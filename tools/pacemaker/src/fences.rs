@@ -15,7 +15,7 @@ pub(crate) fn is_ours(element: &Element) -> bool {
     is_fence(element) && element.get("type") == "fence_repl"
 }
 
-fn others(cib: &Element) -> impl Iterator<Item = &Element> {
+pub(crate) fn others(cib: &Element) -> impl Iterator<Item = &Element> {
     primitives(cib).filter(|e| is_fence(e) && !is_ours(e))
 }
 

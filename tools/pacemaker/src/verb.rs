@@ -263,8 +263,8 @@ fn check_load(config: &Config, layout: &Layout, new: &Element) -> Result<(), Fai
     if present.is_some() {
         eprintln!(
             "replctl: warning: Pacemaker already runs this disk. Compare before you load: a \
-             changed resource restarts, a stopped one starts, and one that is missing here leaves \
-             the group"
+             changed resource restarts, a stopped one can start, and one that is missing here \
+             leaves the group"
         );
     }
     Ok(())

@@ -229,6 +229,13 @@ impl Layout {
                 waiting.join(", ")
             ));
         }
+        let devices = Vec::from_iter(fences::others(&self.cluster).map(Element::id)).join(", ");
+        if !devices.is_empty() && !self.has_own_fence() {
+            warnings.push(format!(
+                "Pacemaker unfences each host for the new device. That restarts {devices}, and a \
+                 device in a fencing level gets the action on for running hosts, which must succeed"
+            ));
+        }
         warnings
     }
 

@@ -330,6 +330,12 @@ fn a_cluster_that_can_stop_every_host_keeps_its_fencing() {
 }
 
 #[test]
+fn the_unfencing_through_another_device_is_named() {
+    let layout = joining("", "", &power("ipmi", "pcmk_host_list=a"));
+    assert_contains(&warnings(&layout), &["restarts ipmi", "the action on"]);
+}
+
+#[test]
 fn our_fence_never_takes_the_place_of_another_device() {
     for (devices, levels) in [
         (
