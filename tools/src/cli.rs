@@ -293,6 +293,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Invalidate { force, timeout } => {
             lost_points::warn_of_own(config, node);
+            storage::warn_of_foreign_stores(config, node);
             confirm::invalidate(&config.resource, &node.name)?;
             invalidate(node, force, timeout * 1000)
         }

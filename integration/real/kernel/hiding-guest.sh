@@ -244,6 +244,7 @@ write_from_outside() {
     restart_a
     check
     expect_output 'first save the files.*invalidate'
+    refused pbx-a "this overwrites /dev/" "replctl invalidate"
     say "after writes to a store, the advice begins with saving those files"
 }
 

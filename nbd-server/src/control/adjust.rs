@@ -172,7 +172,7 @@ impl Reload<'_> {
             ExitCode::Failed,
             format!(
                 "{failed}. Everything else is done: {}",
-                text.replace('\n', "; ")
+                text.trim_end().replace('\n', "; ")
             ),
         ))
     }

@@ -200,7 +200,7 @@ fn foreign_store_advice(
         ),
         _ => {
             format!(
-                "{path} does not hold the data that this node wrote to volume {name}; if it was mounted directly, first save the files that were written there: stop repld, mount it read-only, and copy them; {refill}"
+                "{path} does not hold the data that this node wrote to volume {name}; if the disks have changed their names, set store to the right one in {file} and restart repld; if it was mounted directly, first save the files that were written there: stop repld, mount it read-only, and copy them; {refill}"
             )
         }
     }

@@ -1,7 +1,10 @@
 //! Checks and warnings around the verbs that create, grow or copy stores.
 
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
+
 use nbd_server::admin::client::{Client, report_of, status_of};
-use nbd_server::admin::{AdminError, ExitCode, Suspended};
+use nbd_server::admin::{AdminError, Code, ExitCode, Suspended};
 use nbd_server::config::{Config, Node, NodeRole, Volume};
 use nbd_server::internal::admin::Request;
 use nbd_server::internal::admin::hold::{self, HoldId};
@@ -9,9 +12,11 @@ use nbd_server::mounts;
 use nbd_server::stores::space;
 use repl_base::Failure;
 use repl_base::nodes::send::{send, send_with_bar};
+use repl_base::system::blkid;
 use repl_base::ui::bar::Waiting;
 use repl_base::ui::output::print;
 use repl_volume::create::pools;
+use repl_volume::hiding;
 
 /// Warns if this host's file systems or thin pools cannot hold the stores of these volumes once they
 /// are full.
@@ -84,7 +89,41 @@ pub(super) fn add_volume(
     growing(node, add).map_err(|failure| match listed {
         Some(volume) => with_local_cause(failure, node, volume),
         None => failure,
-    })
+    })?;
+    if listed.is_some_and(|volume| is_block_device(&node.store_path(volume))) {
+        // The unit that hides the store may not have run yet. The warning names any failure.
+        let _ = hiding::follow(config, node);
+        hiding::warn(config, node);
+    }
+    Ok(())
+}
+
+fn is_block_device(path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|file| file.file_type().is_block_device())
+}
+
+/// Names the contents of each device that `invalidate` overwrites, if one is not this node's own.
+pub(super) fn warn_of_foreign_stores(config: &Config, node: &Node) {
+    if !report_of(node).is_ok_and(|report| report.codes(config).contains(&Code::WrongStore)) {
+        return;
+    }
+    for volume in &config.volumes {
+        let path = node.store_path(volume);
+        let contents = match is_block_device(&path).then(|| blkid::kind(&path)) {
+            Some(Ok(Some(kind))) => match blkid::tag(&["-p"], "LABEL", &path) {
+                Some(label) => format!("{kind} with the label {label:?}"),
+                None => kind,
+            },
+            Some(Err(why)) => format!("unknown data ({why})"),
+            _ => continue,
+        };
+        eprintln!(
+            "replctl: warning: this overwrites {}, which holds {contents}. Disks can change their \
+             names at a boot, so make sure that this one is meant for volume {}",
+            path.display(),
+            volume.name
+        );
+    }
 }
 
 /// Holds writes with a time limit, and prints the hold's id.

@@ -233,7 +233,7 @@ fn check_configured_volumes(config: &Config, node: &Node) -> Vec<Line> {
             ),
             None => format!(
                 "volume {name} of {file} is not part of the resource: to add it, run replctl \
-                 add-volume {name}"
+                 add-volume {name}. If it was removed, take it out of that file"
             ),
         };
         warning("config", Code::StaleConfig, text)

@@ -35,7 +35,10 @@ pub(super) fn check(
         )
     };
     let mut lines = Vec::from_iter(survey.stores.iter().filter_map(state));
-    lines.extend(exposed("store", survey.warnings(config)));
+    // These remedies would mark another disk as the store.
+    if !report.is_some_and(|report| report.codes(config).contains(&Code::WrongStore)) {
+        lines.extend(exposed("store", survey.warnings(config)));
+    }
     lines.extend(match fstab::warnings(config, node, report, &survey) {
         Ok(texts) => exposed("fstab", texts),
         Err(why) => unknown("fstab", why),
