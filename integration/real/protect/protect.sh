@@ -296,7 +296,7 @@ started_by_hand() {
 others_things() {
     run pbx-a "ip address add 192.0.2.10/24 dev eth1 && ip route add 198.51.100.0/24 via 192.0.2.1 src 192.0.2.10"
     refused pbx-a "would lose its routes" "$protect"
-    run pbx-a "set -e; $(grep '^ *ip route change' "$T/refused.log")"
+    run pbx-a "$(grep -o 'ip route change.*' "$T/refused.log")"
     run pbx-a "systemd-run -q -u billing -p Requires=notes.service sleep infinity"
     run pbx-a "$protect > said 2>&1 && grep 'systemd stops billing.service' said && ip route | grep 198.51.100"
     run pbx-a "$undo && ip route del 198.51.100.0/24 && ip address del 192.0.2.10/24 dev eth1"

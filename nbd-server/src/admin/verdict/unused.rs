@@ -79,8 +79,9 @@ fn is_reverted(cluster: &ClusterView<'_>) -> bool {
 /// Returns a cause for each host that was off during `replctl protect --revert`.
 pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
     let is_protected = |report: &&Report| {
-        config_file(report)
-            .is_some_and(|file| file.step == Step::Protected && file.storage_digest.is_some())
+        config_file(report).is_some_and(|file| {
+            matches!(file.step, Step::Protected | Step::Leaving) && file.storage_digest.is_some()
+        })
     };
     let cause = |report: &Report| {
         let name = &*report.node;

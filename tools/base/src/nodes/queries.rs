@@ -94,6 +94,12 @@ pub fn gather<'a, T: Send>(
     })
 }
 
+/// Whether the host of `me` was off while another one took the service off the disk.
+pub fn has_missed_revert(config: &Config, me: &Node) -> bool {
+    let hosts = judge(config, &ask_all(config, me)).unreverted;
+    hosts.contains(&me.name)
+}
+
 /// Queries every node for its status and its facts.
 pub fn ask_all(config: &Config, me: &Node) -> Vec<Reply> {
     let replies = gather(config, me, &config.nodes, Some(Look::Anew), |_, _| Ok(()));

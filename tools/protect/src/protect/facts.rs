@@ -33,6 +33,9 @@ pub(super) struct Facts {
     pub(super) silent: Vec<String>,
     /// The refusal if another host is moving the data.
     pub(super) unfinished: Option<String>,
+    /// Whether another host has taken the service back to its local directories without this one.
+    #[serde(default)]
+    pub(super) has_missed_revert: bool,
     pub(super) survey: Survey,
 }
 

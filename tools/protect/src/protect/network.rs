@@ -36,9 +36,9 @@ pub(super) fn check_routes(held: &[(VirtualAddress, String)]) -> Result<(), Fail
         if !commands.is_empty() {
             return Err(Failure::Failed(format!(
                 "this host would lose its routes whose source is {}. Take that source out of its \
-                 network settings, and run:\n{}",
+                 network settings, and run {}",
                 address.ip,
-                commands.join("\n")
+                commands.join(" && ")
             )));
         }
     }
@@ -54,7 +54,7 @@ fn without_source(table: &str, ip: &str) -> Vec<String> {
         words.drain(place..place + 2);
         // The kernel makes its own routes again for the host's other address.
         let is_of_kernel = words.windows(2).any(|pair| pair == ["proto", "kernel"]);
-        (!is_of_kernel).then(|| format!("    ip route change {}", words.join(" ")))
+        (!is_of_kernel).then(|| format!("ip route change {}", words.join(" ")))
     };
     table.lines().filter_map(command).collect()
 }
@@ -136,8 +136,8 @@ local 192.0.2.10 dev eth1 table local proto kernel scope host src 192.0.2.10";
         assert_eq!(
             super::without_source(table, "192.0.2.10"),
             [
-                "    ip route change default via 192.0.2.1 dev eth1 proto dhcp metric 100",
-                "    ip route change 198.51.100.0/24 via 192.0.2.1 dev eth1 table 7"
+                "ip route change default via 192.0.2.1 dev eth1 proto dhcp metric 100",
+                "ip route change 198.51.100.0/24 via 192.0.2.1 dev eth1 table 7"
             ]
         );
     }

@@ -133,6 +133,9 @@ fn state(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failure> {
         peers: others.hosts.iter().map(peer).collect(),
         silent: others.silent.clone(),
         unfinished: others.refuse_unfinished().err().map(|why| why.to_string()),
+        has_missed_revert: has_section
+            && others.hosts.iter().all(|host| !peer(host).has_section)
+            && queries::has_missed_revert(job.config, job.node),
         survey: Survey::default(),
     })
 }

@@ -23,7 +23,7 @@ pub(super) fn check(
         let text = format!("cannot tell whether this host could mount a store: {why}");
         vec![warning(what, Code::ExposedStore, text)]
     };
-    let survey = match Survey::of(config, node) {
+    let mut survey = match Survey::of(config, node) {
         Ok(survey) => survey,
         Err(why) => return (unknown("store", why), None),
     };
@@ -35,15 +35,16 @@ pub(super) fn check(
         )
     };
     let mut lines = Vec::from_iter(survey.stores.iter().filter_map(state));
-    // These remedies would mark another disk as the store.
-    if !report.is_some_and(|report| report.codes(config).contains(&Code::WrongStore)) {
-        lines.extend(exposed("store", survey.warnings(config)));
+    let step = update::hiding::step(config, report, &survey);
+    if report.is_some_and(|report| report.codes(config).contains(&Code::WrongStore)) {
+        survey.omit_naming();
     }
+    lines.extend(exposed("store", survey.warnings(config)));
     lines.extend(match fstab::warnings(config, node, report, &survey) {
         Ok(texts) => exposed("fstab", texts),
         Err(why) => unknown("fstab", why),
     });
-    (lines, update::hiding::step(config, report, &survey))
+    (lines, step)
 }
 
 fn state(store: &Store) -> Option<Line> {

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use nbd_server::config::{Config, Node};
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
-use repl_base::nodes::queries::{ask_all, judge};
+use repl_base::nodes::queries::has_missed_revert;
 use repl_base::procedure::{self, Confirm, Lock, Plan, Procedure, Process, refused};
 use repl_base::ui::output::{print, to_json};
 
@@ -73,10 +73,7 @@ pub fn run(request: &Request, me: &str, confirm: Confirm<'_>) -> Result<(), Fail
     let busy = "another replctl adjust --all is running on this host: wait for it";
     let _lock = Lock::take(&lock_path(config), busy).map_err(refused)?;
     let node = config.local_node(me)?.1;
-    if judge(config, &ask_all(config, node))
-        .unreverted
-        .contains(&node.name)
-    {
+    if has_missed_revert(config, node) {
         return Err(refused(Failure::Failed(format!(
             "the other hosts have reverted the service, and this config would stop it: run `{} \
              protect --revert` here",

@@ -97,6 +97,15 @@ impl Survey {
                 .flat_map(|store| store.warnings(unit.as_deref(), &scanners)),
         )
     }
+
+    /// Leaves out the advice to name a disk, because another disk may be in a store's place.
+    pub fn omit_naming(&mut self) {
+        for store in &mut self.stores {
+            store
+                .obstacle
+                .take_if(|why| matches!(why, Obstacle::NoName | Obstacle::Missed));
+        }
+    }
 }
 
 impl Obstacle {

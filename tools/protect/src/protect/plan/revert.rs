@@ -28,6 +28,7 @@ pub(super) fn route(facts: &Facts) -> Result<Route, Failure> {
         Stage::Copying if !may_have_served => Route::Abandon,
         Stage::Returned => Route::FinishReturn,
         Stage::Joining | Stage::Leaving if !facts.has_section => Route::Leave,
+        _ if facts.has_missed_revert => Route::Leave,
         _ if !is_declared_elsewhere(facts) => {
             facts.unfinished.clone().map_or(Ok(()), refuse)?;
             if !facts.has_quorum {
@@ -75,10 +76,11 @@ pub(super) fn leave(facts: &Facts) -> Plan {
         .line(line, Change::RemoveSection)
         .then(UNLOAD)
         .then([Change::Forget]);
-    let outcome = format!(
-        "The units of {me} stay disabled, because its files are old. Repeat this command on the \
-         other hosts, and last on the one that runs the service."
-    );
+    let mut outcome = format!("The units of {me} stay disabled, because its files are old.");
+    if !facts.has_missed_revert {
+        outcome +=
+            " Repeat this command on the other hosts, and last on the one that runs the service.";
+    }
     Plan {
         summary: format!("{me} leaves the service to the other hosts."),
         risks: vec![format!("{me} can no longer take over the service")],
