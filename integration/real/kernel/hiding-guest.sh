@@ -157,9 +157,9 @@ update_cluster() {
 add_and_remove_volume() {
     within 60 b promote
     list_volume late /dev/host/late
-    run pbx-a "replctl adjust"
     within 60 b add-volume late
     within 60 is_hidden /dev/host/late
+    run pbx-a "replctl adjust"
     must b attach late /dev/nbd0
     run pbx-a "mkfs.ext4 -q -L late /dev/nbd0 && udevadm settle && replctl detach /dev/nbd0"
     within 60 holds_label /dev/host/late late

@@ -113,8 +113,8 @@ fn refuse_needed_at_boot(config: &Config, node: &Node) -> Result<(), CreateError
         let why = match hiding::needed_at_boot(&path) {
             Ok(None) => continue,
             Ok(Some(place)) => format!(
-                "the next boot would stop, because it waits for {place}. Remove that, or give it the \
-                 option noauto, and run this command again"
+                "the next boot would stop, because it waits for {place}. Remove or disable that, or \
+                 give a line the option noauto, and run this command again"
             ),
             Err(why) => format!("it is unknown whether a boot needs it: {why}"),
         };

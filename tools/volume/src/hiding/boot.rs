@@ -73,7 +73,11 @@ fn parse_unit(file: &Path, text: &str) -> Option<Entry> {
             .map(|(_, value)| value.trim())
     };
     let place = format!("the unit {}", file.file_name()?.display());
-    Entry::new(place, value("What")?, value("Options").unwrap_or_default())
+    // systemd starts an enabled unit despite `noauto`, and a target that requires it always waits.
+    let is_wanted = file.parent().and_then(Path::extension) != Some("requires".as_ref());
+    let options = value("Options").unwrap_or_default().split(',');
+    let options = options.filter(|option| is_wanted && ["nofail", "_netdev"].contains(option));
+    Entry::new(place, value("What")?, &Vec::from_iter(options).join(","))
 }
 
 fn parse_kernel_options(text: &str) -> Option<Entry> {
@@ -202,6 +206,13 @@ mod tests {
         }
         let optional = parse_unit("a.swap".as_ref(), "What=/dev/a\nOptions=nofail");
         assert!(!optional.unwrap().is_required);
+        for (file, option) in [
+            ("a.wants/b.mount", "noauto"),
+            ("a.requires/b.mount", "nofail"),
+        ] {
+            let text = format!("What=/dev/a\nOptions={option}");
+            assert!(parse_unit(file.as_ref(), &text).unwrap().is_required);
+        }
     }
 
     #[test]

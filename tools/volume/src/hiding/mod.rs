@@ -142,18 +142,22 @@ fn places_in_use(config: &Config, node: &Node) -> Result<Option<Vec<(String, Pla
         return Ok(None);
     };
     let accepted = running::published(pid, &config.file, &node.name);
-    let (_, node) = accepted.as_ref().unwrap_or(config).node(&node.name)?;
+    let (_, running) = accepted.as_ref().unwrap_or(config).node(&node.name)?;
+    // `add-volume` takes the new store from the file, without a reload.
+    let file = Config::load(&config.file).ok();
+    let edited = file.as_ref().and_then(|file| file.node(&node.name).ok());
     let open = paths_in(processes::dir(pid).join("fd")).filter_map(|fd| fd.read_link().ok());
     let open = Vec::from_iter(open);
-    let place = |path: PathBuf| match !has_foreign && open.contains(&real(&path)) {
-        true => Place::of(&path),
-        false => Place::Unknown,
+    let place = |name: &str| {
+        let nodes = [running].into_iter().chain(edited.map(|(_, node)| node));
+        let mut paths = nodes.map(|node| node.store_path(&Volume::named(name, 0)));
+        let used = paths.find(|path| !has_foreign && open.contains(&real(path)));
+        used.map_or(Place::Unknown, |path| Place::of(&path))
     };
-    let store = |name: &str| node.store_path(&Volume::named(name, 0));
     let places = status
         .volumes
         .iter()
-        .map(|v| (v.name.clone(), place(store(&v.name))));
+        .map(|v| (v.name.clone(), place(&v.name)));
     Ok(Some(places.collect()))
 }
 

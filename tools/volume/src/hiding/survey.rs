@@ -258,7 +258,7 @@ impl Store {
         );
         Some(match self.obstacle.as_ref()? {
             Obstacle::Boot(place) => format!(
-                "may be needed at boot by {place}, {effect}: remove that, or give it the option noauto. Then start \
+                "may be needed at boot by {place}, {effect}: remove or disable that, or give a line the option noauto. Then start \
                  repld, and run {start}"
             ),
             Obstacle::NoName => format!(
