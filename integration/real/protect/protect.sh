@@ -313,8 +313,14 @@ missed_revert() {
     power_on pbx-b
     for n in pbx-a pbx-b; do wait_for 20 "$n names the step" says $n "pbx-b has missed that*protect --revert --yes"; done
     refused pbx-b "this config would stop it" "replctl adjust --all --yes"
+    # pbx-b promotes itself once it has caught up, and finds no data.
+    run pbx-a "replctl promote"
+    wait_for 20 "pbx-b catches up" says pbx-a "pbx-b Secondary * UpToDate 0"
+    run pbx-a "replctl demote"
+    wait_for 20 "the step is still named" says pbx-a "pbx-b serves*pbx-b has missed that"
+    refused pbx-a "pbx-b has missed the revert" "replctl protect --yes"
     run pbx-b "replctl protect --revert --yes && ! systemctl is-active notes && cmp $file first.toml"
-    wait_for 20 "the disk is unused" says pbx-a "not in use"
+    wait_for 20 "no step is left" on pbx-a "replctl status --all > said; grep 'no node is Primary' said && ! grep unprotected said"
 }
 
 hyper_v() {

@@ -145,6 +145,7 @@ fn config_file(runs: &Config, node: &Node, parsed: &mut Memo<String, Parsed>) ->
         storage_digest: file.service.as_ref().map(Declared::storage_digest),
         step: record.step,
         reverted_at: record.reverted_at,
+        protected_in_epoch: record.protected_in_epoch,
     })
 }
 

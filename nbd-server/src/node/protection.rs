@@ -57,6 +57,7 @@ pub fn step(node: &Node) -> io::Result<Step> {
 pub(crate) struct Stored {
     pub(crate) step: Step,
     pub(crate) reverted_at: Option<(u64, u64)>,
+    pub(crate) protected_in_epoch: Option<u64>,
 }
 
 pub(crate) fn stored(node: &Node) -> io::Result<Stored> {

@@ -70,6 +70,9 @@ pub(crate) struct ConfigFile {
     /// The node's epoch and last record when `protect` returned the service to local directories.
     #[serde(default)]
     pub(crate) reverted_at: Option<(u64, u64)>,
+    /// The epoch in which `protect` has first finished on the host. Up to 0.6.0, it is not recorded.
+    #[serde(default)]
+    pub(crate) protected_in_epoch: Option<u64>,
 }
 
 /// The settings with which the host runs, as far as a failover depends on them.

@@ -78,10 +78,17 @@ fn is_reverted(cluster: &ClusterView<'_>) -> bool {
 
 /// Returns a cause for each host that was off during `replctl protect --revert`.
 pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
-    let is_protected = |report: &&Report| {
-        config_file(report).is_some_and(|file| {
-            matches!(file.step, Step::Protected | Step::Leaving) && file.storage_digest.is_some()
-        })
+    let files = cluster.reports().filter_map(config_file);
+    let local = files.filter(|file| file.step == Step::Idle && file.storage_digest.is_none());
+    let reverted_in_epoch = local.filter_map(|file| Some(file.reverted_at?.0)).max();
+    let has_missed = |file: ConfigFile| {
+        matches!(file.step, Step::Protected | Step::Leaving)
+            && file.storage_digest.is_some()
+            && match file.protected_in_epoch {
+                // A later `protect` on this host needs a promotion first.
+                Some(epoch) => Some(epoch) <= reverted_in_epoch,
+                None => is_reverted(cluster),
+            }
     };
     let cause = |report: &Report| {
         let name = &*report.node;
@@ -94,6 +101,6 @@ pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
         );
         Cause::new(Code::Unprotected, Some(name), Urgency::First, text).with([step])
     };
-    let hosts = cluster.reports().filter(|_| is_reverted(cluster));
-    hosts.filter(is_protected).map(cause).collect()
+    let is_left = |report: &&Report| config_file(report).is_some_and(has_missed);
+    cluster.reports().filter(is_left).map(cause).collect()
 }

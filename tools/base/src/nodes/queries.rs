@@ -94,10 +94,10 @@ pub fn gather<'a, T: Send>(
     })
 }
 
-/// Whether the host of `me` was off while another one took the service off the disk.
-pub fn has_missed_revert(config: &Config, me: &Node) -> bool {
+/// Whether `host` was off while another one took the service off the disk.
+pub fn has_missed_revert(config: &Config, me: &Node, host: &str) -> bool {
     let hosts = judge(config, &ask_all(config, me)).unreverted;
-    hosts.contains(&me.name)
+    hosts.iter().any(|name| name == host)
 }
 
 /// Queries every node for its status and its facts.

@@ -102,6 +102,8 @@ impl<'a> Job<'a> {
         self.record.asides.clear();
         self.record.formatting = None;
         self.record.uncopied = Uncopied::default();
+        let epoch = || Some(report_of(self.node).ok()?.epoch);
+        self.record.protected_in_epoch = self.record.protected_in_epoch.or_else(epoch);
         self.reach(Step::Protected)?;
         let task = repl_service::rollout::task_path(self.config, self.node);
         durable::remove(&task).map_err(cannot("remove", &task))?;

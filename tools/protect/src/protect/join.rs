@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use nbd_server::internal::protection::awaits_protect;
 use repl_base::Failure;
-use repl_base::nodes::queries::ask_all;
+use repl_base::nodes::queries::{ask_all, has_missed_revert};
 use repl_base::system::programs::{wait_until, within};
 use repl_base::system::tree::TreeStats;
 use repl_service::failover::watchers;
@@ -36,6 +36,13 @@ pub(super) fn survey(
     args: &ProtectArgs,
 ) -> Result<(), Failure> {
     let (me, other) = (&job.node.name, model.node.clone());
+    if has_missed_revert(job.config, job.node, &other.name) {
+        return Err(Failure::Failed(format!(
+            "{} has missed the revert, and the volumes have no current data: run `{}` there first",
+            other.name,
+            job.command("protect --revert")
+        )));
+    }
     job.use_section(model.section.clone())?;
     section::check_agrees(&args.options, &job.service, &other.name)?;
     if args.options.recover_calls && !job.service.recovers_calls {

@@ -135,7 +135,7 @@ fn state(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failure> {
         unfinished: others.refuse_unfinished().err().map(|why| why.to_string()),
         has_missed_revert: has_section
             && others.hosts.iter().all(|host| !peer(host).has_section)
-            && queries::has_missed_revert(job.config, job.node),
+            && queries::has_missed_revert(job.config, job.node, &job.node.name),
         survey: Survey::default(),
     })
 }

@@ -62,6 +62,8 @@ pub(super) struct Record {
     pub(super) asides: BTreeMap<PathBuf, PathBuf>,
     /// The node's epoch and last record when the service left the disk. `repld` reads this key.
     pub(super) reverted_at: Option<(u64, u64)>,
+    /// The epoch in which this host was first protected. `repld` reads this key.
+    pub(super) protected_in_epoch: Option<u64>,
 }
 
 impl Record {

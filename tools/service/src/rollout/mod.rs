@@ -73,7 +73,7 @@ pub fn run(request: &Request, me: &str, confirm: Confirm<'_>) -> Result<(), Fail
     let busy = "another replctl adjust --all is running on this host: wait for it";
     let _lock = Lock::take(&lock_path(config), busy).map_err(refused)?;
     let node = config.local_node(me)?.1;
-    if has_missed_revert(config, node) {
+    if has_missed_revert(config, node, &node.name) {
         return Err(refused(Failure::Failed(format!(
             "the other hosts have reverted the service, and this config would stop it: run `{} \
              protect --revert` here",

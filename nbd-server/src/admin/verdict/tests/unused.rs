@@ -82,4 +82,11 @@ fn a_host_that_has_missed_the_revert_is_told_only_to_revert() {
     // A new `protect` promotes its host.
     scene.of("c").epoch = 4;
     assert!(scene.verdict().unreverted.is_empty());
+    for (epoch, has_missed) in [(3, true), (4, false)] {
+        let facts = scene.report("c").facts.get_or_insert_default();
+        let mut file = facts.get(&CONFIG_FILE).unwrap();
+        file.protected_in_epoch = Some(epoch);
+        facts.set(&CONFIG_FILE, Ok(file));
+        assert_eq!(!scene.verdict().unreverted.is_empty(), has_missed);
+    }
 }
