@@ -312,6 +312,7 @@ missed_revert() {
     run pbx-a "$undo"
     power_on pbx-b
     for n in pbx-a pbx-b; do wait_for 20 "$n names the step" says $n "pbx-b has missed that*protect --revert --yes"; done
+    refused pbx-b "the files here are old" "replctl protect --yes"
     refused pbx-b "this config would stop it" "replctl adjust --all --yes"
     # pbx-b promotes itself once it has caught up, and finds no data.
     run pbx-a "replctl promote"

@@ -58,6 +58,11 @@ pub(super) fn route(facts: &Facts, request: &Request) -> Result<Route, Failure> 
             facts.command("restore")
         )),
         _ if request.reverts => revert::route(facts),
+        _ if facts.has_missed_revert => refuse(format!(
+            "the service is back in the local directories of another host, and the files here are \
+             old: run `{}` here",
+            facts.command("protect --revert")
+        )),
         Stage::Returned => refuse(format!(
             "`{}` has not finished: repeat it first",
             facts.command("protect --revert")
