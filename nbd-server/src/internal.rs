@@ -9,6 +9,7 @@ pub mod admin {
     pub use crate::admin::file_system::FileSystem;
     pub use crate::admin::last_host::LastHost;
     pub use crate::admin::primary::primary_among;
+    pub use crate::admin::problem::Problem;
     pub use crate::admin::protocol::{Request, Response};
     pub use crate::admin::quorums::{plain_quorum_of, quorum_of};
     pub use crate::admin::silence::{Silence, SilenceKind};

@@ -35,6 +35,7 @@ pub(crate) mod paths;
 pub(crate) mod placement;
 pub(crate) mod points;
 pub(crate) mod primary;
+pub(crate) mod problem;
 pub(crate) mod protocol;
 pub(crate) mod quorums;
 pub mod remote;
