@@ -19,6 +19,10 @@ pub mod admin {
         pub use crate::admin::activity::*;
     }
 
+    pub mod adjusted {
+        pub use crate::admin::adjusted::*;
+    }
+
     pub mod facts {
         pub use crate::admin::facts::Facts;
         pub use crate::admin::verdict::rules::servers::compare_traits;
@@ -162,7 +166,12 @@ pub mod host {
 
     pub mod units {
         pub use crate::host::service_units::ServiceUnits;
+        pub use crate::host::unit_properties::*;
         pub use crate::host::units::*;
+    }
+
+    pub mod runner {
+        pub use crate::host::runner::*;
     }
 
     pub mod settings {

@@ -112,7 +112,7 @@ fn answer(mut stream: &UnixStream, report: &Report, refused: &str, requests: &Se
             request => {
                 // Not every test looks at the requests.
                 let _ = requests.send(request);
-                Response::Done { notice: None }
+                Response::DONE
             }
         };
         let _ = stream.write_all(&to_line(&response).expect("a line"));

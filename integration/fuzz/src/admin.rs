@@ -82,7 +82,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let event = changes(None, &status, "2026-01-31T12:00:00.123Z").remove(0);
     let error = Request::read(b"{}").expect_err("it says nothing");
     let answers = [
-        Response::Done { notice: None },
+        Response::DONE,
         Response::Error(error),
         Response::Event(event),
         Response::Status(Box::new(status.into())),

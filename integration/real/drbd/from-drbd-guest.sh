@@ -54,7 +54,7 @@ case $* in
         setsid flock -n /run/calls.lock calls >> /mnt/share/service.log 2>&1 < /dev/null &
         ;;
     "stop -- calls") touch /run/stop && flock /run/calls.lock rm /run/stop ;;
-    "show -p ControlGroup --value -- calls") echo /calls ;;
+    "show --all --property=ControlGroup -- calls") echo ControlGroup=/calls ;;
     "enable drbd.service") touch "$enabled" ;;
     "disable drbd.service") rm -f "$enabled" ;;
     is-enabled*) test -e "$enabled" ;;

@@ -9,6 +9,7 @@
 //! service ([`service`]).
 
 pub(crate) mod activity;
+pub(crate) mod adjusted;
 pub(crate) mod advice;
 pub(crate) mod backup;
 pub(crate) mod catalogue;

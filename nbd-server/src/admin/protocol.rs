@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::activity::{Counters, Minute};
+use super::adjusted::Line;
 use super::facts::Facts;
 use super::inventory::{Inventory, Query};
 use super::points::{Closest, Offer, Wanted};
@@ -434,6 +435,9 @@ pub enum Response {
     Done {
         /// Additional information for the operator, for example that the quorum is now lost.
         notice: Option<String>,
+        /// The notice of `adjust` as data. Versions up to 0.6.0 neither send nor read it.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        lines: Vec<Line>,
     },
     /// The answer to `inventory`, or the reason why the host cannot be examined.
     Inventory(Result<Inventory, String>),
@@ -458,7 +462,10 @@ pub enum Response {
 
 impl Response {
     /// A success without a notice.
-    pub const DONE: Self = Self::Done { notice: None };
+    pub const DONE: Self = Self::Done {
+        notice: None,
+        lines: Vec::new(),
+    };
 }
 
 /// A write lease that was granted.

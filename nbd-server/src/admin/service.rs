@@ -118,9 +118,13 @@ pub struct ServiceReport {
     /// Whether that service is cut off from the network, and waits for this node's next lease.
     #[doc(hidden)]
     pub is_silenced: bool,
-    /// A fault that ends no call, such as a stopped web server. The text has the remedy.
+    /// The faults that end no call, such as a stopped web server, as one text with their remedies.
     #[doc(hidden)]
     pub impairment: Option<String>,
+    /// Each of those faults by itself. `None` from versions up to 0.6.0.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub impairments: Option<Vec<String>>,
     /// `None` from a version that has only the texts, so read this with [`Self::causes()`].
     #[doc(hidden)]
     pub causes: Option<Causes>,
@@ -283,6 +287,14 @@ impl ServiceReport {
     #[must_use]
     pub fn route(&self) -> Option<Route> {
         self.routing.as_ref().map(|routing| routing.route)
+    }
+
+    /// Adds faults that end no call.
+    #[doc(hidden)]
+    pub fn impair(&mut self, faults: impl IntoIterator<Item = String>) {
+        let all = self.impairments.get_or_insert_default();
+        all.extend(faults);
+        self.impairment = (!all.is_empty()).then(|| all.join("; "));
     }
 
     /// Returns the causes of `impairment` and `failure`, from a report of any version.

@@ -278,7 +278,7 @@ impl Client {
             }
             protocol::Response::Event(event) => Response::Event(event),
             protocol::Response::Service(view) => Response::Service(view),
-            protocol::Response::Done { notice } => Response::Done { notice },
+            protocol::Response::Done { notice, .. } => Response::Done { notice },
             protocol::Response::Error(error) => Response::Error(error),
             // No released request has another answer.
             _ => return Err(ClientError::Closed),

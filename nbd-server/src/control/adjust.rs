@@ -10,6 +10,7 @@ use replicator::meta::volumes::Volumes;
 use replicator::types::{NodeId, Time};
 
 use self::undo::UndoChange;
+use crate::admin::adjusted::{self, Line, Meaning};
 use crate::admin::{AdminError, ExitCode};
 use crate::channel::ToData;
 use crate::config::{Adjustment, Config, Node, NodeRole, Volume, size};
@@ -29,29 +30,22 @@ struct Adjusted {
     /// The changes that need a restart of `repld`.
     restart: Vec<String>,
     /// The steps that are left to the operator, with their commands.
-    left: Vec<String>,
+    left: Vec<Line>,
     /// The changes that failed, with their reasons.
     failed: Vec<String>,
 }
 
 impl Adjusted {
-    /// Formats the outcome for the operator, one line for each change.
-    fn text(&self, dry_run: bool) -> String {
-        let changed = if dry_run { "would change" } else { "changed" };
-        let all = [
-            (changed, &self.changed),
-            ("by a restart of repld", &self.restart),
-            ("left to do", &self.left),
-        ];
-        let lines = all
-            .into_iter()
-            .flat_map(|(what, of)| of.iter().map(move |text| format!("{what}: {text}\n")));
-        let text: String = lines.collect();
-        if text.is_empty() {
-            "nothing has changed\n".to_owned()
-        } else {
-            text
+    /// Returns one line for each change.
+    fn lines(&self, dry_run: bool) -> Vec<Line> {
+        let changed = self.changed.iter().map(|what| Line::change(what, dry_run));
+        let deferred = |what| Line::new(format!("by a restart of repld: {what}"));
+        let restart = self.restart.iter().map(deferred);
+        let mut lines = Vec::from_iter(changed.chain(restart).chain(self.left.clone()));
+        if lines.is_empty() {
+            lines.push(Line::new("nothing has changed").means(Meaning::Unchanged));
         }
+        lines
     }
 }
 
@@ -73,14 +67,14 @@ pub(super) struct Reload<'a> {
 }
 
 impl Reload<'_> {
-    /// Reloads the config file and returns the outcome as text. With `dry_run`, changes nothing.
+    /// Reloads the config file and returns the outcome. With `dry_run`, changes nothing.
     /// A change that destroys undo points needs `discard_points`.
     pub(super) async fn adjust(
         &self,
         dry_run: bool,
         timeout_ms: u64,
         discard_points: bool,
-    ) -> Result<String, AdminError> {
+    ) -> Result<Vec<Line>, AdminError> {
         let bytes = Config::read(&self.cx.config().file).map_err(refused)?;
         self.adjust_to(&bytes, dry_run, timeout_ms, discard_points)
             .await
@@ -93,7 +87,7 @@ impl Reload<'_> {
         dry_run: bool,
         timeout_ms: u64,
         discard_points: bool,
-    ) -> Result<String, AdminError> {
+    ) -> Result<Vec<Line>, AdminError> {
         let file = Config::from_bytes(&self.cx.config().file, bytes).map_err(refused)?;
         self.cx.await_first_snapshot().await;
         let volumes = self
@@ -128,12 +122,9 @@ impl Reload<'_> {
         }
         let closed = self.trust.untrusted(&config, identity.as_ref());
         adjusted.changed.extend(closed);
-        adjusted
-            .left
-            .extend(self.writable_client_warnings(&active, &config, &volumes));
-        adjusted
-            .left
-            .extend(self.removed_member_warnings(&active, &config));
+        let mut warnings = self.writable_client_warnings(&active, &config, &volumes);
+        warnings.extend(self.removed_member_warnings(&active, &config));
+        adjusted.left.extend(warnings.iter().map(Line::left));
         self.check_clear_peers(&active, identity.is_some() && !config.tls.insecure)?;
         let undo = UndoChange::plan(self.cx, &config).await?;
         if !Arc::ptr_eq(&active, &self.cx.config()) {
@@ -152,7 +143,9 @@ impl Reload<'_> {
             logged
                 .changed
                 .extend(undo.as_ref().map(|_| "[undo]".to_owned()));
-            let text = logged.text(false).trim_end().replace('\n', "; ");
+            let text = adjusted::text(&logged.lines(false))
+                .trim_end()
+                .replace('\n', "; ");
             tracing::info!("reloaded the config file: {text}");
         }
         if self.cx.node().role == NodeRole::Data {
@@ -163,16 +156,16 @@ impl Reload<'_> {
                 undo.finish(self.cx, deadline, &mut adjusted).await;
             }
         }
-        let text = adjusted.text(dry_run);
+        let lines = adjusted.lines(dry_run);
         if adjusted.failed.is_empty() {
-            return Ok(text);
+            return Ok(lines);
         }
         let failed = adjusted.failed.join("; ");
         Err(AdminError::new(
             ExitCode::Failed,
             format!(
                 "{failed}. Everything else is done: {}",
-                text.trim_end().replace('\n', "; ")
+                adjusted::text(&lines).trim_end().replace('\n', "; ")
             ),
         ))
     }
@@ -308,9 +301,9 @@ impl Reload<'_> {
             }
             if let Some(has) = has.filter(|has| *has > bytes) {
                 let (has, text) = (size::format(has), size::format(bytes));
-                adjusted.left.push(format!(
+                adjusted.left.push(Line::left(format!(
                     "volume {name} has {has}, but {text} in the file: set size = \"{has}\" there. To destroy the data past {text} on all nodes instead: replctl resize {name} {text} --force"
-                ));
+                )));
                 continue;
             }
             let what = match has {
@@ -321,19 +314,19 @@ impl Reload<'_> {
             if let Some(why) =
                 store_taken(&self.cx.node(), &store, volumes).filter(|_| has.is_none())
             {
-                let list = match view.serving && deadline.is_some() {
-                    true => &mut adjusted.failed,
-                    false => &mut adjusted.left,
-                };
-                list.push(format!("{what}: {why}"));
+                match view.serving && deadline.is_some() {
+                    true => adjusted.failed.push(format!("{what}: {why}")),
+                    false => adjusted.left.push(Line::left(format!("{what}: {why}"))),
+                }
                 continue;
             }
             if !view.serving {
                 let primary = view.primary.map(|primary| self.cx.name_of(primary));
                 let there = primary.map_or_else(String::new, |name| format!(", {name}"));
-                adjusted.left.push(format!(
+                let line = Line::left(format!(
                     "{what}: once all nodes have the file, run replctl adjust on the Primary{there}"
                 ));
+                adjusted.left.push(line.means(Meaning::AwaitsAllNodes));
                 continue;
             }
             let done = match (deadline, Name::from(name)) {
@@ -362,10 +355,10 @@ impl Reload<'_> {
         }
         let known = |name: &str| wanted.iter().any(|v| v.name == name);
         for (_, volume) in volumes.iter().filter(|(_, v)| !known(&v.name)) {
-            adjusted.left.push(format!(
+            adjusted.left.push(Line::left(format!(
                 "volume {0} is not in the file: add it again (a volume cannot be renamed). To discard its data on all nodes instead: replctl remove-volume {0}",
                 volume.name
-            ));
+            )));
         }
     }
 }

@@ -4,7 +4,19 @@
 //! `postgresql`, or that a listed socket, timer or path starts. The real name of a listed alias is a
 //! member too. `Wants=` does not make one, because a target may also want the network or sshd.
 
-const PROPERTIES: &str = "Id,ConsistsOf,BoundBy,PropagatesStopTo,Triggers,RequiredBy";
+use super::unit_properties::Property::{
+    BoundBy, ConsistsOf, Id, PropagatesStopTo, RequiredBy, Triggers,
+};
+use super::unit_properties::{Properties, Property};
+
+const PROPERTIES: [Property; 6] = [
+    Id,
+    ConsistsOf,
+    BoundBy,
+    PropagatesStopTo,
+    Triggers,
+    RequiredBy,
+];
 /// The lease and the devices depend on these units, whatever their drop-ins say.
 const OWN_UNITS: [&str; 3] = ["repld@", "replicator-failover@", "replicator-attach@"];
 
@@ -16,19 +28,19 @@ pub struct ServiceUnits {
 }
 
 impl ServiceUnits {
-    /// Finds the members. `show` returns the output of `systemctl show` for properties and units.
+    /// Finds the members. `show` asks systemd for properties of units.
     ///
     /// # Errors
     /// Returns the first error of `show`.
     pub fn find(
         listed: &[String],
-        show: impl Fn(&str, &[String]) -> Result<String, String>,
+        show: impl Fn(&[Property], &[String]) -> Result<Vec<Properties>, String>,
     ) -> Result<Self, String> {
         let (mut units, mut asked_count) = (Self::without_members(listed), 0);
         while asked_count < units.all.len() {
-            let shown = show(PROPERTIES, &units.all[asked_count..])?;
+            let shown = show(&PROPERTIES, &units.all[asked_count..])?;
             asked_count = units.all.len();
-            for unit in parse(&shown) {
+            for unit in shown.iter().flat_map(parts) {
                 if !units.has(&unit) {
                     units.all.push(unit);
                 }
@@ -72,17 +84,13 @@ impl ServiceUnits {
     }
 }
 
-fn parse(shown: &str) -> Vec<String> {
-    let lists = shown.split("\n\n").flat_map(|block| {
-        let properties = block.lines().filter_map(|line| line.split_once('='));
-        let is_target =
-            (properties.clone()).any(|(key, id)| key == "Id" && id.ends_with(".target"));
-        // A unit that requires a database is its client, and not a part of it.
-        properties.filter(move |(key, _)| is_target || *key != "RequiredBy")
-    });
-    let names = lists.flat_map(|(_, list)| list.split_whitespace());
-    // systemctl quotes a name that has a backslash.
-    let names = names.map(|name| name.trim_matches('"').replace("\\\\", "\\"));
+fn parts(unit: &Properties) -> Vec<String> {
+    let is_target = unit.text(Id).ends_with(".target");
+    // A unit that requires a database is its client, and not a part of it.
+    let lists = PROPERTIES
+        .into_iter()
+        .filter(|list| is_target || *list != RequiredBy);
+    let names = lists.flat_map(|list| unit.units(list));
     Vec::from_iter(names.filter(|name| !OWN_UNITS.iter().any(|own| name.starts_with(own))))
 }
 
@@ -97,19 +105,20 @@ mod tests {
         let members = [
             "db.service",
             "db@a\\x2db.service",
-            "part.service",
             "pbx.target",
+            "part.service",
         ];
-        assert_eq!(parse(shown), members);
+        let units = shown.split("\n\n").map(Properties::parse);
+        assert_eq!(Vec::from_iter(units.flat_map(|unit| parts(&unit))), members);
     }
 
     #[test]
     fn the_members_of_members_count_and_one_failure_makes_all_unknown() {
         let find = |last: Result<&str, &str>| {
             ServiceUnits::find(&["z".to_owned()], |_, units| match units[0].as_str() {
-                "z" => Ok("ConsistsOf=b".to_owned()),
-                "b" => Ok("Triggers=a z".to_owned()),
-                _ => Ok(last?.to_owned()),
+                "z" => Ok(vec![Properties::parse("ConsistsOf=b")]),
+                "b" => Ok(vec![Properties::parse("Triggers=a z")]),
+                _ => Ok(vec![Properties::parse(last?)]),
             })
         };
         assert_eq!(find(Ok("BoundBy=b")).unwrap().members(), ["a", "b"]);

@@ -1,20 +1,20 @@
 //! Asks systemd about a unit, and finds the server that the unit runs.
 
-use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use servers::Profile;
 
-use super::child;
+use super::runner::Runner;
 use super::service_units::ServiceUnits;
+use super::unit_properties::{Properties, Property, show};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the value of one property.
-pub(crate) fn property(unit: &str, name: &str, limit: Duration) -> Result<String, String> {
-    show(&["-p", name, "--value"], &[unit.to_owned()], limit)
+/// Asks for one property of one unit.
+pub(crate) fn ask(property: Property, unit: &str, limit: Duration) -> Result<Properties, String> {
+    let mut shown = show(&[property], &[unit], &Runner::within(limit))?;
+    Ok(shown.swap_remove(0))
 }
 
 /// Returns the units with their members. A host without systemd has no members.
@@ -23,28 +23,8 @@ pub(crate) fn with_members(listed: &[String]) -> Result<ServiceUnits, String> {
         return Ok(ServiceUnits::without_members(listed));
     }
     ServiceUnits::find(listed, |names, units| {
-        show(&["-p", names], units, ANSWER_TIMEOUT)
+        show(names, units, &Runner::within(ANSWER_TIMEOUT))
     })
-}
-
-fn show(options: &[&str], units: &[String], limit: Duration) -> Result<String, String> {
-    let ask = || {
-        let mut command = Command::new("systemctl");
-        command.arg("show").args(options).arg("--").args(units);
-        command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
-        let mut shown = command
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()?;
-        child::finish(&mut shown, limit, || false)?;
-        let output = shown.wait_with_output()?;
-        let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-        match output.status.success() {
-            true => Ok(text(&output.stdout)),
-            false => Err(io::Error::other(text(&output.stderr))),
-        }
-    };
-    ask().map_err(|error| format!("cannot ask systemd about {}: {error}", units.join(", ")))
 }
 
 /// Returns the file that a shell would run for a name or an absolute path.
@@ -71,7 +51,7 @@ pub struct Server {
 pub fn server_of(unit: &str) -> Result<Option<Server>, String> {
     let started = match servers::candidates(unit).count() {
         0 | 1 => None,
-        _ => started_program(&property(unit, "ExecStart", ANSWER_TIMEOUT)?),
+        _ => started_program(&ask(Property::ExecStart, unit, ANSWER_TIMEOUT)?),
     };
     let name = started.as_deref().and_then(Path::file_name);
     let name = name.unwrap_or_default().to_string_lossy();
@@ -80,8 +60,8 @@ pub fn server_of(unit: &str) -> Result<Option<Server>, String> {
 }
 
 /// Follows links, because MariaDB installs one with the name of MySQL's program.
-fn started_program(shown: &str) -> Option<PathBuf> {
-    let (path, _) = shown.split_once("path=")?.1.split_once(" ; ")?;
+fn started_program(unit: &Properties) -> Option<PathBuf> {
+    let path = unit.programs().next()?;
     let real = find_program(path).and_then(|file| file.canonicalize().ok());
     Some(real.unwrap_or_else(|| path.into()))
 }
@@ -94,8 +74,12 @@ mod tests {
         let [link, file] = ["mysqld", "mariadbd"].map(|name| dir.path().join(name));
         std::fs::write(&file, "").unwrap();
         std::os::unix::fs::symlink(&file, &link).unwrap();
-        let shown = format!("{{ path={} ; argv[]=x --path=y ; pid=0 }}", link.display());
-        assert_eq!(super::started_program(&shown), file.canonicalize().ok());
-        assert_eq!(super::started_program(""), None);
+        let shown = format!(
+            "ExecStart={{ path={} ; argv[]=x --path=y ; pid=0 }}",
+            link.display()
+        );
+        let started = |shown: &str| super::started_program(&super::Properties::parse(shown));
+        assert_eq!(started(&shown), file.canonicalize().ok());
+        assert_eq!(started(""), None);
     }
 }

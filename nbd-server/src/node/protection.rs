@@ -18,6 +18,7 @@ use crate::admin::protocol::{Request, Response};
 use crate::admin::{Advice, Code, Finding, Severity};
 use crate::config::section::Parts;
 use crate::config::{Config, Node, compare};
+use crate::host::unit_properties::Property;
 use crate::host::{own_address, units};
 use crate::node::running;
 use crate::node::software::{self, Question, helper};
@@ -110,7 +111,8 @@ pub fn id_of(kind: Kind, name: &str) -> Option<u32> {
 /// # Errors
 /// Returns the reason if systemd does not answer.
 pub fn load_state(unit: &str) -> Result<String, String> {
-    units::property(unit, "LoadState", WORK)
+    let shown = units::ask(Property::LoadState, unit, WORK)?;
+    Ok(shown.text(Property::LoadState).to_owned())
 }
 
 /// Answers a query about this host. This can block.

@@ -77,7 +77,7 @@ async fn requests(
                 let new = Enrolment::parse(enrolment.as_bytes()).map_err(io::Error::other)?;
                 let renewed = registry.renew(Rc::clone(cluster), new).await;
                 let _withdrawal = renewed.map_err(io::Error::other)?;
-                send_line(stream, &Response::Done { notice: None }).await?;
+                send_line(stream, &Response::DONE).await?;
             }
             _ => {
                 let text = "repl-witness only reports its status: run this on a data node";

@@ -9,7 +9,7 @@ use repl_base::Failure;
 use repl_base::system::drbd::{drbdadm, sector_bytes};
 use repl_base::system::paths::{entries_in, real};
 use repl_base::system::programs::{ANSWER, ask, ended};
-use repl_base::system::systemd;
+use repl_base::system::systemd::{self, Property};
 use repl_base::system::{blkid, processes};
 use repl_volume::{attach, mount};
 use serde::Deserialize;
@@ -106,8 +106,8 @@ fn starts_at_boot(unit: &str) -> bool {
 
 /// Refuses a unit that systemd does not know.
 pub(super) fn check_unit(unit: &str) -> Result<(), Failure> {
-    let state = systemd::ask(&["show", "-p", "LoadState", "--value", "--"], unit);
-    match state.as_deref().map(str::trim) {
+    let state = systemd::value(Property::LoadState, unit);
+    match state.as_deref() {
         Ok(state @ ("not-found" | "masked" | "bad-setting")) => Err(Failure::Failed(format!(
             "systemd's unit {unit} is {state}: `systemctl status {unit}` shows why"
         ))),
@@ -265,8 +265,7 @@ fn users(is_below: &dyn Fn(&Path) -> bool, units: &[String]) -> Vec<String> {
     };
     let groups = units.iter().filter_map(|unit| {
         // This also resolves an alias, such as mysql for mariadb.
-        let args = ["show", "-p", "ControlGroup", "--value", "--"];
-        let group = systemd::ask(&args, unit).ok()?.trim().to_owned();
+        let group = systemd::value(Property::ControlGroup, unit).ok()?;
         (!group.is_empty()).then_some(group)
     });
     let groups = Vec::from_iter(groups);

@@ -124,11 +124,8 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Fault>>, Failure
     if has_data && systemd::is_present() {
         let units = rules::units(&graph).into_iter().chain(reset.clone());
         for unit in units {
-            let state = systemd::ask(
-                &["show", "--value", "--property=UnitFileState", "--"],
-                &unit,
-            )?;
-            enabled.extend((state.trim() == "enabled").then_some(unit));
+            let state = systemd::value(systemd::Property::UnitFileState, &unit)?;
+            enabled.extend((state == "enabled").then_some(unit));
         }
     }
     let site = Site {

@@ -11,7 +11,7 @@ use procfs::net::RouteEntry;
 use repl_base::Failure;
 use repl_base::nodes::queries::reports_of;
 use repl_base::system::programs::{ask, is_in_path, require};
-use repl_base::system::systemd;
+use repl_base::system::systemd::{self, Property};
 use repl_base::ui::output::print;
 use repl_volume::attach;
 
@@ -273,10 +273,10 @@ fn check_load(config: &Config, layout: &Layout, new: &Element) -> Result<(), Fai
 /// Warns of units that Pacemaker could not start or watch.
 fn warn_of_units(units: &[String]) {
     for unit in units.iter().filter(|_| systemd::is_present()) {
-        let shown = systemd::ask(&["show", "--property=LoadState,ExecStart", "--"], unit);
-        let problem = match shown.as_deref() {
-            Ok(shown) if !shown.contains("LoadState=loaded") => "is missing or masked on this host",
-            Ok(shown) if shown.contains("/bin/true ") => {
+        let shown = systemd::unit(&[Property::LoadState, Property::ExecStart], unit);
+        let problem = match shown {
+            Ok(shown) if !shown.is_loaded() => "is missing or masked on this host",
+            Ok(shown) if shown.programs().any(|file| file.ends_with("/bin/true")) => {
                 "runs no server itself: name the unit that does"
             }
             _ => continue,

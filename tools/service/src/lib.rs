@@ -7,7 +7,6 @@
 #[macro_use]
 extern crate repl_base;
 
-pub mod adjust_output;
 pub mod backups;
 pub mod check;
 pub mod failover;
@@ -17,6 +16,7 @@ pub mod local;
 mod offer;
 pub mod outdated;
 pub mod protocols;
+pub mod released;
 pub mod relocate;
 pub mod required_settings;
 pub mod rollout;

@@ -4,12 +4,13 @@
 //! has reloaded `repld`, or on whether that command was interrupted.
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::adjusted::{Line, Meaning};
 use nbd_server::running;
-use repl_base::system::systemd;
+use repl_base::system::systemd::{self, Property};
 
 use super::failover;
 use super::uncopied::Uncopied;
-use crate::adjust_output::{BAD_PROBE, NEW_DATA};
+use crate::released::{BAD_PROBE, NEW_DATA};
 
 /// Lets other processes see the config of this one.
 pub fn publish_config(config: &Config, node: &Node) {
@@ -30,6 +31,16 @@ pub enum Remedy {
 }
 
 impl Remedy {
+    /// Returns the line of an `adjust` that leaves this step to the operator.
+    pub fn line(&self, node: &Node) -> Line {
+        let why = self.advice(node);
+        Line::left(format!("auto-failover keeps its old settings: {why}")).means(match self {
+            Self::Reload => Meaning::Other,
+            Self::Protect => Meaning::NewData,
+            Self::CorrectProbe(_) => Meaning::BadProbe { why },
+        })
+    }
+
     pub fn advice(&self, node: &Node) -> String {
         let adjust = format!("run replctl adjust on {}", node.name);
         match self {
@@ -96,19 +107,13 @@ pub fn has_same_page(a: &Config, b: &Config, name: &str) -> bool {
     (&a.web, address(a)) == (&b.web, address(b))
 }
 
-fn page_property(file: &Config, name: &str) -> Option<String> {
-    let words = ["show", "--value", "--property", name];
-    Some(
-        systemd::ask(&words, &systemd::web_unit(file)?)
-            .ok()?
-            .trim()
-            .to_owned(),
-    )
+fn page_property(file: &Config, name: Property) -> Option<String> {
+    systemd::value(name, &systemd::web_unit(file)?).ok()
 }
 
 /// Returns the config of the web page's unit, once that listens.
 pub fn page_config(file: &Config, node: &Node) -> Option<Config> {
-    let pid = page_property(file, "MainPID")?.parse().ok()?;
+    let pid = page_property(file, Property::MainPID)?.parse().ok()?;
     running::published(pid, &file.file, &node.name)
 }
 
@@ -117,7 +122,8 @@ pub fn is_page_outdated(file: &Config, node: &Node) -> bool {
     match page_config(file, node) {
         Some(runs) => !has_same_page(&runs, file, &node.name) || !has_same_cluster(&runs, file),
         None => {
-            file.web.is_some() && page_property(file, "SubState").as_deref() == Some("auto-restart")
+            file.web.is_some()
+                && page_property(file, Property::SubState).as_deref() == Some("auto-restart")
         }
     }
 }

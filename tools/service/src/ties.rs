@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use nbd_server::config::Config;
 use nbd_server::internal::config::Declared;
+use repl_base::system::systemd::{Properties, Property};
 use repl_base::system::{step, systemd};
 
 use crate::failover::containers;
@@ -49,8 +50,13 @@ pub fn faults(
 ) -> Vec<String> {
     let mut found = [licences::faults(service), bundles::faults(service)].concat();
     found.extend(databases::faults(service));
-    let shown = systemd::show("Id,ExecStartPre", &service.units, ANSWER_TIMEOUT, &|| false);
-    found.extend(shown.unwrap_or_default().split("\n\n").filter_map(sleep_in));
+    let names = [Property::Id, Property::ExecStartPre];
+    match systemd::show(&names, &service.units, ANSWER_TIMEOUT, &|| false) {
+        Ok(shown) => found.extend(shown.iter().filter_map(sleep_in)),
+        // Another check names a host without systemd.
+        Err(_) if !systemd::is_present() => {}
+        Err(why) => found.push(format!("the units' start commands are unknown: {why}")),
+    }
     found.extend(clients::faults(service));
     if data == Data::Current {
         found.extend(firewall::fault(config, spares, service));
@@ -79,16 +85,12 @@ pub fn warnings(
 }
 
 /// Describes a fixed pause in the properties of one unit. FusionPBX installs such a unit.
-fn sleep_in(shown: &str) -> Option<String> {
-    let pauses = shown.lines().filter_map(|line| {
-        let mut words = line.split_once(" ; argv[]=")?.1.split(' ');
-        words
-            .next()
-            .filter(|program| program.rsplit('/').next() == Some("sleep"))?;
-        words.next()?.trim_end_matches('s').parse::<u32>().ok()
-    });
+fn sleep_in(shown: &Properties) -> Option<String> {
+    let is_sleep = |words: &Vec<String>| words[0].rsplit('/').next() == Some("sleep");
+    let sleeps = shown.commands().filter(is_sleep);
+    let pauses = sleeps.filter_map(|words| words.get(1)?.trim_end_matches('s').parse::<u32>().ok());
     let seconds = pauses.max().filter(|most| *most >= SLEEP_SECONDS_MIN)?;
-    let unit = systemd::property(shown, "Id=")?;
+    let unit = shown.text(Property::Id);
     Some(format!(
         "{unit} sleeps for {seconds} s before each start, which lengthens every failover: on each \
          host, remove that ExecStartPre= with systemctl edit --full {unit}"
@@ -105,8 +107,10 @@ mod tests {
             ("/bin/sleep 1", false),
             ("/bin/nosleep 10", false),
         ] {
-            let shown =
-                format!("ExecStartPre={{ path=x ; argv[]={command} ; pid=0 }}\nId=a.service");
+            let shown = format!(
+                "ExecStartPre={{ path=x ; argv[]={command} ; ignore_errors=no }}\nId=a.service"
+            );
+            let shown = super::Properties::parse(&shown);
             assert_eq!(super::sleep_in(&shown).is_some(), is_named, "{command}");
         }
     }

@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 
 use nbd_server::admin::client::Client;
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::adjusted::Meaning;
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::running;
 use repl_base::Failure;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::adjust_output::{Line, changes_beside_service};
+use crate::released;
 
 const PREVIEW_TIMEOUT_MS: u64 = 30_000;
 
@@ -40,23 +41,27 @@ impl Pending {
             timeout_ms: PREVIEW_TIMEOUT_MS,
             discard_points: false,
         };
-        let text = match client.request(&preview)? {
-            Response::Done { notice } => notice.unwrap_or_default(),
+        let lines = match client.request(&preview)? {
+            Response::Done { notice, lines } => released::adjusted(notice, lines),
             other => return Err(Failure::of(other)),
         };
         // An edit may have no effect, such as the size that `resize` has already set.
         let pid = client
             .process()
             .ok()
-            .filter(|_| Line::of(&text) != Line::Unchanged);
+            .filter(|_| lines.iter().all(|line| line.meaning != Meaning::Unchanged));
         let keys = pid.and_then(|pid| {
             let file = Config::text(&Config::read(&running::config_file(pid)?).ok()?)?;
             let runs = running::published_text(pid, &node.name)?;
             Some(differing(&runs.parse().ok()?, &file.parse().ok()?))
         });
+        let effects = lines.into_iter().filter_map(|line| match line.meaning {
+            Meaning::Changes { what } => Some(what),
+            _ => None,
+        });
         Ok(Self {
             keys: Unapplied(keys.unwrap_or_default()),
-            effects: changes_beside_service(&text).map(str::to_owned).collect(),
+            effects: effects.collect(),
         })
     }
 }

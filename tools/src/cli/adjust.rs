@@ -7,6 +7,7 @@ use std::time::Duration;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::{AdminError, ExitCode};
 use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole};
+use nbd_server::internal::admin::adjusted::{Line, Meaning};
 use nbd_server::internal::admin::{Request, Response};
 use nbd_server::mounts::real;
 use nbd_server::running;
@@ -17,9 +18,8 @@ use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::procedure::Consent;
 use repl_base::system::programs::within;
 use repl_base::system::systemd;
-use repl_base::ui::output::{print, readable};
-use repl_service::adjust_output::{CANNOT_START, Line, UNTIL_NEXT_START};
 use repl_service::outdated::{self, Remedy};
+use repl_service::released::{self, CANNOT_START, UNTIL_NEXT_START};
 use repl_service::{failover, rollout};
 
 use super::{confirm, lost_points, requests, storage};
@@ -51,8 +51,8 @@ pub(super) fn adjust(
         let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
         let before = pid.and_then(|pid| running::published(pid, file, name));
         return storage::growing(node, || {
-            let text = requests::adjust(node, dry_run, timeout_ms, discard_points)?;
-            adjust_others(text, before.as_ref(), &wanted, node, dry_run)
+            let lines = requests::adjust(node, dry_run, timeout_ms, discard_points)?;
+            adjust_others(lines, before.as_ref(), &wanted, node, dry_run)
         });
     };
     let before = pid.and_then(|pid| running::published(pid, &own, name));
@@ -71,8 +71,8 @@ pub(super) fn adjust(
     }
     let text = Config::text(&bytes).unwrap_or_default();
     match client.request(&Request::PreviewConfig { text })? {
-        Response::Done { notice } => adjust_others(
-            notice.unwrap_or_default(),
+        Response::Done { notice, lines } => adjust_others(
+            released::adjusted(notice, lines),
             before.as_ref(),
             &wanted,
             node,
@@ -124,9 +124,9 @@ pub(super) fn adjust_all(
     }
 }
 
-/// Adjusts the programs beside `repld`, and prints their lines after its answer `text`.
+/// Adjusts the programs beside `repld`, and prints their lines after its own `lines`.
 fn adjust_others(
-    mut text: String,
+    mut lines: Vec<Line>,
     before: Option<&Config>,
     file: &Config,
     node: &Node,
@@ -134,41 +134,31 @@ fn adjust_others(
 ) -> Result<(), Failure> {
     let supervisor = adjust_supervisor(file, node, dry_run);
     let page = adjust_page(before, file, node, dry_run);
-    let lines = [supervisor, page, pending_start(file, node)];
-    for line in lines.into_iter().flatten().chain(obstacles(file, node)) {
-        if Line::of(&text) == Line::Unchanged {
-            text.clear();
-        }
-        text += &format!("{line}\n");
+    let others = [supervisor, page, pending_start(file, node)];
+    for line in others.into_iter().flatten().chain(obstacles(file, node)) {
+        lines.retain(|line| line.meaning != Meaning::Unchanged);
+        lines.push(line);
     }
-    print(&readable(text)).map(drop)
+    rollout::print_outcome(&lines)
 }
 
-fn adjust_supervisor(file: &Config, node: &Node, dry_run: bool) -> Option<String> {
+fn adjust_supervisor(file: &Config, node: &Node, dry_run: bool) -> Option<Line> {
     Some(match outdated::supervisor(file, node)? {
         (supervisor, Remedy::Reload) => {
             reload("auto-failover", dry_run, || supervisor.replace().map(drop))
         }
-        (_, remedy) => {
-            let advice = remedy.advice(node);
-            format!("left to do: auto-failover keeps its old settings: {advice}")
-        }
+        (_, remedy) => remedy.line(node),
     })
 }
 
 /// `before` is the previous config of `repld`. A stopped page starts only if `[web]` has changed.
-fn adjust_page(
-    before: Option<&Config>,
-    file: &Config,
-    node: &Node,
-    dry_run: bool,
-) -> Option<String> {
+fn adjust_page(before: Option<&Config>, file: &Config, node: &Node, dry_run: bool) -> Option<Line> {
     let is_edited = before.is_some_and(|old| !outdated::has_same_page(old, file, &node.name));
     (is_edited || outdated::is_page_outdated(file, node)).then(|| match systemd::web_unit(file) {
         Some(unit) => reload("the web page", dry_run, || {
             restart_page(file, node, &unit).map_err(|failure| failure.line())
         }),
-        None => "left to do: restart replctl web".to_owned(),
+        None => Line::left("restart replctl web"),
     })
 }
 
@@ -182,31 +172,32 @@ fn restart_page(file: &Config, node: &Node, unit: &str) -> Result<(), Failure> {
 }
 
 /// Names a change that the running service gets only at its next start.
-fn pending_start(file: &Config, node: &Node) -> Option<String> {
-    let text = format!(
-        "left to do: the service runs with its earlier units, addresses, mounts and probe \
+fn pending_start(file: &Config, node: &Node) -> Option<Line> {
+    let line = Line::left(format!(
+        "the service runs with its earlier units, addresses, mounts and probe \
          {UNTIL_NEXT_START}: run replctl check, and then move it"
-    );
-    failover::awaits_next_start(node, file.service.as_ref()?).then_some(text)
+    ));
+    failover::awaits_next_start(node, file.service.as_ref()?)
+        .then_some(line.means(Meaning::AwaitsStart))
 }
 
 /// Names the faults with which the next start would fail, such as a mistyped unit, and the networks
 /// that it would lack.
-fn obstacles(file: &Config, node: &Node) -> impl Iterator<Item = String> {
+fn obstacles(file: &Config, node: &Node) -> impl Iterator<Item = Line> {
     let service = file.service.iter().filter(|_| node.role == NodeRole::Data);
-    let line = |why| format!("left to do: {CANNOT_START}, because {why}");
+    let line =
+        |why| Line::left(format!("{CANNOT_START}, because {why}")).means(Meaning::CannotStart);
     let links = service.clone().flat_map(failover::missing_links);
-    let links = links.map(|text| format!("left to do: {text}"));
+    let links = links.map(Line::left);
     service.flat_map(failover::obstacles).map(line).chain(links)
 }
 
 /// Returns the line for one program. Its failure is not the command's, because `repld` has changed.
-fn reload(program: &str, dry_run: bool, act: impl FnOnce() -> Result<(), String>) -> String {
+fn reload(program: &str, dry_run: bool, act: impl FnOnce() -> Result<(), String>) -> Line {
     match (!dry_run).then(act) {
-        None => format!("would change: the settings of {program}"),
-        Some(Ok(())) => format!("changed: the settings of {program}"),
-        Some(Err(why)) => {
-            format!("left to do: run replctl adjust again, since {program} was not reloaded: {why}")
-        }
+        None | Some(Ok(())) => Line::change(&format!("the settings of {program}"), dry_run),
+        Some(Err(why)) => Line::left(format!(
+            "run replctl adjust again, since {program} was not reloaded: {why}"
+        )),
     }
 }

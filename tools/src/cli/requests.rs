@@ -7,15 +7,17 @@ use nbd_server::admin::client::{Client, ClientError};
 use nbd_server::admin::{Event, Report, Status};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
+use nbd_server::internal::admin::adjusted::Line;
 use nbd_server::internal::admin::undo::UndoStatus;
 use nbd_server::internal::admin::{Cause, FileSystem, Request, Response, feed};
 use repl_base::Failure;
 use repl_base::nodes::queries::{has_current_disks, report_within};
 use repl_base::nodes::send::{delay, report_in, send_with_bar};
 use repl_base::ui::bar::{Waiting, Watcher};
-use repl_base::ui::output::{Reader, print, print_styled, readable, to_json};
+use repl_base::ui::output::{Reader, print, print_styled, to_json};
 use repl_base::ui::{explain, status};
 use repl_service::unapplied::Unapplied;
+use repl_service::{released, rollout};
 use replicator::wire::hello::FEATURE_LEVEL;
 use serde::Serialize;
 
@@ -46,7 +48,7 @@ pub(super) fn adjust(
     dry_run: bool,
     timeout_ms: u64,
     discard_points: bool,
-) -> Result<String, Failure> {
+) -> Result<Vec<Line>, Failure> {
     let request = Request::Adjust {
         dry_run,
         timeout_ms,
@@ -57,7 +59,7 @@ pub(super) fn adjust(
     let answer = Client::connect_to(node)?.request(&request)?;
     drop((explained, bar));
     match answer {
-        Response::Done { notice } => Ok(notice.unwrap_or_default()),
+        Response::Done { notice, lines } => Ok(released::adjusted(notice, lines)),
         other => Err(Failure::of(other)),
     }
 }
@@ -90,7 +92,7 @@ pub(super) fn refuse_edits_beside_tls(node: &Node) -> Result<(), Failure> {
 /// Makes a running node reload its files. A stopped node reads them at its next start.
 pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
     match Client::connect_to(node) {
-        Ok(_) => print(&readable(adjust(node, false, 30_000, false)?)).map(drop),
+        Ok(_) => rollout::print_outcome(&adjust(node, false, 30_000, false)?),
         Err(ClientError::Absent { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }

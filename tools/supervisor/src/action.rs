@@ -124,8 +124,8 @@ pub struct Report {
     pub is_silenced: bool,
     /// Why a started service does not work.
     pub trouble: Option<String>,
-    /// A fault that ends no call.
-    pub impairment: Option<String>,
+    /// The faults that end no call.
+    pub impairments: Vec<String>,
     /// The calls on this host. `None` if the service cannot count them.
     pub calls: Option<CallCount>,
     /// How the service last failed here, until it has run stably on any node.

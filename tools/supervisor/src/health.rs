@@ -97,7 +97,7 @@ pub(crate) struct Health {
     /// The number of calls while the probe is in doubt, and since when it has been the same.
     calls: Option<(u32, Moment)>,
     trouble: Option<String>,
-    impairment: Option<String>,
+    impairments: Vec<String>,
 }
 
 impl Health {
@@ -127,8 +127,8 @@ impl Health {
             .or((!self.has_started()).then_some("it is starting"))
     }
 
-    pub(crate) fn impairment(&self) -> Option<&str> {
-        self.impairment.as_deref()
+    pub(crate) fn impairments(&self) -> &[String] {
+        &self.impairments
     }
 
     /// Forgets the failed checks so far, because the service was silenced or is being restarted.
@@ -287,8 +287,7 @@ impl Health {
                 )
             };
             let overload = overload.map(|why| format!("{why}: see the server's log"));
-            let faults = Vec::from_iter(others.map(advise).chain(overload));
-            self.impairment = (!faults.is_empty()).then(|| faults.join("; "));
+            self.impairments = others.map(advise).chain(overload).collect();
         }
     }
 

@@ -6,7 +6,10 @@ use std::time::Duration;
 use nbd_server::config::{Config, Node, NodeRole, WebControl, WebService};
 use nbd_server::internal::config::full_unit_name;
 use nix::time::{ClockId, clock_gettime};
-use repl_base::system::systemd;
+use repl_base::system::systemd::Property::{
+    ActiveState, LoadState, StateChangeTimestampMonotonic, SubState,
+};
+use repl_base::system::systemd::{self, Properties, Property};
 
 use super::command::{OUTPUT_BYTES_MAX, Said, run, shell, shortened};
 use super::facts::{Action, Service, State, Table};
@@ -22,8 +25,12 @@ const TABLE_BYTES_MAX: usize = 256 << 10;
 const COLUMNS_MAX: usize = 12;
 const CELL_CHARS_MAX: usize = 200;
 
-/// The unit properties to request from systemd, which may print them in a different order.
-const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StateChangeTimestampMonotonic";
+const PROPERTIES: [Property; 4] = [
+    LoadState,
+    ActiveState,
+    SubState,
+    StateChangeTimestampMonotonic,
+];
 
 /// The configured services and `phones` command of this host.
 pub(super) struct Services {
@@ -78,12 +85,8 @@ impl Services {
     pub(super) fn states(&self) -> Vec<Service> {
         let all = self.managed.iter().chain(&self.services);
         let units: Vec<&str> = all.clone().filter_map(unit).collect();
-        let mut told = if units.is_empty() {
-            Ok(Vec::new())
-        } else {
-            ask_systemd(&units)
-        }
-        .map(Vec::into_iter);
+        let mut told =
+            systemd::show(&PROPERTIES, &units, ASK_TIMEOUT, &|| false).map(Vec::into_iter);
         let state = |service: &WebService| match (&service.control, &mut told) {
             (
                 WebControl::Commands {
@@ -177,28 +180,11 @@ fn unknown(name: &str, detail: String) -> Service {
     }
 }
 
-/// Runs `systemctl show`, and returns one block of `KEY=VALUE` lines per unit, in the order of
-/// `units`.
-fn ask_systemd(units: &[&str]) -> Result<Vec<String>, String> {
-    let systemctl = systemd::command(&["show", PROPERTIES, "--"], units);
-    let said = run(systemctl, ASK_TIMEOUT)?;
-    if said.code != 0 {
-        return Err(said.complaint());
-    }
-    Ok(said.stdout.split("\n\n").map(str::to_owned).collect())
-}
-
-fn by_systemd(name: &str, answer: &str, now_us: u64) -> Service {
-    let value = |key: &str| {
-        let line = answer
-            .lines()
-            .find_map(|line| line.trim().strip_prefix(key));
-        line.and_then(|rest| rest.strip_prefix('=')).unwrap_or("")
-    };
-    if value("LoadState") == "not-found" {
+fn by_systemd(name: &str, unit: &Properties, now_us: u64) -> Service {
+    if unit.text(LoadState) == "not-found" {
         return unknown(name, "unit not found on this host".to_owned());
     }
-    let (active, sub) = (value("ActiveState"), value("SubState"));
+    let (active, sub) = (unit.text(ActiveState), unit.text(SubState));
     let state = match active {
         "active" | "reloading" => State::Runs,
         "inactive" => State::Stopped,
@@ -206,7 +192,7 @@ fn by_systemd(name: &str, answer: &str, now_us: u64) -> Service {
         "failed" => State::Failed,
         _ => State::Unknown,
     };
-    let since: u64 = value("StateChangeTimestampMonotonic").parse().unwrap_or(0);
+    let since = unit.number(StateChangeTimestampMonotonic);
     Service {
         name: name.to_owned(),
         state,
@@ -216,7 +202,7 @@ fn by_systemd(name: &str, answer: &str, now_us: u64) -> Service {
             ("failed", "failed") => "failed".to_owned(),
             _ => format!("{active} ({sub})"),
         },
-        seconds: (since > 0).then(|| now_us.saturating_sub(since) / 1_000_000),
+        seconds: since.map(|since| now_us.saturating_sub(since) / 1_000_000),
         actions: actions(state, true, true),
     }
 }
@@ -325,6 +311,10 @@ fn records(text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn by_systemd(name: &str, shown: &str, now_us: u64) -> Service {
+        super::by_systemd(name, &Properties::parse(shown), now_us)
+    }
 
     #[test]
     fn what_systemd_says_of_a_unit() {

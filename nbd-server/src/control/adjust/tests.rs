@@ -77,7 +77,9 @@ fn reload(
         Ok(())
     };
     (
-        bench.run_with(core, reload.adjust_to(text.as_bytes(), dry_run, 0, false)),
+        bench
+            .run_with(core, reload.adjust_to(text.as_bytes(), dry_run, 0, false))
+            .map(|lines| adjusted::text(&lines)),
         sent,
     )
 }

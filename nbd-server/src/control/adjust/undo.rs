@@ -6,6 +6,7 @@ use replicator::internal::undo::UndoView;
 use replicator::types::Time;
 
 use super::Adjusted;
+use crate::admin::adjusted::Line;
 use crate::admin::undo::{UndoState, keep_text, range_text};
 use crate::admin::{AdminError, DiskState, explain_undo_fault};
 use crate::config::undo::UndoFile;
@@ -98,7 +99,7 @@ impl UndoChange {
         let is_incidental = self.is_retry && (deadline.is_none() || !adjusted.changed.is_empty());
         match result {
             Ok(()) => adjusted.changed.push(self.text),
-            Err(why) if is_incidental => adjusted.left.push(format!("undo: {why}")),
+            Err(why) if is_incidental => adjusted.left.push(Line::left(format!("undo: {why}"))),
             Err(why) => adjusted.failed.push(format!("undo: {why}")),
         }
     }

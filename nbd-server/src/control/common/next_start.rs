@@ -10,6 +10,7 @@ use replicator::types::BLOCK_BYTES_U64;
 use tokio::sync::oneshot;
 
 use super::context::Context;
+use crate::admin::adjusted::{Line, Meaning};
 use crate::admin::undo::range_text;
 use crate::admin::{AdminError, ExitCode};
 use crate::config::undo::UndoFile;
@@ -33,7 +34,7 @@ pub(crate) async fn check(
     cx: &Context,
     file: Config,
     volumes: Arc<Volumes>,
-) -> Result<Vec<String>, AdminError> {
+) -> Result<Vec<Line>, AdminError> {
     let (active, node, view) = (cx.config(), cx.node(), cx.snapshot().view);
     let check = move || {
         let pid = nix::unistd::getpid().as_raw();
@@ -44,8 +45,14 @@ pub(crate) async fn check(
         let journal = journal.filter(|_| view.journal_bytes > 0);
         let known: Vec<_> = programs::in_config(&active).collect();
         let new = programs::in_config(&file).filter(|entry| !known.contains(entry));
-        let faults = new.filter_map(|(_, path)| program::check(path).err());
-        Ok::<_, String>(journal.into_iter().chain(faults).collect())
+        let faults = new.filter_map(|(_, path)| {
+            let line = Line::left(program::check(path).err()?);
+            Some(match path.symlink_metadata() {
+                Ok(_) => line,
+                Err(_) => line.means(Meaning::LacksFile { path: path.into() }),
+            })
+        });
+        Ok::<_, String>(journal.into_iter().map(Line::left).chain(faults).collect())
     };
     // A disk may hang, and this thread has to keep answering.
     let (sender, receiver) = oneshot::channel();

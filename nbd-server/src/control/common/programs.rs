@@ -1,16 +1,16 @@
 //! Runs the programs that the config names, with a clean environment, no input and a time-out.
 
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use tokio::sync::oneshot;
 
-use crate::host::{child, program};
+use crate::host::child::Waited;
+use crate::host::program;
+use crate::host::runner::{Capture, Kill, Runner};
 
-/// Builds a command that inherits no environment and runs in its own process group.
+/// Builds a command that inherits no environment.
 pub(crate) fn command(program: &Path) -> Command {
     let mut command = Command::new(program);
     command
@@ -18,32 +18,20 @@ pub(crate) fn command(program: &Path) -> Command {
         .env("HOME", "/")
         .env("TERM", "linux")
         .env("PATH", program::PATH)
-        .stdin(Stdio::null())
-        .process_group(0);
+        .stdin(Stdio::null());
     command
 }
 
-/// Runs a program on a thread of its own, so that nothing else waits for it.
+/// Runs a program on a thread of its own, so that nothing else waits for it. Kills its process
+/// group after `timeout`.
 pub(crate) async fn run_to_end(
     thread: &str,
     mut command: Command,
     timeout: Duration,
 ) -> Result<ExitStatus, String> {
     let (sender, receiver) = oneshot::channel();
-    let work = move || {
-        let path = Path::new(command.get_program()).to_owned();
-        let ended = command
-            .spawn()
-            .map_err(|error| program::start_error(&path, &error))
-            .and_then(|child| wait(child, timeout))
-            .and_then(|status| match status.code() {
-                // env and shells exit with these codes for a missing interpreter or CRLF lines.
-                Some(2 | 126 | 127) => program::check(&path).map(|()| status),
-                _ => Ok(status),
-            });
-        // The caller may have stopped waiting.
-        let _ = sender.send(ended);
-    };
+    // The caller may have stopped waiting.
+    let work = move || drop(sender.send(run(&mut command, timeout)));
     let thread = std::thread::Builder::new().name(thread.into());
     thread
         .spawn(work)
@@ -53,16 +41,25 @@ pub(crate) async fn run_to_end(
         .unwrap_or_else(|_| Err("its thread ended unexpectedly".to_owned()))
 }
 
-fn wait(mut child: Child, timeout: Duration) -> Result<ExitStatus, String> {
-    if child::exits_within(&child, timeout) {
-        return child
-            .wait()
-            .map_err(|error| format!("cannot wait for it: {error}"));
+fn run(command: &mut Command, timeout: Duration) -> Result<ExitStatus, String> {
+    let path = Path::new(command.get_program()).to_owned();
+    let runner = Runner {
+        kill: Kill::Group,
+        // Programs that hang on a disk must not pile up.
+        awaits_killed: true,
+        capture: Capture::Not,
+        ..Runner::within(timeout)
+    };
+    match runner.run(command) {
+        Err(error) => Err(program::start_error(&path, &error)),
+        Ok((Waited::Exited, ended)) => match ended.status.code() {
+            // env and shells exit with these codes for a missing interpreter or CRLF lines.
+            Some(2 | 126 | 127) => program::check(&path).map(|()| ended.status),
+            _ => Ok(ended.status),
+        },
+        Ok(_) => Err(format!(
+            "it did not exit within {} s, and was killed",
+            timeout.as_secs()
+        )),
     }
-    child::signal_group(&child, Signal::SIGKILL);
-    let _ = child.wait();
-    Err(format!(
-        "it did not exit within {} s, and was killed",
-        timeout.as_secs()
-    ))
 }

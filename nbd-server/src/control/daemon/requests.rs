@@ -6,6 +6,7 @@ use std::time::Duration;
 use replicator::io::AdminCommand;
 
 use super::Daemon;
+use crate::admin::adjusted::{self, Line};
 use crate::admin::facts::Facts;
 use crate::admin::files::{summary_path, text_part};
 use crate::admin::offer::record_path;
@@ -110,7 +111,14 @@ impl Daemon {
             parts: self,
         };
         let done = |()| Response::DONE;
-        let noted = |notice| Response::Done { notice };
+        let noted = |notice| Response::Done {
+            notice,
+            lines: Vec::new(),
+        };
+        let adjusted = |lines: Vec<Line>| Response::Done {
+            notice: Some(adjusted::text(&lines)),
+            lines,
+        };
         match request {
             Request::Service { request } => {
                 if let ServiceRequest::Report(report) = &request {
@@ -144,8 +152,7 @@ impl Daemon {
             } => reload
                 .adjust(dry_run, timeout_ms, discard_points)
                 .await
-                .map(Some)
-                .map(noted),
+                .map(adjusted),
             Request::Counters => Ok(Response::Counters(self.activity.counters())),
             Request::LastHour => Ok(Response::LastHour(self.activity.last_hour())),
             Request::Points => Ok(Response::Points(self.points.offer().await)),
@@ -164,7 +171,7 @@ impl Daemon {
                 .map(done),
             Request::PreviewConfig { text } => {
                 let preview = reload.adjust_to(text.as_bytes(), true, 0, false).await;
-                preview.map(Some).map(noted)
+                preview.map(adjusted)
             }
             Request::FileSummary { offset_bytes } | Request::OfferRecord { offset_bytes } => {
                 let file = match request {

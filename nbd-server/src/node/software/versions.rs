@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use servers::{OtherRelease, Profile, Program};
 
 use super::pooled;
 use crate::admin::facts::Seen;
 use crate::admin::facts::topics::{Entries, NOT_INSTALLED, STILL_RUNNING};
+use crate::host::account;
+use crate::host::runner::Runner;
 use crate::host::service_units::ServiceUnits;
 use crate::host::units::{find_program, server_of, with_members};
-use crate::host::{account, child};
 
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long versions are kept while neither a program nor [`PACKAGE_LISTS`] has changed.
@@ -262,20 +262,18 @@ fn unnamed_version(program: &str, option: &str, file: File) -> io::Result<Option
 }
 
 fn printed_version(command: &mut Command) -> io::Result<Option<String>> {
-    command.env_remove("NOTIFY_SOCKET");
-    let mut running = match command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        running => running?,
+    let runner = Runner {
+        output_bytes_max: 1024,
+        ..Runner::within(VERSION_TIMEOUT)
     };
-    let status = child::finish(&mut running, VERSION_TIMEOUT, || false)?;
-    if status.code().is_none() {
+    let ended = match runner.run(command.env_remove("NOTIFY_SOCKET")) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        ended => ended?.1,
+    };
+    if ended.status.code().is_none() {
         return Err(io::Error::other("it hangs or crashes"));
     }
-    // A child of the program may keep the pipe open.
-    let (mut pipe, mut bytes) = (running.stdout.expect("the output is piped"), [0; 1024]);
-    fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-    let length = pipe.read(&mut bytes)?;
-    let output = String::from_utf8_lossy(&bytes[..length]);
+    let output = String::from_utf8_lossy(&ended.stdout);
     // A program may begin with its own path, or print `v=7.0`.
     let mut words = output
         .split(|c: char| c.is_whitespace() || c == '=')
@@ -294,8 +292,11 @@ mod tests {
             ("postgresql.service", "postgresql@15-main", ""),
             ("redis.service", "redis-server", "Redis"),
         ] {
-            let show = |_: &str, _: &[String]| Ok(format!("ConsistsOf={member}.service"));
-            let units = super::ServiceUnits::find(&[listed.to_owned()], show).unwrap();
+            let shown = format!("ConsistsOf={member}.service");
+            let shown = crate::host::unit_properties::Properties::parse(&shown);
+            let units =
+                super::ServiceUnits::find(&[listed.to_owned()], |_, _| Ok(vec![shown.clone()]));
+            let units = units.unwrap();
             let found = super::outside_shared_lists(&units).map(|profile| profile.name);
             assert_eq!(String::from_iter(found), names);
         }

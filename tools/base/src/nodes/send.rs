@@ -37,7 +37,7 @@ fn call(node: &Node, request: &Request) -> Result<Response, Failure> {
 
 fn print_notice(response: Response) -> Result<(), Failure> {
     match response {
-        Response::Done { notice } => {
+        Response::Done { notice, .. } => {
             if let Some(notice) = notice {
                 eprintln!("replctl: {notice}");
             }

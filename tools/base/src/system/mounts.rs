@@ -1,5 +1,6 @@
 //! The kinds of file systems, and the operations on an existing mount.
 
+use std::cell::RefCell;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -56,6 +57,16 @@ pub fn table() -> Vec<Mount> {
     read().unwrap_or_default()
 }
 
+/// Like [`read`], but returns this thread's last result after an error. For an observer that acts on
+/// nothing: the audit reports a table that stays unreadable.
+pub fn last_known() -> Vec<Mount> {
+    thread_local!(static LAST: RefCell<String> = const { RefCell::new(String::new()) });
+    if let Ok(text) = read_text() {
+        LAST.set(text);
+    }
+    LAST.with_borrow(|text| mount_table::parse(text))
+}
+
 /// Returns the mount to which a path without symbolic links leads.
 pub fn holding<'a>(table: &'a [Mount], path: &Path) -> Option<&'a Mount> {
     let around = || table.iter().filter(|mount| path.starts_with(&mount.point));
@@ -77,7 +88,7 @@ pub fn may_hang(table: &[Mount], path: &Path) -> bool {
 
 /// Returns only the mounts that [`may_hang`] needs, which makes it quick. Most hosts have none.
 pub fn around_shares() -> Vec<Mount> {
-    let mut all = table();
+    let mut all = last_known();
     let shares = Vec::from_iter(
         all.iter()
             .filter(|mount| mount.has_server())

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::fs::File;
-use std::io::{self, Read, Seek};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -10,9 +10,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::host::child;
+use nbd_server::internal::host::runner::{Runner, file_with};
 use nbd_server::shell::quoted;
-use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::Failure;
 
@@ -28,47 +27,12 @@ pub const UNLIMITED: Duration = Duration::MAX;
 
 /// Runs a command without input, and collects its output. Kills only that process after `limit`.
 pub fn finish(command: &mut Command, limit: Duration) -> io::Result<Output> {
-    collect(command.stdin(Stdio::null()), limit)
+    Runner::within(limit).finish(command.stdin(Stdio::null()))
 }
 
 /// Like [`finish`], with `input` on the command's stdin.
 pub(crate) fn feed(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Output> {
-    let file = log()?;
-    std::os::unix::fs::FileExt::write_all_at(&file, input, 0)?;
-    collect(command.stdin(file), limit)
-}
-
-fn collect(command: &mut Command, limit: Duration) -> io::Result<Output> {
-    if limit == UNLIMITED {
-        return command.output();
-    }
-    let [stdout, stderr] = [log()?, log()?];
-    command.stdout(stdout.try_clone()?);
-    let mut program = command.stderr(stderr.try_clone()?).spawn()?;
-    if !child::exits_within(&program, limit) {
-        program.kill()?;
-        // A process that waits for a device ends only when that device is detached.
-        std::thread::Builder::new().spawn(move || program.wait())?;
-        let text = format!("no result in {} s", limit.as_secs());
-        return Err(io::Error::new(io::ErrorKind::TimedOut, text));
-    }
-    Ok(Output {
-        status: program.wait()?,
-        stdout: contents(stdout, u64::MAX)?,
-        stderr: contents(stderr, u64::MAX)?,
-    })
-}
-
-/// Returns a file for a program's output. Unlike a pipe, it needs no reader.
-pub(super) fn log() -> io::Result<File> {
-    Ok(memfd_create(c"output", MFdFlags::MFD_CLOEXEC)?.into())
-}
-
-pub(super) fn contents(mut log: File, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    log.rewind()?;
-    log.take(bytes_max).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    Runner::within(limit).finish(command.stdin(file_with(input)?))
 }
 
 fn failed(command: &Command, why: &str) -> Failure {
@@ -83,7 +47,8 @@ pub fn ended(command: &mut Command, limit: Duration) -> Result<Output, Failure> 
 }
 
 fn run_to_end(command: &mut Command, limit: Duration) -> Result<Output, Failure> {
-    collect(command, limit).map_err(|error| match error.kind() {
+    let ended = Runner::within(limit).finish(command);
+    ended.map_err(|error| match error.kind() {
         io::ErrorKind::TimedOut => failed(command, &error.to_string()),
         _ => Failure::Failed(format!(
             "cannot run {}: {error}; run this as root on a host that has it",
@@ -235,6 +200,7 @@ pub fn require(programs: &[&str]) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::os::fd::AsRawFd;
 
     use super::*;

@@ -1,17 +1,13 @@
 //! Runs one program of a start or stop. Any of them can hang on a device without a quorum.
 
-use std::io::{self, Seek, Write};
-use std::os::unix::process::CommandExt;
+use std::io;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::child::{self, Waited};
 use nbd_server::internal::host::priority;
-use nix::sys::signal::Signal;
-
-use super::programs;
+use nbd_server::internal::host::runner::{Capture, Kill, Runner, file_with};
 
 /// The most of a program's output that is read. An engine prints 10 KiB for each container.
 const OUTPUT_BYTES_MAX: u64 = 8 << 20;
@@ -99,10 +95,18 @@ pub fn feed(
     limit: Duration,
     output_bytes_max: u64,
 ) -> io::Result<Ended> {
-    let mut file = programs::log()?;
-    file.write_all(input)?;
-    file.rewind()?;
-    complete(command.stdin(file), limit, &|| false, output_bytes_max)
+    let command = command.stdin(file_with(input)?);
+    complete(command, limit, &|| false, output_bytes_max)
+}
+
+/// Returns the terms of a step, for a program whose two streams stay apart.
+pub(super) fn runner(limit: Duration) -> Runner<'static> {
+    Runner {
+        kill: Kill::Group,
+        output_bytes_max: OUTPUT_BYTES_MAX,
+        spawn: priority::spawn,
+        ..Runner::within(limit)
+    }
 }
 
 fn complete(
@@ -111,28 +115,20 @@ fn complete(
     cancel: Cancel<'_>,
     output_bytes_max: u64,
 ) -> io::Result<Ended> {
-    let cancelled = || io::Error::other("cancelled");
     if cancel() {
-        return Err(cancelled());
+        return Err(io::Error::other("cancelled"));
     }
-    // A daemon that the program starts would keep a pipe open.
-    let log = programs::log()?;
-    command.process_group(0);
-    let mut program = priority::spawn(command.stdout(log.try_clone()?).stderr(log.try_clone()?))?;
-    let waited = child::wait(&program, limit, cancel);
-    if !child::has_ended(&program) {
-        child::signal_group(&program, Signal::SIGKILL);
-        // A process that waits for a device ends only when that device is detached.
-        std::thread::Builder::new().spawn(move || program.wait())?;
-        return Err(match waited {
-            Waited::TimedOut => io::Error::other(format!("no result in {} s", limit.as_secs())),
-            _ => cancelled(),
-        });
-    }
-    let code = program.wait()?.code();
-    let bytes = programs::contents(log, output_bytes_max)?;
-    let output = String::from_utf8_lossy(&bytes).into_owned();
-    Ok(Ended { code, output })
+    let runner = Runner {
+        cancel: &|_| cancel(),
+        capture: Capture::Merged,
+        output_bytes_max,
+        ..runner(limit)
+    };
+    let ended = runner.finish(command)?;
+    Ok(Ended {
+        code: ended.status.code(),
+        output: String::from_utf8_lossy(&ended.stdout).into_owned(),
+    })
 }
 
 /// Returns the error of a `replctl` that another program has run, such as ssh. That program's own
@@ -143,8 +139,8 @@ pub fn replctl_error(output: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::programs::UNLIMITED;
     use super::*;
+    use crate::system::programs::UNLIMITED;
 
     #[test]
     fn a_failure_is_one_line_and_a_hung_program_is_given_up() {

@@ -9,6 +9,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nbd_server::config::{Config, DEFAULT_FILE, Node};
+use nbd_server::internal::host::runner::Runner;
+use nbd_server::internal::host::units;
+pub use nbd_server::internal::host::units::{Properties, Property};
 use nbd_server::shell;
 
 use super::programs::{self, ANSWER, CHANGE, UNLIMITED};
@@ -41,11 +44,6 @@ pub fn command(words: &[&str], units: &[impl AsRef<OsStr>]) -> Command {
 /// Returns the output of a verb that changes nothing.
 pub fn ask(words: &[&str], unit: &str) -> Result<String, Failure> {
     programs::output(&mut command(words, &[unit]), ANSWER)
-}
-
-/// Returns a value in the output of `systemctl show`. `key` includes the `=`.
-pub fn property<'a>(shown: &'a str, key: &str) -> Option<&'a str> {
-    shown.lines().find_map(|line| line.strip_prefix(key))
 }
 
 /// Whether `systemctl QUESTION UNIT` succeeds, as for `is-enabled`. False without systemd.
@@ -86,23 +84,36 @@ pub fn run(
     step::run(&mut command(words, units), limit, cancel).result()
 }
 
-/// Returns the output of `systemctl show` for properties with commas between them. Starts that
-/// program only without a connection to the [`bus`].
+/// Returns the properties of each unit, or of the units that match a pattern. Starts `systemctl`
+/// only if the [`bus`] does not answer.
 pub fn show(
-    names: &str,
-    units: &[String],
+    names: &[Property],
+    units: &[impl AsRef<str>],
     limit: Duration,
     cancel: Cancel<'_>,
-) -> Result<String, String> {
-    match bus::ask(async |connection| properties::show(connection, names, units).await) {
-        Some(shown) => Ok(shown),
-        None => run(
-            &["show", &format!("--property={names}"), "--"],
-            units,
-            limit,
-            cancel,
-        ),
+) -> Result<Vec<Properties>, String> {
+    let units: Vec<&str> = units.iter().map(AsRef::as_ref).collect();
+    if !units.iter().any(|unit| unit.contains('*'))
+        && let Some(shown) = bus::ask(async |bus| properties::show(bus, names, &units).await)
+    {
+        return Ok(shown);
     }
+    let runner = Runner {
+        cancel: &|_| cancel(),
+        ..step::runner(limit)
+    };
+    units::show(names, &units, &runner).map_err(crate::text::line)
+}
+
+/// Like [`show`], for a verb's question about one unit.
+pub fn unit(names: &[Property], unit: &str) -> Result<Properties, Failure> {
+    let mut shown = show(names, &[unit], ANSWER, &|| false).map_err(Failure::Failed)?;
+    Ok(shown.swap_remove(0))
+}
+
+/// Like [`unit()`], for one property that has one value.
+pub fn value(name: Property, of: &str) -> Result<String, Failure> {
+    Ok(unit(&[name], of)?.text(name).to_owned())
 }
 
 /// Returns a command that runs its further arguments in a scope, which outlives the caller's unit.

@@ -1,13 +1,11 @@
 //! Runs a program that may copy for hours: shows its progress, and ends it if it stalls.
 
-use std::process::{Command, Stdio};
+use std::cell::Cell;
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::child::{self, Waited};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nbd_server::internal::host::runner::{Kill, Runner};
 
-use super::programs::{contents, log};
 use crate::Failure;
 use crate::ui::bar;
 
@@ -56,44 +54,42 @@ impl Watched {
     pub fn run(&mut self, stop: Stop<'_>) -> Result<String, Failure> {
         let name = self.name;
         self.code = None;
-        let failed = |error| Failure::Failed(format!("cannot run {name}: {error}"));
         stop()?;
-        let text_of = |log| {
-            let bytes = contents(log, u64::MAX).map_err(failed)?;
-            Ok::<_, Failure>(String::from_utf8_lossy(&bytes).into_owned())
-        };
-        let [output, errors] = [log().map_err(failed)?, log().map_err(failed)?];
-        let mut program = self
-            .command
-            .stdout(output.try_clone().map_err(failed)?)
-            .stderr(errors.try_clone().map_err(failed)?)
-            .spawn()
-            .map_err(failed)?;
-        let pid = program.id().cast_signed();
-        let bar = self.total_bytes.map(|b| bar::bytes(b, name));
-        let (mut moved_at, mut moved_bytes, mut is_stalled) = (Instant::now(), 0, false);
-        while child::wait(&program, TICK, || false) != Waited::Exited {
-            match procfs::process::Process::new(pid).and_then(|process| process.io()) {
+        let (bar, patience) = (self.total_bytes.map(|b| bar::bytes(b, name)), self.patience);
+        let (looked_at, moved) = (Cell::new(Instant::now()), Cell::new((Instant::now(), 0)));
+        let is_stalled = Cell::new(false);
+        let is_over = |program: &Child| {
+            if looked_at.get().elapsed() < TICK {
+                return false;
+            }
+            looked_at.set(Instant::now());
+            let (moved_at, moved_bytes) = moved.get();
+            let process = procfs::process::Process::new(program.id().cast_signed());
+            match process.and_then(|process| process.io()) {
                 Ok(io) if io.rchar + io.wchar >= moved_bytes + PROGRESS_BYTES => {
-                    (moved_at, moved_bytes) = (Instant::now(), io.rchar + io.wchar);
+                    moved.set((Instant::now(), io.rchar + io.wchar));
                     bar.iter().for_each(|bar| bar.set_position(io.wchar));
                 }
-                _ => is_stalled = moved_at.elapsed() > self.patience,
+                _ => is_stalled.set(moved_at.elapsed() > patience),
             }
-            if is_stalled || stop().is_err() {
-                let _ = kill(Pid::from_raw(pid), Signal::SIGINT);
-                break;
-            }
-        }
-        let status = child::finish(&mut program, GRACE, || false).map_err(failed)?;
+            is_stalled.get() || stop().is_err()
+        };
+        let runner = Runner {
+            cancel: &is_over,
+            kill: Kill::AfterInterrupt(GRACE),
+            awaits_killed: true,
+            ..Runner::within(Duration::MAX)
+        };
+        let ran = runner.run(&mut self.command);
         bar.inspect(|bar| bar.finish_and_clear());
+        let (_, ended) = ran.map_err(|why| Failure::Failed(format!("cannot run {name}: {why}")))?;
         stop()?;
-        self.errors = text_of(errors)?;
-        self.code = status.code().filter(|_| !is_stalled);
-        let how = match status.success() {
-            _ if is_stalled => format!("no progress for {} s", self.patience.as_secs()),
-            true => return text_of(output),
-            false => status.to_string(),
+        self.errors = String::from_utf8_lossy(&ended.stderr).into_owned();
+        self.code = ended.status.code().filter(|_| !is_stalled.get());
+        let how = match ended.status.success() {
+            _ if is_stalled.get() => format!("no progress for {} s", patience.as_secs()),
+            true => return Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
+            false => ended.status.to_string(),
         };
         let cause = cause(&self.errors);
         Err(Failure::Failed(format!("{name} failed ({how}){cause}")))

@@ -57,14 +57,13 @@ pub(super) fn are_listed(names: &[String], units: &[String]) -> bool {
     names.is_empty() || running().iter().filter(is_selected).all(is_listed)
 }
 
-fn at_port<'a>(all: &'a [Container], probe: Option<&Probe>) -> Vec<&'a Container> {
+fn at_port<'a>(all: &'a [Container], probe: Option<&Probe>) -> Result<Vec<&'a Container>, Failure> {
     let Some(probe @ (Probe::Sip(server) | Probe::Tcp(server))) = probe else {
-        return Vec::new();
+        return Ok(Vec::new());
     };
-    let ids = audit::containers_at(probe);
-    all.iter()
-        .filter(|container| ids.contains(&container.id) || container.publishes(server.port()))
-        .collect()
+    let ids = audit::containers_at(probe).map_err(Failure::Failed)?;
+    let has_port = |own: &&Container| ids.contains(&own.id) || own.publishes(server.port());
+    Ok(all.iter().filter(has_port).collect())
 }
 
 /// Selects the containers that are named, that have the probe's port, or that write to one of the
@@ -100,7 +99,7 @@ pub(super) fn select(
         .as_ref()
         .and_then(|text| text.parse().ok())
         .or(sip.map(Probe::Sip));
-    let mut seeds = at_port(&all, probe.as_ref());
+    let mut seeds = at_port(&all, probe.as_ref())?;
     let mut found = Found {
         probe: sip
             .filter(|_| !seeds.is_empty())
@@ -108,7 +107,8 @@ pub(super) fn select(
         ..Found::default()
     };
     seeds.extend(all.iter().filter(|c| is_among(c, &options.container)));
-    let (wrappers, inside) = (containers::wrappers(units), audit::containers_in(units));
+    let wrappers = containers::wrappers(units).map_err(Failure::Failed)?;
+    let inside = audit::containers_in(units).map_err(Failure::Failed)?;
     for container in in_start_order(related(&all, seeds, directories)) {
         let name = container.name();
         found.directories.extend(data_of(container));

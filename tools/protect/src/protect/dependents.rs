@@ -1,22 +1,25 @@
 //! Finds the admin's units that systemd stops with the service, and does not start with it again.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use repl_base::Failure;
-use repl_base::system::systemd;
+use repl_base::system::systemd::{self, Property};
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The properties that name the units which stop with a unit.
-const STOPS: [&str; 5] = [
-    "RequiredBy",
-    "RequisiteOf",
-    "BoundBy",
-    "ConsistsOf",
-    "PropagatesStopTo",
+const STOPS: [Property; 5] = [
+    Property::RequiredBy,
+    Property::RequisiteOf,
+    Property::BoundBy,
+    Property::ConsistsOf,
+    Property::PropagatesStopTo,
 ];
 /// The properties that name the units which a unit starts.
-const STARTS: [&str; 4] = ["Wants", "Requires", "BindsTo", "Triggers"];
+const STARTS: [Property; 4] = [
+    Property::Wants,
+    Property::Requires,
+    Property::BindsTo,
+    Property::Triggers,
+];
 
 #[derive(Debug, Default)]
 struct Unit {
@@ -27,21 +30,15 @@ struct Unit {
     starts: Vec<String>,
 }
 
-fn observe(name: &String) -> Result<Unit, Failure> {
-    let names = [&STOPS[..], &STARTS, &["ActiveState", "TriggeredBy"]].concat();
-    let unit = std::slice::from_ref(name);
-    let shown = systemd::show(&names.join(","), unit, ANSWER_TIMEOUT, &|| false);
-    let shown = shown.map_err(Failure::Failed)?;
-    let words = |keys: &[&str]| {
-        let values = shown.lines().filter_map(|line| line.split_once('='));
-        let lists = values.filter(|(key, _)| keys.contains(key));
-        Vec::from_iter(lists.flat_map(|(_, list)| list.split_whitespace().map(str::to_owned)))
-    };
+fn observe(name: &str) -> Result<Unit, Failure> {
+    let state = [Property::ActiveState, Property::TriggeredBy];
+    let shown = systemd::unit(&[&STOPS[..], &STARTS, &state].concat(), name)?;
+    let units = |lists: &[Property]| Vec::from_iter(lists.iter().flat_map(|list| shown.units(*list)));
     Ok(Unit {
-        is_active: words(&["ActiveState"]) == ["active"],
-        has_trigger: !words(&["TriggeredBy"]).is_empty(),
-        stops: words(&STOPS),
-        starts: words(&STARTS),
+        is_active: shown.text(Property::ActiveState) == "active",
+        has_trigger: !shown.text(Property::TriggeredBy).is_empty(),
+        stops: units(&STOPS),
+        starts: units(&STARTS),
     })
 }
 

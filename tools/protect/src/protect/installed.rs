@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::full_unit_name;
 use repl_base::Failure;
-use repl_base::system::systemd;
+use repl_base::system::systemd::{self, Property};
 use repl_service::systems::{self, places};
 use servers::{Joins, Profile};
 
@@ -51,9 +51,7 @@ impl Host for ThisHost {
     }
 
     fn real_name(&self, unit: &str) -> Result<String, Failure> {
-        Ok(systemd::ask(&["show", "-p", "Id", "--value"], unit)?
-            .trim()
-            .to_owned())
+        systemd::value(Property::Id, unit)
     }
 
     fn server_of(&self, unit: &str) -> Result<Option<&'static Profile>, Failure> {
@@ -62,8 +60,8 @@ impl Host for ThisHost {
 
     fn is_in_use(&self, unit: &str) -> Result<bool, Failure> {
         // `is-active` has no exit code of its own for a systemd that does not answer.
-        let state = systemd::ask(&["show", "-p", "ActiveState", "--value"], unit)?;
-        Ok(state.trim() == "active" || units::is_in_use(unit))
+        let state = systemd::value(Property::ActiveState, unit)?;
+        Ok(state == "active" || units::is_in_use(unit))
     }
 
     fn has_file(&self, path: &str) -> bool {

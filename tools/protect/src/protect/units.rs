@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nbd_server::internal::protection::load_state;
 use repl_base::Failure;
-use repl_base::system::systemd::{self, unit_is};
+use repl_base::system::systemd::{self, Property, unit_is};
 use repl_base::system::tree;
 use repl_service::failover::containers::{Name, Project};
 use repl_service::failover::lingering;
@@ -32,8 +32,8 @@ pub(super) fn find(unit: &str) -> Result<Vec<String>, Failure> {
 
 /// Returns the sockets, timers and paths that start a unit.
 pub(super) fn triggers(unit: &str) -> Result<Vec<String>, Failure> {
-    let list = systemd::ask(&["show", "-p", "TriggeredBy", "--value"], unit)?;
-    Ok(list.split_whitespace().map(str::to_owned).collect())
+    let shown = systemd::unit(&[Property::TriggeredBy], unit)?;
+    Ok(shown.units(Property::TriggeredBy).collect())
 }
 
 pub(super) fn is_in_use(unit: &str) -> bool {

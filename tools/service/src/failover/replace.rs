@@ -5,14 +5,13 @@
 //! program exits, that socket closes and the supervisor kills the command, as after any crash.
 
 use std::ffi::OsString;
-use std::io::Read;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use nbd_server::config::{Failover, Service};
-use nbd_server::internal::host::child;
+use nbd_server::internal::host::runner::Runner;
 use nbd_server::program::start_error;
 use nix::sys::signal::{SigSet, Signal};
 use repl_base::Failure;
@@ -132,19 +131,15 @@ impl Successor {
         let cannot_run = |error| start_error(&self.program, &error);
         let mut command = self.command();
         command.args(["--can-resume", &self.offer]);
-        let command = command.stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(cannot_run)?;
-        let status = child::finish(&mut child, CHECK_TIMEOUT, || false).map_err(cannot_run)?;
+        let runner = Runner::within(CHECK_TIMEOUT);
+        let (_, Output { status, stderr, .. }) = runner.run(&mut command).map_err(cannot_run)?;
         if status.success() {
             return Ok(());
         }
-        let mut said = String::new();
-        if let Some(mut stderr) = child.stderr.take().filter(|_| status.code().is_some()) {
-            let _ = stderr.read_to_string(&mut said);
-        }
+        let said = String::from_utf8_lossy(&stderr);
         let why = match said.trim().trim_start_matches("replctl: ") {
-            "" => status.to_string(),
-            why => why.to_owned(),
+            why if !why.is_empty() && status.code().is_some() => why.to_owned(),
+            _ => status.to_string(),
         };
         Err(format!(
             "{} cannot take over: {why}",

@@ -125,7 +125,8 @@ pub(super) fn describe(
         supervisor::Phase::Stopping => Phase::Stopping,
     };
     (report.failure, report.failures) = (own.failure.clone(), own.failures);
-    (report.trouble, report.impairment) = (own.trouble.clone(), own.impairment.clone());
+    report.trouble.clone_from(&own.trouble);
+    report.impair(own.impairments.clone());
     report.is_silenced = own.is_silenced;
     report.calls = own
         .calls
@@ -136,9 +137,10 @@ pub(super) fn describe(
     // An older `repld` would otherwise say `ok`.
     if let Some((name, _)) = networks.iter().find(|(_, own)| own.is_lost())
         && !view.reads_networks
+        && report.impairment.is_none()
     {
         let text = format!("the network {name} is not reached: check its link and its router");
-        report.impairment.get_or_insert(text);
+        report.impair([text]);
     }
     let lacks_link = networks.values().any(|own| own.link_fault.is_some());
     (report.networks, report.awaited_move) = (networks, own.awaited_move.clone());

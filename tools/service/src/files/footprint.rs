@@ -205,6 +205,15 @@ impl Examiner {
         look.ok()
     }
 
+    /// Returns `None` for a missing account. After an error, the whole result does not hold.
+    fn account(&mut self, name: &str) -> Option<Account> {
+        Account::find(name).unwrap_or_else(|error| {
+            self.unread = Some(format!("cannot look up the account {name:?}: {error}"));
+            self.is_incomplete = true;
+            None
+        })
+    }
+
     /// Describes an input that the last survey or comparison could not read.
     pub(crate) fn fault(&self) -> Option<String> {
         self.packages.fault.clone().or(self.unread.clone())

@@ -35,7 +35,7 @@ pub fn plain(path: &Path) -> Result<PathBuf, Failure> {
         .parent()
         .zip(full.file_name())
         .unwrap_or((&full, "".as_ref()));
-    Ok(mounts::real(&mounts::table(), dir)
+    Ok(mounts::real(&mounts::read().map_err(Failure::Failed)?, dir)
         .join(name)
         .components()
         .collect())
@@ -43,13 +43,13 @@ pub fn plain(path: &Path) -> Result<PathBuf, Failure> {
 
 /// Completes the paths that root has named with all that a certificate needs for its renewal.
 pub fn to_carry(named: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
-    let mut paths = Vec::new();
+    let (table, mut paths) = (mounts::read().map_err(Failure::Failed)?, Vec::new());
     for path in named {
         let is_foreign =
             |link: &&PathBuf| repl_base::system::anchor::obstacle(link).as_ref() == Some(link);
         let way = std::path::absolute(path)
             .ok()
-            .and_then(|path| way_to(&mounts::table(), path.parent()?));
+            .and_then(|path| way_to(&table, path.parent()?));
         if let Some(link) = way.iter().flatten().find(is_foreign) {
             return Err(Failure::Usage(format!(
                 "another account can change the link {link:?}: name its target"

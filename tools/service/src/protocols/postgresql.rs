@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use repl_base::system::systemd::SYSTEMCTL;
+use repl_base::system::systemd::{self, Property};
 
 /// Returns the data directory, and the links to the log and to the tablespaces. `answer` returns the
 /// output of a command.
@@ -24,8 +24,9 @@ pub(crate) fn directories(
             ])?;
             Vec::from_iter(shown.lines().map(PathBuf::from))
         }
+        None if !systemd::is_present() => Vec::new(),
         None => {
-            let shown = answer(&[SYSTEMCTL, "show", "--value", "-p", "Environment", unit])?;
+            let shown = systemd::value(Property::Environment, unit).map_err(|why| why.line())?;
             let values = shown
                 .split_whitespace()
                 .filter_map(|word| word.strip_prefix("PGDATA="));

@@ -11,10 +11,10 @@ use repl_base::system::systemd;
 use repl_base::ui::output::say;
 
 use super::facts::{Task, task_path};
-use super::guard;
 use super::observe::Hosts;
 use super::remote_file::{Keep, RemoteFile, word};
 use super::step::{Action, Step};
+use super::{guard, outcome};
 use crate::files::carry;
 use crate::files::store::Store;
 
@@ -73,8 +73,9 @@ pub(super) fn apply(hosts: &Hosts<'_>, step: &Step) -> Result<(), Failure> {
             } else {
                 ""
             };
-            let output = login.run(&login.replctl(&words), confirmation.as_bytes())?;
-            for line in planned.rest(&String::from_utf8_lossy(&output)) {
+            let script = outcome::ask(&login.replctl(&words));
+            let output = login.run(&script, confirmation.as_bytes())?;
+            for line in planned.rest(&outcome::read(&output)) {
                 say(&format!("{}: {line}", step.host));
             }
             Ok(())

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use nbd_server::config::Config;
+use nbd_server::internal::admin::adjusted::{Line, Meaning};
 use nbd_server::internal::admin::paths::PathStatus;
 use nbd_server::internal::config::History;
 pub use nbd_server::internal::protection::task_path;
@@ -11,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::companions::Companion;
 use super::remote_file::RemoteFile;
-use crate::adjust_output::Line;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Facts {
@@ -72,11 +72,13 @@ pub(super) struct Host {
 /// The result of a host's own `adjust --dry-run` with the new config.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
-    Preview(String),
+    Preview(Vec<Line>),
     /// Only `replctl` has checked the file.
     #[default]
     RepldIsStopped,
     NotInstalled(String),
+    /// The host's version lacks a key of the file.
+    LacksKey(String),
     Refused(String),
 }
 
@@ -124,15 +126,15 @@ impl Host {
         History::parse(self.history_file.bytes.as_deref().unwrap_or_default())
     }
 
-    pub(super) fn preview(&self) -> Option<&str> {
+    pub(super) fn preview(&self) -> Option<&[Line]> {
         match &self.answer {
-            Answer::Preview(text) => Some(text),
+            Answer::Preview(lines) => Some(lines),
             _ => None,
         }
     }
 
-    pub(super) fn has_previewed(&self, wanted: Line<'_>) -> bool {
-        let mut lines = self.preview().unwrap_or_default().lines();
-        lines.any(|line| Line::of(line) == wanted)
+    pub(super) fn has_previewed(&self, wanted: &Meaning) -> bool {
+        let mut lines = self.preview().unwrap_or_default().iter();
+        lines.any(|line| line.meaning == *wanted)
     }
 }

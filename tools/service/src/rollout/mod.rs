@@ -11,6 +11,7 @@ mod edits;
 mod facts;
 mod guard;
 mod observe;
+mod outcome;
 mod plan;
 mod remote_file;
 mod request;
@@ -27,6 +28,7 @@ use repl_base::ui::output::{print, to_json};
 
 pub use facts::task_path;
 use observe::Hosts;
+pub use outcome::print_outcome;
 pub use request::{ClassChange, Request};
 use step::Step;
 

@@ -17,12 +17,13 @@ use repl_base::nodes::ssh::{self, Login, reason};
 use repl_base::system::systemd;
 use repl_base::ui::when::Clock;
 
-use super::Request;
 use super::companions::{self, Companion};
 use super::facts::{Answer, Facts, Host, Primary, Task, task_path};
 use super::plan::{Target, directories_beyond};
 use super::remote_file::{RemoteFile, word};
 use super::step::failover_unit;
+use super::{Request, outcome};
+use crate::released;
 use crate::required_settings::usable_level;
 
 /// The logins of one run.
@@ -204,20 +205,21 @@ fn primary(report: &Report) -> Primary {
 /// keys that it lacks.
 fn answer(login: &Login<'_>, file: &RemoteFile, text: &str) -> Result<Answer, Failure> {
     let script = match file.text().as_deref() == Some(text) {
-        true => login.replctl(&["adjust", "--dry-run"]),
+        true => outcome::ask(&login.replctl(&["adjust", "--dry-run"])),
         false => format!(
             r#"d=$(mktemp -d); trap 'rm -r "$d"' EXIT; cd "$d"; cat > new.toml
             {} --config new.toml adjust --dry-run"#,
-            login.program()
+            outcome::ask(&login.program())
         ),
     };
     let output = login.attempt(&script, text.as_bytes())?;
     let why = reason(&output).replace("new.toml", "the new config");
     let why = why.trim_end_matches("; nothing is changed").to_owned();
     Ok(match output.status.code() {
-        Some(0) => Answer::Preview(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Some(0) => Answer::Preview(outcome::read(&output.stdout)),
         Some(code) if code == i32::from(u8::from(ExitCode::Unreachable)) => Answer::RepldIsStopped,
         Some(127) => Answer::NotInstalled(why),
+        _ if released::lacks_key(&why) => Answer::LacksKey(why),
         _ => Answer::Refused(why),
     })
 }

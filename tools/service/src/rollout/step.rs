@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use nbd_server::config::Config;
+use nbd_server::internal::admin::adjusted::{Line, Meaning};
 use repl_base::procedure;
 use repl_base::system::systemd;
 
 use super::facts::Task;
 use super::remote_file::{Keep, RemoteFile, word};
-use crate::adjust_output::{Line, lacks_file};
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Step {
@@ -90,15 +90,15 @@ pub(super) struct Planned {
 }
 
 impl Planned {
-    /// Returns the other lines of that output.
-    pub(super) fn rest(&self, output: &str) -> Vec<String> {
-        let is_planned = |line: &str| match Line::of(line) {
-            Line::AwaitsAllNodes => true,
-            Line::NewData | Line::AwaitsStart => self.has_task,
-            _ => self.files.iter().any(|file| lacks_file(line, file)),
-        };
-        let lines = output.lines().filter(|line| !is_planned(line));
-        lines.map(str::to_owned).collect()
+    /// Returns the texts of the other lines.
+    pub(super) fn rest(&self, lines: &[Line]) -> Vec<String> {
+        let rest = lines.iter().filter(|line| match &line.meaning {
+            Meaning::AwaitsAllNodes => false,
+            Meaning::NewData | Meaning::AwaitsStart => !self.has_task,
+            Meaning::LacksFile { path } => !self.files.contains(path),
+            _ => true,
+        });
+        rest.map(|line| line.text.clone()).collect()
     }
 }
 

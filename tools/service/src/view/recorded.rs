@@ -5,6 +5,7 @@
 
 use nbd_server::internal::admin::offer::Transport;
 use repl_base::system::descriptors::Target;
+use repl_base::system::systemd::{Properties, Property};
 
 use super::processes::relative_group;
 use super::sockets::{self, UnixListeners};
@@ -22,9 +23,11 @@ fn words<const N: usize>(line: &str) -> [&str; N] {
 
 /// Returns the host as a config with this one unit sees it.
 pub(crate) fn host(listed: &str) -> Host {
-    let show = |_: &str, units: &[String]| {
+    let show = |_: &[Property], units: &[String]| {
         let wanted = sections("unit ").filter(|(name, _)| units.iter().any(|unit| unit == name));
-        Ok(Vec::from_iter(wanted.map(|(_, shown)| shown)).join("\n"))
+        Ok(Vec::from_iter(
+            wanted.map(|(_, shown)| Properties::parse(shown)),
+        ))
     };
     let mut host = Host {
         units: ServiceUnits::find(&[listed.to_owned()], show).unwrap(),

@@ -1,12 +1,11 @@
-//! Runs a command to completion with a timeout, and collects its output without blocking on full
-//! pipes.
+//! Runs a command to completion with a timeout, and collects its output.
 
-use std::io::{self, Read};
+use std::io;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::host::child;
+use nbd_server::internal::host::runner::Runner;
 
 /// The result of a command that has exited.
 #[derive(Clone, Debug)]
@@ -46,40 +45,18 @@ pub fn finish(
     interrupted: &AtomicBool,
 ) -> io::Result<Finished> {
     let start = Instant::now();
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()?;
-    let stdout = child.stdout.take();
-    let stderr = child.stderr.take();
-    std::thread::scope(|scope| {
-        let stdout = scope.spawn(move || collect(stdout));
-        let stderr = scope.spawn(move || collect(stderr));
-        let status = child::finish(&mut child, bound, || interrupted.load(Ordering::Relaxed))?;
-        let took = start.elapsed();
-        let join = |handle: std::thread::ScopedJoinHandle<'_, String>| {
-            handle
-                .join()
-                .map_err(|_| io::Error::other("cannot read the command's output"))
-        };
-        let (stdout, stderr) = (join(stdout)?, join(stderr)?);
-        Ok(Finished {
-            code: status.code().unwrap_or(-1),
-            stdout,
-            stderr,
-            took,
-        })
+    let runner = Runner {
+        cancel: &|_| interrupted.load(Ordering::Relaxed),
+        awaits_killed: true,
+        ..Runner::within(bound)
+    };
+    let (_, ended) = runner.run(command.stdin(Stdio::null()))?;
+    Ok(Finished {
+        code: ended.status.code().unwrap_or(-1),
+        stdout: String::from_utf8_lossy(&ended.stdout).into_owned(),
+        stderr: String::from_utf8_lossy(&ended.stderr).into_owned(),
+        took: start.elapsed(),
     })
-}
-
-fn collect(pipe: Option<impl Read>) -> String {
-    let mut bytes = Vec::new();
-    if let Some(mut pipe) = pipe {
-        // Output that was read before an error is still worth showing.
-        let _ = pipe.read_to_end(&mut bytes);
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[cfg(test)]

@@ -97,9 +97,7 @@ fn a_unit_that_calls_do_not_need_is_retried_alone_and_hides_no_frozen_server() {
     site.unit("web").state = Failed;
     for pause_s in [0, 4, 9, 19, 39, 79, 159, 299, 299] {
         assert_eq!(site.next(999), format!("start web after {pause_s} s"));
-        assert!(
-            site.health.passes() && site.health.impairment().unwrap().contains("web has failed")
-        );
+        assert!(site.health.passes() && site.health.impairments()[0].contains("web has failed"));
     }
     site.fall_silent(Some(Sign::Frozen));
     assert_eq!(site.next(999), "restart pbx after 15 s");
@@ -361,12 +359,12 @@ fn a_failed_unit_only_impairs_the_service_while_the_probe_passes() {
     site.unit("pbx").state = Failed;
     site.fall_silent(None);
     assert_eq!(
-        (site.next(1).as_str(), site.health.impairment()),
+        (site.next(1).as_str(), site.health.impairments().first()),
         ("restart pbx after 0 s", None)
     );
     site.check.probe = Some(Probe::Passes);
     assert_eq!(site.next(1), "start pbx after 0 s");
-    assert!(site.health.passes() && site.health.impairment().is_some());
+    assert!(site.health.passes() && !site.health.impairments().is_empty());
 }
 
 #[test]

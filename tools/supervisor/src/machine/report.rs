@@ -142,7 +142,7 @@ impl Supervisor {
         match self.state {
             State::Serving(_) if self.is_declared() => {
                 report.trouble = self.health.trouble().map(str::to_owned);
-                report.impairment = self.health.impairment().map(str::to_owned);
+                report.impairments = self.health.impairments().to_vec();
                 if self.health.passes() && is_reached {
                     self.outages.on_working(now);
                 }

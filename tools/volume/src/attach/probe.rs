@@ -5,12 +5,12 @@
 
 pub(super) mod reader;
 
-use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use nbd_server::internal::host::child;
+use repl_base::system::programs::finish;
 
 use super::lock::Byte;
 pub(super) use reader::BYTES;
@@ -88,21 +88,8 @@ fn answer_of(reads: Vec<Child>, limit: Duration) -> Answer {
 
 /// Reads chunk `number` of a device. Returns `None` if the read fails or times out.
 pub(super) fn read_chunk(path: &Path, number: u64) -> Option<Vec<u8>> {
-    let mut child = reader::command(path, number)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .spawn()
-        .ok()?;
-    // A chunk fits in the pipe's buffer, so the reader can exit before its output is read.
-    if !child::exits_within(&child, TIMEOUT) {
-        // A process that is blocked on the device cannot be waited for.
-        let _ = child.kill();
-        return None;
-    }
-    let status = child.wait().ok()?;
-    let mut data = Vec::with_capacity(BYTES);
-    child.stdout.take()?.read_to_end(&mut data).ok()?;
-    status.success().then_some(data)
+    let read = finish(&mut reader::command(path, number), TIMEOUT).ok()?;
+    read.status.success().then_some(read.stdout)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Reads the properties of units over D-Bus. The result has the format of `systemctl show`, so the
-//! callers parse it in the same way on a host without a bus.
+//! Reads the properties of units over D-Bus, with the values that `systemctl show` would print.
 
 use zbus::{Connection, Variant};
 
 use super::bus::SYSTEMD;
+use super::{Properties, Property};
 
 /// The properties in the interface of the unit's type. A target, for example, lacks them.
 const OF_TYPE: [&str; 4] = [
@@ -19,13 +19,14 @@ const MISSING: [&str; 2] = [
 
 pub(super) async fn show(
     connection: &Connection,
-    names: &str,
-    units: &[String],
-) -> zbus::Result<String> {
+    names: &[Property],
+    units: &[&str],
+) -> zbus::Result<Vec<Properties>> {
     let mut blocks = Vec::new();
     for unit in units {
         let (path, mut block) = (object_path(unit), String::new());
-        for name in names.split(',') {
+        for name in names {
+            let name = &*format!("{name:?}");
             let (properties, wanted) = (
                 "org.freedesktop.DBus.Properties",
                 (interface(unit, name), name),
@@ -47,9 +48,9 @@ pub(super) async fn show(
             };
             block += &lines(name, &body.deserialize()?);
         }
-        blocks.push(block);
+        blocks.push(Properties::parse(&block));
     }
-    Ok(blocks.join("\n"))
+    Ok(blocks)
 }
 
 /// systemd loads a unit when this path is used.

@@ -81,11 +81,8 @@ fn config_file(config: &Config, node: &Node, file: &Path, former: Option<&Former
 }
 
 fn timer(unit: String) -> Timer {
-    let state = systemd::ask(&["show", "--property=LoadState", "--value"], &unit);
-    Timer {
-        unit,
-        load_state: state.ok().map(|state| state.trim().to_owned()),
-    }
+    let load_state = systemd::value(systemd::Property::LoadState, &unit).ok();
+    Timer { unit, load_state }
 }
 
 fn opens_at_once(repository: &Repository) -> bool {

@@ -10,13 +10,15 @@ use repl_base::system::step;
 use repl_service::failover::is_set_up;
 use repl_service::files::class::Site;
 use repl_service::files::edits::{Edit, Replacement};
+use repl_service::released;
 
 use super::plan::{Answer, not_taken};
 use super::{Preview, failed};
 use crate::files::other_active;
 
 const INPUT_BYTES_MAX: u64 = 64 << 20;
-const DRY_RUN: &str = "--dry-run";
+/// The version whose `files take` has no `--dry-run`.
+const WITHOUT_CHECK: [u32; 2] = [0, 4];
 
 pub(super) struct Active<'a> {
     config: &'a Config,
@@ -39,17 +41,13 @@ impl<'a> Active<'a> {
             true => prepare(self.site, edit, is_whole)
                 .err()
                 .map(|why| why.line()),
-            false => self.send(edit, is_whole, &[DRY_RUN])?,
-        };
-        Ok(match refusal {
-            None => Answer::Fits,
-            Some(why) if why.starts_with(&format!("unexpected argument '{DRY_RUN}'")) => {
-                Answer::Older {
-                    is_link: edit.is_link(),
-                }
+            false if self.version(edit)? == Some(WITHOUT_CHECK) => {
+                let is_link = edit.is_link();
+                return Ok(Answer::Older { is_link });
             }
-            Some(why) => Answer::Refused(why),
-        })
+            false => self.send(edit, is_whole, &["--dry-run"])?,
+        };
+        Ok(refusal.map_or(Answer::Fits, Answer::Refused))
     }
 
     pub(super) fn give(&mut self, edit: &Edit, is_whole: bool) -> Result<(), Failure> {
@@ -60,6 +58,25 @@ impl<'a> Active<'a> {
             .map_or(Ok(()), |why| Err(Failure::Failed(why)))
     }
 
+    fn login(&mut self, edit: &Edit) -> Result<&Login<'a>, Failure> {
+        Ok(match &mut self.login {
+            Some(login) => login,
+            closed => {
+                let active = other_active(self.config, self.site.node)?;
+                let login = Login::open(self.config, self.site.node, active);
+                closed.insert(login.map_err(|why| unreached(&active.name, edit, &why))?)
+            }
+        })
+    }
+
+    /// Returns the version of the active host's `replctl`.
+    fn version(&mut self, edit: &Edit) -> Result<Option<[u32; 2]>, Failure> {
+        let login = self.login(edit)?;
+        let output = login.run(&format!("{} --version", login.program()), b"");
+        let output = output.map_err(|why| unreached(&login.node.name, edit, &why.line()))?;
+        Ok(released::version(&String::from_utf8_lossy(&output)))
+    }
+
     /// Runs [`receive`] on the active host, and returns its refusal.
     fn send(
         &mut self,
@@ -67,20 +84,7 @@ impl<'a> Active<'a> {
         is_whole: bool,
         options: &[&str],
     ) -> Result<Option<String>, Failure> {
-        let unreached = |host: &str, why: &str| {
-            Failure::Failed(format!(
-                "ssh does not reach {host} ({why}). Make the change of {:?} there by hand, which also ends the report",
-                edit.path
-            ))
-        };
-        let login = match &mut self.login {
-            Some(login) => login,
-            closed => {
-                let active = other_active(self.config, self.site.node)?;
-                let login = Login::open(self.config, self.site.node, active);
-                closed.insert(login.map_err(|why| unreached(&active.name, &why))?)
-            }
-        };
+        let login = self.login(edit)?;
         let mut words = [&["files", "take", "--stdin"], options].concat();
         words.extend(is_whole.then_some("--whole"));
         let input = serde_json::to_vec(edit).map_err(|error| failed(error.into()))?;
@@ -91,9 +95,16 @@ impl<'a> Active<'a> {
         };
         match step::replctl_error(&why) {
             Some(message) => Ok(Some(message.to_owned())),
-            None => Err(unreached(&login.node.name, &why)),
+            None => Err(unreached(&login.node.name, edit, &why)),
         }
     }
+}
+
+fn unreached(host: &str, edit: &Edit, why: &str) -> Failure {
+    Failure::Failed(format!(
+        "ssh does not reach {host} ({why}). Make the change of {:?} there by hand, which also ends the report",
+        edit.path
+    ))
 }
 
 /// Checks or applies the edit that `take` sends from another host.

@@ -10,7 +10,7 @@ use nbd_server::config::{Config, Node, Service};
 use nbd_server::internal::backup::Method;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::paths_in;
-use repl_base::system::systemd::{self, UNITS_DIR};
+use repl_base::system::systemd::{self, Properties, Property, UNITS_DIR};
 use repl_base::ui::help::MANUAL_DIR;
 
 use super::programs::instance;
@@ -53,7 +53,7 @@ pub(super) fn steps(config: &Config, node: &Node) -> Vec<Step> {
         }));
         if let Some(Service::Unit(name)) = config.failover.as_ref().map(|own| &own.service)
             && config.service.is_none()
-            && let Ok(shown) = systemd::ask(&["show", "--property", "LoadState,Before"], name)
+            && let Ok(shown) = systemd::unit(&[Property::LoadState, Property::Before], name)
         {
             steps.extend(target(name, &shown, &instance));
         }
@@ -124,11 +124,11 @@ fn unit(name: &str, text: &str, is_packaged: bool) -> Option<Step> {
 }
 
 /// The guard orders itself after all services and mounts, but not after a target.
-fn target(name: &str, shown: &str, instance: &str) -> Option<Step> {
+fn target(name: &str, shown: &Properties, instance: &str) -> Option<Step> {
     let guard = format!("replicator-guard@{instance}.service");
     let lacks_order = name.ends_with(".target")
-        && systemd::property(shown, "LoadState=")? == "loaded"
-        && !systemd::property(shown, "Before=")?.contains(&guard);
+        && shown.is_loaded()
+        && !shown.units(Property::Before).any(|unit| unit == guard);
     let dir = nbd_server::shell::quoted(&format!("{UNITS_DIR}/{name}.d"));
     lacks_order.then(|| {
         Step::run(
@@ -230,7 +230,8 @@ mod tests {
     #[test]
     fn only_a_target_needs_an_order_before_the_guard() {
         let needs = |name, before| {
-            target(name, &format!("LoadState=loaded\nBefore={before}"), "x").is_some()
+            let shown = Properties::parse(&format!("LoadState=loaded\nBefore={before}"));
+            target(name, &shown, "x").is_some()
         };
         assert!(needs("a.target", "shutdown.target"));
         assert!(!needs("a.target", "b replicator-guard@x.service") && !needs("a.service", ""));

@@ -3,7 +3,7 @@
 use nbd_server::admin::Report;
 use nbd_server::config::Config;
 use nbd_server::shell::quoted;
-use repl_base::system::systemd;
+use repl_base::system::systemd::{self, Property};
 use repl_base::ui::help::MANUAL_DIR;
 use repl_volume::hiding::{self, Survey};
 
@@ -31,17 +31,15 @@ pub(in crate::check) fn step(
     let has_wrong_rule = survey.has_stale_rule || survey.has_unsafe_rule;
     let unit = hiding::unit(config).filter(|_| named().next().is_some() || has_wrong_rule)?;
     let path = format!("{unit}.path");
-    let show = |names, unit: &str| systemd::ask(&["show", "--property", names], unit).ok();
-    let wants = show("Wants", &systemd::repld_unit(config)?)?;
-    let state = show("LoadState,ActiveState", &path)?;
+    let repld = systemd::unit(&[Property::Wants], &systemd::repld_unit(config)?).ok()?;
+    let state = systemd::unit(&[Property::LoadState, Property::ActiveState], &path).ok()?;
     let facts = Facts {
         is_exposed: named().any(|store| !store.is_hidden),
         has_stale_rule: survey.has_stale_rule,
         has_unsafe_rule: survey.has_unsafe_rule,
         is_recognized: report.is_some_and(|own| own.strange_stores == Some(false)),
-        has_units: wants.contains(&path)
-            && systemd::property(&state, "LoadState=") == Some("loaded"),
-        is_watching: systemd::property(&state, "ActiveState=") == Some("active"),
+        has_units: repld.units(Property::Wants).any(|unit| unit == path) && state.is_loaded(),
+        is_watching: state.text(Property::ActiveState) == "active",
     };
     decide(&unit, facts)
 }

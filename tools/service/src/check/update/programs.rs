@@ -8,6 +8,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 use repl_base::nodes::queries::{Reply, is_data_node};
+use repl_base::system::systemd::Property;
 use repl_base::system::{descriptors, processes, systemd};
 use repl_volume::attach;
 use replicator::wire::hello::FEATURE_LEVEL;
@@ -129,8 +130,8 @@ fn repld_pid(node: &Node) -> Option<i32> {
 fn main_pid(config: &Config, name: &str) -> Option<i32> {
     let instance = instance(config).filter(|_| systemd::is_present())?;
     let unit = format!("replicator-{name}@{instance}");
-    let shown = systemd::ask(&["show", "--value", "--property", "MainPID"], &unit).ok()?;
-    shown.trim().parse().ok().filter(|pid| *pid != 0)
+    let shown = systemd::unit(&[Property::MainPID], &unit).ok()?;
+    shown.number(Property::MainPID)
 }
 
 fn file_of(pid: i32) -> Option<String> {

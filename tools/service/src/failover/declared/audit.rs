@@ -24,6 +24,7 @@ pub(crate) use nbd_server::admin::service::AuditFinding as Finding;
 use nbd_server::internal::config::{Declared, Probe};
 use repl_base::system::programs::poll;
 use repl_base::system::step::{self, Cancel};
+use repl_base::system::systemd::Property;
 use rustix::process::Signal;
 
 use super::containers::{self, Container, DOCKER_UNIT, Engine, Name};
@@ -212,7 +213,7 @@ impl Scene {
 
     fn ask_systemd(&mut self) -> Result<(), String> {
         let found = view::units::find(self.units.listed()).map(|units| self.units = units);
-        let shown = super::units::show("ExecStart", self.units.all());
+        let shown = super::units::show(&[Property::ExecStart], self.units.all());
         // The units' names alone identify some servers.
         self.programs = Programs::parse(self.units.all(), shown.as_deref().unwrap_or_default());
         shown.and(found)
@@ -309,19 +310,21 @@ pub fn evict(strays: &[Stray], grace: Duration, is_late: Cancel<'_>) {
 }
 
 /// Returns the ids of the containers that have the probe's port open.
-pub fn containers_at(probe: &Probe) -> Vec<String> {
-    let all = processes::all(Port::of(probe).as_ref(), &Pace::default())
-        .into_iter()
-        .flatten();
-    all.filter(|process| process.has_port)
-        .filter_map(|process| process.container)
-        .collect()
+pub fn containers_at(probe: &Probe) -> Result<Vec<String>, String> {
+    containers_of(Port::of(probe).as_ref(), |process| process.has_port)
 }
 
 /// Returns the ids of the containers that run inside the control group of one of the units.
-pub fn containers_in(units: &[String]) -> Vec<String> {
-    let all = processes::all(None, &Pace::default()).into_iter().flatten();
-    all.filter(|process| units.contains(&process.unit))
-        .filter_map(|process| process.container)
-        .collect()
+pub fn containers_in(units: &[String]) -> Result<Vec<String>, String> {
+    containers_of(None, |process| units.contains(&process.unit))
+}
+
+fn containers_of(
+    port: Option<&Port>,
+    is_wanted: impl Fn(&Process) -> bool,
+) -> Result<Vec<String>, String> {
+    let all = processes::all(port, &Pace::default());
+    let all = all.map_err(|error| format!("cannot read /proc: {error}"))?;
+    let wanted = all.into_iter().filter(is_wanted);
+    Ok(wanted.filter_map(|process| process.container).collect())
 }

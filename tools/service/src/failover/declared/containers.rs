@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use nbd_server::internal::config::Declared;
 use repl_base::system::programs::UNLIMITED;
+use repl_base::system::systemd;
 use repl_base::system::{paths, processes, step};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -512,7 +513,7 @@ impl Container {
     /// Whether the container starts at boot, even after [`Self::disable`].
     pub(crate) fn starts_at_boot(&self) -> bool {
         let command = || {
-            super::units::show("ExecStart", &[PODMAN_RESTART_UNIT.to_owned()])
+            systemd::value(systemd::Property::ExecStart, PODMAN_RESTART_UNIT)
                 .unwrap_or_else(|_| paths::settings_text(PODMAN_RESTART_LINK))
         };
         self.engine == Engine::Podman

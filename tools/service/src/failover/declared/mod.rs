@@ -339,24 +339,14 @@ impl DeclaredService {
         report.obstacle = seen
             .and_then(|seen| seen.link.clone().err())
             .or(self.readiness.first_obstacle());
-        let impairments = report
-            .impairment
-            .take()
-            .into_iter()
-            .chain(seen.and_then(|seen| seen.impairment.clone()));
-        let of_run = self.current.iter().flat_map(|run| {
+        report.impair(seen.and_then(|seen| seen.impairment.clone()));
+        if let Some(run) = &self.current {
             let shared = run.exchange.lock();
-            [
-                &shared.impairments[..],
-                shared.watcher_fault.as_slice(),
-                shared.check_fault.as_slice(),
-            ]
-            .concat()
-        });
-        report.impairment = impairments
-            .chain(of_run)
-            .chain(call_store.and_then(Result::err))
-            .reduce(|first, second| format!("{first}; {second}"));
+            report.impair(shared.impairments.clone());
+            report.impair(shared.watcher_fault.clone());
+            report.impair(shared.check_fault.clone());
+        }
+        report.impair(call_store.and_then(Result::err));
         report.offer = Some(self.offer.exchange(report));
     }
 }

@@ -6,7 +6,10 @@ use std::time::{Duration, Instant};
 
 use repl_base::system::programs::UNLIMITED;
 use repl_base::system::step::{self, Cancel};
-use repl_base::system::systemd;
+use repl_base::system::systemd::Property::{
+    ActiveState, ControlGroup, InvocationID, LoadState, SubState,
+};
+use repl_base::system::systemd::{self, Properties, Property};
 use supervisor::UnitState;
 
 use super::network::groups;
@@ -38,6 +41,20 @@ pub(super) struct Unit {
 }
 
 impl Unit {
+    fn of(shown: &Properties) -> Option<Self> {
+        Some(Self {
+            state: match shown.all(ActiveState).next()? {
+                "active" | "reloading" | "refreshing" => UnitState::Active,
+                "inactive" => UnitState::Stopped,
+                "failed" => UnitState::Failed,
+                _ => UnitState::Changing,
+            },
+            group: shown.text(ControlGroup).to_owned(),
+            invocation: shown.text(InvocationID).to_owned(),
+            is_starting: matches!(shown.text(SubState), "start" | "start-post"),
+        })
+    }
+
     fn is_stopped(&self) -> bool {
         matches!(self.state, UnitState::Stopped | UnitState::Failed)
     }
@@ -58,52 +75,26 @@ pub(super) fn reload_each(units: &[String]) {
     }
 }
 
-/// Returns these properties of the units, as `systemctl show` prints them.
-pub(super) fn show(properties: &str, units: &[String]) -> Result<String, String> {
+/// Returns these properties of each unit.
+pub(super) fn show(
+    properties: &[Property],
+    units: &[impl AsRef<str>],
+) -> Result<Vec<Properties>, String> {
     systemd::show(properties, units, ANSWER_TIMEOUT, &|| false)
-}
-
-/// Returns the words of each command in the output of [`show`], which has lost their quotes.
-pub(super) fn commands(shown: &str) -> impl Iterator<Item = Vec<String>> {
-    shown.lines().filter_map(|line| {
-        let (words, _) = line
-            .split_once(" ; argv[]=")?
-            .1
-            .rsplit_once(" ; ignore_errors=")?;
-        Some(words.split(' ').map(str::to_owned).collect())
-    })
 }
 
 /// Returns the state of each unit, or `None` if systemd does not answer.
 pub(super) fn query(units: &[String], cancel: Cancel<'_>) -> Option<Vec<Unit>> {
-    let properties = "ActiveState,SubState,InvocationID,ControlGroup";
-    let states = parse(&systemd::show(properties, units, ANSWER_TIMEOUT, cancel).ok()?);
+    let properties = [ActiveState, SubState, InvocationID, ControlGroup];
+    let shown = systemd::show(&properties, units, ANSWER_TIMEOUT, cancel).ok()?;
+    let states = Vec::from_iter(shown.iter().filter_map(Unit::of));
     (states.len() == units.len()).then_some(states)
 }
 
-fn parse(shown: &str) -> Vec<Unit> {
-    let unit = |block: &str| {
-        let value = |key| systemd::property(block, key);
-        Some(Unit {
-            state: match value("ActiveState=")? {
-                "active" | "reloading" | "refreshing" => UnitState::Active,
-                "inactive" => UnitState::Stopped,
-                "failed" => UnitState::Failed,
-                _ => UnitState::Changing,
-            },
-            group: value("ControlGroup=").unwrap_or_default().to_owned(),
-            invocation: value("InvocationID=").unwrap_or_default().to_owned(),
-            is_starting: matches!(value("SubState="), Some("start" | "start-post")),
-        })
-    };
-    shown.split("\n\n").filter_map(unit).collect()
-}
-
 /// Describes each unit that systemd could not start at all.
-pub(super) fn unusable(units: &[String]) -> Vec<String> {
-    let Ok(shown) = show("LoadState", units) else {
-        return vec!["systemd does not answer, and the units of [service] need it".to_owned()];
-    };
+pub(super) fn unusable(units: &[String]) -> Result<Vec<String>, String> {
+    let silent = |_| "systemd does not answer, and the units of [service] need it".to_owned();
+    let shown = show(&[LoadState], units).map_err(silent)?;
     let problem = |(name, state): (&String, &str)| match state {
         "loaded" => None,
         "not-found" => Some(format!(
@@ -112,10 +103,8 @@ pub(super) fn unusable(units: &[String]) -> Vec<String> {
         "masked" => Some(format!("{name} is masked: run systemctl unmask {name}")),
         _ => Some(format!("{name} has an error: run systemctl status {name}")),
     };
-    let states = shown
-        .lines()
-        .filter_map(|line| line.strip_prefix("LoadState="));
-    units.iter().zip(states).filter_map(problem).collect()
+    let states = shown.iter().flat_map(|unit| unit.all(LoadState));
+    Ok(units.iter().zip(states).filter_map(problem).collect())
 }
 
 pub(super) fn reset_failed(units: &[String], cancel: Cancel<'_>) {
@@ -136,7 +125,7 @@ pub(super) fn start(name: &String, cancel: Cancel<'_>) -> Result<(), String> {
         let is_stopped = are_stopped(unit, cancel);
         if is_stopped || began.elapsed() > ANSWER_TIMEOUT {
             say(&why);
-            let cause = is_stopped.then(|| unusable(unit).pop()).flatten();
+            let cause = is_stopped.then(|| unusable(unit).ok()?.pop()).flatten();
             return Err(cause.unwrap_or_else(|| format!("{name} did not start")));
         }
         std::thread::sleep(RETRY_PAUSE);
@@ -237,12 +226,11 @@ mod tests {
     #[test]
     fn each_block_of_systemctl_show_is_one_unit() {
         let block = |state| format!("LoadState=loaded\nActiveState={state}\nInvocationID=7\n");
-        let shown = ["active", "failed", "activating", "inactive"]
-            .map(block)
-            .join("\n");
-        let states = Vec::from_iter(parse(&shown).iter().map(|unit| unit.state));
+        let shown = ["active", "failed", "activating", "inactive"].map(block);
+        let state = |block: &str| Some(Unit::of(&Properties::parse(block))?.state);
+        let states = Vec::from_iter(shown.iter().filter_map(|block| state(block)));
         use UnitState::{Active, Changing, Failed, Stopped};
         assert_eq!(states, [Active, Failed, Changing, Stopped]);
-        assert_eq!(parse(""), []);
+        assert_eq!(state(""), None);
     }
 }

@@ -19,7 +19,7 @@ use nbd_server::internal::config::Declared;
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::real;
 use repl_base::system::step::{self, Cancel};
-use repl_base::system::systemd::{SYSTEMCTL, property};
+use repl_base::system::systemd::{self, Properties, Property, SYSTEMCTL};
 
 use super::exchange::Exchange;
 use crate::failover::say;
@@ -28,7 +28,7 @@ use crate::systems::roots;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest that one step of [`prepare`] delays a start.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two repairs of fail2ban.
+/// The pause between two attempts at a refresh.
 const PERIOD: Duration = Duration::from_secs(5);
 /// How long a ban may wait in the queue of a jail, which fail2ban reads once a second.
 const BAN_DELAY: Duration = Duration::from_secs(3);
@@ -46,11 +46,31 @@ const DAEMONS: [(&str, &[&str]); 4] = [
     ),
 ];
 
+/// The parts of a refresh. Each is repeated by itself while it fails.
+const REFRESHES: [Refresh; 2] = [refresh_units, refresh_fail2ban];
+
+type Refresh = fn(&Declared) -> Result<(), String>;
+
 /// Keeps the steps for a stop and for the next start apart.
 static TURN: Mutex<()> = Mutex::new(());
 
 fn run(program: &str, args: &[&str]) -> Result<String, String> {
     step::run(Command::new(program).args(args), TIMEOUT, &|| false).result()
+}
+
+/// Returns the properties of the units that match `pattern`. A host without systemd has none.
+fn show(properties: &[Property], pattern: &str) -> Result<Vec<Properties>, String> {
+    match systemd::is_present() {
+        true => systemd::show(properties, &[pattern], TIMEOUT, &|| false),
+        false => Ok(Vec::new()),
+    }
+}
+
+fn state_of(unit: &str) -> Result<String, String> {
+    let shown = show(&[Property::ActiveState], unit)?
+        .pop()
+        .unwrap_or_default();
+    Ok(shown.text(Property::ActiveState).to_owned())
 }
 
 fn is_affected(service: &Declared, path: &str) -> bool {
@@ -70,14 +90,17 @@ fn pattern_of(path: &Path) -> String {
 }
 
 /// Whether these files or directories of settings name a directory of the service.
-fn is_mentioned(service: &Declared, settings: &[&str]) -> bool {
+fn is_mentioned(service: &Declared, settings: &[&str]) -> Result<bool, String> {
+    if !settings.iter().any(|path| Path::new(path).exists()) {
+        return Ok(false);
+    }
     let patterns = Vec::from_iter(roots(service).map(|root| pattern_of(root))).join("\n");
-    settings.iter().any(|path| Path::new(path).exists())
-        && run(
-            "grep",
-            &[&["-RqsE", "--", &patterns][..], settings].concat(),
-        )
-        .is_ok()
+    let mut grep = Command::new("grep");
+    grep.args(["-RqsE", "--", &patterns]).args(settings);
+    // The exit code cannot tell a missing file from another error.
+    let ended = step::attempt(&mut grep, TIMEOUT, &|| false);
+    let ended = ended.map_err(|why| format!("cannot search {}: {why}", settings[0]))?;
+    Ok(ended.code == Some(0))
 }
 
 /// Takes the steps that the units need before they start. Returns a warning for each failure.
@@ -115,12 +138,12 @@ impl Watchers {
         let (sender, failed_checks) = sync_channel(1);
         in_background(move || {
             // The first attempt may fail only because fail2ban is still starting.
-            let mut result = refresh(&service);
+            let mut results = REFRESHES.map(|refresh| refresh(&service));
             loop {
                 std::thread::sleep(PERIOD);
-                let failed_check = match result {
-                    Ok(()) => failed_checks.recv().map_err(TryRecvError::from),
-                    Err(_) => failed_checks.try_recv(),
+                let failed_check = match results.iter().all(Result::is_ok) {
+                    true => failed_checks.recv().map_err(TryRecvError::from),
+                    false => failed_checks.try_recv(),
                 };
                 match failed_check {
                     _ if exchange.is_cancelled() => return,
@@ -128,9 +151,12 @@ impl Watchers {
                     Ok(()) if has_fail2ban() => lift_bans_of_probe(),
                     _ => {}
                 }
-                if result.is_err() {
-                    result = refresh_fail2ban(&service);
-                    exchange.tell(|shared| shared.watcher_fault = result.clone().err());
+                if results.iter().any(Result::is_err) {
+                    for (result, refresh) in results.iter_mut().zip(REFRESHES) {
+                        *result = result.clone().or_else(|_| refresh(&service));
+                    }
+                    let fault = results.iter().find_map(|result| result.clone().err());
+                    exchange.tell(|shared| shared.watcher_fault = fault);
                 }
             }
         });
@@ -146,8 +172,11 @@ impl Watchers {
 /// Refreshes the watchers after the directories were unmounted.
 pub(super) fn follow_stop(service: &Declared) {
     let service = service.clone();
-    // A standby may lack the logs, and has no service to defend.
-    in_background(move || drop(refresh_if(&service, |_| true)));
+    in_background(move || {
+        restart_units(&service, |_| true).unwrap_or_else(|why| say(&format!("warning: {why}")));
+        // A standby may lack the logs, and has no service to defend.
+        drop(refresh_fail2ban(&service));
+    });
 }
 
 fn in_background(work: impl FnOnce() + Send + 'static) {
@@ -156,17 +185,29 @@ fn in_background(work: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// Refreshes the watchers of a running service. Fails if fail2ban may not see the service's logs.
+/// Refreshes the watchers of a running service. Fails if one of them may not see the service's files.
 pub fn refresh(service: &Declared) -> Result<(), String> {
-    refresh_if(service, |unit| {
+    let results = REFRESHES.map(|refresh| refresh(service));
+    results.into_iter().collect()
+}
+
+fn refresh_units(service: &Declared) -> Result<(), String> {
+    restart_units(service, |unit| {
         unit != incron::UNIT || incron::gains_by_restart(service)
     })
 }
 
-fn refresh_if(service: &Declared, may_restart: impl Fn(&str) -> bool) -> Result<(), String> {
-    let mut units = path_units(service);
+/// Restarts the units that watch the service's files, or none if they are not all known.
+fn restart_units(service: &Declared, may_restart: impl Fn(&str) -> bool) -> Result<(), String> {
+    let unknown = |why| {
+        format!(
+            "the units that watch the service's files are unknown ({why}): run systemctl status"
+        )
+    };
+    let shown = show(&[Property::Id, Property::Paths], "*.path").map_err(unknown)?;
+    let mut units = path_units(service, &shown);
     for (unit, settings) in DAEMONS {
-        if is_mentioned(service, settings) && may_restart(unit) {
+        if is_mentioned(service, settings).map_err(unknown)? && may_restart(unit) {
             units.push(unit.to_owned());
         }
     }
@@ -175,20 +216,18 @@ fn refresh_if(service: &Declared, may_restart: impl Fn(&str) -> bool) -> Result<
             say(&format!("warning: {}", not_restarted(unit, &why)));
         }
     }
-    refresh_fail2ban(service)
+    Ok(())
 }
 
 /// Returns the path units that watch a directory of the service.
-fn path_units(service: &Declared) -> Vec<String> {
-    let shown = run(SYSTEMCTL, &["show", "--property=Id,Paths", "*.path"]).unwrap_or_default();
-    let unit = |block: &str| {
-        let mut paths = block
-            .lines()
-            .filter_map(|line| line.strip_prefix("Paths=")?.rsplit_once(" ("));
-        paths.find(|(path, _)| is_affected(service, path))?;
-        property(block, "Id=").map(str::to_owned)
-    };
-    shown.split("\n\n").filter_map(unit).collect()
+fn path_units(service: &Declared, shown: &[Properties]) -> Vec<String> {
+    let watching = shown.iter().filter(|unit| {
+        let mut paths = unit
+            .all(Property::Paths)
+            .filter_map(|path| path.rsplit_once(" ("));
+        paths.any(|(path, _)| is_affected(service, path))
+    });
+    Vec::from_iter(watching.map(|unit| unit.text(Property::Id).to_owned()))
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -245,19 +284,19 @@ fn refresh_fail2ban(service: &Declared) -> Result<(), String> {
         return Ok(());
     }
     let _turn = lock(&TURN);
-    let is = |question| run(SYSTEMCTL, &[question, FAIL2BAN]).is_ok();
-    let result = if is("is-active") {
-        jails(service).and_then(|jails| {
+    let result = state_of(FAIL2BAN).and_then(|state| match state.as_str() {
+        "active" | "reloading" => {
+            let jails = jails(service)?;
             jails
                 .iter()
                 .try_for_each(|(name, jail)| restart(name, jail))
-        })
-    } else if is("is-failed") && jails(service).is_ok_and(|jails| !jails.is_empty()) {
+        }
         // fail2ban does not start on a standby that lacks one of the logs.
-        run(SYSTEMCTL, &["restart", FAIL2BAN]).map(drop)
-    } else {
-        Ok(())
-    };
+        "failed" if jails(service).is_ok_and(|jails| !jails.is_empty()) => {
+            run(SYSTEMCTL, &["restart", FAIL2BAN]).map(drop)
+        }
+        _ => Ok(()),
+    });
     result.map_err(|why| {
         format!("fail2ban may not see the service's logs ({why}): correct the errors that fail2ban-client --test shows")
     })
@@ -321,7 +360,11 @@ pub fn warnings(service: &Declared) -> Vec<String> {
 
 /// Returns a warning for each jail that would ban the probe after a reload of fail2ban.
 fn jail_warnings(service: &Declared) -> Vec<String> {
-    let jails = jails(service).unwrap_or_default().into_iter();
+    let jails = match jails(service) {
+        Ok(jails) => jails.into_iter(),
+        Err(_) if !has_fail2ban() || !systemd::may_be_active(FAIL2BAN) => return Vec::new(),
+        Err(why) => return vec![format!("the jails of fail2ban are unknown: {why}")],
+    };
     let banning = jails.filter(|(_, jail)| jail.bans_probe() && service.probe.is_some());
     Vec::from_iter(banning.map(|(name, _)| {
         format!(
@@ -361,7 +404,7 @@ mod tests {
         ] {
             std::fs::write(&file, text).unwrap();
             let settings = [file.path().to_str().unwrap()];
-            assert_eq!(is_mentioned(&service, &settings), is_named, "{text}");
+            assert_eq!(is_mentioned(&service, &settings), Ok(is_named), "{text}");
         }
     }
 

@@ -66,7 +66,7 @@ struct OwnCopy {
 impl OwnCopy {
     /// Returns `None` if the copy is missing, or is a file system of its own under the volume.
     fn open(site: Site<'_>, path: &Path) -> Option<Self> {
-        let (table, name) = (mounts::table(), path.file_name()?);
+        let (table, name) = (mounts::last_known(), path.file_name()?);
         if mounts::may_hang(&table, path) || mounts::may_hang(&table, path.parent()?) {
             return None;
         }

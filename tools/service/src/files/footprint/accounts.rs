@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::ffi::CString;
+use std::io;
 use std::path::Path;
 
 use nbd_server::internal::protection::{Kind, name_of};
 use nix::unistd::{User, getgrouplist};
+use repl_base::system::shortage::or_absent;
 use serde::{Deserialize, Serialize};
 
 use crate::files::state::Place;
@@ -23,10 +25,13 @@ pub struct Account {
 }
 
 impl Account {
-    pub(super) fn find(name: &str) -> Option<Self> {
-        let user = User::from_name(name).ok()??;
-        let groups = getgrouplist(&CString::new(name).ok()?, user.gid).ok()?;
-        Some(Self {
+    /// Some sources of accounts give an error for an unknown name, so only a shortage counts as one.
+    pub(super) fn find(name: &str) -> io::Result<Option<Self>> {
+        let Some(user) = or_absent(User::from_name(name))?.flatten() else {
+            return Ok(None);
+        };
+        let groups = getgrouplist(&CString::new(name)?, user.gid)?;
+        Ok(Some(Self {
             id: user.uid.as_raw(),
             owns_directory: false,
             is_system: user.uid.as_raw() < FIRST_PERSON_ID
@@ -35,7 +40,7 @@ impl Account {
                 .iter()
                 .filter_map(|id| name_of(Kind::Group, id.as_raw()))
                 .collect(),
-        })
+        }))
     }
 
     /// Whether the account with this `name` can read a path that has no links.

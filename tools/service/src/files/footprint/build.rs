@@ -16,7 +16,6 @@ use nbd_server::internal::protection::{Kind, name_of};
 use repl_base::system::mounts;
 use repl_base::system::paths::{paths_in, settings_text};
 
-use super::accounts::Account;
 use super::disks::Disks;
 use super::look::{Look, effective_lines};
 use super::named::Mention;
@@ -206,7 +205,11 @@ impl Builder<'_> {
     }
 
     fn add_account(&mut self, name: &str, owns_directory: bool) {
-        if let Some(account) = Account::find(name).filter(|account| account.id != 0) {
+        if let Some(account) = self
+            .examiner
+            .account(name)
+            .filter(|account| account.id != 0)
+        {
             self.result
                 .accounts
                 .entry(name.to_owned())

@@ -215,11 +215,11 @@ impl<'a> Comparison<'a> {
         found
     }
 
-    fn accounts(&self) -> Vec<Finding> {
+    fn accounts(&mut self) -> Vec<Finding> {
         let (active, me) = (&self.active.name, &self.site.node.name);
         let judge = |(name, theirs): (&String, &Account)| {
             let (user, id) = (word(name), theirs.id);
-            let (fault, step) = match Account::find(name) {
+            let (fault, step) = match self.examiner.account(name) {
                 None => {
                     let option = if theirs.owns_directory {
                         format!(" --uid {id}")

@@ -48,8 +48,10 @@ impl Directory {
         {
             return Some("missing".to_owned());
         }
-        let is_barred =
-            |name: &&String| Account::find(name).is_some_and(|own| !own.can_write(name, place));
+        let is_barred = |name: &&String| {
+            let account = Account::find(name).ok().flatten();
+            account.is_some_and(|own| !own.can_write(name, place))
+        };
         let name = self.writers.iter().find(is_barred)?;
         Some(format!("closed to {}", word(name)))
     }

@@ -36,7 +36,7 @@ pub(super) struct Disks {
 
 impl Disks {
     pub(super) fn read(service: &Declared) -> Self {
-        Self::new(mounts::table(), &settings_text("/etc/fstab"), service)
+        Self::new(mounts::last_known(), &settings_text("/etc/fstab"), service)
     }
 
     fn new(table: Vec<Mount>, fstab: &str, service: &Declared) -> Self {

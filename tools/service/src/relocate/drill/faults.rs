@@ -39,14 +39,19 @@ pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Fault> {
     const JUDGED_ELSEWHERE: [Code; 3] =
         [Code::NotReplicated, Code::ServiceImpaired, Code::NotOffered];
     let (causes, mut found) = (answers.judge(config).causes, Vec::new());
+    // An older host sends its impairments as one text, which only another such text can equal.
+    let mut reports = (answers.0.iter()).filter_map(|(_, answer)| answer.as_ref().ok()?.report());
+    let are_apart = reports.all(|report| report.impairments.is_some());
     for (host, answer) in &answers.0 {
         // The verdict follows the report only after some seconds.
         if let Some(report) = answer.as_ref().ok().and_then(|node| node.report()) {
+            let apart = report.impairments.clone().filter(|_| are_apart);
+            let impairments = apart.unwrap_or_else(|| Vec::from_iter(report.impairment.clone()));
             let texts = report
                 .audit
                 .iter()
                 .map(ToString::to_string)
-                .chain(report.impairment.clone());
+                .chain(impairments);
             found.extend(texts.map(|text| Fault::of_service(host, text)));
         }
         let own = causes.iter().filter(|cause| {

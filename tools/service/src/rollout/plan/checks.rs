@@ -1,13 +1,13 @@
 //! The reasons to refuse a config.
 
 use nbd_server::config::Config;
+use nbd_server::internal::admin::adjusted::Meaning;
 use nbd_server::internal::admin::paths::{PathState, PathStatus};
 use nbd_server::internal::config::Digest;
 use nbd_server::internal::protection::spares_of;
 use nbd_server::tls::identity::replctl;
 
 use super::{Planner, Refusal};
-use crate::adjust_output::Line;
 use crate::required_settings::{
     FILE_KEYS, NETWORK_KEYS, RECOVERY_KEYS, SPARE_KEYS, keys_obstacle_at,
 };
@@ -163,12 +163,12 @@ fn objection(answer: &Answer) -> Option<String> {
     match answer {
         Answer::RepldIsStopped => None,
         Answer::NotInstalled(why) => Some(format!("{why}: install the package replicator there")),
-        Answer::Refused(why) if Line::of(why) == Line::UnknownKey => Some(format!(
+        Answer::LacksKey(why) => Some(format!(
             "{why}. That host has an older version: update it first"
         )),
         Answer::Refused(why) => Some(why.clone()),
-        Answer::Preview(text) => text.lines().find_map(|line| match Line::of(line) {
-            Line::BadProbe(why) => Some(why.to_owned()),
+        Answer::Preview(lines) => lines.iter().find_map(|line| match &line.meaning {
+            Meaning::BadProbe { why } => Some(why.clone()),
             _ => None,
         }),
     }

@@ -1,9 +1,9 @@
 //! The texts of a plan: the changes, their risks, and the files that stay behind.
 
+use nbd_server::internal::admin::adjusted::{Line, Meaning};
 use repl_base::procedure::{Consent, Plan};
 
 use super::{Planner, Work, directories_beyond};
-use crate::adjust_output::Line;
 use crate::failover::manifest;
 use crate::files::carry::proposal::{self, Proposal, RISK};
 use crate::files::class::is_below;
@@ -112,8 +112,10 @@ impl Planner<'_> {
             texts.push("gets the timer for backups".to_owned());
         }
         if shows_preview {
-            let stopped = "repld does not answer, so only replctl has checked the file";
-            texts.extend(work.planned().rest(work.host.preview().unwrap_or(stopped)));
+            let stopped = [Line::new(
+                "repld does not answer, so only replctl has checked the file",
+            )];
+            texts.extend(work.planned().rest(work.host.preview().unwrap_or(&stopped)));
         }
         texts
     }
@@ -182,7 +184,7 @@ fn risks_of(work: &Work<'_>) -> Vec<String> {
     if host.loses_points {
         risks.push(format!("the new undo settings destroy points of {name}"));
     }
-    if host.has_previewed(Line::ChangesService) && host.has_previewed(Line::CannotStart) {
+    if host.has_previewed(&Meaning::ChangesService) && host.has_previewed(&Meaning::CannotStart) {
         risks.push(format!("the service cannot start on {name}"));
     }
     risks.extend(match work.task {

@@ -1,13 +1,13 @@
 //! Finds the new hosts and the new directories, which need more than `adjust`.
 
 use nbd_server::config::NodeRole;
+use nbd_server::internal::admin::adjusted::Meaning;
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 use repl_base::nodes::queries::other_hosts;
 use repl_base::system::systemd;
 
 use super::{Planner, Refusal, Work};
-use crate::adjust_output::Line;
 use crate::outdated::has_new_data;
 use crate::rollout::facts::{Host, Task};
 use crate::rollout::step::failover_unit;
@@ -67,7 +67,7 @@ impl<'a> Planner<'a> {
     }
 
     fn lacks_data(&self, host: &Host) -> bool {
-        host.has_previewed(Line::NewData) || self.file_lacks_data(host)
+        host.has_previewed(&Meaning::NewData) || self.file_lacks_data(host)
     }
 
     /// Returns the host whose new directories go to the volume, if there are any.

@@ -6,10 +6,10 @@ use repl_testing::assert_contains;
 use repl_testing::model::{complete, interrupt_everywhere};
 
 use super::*;
-use crate::adjust_output::{BAD_PROBE, CANNOT_START, NEW_DATA};
 use crate::files::lists::List;
+use crate::released::{BAD_PROBE, CANNOT_START, NEW_DATA};
 use crate::rollout::facts::Answer;
-use hosts::{Cluster, FILE, class_request, request};
+use hosts::{Cluster, FILE, class_request, previewed, request};
 
 const SCRUB: &str = "[scrub]\nevery = '1d'\n";
 const BACKUP: &str = "[backup]\nrestic = '/etc/replicator/restic.env'\n";
@@ -270,13 +270,13 @@ fn a_copy_that_is_bound_to_fail_is_refused() {
 #[test]
 fn one_hosts_objection_refuses_the_config() {
     for (answer, words) in [
-        (Answer::Refused("unknown key x".into()), "update it first"),
+        (Answer::LacksKey("unknown key x".into()), "update it first"),
         (
             Answer::NotInstalled("not found".into()),
             "install the package",
         ),
         (
-            Answer::Preview(format!("left to do: {BAD_PROBE}")),
+            previewed(&format!("left to do: {BAD_PROBE}")),
             "on b: the new probe",
         ),
     ] {
@@ -437,11 +437,11 @@ fn a_short_screen_has_a_change_once_for_all_hosts() {
 #[test]
 fn risks_are_shown_with_the_previews_or_as_accepted() {
     let mut cluster = new_key();
-    let harmless = |facts: &mut Facts| facts.hosts[0].answer = Answer::Preview(CANNOT_START.into());
+    let harmless = |facts: &mut Facts| facts.hosts[0].answer = previewed(CANNOT_START);
     let risky = |facts: &mut Facts| {
         harmless(facts);
         facts.hosts[0].loses_points = true;
-        facts.hosts[1].answer = Answer::Preview(format!(
+        facts.hosts[1].answer = previewed(&format!(
             "would change: [service]\n{CANNOT_START}\n{NEW_DATA}"
         ));
     };

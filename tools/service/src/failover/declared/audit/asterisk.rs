@@ -130,7 +130,13 @@ pub(super) fn is_ours(declared: &Declared, launch: Launch, mounts: &Table, host:
 fn launches(declared: &Declared) -> impl Iterator<Item = (Launch, Process, Stat)> {
     let all = processes::running()
         .filter_map(|(process, stat)| Some((Launch::of(&process, &stat)?, process, stat)));
-    all.filter(|(launch, _, stat)| is_ours(declared, *launch, &Table::of(stat.pid), &Table::own()))
+    // A process whose mounts are unknown is left alone. The next search finds it again.
+    all.filter(
+        |(launch, _, stat)| match (Table::read(stat.pid), Table::read("self")) {
+            (Ok(mounts), Ok(host)) => is_ours(declared, *launch, &mounts, &host),
+            _ => false,
+        },
+    )
 }
 
 /// Returns the unit whose `fwconsole` is starting or restarting Asterisk. It stays active meanwhile.

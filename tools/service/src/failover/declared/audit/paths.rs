@@ -273,7 +273,7 @@ fn may_have_data(dir: &Path) -> bool {
         "/var/lib/docker",
         "/boot",
     ];
-    let table = Table::own();
+    let table = Table(mounts::last_known());
     let real = table.real(dir);
     !is_scratch(dir)
         && !table.may_hang(&real)

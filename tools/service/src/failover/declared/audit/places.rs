@@ -44,15 +44,6 @@ impl Place {
 pub(super) struct Table(pub(super) Vec<Mount>);
 
 impl Table {
-    pub(super) fn own() -> Self {
-        Self::of("self")
-    }
-
-    /// Like [`Self::read`], but empty after an error.
-    pub(super) fn of(process: impl std::fmt::Display) -> Self {
-        Self::read(process).unwrap_or_default()
-    }
-
     pub(super) fn read(process: impl std::fmt::Display) -> std::io::Result<Self> {
         Ok(Self(mount_table::parse(&processes::read(
             process,

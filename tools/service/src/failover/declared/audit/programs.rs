@@ -1,6 +1,7 @@
 //! Recognises the service's servers by the commands of its units.
 
-use super::super::units;
+use repl_base::system::systemd::Properties;
+
 use super::processes::Process;
 
 /// The kernel cuts a process name to this length.
@@ -20,8 +21,8 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    pub(super) fn parse(units: &[String], shown: &str) -> Self {
-        let commands = Vec::from_iter(units::commands(shown));
+    pub(super) fn parse(units: &[String], shown: &[Properties]) -> Self {
+        let commands = Vec::from_iter(shown.iter().flat_map(Properties::commands));
         let names = commands
             .iter()
             .filter_map(|words| words[0].rsplit('/').next());
@@ -51,7 +52,7 @@ mod tests {
     fn an_interpreter_is_a_server_only_with_the_script_of_the_unit() {
         let shown = "ExecStart={ path=x ; argv[]=/usr/bin/python3.11 /opt/pbx.py ; ignore_errors=no }\n\n\
                      ExecStart={ path=x ; argv[]=/opt/a-long-server-name ; ignore_errors=no }";
-        let programs = Programs::parse(&["freepbx.service".into()], shown);
+        let programs = Programs::parse(&["freepbx.service".into()], &[Properties::parse(shown)]);
         assert_eq!(programs.names, ["a-long-server-n", "asterisk"]);
         let has = |arguments: &str| {
             programs.has(&Process {

@@ -64,7 +64,12 @@ fn expect(stance: Stance, process: Process, part: Option<&str>, is_stopped: bool
         processes: vec![process],
         containers: Vec::new(),
         units: ServiceUnits::without_members(&["db.service".into()]),
-        programs: Programs::parse(&[], "ExecStart={ path=db ; argv[]=db ; ignore_errors=no }"),
+        programs: Programs::parse(
+            &[],
+            &[repl_base::system::systemd::Properties::parse(
+                "ExecStart={ path=db ; argv[]=db ; ignore_errors=no }",
+            )],
+        ),
         listed_ids: Vec::new(),
         silent_engines: Vec::new(),
         systemd_fault: None,

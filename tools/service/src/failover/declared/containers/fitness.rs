@@ -46,9 +46,14 @@ impl Images {
 
 /// Describes each container of the units that this host could not start.
 pub fn obstacles(units: &[String]) -> Vec<String> {
+    // Other checks report an engine or a systemd that does not answer.
+    find_obstacles(units).unwrap_or_default()
+}
+
+pub(super) fn find_obstacles(units: &[String]) -> Result<Vec<String>, String> {
     let has_engine = Engine::ALL.into_iter().any(Engine::is_installed);
     let wrappers = if has_engine {
-        wrappers(units)
+        wrappers(units)?
     } else {
         Vec::new()
     };
@@ -60,11 +65,10 @@ pub fn obstacles(units: &[String]) -> Vec<String> {
         if !engine.is_installed() {
             found.push(format!("{engine} is not installed: install its package"));
         } else if !names.is_empty() && engine.is_up() {
-            // The audit reports an engine that does not answer.
-            found.extend(missing(engine, &names, &wrappers).unwrap_or_default());
+            found.extend(missing(engine, &names, &wrappers)?);
         }
     }
-    found
+    Ok(found)
 }
 
 fn missing(engine: Engine, names: &[&str], wrappers: &[Wrapper]) -> Result<Vec<String>, String> {

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant, SystemTime};
 use repl_base::system::paths::paths_in;
 use repl_base::system::systemd::bus::Stamp;
 
-use super::{Engine, obstacles};
+use super::Engine;
+use super::fitness::find_obstacles;
 
 /// The shortest pause between two questions.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
@@ -58,8 +59,11 @@ impl ObstacleCache {
                 asked.is_current(PAUSE_MAX) && !times.is_empty() && *known == times
             });
             if !is_same || self.obstacle.is_some() {
-                self.obstacle = obstacles(units).into_iter().next();
-                (self.asked_at, self.signs) = (Some(Instant::now()), Some((stamp, times)));
+                (self.asked_at, self.signs) = (Some(Instant::now()), None);
+                // After a failure the last result stays, and the question is repeated.
+                if let Ok(found) = find_obstacles(units) {
+                    (self.obstacle, self.signs) = (found.into_iter().next(), Some((stamp, times)));
+                }
             }
         }
         self.obstacle.clone()

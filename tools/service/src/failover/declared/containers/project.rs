@@ -191,7 +191,9 @@ fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
     projects.sort();
     projects.dedup();
     projects.retain(|project| {
-        let wrappers = wrappers(&service.units);
+        let Ok(wrappers) = wrappers(&service.units) else {
+            return false;
+        };
         let mut running = all.iter().filter(|container| {
             Project::of(container).as_ref() == Some(project)
                 && container.is_running()

@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use repl_base::system::systemd;
+use repl_base::system::systemd::Properties;
+use repl_base::system::systemd::Property::{ExecStart, ExecStartPre, Id, WorkingDirectory};
 
 use super::super::{step, units};
 use super::{ANSWER_TIMEOUT, Engine};
@@ -19,25 +20,27 @@ pub struct Wrapper {
 }
 
 /// Returns the commands of these units that call an engine.
-pub fn wrappers(units: &[String]) -> Vec<Wrapper> {
-    parse(&units::show("Id,ExecStartPre,ExecStart,WorkingDirectory", units).unwrap_or_default())
+pub fn wrappers(units: &[String]) -> Result<Vec<Wrapper>, String> {
+    Ok(among(&units::show(
+        &[Id, ExecStartPre, ExecStart, WorkingDirectory],
+        units,
+    )?))
 }
 
-fn parse(shown: &str) -> Vec<Wrapper> {
+fn among(shown: &[Properties]) -> Vec<Wrapper> {
     let mut found = Vec::new();
-    for block in shown.split("\n\n") {
-        let value = |key| systemd::property(block, key).unwrap_or_default();
-        for words in units::commands(block) {
+    for unit in shown {
+        for words in unit.commands() {
             let program = words[0]
                 .rsplit('/')
                 .next()
                 .unwrap_or_default()
                 .trim_end_matches("-compose");
             found.extend(Engine::named(program).map(|engine| Wrapper {
-                unit: value("Id=").to_owned(),
+                unit: unit.text(Id).to_owned(),
                 engine,
                 directory:
-                    PathBuf::from("/").join(value("WorkingDirectory=").trim_start_matches('!')),
+                    PathBuf::from("/").join(unit.text(WorkingDirectory).trim_start_matches('!')),
                 words,
             }));
         }
@@ -111,7 +114,9 @@ mod tests {
                 "ExecStart={{ path=x ; argv[]={command} ; ignore_errors=no }}\nId=a.service\n"
             );
             assert_eq!(
-                parse(&shown).pop().map(|found| found.creates("phone")),
+                among(&[Properties::parse(&shown)])
+                    .pop()
+                    .map(|found| found.creates("phone")),
                 creates,
                 "{command}"
             );

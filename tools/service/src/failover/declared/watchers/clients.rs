@@ -7,7 +7,11 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::internal::config::Declared;
 use repl_base::system::mounts;
-use repl_base::system::systemd::{self, property};
+use repl_base::system::systemd::Property::{
+    ActiveState, Environment, EnvironmentFiles, ExecStart, FragmentPath, Id, Requires, Requisite,
+    TriggeredBy, UnitFileState, Wants,
+};
+use repl_base::system::systemd::{self, Properties, Property};
 
 use super::super::processes::whole_host;
 use super::super::units;
@@ -17,8 +21,19 @@ use crate::systems::starters;
 use crate::view::connections::{self, Connection};
 use crate::view::{self, Process};
 
-const PROPERTIES: &str = "--property=Id,ActiveState,UnitFileState,TriggeredBy,FragmentPath,\
-                          Requires,Requisite,Wants,ExecStart,Environment,EnvironmentFiles";
+const PROPERTIES: [Property; 11] = [
+    Id,
+    ActiveState,
+    UnitFileState,
+    TriggeredBy,
+    FragmentPath,
+    Requires,
+    Requisite,
+    Wants,
+    ExecStart,
+    Environment,
+    EnvironmentFiles,
+];
 /// The starts of the names of our own units, and of those that run the commands of others.
 const IGNORED: [&str; 9] = [
     "replicator-",
@@ -44,18 +59,15 @@ struct Unit {
 }
 
 impl Unit {
-    /// Reads a block of `systemctl show`, unless the unit neither runs nor would start.
-    fn parse(shown: &str, contents: impl Fn(&Path) -> Option<Vec<u8>>) -> Option<Self> {
-        let values =
-            |key: &'static str| shown.lines().filter_map(move |line| line.strip_prefix(key));
-        let is_stopped = matches!(property(shown, "ActiveState=")?, "inactive" | "failed");
-        if is_stopped
-            && property(shown, "UnitFileState=") != Some("enabled")
-            && values("TriggeredBy=").all(str::is_empty)
+    /// Returns `None` for a unit that neither runs nor would start.
+    fn of(shown: &Properties, contents: impl Fn(&Path) -> Option<Vec<u8>>) -> Option<Self> {
+        if matches!(shown.text(ActiveState), "inactive" | "failed" | "")
+            && shown.text(UnitFileState) != "enabled"
+            && shown.text(TriggeredBy).is_empty()
         {
             return None;
         }
-        let mut texts = Vec::from_iter(units::commands(shown).flatten());
+        let mut texts = Vec::from_iter(shown.commands().flatten());
         let files = texts
             .iter()
             .map(Path::new)
@@ -67,21 +79,13 @@ impl Unit {
                 .iter()
                 .map(|bytes| String::from_utf8_lossy(bytes).into_owned()),
         );
-        texts.extend(
-            values("Environment=")
-                .chain(values("EnvironmentFiles="))
-                .map(str::to_owned),
-        );
-        let needs = ["Requires=", "Requisite=", "Wants="]
-            .into_iter()
-            .flat_map(values);
+        let environment = shown.all(Environment).chain(shown.all(EnvironmentFiles));
+        texts.extend(environment.map(str::to_owned));
+        let needs = [Requires, Requisite, Wants].into_iter();
         Some(Self {
-            name: property(shown, "Id=")?.to_owned(),
-            file: property(shown, "FragmentPath=")?.into(),
-            needs: needs
-                .flat_map(str::split_whitespace)
-                .map(str::to_owned)
-                .collect(),
+            name: shown.text(Id).to_owned(),
+            file: shown.text(FragmentPath).into(),
+            needs: needs.flat_map(|list| shown.units(list)).collect(),
             paths: texts
                 .iter()
                 .flat_map(|text| named::paths(text))
@@ -138,12 +142,11 @@ impl Host {
         let front_ends = servers::among(&own).flat_map(|profile| &profile.front_end);
         let installed = front_ends.filter(|front_end| Path::new(front_end.config).exists());
         let workers = installed.flat_map(|own| own.workers).copied().collect();
-        let shown = systemd::ask(&["show", "--all", PROPERTIES], "*.service")
-            .map_err(|why| why.to_string())?;
+        let shown = units::show(&PROPERTIES, &["*.service"])?;
         let table = mounts::around_shares();
-        let unit = |block| Unit::parse(block, |path| named::contents(&table, path));
+        let unit = |shown| Unit::of(shown, |path| named::contents(&table, path));
         Ok(Self {
-            units: shown.split("\n\n").filter_map(unit).collect(),
+            units: shown.iter().filter_map(unit).collect(),
             workers,
             connected: clients_of(&databases, &host.processes, &connections),
             own,
@@ -272,7 +275,7 @@ mod tests {
             let shown =
                 format!("{lines}\nId={name}\nFragmentPath=/units/{name}\nActiveState=active");
             let host = Host {
-                units: Vec::from_iter(Unit::parse(&shown, contents)),
+                units: Vec::from_iter(Unit::of(&Properties::parse(&shown), contents)),
                 own: vec!["db".into(), "pbx".into()],
                 databases: vec!["db".into()],
                 connected: clients_of(&["db".into()], &processes, &connections),

@@ -16,7 +16,7 @@ use repl_base::system::systemd::SYSTEMCTL;
 
 use super::super::network::groups;
 use super::others::{FileId, watched};
-use super::{is_affected, is_mentioned, run};
+use super::{is_affected, is_mentioned, run, state_of};
 
 pub(super) const UNIT: &str = "incron.service";
 pub(super) const TABLES: &[&str] = &["/etc/incron.d", "/var/spool/incron"];
@@ -58,13 +58,12 @@ pub(super) fn prepare(service: &Declared) -> Result<(), String> {
     let wanted = wanted(service);
     let is_due = match wanted.is_empty() {
         // A path with a wildcard or a space is not among the wanted ones.
-        true => is_mentioned(service, TABLES),
+        true => is_mentioned(service, TABLES)?,
         false => !watches(&members(), &wanted),
     };
-    let is = |question| run(SYSTEMCTL, &[question, UNIT]).is_ok();
     if is_due
         && !service.units.iter().any(|unit| unit == UNIT)
-        && (is("is-active") || is("is-failed"))
+        && matches!(state_of(UNIT)?.as_str(), "active" | "reloading" | "failed")
     {
         run(SYSTEMCTL, &["restart", UNIT])?;
         let members = members();

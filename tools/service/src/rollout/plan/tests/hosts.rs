@@ -11,9 +11,9 @@ use repl_base::Failure;
 use repl_base::procedure::{Consent, Plan, Procedure};
 use repl_testing::model::Model;
 
-use crate::adjust_output::NEW_DATA;
 use crate::files::lists::List;
 use crate::outdated::has_new_data;
+use crate::released::NEW_DATA;
 use crate::rollout::facts::{Answer, Facts, Host, Primary, Task};
 use crate::rollout::remote_file::{Keep, RemoteFile};
 use crate::rollout::step::{Action, Step};
@@ -159,7 +159,7 @@ impl Cluster {
                 answer: machine
                     .repld
                     .as_ref()
-                    .map_or(Answer::RepldIsStopped, |_| Answer::Preview(preview.into())),
+                    .map_or(Answer::RepldIsStopped, |_| previewed(preview)),
                 host_name: machine.name.clone(),
                 has_node: machine.repld.is_some(),
                 is_supervised: machine.supervisor.is_some(),
@@ -358,4 +358,9 @@ impl Model for Cluster {
             assert_eq!(machine.files, self.machines[0].files);
         }
     }
+}
+
+/// Returns the answer of a host that prints this text.
+pub(super) fn previewed(text: &str) -> Answer {
+    Answer::Preview(crate::rollout::outcome::read(text.as_bytes()))
 }

@@ -279,7 +279,7 @@ pub(in super::super) fn outside_volumes<'a>(
     containers: impl Iterator<Item = &'a Container>,
     projects: impl Iterator<Item = Project>,
 ) -> Vec<PathBuf> {
-    let table = mounts::table();
+    let table = mounts::last_known();
     let mut all = BTreeSet::from_iter(projects.map(|project| project.blueprint_file()));
     for container in
         containers.filter(|container| Project::of(container).is_some() && !container.is_one_off())
