@@ -28,6 +28,37 @@ pub struct Advice {
     pub command: Option<String>,
     /// What the step can lose; null if it loses nothing.
     pub loses: Option<String>,
+    /// The command's effect, as far as the plan depends on it.
+    #[serde(default, skip_serializing_if = "Action::is_other")]
+    pub(crate) action: Action,
+}
+
+/// The effect of a step's command. Decisions read this, and never the command.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Action {
+    /// Makes the node Primary with the consent of a quorum.
+    Promote,
+    /// Makes the node Primary without one.
+    Force,
+    /// Stops, restarts or demotes the node.
+    StopNode,
+    /// Has Pacemaker do the work.
+    AskPacemaker,
+    /// Any other effect, or one of a later version.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl Action {
+    #[allow(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde passes a reference"
+    )]
+    fn is_other(&self) -> bool {
+        *self == Self::Other
+    }
 }
 
 impl Advice {
@@ -39,6 +70,7 @@ impl Advice {
             text: bounded_line(text.as_ref()),
             command: None,
             loses: None,
+            action: Action::Other,
         }
     }
 
@@ -60,6 +92,10 @@ impl Advice {
     pub fn replctl(config: &Config, host: &str, text: impl AsRef<str>, arguments: &str) -> Self {
         let command = format!("replctl {arguments}{}", config_option(config));
         Self::run(host, text, command)
+    }
+
+    pub(crate) fn doing(self, action: Action) -> Self {
+        Self { action, ..self }
     }
 
     /// Gives the command the line that it asks for as a confirmation.
@@ -95,6 +131,7 @@ impl Advice {
         };
         Self {
             loses: self.loses.as_deref().map(bounded_line),
+            action: self.action,
             ..step
         }
     }

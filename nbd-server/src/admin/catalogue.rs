@@ -10,6 +10,7 @@
 pub(crate) mod backups;
 pub(crate) mod faults;
 pub(crate) mod load;
+pub(crate) mod mounts;
 pub(crate) mod networks;
 pub(crate) mod page;
 pub(crate) mod paths;
@@ -93,6 +94,9 @@ codes! {
     NoRestart "no-restart",
     StoreMounted "store-mounted",
     DeadMount "dead-mount",
+    /// This variant is no interface.
+    #[doc(hidden)]
+    BrokenMount "broken-mount",
     MountWaits "mount-waits",
     NoHolder "no-holder",
     SocketLost "socket-lost",

@@ -35,6 +35,8 @@ pub struct Diagnosis {
     pub(crate) can_push: bool,
     /// Whether the node has the request `omit-repeats`.
     pub(crate) can_omit_repeats: bool,
+    /// Whether the steps of the node's findings have their actions.
+    pub(super) has_actions: bool,
     pub(crate) last_host: Option<LastHost>,
     /// On `repl-witness`, the name by which its commands know the cluster.
     pub(crate) witness_cluster: Option<String>,
@@ -65,6 +67,7 @@ impl Diagnosis {
             last_host: Some(LastHost::new(core.last_host)),
             can_push: false,
             can_omit_repeats: false,
+            has_actions: true,
             witness_cluster: None,
             wrong_address: None,
         }

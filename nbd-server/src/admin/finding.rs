@@ -16,6 +16,7 @@ use super::line::bounded_line;
 use super::offer::Drills;
 use super::paths::PathStatus;
 use super::placement::{Reach, Route};
+use super::remount::Remount;
 use super::service::{Phase, ServiceView};
 use super::undo::UndoStatus;
 use super::votes::Votes;
@@ -85,6 +86,9 @@ pub struct Finding {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spares_service: bool,
+    /// For a dead mount, the parts from which the verdict makes its own steps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) remount: Option<Box<Remount>>,
 }
 
 impl Finding {
@@ -103,6 +107,7 @@ impl Finding {
             remedy: bounded_line(remedy.as_ref()),
             advice: Vec::new(),
             spares_service: false,
+            remount: None,
         }
     }
 
@@ -126,6 +131,7 @@ impl Finding {
             remedy: bounded_line(&self.remedy),
             advice: self.advice.iter().map(Advice::bounded).collect(),
             spares_service: self.spares_service,
+            remount: None,
         }
     }
 
@@ -340,10 +346,11 @@ impl Deref for Report {
 fn limit_advice(findings: &mut [Finding]) {
     let mut left_bytes = ADVICE_BYTES_MAX;
     for finding in findings.iter_mut().filter(|f| !f.advice.is_empty()) {
-        let bytes = serde_json::to_vec(&finding.advice).map_or(usize::MAX, |json| json.len());
+        let json = serde_json::to_vec(&(&finding.advice, &finding.remount));
+        let bytes = json.map_or(usize::MAX, |json| json.len());
         match left_bytes.checked_sub(bytes) {
             Some(left) => left_bytes = left,
-            None => finding.advice.clear(),
+            None => (finding.advice, finding.remount) = (Vec::new(), None),
         }
     }
 }
@@ -481,6 +488,7 @@ mod tests {
             remedy: long.clone(),
             advice: vec![Advice::manual("a", &long).losing(&long)],
             spares_service: false,
+            remount: None,
         };
         let own = Finding::new(Code::DiskFull, Severity::Down, &long, &long);
         let findings = [received.bounded(), own]

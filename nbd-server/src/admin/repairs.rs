@@ -2,9 +2,18 @@
 //! host of `repl-witness` has neither `repld` nor `replctl`.
 
 use super::Advice;
-use super::advice::config_option;
+use super::advice::{Action, config_option};
 use crate::config::{Config, Node};
 use crate::host::shell::quoted;
+
+/// The texts and commands that take a host from Pacemaker, and give it back.
+pub(super) const STANDBY: [[&str; 2]; 2] = [
+    [
+        "let Pacemaker take its resources off this host",
+        "crm_standby -v on && crm_resource --wait",
+    ],
+    ["give the host back to Pacemaker", "crm_standby -D"],
+];
 
 /// The daemon of a node.
 pub(super) fn program(node: &Node) -> &'static str {
@@ -36,7 +45,22 @@ pub(super) fn start(node: &Node) -> Advice {
 }
 
 pub(super) fn restart(node: &Node) -> Advice {
-    systemctl(node, "restart")
+    systemctl(node, "restart").doing(Action::StopNode)
+}
+
+pub(super) fn promote(config: &Config, host: &str, text: &str) -> Advice {
+    Advice::replctl(config, host, text, "promote").doing(Action::Promote)
+}
+
+/// A request that was in flight when a connection ended waits until the device is disconnected.
+/// Until then its program cannot be stopped, and `umount` fails or hangs.
+pub(crate) fn disconnect(host: &str, command: String) -> Advice {
+    Advice::run(host, "fail the requests that still wait", command)
+}
+
+/// A command that begins by unmounting a file system.
+pub(super) fn unmount(host: &str, command: String) -> Advice {
+    Advice::run(host, "stop the programs that use it, then run", command)
 }
 
 /// Shows the end of the log of `units`, which are joined by ` -u `.
@@ -130,7 +154,7 @@ fn recreate(config: &Config, host: &str, text: &str, create: &str) -> Advice {
     let (option, unit) = (config_option(config), format!("repld@{}", config.resource));
     let command =
         format!("systemctl stop {unit} && replctl {create}{option} && systemctl start {unit}");
-    Advice::run(host, text, command)
+    Advice::run(host, text, command).doing(Action::StopNode)
 }
 
 /// For a node that has not joined yet, and whose config has other volumes than its disks.
@@ -176,7 +200,12 @@ pub(super) fn discard(config: &Config, host: &str, keeper: &str, is_primary: boo
         "echo {resource} | replctl invalidate --force{option}"
     ));
     let text = format!("to keep the data of {keeper}, discard the data here");
+    let action = match is_primary {
+        true => Action::StopNode,
+        false => Action::Other,
+    };
     Advice::run(host, text, commands.join(" && "))
+        .doing(action)
         .losing(format!("every write that only {host} has"))
 }
 
@@ -226,13 +255,17 @@ pub(super) fn confirm_stopped(
 ) -> Advice {
     let option = config_option(config);
     let mut command = format!("echo {other} | replctl confirm-stopped {other}{option}");
+    let mut action = Action::Other;
     if !is_primary {
         command += &format!(" && replctl promote{option}");
+        action = Action::Promote;
     }
     let text = format!("if you are certain that {other} is switched off, continue without it");
-    Advice::run(host, text, command).losing(format!(
-        "the writes of one side, if {other} is still running"
-    ))
+    Advice::run(host, text, command)
+        .doing(action)
+        .losing(format!(
+            "the writes of one side, if {other} is still running"
+        ))
 }
 
 /// A forced promotion. The caller names the loss.
@@ -240,7 +273,9 @@ pub(super) fn force(config: &Config, survivor: &super::Report, condition: &str) 
     let text = format!("only {condition}, continue with this copy alone");
     let mut answers = super::last_host::LastHost::unseen(config, survivor);
     answers.insert(0, &config.resource);
-    Advice::replctl(config, &survivor.node, text, "promote --force").confirmed_with(&answers)
+    Advice::replctl(config, &survivor.node, text, "promote --force")
+        .doing(Action::Force)
+        .confirmed_with(&answers)
 }
 
 /// Gives `joiner` the secret of `keeper`. The operator may have locked a stolen host out.

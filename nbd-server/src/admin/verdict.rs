@@ -9,6 +9,7 @@
 //! - [`interruption`] has the state of a service that does not work.
 //! - [`stopping`] and [`summary`] put that prediction into words.
 //! - [`causes`] and [`outage`] name the faults, with steps from [`super::repairs`].
+//! - [`plan`] chooses the host that is to serve, and orders all steps.
 //! - [`pacemaker`] adds Pacemaker's view of a service that it runs.
 //! - [`unused`] tells a disk that nothing needs from an outage.
 //! - [`notices`] chooses the nodes' hints that are shown beside them.
@@ -25,6 +26,7 @@ mod older;
 mod outage;
 mod pacemaker;
 mod pacemaker_view;
+mod plan;
 mod redundancy;
 pub(crate) mod rules;
 mod stopping;
@@ -37,6 +39,7 @@ mod words;
 use serde::Serialize;
 
 use super::facts::pacemaker::View;
+use super::remount::Remount;
 use super::{AdminError, Advice, Code, Finding, Health, Report, Silence};
 use crate::config::Config;
 use cluster_view::{ClusterView, Service};
@@ -67,6 +70,8 @@ pub struct Cause {
     harm: Harm,
     #[serde(skip)]
     quote: Option<Quote>,
+    #[serde(skip)]
+    remount: Option<Box<Remount>>,
 }
 
 /// A text about a node that a cause includes, so that a screen need not repeat it.
@@ -81,6 +86,8 @@ enum Quote {
 /// The order of the causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
+    /// The host that the plan has chosen needs this repair before its promotion.
+    Prerequisite,
     /// Data is being lost, or one command brings the service back.
     First,
     /// The phones are down, and the cause's command gives them a host.
@@ -113,6 +120,7 @@ impl Cause {
             urgency,
             harm: Harm::HostFault,
             quote: None,
+            remount: None,
         }
     }
 
@@ -127,6 +135,7 @@ impl Cause {
             urgency,
             harm,
             quote: None,
+            remount: finding.remount.clone(),
         }
     }
 

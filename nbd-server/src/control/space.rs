@@ -1,13 +1,19 @@
-//! Keeps the use of the mounted volumes for the status, and warns before one is full.
+//! Keeps the use of the mounted volumes for the status. Warns before one is full, and when an error
+//! has stopped its file system.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::admin::catalogue::mounts;
 use crate::admin::file_system::FileSystem;
-use crate::admin::{Role, Severity, load};
+use crate::admin::{Code, Finding, Role, Severity, load};
 use crate::control::common::{Probes, Subject};
-use crate::node::attached::space::Meter;
+use crate::host::clock::now_ms;
+use crate::node::attached::space::{Meter, Mounted};
+use crate::node::attached::watched_devices;
 
 /// How often the file systems are measured.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -29,46 +35,82 @@ impl Space {
         fresh.map(|(_, all)| all.clone()).unwrap_or_default()
     }
 
-    /// Starts the periodic measurement.
+    /// Starts the periodic measurement. No client may have been served yet.
     pub(super) fn watch(&self, probes: &Probes) {
         let latest = Arc::clone(&self.0);
-        let (mut meter, mut warned) = (Meter::new(), BTreeMap::new());
-        probes.start(
-            "volume-use",
-            PERIOD,
-            move |Subject {
-                      config,
-                      node,
-                      status,
-                  }| {
-                let measured = meter.measure(node, status.volumes.first().map_or("", |v| &v.name));
-                let (before, mut findings) = (std::mem::take(&mut warned), Vec::new());
-                for (mounted, used) in measured.iter().filter(|(m, _)| m.is_writable()) {
-                    let last = before.get(&used.mount_point).copied();
-                    let Some(severity) = severity(used.percent(), last) else {
-                        continue;
-                    };
-                    warned.insert(used.mount_point.clone(), severity);
-                    let volume = status.volumes.iter().find(|v| v.name == used.volume);
-                    let volume =
-                        volume.filter(|_| mounted.can_grow && status.role == Role::Primary);
-                    let grown_bytes =
-                        volume.map(|v| (v.size + v.size / 2).next_multiple_of(1 << 20));
-                    findings.push(load::volume_full(
-                        config,
-                        &node.name,
-                        used,
-                        severity,
-                        grown_bytes,
-                    ));
-                }
-                let all = measured.into_iter().map(|(_, used)| used).collect();
-                *latest.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some((Instant::now(), all));
-                findings
-            },
-        );
+        let (mut meter, mut warned, started_ms) = (Meter::new(), BTreeMap::new(), now_ms());
+        let mut look = move |subject: &Subject| -> io::Result<Vec<Finding>> {
+            let only_volume = subject.status.volumes.first().map_or("", |v| &v.name);
+            let measured = meter.measure(&subject.node, only_volume)?;
+            let mut findings = broken(subject, &measured, started_ms)?;
+            findings.extend(full(subject, &measured, &mut warned));
+            let all = measured.into_iter().map(|(_, used)| used).collect();
+            *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), all));
+            Ok(findings)
+        };
+        let mut last = Vec::new();
+        probes.start("volume-use", PERIOD, move |subject| {
+            let error = look(subject).map(|found| last = found).err();
+            let notice = error.map(|error| {
+                let text = format!("{} cannot look at its mounts: {error}", subject.node.name);
+                Finding::new(Code::NotCompared, Severity::Notice, text, "")
+            });
+            last.iter().cloned().chain(notice).collect()
+        });
     }
+}
+
+fn broken(
+    Subject {
+        config,
+        node,
+        status,
+    }: &Subject,
+    measured: &[(Mounted, FileSystem)],
+    started_ms: u64,
+) -> io::Result<Vec<Finding>> {
+    let mut findings = Vec::new();
+    for (mounted, used) in measured {
+        // A dead device stops its file system too, and has a finding of its own.
+        let is_dead = || {
+            let mut devices = watched_devices(node).into_iter();
+            devices.any(|own| own.path() == mounted.device && own.is_dead(status, started_ms))
+        };
+        if mounted.is_broken(Path::new("/"))? && !is_dead() {
+            let mounter = mounted.mounter(config, node, &used.volume);
+            findings.push(mounts::broken(config, &node.name, used, mounter));
+        }
+    }
+    Ok(findings)
+}
+
+/// `warned` has the severity of the last warning for each mount point.
+fn full(
+    Subject {
+        config,
+        node,
+        status,
+    }: &Subject,
+    measured: &[(Mounted, FileSystem)],
+    warned: &mut BTreeMap<String, Severity>,
+) -> Vec<Finding> {
+    let before = std::mem::take(warned);
+    let warning = |(mounted, used): &(Mounted, FileSystem)| {
+        let severity = severity(used.percent(), before.get(&used.mount_point).copied())?;
+        warned.insert(used.mount_point.clone(), severity);
+        let volume = status.volumes.iter().find(|v| v.name == used.volume);
+        let volume = volume.filter(|_| mounted.can_grow && status.role == Role::Primary);
+        let grown_bytes = volume.map(|v| (v.size + v.size / 2).next_multiple_of(1 << 20));
+        Some(load::volume_full(
+            config,
+            &node.name,
+            used,
+            severity,
+            grown_bytes,
+        ))
+    };
+    let writable = measured.iter().filter(|(mounted, _)| mounted.is_writable());
+    writable.filter_map(warning).collect()
 }
 
 fn severity(percent: u8, last: Option<Severity>) -> Option<Severity> {

@@ -11,15 +11,19 @@ pub(crate) mod space;
 pub(crate) mod waiting;
 
 use std::fs;
+use std::iter::once;
 use std::path::{Path, PathBuf};
 
 use self::plain::Start;
-use crate::admin::{Advice, Finding, Status, faults};
+use crate::admin::advice::Action;
+use crate::admin::remount::Remount;
+use crate::admin::{Advice, Finding, Status, faults, repairs};
 use crate::config::{Config, Node};
 pub use crate::host::clock::now_ms;
+use crate::host::mount_table::{self, Mount};
 use crate::host::path_watch::PathWatch;
 use crate::host::shell::quoted;
-use crate::host::{lossy, mount_table, nbd_client};
+use crate::host::{lossy, nbd_client};
 use crate::node::pacemaker;
 use crate::tls::identity::replctl;
 
@@ -57,8 +61,8 @@ pub struct UsedDevice {
     /// The `replctl attach` options that recreate the device.
     options: String,
     holder: Holder,
-    /// The mounted partitions of a `/dev/nbdN`, each with its first mount point.
-    partitions: Vec<(PathBuf, PathBuf)>,
+    /// The commands that mount the file systems of a new device as they are mounted now.
+    mount_commands: Vec<String>,
     /// Whether something is mounted or built on the device. Only [`watched_devices`] lists others.
     is_used: bool,
     /// `None` for a device of `replctl attach`.
@@ -162,7 +166,7 @@ fn read_trimmed(file: &Path) -> Option<String> {
     Some(lossy::read(file).ok()?.trim().to_owned())
 }
 
-/// A device that `replctl attach` has recorded for a node.
+/// A device that is recorded for a node.
 struct Recorded {
     path: PathBuf,
     volume: String,
@@ -244,17 +248,21 @@ impl UsedDevice {
         let mounts = mounts_of(root, &parts);
         let is_used = !mounts.is_empty() || parts.iter().any(|part| is_claimed(root, part));
         let mounted_partition = |part: &PathBuf| {
-            let name = part
-                .file_name()?
-                .to_str()
-                .filter(|name| part != block && name.starts_with("nbd"))?;
-            let point = mounts_of(root, std::slice::from_ref(part))
-                .into_iter()
-                .next()?;
-            Some((Path::new("/dev").join(name), point))
+            let name = part.file_name()?.to_str()?;
+            let mounts = mounts_of(root, std::slice::from_ref(part));
+            (part != block && name.starts_with("nbd") && !mounts.is_empty())
+                .then(|| (Path::new("/dev").join(name), mounts))
         };
         let mut partitions = Vec::from_iter(parts.iter().filter_map(mounted_partition));
-        partitions.sort_by(|a, b| a.1.cmp(&b.1));
+        partitions.sort_by(|a, b| a.1[0].point.cmp(&b.1[0].point));
+        let mut mount_commands = match partitions.as_slice() {
+            [] => mount_again(&path, &mounts),
+            // The partitions appear when udev opens the device.
+            _ => vec!["udevadm settle".to_owned()],
+        };
+        for (source, mounts) in &partitions {
+            mount_commands.extend(mount_again(source, mounts));
+        }
         let mut options = String::new();
         if read_trimmed(&block.join("queue/logical_block_size"))
             .is_some_and(|bytes| bytes != "4096")
@@ -268,13 +276,17 @@ impl UsedDevice {
             path,
             volume,
             since_ms: None,
-            mounts,
+            mounts: mounts.into_iter().map(|mount| mount.point).collect(),
             options,
             holder: Holder::Absent,
-            partitions,
+            mount_commands,
             is_used,
             plain: None,
         })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Whether a holder keeps the device alive while `repld` is away.
@@ -306,92 +318,91 @@ impl UsedDevice {
     /// if `repld` is not running.
     #[must_use]
     pub fn finding(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
-        let by_hand = self.finding_by_hand(config, node, status);
-        // Pacemaker's agent attaches only with `replctl`.
-        if self.plain.is_some() {
-            return self.with_disconnection_first(by_hand, &node.name);
-        }
-        let primary = status.and_then(|status| status.primary.as_ref());
-        if pacemaker::manages(node) && primary.is_none_or(|name| *name == node.name) {
-            return with_pacemaker_first(by_hand, &node.name);
-        }
-        by_hand
-    }
-
-    /// A request that was in flight when the connection ended waits until the device is
-    /// disconnected. Until then its program cannot be stopped, and `umount` fails or hangs.
-    fn with_disconnection_first(&self, mut finding: Finding, node: &str) -> Finding {
-        let command = format!("replctl detach --force {}", show(&self.path));
-        finding.advice.insert(
-            0,
-            Advice::run(node, "fail the requests that still wait", command),
-        );
-        finding.remedy = waiting::remedy(&finding.advice);
-        finding.bounded()
-    }
-
-    fn finding_by_hand(&self, config: &Config, node: &Node, status: Option<&Status>) -> Finding {
         let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
-        let commands = self.commands(config, node, status);
-        if !self.is_used {
-            return faults::dead_device(name, &device, &volume, &commands);
+        let primary = status.and_then(|status| status.primary.as_ref());
+        let is_here = primary.is_none_or(|primary| primary == name);
+        let remount = self.remount(config, node);
+        // These steps are for `check`, and for released versions. The verdict plans its own.
+        let mut commands = vec![remount.remove.clone()];
+        if status.is_none() {
+            commands.push(format!("systemctl start repld@{}", config.resource));
         }
+        let mut action = Action::Other;
+        if primary.is_none() {
+            commands.push(format!("{} promote", replctl_on(config, node)));
+            action = Action::Promote;
+        }
+        // The service must run on the Primary, so any other node only unmounts and detaches.
+        commands.extend(is_here.then(|| remount.restore.clone()));
         let user = match self.mounts.first() {
             Some(mount_point) => format!("the mount at {}", mount_point.display()),
             None => format!("the user of {device}"),
         };
-        faults::dead_mount(name, &user, &device, &volume, &commands)
-    }
-
-    /// Returns the commands that remove the dead device, and restore it if this node can serve.
-    fn commands(&self, config: &Config, node: &Node, status: Option<&Status>) -> Vec<String> {
-        let (name, device, volume) = (&node.name, show(&self.path), quoted(&self.volume));
-        let start = self
-            .plain
-            .as_ref()
-            .map_or(&Start::Attach, |plain| &plain.start);
-        let replctl = replctl_on(config, node);
-        let unmount = |mount_point: &PathBuf| format!("umount {}", show(mount_point));
-        let mut commands: Vec<_> = self.mounts.iter().rev().map(unmount).collect();
-        commands.push(format!("replctl detach {device}"));
-        if let Start::Unit(unit) = start {
-            commands.push(format!("systemctl stop {unit}"));
-        }
-        let primary = status.and_then(|status| status.primary.as_ref());
-        if status.is_none() {
-            commands.push(format!("systemctl start repld@{}", config.resource));
-        }
-        if primary.is_none() {
-            commands.push(format!("{replctl} promote"));
-        }
-        // The service must run on the Primary, so any other node only unmounts and detaches.
-        if primary.is_none_or(|primary| primary == name) {
-            commands.push(match start {
-                Start::Unit(unit) => format!("systemctl start {unit}"),
-                Start::Command(line) => line.clone(),
-                Start::Attach => format!("{replctl} attach{} {volume} {device}", self.options),
-            });
-            commands.extend(self.mount_commands());
-        }
-        commands
-    }
-
-    fn mount_commands(&self) -> Vec<String> {
-        let mount = |source: &Path, point: &Path| {
-            format!("mount -o _netdev {} {}", show(source), show(point))
+        let mut finding = match self.is_used {
+            true => faults::dead_mount(name, &user, &device, &volume, &commands, action),
+            false => faults::dead_device(name, &device, &volume, &commands),
         };
-        if self.partitions.is_empty() {
-            return Vec::from_iter(self.mounts.first().map(|point| mount(&self.path, point)));
+        if let Some(command) = remount.disconnect.clone() {
+            finding.advice.insert(0, repairs::disconnect(name, command));
+            finding.remedy = waiting::remedy(&finding.advice);
+            finding = finding.bounded();
+        } else if is_here && pacemaker::manages(node) {
+            // Pacemaker's agent attaches only with `replctl`.
+            finding = with_pacemaker_first(finding, name);
         }
-        // The partitions appear when udev opens the device.
-        let mut commands = vec!["udevadm settle".to_owned()];
-        commands.extend(
-            self.partitions
-                .iter()
-                .map(|(source, point)| mount(source, point)),
-        );
-        commands
+        finding.remount = self.is_used.then(|| Box::new(remount));
+        finding
     }
+
+    fn remount(&self, config: &Config, node: &Node) -> Remount {
+        let (device, volume) = (show(&self.path), quoted(&self.volume));
+        let attach = |replctl| format!("{replctl} attach{} {volume} {device}", self.options);
+        let mut remove = unmount(self.mounts.iter());
+        remove.push(format!("replctl detach {device}"));
+        let connect = match self.plain.as_ref().map(|plain| &plain.start) {
+            Some(Start::Unit(unit)) => {
+                remove.push(format!("systemctl stop {unit}"));
+                format!("systemctl start {unit}")
+            }
+            Some(Start::Command(line)) => line.clone(),
+            Some(Start::Attach) | None => attach(replctl_on(config, node)),
+        };
+        let mut prepare =
+            Vec::from_iter(self.mounts.first().map(|p| format!("mkdir -p {}", show(p))));
+        if self.path.to_string_lossy().starts_with("/dev/nbd") {
+            prepare.push("modprobe nbd".to_owned());
+        }
+        prepare.push(attach(replctl(config)));
+        let then_mount = |first: &[String]| [first, &self.mount_commands].concat().join(" && ");
+        Remount {
+            volume: self.volume.clone(),
+            disconnect: (self.plain.is_some()).then(|| format!("replctl detach --force {device}")),
+            remove: remove.join(" && "),
+            restore: then_mount(&[connect]),
+            elsewhere: then_mount(&prepare),
+        }
+    }
+}
+
+/// Returns the commands that remove mounts, which are given in the order of the mount table.
+fn unmount<'a>(points: impl DoubleEndedIterator<Item = &'a PathBuf>) -> Vec<String> {
+    Vec::from_iter(points.rev().map(|point| format!("umount {}", show(point))))
+}
+
+/// Returns the commands that restore the `mounts` of one file system, with its bind mounts.
+fn mount_again(source: &Path, mounts: &[Mount]) -> Vec<String> {
+    let Some(top) = mounts.iter().min_by_key(|m| m.root.as_os_str().len()) else {
+        return Vec::new();
+    };
+    let on_error = top.options.split(',').filter(|o| o.starts_with("errors="));
+    let options = Vec::from_iter(once("_netdev").chain(on_error)).join(",");
+    let bind = |mount: &Mount| {
+        let inner = top.point.join(mount.root.strip_prefix(&top.root).ok()?);
+        (mount.root != top.root)
+            .then(|| format!("mount --bind {} {}", show(&inner), show(&mount.point)))
+    };
+    let first = format!("mount -o {options} {} {}", show(source), show(&top.point));
+    once(first).chain(mounts.iter().filter_map(bind)).collect()
 }
 
 /// Puts Pacemaker's recovery before the steps of `finding`. Those remain for a device that is not
@@ -403,7 +414,8 @@ fn with_pacemaker_first(mut finding: Finding, node: &str) -> Finding {
             node,
             "let Pacemaker check and recover its resources",
             "crm_resource --refresh",
-        ),
+        )
+        .doing(Action::AskPacemaker),
         Advice::run(
             node,
             "if the fault stays, look for failed actions",
@@ -428,18 +440,15 @@ fn show(path: &Path) -> String {
     quoted(&path.display().to_string())
 }
 
-/// Returns the mount points of a device and its partitions, given their directories in `/sys`.
-fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<PathBuf> {
+/// Returns the mounts of a device and its partitions, given their directories in `/sys`.
+fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<Mount> {
     let numbers: Vec<_> = parts
         .iter()
         .filter_map(|p| read_trimmed(&p.join("dev")))
         .collect();
     let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
     let mounts = mount_table::parse(&table).into_iter();
-    mounts
-        .filter(|m| numbers.contains(&m.device))
-        .map(|m| m.point)
-        .collect()
+    mounts.filter(|m| numbers.contains(&m.device)).collect()
 }
 
 /// Whether LVM, RAID, or a file system in another mount namespace uses a device.

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::Code;
+use crate::admin::advice::Action;
 use crate::admin::{Advice, Finding, Severity, repairs};
 use crate::config::{Config, Node, Service, size};
 use crate::host::disk_probe::{Cause, Fault};
@@ -173,7 +174,8 @@ pub(crate) fn lock_file_gone(resource: &str, node: &str, cause: &str) -> Finding
         node,
         "restart repld while this node is not Primary",
         restart,
-    )])
+    )
+    .doing(Action::StopNode)])
 }
 
 /// A verification left damaged blocks on these nodes.
@@ -227,6 +229,7 @@ pub(crate) fn dead_mount(
     device: &str,
     volume: &str,
     commands: &[String],
+    action: Action,
 ) -> Finding {
     let text = format!(
         "{user} on {node} gets I/O errors: {device} (volume {volume}) has lost its connection to \
@@ -234,7 +237,7 @@ pub(crate) fn dead_mount(
     );
     let commands = commands.join(" && ");
     let remedy = format!("on {node} stop the programs that use it, then run: {commands}");
-    let step = Advice::run(node, "stop the programs that use it, then run", commands);
+    let step = repairs::unmount(node, commands).doing(action);
     degraded(Code::DeadMount, text, remedy).with_advice([step])
 }
 

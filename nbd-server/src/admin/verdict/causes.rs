@@ -3,9 +3,7 @@
 
 mod links;
 mod orders;
-mod revival;
 mod rewind;
-mod routing;
 mod votes;
 
 use replicator::internal::Ailment;
@@ -13,7 +11,7 @@ use replicator::internal::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
-use super::{Cause, Quote, Urgency, interruption, outage, pacemaker};
+use super::{Cause, Quote, Urgency, interruption, older, outage, pacemaker, plan};
 use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
 use crate::admin::{
@@ -80,9 +78,11 @@ fn of_nodes(
     if causes.iter().any(|c| c.code == Code::DrbdMove.name()) {
         causes.retain(|cause| !is_part_of_move(cluster, cause));
     }
-    if primary.is_none() {
-        causes.extend(outage::cause(cluster, service, &causes));
-    }
+    let choice = plan::choose(cluster, service, &causes);
+    causes.extend(match choice {
+        Some(choice) => plan::promotion(cluster, choice),
+        None => outage::cause(cluster, service, &causes),
+    });
     if causes.iter().all(|cause| cause.urgency == Urgency::Notice) {
         let unwell = cluster.nodes().filter_map(|node| {
             let report = cluster.report(&node.name)?;
@@ -112,8 +112,7 @@ fn of_nodes(
     if causes.iter().all(|cause| cause.urgency == Urgency::Notice) {
         causes.extend(primary.and_then(|name| interruption::cause(cluster, name)));
     }
-    routing::advise_move(cluster, primary, &mut causes);
-    revival::put_first(cluster, service, &mut causes);
+    plan::arrange(cluster, service, choice, &mut causes);
     causes
 }
 
@@ -201,7 +200,9 @@ fn of_findings(cluster: &ClusterView<'_>, report: &Report) -> Vec<Cause> {
             (_, Severity::Down) => Urgency::Absence,
             (_, Severity::Degraded) => Urgency::Fault,
         };
-        Some(Cause::of_finding(name, finding, urgency, Harm::of(finding)))
+        let mut cause = Cause::of_finding(name, finding, urgency, Harm::of(finding));
+        older::add_actions(report, &mut cause.advice);
+        Some(cause)
     };
     report.findings.iter().filter_map(cause).collect()
 }

@@ -2,13 +2,36 @@
 
 use replicator::internal::Ailment;
 
+use crate::admin::advice::Action;
 use crate::admin::{
-    Code, Connection, DiskState, HANGS_AFTER_MS, Health, Membership, Replication, Report, Role,
-    Suspended,
+    Advice, Code, Connection, DiskState, HANGS_AFTER_MS, Health, Membership, Replication, Report,
+    Role, Suspended,
 };
 
 /// The words by which version 0.1 reports a hung disk. It has no findings.
 const HUNG_DISK_IN_0_1: &str = "is not answered";
+
+/// Parts of the commands that versions up to 0.6.0 advise. The first match counts.
+const ACTIONS: [(&str, Action); 6] = [
+    ("crm_", Action::AskPacemaker),
+    (" promote --force", Action::Force),
+    (" promote", Action::Promote),
+    ("systemctl restart repld@", Action::StopNode),
+    ("systemctl stop repld@", Action::StopNode),
+    ("replctl demote", Action::StopNode),
+];
+
+/// Gives the steps of a finding in `report` their actions, if the node's version sends none.
+pub(super) fn add_actions(report: &Report, steps: &mut [Advice]) {
+    if report.diagnosis.as_ref().is_some_and(|own| own.has_actions) {
+        return;
+    }
+    for step in steps {
+        let command = step.command.as_deref().unwrap_or_default();
+        let found = ACTIONS.iter().find(|(part, _)| command.contains(part));
+        step.action = found.map_or(step.action, |(_, action)| *action);
+    }
+}
 
 /// Whether a node reports that a disk of its own does not answer.
 pub(super) fn disk_hangs(report: &Report) -> bool {

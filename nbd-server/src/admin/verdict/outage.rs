@@ -1,11 +1,11 @@
-//! Explains why no node serves, and finds the way back to a Primary.
+//! Explains why no node serves, and finds the nodes that could.
 
 use replicator::internal::Ailment;
 
 use super::cluster_view::{ClusterView, Service, ailment, is_connected};
 use super::fitness::flaws;
 use super::words::{after, are, list};
-use super::{Cause, Unused, Urgency, older, pacemaker};
+use super::{Cause, Urgency, older};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
@@ -36,7 +36,7 @@ fn eligible<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Report> {
 
 /// Whether a node still reaches a majority without the peers that are connected, but could not
 /// store its promise or its first record.
-fn has_usable_votes(cluster: &ClusterView<'_>, report: &Report) -> bool {
+pub(super) fn has_usable_votes(cluster: &ClusterView<'_>, report: &Report) -> bool {
     let is_unusable = |name: &str| {
         cluster.report(name).is_some_and(|peer| {
             let is_witness = peer.role == Role::Witness;
@@ -86,7 +86,7 @@ pub(super) fn heirs<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a R
 }
 
 /// Returns the node with the longest log, and of several the first member.
-fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
+pub(super) fn newest<'a>(reports: impl Iterator<Item = &'a Report>) -> Option<&'a Report> {
     reports.min_by_key(|report| {
         let is_member = report.membership == Some(Membership::Member);
         std::cmp::Reverse((report.epoch, report.seq.durable, is_member))
@@ -144,51 +144,18 @@ pub(super) fn why(cluster: &ClusterView<'_>, service: Service<'_>, causes: &[Cau
     }
 }
 
-/// Returns the cause for the missing Primary, given the causes of the single nodes.
+/// Returns the cause for the missing Primary if the plan has no host, given the causes of the single
+/// nodes.
 pub(super) fn cause(
     cluster: &ClusterView<'_>,
     service: Service<'_>,
     known: &[Cause],
 ) -> Option<Cause> {
-    let config = cluster.config;
     if cluster.is_locked_out() {
         return None;
     }
     if let Some(cause) = kept_history(cluster, service) {
         return Some(cause);
-    }
-    if let Some(best) = newest(heirs(cluster)).or_else(|| newest(candidates(cluster)))
-        && !matches!(service, Service::Stalled(primary) if primary.quorum == Some(true))
-    {
-        if cluster.has_pacemaker() == Some(true) {
-            return Some(pacemaker::no_primary(cluster, &best.node));
-        }
-        let (text, step) = if Unused::of(cluster).is_some() {
-            let text =
-                "for a phone system, see replctl help protect; for a plain disk, promote this node";
-            let step = Advice::replctl(config, &best.node, text, "promote");
-            ("no node is Primary", Some(step))
-        } else if config.failover.is_none() || is_new(cluster) {
-            let text = "promote this node, unless a cluster manager does that";
-            let step = Advice::replctl(config, &best.node, text, "promote");
-            ("no node is Primary", Some(step))
-        } else if cluster.in_maintenance() {
-            ("no node is promoted during maintenance", None)
-        } else {
-            let step = heirs(cluster)
-                .next()
-                .map(|_| repairs::failover_log(config, &best.node));
-            ("auto-failover has not promoted a node yet", step)
-        };
-        return Some(Cause::new(Code::NoPrimary, None, Urgency::First, text).with(step));
-    }
-    if let Some(best) = newest(substitutes(cluster).filter(|r| has_usable_votes(cluster, r)))
-        && matches!(service, Service::Absent)
-    {
-        let text = "promote this node; it fetches the newest writes from the other journals";
-        let step = Advice::replctl(config, &best.node, text, "promote");
-        let cause = Cause::new(Code::NoPrimary, None, Urgency::First, "no node is Primary");
-        return Some(cause.with([step]));
     }
     let (code, text) = match service {
         Service::Stalled(primary) if primary.quorum != Some(false) => return None,
@@ -213,7 +180,7 @@ pub(super) fn cause(
 
 /// The cause while a witness votes for the history from before a forced promotion, as after
 /// `restore-vote`. Each history can then get a Primary, and the operator has to choose.
-fn kept_history(cluster: &ClusterView<'_>, service: Service<'_>) -> Option<Cause> {
+pub(super) fn kept_history(cluster: &ClusterView<'_>, service: Service<'_>) -> Option<Cause> {
     let is_voting = |r: &&Report| r.role == Role::Witness && r.votes.superseded_by.is_none();
     let witness = &cluster.reports().find(is_voting)?.node;
     let old = newest(cluster.reports().filter(|report| {
@@ -229,7 +196,7 @@ fn kept_history(cluster: &ClusterView<'_>, service: Service<'_>) -> Option<Cause
     }
     let promote = |host: &str, other: &str| {
         let text = format!("to keep the data of {host}, promote it, and never {other}");
-        Advice::replctl(cluster.config, host, text, "promote")
+        repairs::promote(cluster.config, host, &text)
             .losing(format!("every write that only {other} has"))
     };
     let can_serve = candidates(cluster).any(|report| report.node == forced);

@@ -5,6 +5,7 @@ mod facts;
 mod first_line;
 mod last_host;
 mod memberships;
+mod mounts;
 mod pacemaker;
 mod placement;
 mod revival;

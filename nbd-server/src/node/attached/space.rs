@@ -1,20 +1,24 @@
-//! Measures the file systems that are mounted from a node's volumes.
+//! Measures the file systems that are mounted from a node's volumes, and finds those that an error
+//! has stopped.
 //!
 //! A mount is busy while a `statfs` on it runs, and a volume's I/O can wait indefinitely. So only
 //! file systems that answer from memory are asked, and no descriptor is kept open.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
+use nix::libc::EIO;
 use nix::sys::statvfs::statvfs;
 
-use super::{Recorded, read_trimmed, records};
+use super::{Recorded, mount_again, plain, read_trimmed, records, show, unmount};
+use crate::admin::catalogue::mounts::Mounter;
 use crate::admin::file_system::FileSystem;
-use crate::config::Node;
+use crate::config::{Config, Node};
 use crate::host::lossy;
 use crate::host::mount_table::{self, Mount};
 use crate::host::path_watch::PathWatch;
+use crate::node::pacemaker;
 
 /// The file systems whose `statfs` does no I/O. FAT may scan its table, and FUSE asks a process.
 const KINDS: [&str; 5] = ["ext2", "ext3", "ext4", "xfs", "btrfs"];
@@ -30,7 +34,15 @@ const LIST_LIFETIME: Duration = Duration::from_secs(30);
 pub(crate) struct Mounted {
     /// The export's name. The empty name refers to the only volume.
     export: String,
+    /// The volume's device.
+    pub(crate) device: PathBuf,
+    /// Whether `nbd-client` has connected that device.
+    is_plain: bool,
+    /// The directory in `/sys` of the file system's own device, which may lie above the volume's.
+    block: PathBuf,
     mount: Mount,
+    /// All mounts of the file system.
+    mounts: Vec<Mount>,
     /// Whether `replctl resize --grow` can enlarge the file system.
     pub(crate) can_grow: bool,
 }
@@ -39,6 +51,56 @@ impl Mounted {
     /// Whether the file system takes writes. The sandbox of `repld` may see a read-only mount of it.
     pub(crate) fn is_writable(&self) -> bool {
         self.mount.options.starts_with("rw")
+    }
+
+    /// Whether the file system has met an error, and refuses writes since. The kernel has no event
+    /// for that, so the kept list does not show it.
+    pub(crate) fn is_broken(&self, root: &Path) -> io::Result<bool> {
+        let name = self.block.file_name().unwrap_or_default();
+        let of_ext4 = |dir, file| lossy::read(root.join(dir).join(name).join(file));
+        let look = || {
+            if self.mount.kind == "xfs" {
+                // After a shutdown, XFS fails even the calls that it answers from memory.
+                return fs::metadata(&self.mount.point).map(|_| false);
+            }
+            let options = of_ext4("proc/fs/ext4", "options")?;
+            let has = |option| options.lines().any(|line| line == option);
+            // Before Linux 6.15 only the count of errors tells such an `ro` from the operator's.
+            Ok(has("emergency_ro")
+                || has("shutdown")
+                || has("ro")
+                    && read_trimmed(&self.block.join("ro")).is_none_or(|ro| ro == "0")
+                    && of_ext4("sys/fs/ext4", "errors_count")?.trim() != "0")
+        };
+        match look() {
+            Err(error) if error.raw_os_error() == Some(EIO) => Ok(true),
+            // The file system is of another kind, or has just been unmounted.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            result => result,
+        }
+    }
+
+    /// Returns the way to mount the file system again. `volume` is the name of its volume.
+    pub(crate) fn mounter(&self, config: &Config, node: &Node, volume: &str) -> Mounter {
+        let is_supervised = match &config.service {
+            Some(service) => service.mounts.iter().any(|mount| mount.volume == volume),
+            None => config.failover.is_some(),
+        };
+        if is_supervised {
+            return Mounter::AutoFailover;
+        }
+        // Pacemaker's agent attaches only with `replctl`.
+        if !self.is_plain && pacemaker::manages(node) {
+            return Mounter::Pacemaker;
+        }
+        let source = &self.mount.source;
+        let mut commands = unmount(self.mounts.iter().map(|mount| &mount.point));
+        // XFS recovers when it is mounted. The code 1 means that all errors were corrected.
+        if self.mount.kind != "xfs" {
+            commands.push(format!("{{ e2fsck -p {} || [ $? = 1 ]; }}", show(source)));
+        }
+        commands.extend(mount_again(source, &self.mounts));
+        Mounter::Operator(commands.join(" && "))
     }
 }
 
@@ -56,16 +118,22 @@ impl Meter {
         }
     }
 
-    fn mounted(&mut self, node: &Node) -> &[Mounted] {
+    fn mounted(&mut self, node: &Node) -> io::Result<&[Mounted]> {
         let has_changed = self.mounts.wait(Duration::ZERO, None);
-        self.listed
-            .take_if(|(at, _)| has_changed || at.elapsed() >= LIST_LIFETIME);
-        let list = || (Instant::now(), mounted_under(Path::new("/"), node));
-        &self.listed.get_or_insert_with(list).1
+        let is_current = |(at, _): &(Instant, _)| !has_changed && at.elapsed() < LIST_LIFETIME;
+        let listed = match self.listed.take().filter(is_current) {
+            Some(listed) => listed,
+            None => (Instant::now(), mounted_under(Path::new("/"), node)?),
+        };
+        Ok(&self.listed.insert(listed).1)
     }
 
     /// Returns the node's mounted file systems with their use. `only_volume` names the default export.
-    pub(crate) fn measure(&mut self, node: &Node, only_volume: &str) -> Vec<(Mounted, FileSystem)> {
+    pub(crate) fn measure(
+        &mut self,
+        node: &Node,
+        only_volume: &str,
+    ) -> io::Result<Vec<(Mounted, FileSystem)>> {
         let measure = |mounted: Mounted| {
             let found = statvfs(&mounted.mount.point).ok()?;
             let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
@@ -89,25 +157,46 @@ impl Meter {
             };
             Some((mounted, file_system))
         };
-        let mut measured = Vec::from_iter(self.mounted(node).iter().cloned().filter_map(measure));
+        let mut measured = Vec::from_iter(self.mounted(node)?.iter().cloned().filter_map(measure));
         if !measured.is_empty() {
             // After an unmount, the path has led to the file system below the mount point.
-            let still = self.mounted(node);
+            let still = self.mounted(node)?;
             measured.retain(|(before, _)| still.iter().any(|now| now.mount.id == before.mount.id));
         }
-        measured
+        Ok(measured)
     }
 }
 
-pub(super) fn mounted_under(root: &Path, node: &Node) -> Vec<Mounted> {
-    let devices = Vec::from_iter(records(root).filter_map(|r| Recorded::read(root, &r, node)));
-    if devices.is_empty() {
-        return Vec::new();
+/// Returns the node's devices, each with whether it is one of plain `nbd-client`.
+fn devices(root: &Path, node: &Node) -> Vec<(Recorded, bool)> {
+    let attached = records(root).filter_map(|record| Recorded::read(root, &record, node));
+    let mut all = Vec::from_iter(attached.map(|device| (device, false)));
+    for (record, block) in plain::current(root, node) {
+        // `replctl attach` also runs `nbd-client`, for a device without a holder.
+        if all.iter().all(|(device, _)| device.block != block) {
+            let (path, volume) = (Path::new("/dev").join(record.setup.name), record.volume);
+            all.push((
+                Recorded {
+                    path,
+                    volume,
+                    block,
+                },
+                true,
+            ));
+        }
     }
-    let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
+    all
+}
+
+pub(super) fn mounted_under(root: &Path, node: &Node) -> io::Result<Vec<Mounted>> {
+    let devices = devices(root, node);
+    if devices.is_empty() {
+        return Ok(Vec::new());
+    }
+    let table = lossy::read(root.join("proc/self/mountinfo"))?;
     let table = mount_table::parse(&table);
     let mut all = Vec::new();
-    for device in devices {
+    for (device, is_plain) in devices {
         for block in stacked_on(&device.block) {
             let mount = mount_of(&table, &block).filter(|m| KINDS.contains(&m.kind.as_str()));
             let Some(mount) = mount else {
@@ -116,15 +205,21 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> Vec<Mounted> {
             let is_kernel_nbd = block == device.block && !block.join("loop").exists();
             all.push(Mounted {
                 export: device.volume.clone(),
+                device: device.path.clone(),
+                is_plain,
+                block,
                 mount: mount.clone(),
-                can_grow: is_kernel_nbd && ["ext4", "xfs"].contains(&mount.kind.as_str()),
+                mounts: Vec::from_iter(table.iter().filter(|m| m.device == mount.device).cloned()),
+                can_grow: is_kernel_nbd
+                    && !is_plain
+                    && ["ext4", "xfs"].contains(&mount.kind.as_str()),
             });
         }
     }
     all.sort_by_key(|m| (m.export.clone(), m.mount.point.clone()));
     all.dedup_by(|a, b| a.export == b.export && a.mount.id == b.mount.id);
     all.truncate(MOUNTS_MAX);
-    all
+    Ok(all)
 }
 
 /// Returns one mount point of each file system on the node's volumes, of any kind.
@@ -132,8 +227,8 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> Vec<Mounted> {
 pub fn mount_points(node: &Node) -> Vec<PathBuf> {
     let root = Path::new("/");
     let table = mount_table::parse(&mount_table::read().unwrap_or_default());
-    let devices = records(root).filter_map(|record| Recorded::read(root, &record, node));
-    let blocks = devices.flat_map(|device| stacked_on(&device.block));
+    let blocks =
+        (devices(root, node).into_iter()).flat_map(|(device, _)| stacked_on(&device.block));
     let mounts = blocks.filter_map(|block| mount_of(&table, &block));
     mounts.map(|mount| mount.point.clone()).collect()
 }

@@ -211,11 +211,53 @@ fn each_reachable_file_system_that_answers_from_memory_is_measured_once() {
             "proc/self/mountinfo",
             &format!("1 1 8:1 / / rw - ext4 /dev/sda1 rw\n{table}"),
         );
-        let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]);
+        let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]).unwrap();
         assert!(mounted.iter().all(space::Mounted::is_writable));
         let can_grow = Vec::from_iter(mounted.iter().map(|m| m.can_grow));
         assert_eq!(can_grow, expected.as_slice(), "{table}");
     }
+}
+
+#[test]
+fn the_file_system_of_a_plain_device_is_measured_too() {
+    let (host, _) = Host::with_plain_client();
+    let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]).unwrap();
+    assert!(matches!(&mounted[..], [only] if !only.can_grow));
+    fs::remove_file(host.0.path().join("proc/self/mountinfo")).unwrap();
+    assert!(space::mounted_under(host.0.path(), &host.1.nodes[0]).is_err());
+}
+
+#[test]
+fn only_an_error_that_has_stopped_the_writes_breaks_a_mount() {
+    for (options, errors, device_ro, is_broken) in [
+        ("rw\nerrors=remount-ro\n", "0", "0", false),
+        ("rw\nerrors=continue\n", "1", "0", false),
+        ("ro\nerrors=remount-ro\n", "0", "0", false),
+        ("ro\nerrors=remount-ro\n", "1", "1", false),
+        ("ro\nerrors=remount-ro\n", "1", "0", true),
+        ("rw\nemergency_ro\n", "1", "0", true),
+        ("rw\nshutdown\n", "0", "0", true),
+    ] {
+        let host = Host::new();
+        host.write("proc/fs/ext4/nbd0/options", options);
+        host.write("sys/fs/ext4/nbd0/errors_count", errors);
+        host.write("sys/block/nbd0/ro", device_ro);
+        let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]).unwrap();
+        let found = mounted[0].is_broken(host.0.path()).unwrap();
+        assert_eq!(found, is_broken, "{options} {errors} {device_ro}");
+    }
+}
+
+#[test]
+fn a_mount_returns_with_its_bind_mounts_and_its_reaction_to_errors() {
+    let host = Host::new();
+    let mounts = "30 1 43:0 / /a rw - ext4 x rw,errors=remount-ro\n31 1 43:0 /db /b rw - ext4 x rw";
+    host.write("proc/self/mountinfo", mounts);
+    assert_eq!(
+        host.finding().remount.unwrap().elsewhere,
+        "mkdir -p /a && modprobe nbd && replctl attach --block-size 512 db /dev/nbd0 && \
+         mount -o _netdev,errors=remount-ro /dev/nbd0 /a && mount --bind /a/db /b"
+    );
 }
 
 #[test]

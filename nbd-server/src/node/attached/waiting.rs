@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::holder::{self, Report};
 use super::{Holder, Recorded, records, replctl_on, with_pacemaker_first};
+use crate::admin::advice::Action;
 use crate::admin::{Advice, Code, Finding, Severity, Status};
 use crate::config::{Config, Node};
 use crate::host::lossy;
@@ -124,7 +125,7 @@ impl HeldDevice {
                     Advice::manual(name, "let the cluster manager promote this node")
                 } else {
                     let command = format!("{} promote", replctl_on(config, node));
-                    Advice::run(name, "promote this node", command)
+                    Advice::run(name, "promote this node", command).doing(Action::Promote)
                 };
                 (waiting("there is no Primary"), vec![step, give_up()])
             }
@@ -165,8 +166,10 @@ impl HeldDevice {
         } else if stays_local {
             let cause = format!("it reconnects only to this host, and {primary} is Primary");
             let steps = [
-                Advice::replctl(config, primary, "give up the Primary role", "demote"),
-                Advice::replctl(config, name, "promote this node", "promote"),
+                Advice::replctl(config, primary, "give up the Primary role", "demote")
+                    .doing(Action::StopNode),
+                Advice::replctl(config, name, "promote this node", "promote")
+                    .doing(Action::Promote),
             ];
             // A cluster manager has moved the service, and this device is a leftover.
             (cause, steps.into_iter().filter(|_| !is_managed).collect())

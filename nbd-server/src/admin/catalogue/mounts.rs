@@ -1,0 +1,47 @@
+//! The text and advice of the finding about a file system that an error has stopped.
+
+use super::Code;
+use super::load::sparing;
+use crate::admin::advice::Action;
+use crate::admin::file_system::FileSystem;
+use crate::admin::{Advice, Finding, Severity, repairs};
+use crate::config::Config;
+
+/// The way to mount a file system again.
+pub(crate) enum Mounter {
+    /// The operator runs this line, which unmounts, checks and mounts it.
+    Operator(String),
+    AutoFailover,
+    Pacemaker,
+}
+
+/// A file system has met an error, and refuses all writes until it is mounted again.
+pub(crate) fn broken(config: &Config, node: &str, used: &FileSystem, mounter: Mounter) -> Finding {
+    let text = format!(
+        "the file system at {} (volume {}) on {node} has met an error, and is read-only or shut \
+         down",
+        used.mount_point, used.volume
+    );
+    let cause = Advice::run(node, "see the kernel's reason", "dmesg | tail -n 30");
+    let steps = match mounter {
+        Mounter::Operator(line) => vec![
+            repairs::unmount(node, line),
+            Advice::manual(node, "start the programs that use the volume"),
+        ],
+        Mounter::AutoFailover => {
+            let stop = "unless auto-failover is restarting the service already, stop it";
+            vec![
+                Advice::replctl(config, node, stop, "service stop"),
+                Advice::replctl(config, node, "start it on a new mount", "service start"),
+            ]
+        }
+        Mounter::Pacemaker => repairs::STANDBY
+            .map(|[text, line]| Advice::run(node, text, line).doing(Action::AskPacemaker))
+            .into(),
+    };
+    let remedy = "mount it again, with the steps of replctl status --all";
+    // The other hosts have the same file system, so the fault says nothing about this one.
+    sparing(Code::BrokenMount, Severity::Degraded, &text, remedy)
+        .with_advice(steps)
+        .with_advice([cause])
+}

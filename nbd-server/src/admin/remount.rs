@@ -1,0 +1,19 @@
+//! The commands that replace a dead mount. Its host supplies them, and the verdict's plan chooses
+//! the host on which the volume is mounted again.
+
+use serde::{Deserialize, Serialize};
+
+/// The parts of the repair of one dead device. Each is a shell line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Remount {
+    /// The export's name. The empty name refers to the only volume.
+    pub(crate) volume: String,
+    /// Fails the requests that were in flight, if the kernel would keep them waiting.
+    pub(crate) disconnect: Option<String>,
+    /// Removes the mounts and the device.
+    pub(crate) remove: String,
+    /// Sets the device and its mounts up as they were.
+    pub(crate) restore: String,
+    /// Does the same on a host that has never had them.
+    pub(crate) elsewhere: String,
+}

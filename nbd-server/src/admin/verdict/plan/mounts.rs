@@ -1,0 +1,79 @@
+//! Ends the plan with each volume mounted again, on the chosen host.
+
+use std::collections::BTreeSet;
+
+use super::is_managed;
+use crate::admin::advice::Action;
+use crate::admin::verdict::cluster_view::{ClusterView, Service};
+use crate::admin::verdict::{Cause, Urgency};
+use crate::admin::{Advice, Code, Report, repairs};
+
+/// Whether the node's host has a mount or a device of a volume, working or not.
+pub(super) fn has_mount(report: &Report) -> bool {
+    report.file_systems.iter().flatten().next().is_some()
+        || report.has(Code::DeadMount)
+        || report.has(Code::MountWaits)
+}
+
+/// Whether the devices on the host of `user` would reconnect to a Primary on `host`.
+pub(super) fn can_follow(cluster: &ClusterView<'_>, user: &Report, host: &str) -> bool {
+    let mut nodes = cluster.nodes();
+    !user.has(Code::DeadMount) && nodes.any(|node| node.name == host && node.nbd_listen.is_some())
+}
+
+/// Whether `host` is known to serve `volume` to nobody.
+fn is_idle(cluster: &ClusterView<'_>, host: &str, volume: &str) -> bool {
+    let mut volumes = cluster.report(host).into_iter().flat_map(|r| &r.volumes);
+    volumes.any(|own| (volume.is_empty() || own.name == volume) && own.nbd_clients == Some(0))
+}
+
+/// Replaces the steps that the nodes have worded for their devices. `chosen` is the host that serves
+/// after the steps of the earlier causes.
+pub(super) fn restore(
+    cluster: &ClusterView<'_>,
+    service: Service<'_>,
+    chosen: Option<&str>,
+    causes: &mut [Cause],
+) {
+    // Each volume is mounted once. A device that the chosen host has had takes precedence.
+    let own = causes.iter().filter(|c| c.node.as_deref() == chosen);
+    let mut restored =
+        BTreeSet::from_iter(own.filter_map(|c| Some(c.remount.as_ref()?.volume.clone())));
+    let is_of_device = |cause: &&mut Cause| cause.is(Code::DeadMount) || cause.is(Code::MountWaits);
+    for cause in causes.iter_mut().filter(is_of_device) {
+        let remount = cause.remount.take().filter(|_| !is_managed(cluster));
+        let Some((remount, host)) = remount.zip(cause.node.clone()) else {
+            if service.serving().is_none() {
+                cause.advice.retain(|step| step.action != Action::Promote);
+            }
+            continue;
+        };
+        // The dead mount is the only record that the volume was in use, so it stays until a host
+        // can mount the volume.
+        let Some(chosen) = chosen else {
+            cause.advice.clear();
+            continue;
+        };
+        if chosen != host && !cluster.is_complete() {
+            cause.advice = vec![repairs::ask_all(cluster.config, &host)];
+            continue;
+        }
+        let disconnect = remount
+            .disconnect
+            .map(|line| repairs::disconnect(&host, line));
+        let start = Advice::manual(chosen, "start the programs that use the volume");
+        cause.advice = Vec::from_iter(disconnect);
+        if chosen == host {
+            let line = format!("{} && {}", remount.remove, remount.restore);
+            cause.advice.extend([repairs::unmount(&host, line), start]);
+        } else {
+            cause.advice.push(repairs::unmount(&host, remount.remove));
+            if !(is_idle(cluster, chosen, &remount.volume) && restored.insert(remount.volume)) {
+                continue;
+            }
+            let mount = Advice::run(chosen, "mount the volume here", remount.elsewhere);
+            cause.advice.extend([mount, start]);
+        }
+        cause.urgency = Urgency::Revives;
+    }
+}

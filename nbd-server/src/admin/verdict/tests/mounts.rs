@@ -1,0 +1,232 @@
+//! The faults of a mount in each use, and the plans that end with the volume mounted.
+
+use super::*;
+use crate::admin::advice::Action;
+use crate::admin::catalogue::mounts::{Mounter, broken};
+use crate::admin::file_system::FileSystem;
+use crate::admin::load::volume_full;
+use crate::admin::remount::Remount;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Use {
+    NbdClient,
+    Attach,
+    Pacemaker,
+    Protect,
+}
+
+const USES: [Use; 4] = [Use::NbdClient, Use::Attach, Use::Pacemaker, Use::Protect];
+
+fn used(bytes: u64, inodes: u64) -> FileSystem {
+    FileSystem {
+        volume: "db".into(),
+        mount_point: "/srv/pbx".into(),
+        used_bytes: bytes,
+        available_bytes: 100 - bytes,
+        used_inodes: inodes,
+        available_inodes: 100 - inodes,
+    }
+}
+
+fn find(scene: &mut Scene, host: &str, finding: Finding) {
+    scene.report(host).findings.push(finding);
+    scene.of(host).health = Health::Degraded;
+}
+
+/// Returns a cluster in which `a` has the mount.
+fn mounted(of: Use) -> Scene {
+    let mut scene = match of {
+        Use::Protect => Scene::with("abc", "[service]\nmount = { db = '/srv/pbx' }\n"),
+        _ => Scene::new("abc"),
+    };
+    if of == Use::Pacemaker {
+        scene
+            .report("a")
+            .facts
+            .get_or_insert_default()
+            .set_pacemaker();
+    }
+    scene.report("a").file_systems = Some(vec![used(1, 1)]);
+    scene
+}
+
+/// Returns the finding of `host` for a dead mount, while that host knows no Primary.
+fn dead(host: &str, of: Use) -> Finding {
+    let own = ["remove && replctl promote && restore".to_owned()];
+    let mut finding = faults::dead_mount(host, "it", "/dev/nbd0", "db", &own, Action::Promote);
+    finding.remount = Some(Box::new(Remount {
+        volume: "db".into(),
+        disconnect: (of == Use::NbdClient).then(|| "disconnect".into()),
+        remove: "remove".into(),
+        restore: "restore".into(),
+        elsewhere: "mount".into(),
+    }));
+    finding
+}
+
+/// Demotes `a`. The log of `c` is the longest.
+fn demote(scene: &mut Scene) {
+    scene.of("a").role = Role::Secondary;
+    for (name, durable) in [("a", 7), ("b", 8), ("c", 9)] {
+        (scene.of(name).primary, scene.of(name).seq.durable) = (None, Some(durable));
+    }
+}
+
+fn fail_disk(scene: &mut Scene) {
+    demote(scene);
+    let finding = faults::node_failed(&scene.config.nodes[0], "failed", "no space", "free space");
+    find(scene, "a", finding);
+    scene.ails("a", Health::Down, Ailment::Failed, "failed");
+}
+
+#[test]
+fn each_fault_of_a_mount_has_the_same_verdict_in_every_use() {
+    type Row = (fn(&Config, Use) -> Finding, Code, [&'static str; 4]);
+    let rows: [Row; 4] = [
+        (
+            |config, _| volume_full(config, "a", &used(95, 1), Severity::Degraded, None),
+            Code::VolumeFull,
+            ["du -x -h"; 4],
+        ),
+        (
+            |config, _| volume_full(config, "a", &used(1, 100), Severity::Degraded, None),
+            Code::VolumeFull,
+            ["du -x --inodes"; 4],
+        ),
+        (
+            |config, of| {
+                let mounter = match of {
+                    Use::NbdClient | Use::Attach => Mounter::Operator("umount".into()),
+                    Use::Pacemaker => Mounter::Pacemaker,
+                    Use::Protect => Mounter::AutoFailover,
+                };
+                broken(config, "a", &used(1, 1), mounter)
+            },
+            Code::BrokenMount,
+            [
+                "umount",
+                "umount",
+                "crm_standby -v on",
+                "replctl service stop",
+            ],
+        ),
+        (
+            |_, of| match of {
+                Use::NbdClient | Use::Attach => dead("a", of),
+                // A cluster manager's host keeps the steps that it has worded.
+                _ => Finding {
+                    advice: vec![Advice::run("a", "recover it", "own step")],
+                    ..dead("a", of)
+                },
+            },
+            Code::DeadMount,
+            ["disconnect", "remove && restore", "own step", "own step"],
+        ),
+    ];
+    for (finding, code, commands) in rows {
+        for (of, command) in USES.into_iter().zip(commands) {
+            let mut scene = mounted(of);
+            assert_eq!(scene.verdict().health, Health::Ok, "{of:?}");
+            let finding = finding(&scene.config, of);
+            find(&mut scene, "a", finding);
+            let verdict = scene.verdict();
+            assert_eq!(verdict.health, Health::Degraded, "{code:?} {of:?}");
+            assert_eq!(
+                Vec::from_iter(verdict.faults().map(|c| &*c.code)),
+                [code.name()]
+            );
+            let first = scene.commands().remove(0);
+            assert!(
+                first.starts_with(&format!("a# {command}")),
+                "{of:?}: {first}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_host_that_had_the_mount_is_promoted_and_mounts_again() {
+    let mut scene = mounted(Use::NbdClient);
+    demote(&mut scene);
+    assert_eq!(scene.commands(), ["a# replctl promote"]);
+    find(&mut scene, "a", dead("a", Use::NbdClient));
+    let plan = [
+        "a# replctl promote",
+        "a# disconnect",
+        "a# remove && restore",
+    ];
+    assert_eq!(scene.commands(), plan);
+}
+
+#[test]
+fn after_a_full_disk_the_repair_comes_first_and_one_host_is_promoted() {
+    let mut scene = mounted(Use::Attach);
+    fail_disk(&mut scene);
+    find(&mut scene, "a", dead("a", Use::Attach));
+    let plan = [
+        "a# systemctl restart repld@pbx",
+        "a# replctl promote",
+        "a# remove && restore",
+    ];
+    assert_eq!(scene.commands(), plan);
+}
+
+#[test]
+fn a_device_that_reconnects_follows_another_primary_at_once() {
+    let mut scene = mounted(Use::Attach);
+    fail_disk(&mut scene);
+    let promote = crate::admin::repairs::promote(&scene.config, "a", "promote this node");
+    find(
+        &mut scene,
+        "a",
+        fault(Code::MountWaits).with_advice([promote]),
+    );
+    let restart = "a# systemctl restart repld@pbx";
+    assert_eq!(scene.commands(), [restart, "a# replctl promote"]);
+    scene.config.nodes[2].nbd_listen = Some("127.0.0.1:1".parse().unwrap());
+    assert_eq!(scene.commands(), ["c# replctl promote", restart]);
+}
+
+#[test]
+fn the_mount_moves_if_its_host_cannot_serve() {
+    let mut scene = mounted(Use::Attach);
+    demote(&mut scene);
+    find(&mut scene, "a", dead("a", Use::Attach));
+    scene.of("a").quorum = Some(false);
+    assert_eq!(
+        scene.commands(),
+        ["c# replctl promote", "a# remove", "c# mount"]
+    );
+}
+
+#[test]
+fn the_primary_mounts_a_volume_once_and_only_if_nothing_uses_it() {
+    let mut scene = Scene::new("abc");
+    for host in ["b", "c"] {
+        find(&mut scene, host, dead(host, Use::Attach));
+    }
+    assert_eq!(scene.commands(), ["b# remove", "a# mount", "c# remove"]);
+    scene.of("a").volumes[0].nbd_clients = Some(1);
+    assert_eq!(scene.commands(), ["b# remove", "c# remove"]);
+}
+
+#[test]
+fn neither_a_released_node_nor_a_managed_one_adds_a_promotion() {
+    let mut scene = mounted(Use::Attach);
+    demote(&mut scene);
+    scene.of("a").quorum = Some(false);
+    let step = Advice::run("a", "mend it", "umount /x && replctl --node a promote");
+    find(&mut scene, "a", fault(Code::DeadMount).with_advice([step]));
+    assert_eq!(scene.commands(), ["c# replctl promote"]);
+    for of in [Use::Pacemaker, Use::Protect] {
+        let mut scene = mounted(of);
+        demote(&mut scene);
+        find(&mut scene, "a", dead("a", of));
+        assert!(
+            scene
+                .commands()
+                .iter()
+                .all(|line| !line.contains("promote"))
+        );
+    }
+}
