@@ -214,10 +214,48 @@ restored() {
     say "the device fails on a restored cluster, which has written past its known record"
 }
 
-cluster raw=32MiB other=4MiB
+# An error stops each file system, on each kind of device. The operator's own "ro" is no fault.
+broken() {
+    local client kind
+    has_line() { grep -qx "$client" /mnt/fs/file && echo more | dd of=/mnt/fs/more conv=fsync status=none; }
+    is_listed() { ctl pbx-a status --json | grep -q '"mount_point": *"/mnt/fs"'; }
+    for client in attach plain; do
+        case $client in
+            attach) does 0 pbx-a attach --timeout 120 files /dev/nbd0 ;;
+            plain) must nbd-client -unix /run/pbx-a/nbd.sock -N files -b 4096 /dev/nbd0 >&2 ;;
+        esac
+        for kind in ext4 xfs; do
+            case $kind in
+                ext4) must mkfs.ext4 -qF -e remount-ro -E nodiscard /dev/nbd0 32M ;;
+                xfs) must mkfs.xfs -qfK /dev/nbd0 ;;
+            esac
+            must mount -t $kind /dev/nbd0 /mnt/fs
+            echo $client | must dd of=/mnt/fs/file conv=fsync status=none
+            must mount -o remount,ro /mnt/fs
+            within 30 is_listed
+            # The screen has the node repeat its checks.
+            ! ctl pbx-a status --all | grep -F '[broken-mount]' >&2 || fail "$kind, $client: a read-only mount is a fault"
+            must mount -o remount,rw /mnt/fs
+            case $kind in
+                ext4) echo test > /sys/fs/ext4/nbd0/trigger_fs_error ;;
+                xfs) must xfs_io -x -c shutdown /mnt/fs ;;
+            esac
+            ! has_line || fail "$kind, $client: the file system still takes writes"
+            within 10 reports broken-mount
+            follow_advice
+            must has_line
+            within 10 is_ok
+            must umount /mnt/fs
+        done
+        detach
+    done
+    say "status names a file system that an error has stopped, and its steps restore the mount"
+}
+
+cluster raw=32MiB other=4MiB files=320MiB
 say "Linux $(uname -r)"
 read -ra parts < $share/parts
-[ ${#parts[@]} != 0 ] || parts=(signals resize open_device waiting edits restored)
+[ ${#parts[@]} != 0 ] || parts=(signals resize open_device waiting edits restored broken)
 for part in "${parts[@]}"; do "$part"; done
 touch $share/passed
 off

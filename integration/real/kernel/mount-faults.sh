@@ -5,7 +5,7 @@
 . "$(dirname "$0")/../lib.sh"
 . "$here/guest.sh"
 need_root
-need nbd-client ip losetup
+need nbd-client ip losetup mkfs.ext4 e2fsck mkfs.xfs xfs_io
 need_guest
 scratch
 

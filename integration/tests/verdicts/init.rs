@@ -14,7 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::machine::{Machine, on_router};
-use crate::{alerts, clock, declared, wait_for};
+use crate::{alerts, clock, declared, mounts, wait_for};
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
@@ -179,6 +179,7 @@ impl Init {
         if self.installed.contains(&Unit::Phones) {
             declared::clear_kernel(&self.machine);
         }
+        mounts::clear_kernel(&self.machine);
     }
 
     /// Stops all units, as a shutdown does after the guard has let it pass.

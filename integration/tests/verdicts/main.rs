@@ -26,6 +26,7 @@ mod init;
 mod ledger;
 mod machine;
 mod memberships;
+mod mounts;
 mod operator;
 mod outputs;
 mod plan;
@@ -47,9 +48,9 @@ use plan::Plan;
 use site::Site;
 
 /// The seeds of a default run. They cover each layout with and without `auto-failover`,
-/// maintenance, undo, `[service]`, a lost path or network, outages beside a second fault, and
-/// nodes that do not count.
-const SAMPLE: &str = "50001,40009,30000,30005,30018,30029,30035,20013,20577,256,25,122,139,52,53,5,6,7,1003,10003,10004,5001,5020";
+/// maintenance, undo, `[service]`, a lost path or network, outages beside a second fault,
+/// nodes that do not count, and a mount.
+const SAMPLE: &str = "50001,40009,30000,30005,30018,30029,30035,20013,20577,256,25,122,139,52,53,5,6,7,1003,10003,10004,5001,5020,4005";
 /// States mostly wait, so many more of them than processors can run at a time.
 const JOBS: usize = 5;
 /// The first argument of the process that runs one state in namespaces of its own.
@@ -116,10 +117,10 @@ fn all_states() -> Result<(), Failed> {
     let mut seeds = seeds(&list).ok_or("VERDICT_SEEDS must look like 17 or 1-200,305")?;
     if !declared::can_run() {
         println!(
-            "the states with [service] are left out: they need {}",
+            "the states with a mount are left out: they need {}",
             declared::REQUIREMENTS
         );
-        seeds.retain(|seed| !Plan::new(*seed).is_declared());
+        seeds.retain(|seed| !Plan::new(*seed).needs_devices());
     }
     let jobs = std::env::var("VERDICT_JOBS").map_or(Ok(JOBS), |jobs| jobs.parse());
     let jobs = jobs.map_err(|_| "VERDICT_JOBS must be a number")?;

@@ -13,7 +13,7 @@ use crate::faults::Fault;
 use crate::plan::{Kind, Node, Plan, Step, pick};
 use crate::site::{LEASE_MS, NO_SSH, Site};
 use crate::verdict::{self, Advice, Cause, Health, NOTICE, PAUSE, Verdict};
-use crate::{Outcome, alerts, guards, memberships, outputs, trace, wait_for};
+use crate::{Outcome, alerts, guards, memberships, mounts, outputs, trace, wait_for};
 
 /// How long a verdict has to stand before the operator acts on it.
 const STEADY: Duration = Duration::from_millis(LEASE_MS);
@@ -29,6 +29,9 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
     let mut rng = Rng::from_numbers(&[plan.seed, 1]);
     site.install(plan.primary)?;
     verdict::await_health(site, Health::Ok)?;
+    if plan.has_mount() {
+        mounts::set_up(site, plan.primary)?;
+    }
     let last_loss = plan
         .steps
         .iter()
@@ -44,7 +47,7 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
     let mut operator = Operator {
         site,
         console: pick(&mut rng, plan.layout.with_repld()),
-        is_impatient: rng.in_eight(3) || plan.has_memberships(),
+        is_impatient: rng.in_eight(3) && !plan.has_mount() || plan.has_memberships(),
         rng,
         faults_noticed: Instant::now() + NOTICE,
         last: None,
@@ -56,6 +59,9 @@ pub(crate) fn run(site: &mut Site, plan: &Plan) -> Outcome {
         operator.revive()?;
     }
     let healthy = operator.heal()?;
+    if plan.has_mount() {
+        mounts::expect_working(operator.site, healthy.serves)?;
+    }
     outputs::compare(operator.site, operator.console)?;
     alerts::expect_ended(operator.site, &plan.steps)?;
     operator.site.await_writes("although the verdict is ok")?;
@@ -93,6 +99,7 @@ impl Operator<'_> {
         outputs::compare(self.site, self.console)?;
         if let Some(host) = guards::check(self.site)?.pop()
             && !plan.is_revived()
+            && !plan.has_mount()
             && plan.seed.is_multiple_of(3)
             && guards::has_plain_faults(self.site)
             && self.still_stands(&verdict)?
@@ -129,7 +136,8 @@ impl Operator<'_> {
     /// Follows the advice until every host says `ok`. The first time that a node may go while
     /// something is wrong, it is taken away.
     fn heal(&mut self) -> Outcome<Verdict> {
-        let (mut has_predicted, mut last_action) = (false, Instant::now());
+        // A second fault may need a last resort, whose steps mount nothing.
+        let (mut has_predicted, mut last_action) = (self.site.has_mount, Instant::now());
         loop {
             if self.site.consoles().is_empty() {
                 self.repair(|_| true);

@@ -7,6 +7,8 @@ use nbd_server::admin::Membership;
 
 /// From this seed on, a plan with `auto-failover` also has maintenance, a stopped service, or both.
 const FIRST_WITH_ORDERS: u64 = 1000;
+/// With these seeds, the operator has mounted a volume by hand instead, and that mount fails.
+const WITH_MOUNTS: std::ops::Range<u64> = 4000..5000;
 /// With these seeds, one node is no full member instead, and then a host is lost for good.
 const WITH_MEMBERSHIPS: std::ops::Range<u64> = 5000..10_000;
 /// From this seed on, the hosts have undo instead: a failed file, an unfinished rewind, or both.
@@ -122,6 +124,7 @@ pub(crate) enum Step {
     UndoFails(Node),
     InterruptRewind,
     KillPhones,
+    BreakFileSystem(Node),
     WebFails(Node),
     LoseCarrier(Node),
     LoseNetwork(Node, Network),
@@ -180,6 +183,11 @@ impl Plan {
             primary: pick(&mut rng, layout.hosts()),
             steps: Vec::new(),
         };
+        if plan.has_mount() {
+            plan.has_failover = false;
+            plan.steps = plan.lost_mount();
+            return plan;
+        }
         if plan.has_paths() {
             plan.steps = plan.lost_path(&mut rng);
             return plan;
@@ -234,6 +242,30 @@ impl Plan {
             }
         }
         plan
+    }
+
+    pub(crate) fn has_mount(&self) -> bool {
+        WITH_MOUNTS.contains(&self.seed)
+    }
+
+    pub(crate) fn needs_devices(&self) -> bool {
+        self.has_mount() || self.is_declared()
+    }
+
+    /// Any 28 seeds in a row cover each of these faults in each layout.
+    fn lost_mount(&self) -> Vec<Step> {
+        let (active, mut hosts) = (self.primary, self.layout.hosts().iter().copied());
+        let standby = hosts.find(|host| *host != active).expect("two hosts");
+        let all = [
+            Step::BreakFileSystem(active),
+            Step::DiskFails(active),
+            Step::KillDaemon(active),
+            Step::StopDaemon(active),
+            Step::Demote,
+            Step::MoveTo(standby),
+            Step::PowerOff(active),
+        ];
+        vec![all[(self.seed - WITH_MOUNTS.start) as usize / 4 % all.len()]]
     }
 
     pub(crate) fn has_paths(&self) -> bool {

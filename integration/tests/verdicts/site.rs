@@ -11,7 +11,7 @@ use crate::init::{Init, Unit};
 use crate::ledger::{Ledger, VOLUME_BYTES};
 use crate::machine::{self, Machine, on_router};
 use crate::plan::{Kind, Layout, Node, Plan};
-use crate::{Outcome, alerts, declared, trace, verdict, wait_for};
+use crate::{Outcome, alerts, declared, mounts, trace, verdict, wait_for};
 
 pub(crate) const CONFIG: &str = "/etc/replicator/pbx.toml";
 pub(crate) const UNDO_DIR: &str = "/var/lib/replicator/undo";
@@ -34,6 +34,7 @@ pub(crate) struct Site {
     far_witness: Option<Node>,
     has_undo: bool,
     is_declared: bool,
+    pub(crate) has_mount: bool,
     has_networks: bool,
     dir: PathBuf,
     machines: Vec<Init>,
@@ -51,6 +52,7 @@ impl Site {
             far_witness: plan.layout.witness().filter(|_| plan.has_direct_cable()),
             has_undo: plan.has_undo(),
             is_declared: plan.is_declared(),
+            has_mount: plan.has_mount(),
             has_networks: plan.has_networks(),
             dir: machine::prepare(dir),
             machines: Vec::new(),
@@ -168,6 +170,8 @@ impl Site {
             text += &declared::section_with_networks();
         } else if self.is_declared {
             text += declared::SECTION;
+        } else if self.has_mount {
+            text += mounts::SECTION;
         } else if self.has_failover {
             text += "\n[failover]\ncommand = \"/run/bin/service\"\n";
         }
@@ -302,7 +306,7 @@ impl Site {
 /// Loop devices would outlive the namespaces.
 impl Drop for Site {
     fn drop(&mut self) {
-        if self.is_declared {
+        if self.is_declared || self.has_mount {
             self.machines.iter().for_each(Init::power_off);
         }
     }

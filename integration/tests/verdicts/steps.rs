@@ -14,7 +14,7 @@ use crate::machine::{Machine, on_router};
 use crate::plan::{Kind, Node, PathFault, Step};
 use crate::site::{CONFIG, Site, copy};
 use crate::verdict::{self, Health, NOTICE};
-use crate::{Outcome, alerts, trace, wait_for};
+use crate::{Outcome, alerts, mounts, trace, wait_for};
 
 const DATA: &str = "/var/lib/replicator";
 const WITNESS_DATA: &str = "/var/lib/repl-witness";
@@ -98,6 +98,7 @@ impl Site {
             Step::UndoFails(host) => self.inject(Fault::NoUndoDir(host)),
             Step::InterruptRewind => self.interrupt_rewind()?,
             Step::KillPhones => self.kill_phones()?,
+            Step::BreakFileSystem(host) => self.machine(host).must(mounts::BREAK),
             Step::WebFails(host) => self.inject(Fault::BrokenWeb(host)),
             Step::LoseCarrier(host) => self.inject(Fault::NoCarrier(host)),
             Step::LoseNetwork(host, lost) => self.inject(Fault::NoNetwork(host, lost)),

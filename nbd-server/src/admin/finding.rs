@@ -131,7 +131,8 @@ impl Finding {
             remedy: bounded_line(&self.remedy),
             advice: self.advice.iter().map(Advice::bounded).collect(),
             spares_service: self.spares_service,
-            remount: None,
+            // Its lines get their limits when they become steps.
+            remount: self.remount.clone(),
         }
     }
 

@@ -1,9 +1,9 @@
-//! The commands that replace a dead mount. Its host supplies them, and the verdict's plan chooses
+//! The commands that replace a dead or lost mount. Its host supplies them, and the verdict's plan chooses
 //! the host on which the volume is mounted again.
 
 use serde::{Deserialize, Serialize};
 
-/// The parts of the repair of one dead device. Each is a shell line.
+/// The parts of the replacement of one device. Each is a shell line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Remount {
     /// The export's name. The empty name refers to the only volume.
@@ -16,4 +16,14 @@ pub(crate) struct Remount {
     pub(crate) restore: String,
     /// Does the same on a host that has never had them.
     pub(crate) elsewhere: String,
+}
+
+/// The devices of the latest Primary, as another node remembers them. That host may be gone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastMounts {
+    pub(crate) host: String,
+    pub(crate) epoch: u64,
+    /// Identifies the `repld` that has reported them.
+    pub(crate) started_ms: Option<u64>,
+    pub(crate) devices: Vec<Remount>,
 }

@@ -58,6 +58,10 @@ pub(crate) fn disconnect(host: &str, command: String) -> Advice {
     Advice::run(host, "fail the requests that still wait", command)
 }
 
+pub(super) fn start_users(host: &str) -> Advice {
+    Advice::manual(host, "start the programs that use the volume")
+}
+
 /// A command that begins by unmounting a file system.
 pub(super) fn unmount(host: &str, command: String) -> Advice {
     Advice::run(host, "stop the programs that use it, then run", command)

@@ -13,7 +13,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::admin::{Judgement, Report, Silence, SilenceKind, Status, path_faults};
+use crate::admin::facts::topics::MOUNTS;
+use crate::admin::remount::LastMounts;
+use crate::admin::{Judgement, Report, Role, Silence, SilenceKind, Status, path_faults};
 use crate::control::common::Context;
 use crate::control::common::news::Sample;
 use crate::host::alarms::alarm;
@@ -34,6 +36,7 @@ pub(super) struct Cluster {
     /// The latest verdict, and since when it has had its present faults.
     latest: RefCell<Option<(Sample, Instant)>>,
     handicap: Cell<u8>,
+    last_mounts: RefCell<Option<LastMounts>>,
 }
 
 impl Cluster {
@@ -45,6 +48,7 @@ impl Cluster {
             hardware: Hardware::load(&cx.node()),
             latest: RefCell::default(),
             handicap: Cell::default(),
+            last_mounts: RefCell::default(),
         }
     }
 
@@ -56,6 +60,25 @@ impl Cluster {
     /// Returns how much this host differed from the last active one, which may be dead by now.
     pub(super) fn handicap(&self) -> u8 {
         self.handicap.get()
+    }
+
+    /// Returns the devices of the latest Primary among the peers, which may be dead by now.
+    pub(super) fn last_mounts(&self) -> Option<LastMounts> {
+        self.last_mounts.borrow().clone()
+    }
+
+    fn note_mounts(&self, peers: &[&Report]) {
+        let primaries = peers.iter().filter(|peer| peer.role == Role::Primary);
+        if let Some(primary) = primaries.max_by_key(|peer| peer.epoch)
+            && let Some(Ok(devices)) = primary.facts.as_ref().map(|facts| facts.get(&MOUNTS))
+        {
+            self.last_mounts.replace(Some(LastMounts {
+                host: primary.node.clone(),
+                epoch: primary.epoch,
+                started_ms: primary.started_ms,
+                devices,
+            }));
+        }
     }
 
     /// Adds the Primary's entries for the other Secondaries to this node's status.
@@ -123,6 +146,7 @@ impl Cluster {
             );
             peers.iter().copied().for_each(&on_peer);
             self.hardware.note(&self.cx, &peers);
+            self.note_mounts(&peers);
             let new = Vec::from_iter(peers.iter().copied().chain([&own]).map(outline));
             if new != outlines {
                 self.feeds.hurry();

@@ -354,7 +354,7 @@ impl UsedDevice {
         finding
     }
 
-    fn remount(&self, config: &Config, node: &Node) -> Remount {
+    pub(super) fn remount(&self, config: &Config, node: &Node) -> Remount {
         let (device, volume) = (show(&self.path), quoted(&self.volume));
         let attach = |replctl| format!("{replctl} attach{} {volume} {device}", self.options);
         let mut remove = unmount(self.mounts.iter());

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::attached::used_devices;
 use super::software::{List, Question, helper};
 use super::{pacemaker, protection};
 use crate::admin::facts::containers::{self, Containers};
@@ -43,6 +44,11 @@ pub(crate) fn all() -> Vec<Observer> {
         observer(&topics::PACEMAKER_VIEW, |_, node| {
             facts::pacemaker::ask(&node.run_dir, facts::pacemaker::ANSWER_LIMIT)
                 .ok_or(facts::pacemaker::NO_REPORTER)?
+        }),
+        observer(&topics::MOUNTS, |config, node| {
+            let used = config.failover.is_none().then(|| used_devices(node));
+            let used = used.iter().flatten();
+            Ok(used.map(|device| device.remount(config, node)).collect())
         }),
         observer(&topics::CONTAINERS, containers),
         of_software(&topics::FILES, List::Files),

@@ -24,10 +24,7 @@ pub(crate) fn broken(config: &Config, node: &str, used: &FileSystem, mounter: Mo
     );
     let cause = Advice::run(node, "see the kernel's reason", "dmesg | tail -n 30");
     let steps = match mounter {
-        Mounter::Operator(line) => vec![
-            repairs::unmount(node, line),
-            Advice::manual(node, "start the programs that use the volume"),
-        ],
+        Mounter::Operator(line) => vec![repairs::unmount(node, line), repairs::start_users(node)],
         Mounter::AutoFailover => {
             let stop = "unless auto-failover is restarting the service already, stop it";
             vec![

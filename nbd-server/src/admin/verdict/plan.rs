@@ -11,7 +11,7 @@ use super::cluster_view::{ClusterView, Service};
 use super::outage::{self, candidates, heirs, is_new, newest};
 use super::{Cause, Unused, Urgency, pacemaker};
 use crate::admin::advice::Action;
-use crate::admin::{Advice, Code, Report, repairs};
+use crate::admin::{Advice, Code, Report, SilenceKind, repairs};
 
 /// The host on which the plan ends.
 #[derive(Clone, Copy)]
@@ -27,7 +27,8 @@ enum Way<'a> {
     Promotion,
     /// The promotion fetches the newest records from a node that has lost its store.
     Fetch,
-    /// The host had the mount, and its disk has failed. `spare` could be promoted at once.
+    /// The host had the mount, and its `repld` has failed or stopped. `spare` could be promoted at
+    /// once.
     Repair {
         spare: &'a str,
     },
@@ -38,10 +39,11 @@ fn is_managed(cluster: &ClusterView<'_>) -> bool {
     cluster.config.failover.is_some() || cluster.has_pacemaker() == Some(true)
 }
 
-/// Whether the steps of `cause` bring back the failed node `host`.
+/// Whether the steps of `cause` bring back the node `host`.
 fn revives(cause: &Cause, host: &str) -> bool {
     let restarts = |step: &Advice| step.host == host && step.action == Action::StopNode;
     cause.is(Code::DiskFailed) && cause.advice.iter().any(restarts)
+        || cause.is(Code::NodeDown) && cause.node.as_deref() == Some(host)
 }
 
 /// Chooses the host, given the causes of the single nodes. Returns `None` if no host can serve
@@ -67,7 +69,13 @@ pub(super) fn choose<'a>(
         return choice(best.node.as_str(), Way::Fetch);
     };
     // The programs that use the volume are known to work on the host that had the mount.
-    let is_user = |report: &&Report| !is_managed(cluster) && mounts::has_mount(report);
+    let lost = mounts::lost(cluster);
+    let former = cluster
+        .names()
+        .find(|name| lost.as_ref().is_some_and(|last| last.host == *name));
+    let is_user = |report: &&Report| {
+        !is_managed(cluster) && mounts::has_mount(report) || former == Some(report.node.as_str())
+    };
     if let Some(user) = newest(candidates(cluster).filter(is_user)) {
         return choice(user.node.as_str(), Way::Promotion);
     }
@@ -78,8 +86,14 @@ pub(super) fn choose<'a>(
             && !mounts::can_follow(cluster, user, spare)
             && known.iter().any(|cause| revives(cause, &user.node))
     };
-    match cluster.reports().filter(is_user).find(is_worth_repair) {
-        Some(user) => choice(user.node.as_str(), Way::Repair { spare }),
+    let failed = cluster.reports().filter(is_user).find(is_worth_repair);
+    // Only its own `repld` knows whether the mounts of a running host are dead, wait, or are gone.
+    let stopped = former.filter(|name| {
+        let silence = cluster.silence(name);
+        silence.is_some_and(|silence| silence.kind == SilenceKind::NotListening)
+    });
+    match failed.map(|user| user.node.as_str()).or(stopped) {
+        Some(host) => choice(host, Way::Repair { spare }),
         None => choice(spare, Way::Promotion),
     }
 }
@@ -88,7 +102,15 @@ pub(super) fn choose<'a>(
 pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option<Cause> {
     let (config, host) = (cluster.config, choice.host);
     let cause = |text| Cause::new(Code::NoPrimary, None, Urgency::First, text);
-    let promote = |text| cause("no node is Primary").with([repairs::promote(config, host, text)]);
+    let promote = |text| {
+        let lost = mounts::lost(cluster).map(|last| last.devices.into_iter().map(|d| d.elsewhere));
+        cause("no node is Primary")
+            .with([repairs::promote(config, host, text)])
+            .with(
+                lost.into_iter()
+                    .flat_map(|lines| mounts::mount_on(host, lines)),
+            )
+    };
     Some(match choice.way {
         Way::Serves => return None,
         Way::Fetch => {
@@ -99,7 +121,11 @@ pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option
                 "only if {host} cannot be repaired now, run replctl promote here instead, and then \
                  replctl status --all"
             );
-            promote("promote this node, which had the mount").with([Advice::manual(spare, other)])
+            match cluster.report(host) {
+                Some(_) => promote("promote this node, which had the mount"),
+                None => cause("no node is Primary").with([repairs::ask_all(config, host)]),
+            }
+            .with([Advice::manual(spare, other)])
         }
         Way::Promotion if cluster.has_pacemaker() == Some(true) => {
             pacemaker::no_primary(cluster, host)

@@ -8,6 +8,7 @@ use replicator::io::AdminCommand;
 use super::Daemon;
 use crate::admin::adjusted::{self, Line};
 use crate::admin::facts::Facts;
+use crate::admin::facts::topics::LAST_MOUNTS;
 use crate::admin::files::{summary_path, text_part};
 use crate::admin::offer::record_path;
 use crate::admin::protocol::{Request, Response};
@@ -33,7 +34,9 @@ impl Handler for Daemon {
     }
 
     fn facts(&self) -> Facts {
-        self.observers.facts(self.service.current().report.as_ref())
+        let mut facts = self.observers.facts(self.service.current().report.as_ref());
+        facts.set(&LAST_MOUNTS, Ok(self.cluster.last_mounts()));
+        facts
     }
 
     fn service(&self) -> ServiceView {

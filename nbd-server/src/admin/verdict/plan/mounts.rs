@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use super::is_managed;
 use crate::admin::advice::Action;
+use crate::admin::facts::topics::LAST_MOUNTS;
+use crate::admin::remount::LastMounts;
 use crate::admin::verdict::cluster_view::{ClusterView, Service};
 use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Report, repairs};
@@ -13,6 +15,31 @@ pub(super) fn has_mount(report: &Report) -> bool {
     report.file_systems.iter().flatten().next().is_some()
         || report.has(Code::DeadMount)
         || report.has(Code::MountWaits)
+}
+
+/// Returns the mounts of the last Primary, if they have been lost with its host or its `repld`.
+pub(super) fn lost(cluster: &ClusterView<'_>) -> Option<LastMounts> {
+    let epoch = cluster.reports().map(|report| report.epoch).max()?;
+    let remembered = |report: &Report| report.facts.as_ref()?.get(&LAST_MOUNTS).ok()?;
+    let mut all = cluster.reports().filter_map(remembered);
+    let last = all.find(|last| last.epoch == epoch && !last.devices.is_empty())?;
+    // A `repld` that still runs would report a mount, so the operator has removed it.
+    let is_gone = match cluster.report(&last.host) {
+        Some(report) => report.started_ms != last.started_ms,
+        None => cluster.is_away(&last.host),
+    };
+    (is_gone && !is_managed(cluster) && !cluster.reports().any(has_mount)).then_some(last)
+}
+
+/// Returns the steps that mount volumes on `host`, and bring their users back.
+pub(super) fn mount_on(host: &str, commands: impl IntoIterator<Item = String>) -> Vec<Advice> {
+    let mount = |command| Advice::run(host, "mount the volume here", command);
+    Vec::from_iter(
+        commands
+            .into_iter()
+            .map(mount)
+            .chain([repairs::start_users(host)]),
+    )
 }
 
 /// Whether the devices on the host of `user` would reconnect to a Primary on `host`.
@@ -61,18 +88,18 @@ pub(super) fn restore(
         let disconnect = remount
             .disconnect
             .map(|line| repairs::disconnect(&host, line));
-        let start = Advice::manual(chosen, "start the programs that use the volume");
         cause.advice = Vec::from_iter(disconnect);
         if chosen == host {
             let line = format!("{} && {}", remount.remove, remount.restore);
-            cause.advice.extend([repairs::unmount(&host, line), start]);
+            cause
+                .advice
+                .extend([repairs::unmount(&host, line), repairs::start_users(&host)]);
         } else {
             cause.advice.push(repairs::unmount(&host, remount.remove));
             if !(is_idle(cluster, chosen, &remount.volume) && restored.insert(remount.volume)) {
                 continue;
             }
-            let mount = Advice::run(chosen, "mount the volume here", remount.elsewhere);
-            cause.advice.extend([mount, start]);
+            cause.advice.extend(mount_on(chosen, [remount.elsewhere]));
         }
         cause.urgency = Urgency::Revives;
     }

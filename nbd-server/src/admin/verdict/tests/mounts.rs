@@ -3,9 +3,10 @@
 use super::*;
 use crate::admin::advice::Action;
 use crate::admin::catalogue::mounts::{Mounter, broken};
+use crate::admin::facts::topics::LAST_MOUNTS;
 use crate::admin::file_system::FileSystem;
 use crate::admin::load::volume_full;
-use crate::admin::remount::Remount;
+use crate::admin::remount::{LastMounts, Remount};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Use {
@@ -29,8 +30,11 @@ fn used(bytes: u64, inodes: u64) -> FileSystem {
 }
 
 fn find(scene: &mut Scene, host: &str, finding: Finding) {
-    scene.report(host).findings.push(finding);
-    scene.of(host).health = Health::Degraded;
+    // A client applies the limits to each finding that it receives.
+    scene.report(host).findings.push(finding.bounded());
+    if scene.of(host).health == Health::Ok {
+        scene.of(host).health = Health::Degraded;
+    }
 }
 
 /// Returns a cluster in which `a` has the mount.
@@ -197,6 +201,54 @@ fn the_mount_moves_if_its_host_cannot_serve() {
         scene.commands(),
         ["c# replctl promote", "a# remove", "c# mount"]
     );
+}
+
+#[test]
+fn a_mount_that_was_lost_with_its_host_returns_unless_the_operator_has_removed_it() {
+    type Change = fn(&mut Scene);
+    let cases: [(Change, &[&str]); 5] = [
+        (|_| (), &["c# replctl promote"]),
+        (
+            |s| s.report("a").started_ms = Some(2),
+            &["a# replctl promote", "a# mount"],
+        ),
+        (
+            |s| {
+                s.report("a").started_ms = Some(2);
+                s.of("c").epoch += 1;
+            },
+            &["c# replctl promote"],
+        ),
+        (
+            |s| s.kill("a"),
+            &["a# systemctl start repld@pbx", "a# replctl status --all"],
+        ),
+        (
+            |s| {
+                s.kill("a");
+                s.silence("a", SilenceKind::NoAnswer);
+            },
+            &[
+                "c# replctl promote",
+                "c# mount",
+                "a# systemctl start repld@pbx",
+            ],
+        ),
+    ];
+    for (change, plan) in cases {
+        let mut scene = Scene::new("abc");
+        demote(&mut scene);
+        let last = LastMounts {
+            host: "a".into(),
+            epoch: scene.of("a").epoch,
+            started_ms: None,
+            devices: vec![*dead("a", Use::Attach).remount.unwrap()],
+        };
+        let facts = scene.report("b").facts.get_or_insert_default();
+        facts.set(&LAST_MOUNTS, Ok(Some(last)));
+        change(&mut scene);
+        assert_eq!(scene.commands(), plan);
+    }
 }
 
 #[test]
