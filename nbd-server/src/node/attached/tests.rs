@@ -229,22 +229,29 @@ fn the_file_system_of_a_plain_device_is_measured_too() {
 
 #[test]
 fn only_an_error_that_has_stopped_the_writes_breaks_a_mount() {
-    for (options, errors, device_ro, is_broken) in [
-        ("rw\nerrors=remount-ro\n", "0", "0", false),
-        ("rw\nerrors=continue\n", "1", "0", false),
-        ("ro\nerrors=remount-ro\n", "0", "0", false),
-        ("ro\nerrors=remount-ro\n", "1", "1", false),
-        ("ro\nerrors=remount-ro\n", "1", "0", true),
-        ("rw\nemergency_ro\n", "1", "0", true),
-        ("rw\nshutdown\n", "0", "0", true),
+    let (never, before, since) = ("0", "1", "99999999999");
+    for (options, error_time, is_broken) in [
+        ("rw\nerrors=remount-ro\n", never, false),
+        ("rw\nerrors=remount-ro\n", before, false),
+        ("rw\nerrors=remount-ro\n", since, true),
+        ("rw\nerrors=continue\n", since, false),
+        ("ro\nerrors=remount-ro\n", never, false),
+        ("ro\nerrors=remount-ro\n", before, false),
+        ("ro\nerrors=continue\n", since, true),
+        ("rw\nemergency_ro\n", since, true),
+        ("rw\nshutdown\n", never, true),
     ] {
         let host = Host::new();
         host.write("proc/fs/ext4/nbd0/options", options);
-        host.write("sys/fs/ext4/nbd0/errors_count", errors);
-        host.write("sys/block/nbd0/ro", device_ro);
+        host.write("sys/fs/ext4/nbd0/last_error_time", error_time);
+        host.write("sys/fs/ext4/nbd0/journal_task", "9\n");
+        host.write(
+            "proc/9/stat",
+            &format!("9 (jbd2/nbd0-8) S{}", " 0".repeat(30)),
+        );
         let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]).unwrap();
         let found = mounted[0].is_broken(host.0.path()).unwrap();
-        assert_eq!(found, is_broken, "{options} {errors} {device_ro}");
+        assert_eq!(found, is_broken, "{options} {error_time}");
     }
 }
 
