@@ -220,7 +220,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
-        Verb::Check => check::check(config, node),
+        Verb::Check => repl_check::check(config, node, &check::rows()),
         Verb::Certs(args) => {
             let answers =
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();
@@ -286,7 +286,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
             }
             create::create(config, node, wipe, contents)?;
             storage::warn_of_sparse_stores(node, &config.volumes);
-            for text in create::copy_on_write::warnings(config, node) {
+            for text in create::copy_on_write::problems(config, node) {
                 eprintln!("replctl: warning: {text}");
             }
             Ok(())

@@ -22,13 +22,14 @@ fn no_verb_imports_another_or_the_command_line() {
 
 #[test]
 fn the_modules_of_a_crate_form_no_circle() {
-    let places: [(&str, &[&str]); 9] = [
+    let places: [(&str, &[&str]); 10] = [
         (".", &["cli"]),
         ("base", &[]),
         ("base", &["nodes"]),
         ("base", &["procedure"]),
         ("base", &["system"]),
         ("base", &["ui"]),
+        ("check", &[]),
         ("fence", &[]),
         ("service", &[]),
         ("volume", &[]),

@@ -15,7 +15,6 @@ use repl_base::procedure::{refused, unchanged};
 use repl_base::system::programs::wait_until;
 use repl_base::ui::bar::Watcher;
 use repl_base::ui::output::print;
-use repl_service::check;
 
 use super::migration::{Actions, Migration};
 use super::service::{self, Side};
@@ -93,7 +92,7 @@ fn plan(
     daemon::check(migration)?;
     if !has_node {
         adopt::check(migration, args.wipe)?;
-        check::before_taking_disks(migration.config, migration.node)?;
+        repl_check::before_taking_disks(migration.config, migration.node)?;
         // A repeated run may have to start DRBD first, so its actions check the state.
         if is_fresh {
             adopt::check_drbd(migration, true)?;

@@ -22,7 +22,7 @@ pub mod required_settings;
 pub mod rollout;
 pub mod shares;
 pub mod systems;
-pub mod ties;
+mod ties;
 pub mod unapplied;
 pub mod uncopied;
 mod update_step;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::facts::{Difference, compare_traits};
 use nbd_server::internal::config::{Declared, Provider};
 use nbd_server::internal::protection::{Kind, Query};
@@ -216,13 +217,13 @@ pub(crate) fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> 
     let mut warnings = local.warnings;
     if is_active {
         // Only the active host has the service's settings.
-        warnings.extend(nat_warnings(service));
+        warnings.extend(nat_problems(service).iter().map(Problem::to_string));
     }
     warnings
 }
 
 /// Returns the SIP settings that do not work behind the provider's NAT.
-pub fn nat_warnings(service: &Declared) -> Vec<String> {
+pub(crate) fn nat_problems(service: &Declared) -> Vec<Problem> {
     let Some(public) = service
         .provider
         .as_ref()
@@ -231,6 +232,6 @@ pub fn nat_warnings(service: &Declared) -> Vec<String> {
         return Vec::new();
     };
     let dirs = systems::pjsip_directories(&service.units);
-    dirs.flat_map(|dir| transports::nat_warnings(dir, public))
+    dirs.flat_map(|dir| transports::nat_problems(dir, public))
         .collect()
 }

@@ -9,11 +9,11 @@ pub(crate) mod postgresql;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use servers::{Phone, PhoneProtocol, Question};
 
 use crate::offer::Answers;
-use crate::update_step::Step;
 
 /// Returns the value of `probe` that suits the server's settings.
 pub fn default_probe(phone: &Phone, ip: IpAddr) -> String {
@@ -72,7 +72,7 @@ pub(crate) fn update_steps(
     service: &Declared,
     is_active: bool,
     real_time_since_ms: Option<u64>,
-) -> Vec<Step> {
+) -> Vec<Problem> {
     let mut phones =
         Vec::from_iter(servers::among(&service.units).filter_map(|own| own.phone.as_ref()));
     phones.dedup();

@@ -169,7 +169,7 @@ impl Screen {
                     .to_owned(),
             ));
         }
-        let servers = listeners::notices(&job.service).into_iter();
+        let servers = listeners::problems(&job.service).into_iter();
         self.tasks
             .extend(servers.map(|text| ("other servers", format!("Another server: {text}."))));
     }

@@ -64,7 +64,7 @@ pub(super) fn text(job: &Job<'_>) -> String {
              there, and only the active host has their jobs. {RISK}\n"
         )
     });
-    let others = listeners::notices(&job.service)
+    let others = listeners::problems(&job.service)
         .into_iter()
         .map(|text| format!("\nNotice: {text}.\n"));
     carried.into_iter().chain(others).collect()
@@ -153,7 +153,7 @@ pub(super) fn bring_back(job: &Job<'_>) {
     };
     if carry::is_in_use(job.node, &job.service.carry) {
         let faults = install(&job.service.carry)
-            .map(|faults| Vec::from_iter(faults.into_iter().map(|fault| fault.text)));
+            .map(|faults| Vec::from_iter(faults.into_iter().map(|fault| fault.seen)));
         // A pass without paths still puts the jobs back.
         let warnings = faults.inspect_err(|_| drop(install(&[])));
         super::warn(

@@ -7,9 +7,7 @@ use nbd_server::internal::config::{VirtualAddress, full_unit_name};
 use repl_base::Failure;
 use repl_base::system::tree::TreeStats;
 use repl_base::system::{anchor, mounts, programs};
-use repl_service::failover::watchers;
-use repl_service::protocols::asterisk::transports;
-use repl_service::ties::{self, Data};
+use repl_check::Plan;
 use repl_service::{shares, systems};
 
 use super::job::Job;
@@ -41,7 +39,7 @@ pub(super) fn immutable(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Ve
 
 /// Refuses directories that a bind mount cannot replace.
 pub(super) fn directories(job: &Job<'_>) -> Result<(), Failure> {
-    let table = mounts::table();
+    let table = mounts::read().map_err(Failure::Failed)?;
     let mut inside = shares::inside(&table, &job.service).into_iter();
     if let Some(inner) = inside.find(|mount| !shares::stays(mount, &job.service)) {
         return Err(Failure::Failed(format!(
@@ -93,25 +91,19 @@ pub(super) fn volumes(job: &Job<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Runs the rows of `protect` in the table of observers. A standby never `has_data`.
+pub(super) fn observe(job: &Job<'_>, has_data: bool) -> Vec<String> {
+    let plan = Plan {
+        service: &job.service,
+        spares: &Vec::from_iter(job.record.spares.values().flatten().copied()),
+        has_data,
+    };
+    repl_check::before_protecting(job.config, job.node, plan, &repl_service::check::rows())
+}
+
 /// Returns the settings and the files that would not follow the service to another host.
 pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<String> {
-    let addresses = Vec::from_iter(job.service.addresses.iter().map(|address| address.ip));
-    let mut warnings = watchers::warnings(&job.service);
-    for dir in systems::pjsip_directories(&job.service.units) {
-        warnings.extend(transports::warnings(
-            dir,
-            &addresses,
-            job.service.sends_from_address,
-        ));
-    }
-    warnings.extend(repl_service::local::nat_warnings(&job.service));
-    let spares = Vec::from_iter(job.record.spares.values().flatten().copied());
-    warnings.extend(ties::warnings(
-        job.config,
-        &spares,
-        &job.service,
-        Data::Current,
-    ));
+    let mut warnings = observe(job, true);
     // Packages install the same files on every host.
     let mut shared = job.directories();
     shared.extend(["/usr/share", "/usr/lib"].map(PathBuf::from));

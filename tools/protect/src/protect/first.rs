@@ -113,7 +113,6 @@ pub(super) fn survey(
             super::local_dirs::warnings(job)?,
             running::warnings(job),
             Vec::from_iter(super::dependents::warning(&job.service.units)?),
-            Vec::from_iter(repl_service::check::snapshot_risk(job.node)),
             network::warnings(&job.service),
             Vec::from_iter(no_gateways),
             local.warnings,

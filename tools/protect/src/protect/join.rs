@@ -7,11 +7,9 @@ use repl_base::Failure;
 use repl_base::nodes::queries::{ask_all, has_missed_revert};
 use repl_base::system::programs::{wait_until, within};
 use repl_base::system::tree::TreeStats;
-use repl_service::failover::watchers;
 use repl_service::hosts::{Host, Others};
 use repl_service::local::Local;
 use repl_service::systems::bound_directories;
-use repl_service::ties::{self, Data};
 
 use super::args::ProtectArgs;
 use super::facts::{Facts, Survey};
@@ -76,8 +74,7 @@ pub(super) fn survey(
     dropped.retain(|dir| job.record.uncopied.directories.contains(dir));
     warnings.extend(no_sqlite);
     warnings.extend(super::dependents::warning(&job.service.units)?);
-    warnings.extend(repl_service::check::snapshot_risk(job.node));
-    warnings.extend(ties::warnings(job.config, &[], &job.service, Data::Unused));
+    warnings.extend(checks::observe(job, false));
     warnings.extend(super::local_dirs::warnings(job)?);
     warnings.extend(carried::losses(job));
     warnings.extend(policy::choose(job, others, Some(model))?);
@@ -101,7 +98,7 @@ pub(super) fn survey(
             .is_some_and(|report| report.files.stamp.is_some());
     let mut survey = Survey {
         summary,
-        warnings: [warnings, local.warnings, watchers::warnings(&job.service)].concat(),
+        warnings: [warnings, local.warnings].concat(),
         is_configured: facts.survey.is_configured,
         units: job.note_units()?,
         has_footprint,

@@ -10,7 +10,7 @@ use repl_base::Failure;
 use repl_base::system::confined;
 use repl_base::system::mounts::{self, Mounted};
 use repl_base::system::tree::{self, TreeStats, cannot};
-use repl_service::{check, shares};
+use repl_service::shares;
 
 use super::job::Job;
 use super::{checks, volume};
@@ -54,7 +54,7 @@ fn uncovered<T: Send>(
                 .and_then(Mounted::detach)
                 .map_err(cannot("look below", dir))?;
         }
-        look(&mounts::table())
+        look(&mounts::read().map_err(Failure::Failed)?)
     })
 }
 
@@ -72,11 +72,8 @@ pub(super) fn warnings(job: &Job<'_>) -> Result<Vec<String>, Failure> {
             mount.point
         )
     };
-    let mut warnings = Vec::from_iter(
-        shares::inside(&mounts::table(), &job.service)
-            .into_iter()
-            .map(stays),
-    );
+    let table = mounts::read().map_err(Failure::Failed)?;
+    let mut warnings = Vec::from_iter(shares::inside(&table, &job.service).into_iter().map(stays));
     warnings.sort();
     warnings.dedup();
     for mount in &job.service.mounts {
@@ -114,15 +111,16 @@ fn hidden(table: &[Mount], dir: &Path) -> Option<String> {
 
 fn weakened(job: &Job<'_>, dir: &Path) -> Option<String> {
     let flags = statvfs(dir).ok()?.flags();
+    let loses_encryption = match repl_check::loses_encryption(job.config, job.node, dir) {
+        Ok(loses) => loses,
+        Err(unchecked) => return Some(unchecked.to_string()),
+    };
     let traits = [
         (flags.contains(FsFlags::ST_RDONLY), "read-only"),
         (flags.contains(FsFlags::ST_NOEXEC), "noexec"),
         (flags.contains(FsFlags::ST_NOSUID), "nosuid"),
         (flags.contains(FsFlags::ST_NODEV), "nodev"),
-        (
-            check::loses_encryption(job.config, job.node, dir),
-            "encrypted",
-        ),
+        (loses_encryption, "encrypted"),
     ];
     let lost = Vec::from_iter(traits.iter().filter(|(has, _)| *has).map(|(_, name)| *name));
     let lost = Some(lost.join(", ")).filter(|text| !text.is_empty())?;

@@ -8,7 +8,6 @@ use nbd_server::config::size;
 use nbd_server::internal::config::UNDO_BYTES_MIN;
 use nbd_server::internal::protection::{Step, read_parts};
 use repl_base::Failure;
-use repl_service::check;
 use repl_service::hosts::Host;
 use repl_volume::undo::sizing::size_within;
 use toml::Table;
@@ -56,7 +55,7 @@ pub(super) fn choose(
         job.record.undo_bytes = None;
         return Ok(None);
     }
-    let free_bytes = check::free_bytes(&job.config.undo_path(job.node)).unwrap_or(0);
+    let free_bytes = repl_check::free_bytes(&job.config.undo_path(job.node)).unwrap_or(0);
     let data_bytes = report.volumes.iter().map(|volume| volume.size).sum();
     let stores = job
         .config

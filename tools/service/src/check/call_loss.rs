@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use nbd_server::admin::Report;
 use nbd_server::config::{Ack, Config, NodeRole, OnNoQuorum};
+use nbd_server::internal::admin::Problem;
 use repl_base::ui::explain::Code;
+use repl_check::{Host, Outcome};
 
-use super::{Line, pass, warning};
+use super::services::passed_unless;
 use crate::required_settings::{LEASE_MS, has_last_host, level_obstacle};
 
 /// A healthy SAN can stall for this long.
@@ -14,29 +15,27 @@ const DISK_STALL_MS: u32 = 20_000;
 /// A database can need this long to stop.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
-pub(super) fn check(config: &Config) -> Vec<Line> {
-    let risks = risks(config);
-    if risks.is_empty() {
-        return vec![pass("policy", "the settings tolerate short interruptions")];
-    }
-    let warn = |text| warning("policy", Code::RiskySetting, text);
-    risks.into_iter().map(warn).collect()
+pub(super) fn check(config: &Config) -> Vec<Outcome> {
+    passed_unless(risks(config), "the settings tolerate short interruptions")
 }
 
 /// Warns if the running resource cannot use `continue_alone`.
-pub(super) fn check_level(config: &Config, report: Option<&Report>) -> Option<Line> {
-    let text = level_obstacle(report.filter(|_| config.continues_alone)?)?;
-    Some(warning("policy", Code::RiskySetting, text))
+pub(super) fn check_level(host: &Host<'_>) -> Option<Problem> {
+    let report = (host.report.as_ref()).filter(|_| host.config.continues_alone)?;
+    Some(Problem::warning(
+        Code::RiskySetting,
+        level_obstacle(report)?,
+    ))
 }
 
-fn risks(config: &Config) -> Vec<String> {
+fn risks(config: &Config) -> Vec<Problem> {
     let (policy, mut risks) = (&config.policy, Vec::new());
     let count = |role| config.nodes.iter().filter(|n| n.role == role).count();
     let (hosts, witnesses) = (count(NodeRole::Data), count(NodeRole::Witness));
     let mut name = |setting: &str, effect: &str, remedy: &str| {
-        risks.push(format!(
-            "with {setting}, {effect}: {remedy}, and run replctl adjust --all"
-        ));
+        let seen = format!("with {setting}, {effect}");
+        let remedy = format!("{remedy}, and run replctl adjust --all");
+        risks.push(Problem::warning(Code::RiskySetting, seen).fix(remedy));
     };
     let remove = "remove that key from [policy]";
     if policy.lease_ms < LEASE_MS {
@@ -88,22 +87,25 @@ fn risks(config: &Config) -> Vec<String> {
         );
     }
     if let Some(watchdog) = &config.watchdog {
-        risks.push(format!(
+        let seen = format!(
             "with [watchdog], a network outage that outlasts the lease by {} ms can reset the \
-             host, which ends all calls: on every host, remove that table, and restart repld",
+             host, which ends all calls",
             watchdog.after.as_millis()
-        ));
+        );
+        let remedy = "on every host, remove that table, and restart repld";
+        risks.push(Problem::warning(Code::RiskySetting, seen).fix(remedy));
     }
     if let Some(failover) = config
         .failover
         .as_ref()
         .filter(|f| f.stop_timeout < STOP_TIME)
     {
-        risks.push(format!(
-            "with stop_timeout_ms = {}, a planned stop can kill the database: on every host, \
-             remove that key from [failover], and run replctl restart",
+        let seen = format!(
+            "with stop_timeout_ms = {}, a planned stop can kill the database",
             failover.stop_timeout.as_millis()
-        ));
+        );
+        let remedy = "on every host, remove that key from [failover], and run replctl restart";
+        risks.push(Problem::warning(Code::RiskySetting, seen).fix(remedy));
     }
     risks
 }
@@ -153,7 +155,7 @@ mod tests {
             let risks = risks(&config);
             assert_eq!(risks.len(), named.iter().len(), "{named:?}: {risks:?}");
             assert!(
-                named.is_none_or(|text| risks[0].contains(text)),
+                named.is_none_or(|text| risks[0].seen.contains(text)),
                 "{risks:?}"
             );
         }

@@ -1,260 +1,190 @@
-//! Checks the programs and the watchdog that the config names.
-//!
-//! No program is run. The watchdog is not opened, because that would arm it.
+//! Checks that this host can run the service of `[service]`, and that a fault would be survived.
 
-use std::os::unix::fs::FileTypeExt;
-use std::path::Path;
-
-use nbd_server::admin::client::report_of;
+use nbd_server::admin::Code;
+use nbd_server::admin::client::{report_of, status_of};
 use nbd_server::admin::service::Phase;
-use nbd_server::config::{Config, Node, Service};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
-use nbd_server::startup;
+use repl_base::nodes::queries::judge;
 use repl_base::system::systemd;
-use repl_base::ui::explain::Code;
+use repl_check::{Host, Outcome, warnings};
+use repl_volume::attach;
 
-use super::{Line, fail, pass, warning};
 use crate::failover::audit::Subject;
-use crate::failover::{containers, is_set_up, listeners};
+use crate::failover::{self, containers};
 use crate::files::carry::proposal;
 use crate::files::class::Site;
 use crate::files::footprint::{Footprint, build};
-use crate::ties::{self, Data};
+use crate::outdated::{self, Remedy};
+use crate::protocols::asterisk::transports;
+use crate::{backups, local, systems};
 
-pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
-    let mut findings = Vec::new();
-    if let Some(fence_peer) = &config.fence_peer {
-        findings.push(program("fencing", &fence_peer.handler, "[fencing] handler"));
+/// Warns of another program that lacks a change, as after a reload of `repld` alone.
+pub(super) fn not_reloaded(host: &Host<'_>) -> Option<Problem> {
+    let (file, node) = (host.config, host.node);
+    if host.daemon.as_ref()?.config.file != file.file {
+        return None;
     }
-    if let Some(notify) = &config.notify {
-        findings.push(program("notify", &notify.command, "[notify] command"));
-    }
-    if let Some(watchdog) = &config.watchdog {
-        let device = watchdog.device.display();
-        let is_device =
-            std::fs::metadata(&watchdog.device).is_ok_and(|file| file.file_type().is_char_device());
-        findings.push(match startup::check_watchdog(&watchdog.device, !running) {
-            Err(text) => fail("watchdog", Code::NoWatchdog, text),
-            Ok(()) if is_device => pass(
-                "watchdog",
-                format!("{device} resets this host when repld stops feeding it"),
-            ),
-            Ok(()) => warning(
-                "watchdog",
-                Code::NoWatchdog,
-                format!("{device} is not a device: nothing will reset this host"),
-            ),
-        });
-    }
-    if let (Some(failover), None) = (&config.failover, &config.service) {
-        findings.push(match &failover.service {
-            Service::Command(command) => program("failover", command, "[failover] command"),
-            Service::Unit(_) if !systemd::is_present() => fail(
-                "failover",
-                Code::NoSystemd,
-                "systemd is not running here: set command instead of unit under [failover]",
-            ),
-            Service::Unit(unit) => pass("failover", format!("replctl auto-failover starts {unit}")),
-        });
-    }
-    findings
+    let (program, remedy) = match outdated::supervisor(file, node) {
+        Some((_, remedy)) => ("auto-failover", remedy),
+        None if outdated::is_page_outdated(file, node) => ("the web page", Remedy::Reload),
+        None => return None,
+    };
+    let seen = format!(
+        "{program} has not loaded the changes in {}",
+        file.file.display()
+    );
+    Some(Problem::warning(Code::OtherSettings, seen).fix(remedy.advice(node)))
+}
+
+/// A running service keeps its device after the kernel's client is installed.
+pub(super) fn fuse(host: &Host<'_>) -> Option<Problem> {
+    let (verb, why) = match attach::why_fuse() {
+        Some(why) => ("would use", why.to_string()),
+        None if attach::uses_fuse(host.node) => (
+            "still uses",
+            "it gets the kernel's client at its next start here, as in replctl drill".to_owned(),
+        ),
+        None => return None,
+    };
+    let seen = format!("the service {verb} nbdfuse, so a restart of repld would end its calls");
+    Some(Problem::warning(Code::RiskyHost, seen).fix(why))
 }
 
 /// Checks that a data node has the units and networks of `[service]`. `repld` runs without them.
-pub(super) fn check_declared(declared: &Declared) -> Vec<Line> {
-    let obstacles = crate::failover::obstacles(declared);
-    let links = crate::failover::missing_links(declared);
-    if obstacles.is_empty() && links.is_empty() {
-        return vec![pass(
-            "service",
-            "this host has the units and networks of [service]",
-        )];
+pub(super) fn fitness(service: &Declared) -> Vec<Outcome> {
+    let mut found = warnings(Code::ServiceUnfit, failover::obstacles(service));
+    found.extend(warnings(Code::NoNetwork, failover::missing_links(service)));
+    passed_unless(found, "this host has the units and networks of [service]")
+}
+
+pub(super) fn passed_unless(problems: Vec<Problem>, text: &str) -> Vec<Outcome> {
+    match problems.is_empty() {
+        true => vec![Ok(text.to_owned())],
+        false => problems.into_iter().map(Err).collect(),
     }
-    let warn = |text| warning("service", Code::ServiceUnfit, text);
-    let links = links
-        .into_iter()
-        .map(|text| warning("service", Code::NoNetwork, text));
-    obstacles.into_iter().map(warn).chain(links).collect()
 }
 
 /// Counts the calls once, if the service runs on this host.
-pub(super) fn count(declared: &Declared, node: &Node) -> Option<Line> {
-    let counter = declared
-        .calls
-        .as_ref()
-        .filter(|_| nix::unistd::geteuid().is_root())?;
-    let phase = report_of(node).ok()?.service_state?.phase?;
-    (phase == Phase::Running).then(|| match crate::failover::count_calls(counter) {
-        Ok(count) => pass(
-            "calls",
-            format!("the service has {}", repl_base::ui::output::calls(count)),
-        ),
-        Err(why) => warning(
-            "calls",
-            Code::RiskySetting,
-            format!(
-                "{why}: repair the service. If calls under [service] is wrong, correct it, and run \
-                 replctl adjust"
-            ),
-        ),
+pub(super) fn calls(host: &Host<'_>, service: &Declared) -> Option<Outcome> {
+    let counter = (service.calls.as_ref()).filter(|_| nix::unistd::geteuid().is_root())?;
+    let phase = report_of(host.node).ok()?.service_state?.phase?;
+    (phase == Phase::Running).then(|| match failover::count_calls(counter) {
+        Ok(count) => Ok(format!(
+            "the service has {}",
+            repl_base::ui::output::calls(count)
+        )),
+        Err(why) => {
+            let remedy = "repair the service. If calls under [service] is wrong, correct it, and \
+                          run replctl adjust";
+            Err(Problem::warning(Code::RiskySetting, why).fix(remedy))
+        }
     })
 }
 
 /// Audits the service, unless it is starting or stopping.
-pub(super) fn audit(declared: &Declared, node: &Node) -> Vec<Line> {
-    let warn = |text: String| warning("audit", Code::NotReplicated, text);
+pub(super) fn audit(host: &Host<'_>, service: &Declared) -> Result<Vec<Outcome>, Problem> {
+    let warn = |text: String| Problem::warning(Code::NotReplicated, text);
     if !nix::unistd::geteuid().is_root() {
-        return vec![warn(
-            "the service is not audited, because only root sees all processes: run this with sudo"
-                .to_owned(),
-        )];
+        let seen = "the service is not audited, because only root sees all processes";
+        return Err(warn(seen.into()).fix("run this with sudo"));
     }
-    match Subject::current(declared, &node.run_dir)
-        .transpose()
-        .map(|subject| subject?.audit())
-    {
-        None => Vec::new(),
-        Some(Err(why)) => vec![warn(why)],
-        Some(Ok(found)) if found.is_empty() => {
-            vec![pass("audit", "the service uses no local data on this host")]
-        }
-        Some(Ok(found)) => found.iter().map(ToString::to_string).map(warn).collect(),
-    }
-}
-
-/// Names the servers that would not move, and the files of known kinds that are not carried.
-pub(super) fn check_files(service: &Declared, node: &Node) -> Vec<Line> {
-    let others = listeners::notices(service).into_iter();
-    let mut lines = Vec::from_iter(others.map(|text| warning("service", Code::OtherServer, text)));
-    if is_set_up(node) {
-        // The `auto-failover` of 0.3.0 records no footprint.
-        let footprint =
-            Footprint::load(node).unwrap_or_else(|| build::at_present(Site { node, service }));
-        let known = proposal::propose(
-            Site { node, service },
-            &footprint,
-            containers::project_files(service),
-        );
-        lines.extend(known.keys().find(|path| path.exists()).map(|path| {
-            let text = format!("files such as {path:?} do not follow the service: see replctl files carry --dry-run");
-            warning("files", Code::NotCarried, text)
-        }));
-    }
-    lines
-}
-
-/// Names the settings of other programs that would spoil a failover.
-pub(super) fn check_ties(config: &Config, service: &Declared, node: &Node) -> Vec<Line> {
-    let data = if is_set_up(node) {
-        Data::Current
-    } else {
-        Data::Unused
+    let Some(subject) = Subject::current(service, &host.node.run_dir).map_err(warn)? else {
+        return Ok(Vec::new());
     };
-    let warn = |text: String| warning("service", Code::RiskyHost, text);
-    ties::faults(config, &[], service, data)
-        .into_iter()
-        .map(warn)
-        .collect()
+    let found = subject.audit().map_err(warn)?;
+    let found = Vec::from_iter(found.iter().map(ToString::to_string).map(warn));
+    Ok(passed_unless(
+        found,
+        "the service uses no local data on this host",
+    ))
 }
 
-/// Checks the settings of the service's servers.
-pub(super) fn check_settings(config: &Config, node: &Node) -> Vec<Line> {
-    let status = nbd_server::admin::client::status_of(node).ok();
-    let active = status.and_then(|status| status.primary);
-    let differences = active
-        .iter()
-        .flat_map(|active| crate::local::setting_warnings(config, *active == node.name));
-    let warn = |text: String| warning("hosts", Code::OtherSettings, text.replace("\n  ", " "));
-    differences.map(warn).collect()
+/// Names the files of known kinds that are not carried.
+pub(super) fn not_carried(&Host { node, .. }: &Host<'_>, service: &Declared) -> Option<Problem> {
+    let site = Site { node, service };
+    // The `auto-failover` of 0.3.0 records no footprint.
+    let footprint = Footprint::load(node).unwrap_or_else(|| build::at_present(site));
+    let known = proposal::propose(site, &footprint, containers::project_files(service));
+    let path = known.keys().find(|path| path.exists())?;
+    let seen = format!("files such as {path:?} do not follow the service");
+    Some(Problem::warning(Code::NotCarried, seen).fix("see replctl files carry --dry-run"))
+}
+
+/// Names the SIP settings that do not suit the virtual addresses.
+pub(super) fn transports(service: &Declared) -> Vec<Problem> {
+    let addresses = Vec::from_iter(service.addresses.iter().map(|address| address.ip));
+    let of_dir = |dir| transports::problems(dir, &addresses, service.sends_from_address);
+    let found = systems::pjsip_directories(&service.units).flat_map(of_dir);
+    found.chain(local::nat_problems(service)).collect()
+}
+
+/// Checks the settings of the service's servers, once it is known which host has the active ones.
+pub(super) fn settings(&Host { config, node, .. }: &Host<'_>) -> Option<Vec<Problem>> {
+    let active = status_of(node).ok()?.primary?;
+    Some(differences(&local::setting_warnings(
+        config,
+        active == node.name,
+    )))
+}
+
+/// Compares this host with those whose version has no observers for the verdict.
+pub(super) fn beside_released(host: &Host<'_>) -> Option<Vec<Problem>> {
+    let active = judge(host.config, host.replies()).serves?;
+    let texts = local::beside_released(host.config, host.node, host.replies(), &active);
+    Some(differences(&texts))
+}
+
+fn differences(texts: &[String]) -> Vec<Problem> {
+    let lines = texts.iter().map(|text| text.replace("\n  ", " "));
+    warnings(Code::OtherSettings, lines)
 }
 
 /// Warns if neither a program nor a monitoring system would learn of a fault.
-pub(super) fn check_alerts(config: &Config, node: &Node) -> Option<Line> {
-    let text = "no alert would reach anybody, so a lost standby can go unnoticed: set command \
-                under [notify], and run replctl adjust --all";
-    (config.notify.is_none() && node.metrics_listen.is_none())
-        .then(|| warning("notify", Code::NoAlerts, text))
+pub(super) fn no_alerts(host: &Host<'_>) -> Option<Problem> {
+    let seen = "no alert would reach anybody, so a lost standby can go unnoticed";
+    let remedy = "set command under [notify], and run replctl adjust --all";
+    (host.config.notify.is_none() && host.node.metrics_listen.is_none())
+        .then(|| Problem::warning(Code::NoAlerts, seen).fix(remedy))
 }
 
-/// Warns if a protected service has no undo or no backup on this host.
-pub(super) fn check_ways_back(config: &Config, node: &Node) -> Vec<Line> {
-    let mut findings = Vec::new();
-    if config.undo_file(node).is_none() {
-        let text = "the service has no undo, so a deleted file is gone at once: set size under \
-                    [undo], and run replctl adjust";
-        findings.push(warning("undo", Code::NoUndo, text));
-    }
-    if node.backup().is_none() {
-        let text = "the service has no backup, so its data is lost with the hosts: see replctl \
-                    help backup";
-        findings.push(warning("backup", Code::NoBackup, text));
-    } else if let Some(timer) = systemd::backup_timer(config)
-        && !systemd::unit_is("is-enabled", &timer)
-    {
-        let text =
-            format!("no timer starts backups on this host: run systemctl enable --now {timer}");
-        findings.push(warning("backup", Code::NoBackup, text));
-    }
-    findings
+pub(super) fn no_undo(host: &Host<'_>) -> Option<Problem> {
+    let seen = "the service has no undo, so a deleted file is gone at once";
+    let remedy = "set size under [undo], and run replctl adjust";
+    (host.config.undo_file(host.node).is_none())
+        .then(|| Problem::warning(Code::NoUndo, seen).fix(remedy))
 }
 
-/// Checks that `[backup]` would work if this node were Primary. `repld` runs without that.
-pub(super) fn check_backup(config: &Config, node: &Node) -> Option<Line> {
-    let backup = node.backup()?;
-    let runs = crate::backups::check_method(&backup.method);
-    Some(match (runs, config.undo_file(node)) {
-        (Err(cause), _) => warning("backup", Code::NoProgram, format!("[backup]: {cause}")),
-        (_, None) => {
-            let text = "backups fail while this node is Primary, because it has no undo file; set \
-                        [undo] size, or its undo_size";
-            warning("backup", Code::BackupFailed, text)
-        }
-        (Ok(found), _) => match crate::backups::unmounted(config, &backup.method) {
-            Some(text) => warning("backup", Code::NoBackup, text),
-            None => pass("backup", found),
-        },
+pub(super) fn no_backup(host: &Host<'_>) -> Option<Problem> {
+    if host.node.backup().is_none() {
+        let seen = "the service has no backup, so its data is lost with the hosts";
+        return Some(Problem::warning(Code::NoBackup, seen).fix("see replctl help backup"));
+    }
+    let timer = systemd::backup_timer(host.config)?;
+    (!systemd::unit_is("is-enabled", &timer)).then(|| {
+        Problem::warning(Code::NoBackup, "no timer starts backups on this host")
+            .fix(format!("run systemctl enable --now {timer}"))
     })
 }
 
-/// Checks that a program exists and is executable.
-fn program(what: &'static str, path: &Path, key: &str) -> Line {
-    match nbd_server::program::check(path) {
-        Ok(()) => pass(what, format!("{} can be run", path.display())),
-        Err(cause) => fail(what, Code::NoProgram, format!("{key} = {cause}")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
-    use super::super::Mark;
-    use super::*;
-
-    #[test]
-    fn a_missing_program_or_watchdog_is_reported() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let file = dir.path().join("program");
-        let mark = |path: &Path| program("fencing", path, "[fencing] handler").mark;
-        assert_eq!(mark(&file), Mark::Fail);
-        std::fs::write(&file, "#!/bin/sh\n").expect("written");
-        assert_eq!(mark(&file), Mark::Fail);
-        let mode = std::fs::Permissions::from_mode(0o755);
-        std::fs::set_permissions(&file, mode).expect("a program");
-        assert_eq!(mark(&file), Mark::Pass);
-        assert_eq!(mark(dir.path()), Mark::Fail);
-
-        let text = "resource = \"r\"\njournal = { size = \"16MiB\" }\nvolume = [{ name = \"db\", size = \"64MiB\" }]\n\
-            watchdog = { device = \"DEVICE\" }\n[[node]]\nname = \"a\"\naddress = \"127.0.0.1:7001\"\ndata_dir = \"/d\"\nrun_dir = \"/r\"\n";
-        for (device, mark) in [
-            ("/dev/null".to_owned(), Mark::Pass),
-            (file.display().to_string(), Mark::Warning),
-            ("/dev".to_owned(), Mark::Fail),
-            ("/dev/no-such-watchdog".to_owned(), Mark::Fail),
-        ] {
-            let text = text.replace("DEVICE", &device);
-            let config = Config::parse(Path::new("r.toml"), &text).expect("a config");
-            assert_eq!(check(&config, false)[0].mark, mark, "{device}");
-        }
-    }
+/// Checks that `[backup]` would work if this node were Primary. `repld` runs without that.
+pub(super) fn backup_method(&Host { config, node, .. }: &Host<'_>) -> Option<Outcome> {
+    let method = &node.backup()?.method;
+    Some(
+        match (backups::check_method(method), config.undo_file(node)) {
+            (Err(cause), _) => Err(Problem::warning(
+                Code::NoProgram,
+                format!("[backup]: {cause}"),
+            )),
+            (_, None) => {
+                let seen = "backups fail while this node is Primary, because it has no undo file";
+                let remedy = "set [undo] size, or its undo_size";
+                Err(Problem::warning(Code::BackupFailed, seen).fix_after("; ", remedy))
+            }
+            (Ok(found), _) => match backups::unmounted(config, method) {
+                Some(text) => Err(Problem::warning(Code::NoBackup, text)),
+                None => Ok(found),
+            },
+        },
+    )
 }

@@ -3,56 +3,44 @@
 //! The daemons may still be those of any release, so only their status, `/proc` and files are read.
 //! Each module observes in its function `steps`, and decides in functions without I/O.
 
-mod copies;
-mod corosync;
-pub(super) mod hiding;
+pub(super) mod copies;
+pub(super) mod corosync;
+mod hiding;
 mod programs;
 mod restarts;
-mod section;
+pub(super) mod section;
 
-use nbd_server::admin::Report;
-use nbd_server::config::{Config, Node};
-use repl_base::nodes::queries::Reply;
-use repl_base::ui::explain::Code;
+use nbd_server::internal::admin::Problem;
+use nbd_server::internal::config::Declared;
+use repl_check::Host;
 
-use super::{Item, is_data_node, warning};
 use crate::failover::is_set_up;
 use crate::protocols;
-use crate::update_step::Step;
 
-/// Returns the steps in the order in which to take them.
-pub(super) fn steps(
-    config: &Config,
-    node: &Node,
-    report: Option<&Report>,
-    replies: &[Reply],
-) -> Vec<Step> {
-    let mut steps = copies::steps(config, node);
-    if let Some(report) = report {
-        let facts = programs::observe(config, node, report, replies);
-        steps.extend(restarts::steps(&facts));
-    }
-    steps.extend(corosync::step(config, node));
-    if let Some(service) = config.service.as_ref().filter(|_| is_data_node(node)) {
-        // Only the active host has the service's files, and reading them needs a working disk.
-        let active = report
-            .filter(|own| own.quorum == Some(true) && !own.has(Code::DiskHangs) && is_set_up(node));
-        let real_time_since_ms = active.and_then(|own| programs::real_time_since_ms(node, own));
-        steps.extend(protocols::update_steps(
-            service,
-            active.is_some(),
-            real_time_since_ms,
-        ));
-        if active.is_some() {
-            steps.extend(section::steps(config, node, service));
-        }
-    }
-    steps
+/// Only the active host has the service's files, and reading them needs a working disk.
+pub(super) fn is_active(host: &Host<'_>) -> bool {
+    let has_quorum = (host.report.as_ref()).is_some_and(|own| own.quorum == Some(true));
+    has_quorum && host.disk_answers() && is_set_up(host.node)
 }
 
-pub(super) fn item(step: &Step) -> Item {
-    (
-        warning("update", Code::UpdateStep, &step.text),
-        step.command.clone(),
-    )
+pub(super) fn of_programs(host: &Host<'_>) -> Option<Vec<Problem>> {
+    let facts = programs::observe(
+        host.config,
+        host.node,
+        host.report.as_ref()?,
+        host.replies(),
+    );
+    Some(restarts::steps(&facts))
+}
+
+pub(super) fn of_servers(host: &Host<'_>, service: &Declared) -> Vec<Problem> {
+    let active = host.report.as_ref().filter(|_| is_active(host));
+    let real_time_since_ms = active.and_then(|own| programs::real_time_since_ms(host.node, own));
+    protocols::update_steps(service, active.is_some(), real_time_since_ms)
+}
+
+pub(super) fn of_hiding(host: &Host<'_>) -> Option<Problem> {
+    // The check of the stores reports a failed survey.
+    let survey = host.survey()?.as_ref().ok()?;
+    hiding::step(host.config, host.report.as_ref(), survey)
 }

@@ -20,7 +20,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nbd_server::admin::{Code, Severity};
 use nbd_server::config::Node;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
@@ -38,21 +40,9 @@ use scan::Scan;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunId(pub String);
 
-/// A path that does not follow the service.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
-    pub text: String,
-    /// Whether the operator's next step usually ends it.
-    pub(crate) is_passing: bool,
-}
-
-impl Fault {
-    pub fn new(text: String) -> Self {
-        Self {
-            text,
-            is_passing: false,
-        }
-    }
+/// Returns the problem of a path that does not follow the service.
+pub(crate) fn fault(seen: String) -> Problem {
+    Problem::warning(Code::NotCarried, seen)
 }
 
 /// One pass over the carried files. Other passes on this host wait until it ends.
@@ -75,7 +65,7 @@ pub fn is_in_use(node: &Node, carry: &[PathBuf]) -> bool {
 }
 
 /// Returns the reasons why this host could not carry these paths.
-pub fn obstacles(carry: &[PathBuf]) -> Vec<Fault> {
+pub fn obstacles(carry: &[PathBuf]) -> Vec<Problem> {
     Scan::of(carry, None).faults
 }
 
@@ -306,13 +296,12 @@ impl Pass {
         let mut whole = wanted.clone();
         for path in pairs::split_by(&stored, &wanted, &self.scan.contents) {
             adopt(&mut whole, &stored, &path);
-            self.scan
-                .faults
-                .extend(wanted.contains_key(&path).then(|| Fault {
-                text: format!(
+            // The operator's next step usually ends this, so it is only a notice.
+            self.scan.faults.extend(wanted.contains_key(&path).then(|| {
+                let seen = format!(
                     "{path:?} waits for its other half: a certificate and its key no longer match"
-                ),
-                is_passing: true,
+                );
+                Problem::new(Code::NotCarried, Severity::Notice, seen)
             }));
         }
         // A path that only another host's config has stays on the volume.
@@ -391,7 +380,7 @@ impl Pass {
     }
 
     /// Puts back the parked jobs that are no longer carried, and returns all faults of this pass.
-    pub fn end(mut self) -> io::Result<Vec<Fault>> {
+    pub fn end(mut self) -> io::Result<Vec<Problem>> {
         let roots = Vec::from_iter(self.ledger.roots.keys().cloned());
         for (path, state) in Tree::from_iter(
             self.ledger

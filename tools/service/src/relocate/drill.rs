@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::offer::Work;
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
@@ -185,10 +186,10 @@ fn record(nodes: &Nodes<'_>, home: &str, args: &DrillArgs) -> Result<Vec<String>
 }
 
 /// Returns a warning for each of the faults that the `earlier` warnings lack.
-fn unmentioned(faults: &[faults::Fault], earlier: &[String]) -> Vec<String> {
+fn unmentioned(faults: &[Problem], earlier: &[String]) -> Vec<String> {
     let all = faults
         .iter()
-        .map(|own| format!("known before the drill: {}.", own.text));
+        .map(|own| format!("known before the drill: {}.", own.seen));
     all.filter(|warning| !earlier.contains(warning)).collect()
 }
 

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use servers::Bundle;
 
@@ -20,7 +22,7 @@ fn among(service: &Declared) -> impl Iterator<Item = &'static Bundle> {
     servers::bundles().filter(move |bundle| has_containers && bundle.marks.iter().any(is_marked))
 }
 
-pub(super) fn faults(service: &Declared) -> Vec<String> {
+pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
     let mut found = Vec::new();
     for bundle in among(service) {
         let (name, ports) = (bundle.name, bundle.firewalld_service);
@@ -28,19 +30,20 @@ pub(super) fn faults(service: &Declared) -> Vec<String> {
             let present = fs::read_to_string(Path::new("/proc/sys").join(key.replace('.', "/")));
             if !present.is_ok_and(|text| text.trim() == *value) {
                 let file = format!("/etc/sysctl.d/{key}.conf");
-                found.push(format!(
-                    "this host lacks a kernel setting that {name} needs: run echo {key}={value} > \
-                     {file} && sysctl -p {file}"
-                ));
+                let seen = format!("this host lacks a kernel setting that {name} needs");
+                let remedy = format!("run echo {key}={value} > {file} && sysctl -p {file}");
+                found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
             }
         }
         let holds = |question: &str| super::ask("firewall-cmd", &[question]).code == Some(0);
         if holds("--state") && !holds(&format!("--query-service={ports}")) {
-            found.push(format!(
-                "this host's firewalld does not open the ports of {name}: copy \
-                 /etc/firewalld/services/{ports}.xml from the first host, and run firewall-cmd \
-                 --reload && firewall-cmd --permanent --add-service={ports} && firewall-cmd --reload"
-            ));
+            let seen = format!("this host's firewalld does not open the ports of {name}");
+            let remedy = format!(
+                "copy /etc/firewalld/services/{ports}.xml from the first host, and run \
+                 firewall-cmd --reload && firewall-cmd --permanent --add-service={ports} && \
+                 firewall-cmd --reload"
+            );
+            found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
         }
     }
     found

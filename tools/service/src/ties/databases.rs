@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use servers::{Durability, Profile, key_and_value};
 
@@ -10,11 +12,14 @@ use crate::systems::{self, places};
 /// The levels of included files that are read.
 const DEPTH_MAX: u32 = 3;
 
-pub(super) fn faults(service: &Declared) -> Vec<String> {
+pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
     let units = crate::view::units::find(&service.units);
     let servers = match units.and_then(|units| systems::of_units(units.all())) {
         Ok(servers) => servers,
-        Err(why) => return vec![format!("the settings of the databases are unknown: {why}")],
+        Err(why) => {
+            let seen = format!("the settings of the databases are unknown: {why}");
+            return vec![Problem::warning(Code::RiskyHost, seen)];
+        }
     };
     let mut found = Vec::new();
     for profile in servers.into_iter().filter(|profile| profile.is_database) {
@@ -22,18 +27,19 @@ pub(super) fn faults(service: &Declared) -> Vec<String> {
         for (file, what) in profile.carried_settings {
             let (path, mut decided) = (Path::new(file), service.carry.iter().chain(&service.local));
             if path.exists() && !decided.any(|own| path.starts_with(own)) {
-                found.push(format!(
-                    "{file} has {what}, which {} may refuse on another host: on the host where \
-                     it works, run replctl files carry {file}",
+                let seen = format!(
+                    "{file} has {what}, which {} may refuse on another host",
                     profile.name
-                ));
+                );
+                let remedy = format!("on the host where it works, run replctl files carry {file}");
+                found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
             }
         }
     }
     found
 }
 
-fn lost_commits(profile: &Profile) -> Option<String> {
+fn lost_commits(profile: &Profile) -> Option<Problem> {
     let (name, rules) = (profile.name, &profile.durability);
     let texts = rules
         .sources
@@ -42,17 +48,14 @@ fn lost_commits(profile: &Profile) -> Option<String> {
     let lines = match texts.collect::<Result<String, _>>() {
         Ok(text) => rules.missing_lines(&text),
         Err(why) => {
-            return Some(format!(
-                "it is unknown whether {name} keeps each commit: {why}"
-            ));
+            let seen = format!("it is unknown whether {name} keeps each commit: {why}");
+            return Some(Problem::warning(Code::RiskyHost, seen));
         }
     };
     (!lines.is_empty()).then(|| {
-        format!(
-            "with its settings, {name} can lose acknowledged data in a failover: set \"{}\" {}",
-            lines.join("\" and \""),
-            rules.place
-        )
+        let seen = format!("with its settings, {name} can lose acknowledged data in a failover");
+        let remedy = format!("set \"{}\" {}", lines.join("\" and \""), rules.place);
+        Problem::warning(Code::RiskyHost, seen).fix(remedy)
     })
 }
 

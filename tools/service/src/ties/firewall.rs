@@ -5,11 +5,18 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use nbd_server::admin::Code;
 use nbd_server::config::Config;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::{Declared, VirtualAddress};
 use servers::Firewall;
 
-pub(super) fn fault(config: &Config, spares: &[SocketAddr], service: &Declared) -> Option<String> {
+/// `spares` are the addresses that the config is about to get.
+pub(crate) fn problem(
+    config: &Config,
+    spares: &[SocketAddr],
+    service: &Declared,
+) -> Option<Problem> {
     let firewall = servers::among(&service.units)
         .filter_map(|profile| profile.ties.firewall.as_ref())
         .find(|firewall| Path::new(firewall.flag_file).exists())?;
@@ -34,11 +41,14 @@ pub(super) fn fault(config: &Config, spares: &[SocketAddr], service: &Declared) 
             &(rules + &list("ip6tables").unwrap_or_default()),
             &hosts,
         ),
-        Err(why) => Some(format!(
-            "the rules of the service's firewall are unknown ({why}), and it must trust all hosts: \
-             run {}",
-            trust_line(firewall, hosts.iter())
-        )),
+        Err(why) => {
+            let seen = format!(
+                "the rules of the service's firewall are unknown ({why}), and it must trust all \
+                 hosts"
+            );
+            let remedy = format!("run {}", trust_line(firewall, hosts.iter()));
+            Some(Problem::warning(Code::RiskyHost, seen).fix(remedy))
+        }
     }
 }
 
@@ -48,13 +58,15 @@ fn trust_line<'a>(firewall: &Firewall, hosts: impl Iterator<Item = &'a IpAddr>) 
 }
 
 /// `rules` are lines of `iptables -S`. A trusted interface does not count: each host has its own zones.
-fn judge(firewall: &Firewall, rules: &str, hosts: &BTreeSet<IpAddr>) -> Option<String> {
+fn judge(firewall: &Firewall, rules: &str, hosts: &BTreeSet<IpAddr>) -> Option<Problem> {
     if !rules.contains(firewall.trusted_chain) {
-        return Some(format!(
-            "the service's firewall is turned on, but has no rules: run {} && {}",
+        let seen = "the service's firewall is turned on, but has no rules";
+        let remedy = format!(
+            "run {} && {}",
             trust_line(firewall, hosts.iter()),
             firewall.start_command
-        ));
+        );
+        return Some(Problem::warning(Code::RiskyHost, seen).fix(remedy));
     }
     let trusted = Vec::from_iter(rules.lines().filter_map(|line| {
         let ["-A", _, "-s", source, "-j", chain] = Vec::from_iter(line.split(' '))[..] else {
@@ -71,10 +83,9 @@ fn judge(firewall: &Firewall, rules: &str, hosts: &BTreeSet<IpAddr>) -> Option<S
     let is_missing = |ip: &&IpAddr| !trusted.iter().any(|network| network.contains(**ip));
     let mut missing = hosts.iter().filter(is_missing).peekable();
     missing.peek()?;
-    Some(format!(
-        "the service's firewall moves with it, and can then block the replication: run {}",
-        trust_line(firewall, missing)
-    ))
+    let seen = "the service's firewall moves with it, and can then block the replication";
+    let remedy = format!("run {}", trust_line(firewall, missing));
+    Some(Problem::warning(Code::RiskyHost, seen).fix(remedy))
 }
 
 #[cfg(test)]
@@ -99,7 +110,7 @@ mod tests {
                 Some("trusted 10.0.0.1 10.0.0.2"),
             ),
         ] {
-            match (judge(firewall, rules, &hosts), end) {
+            match (judge(firewall, rules, &hosts).map(|p| p.to_string()), end) {
                 (Some(found), Some(end)) => assert!(found.ends_with(end), "{found}"),
                 (found, _) => assert_eq!(found.as_deref(), end),
             }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::{entries_in, real};
@@ -20,27 +22,35 @@ fn has_files(dir: &Path) -> bool {
 }
 
 /// Describes the licences that would replace or hide those of another host.
-pub(super) fn faults(service: &Declared) -> Vec<String> {
-    let mut found = BTreeSet::new();
+pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
+    let mut found = Vec::new();
     for Licences { directory, local } in places(service) {
         for path in service.carry.iter().filter(|path| path.starts_with(local)) {
-            found.insert(format!(
-                "a licence for one machine is carried, and replaces each host's own: run replctl \
-                 files local {}, and take that host's files back from DATA_DIR/replaced",
+            let seen = "a licence for one machine is carried, and replaces each host's own";
+            let remedy = format!(
+                "run replctl files local {}, and take that host's files back from \
+                 DATA_DIR/replaced",
                 nbd_server::shell::quoted(&path.to_string_lossy())
-            ));
+            );
+            found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
         }
         let dir = real(Path::new(directory));
         let is_replicated = is_below(&dir, roots(service)) && !is_below(&dir, &service.local);
         if directory != local && is_replicated && has_files(&dir) {
-            found.insert(format!(
-                "{directory} has licences for one machine, but all hosts get the volume's copy: on \
-                 each host that has some, run cp -aT {directory} {local} && rm -r {directory} && \
-                 ln -s {local} {directory}"
-            ));
+            let seen = format!(
+                "{directory} has licences for one machine, but all hosts get the volume's copy"
+            );
+            let remedy = format!(
+                "on each host that has some, run cp -aT {directory} {local} && rm -r {directory} \
+                 && ln -s {local} {directory}"
+            );
+            found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
         }
     }
-    Vec::from_iter(found)
+    // Several profiles can name one place.
+    found.sort_by_cached_key(Problem::to_string);
+    found.dedup();
+    found
 }
 
 /// Names the licences that stay on this host.
@@ -66,11 +76,13 @@ mod tests {
             carry: vec!["/etc/sangoma/license.txt".into(), "/etc/odbc.ini".into()],
             ..Declared::default()
         };
-        let [fault] = &faults(&service)[..] else {
+        let [fault] = &problems(&service)[..] else {
             panic!("one path is a licence")
         };
         assert!(
-            fault.contains("files local /etc/sangoma/license.txt,"),
+            fault
+                .to_string()
+                .contains("files local /etc/sangoma/license.txt,"),
             "{fault}"
         );
     }

@@ -170,7 +170,7 @@ pub(crate) fn init(
     }
     // Check this host first. If another resource uses the port, it also answers on the other hosts,
     // and the next check would report the wrong cause.
-    let warnings = check::before_writing(&config, node, drbd.is_some())?;
+    let warnings = repl_check::before_writing(&config, node, drbd.is_some(), &check::rows())?;
     if let (Some(HostSecret::New(_)), None) = (&secret, &args.secret) {
         others::refuse_second_secret(&config, node)?;
     }

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::config::size;
 use repl_base::Failure;
-use repl_service::check;
 
 use super::host::Host;
 use super::{InitArgs, plan};
@@ -98,7 +97,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
 /// Returns the volume size to propose: a power of two, from 1 GiB, that leaves room for a full
 /// resync.
 fn usual_volume(dir: &Path) -> u64 {
-    volume_within(check::free_bytes(dir).unwrap_or(u64::MAX))
+    volume_within(repl_check::free_bytes(dir).unwrap_or(u64::MAX))
 }
 
 fn volume_within(free_bytes: u64) -> u64 {

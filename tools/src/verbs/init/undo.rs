@@ -5,7 +5,6 @@
 
 use nbd_server::config::{Config, Node, NodeRole, size};
 use nbd_server::shell::quoted;
-use repl_service::check;
 use repl_volume::undo::sizing::size_within;
 
 /// Stands for the proposal on a short screen.
@@ -21,7 +20,7 @@ pub(super) fn proposal(config: &Config, me: &Node, on_one_host: bool) -> String 
         1
     };
     // The disk of a witness says nothing about those of the data nodes.
-    let free_bytes = check::free_bytes(&me.data_dir).filter(|_| me.role == NodeRole::Data);
+    let free_bytes = repl_check::free_bytes(&me.data_dir).filter(|_| me.role == NodeRole::Data);
     proposal_within(config, free_bytes.unwrap_or(u64::MAX) / sharers)
 }
 

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use nbd_server::admin::Code;
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::host::mount_table::Mount;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
@@ -12,7 +14,7 @@ use repl_base::system::mounts;
 const KINDS: [&str; 5] = ["btrfs", "zfs", "bcachefs", "nilfs2", "f2fs"];
 
 /// Returns one warning for each such file system. The files need not exist yet.
-pub fn warnings(config: &Config, node: &Node) -> Vec<String> {
+pub fn problems(config: &Config, node: &Node) -> Vec<Problem> {
     // A witness writes only its votes.
     if node.role != NodeRole::Data {
         return Vec::new();
@@ -25,10 +27,13 @@ pub fn warnings(config: &Config, node: &Node) -> Vec<String> {
     );
     paths.extend(config.undo_file(node).map(|undo| undo.path));
     let paths = Vec::from_iter(paths.iter().map(|path| nbd_server::mounts::real(path)));
-    judge(&mounts::table(), &paths)
+    match mounts::read() {
+        Ok(table) => judge(&table, &paths),
+        Err(why) => vec![Problem::unchecked("the kinds of the file systems", why)],
+    }
 }
 
-fn judge(table: &[Mount], paths: &[PathBuf]) -> Vec<String> {
+fn judge(table: &[Mount], paths: &[PathBuf]) -> Vec<Problem> {
     let mut found = BTreeMap::<_, Vec<&PathBuf>>::new();
     for path in paths {
         if let Some(mount) = mounts::holding(table, path).filter(|m| KINDS.contains(&&*m.kind)) {
@@ -40,11 +45,13 @@ fn judge(table: &[Mount], paths: &[PathBuf]) -> Vec<String> {
     }
     let warning = |((_, kind), paths): ((u64, &String), Vec<&PathBuf>)| {
         let paths = Vec::from_iter(paths.iter().map(|path| path.to_string_lossy())).join(", ");
-        format!(
+        let seen = format!(
             "{kind} is a copy-on-write file system, which multiplies the disk's writes, and fails \
-             even overwrites when it is full: move {paths} to ext4 or XFS; replctl explain \
-             file-system has the steps"
-        )
+             even overwrites when it is full"
+        );
+        let remedy =
+            format!("move {paths} to ext4 or XFS; replctl explain file-system has the steps");
+        Problem::warning(Code::FileSystem, seen).fix(remedy)
     };
     found.into_iter().map(warning).collect()
 }
@@ -65,7 +72,7 @@ mod tests {
         assert!(of(&["/good", "/good/journal", "/dev/sdc"]).is_empty());
         let found = of(&["/d", "/d/journal", "/good", "/good/a b/db", "/undo"]);
         assert_eq!(found.len(), 2);
-        repl_testing::assert_contains(&found[0], &["btrfs is", "move /d, /undo to"]);
-        repl_testing::assert_contains(&found[1], &["zfs is", "move /good/a b/db to"]);
+        repl_testing::assert_contains(&found[0].to_string(), &["btrfs is", "move /d, /undo to"]);
+        repl_testing::assert_contains(&found[1].to_string(), &["zfs is", "move /good/a b/db to"]);
     }
 }

@@ -88,7 +88,7 @@ pub fn warn(config: &Config, node: &Node) {
     let texts = Survey::of(config, node).and_then(|survey| match survey.stores.is_empty() {
         true => Ok(Vec::new()),
         false => Ok([
-            survey.warnings(config),
+            survey.warnings(config, false),
             fstab::warnings(config, node, None, &survey)?,
         ]
         .concat()),

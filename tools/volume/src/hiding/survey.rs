@@ -87,24 +87,16 @@ impl Survey {
     }
 
     /// Returns the faults that only the admin can correct, each with its remedy.
-    pub fn warnings(&self, config: &Config) -> Vec<String> {
+    /// If the node `has_wrong_store`, no remedy names a disk, because that may be another one.
+    pub fn warnings(&self, config: &Config, has_wrong_store: bool) -> Vec<String> {
         let all = Vec::from_iter(self.stores.iter().flat_map(|store| &store.contents));
         let scanners = Scanners::observe(&all, &rules::file(&config.resource));
         let unit = super::unit(config);
-        Vec::from_iter(
-            self.stores
-                .iter()
-                .flat_map(|store| store.warnings(unit.as_deref(), &scanners)),
-        )
-    }
-
-    /// Leaves out the advice to name a disk, because another disk may be in a store's place.
-    pub fn omit_naming(&mut self) {
-        for store in &mut self.stores {
-            store
-                .obstacle
-                .take_if(|why| matches!(why, Obstacle::NoName | Obstacle::Missed));
-        }
+        let is_in_doubt = |store: &Store| {
+            has_wrong_store && matches!(store.obstacle, Some(Obstacle::NoName | Obstacle::Missed))
+        };
+        let stores = self.stores.iter().filter(|store| !is_in_doubt(store));
+        Vec::from_iter(stores.flat_map(|store| store.warnings(unit.as_deref(), &scanners)))
     }
 }
 

@@ -258,7 +258,7 @@ fn shortages(job: &Job<'_>, work: &Work) -> Vec<String> {
         let bytes = file.map_or(0, |file| used_bytes.saturating_sub(file.blocks() * 512));
         if device(&store) == device(&work.download) {
             growth_bytes += bytes;
-        } else if repl_service::check::free_bytes(&store).is_some_and(|free| free < bytes) {
+        } else if repl_check::free_bytes(&store).is_some_and(|free| free < bytes) {
             let (store, growth) = (store.display(), size::text(bytes));
             shortages.push(format!(
                 "{store} must grow by {growth}: free some space there"

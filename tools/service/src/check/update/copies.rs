@@ -7,6 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, Node, Service};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::backup::Method;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::paths_in;
@@ -14,7 +15,7 @@ use repl_base::system::systemd::{self, Properties, Property, UNITS_DIR};
 use repl_base::ui::help::MANUAL_DIR;
 
 use super::programs::instance;
-use crate::update_step::Step;
+use crate::update_step;
 
 const FILE_BYTES_MAX: u64 = 256 << 10;
 const PACKAGED_UNITS: &str = "/usr/lib/systemd/system";
@@ -39,7 +40,7 @@ const DIRECTORIES: [&str; 7] = [
     "/etc/prometheus/rules",
 ];
 
-pub(super) fn steps(config: &Config, node: &Node) -> Vec<Step> {
+pub(in crate::check) fn steps(config: &Config, node: &Node) -> Vec<Problem> {
     let (mut steps, mut files) = (Vec::new(), BTreeSet::new());
     if let Some(Method::Command { program, .. }) = node.backup().map(|backup| &backup.method) {
         files.insert(program.clone());
@@ -108,7 +109,7 @@ fn proxy_config(settings: &str) -> Option<PathBuf> {
 }
 
 /// Judges a unit in [`UNITS_DIR`], which hides the package's.
-fn unit(name: &str, text: &str, is_packaged: bool) -> Option<Step> {
+fn unit(name: &str, text: &str, is_packaged: bool) -> Option<Problem> {
     let has = |start| active_lines(text).any(|line| line.starts_with(start));
     let is_old = active_lines(text).any(|line| ["CPUWeight=1000", "CPUWeight=20"].contains(&line))
         || has("Description=Replicated disk ") && !has("Slice=");
@@ -117,21 +118,19 @@ fn unit(name: &str, text: &str, is_packaged: bool) -> Option<Step> {
         false => "install the units of tools/systemd again, and run systemctl daemon-reload".into(),
     };
     is_old.then(|| {
-        Step::by_hand(format!(
-            "{UNITS_DIR}/{name} is from an older version: {remedy}"
-        ))
+        update_step::new(format!("{UNITS_DIR}/{name} is from an older version")).fix(remedy)
     })
 }
 
 /// The guard orders itself after all services and mounts, but not after a target.
-fn target(name: &str, shown: &Properties, instance: &str) -> Option<Step> {
+fn target(name: &str, shown: &Properties, instance: &str) -> Option<Problem> {
     let guard = format!("replicator-guard@{instance}.service");
     let lacks_order = name.ends_with(".target")
         && shown.is_loaded()
         && !shown.units(Property::Before).any(|unit| unit == guard);
     let dir = nbd_server::shell::quoted(&format!("{UNITS_DIR}/{name}.d"));
     lacks_order.then(|| {
-        Step::run(
+        update_step::run(
             format!("a shutdown stops {name} before it has waited for another node"),
             format!(
                 "mkdir -p {dir} && printf '[Unit]\\nBefore={guard}\\n' >> {dir}/guard.conf && \
@@ -141,7 +140,7 @@ fn target(name: &str, shown: &Properties, instance: &str) -> Option<Step> {
     })
 }
 
-fn copy(file: &Path, text: &str) -> Option<Step> {
+fn copy(file: &Path, text: &str) -> Option<Problem> {
     let has = |words| active_lines(text).any(|line| line.contains(words));
     let is_nightly = has("replctl suspend-io") && has("fsfreeze --freeze");
     let nightly = format!("copy the script in {MANUAL_DIR}/guides/images.md again");
@@ -172,10 +171,7 @@ fn copy(file: &Path, text: &str) -> Option<Step> {
     } else {
         return None;
     };
-    Some(Step::by_hand(format!(
-        "{} {fault}: {remedy}",
-        file.display()
-    )))
+    Some(update_step::new(format!("{} {fault}", file.display())).fix(remedy))
 }
 
 #[cfg(test)]

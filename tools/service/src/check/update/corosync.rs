@@ -1,24 +1,32 @@
 //! Finds a network that Corosync uses, and replication does not.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 
 use super::section::add_spare;
-use crate::update_step::Step;
+use crate::update_step;
 
 const COROSYNC: &str = "/etc/corosync/corosync.conf";
 
-pub(super) fn step(config: &Config, node: &Node) -> Option<Step> {
+pub(in crate::check) fn step(config: &Config, node: &Node) -> Option<Problem> {
     if !nbd_server::pacemaker::manages(node) || !node.spare_addresses().is_empty() {
         return None;
     }
-    let ip = other_ring(&fs::read_to_string(COROSYNC).ok()?, node.address.ip())?;
+    let settings = match fs::read_to_string(COROSYNC) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            return Some(Problem::unchecked(COROSYNC, error));
+        }
+        read => read.ok()?,
+    };
+    let ip = other_ring(&settings, node.address.ip())?;
     let remedy = add_spare(config, node, SocketAddr::new(ip, node.address.port()));
-    Some(Step::by_hand(format!(
-        "replication lacks Corosync's second network, so one dead cable can get a host fenced: {remedy}"
-    )))
+    let seen = "replication lacks Corosync's second network, so one dead cable can get a host \
+                fenced";
+    Some(update_step::new(seen).fix(remedy))
 }
 
 /// Returns another address of the Corosync node that has the address `own`.

@@ -2,12 +2,13 @@
 
 use nbd_server::admin::Report;
 use nbd_server::config::Config;
+use nbd_server::internal::admin::Problem;
 use nbd_server::shell::quoted;
 use repl_base::system::systemd::{self, Property};
 use repl_base::ui::help::MANUAL_DIR;
 use repl_volume::hiding::{self, Survey};
 
-use crate::update_step::Step;
+use crate::update_step;
 
 #[derive(Clone, Copy)]
 struct Facts {
@@ -22,11 +23,7 @@ struct Facts {
     is_watching: bool,
 }
 
-pub(in crate::check) fn step(
-    config: &Config,
-    report: Option<&Report>,
-    survey: &Survey,
-) -> Option<Step> {
+pub(super) fn step(config: &Config, report: Option<&Report>, survey: &Survey) -> Option<Problem> {
     let named = || survey.stores.iter().filter(|store| store.can_be_hidden());
     let has_wrong_rule = survey.has_stale_rule || survey.has_unsafe_rule;
     let unit = hiding::unit(config).filter(|_| named().next().is_some() || has_wrong_rule)?;
@@ -44,7 +41,7 @@ pub(in crate::check) fn step(
     decide(&unit, facts)
 }
 
-fn decide(unit: &str, facts: Facts) -> Option<Step> {
+fn decide(unit: &str, facts: Facts) -> Option<Problem> {
     let text = if facts.has_unsafe_rule {
         "a rule for udev names a slot or a clone, so it can hide another disk than the store and stop a boot"
     } else if facts.is_exposed {
@@ -57,20 +54,21 @@ fn decide(unit: &str, facts: Facts) -> Option<Step> {
         return None;
     };
     Some(if !facts.has_units {
-        Step::by_hand(format!(
-            "{text}: install this version's units, or remove older copies as in \
+        let remedy = format!(
+            "install this version's units, or remove older copies as in \
              {MANUAL_DIR}/reference/packages.md, and run systemctl daemon-reload"
-        ))
+        );
+        update_step::new(text).fix(remedy)
     } else if facts.is_recognized || facts.has_unsafe_rule {
-        Step::run(
+        update_step::run(
             text,
             format!("systemctl start {0}.path {0}.service", quoted(unit)),
         )
     } else {
-        Step::by_hand(format!(
-            "{text}. If a store was mounted, first save its files as in replctl explain \
-             exposed-store. Then start repld: the stores are hidden once it has recognised them"
-        ))
+        let remedy = "If a store was mounted, first save its files as in replctl explain \
+                      exposed-store. Then start repld: the stores are hidden once it has \
+                      recognised them";
+        update_step::new(text).fix_after(". ", remedy)
     })
 }
 
@@ -138,7 +136,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                decide("u", facts).map(|step| step.command.is_some()),
+                decide("u", facts).map(|step| step.commands().count() == 1),
                 has_command
             );
         }

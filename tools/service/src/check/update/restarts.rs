@@ -1,8 +1,9 @@
 //! Decides how the running programs become the installed ones, and when to raise the feature level.
 
+use nbd_server::internal::admin::Problem;
 use replicator::wire::hello::FEATURE_LEVEL;
 
-use crate::update_step::Step;
+use crate::update_step;
 
 /// From this level on, devices have write leases, and a Primary can restart in place.
 const RESTART_LEVEL: u16 = 2;
@@ -89,7 +90,7 @@ impl Facts {
     }
 }
 
-pub(super) fn steps(facts: &Facts) -> Vec<Step> {
+pub(super) fn steps(facts: &Facts) -> Vec<Problem> {
     let own = own_programs(facts);
     let older = facts.peers.iter().filter(|p| p.is_older == Some(true));
     let mut steps = Vec::from_iter(older.map(other_node));
@@ -97,7 +98,7 @@ pub(super) fn steps(facts: &Facts) -> Vec<Step> {
     let at = if facts.is_primary { steps.len() } else { 0 };
     steps.splice(at..at, own);
     steps.extend(facts.old_points.iter().map(|device| {
-        Step::run(
+        update_step::run(
             format!(
                 "the old version serves the point on {device}, whose reads can fail at a higher \
                  feature level; unmount it first"
@@ -109,38 +110,35 @@ pub(super) fn steps(facts: &Facts) -> Vec<Step> {
     steps.extend(side_units(facts));
     if facts.level >= Some(RESTART_LEVEL) {
         steps.extend(facts.unleased.iter().map(|device| {
-            Step::by_hand(format!(
-                "{device} has no write lease, so it cannot reconnect: move the service once, or \
-                 detach the device and attach it again"
-            ))
+            let seen = format!("{device} has no write lease, so it cannot reconnect");
+            let remedy = "move the service once, or detach the device and attach it again";
+            update_step::new(seen).fix(remedy)
         }));
     }
     steps
 }
 
-fn other_node(peer: &Peer) -> Step {
+fn other_node(peer: &Peer) -> Problem {
     let command = match peer.runs_repl_witness {
         true => "systemctl restart repl-witness",
         false => "replctl check",
     };
-    Step::by_hand(format!(
-        "{} runs an older version: once {INSTALLED} is installed there, run {command} there",
-        peer.name
+    update_step::new(format!("{} runs an older version", peer.name)).fix(format!(
+        "once {INSTALLED} is installed there, run {command} there"
     ))
 }
 
-fn own_programs(facts: &Facts) -> Option<Step> {
+fn own_programs(facts: &Facts) -> Option<Problem> {
     let (replctl, instance) = (&facts.replctl, &facts.instance);
     let is_older = facts.version < Version::installed();
     if let Some(file) = facts.unchanged_file.as_ref().filter(|_| is_older) {
-        return Some(Step::by_hand(format!(
-            "repld runs from {file}, which is an older version: install {INSTALLED} there, and \
-             repeat this check"
-        )));
+        let seen = format!("repld runs from {file}, which is an older version");
+        let remedy = format!("install {INSTALLED} there, and repeat this check");
+        return Some(update_step::new(seen).fix(remedy));
     } else if is_older || facts.has_old(Program::Repld) {
         return Some(daemon(facts));
     } else if facts.has_old(Program::FirstSupervisor) {
-        return Some(Step::run(
+        return Some(update_step::run(
             "auto-failover is not the installed version, and its restart moves a service that runs here",
             format!("systemctl restart replicator-failover@{instance}"),
         ));
@@ -157,11 +155,11 @@ fn own_programs(facts: &Facts) -> Option<Step> {
         "the installed version has not replaced {}",
         names.join(" and ")
     );
-    (!names.is_empty()).then(|| Step::run(text, commands.join(" && ")))
+    (!names.is_empty()).then(|| update_step::run(text, commands.join(" && ")))
 }
 
 /// Chooses the gentlest restart that the running `repld` allows.
-fn daemon(facts: &Facts) -> Step {
+fn daemon(facts: &Facts) -> Problem {
     let (replctl, instance) = (&facts.replctl, &facts.instance);
     let mut text = "the running repld is not the installed one".to_owned();
     if facts.is_primary && facts.peers.iter().any(|peer| peer.is_older == Some(true)) {
@@ -195,7 +193,7 @@ fn daemon(facts: &Facts) -> Step {
             format!("{replctl} move{wait} {host} && {restart}")
         }
         (_, None) if must_move && !facts.peers.is_empty() => {
-            return Step::by_hand(text + ": repeat this check when another host is up to date");
+            return update_step::new(text).fix("repeat this check when another host is up to date");
         }
         (Manager::Supervisor, _) => {
             let unit = format!("replicator-failover@{instance}");
@@ -205,18 +203,19 @@ fn daemon(facts: &Facts) -> Step {
             "crm_standby -v on && crm_resource --wait && {by_systemd} && crm_standby -v off"
         ),
         (Manager::None, _) if must_move => {
-            return Step::by_hand(format!(
-                "{text}: stop its clients, run {replctl} demote, promote another node, and repeat \
-                 this check"
-            ));
+            let remedy = format!(
+                "stop its clients, run {replctl} demote, promote another node, and repeat this \
+                 check"
+            );
+            return update_step::new(text).fix(remedy);
         }
         (Manager::None, _) => by_systemd,
     };
-    Step::run(text, command)
+    update_step::run(text, command)
 }
 
 /// `is_next` says that no known step has to come first.
-fn level(facts: &Facts, is_next: bool) -> Option<Step> {
+fn level(facts: &Facts, is_next: bool) -> Option<Problem> {
     let level = facts.level.filter(|level| *level < FEATURE_LEVEL)?;
     let text = format!(
         "the resource has feature level {level} of {FEATURE_LEVEL}; raising it ends the way back to \
@@ -225,14 +224,14 @@ fn level(facts: &Facts, is_next: bool) -> Option<Step> {
     let command = format!("{} upgrade", facts.replctl);
     let is_ready = is_next && facts.peers.iter().all(|peer| peer.is_older.is_some());
     Some(match is_ready && facts.is_primary {
-        true => Step::run(text, command),
-        false => Step::by_hand(format!(
-            "{text}: when all nodes run {INSTALLED}, run {command} on the Primary"
+        true => update_step::run(text, command),
+        false => update_step::new(text).fix(format!(
+            "when all nodes run {INSTALLED}, run {command} on the Primary"
         )),
     })
 }
 
-fn side_units(facts: &Facts) -> impl Iterator<Item = Step> {
+fn side_units(facts: &Facts) -> impl Iterator<Item = Problem> {
     let units = [
         (Program::Page, "web"),
         (Program::Reset, "reset"),
@@ -245,7 +244,7 @@ fn side_units(facts: &Facts) -> impl Iterator<Item = Step> {
             true => ", and its restart moves the service",
             false => "",
         };
-        Step::run(
+        update_step::run(
             format!("{unit} does not run the installed version{effect}"),
             format!("systemctl try-restart {unit}"),
         )
@@ -276,7 +275,7 @@ mod tests {
         };
         change(&mut facts);
         let all = steps(&facts).into_iter();
-        Vec::from_iter(all.map(|step| step.command.unwrap_or("-".into()))).join(", ")
+        Vec::from_iter(all.map(|step| step.commands().next().unwrap_or("-").to_owned())).join(", ")
     }
 
     #[test]

@@ -3,61 +3,75 @@
 //! An admin may decline each of them. The keys in the record of `protect` show which version has
 //! last run, so a repeated `protect` ends these warnings.
 
+use std::fmt::Display;
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::{Declared, VirtualAddress};
 use nbd_server::internal::protection::record_path;
 use nbd_server::tls::identity::replctl;
 use repl_base::system::systemd;
+use repl_check::Host;
 use servers::Joins;
 
 use crate::failover::{gateway, interfaces, source};
-use crate::update_step::Step;
+use crate::update_step;
 
 const KEY_SINCE_0_4: &str = "spares";
 const KEY_SINCE_0_5: &str = "can_start";
 
-pub(super) fn steps(config: &Config, node: &Node, service: &Declared) -> Vec<Step> {
-    let record = std::fs::read(record_path(node)).unwrap_or_default();
-    let Ok(record) = serde_json::from_slice::<serde_json::Value>(&record) else {
-        return Vec::new();
+pub(in crate::check) fn steps(
+    &Host { config, node, .. }: &Host<'_>,
+    service: &Declared,
+) -> Result<Vec<Problem>, Problem> {
+    let unknown = |why: &dyn Display| Problem::unchecked("the settings of an older protect", why);
+    let record: serde_json::Value = match std::fs::read(record_path(node)) {
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|why| unknown(&why))?,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(unknown(&error)),
     };
-    let (replctl, mut texts) = (replctl(config), Vec::new());
+    let (replctl, mut steps) = (replctl(config), Vec::new());
+    let step = |reason: String, remedy: String| {
+        update_step::new(reason).fix(format!("{remedy}. To go without, repeat {replctl} protect"))
+    };
     if record.get(KEY_SINCE_0_5).is_none() {
         let list = ["list-units", "--state=running", "--plain", "--no-legend"];
-        let running = systemd::ask(&list, "*.service").unwrap_or_default();
-        texts.extend(databases_outside(service, &running).map(|unit| {
-            format!(
-                "the database of {unit} is not replicated: if the service needs it, run {replctl} \
-                 protect --revert on each host, which ends the calls, and protect the service again"
+        let running = systemd::ask(&list, "*.service").map_err(|why| unknown(&why))?;
+        steps.extend(databases_outside(service, &running).map(|unit| {
+            step(
+                format!("the database of {unit} is not replicated"),
+                format!(
+                    "if the service needs it, run {replctl} protect --revert on each host, which \
+                     ends the calls, and protect the service again"
+                ),
             )
         }));
     }
     if record.get(KEY_SINCE_0_4).is_none() {
-        let present = interfaces::listed().unwrap_or_default();
+        let present = interfaces::listed().map_err(|why| unknown(&why))?;
         if let Some(ip) = spare(service, node.address.ip(), &present)
             && node.spare_addresses().is_empty()
             && !config.tls.insecure
         {
             let remedy = add_spare(config, node, SocketAddr::new(ip, node.address.port()));
-            texts.push(format!("one dead cable cuts the standby off: {remedy}"));
+            steps.push(step("one dead cable cuts the standby off".into(), remedy));
         }
-        let mut routers = source::routers().unwrap_or_default();
+        let mut routers = source::routers().map_err(|why| unknown(&why))?;
         routers.sort_unstable();
         routers.dedup();
-        texts.extend(routers.into_iter().filter_map(|ip| {
+        steps.extend(routers.into_iter().filter_map(|ip| {
             let edit = gateway_edit(service, ip)?;
             gateway::answers(service, ip)?.then(|| {
-                format!(
-                    "a host that loses the router {ip} keeps the service: {edit} under [service], \
-                     and run {replctl} adjust --all"
+                step(
+                    format!("a host that loses the router {ip} keeps the service"),
+                    format!("{edit} under [service], and run {replctl} adjust --all"),
                 )
             })
         }));
     }
-    let step = |text| Step::by_hand(format!("{text}. To go without, repeat {replctl} protect"));
-    texts.into_iter().map(step).collect()
+    Ok(steps)
 }
 
 /// Returns the remedy for a missing spare path.

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::files::{FilesReport, Stamp};
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::path_watch::PathWatch;
@@ -27,7 +28,7 @@ use repl_base::system::step::{self, Cancel};
 use super::processes::has_package_manager;
 use super::record::Record;
 use crate::failover::say;
-use crate::files::carry::{self, Pass, RunId};
+use crate::files::carry::{Pass, RunId};
 use crate::files::class::Site;
 use crate::files::edits::Outline;
 use crate::files::footprint::opens::{Inbox, Opens};
@@ -295,7 +296,7 @@ impl Files {
         &self,
         watch: Option<&PathWatch>,
         work: impl FnOnce(&mut Pass) -> io::Result<()>,
-    ) -> io::Result<Vec<carry::Fault>> {
+    ) -> io::Result<Vec<Problem>> {
         let mut pass = Pass::begin(&self.node, &self.declared.carry, watch)?;
         work(&mut pass)?;
         pass.end()

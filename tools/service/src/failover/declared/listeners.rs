@@ -2,7 +2,10 @@
 //! not move with the service.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::offer::Transport;
 use nbd_server::internal::config::Declared;
 
@@ -64,27 +67,29 @@ fn listed(places: BTreeSet<String>) -> String {
     Vec::from_iter(places.into_iter().take(4)).join(", ")
 }
 
-/// Returns one sentence for each such program.
-pub fn notices(service: &Declared) -> Vec<String> {
+/// Returns one problem for each such program.
+pub fn problems(service: &Declared) -> Vec<Problem> {
+    let unknown = |what: &str, why: &dyn Display| {
+        Problem::warning(Code::OtherServer, format!("{what} are unknown: {why}"))
+    };
     let read = |units| whole_host(&units).map_err(|error| error.to_string());
     let host = match view::units::find(&service.units).and_then(read) {
         Ok(host) => host,
         Err(why) => {
-            return vec![format!(
-                "the servers that do not move with the service are unknown: {why}"
+            return vec![unknown(
+                "the servers that do not move with the service",
+                &why,
             )];
         }
     };
     let over_unix = connections::over_unix_sockets();
-    let mut texts =
-        Vec::from_iter(over_unix.as_ref().err().map(|error| {
-            format!("the service's connections over Unix sockets are unknown: {error}")
-        }));
-    texts.extend(judge(service, &host, over_unix.unwrap_or_default()));
-    texts
+    let failure = over_unix.as_ref().err();
+    let failure = failure.map(|why| unknown("the service's connections over Unix sockets", why));
+    let found = judge(service, &host, over_unix.unwrap_or_default());
+    failure.into_iter().chain(found).collect()
 }
 
-fn judge(service: &Declared, host: &Host, mut connections: Vec<Connection>) -> Vec<String> {
+fn judge(service: &Declared, host: &Host, mut connections: Vec<Connection>) -> Vec<Problem> {
     connections.extend(connections::over_ip(&host.sockets));
     // The audit deals with a server that has the probe's port outside its unit.
     let probed = service
@@ -99,14 +104,24 @@ fn judge(service: &Declared, host: &Host, mut connections: Vec<Connection>) -> V
         host.is_of_service(process) || probed.iter().any(|port| port.is_held_by(process))
     });
     staying.retain(|process| !service.local.contains(&process.program));
-    let mut texts = Vec::new();
-    texts.extend(answering(service, host, &staying).into_iter().map(|(name, ports)| {
-        format!("{name} answers at the virtual address ({}), but does not move with the service. If the phones need it, add its unit and its directory to [service]", listed(ports))
-    }));
-    texts.extend(connected(&moving, &staying, &connections).into_iter().map(|(name, places)| {
-        format!("the service is connected to {name} ({}), which does not move with it. Add its unit and its directory to [service], or run it on every host", listed(places))
-    }));
-    texts
+    let mut found = Vec::new();
+    for (name, ports) in answering(service, host, &staying) {
+        let seen = format!(
+            "{name} answers at the virtual address ({}), but does not move with the service",
+            listed(ports)
+        );
+        let remedy = "If the phones need it, add its unit and its directory to [service]";
+        found.push(Problem::warning(Code::OtherServer, seen).fix_after(". ", remedy));
+    }
+    for (name, places) in connected(&moving, &staying, &connections) {
+        let seen = format!(
+            "the service is connected to {name} ({}), which does not move with it",
+            listed(places)
+        );
+        let remedy = "Add its unit and its directory to [service], or run it on every host";
+        found.push(Problem::warning(Code::OtherServer, seen).fix_after(". ", remedy));
+    }
+    found
 }
 
 fn connected<'a>(
@@ -170,7 +185,11 @@ mod tests {
             ..Declared::default()
         };
         let names = |listed| {
-            let text = judge(&service, &view::recorded::host(listed), Vec::new()).concat();
+            let text = String::from_iter(
+                judge(&service, &view::recorded::host(listed), Vec::new())
+                    .iter()
+                    .map(Problem::to_string),
+            );
             ["5060/udp", "7000/tcp", "6379/tcp"].map(|port| text.contains(port))
         };
         assert_eq!(names("pbx.target"), [false, true, false]);

@@ -14,7 +14,7 @@ use repl_base::system::paths::{below, entries_in};
 use rustix::fs::{IFlags, ioctl_getflags};
 
 use super::scan::Scan;
-use super::{Fault, pairs};
+use super::{fault, pairs};
 use crate::files::body::Body;
 use crate::files::state::{Access, Kind, Place, State, Sum, Tree, adopt, differing};
 
@@ -218,7 +218,7 @@ impl Installer<'_> {
             ..
         } = scan;
         let mut fail = |path: &Path, error: io::Error| {
-            faults.push(Fault::new(format!("{path:?} cannot be replaced: {error}")))
+            faults.push(fault(format!("{path:?} cannot be replaced: {error}")))
         };
         let (before, paths) = (files.clone(), differing(files, self.wanted));
         let is_dir =

@@ -3,12 +3,13 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::is_host_identity;
 use nbd_server::internal::host::mount_table::Mount;
 use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mounts;
 
-use super::Fault;
+use super::fault;
 use super::install::DRAFT_PREFIX;
 use crate::files::state::{Contents, Kind, Place, State, Tree};
 use crate::files::store::Store;
@@ -23,7 +24,7 @@ pub(super) struct Scan {
     pub(super) roots: Vec<PathBuf>,
     pub(super) files: Tree,
     pub(super) contents: Contents,
-    pub(super) faults: Vec<Fault>,
+    pub(super) faults: Vec<Problem>,
 }
 
 impl Scan {
@@ -39,7 +40,7 @@ impl Scan {
                 }
                 Err(error) => scan
                     .faults
-                    .push(Fault::new(format!("{root:?} cannot be carried: {error}"))),
+                    .push(fault(format!("{root:?} cannot be carried: {error}"))),
             }
         }
         scan

@@ -56,7 +56,7 @@ impl World {
         Store::open(&self.path("volume")).unwrap()
     }
 
-    fn pass(&self, host: &str, work: impl FnOnce(&mut Pass, &RunId)) -> Vec<Fault> {
+    fn pass(&self, host: &str, work: impl FnOnce(&mut Pass, &RunId)) -> Vec<Problem> {
         fs::rename(self.path(host), self.path("etc")).unwrap();
         let mut pass =
             Pass::new(host, &self.path(&format!("data-{host}")), &self.carry, None).unwrap();
@@ -67,13 +67,13 @@ impl World {
         faults
     }
 
-    fn serve(&self, host: &str) -> Vec<Fault> {
+    fn serve(&self, host: &str) -> Vec<Problem> {
         self.pass(host, |pass, run| {
             pass.serve_running(&self.volume(), run).unwrap()
         })
     }
 
-    fn start(&mut self, host: &str) -> Vec<Fault> {
+    fn start(&mut self, host: &str) -> Vec<Problem> {
         self.runs += 1;
         self.pass(host, |pass, run| pass.serve(&self.volume(), run).unwrap())
     }
@@ -242,7 +242,7 @@ fn a_power_cut_between_the_halves_of_a_renewal_leaves_a_pair() {
     world.start("a");
     for key in ["", &new.1] {
         world.write("a/key", key);
-        assert!(world.serve("a")[0].is_passing);
+        assert_eq!(world.serve("a")[0].severity, Severity::Notice);
     }
     world.start("b");
     assert_eq!(halves(&world, "b"), old);

@@ -3,6 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
+
 use super::sections::{Reader, Section, replicated};
 use crate::offer::{Answers, Item, tcp, udp};
 
@@ -118,17 +121,19 @@ pub fn probe(dir: &Path, ip: IpAddr) -> Option<String> {
 }
 
 /// Returns a warning for each transport that would not answer from a virtual address.
-pub fn warnings(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> Vec<String> {
+pub(crate) fn problems(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> Vec<Problem> {
     let transports = read(dir);
     if let (true, Some(ip)) = (
         transports.is_empty() && !sends_from_address,
         addresses.first(),
     ) {
-        return vec![format!(
-            "{} has no transport, so Asterisk may not answer from {ip}. Add one with bind={ip}, or \
-             set udpbindaddr={ip} in sip.conf for chan_sip.",
+        let seen = format!(
+            "{} has no transport, so Asterisk may not answer from {ip}",
             dir.join("pjsip.conf").display()
-        )];
+        );
+        let remedy =
+            format!("Add one with bind={ip}, or set udpbindaddr={ip} in sip.conf for chan_sip.");
+        return vec![Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy)];
     }
     let warning = |Transport {
                        place,
@@ -148,15 +153,15 @@ pub fn warnings(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> V
             _ => return None,
         };
         let wanted = SocketAddr::new(*ip, port);
-        Some(format!(
-            "{place} binds to {own}, so {effect}. Set bind={wanted} for it."
-        ))
+        let seen = format!("{place} binds to {own}, so {effect}");
+        let remedy = format!("Set bind={wanted} for it.");
+        Some(Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy))
     };
     transports.into_iter().filter_map(warning).collect()
 }
 
 /// Returns a warning for each transport that would not work on every host behind `public`.
-pub fn nat_warnings(dir: &Path, public: &str) -> Vec<String> {
+pub(crate) fn nat_problems(dir: &Path, public: &str) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for Transport {
         place,
@@ -170,7 +175,9 @@ pub fn nat_warnings(dir: &Path, public: &str) -> Vec<String> {
         }
         if !bind.ip().is_unspecified() {
             let (own, port) = (bind.ip(), bind.port());
-            warnings.push(format!("{place} binds to {own}, which the other hosts lack. Set bind=0.0.0.0:{port} for it."));
+            let seen = format!("{place} binds to {own}, which the other hosts lack");
+            let remedy = format!("Set bind=0.0.0.0:{port} for it.");
+            warnings.push(Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy));
         }
         // A host name may lead to the public address.
         let fits = |value: &String| value == public || value.parse::<IpAddr>().is_err();
@@ -179,9 +186,9 @@ pub fn nat_warnings(dir: &Path, public: &str) -> Vec<String> {
             .all(|value| value.as_ref().is_some_and(fits))
         {
             let keys = EXTERNAL_KEYS.join(" and ");
-            warnings.push(format!(
-                "{place} does not announce {public}, so calls may have no audio. Set {keys} to it."
-            ));
+            let seen = format!("{place} does not announce {public}, so calls may have no audio");
+            let remedy = format!("Set {keys} to it.");
+            warnings.push(Problem::warning(Code::RiskySetting, seen).fix_after(". ", remedy));
         }
     }
     warnings
@@ -204,7 +211,7 @@ mod tests {
             );
             std::fs::write(dir.path().join("pjsip.conf"), &text).unwrap();
             assert_eq!(
-                nat_warnings(dir.path(), "198.51.100.10").len(),
+                nat_problems(dir.path(), "198.51.100.10").len(),
                 count,
                 "{text}"
             );
@@ -238,9 +245,10 @@ mod tests {
         ] {
             std::fs::write(dir.path().join("t1.conf"), text).unwrap();
             assert_eq!(probe(dir.path(), ip).as_deref(), wanted, "{text}");
-            let needs_edit = !warnings(dir.path(), &[ip], true).is_empty();
+            let needs_edit = !problems(dir.path(), &[ip], true).is_empty();
             assert_eq!(needs_edit, text.contains("192.0.2.11"), "{text}");
-            let found = warnings(dir.path(), &[ip], false).concat();
+            let found = problems(dir.path(), &[ip], false);
+            let found = String::from_iter(found.iter().map(Problem::to_string));
             assert!(
                 warning.map_or(found.is_empty(), |w| found.contains(w)),
                 "{text}: {found}"

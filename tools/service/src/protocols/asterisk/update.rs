@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::{Declared, Probe};
 use nbd_server::shell::quoted;
 use repl_base::system::anchor::Anchor;
@@ -9,10 +10,14 @@ use repl_base::system::processes;
 use servers::asterisk::{FREEPBX_UNIT, PROGRAM};
 
 use super::transports::{self, PROBE_ENDPOINT, PROBE_SECTION};
-use crate::update_step::Step;
+use crate::update_step;
 
 /// Call this on the active host. `dir` has the settings.
-pub(crate) fn steps(service: &Declared, dir: &Path, real_time_since_ms: Option<u64>) -> Vec<Step> {
+pub(crate) fn steps(
+    service: &Declared,
+    dir: &Path,
+    real_time_since_ms: Option<u64>,
+) -> Vec<Problem> {
     let order = |verb| match service.units.iter().any(|unit| unit == FREEPBX_UNIT) {
         true => format!("fwconsole {verb}"),
         false => format!("systemctl {verb} {PROGRAM}"),
@@ -29,7 +34,7 @@ pub(crate) fn steps(service: &Declared, dir: &Path, real_time_since_ms: Option<u
         && Anchor::open(dir).is_ok_and(|own| own.is_fixed() && own.real() == dir)
     {
         // Unlike `>>`, this `dd` follows no link that the service's account has made in `dir`.
-        steps.push(Step::run(
+        steps.push(update_step::run(
             "Asterisk has no endpoint for the probe, so it logs each request, which wears the disks",
             format!(
                 "printf {} | dd of={} oflag=append,nofollow conv=notrunc status=none && {}",
@@ -51,7 +56,7 @@ pub(crate) fn steps(service: &Declared, dir: &Path, real_time_since_ms: Option<u
             real_time_since_ms,
         )
     }) {
-        steps.push(Step::run(
+        steps.push(update_step::run(
             "Asterisk lacks the real-time priority of its option -p. Its restart ends the calls, so \
              choose a quiet hour",
             order("restart"),

@@ -3,8 +3,10 @@
 
 mod database;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use repl_base::system::paths::{real, settings_text};
 use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG, MUSIC_DIR};
@@ -36,76 +38,75 @@ fn value<'a>(config: &'a str, key: &str) -> Option<&'a str> {
     )
 }
 
-/// Returns each fault with its remedy. `replicated` has the directories that are on the disk.
-pub fn faults(service: &Declared, replicated: &[&PathBuf]) -> Vec<String> {
+pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
     if !is_part_of(service) {
         return Vec::new();
     }
     let (config, mut console) = (settings_text(FUSIONPBX_CONFIG), Console::default());
     let mut found = Vec::from_iter(other_cache(&config));
     let music = real(MUSIC_DIR.as_ref());
-    found.extend(local_music(service, replicated, &music).filter(|_| music.is_dir()));
-    found.extend(database::faults(&config, service));
+    found.extend(local_music(service, &music).filter(|_| music.is_dir()));
+    found.extend(database::problems(&config, service));
     let mut ask = || Ok::<_, String>((console.sip_settings()?, console.ask("switchname")?));
     match ask() {
         Ok((loaded, name)) => {
             found.extend(other_name(name.trim(), &super::host_name()));
             found.extend(follows_address(&loaded).then(|| {
-                format!(
-                    "FreeSWITCH can end all calls when its address is away for a moment: {STAY}. \
-                     That counts from the next start"
-                )
+                let seen = "FreeSWITCH can end all calls when its address is away for a moment";
+                let remedy = format!("{STAY}. That counts from the next start");
+                Problem::warning(Code::RiskyHost, seen).fix(remedy)
             }));
             found.extend(untracked(&loaded).filter(|_| service.recovers_calls));
         }
-        Err(why) => found.push(format!(
-            "FreeSWITCH's SIP settings are unknown ({why}): {STAY}"
-        )),
+        Err(why) => {
+            let seen = format!("FreeSWITCH's SIP settings are unknown ({why})");
+            found.push(Problem::warning(Code::RiskyHost, seen).fix(STAY));
+        }
     }
     found
 }
 
-fn other_name(name: &str, host: &str) -> Option<String> {
+fn other_name(name: &str, host: &str) -> Option<Problem> {
     (name != host).then(|| {
-        format!(
-            "FusionPBX cannot pick up calls, because FreeSWITCH's switchname is {name:?} on {host}: \
-             remove any switchname of your own from switch.conf.xml, and run systemctl restart \
-             freeswitch at a moment without calls"
-        )
+        let seen = format!(
+            "FusionPBX cannot pick up calls, because FreeSWITCH's switchname is {name:?} on {host}"
+        );
+        let remedy = "remove any switchname of your own from switch.conf.xml, and run systemctl \
+                      restart freeswitch at a moment without calls";
+        Problem::warning(Code::RiskyHost, seen).fix(remedy)
     })
 }
 
-fn local_music(service: &Declared, replicated: &[&PathBuf], dir: &Path) -> Option<String> {
-    let mut decided = replicated
-        .iter()
-        .copied()
+fn local_music(service: &Declared, dir: &Path) -> Option<Problem> {
+    let mut decided = crate::systems::roots(service)
         .chain(&service.local)
         .chain(&service.carry);
     (!decided.any(|root| dir.starts_with(root))).then(|| {
-        format!(
-            "hold music that FusionPBX uploads stays on one host: add {dir:?} to directories under \
-             [service], and run replctl adjust --all, which restarts the service"
-        )
+        let seen = "hold music that FusionPBX uploads stays on one host";
+        let remedy = format!(
+            "add {dir:?} to directories under [service], and run replctl adjust --all, which \
+             restarts the service"
+        );
+        Problem::warning(Code::RiskyHost, seen).fix(remedy)
     })
 }
 
 /// Describes why the server would store no calls.
 pub fn recovery_obstacle(service: &Declared) -> Option<String> {
     let loaded = is_part_of(service).then(|| Console::default().sip_settings());
-    untracked(&loaded?.ok()?)
+    Some(untracked(&loaded?.ok()?)?.to_string())
 }
 
-fn untracked(loaded: &Loaded) -> Option<String> {
+fn untracked(loaded: &Loaded) -> Option<Problem> {
     let lacking = loaded
         .profiles()
         .into_iter()
         .filter(|own| !own.tracks_calls);
     let names = Vec::from_iter(lacking.map(|profile| profile.name)).join(", ");
     (!names.is_empty()).then(|| {
-        format!(
-            "call recovery needs track-calls = true: set and enable that in FusionPBX's SIP Profiles \
-             ({names}), and flush its cache"
-        )
+        Problem::warning(Code::RiskyHost, "call recovery needs track-calls = true").fix(format!(
+            "set and enable that in FusionPBX's SIP Profiles ({names}), and flush its cache"
+        ))
     })
 }
 
@@ -121,14 +122,15 @@ fn follows_address(loaded: &Loaded) -> bool {
 
 /// Describes a cache that no start empties. The web server's account may be able to change the
 /// config, so root deletes nothing at a place that it names.
-fn other_cache(config: &str) -> Option<String> {
+fn other_cache(config: &str) -> Option<Problem> {
     let is_usual = value(config, "cache.method") == Some("file")
         && value(config, "cache.location").map(Path::new) == Some(Path::new(FUSIONPBX_CACHE));
     (!is_usual).then(|| {
-        format!(
-            "after a failover, FusionPBX would serve old settings from that host's cache: in \
-             {FUSIONPBX_CONFIG}, set cache.method = file and cache.location = {FUSIONPBX_CACHE}"
-        )
+        let seen = "after a failover, FusionPBX would serve old settings from that host's cache";
+        let remedy = format!(
+            "in {FUSIONPBX_CONFIG}, set cache.method = file and cache.location = {FUSIONPBX_CACHE}"
+        );
+        Problem::warning(Code::RiskyHost, seen).fix(remedy)
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use nbd_server::internal::admin::Problem;
 use repl_base::system::paths::paths_in;
 use repl_base::system::programs;
 use repl_base::system::systemd::UNITS_DIR;
@@ -9,30 +10,34 @@ use servers::freeswitch::{SETTINGS_DIR, UNIT};
 
 use super::settings::Settings;
 use super::store;
-use crate::update_step::Step;
+use crate::update_step;
 
-pub(crate) fn steps(is_active: bool) -> Vec<Step> {
-    let mut texts = Vec::from_iter(programs::require(&[store::PROGRAM]).err().map(|why| {
-        format!("a database that a power cut has damaged can keep FreeSWITCH from starting, because {why}")
+pub(crate) fn steps(is_active: bool) -> Vec<Problem> {
+    let mut steps = Vec::from_iter(programs::require(&[store::PROGRAM]).err().map(|why| {
+        update_step::new(format!(
+            "a database that a power cut has damaged can keep FreeSWITCH from starting, because \
+             {why}"
+        ))
     }));
     if is_active && Settings::read(SETTINGS_DIR.as_ref()).is_ok_and(Settings::follows_address) {
-        texts.push(format!(
-            "FreeSWITCH ends all calls when a network outage removes its address: set auto-restart \
-             to false in {SETTINGS_DIR}/autoload_configs/sofia.conf.xml, and restart it in a quiet hour"
-        ));
+        let seen = "FreeSWITCH ends all calls when a network outage removes its address";
+        let remedy = format!(
+            "set auto-restart to false in {SETTINGS_DIR}/autoload_configs/sofia.conf.xml, and \
+             restart it in a quiet hour"
+        );
+        steps.push(update_step::new(seen).fix(remedy));
     }
     for file in paths_in(Path::new(UNITS_DIR).join(format!("{UNIT}.d"))) {
         if file.extension() == Some("conf".as_ref())
             && std::fs::read_to_string(&file).is_ok_and(|text| is_from_old_guide(&text))
         {
-            texts.push(format!(
-                "{} recovers calls without repairing them: remove that file, and core-db-dsn in \
-                 switch.conf.xml. After replctl upgrade, run replctl protect --recover-calls",
-                file.display()
-            ));
+            let seen = format!("{} recovers calls without repairing them", file.display());
+            let remedy = "remove that file, and core-db-dsn in switch.conf.xml. After replctl \
+                          upgrade, run replctl protect --recover-calls";
+            steps.push(update_step::new(seen).fix(remedy));
         }
     }
-    texts.into_iter().map(Step::by_hand).collect()
+    steps
 }
 
 fn is_from_old_guide(drop_in: &str) -> bool {

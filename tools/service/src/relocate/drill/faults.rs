@@ -2,68 +2,52 @@
 
 use nbd_server::admin::Code;
 use nbd_server::config::Config;
+use nbd_server::internal::admin::Problem;
 
 use crate::relocate::nodes::Answers;
 
-/// Identifies a fault across a start of the service.
-#[derive(PartialEq, Eq)]
-enum Identity {
-    /// A cause of the verdict, by its code.
-    Cause(String),
-    /// A finding of the audit or an impairment. Many share one code, so this has the words, without
-    /// the numbers of processes and the host's name.
-    OfService(Vec<String>),
+/// The codes of the audit's findings and of impairments. Each stands for many faults.
+const OF_SERVICE: [Code; 2] = [Code::NotReplicated, Code::ServiceImpaired];
+
+/// Identifies a fault across a start of the service. Where the code does not suffice, this has the
+/// words too, without the numbers of processes and the host's name.
+fn identity(fault: &Problem) -> (Code, Vec<&str>) {
+    let words = fault.seen.split([' ', ',', ':', ';']);
+    let lasting = words.filter(|word| {
+        OF_SERVICE.contains(&fault.code) && !is_on(fault, word) && word.parse::<u64>().is_err()
+    });
+    (fault.code, lasting.collect())
 }
 
-/// A fault for which a host fails the drill, unless it was known before.
-pub(super) struct Fault {
-    host: String,
-    identity: Identity,
-    pub(super) text: String,
+fn is_on(fault: &Problem, host: &str) -> bool {
+    fault.host.as_deref() == Some(host)
 }
 
-impl Fault {
-    fn of_service(host: &str, text: String) -> Self {
-        let words = text.split([' ', ',', ':', ';']);
-        let lasting = words.filter(|word| *word != host && word.parse::<u64>().is_err());
-        Self {
-            host: host.to_owned(),
-            identity: Identity::OfService(lasting.map(str::to_owned).collect()),
-            text,
-        }
-    }
-}
-
-/// Returns the faults of the data hosts, apart from the lost items of the offer.
-pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Fault> {
-    const JUDGED_ELSEWHERE: [Code; 3] =
-        [Code::NotReplicated, Code::ServiceImpaired, Code::NotOffered];
+/// Returns the faults for which a data host fails the drill, unless they were known before. The
+/// lost items of the offer are judged elsewhere.
+pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Problem> {
     let (causes, mut found) = (answers.judge(config).causes, Vec::new());
     // An older host sends its impairments as one text, which only another such text can equal.
     let mut reports = (answers.0.iter()).filter_map(|(_, answer)| answer.as_ref().ok()?.report());
     let are_apart = reports.all(|report| report.impairments.is_some());
     for (host, answer) in &answers.0 {
+        let mut add = |code, seen: String| found.push(Problem::warning(code, seen).on(host));
         // The verdict follows the report only after some seconds.
         if let Some(report) = answer.as_ref().ok().and_then(|node| node.report()) {
+            for finding in &report.audit {
+                add(Code::NotReplicated, finding.to_string());
+            }
             let apart = report.impairments.clone().filter(|_| are_apart);
-            let impairments = apart.unwrap_or_else(|| Vec::from_iter(report.impairment.clone()));
-            let texts = report
-                .audit
-                .iter()
-                .map(ToString::to_string)
-                .chain(impairments);
-            found.extend(texts.map(|text| Fault::of_service(host, text)));
+            for impairment in apart.unwrap_or_else(|| Vec::from_iter(report.impairment.clone())) {
+                add(Code::ServiceImpaired, impairment);
+            }
         }
-        let own = causes.iter().filter(|cause| {
-            cause.node.as_ref() == Some(host)
-                && cause.fails_drill()
-                && !JUDGED_ELSEWHERE.iter().any(|code| cause.is(*code))
-        });
-        found.extend(own.map(|cause| Fault {
-            host: host.clone(),
-            identity: Identity::Cause(cause.code.clone()),
-            text: cause.text.clone(),
-        }));
+        for cause in causes.iter().filter(|c| c.node.as_ref() == Some(host)) {
+            let code = Code::named(&cause.code).unwrap_or(Code::NodeFault);
+            if cause.fails_drill() && code != Code::NotOffered && !OF_SERVICE.contains(&code) {
+                add(code, cause.text.clone());
+            }
+        }
     }
     found
 }
@@ -72,29 +56,33 @@ pub(super) fn all(config: &Config, answers: &Answers) -> Vec<Fault> {
 pub(super) struct Known<'a> {
     /// The host that had the service. Its faults can move with the service.
     pub(super) home: &'a str,
-    pub(super) faults: Vec<Fault>,
+    pub(super) faults: Vec<Problem>,
 }
 
 impl Known<'_> {
     /// Returns the texts of the new faults of `host`.
-    pub(super) fn revealed(&self, present: Vec<Fault>, host: &str) -> Vec<String> {
-        let is_known = |new: &Fault| {
+    pub(super) fn revealed(&self, present: Vec<Problem>, host: &str) -> Vec<String> {
+        let is_known = |new: &Problem| {
             let mut same = self
                 .faults
                 .iter()
-                .filter(|old| old.identity == new.identity);
-            same.any(|old| old.host == host || old.host == self.home)
+                .filter(|old| identity(old) == identity(new));
+            same.any(|old| is_on(old, host) || is_on(old, self.home))
         };
         let new = present
             .into_iter()
-            .filter(|own| own.host == host && !is_known(own));
-        new.map(|own| own.text).collect()
+            .filter(|own| is_on(own, host) && !is_known(own));
+        new.map(|own| own.seen).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn of_service(host: &str, seen: String) -> Problem {
+        Problem::warning(Code::NotReplicated, seen).on(host)
+    }
 
     #[test]
     fn a_fault_is_known_from_its_own_host_or_from_the_one_that_had_the_service() {
@@ -106,11 +94,11 @@ mod tests {
         ] {
             let known = Known {
                 home: "a",
-                faults: vec![Fault::of_service(host, text.into())],
+                faults: vec![of_service(host, text.into())],
             };
             let present = vec![
-                Fault::of_service("b", "process 91 writes /x1 on b; kill 91".into()),
-                Fault::of_service("c", "elsewhere".into()),
+                of_service("b", "process 91 writes /x1 on b; kill 91".into()),
+                of_service("c", "elsewhere".into()),
             ];
             assert_eq!(
                 known.revealed(present, "b").len(),

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use nbd_server::admin::{Code, Finding, Severity};
+use nbd_server::admin::{Finding, Severity};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mutex::lock;
 
 use super::{Files, IDLE_PERIOD, RETRY_PERIOD, Record, Upgrade, Volumes};
-use crate::files::carry::{self, Fault, Pass};
+use crate::files::carry::{self, Pass};
 use crate::files::class::Site;
 use crate::files::edits::{self, Edit, Outline};
 use crate::files::footprint::Footprint;
@@ -30,14 +31,17 @@ impl Carrier {
     pub(super) fn turn(&mut self, files: &Files, watch: &PathWatch) -> Duration {
         let mut faults = carry_changes(files, watch);
         // A failed installation changes its directory, which must not cause the next attempt at once.
-        if faults.iter().any(|fault| !fault.is_passing) {
+        if faults
+            .iter()
+            .any(|fault| fault.severity != Severity::Notice)
+        {
             (0..100).find(|_| !watch.wait(Duration::ZERO, None));
         }
         let mut limit = IDLE_PERIOD;
         if self.has_listed && self.upgrade.is_awaited() {
             limit = Upgrade::PERIOD;
         } else if let Err(error) = self.list_edits(files, watch) {
-            faults.push(Fault::new(format!("edits cannot be looked for: {error}")));
+            faults.push(carry::fault(format!("edits cannot be looked for: {error}")));
         }
         self.faulty_since =
             (!faults.is_empty()).then(|| self.faulty_since.unwrap_or_else(Instant::now));
@@ -45,16 +49,16 @@ impl Carrier {
             &files.node.name,
             self.faulty_since.map(|since| since.elapsed()),
         );
-        let describe = |fault: &Fault| {
-            let severity = match fault.is_passing && lasted < Some(PASSING_TIME) {
-                true => Severity::Notice,
+        let describe = |fault: &Problem| {
+            let severity = match lasted < Some(PASSING_TIME) {
+                true => fault.severity,
                 false => Severity::Degraded,
             };
             let remedy = format!("repair that on {host}; it is tried again by itself");
             Finding::new(
-                Code::NotCarried,
+                fault.code,
                 severity,
-                format!("on {host}, {}", fault.text),
+                format!("on {host}, {}", fault.seen),
                 remedy,
             )
         };
@@ -108,7 +112,7 @@ fn note_shared(site: Site<'_>, pass: &mut Pass, watch: &PathWatch) {
     }
 }
 
-fn carry_changes(files: &Files, watch: &PathWatch) -> Vec<Fault> {
+fn carry_changes(files: &Files, watch: &PathWatch) -> Vec<Problem> {
     if !carry::is_in_use(&files.node, &files.declared.carry) {
         return Vec::new();
     }
@@ -128,7 +132,7 @@ fn carry_changes(files: &Files, watch: &PathWatch) -> Vec<Fault> {
         }
     });
     passed.unwrap_or_else(|error| {
-        vec![Fault::new(format!(
+        vec![carry::fault(format!(
             "the carried files cannot be copied: {error}"
         ))]
     })

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use repl_base::system::mounts;
 use repl_base::system::systemd::Property::{
@@ -178,7 +180,7 @@ impl Host {
         }
     }
 
-    fn faults(&self, service: &Declared) -> Vec<String> {
+    fn problems(&self, service: &Declared) -> Vec<Problem> {
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for unit in &self.units {
             if let Some(part) = self.used_by(unit, service) {
@@ -193,28 +195,34 @@ impl Host {
                     &unit.name,
                 )
             });
-            Some(format!(
-                "{part} is used outside the service, by {}. Add each unit with --unit at the first \
-                 protect. Later, run systemctl disable --now for it on each host, append it to units \
-                 under [service], run replctl adjust --all, and move the service. If every host needs \
-                 a unit, add its file, such as {:?}, to local",
-                Vec::from_iter(units.iter().map(|unit| unit.name.as_str())).join(", "),
+            let seen = format!(
+                "{part} is used outside the service, by {}",
+                Vec::from_iter(units.iter().map(|unit| unit.name.as_str())).join(", ")
+            );
+            let remedy = format!(
+                "Add each unit with --unit at the first protect. Later, run systemctl disable \
+                 --now for it on each host, append it to units under [service], run replctl \
+                 adjust --all, and move the service. If every host needs a unit, add its file, \
+                 such as {:?}, to local",
                 units.first()?.file
-            ))
+            );
+            Some(Problem::warning(Code::RiskyHost, seen).fix_after(". ", remedy))
         };
         users.into_iter().filter_map(describe).collect()
     }
 }
 
-/// Returns one text for the database, and one for each carried path, if outside units use it.
-pub(crate) fn faults(service: &Declared) -> Vec<String> {
+/// Returns one problem for the database, and one for each carried path, if outside units use it.
+pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
     match Host::observe(service) {
-        Ok(host) => host.faults(service),
+        Ok(host) => host.problems(service),
         // Another check names a host without systemd.
         Err(_) if !systemd::is_present() => Vec::new(),
-        Err(why) => vec![format!(
-            "the other units that use the service's database are unknown: {why}"
-        )],
+        Err(why) => {
+            let seen =
+                format!("the other units that use the service's database are unknown: {why}");
+            vec![Problem::warning(Code::RiskyHost, seen)]
+        }
     }
 }
 
@@ -281,7 +289,7 @@ mod tests {
                 connected: clients_of(&["db".into()], &processes, &connections),
                 workers: vec!["worker"],
             };
-            match (host.faults(&service).pop(), used) {
+            match (host.problems(&service).pop().map(|fault| fault.seen), used) {
                 (Some(fault), Some(part)) => assert!(fault.contains(part), "{fault}"),
                 (fault, _) => assert_eq!(fault.as_deref(), used, "{shown}"),
             }

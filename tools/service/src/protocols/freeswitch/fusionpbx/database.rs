@@ -3,6 +3,8 @@
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::{Declared, VirtualAddress};
 use nbd_server::internal::host::account;
 use repl_base::system::step;
@@ -29,8 +31,8 @@ const LOGIN: [(&str, &str); 5] = [
     ("PGPASSWORD", "password"),
 ];
 
-/// Returns each fault with its remedy. `config` is the text of FusionPBX's config.
-pub(super) fn faults(config: &str, service: &Declared) -> Vec<String> {
+/// `config` is the text of FusionPBX's config.
+pub(super) fn problems(config: &str, service: &Declared) -> Vec<Problem> {
     let setting = |key| value(config, &format!("database.0.{key}"));
     // A database on another host can serve several phone systems, and this host has no account for it.
     let is_here = matches!(setting("host"), Some("127.0.0.1" | "::1" | "localhost"));
@@ -51,11 +53,11 @@ pub(super) fn faults(config: &str, service: &Declared) -> Vec<String> {
             found.extend(domain_of_host(&answer, &service.addresses, is_own));
             found
         }
-        Err(why) => vec![format!(
-            "FusionPBX's domains and queues are unknown ({}): start its database, or correct the \
-             login in its config.conf",
-            line(why)
-        )],
+        Err(why) => {
+            let seen = format!("FusionPBX's domains and queues are unknown ({})", line(why));
+            let remedy = "start its database, or correct the login in its config.conf";
+            vec![Problem::warning(Code::RiskyHost, seen).fix(remedy)]
+        }
     }
 }
 
@@ -66,13 +68,15 @@ fn values<'a>(answer: &'a str, table: &'a str) -> impl Iterator<Item = &'a str> 
 }
 
 /// Describes the queued messages that the workers on `host` skip.
-fn stranded(answer: &str, host: &str) -> Vec<String> {
+fn stranded(answer: &str, host: &str) -> Vec<Problem> {
     let describe = |(table, things)| {
         let other = values(answer, table).find(|name| !["", host].contains(name))?;
-        Some(format!(
-            "FusionPBX has queued {things} that only the host {other:?} sends: move the service \
-             there, or run this in its database: UPDATE {table} SET hostname = '{host}'"
-        ))
+        let seen = format!("FusionPBX has queued {things} that only the host {other:?} sends");
+        let remedy = format!(
+            "move the service there, or run this in its database: UPDATE {table} SET hostname = \
+             '{host}'"
+        );
+        Some(Problem::warning(Code::RiskyHost, seen).fix(remedy))
     };
     let queues = [("v_email_queue", "mails"), ("v_fax_queue", "faxes")];
     queues.into_iter().filter_map(describe).collect()
@@ -84,7 +88,7 @@ fn domain_of_host(
     answer: &str,
     addresses: &[VirtualAddress],
     is_own: impl Fn(IpAddr) -> bool,
-) -> Option<String> {
+) -> Option<Problem> {
     let domains: Vec<IpAddr> = values(answer, "v_domains").flat_map(str::parse).collect();
     if addresses
         .iter()
@@ -102,11 +106,16 @@ fn domain_of_host(
     let domain = domains
         .into_iter()
         .find(|ip| is_neighbour(*ip) || is_own(*ip))?;
-    Some(format!(
-        "FusionPBX's domain is {domain}, so it refuses a phone that registers as a user of {0}, and \
-         can ban it: rename the domain to {0} in FusionPBX, and give the phones that address",
+    let seen = format!(
+        "FusionPBX's domain is {domain}, so it refuses a phone that registers as a user of {0}, \
+         and can ban it",
         shared.ip
-    ))
+    );
+    let remedy = format!(
+        "rename the domain to {0} in FusionPBX, and give the phones that address",
+        shared.ip
+    );
+    Some(Problem::warning(Code::RiskyHost, seen).fix(remedy))
 }
 
 #[cfg(test)]
@@ -117,7 +126,11 @@ mod tests {
     fn only_the_queue_of_another_host_is_named() {
         let answer = "v_domains|c\nv_email_queue|a\nv_email_queue|\nv_fax_queue|a\nv_fax_queue|b";
         let [fault] = stranded(answer, "a").try_into().unwrap();
-        assert!(fault.ends_with("v_fax_queue SET hostname = 'a'"));
+        assert!(
+            fault
+                .to_string()
+                .ends_with("v_fax_queue SET hostname = 'a'")
+        );
     }
 
     #[test]

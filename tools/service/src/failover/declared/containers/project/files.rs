@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::{Declared, has_host_identity};
 use nbd_server::internal::host::settings;
 use nbd_server::shell::quoted;
@@ -213,12 +215,15 @@ impl Sources {
 }
 
 /// Describes the hooks in the Compose files of the service's containers. No unit runs them.
-pub fn skipped_hooks(service: &Declared) -> BTreeSet<String> {
-    let all = of_engines(&service.units).unwrap_or_default();
-    all.iter()
+pub fn skipped_hooks(service: &Declared) -> Result<Vec<Problem>, Problem> {
+    let all =
+        of_engines(&service.units).map_err(|why| Problem::unchecked("the Compose files", why))?;
+    let hooks: BTreeSet<_> = all
+        .iter()
         .filter(|container| container.unit_among(&service.units).is_some())
         .filter_map(|container| Sources::of(container).skipped_hook())
-        .collect()
+        .collect();
+    Ok(repl_check::warnings(Code::RiskyHost, hooks))
 }
 
 /// Returns the shell line that creates the containers of this one's project, without starting them.

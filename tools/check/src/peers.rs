@@ -17,11 +17,11 @@ use socket2::{Domain, Socket, Type};
 
 use nbd_server::admin::client::status_of;
 use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
-use nbd_server::admin::{Membership, PeerStatus};
+use nbd_server::admin::{Membership, PeerStatus, Severity};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
-use nbd_server::internal::admin::LastHost;
 use nbd_server::internal::admin::hello::{self, Query};
+use nbd_server::internal::admin::{LastHost, Problem};
 use repl_base::nodes::on_disk;
 use repl_base::nodes::queries::{ask_each, is_connected, remote_report};
 use repl_base::ui::explain::Code;
@@ -29,7 +29,7 @@ use repl_base::ui::status::bytes;
 use replicator::wire::hello::{Hello, HelloError};
 use replicator::wire::numbers::NodeList;
 
-use super::{Line, Problem, fail, is_data_node, pass, warning};
+use crate::host::{Host, Outcome, is_data_node};
 
 /// How long a peer may take to accept the connection, and to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,7 +37,20 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Common MTUs in bytes: Ethernet, Ethernet in a tunnel, and the minimum for IPv6.
 const USUAL_PACKETS: [u32; 3] = [1500, 1400, 1280];
 
-pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
+pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
+    let (config, node) = (host.config, host.node);
+    // The later observers' replies are gathered meanwhile, because that waits for dead peers too.
+    std::thread::scope(|scope| {
+        let replies = scope.spawn(|| repl_pacemaker::reporter::ask_all(config, node));
+        let outcomes = probe_all(config, node, host.is_running);
+        if let Ok(replies) = replies.join() {
+            host.replies.get_or_init(|| replies);
+        }
+        outcomes
+    })
+}
+
+fn probe_all(config: &Config, node: &Node, running: bool) -> Vec<Outcome> {
     let status = running.then(|| status_of(node).ok()).flatten();
     let is_linked = |name: &str| status.as_ref().is_some_and(|s| is_connected(s, name));
     let others = config.nodes.iter().filter(|other| other.name != node.name);
@@ -49,47 +62,46 @@ pub(super) fn check(config: &Config, node: &Node, running: bool) -> Vec<Line> {
     lines.into_iter().flatten().collect()
 }
 
-/// The result of a probe. `Err` is a failure, such as a wrong node; `Ok(Some(_))` is a warning.
-type Probe = Result<Option<Problem>, Problem>;
+type Probe = Result<(), Problem>;
 
-/// Returns a line for each of the `paths` to one peer. A fault of the peer itself appears once.
-fn describe(me: &Node, paths: &[Node], probes: &[Probe], lacks_link: bool) -> Vec<Line> {
-    let is_silent = |probe: &Probe| matches!(probe, Err((Code::Unreachable, _)));
+/// Returns an outcome for each of the `paths` to one peer. A fault of the peer itself appears once.
+fn describe(me: &Node, paths: &[Node], probes: &[Probe], lacks_link: bool) -> Vec<Outcome> {
+    let is_silent = |probe: &Probe| probe.as_ref().is_err_and(|p| p.code == Code::Unreachable);
     let line = |(at, (path, probe)): (usize, (&Node, &Probe))| {
         let about = |text: &str| format!("{} ({}): {text}", path.name, path.endpoint());
         let is_repeated = probes[..at].contains(probe);
-        Some(match probe {
-            Err((code, _)) if is_silent(probe) && !probes.iter().all(is_silent) => {
+        let mut problem = match probe {
+            Err(_) if is_silent(probe) && !probes.iter().all(is_silent) => {
                 if !is_data_node(me) {
                     let text = "does not answer, but a witness needs only one of its addresses";
-                    return Some(pass("peer", about(text)));
+                    return Some(Ok(about(text)));
                 }
-                let text = "only another of its addresses answers; check this network and the \
-                            firewall, or run replctl adjust there if the address is new";
-                warning("peer", *code, about(text))
+                let remedy = "check this network and the firewall, or run replctl adjust there if \
+                              the address is new";
+                Problem::warning(Code::Unreachable, "only another of its addresses answers")
+                    .fix_after("; ", remedy)
             }
-            Err((code, text)) if is_silent(probe) || !is_repeated => {
-                fail("peer", *code, about(text))
+            Err(own) if !is_repeated || is_silent(probe) || own.code == Code::LostPackets => {
+                own.clone()
             }
-            Ok(Some((code, text))) if *code == Code::LostPackets || !is_repeated => {
-                warning("peer", *code, about(text))
+            Ok(()) if !lacks_link => {
+                return Some(Ok(about("answers, with the same nodes and addresses")));
             }
-            Ok(None) if !lacks_link => {
-                pass("peer", about("answers, with the same nodes and addresses"))
-            }
-            Ok(None) if !is_repeated => {
-                let text = "answers, but this node is not connected to it; see replctl status";
-                warning("peer", Code::NotConnected, about(text))
+            Ok(()) if !is_repeated => {
+                let seen = "answers, but this node is not connected to it";
+                Problem::warning(Code::NotConnected, seen).fix_after("; ", "see replctl status")
             }
             _ => return None,
-        })
+        };
+        problem.seen = about(&problem.seen);
+        Some(Err(problem))
     };
     let all = paths.iter().zip(probes).enumerate();
     all.filter_map(line).collect()
 }
 
 /// Checks the addresses on which this node will listen. Call this only while `repld` is stopped.
-pub(super) fn own_addresses(node: &Node) -> Vec<Line> {
+pub(super) fn own_addresses(&Host { node, .. }: &Host<'_>) -> Vec<Outcome> {
     let addresses = [
         Some(("address", node.address)),
         node.nbd_listen.map(|a| ("nbd_listen", a)),
@@ -100,41 +112,37 @@ pub(super) fn own_addresses(node: &Node) -> Vec<Line> {
     ];
     let addresses = addresses.into_iter().flatten();
     let check = |(key, address)| match node.starts_without(address) {
-        true => own(key, address, warning),
-        false => own(key, address, fail),
+        true => own(key, address, Severity::Degraded),
+        false => own(key, address, Severity::Down),
     };
     let needed = addresses.map(check);
     // `repld` starts without a spare address.
     let spares = node.spare_addresses().iter();
-    let spares = spares.map(|address| own("spare_addresses", *address, warning));
+    let spares = spares.map(|address| own("spare_addresses", *address, Severity::Degraded));
     needed.chain(spares).collect()
 }
 
 /// Checks that an address belongs to this host and is free.
-fn own(key: &str, address: SocketAddr, fault: fn(&'static str, Code, String) -> Line) -> Line {
+fn own(key: &str, address: SocketAddr, severity: Severity) -> Outcome {
     // This does not listen, so a `repld` that starts meanwhile can still bind to the address.
-    match nbd_server::internal::host::net::bind(address) {
-        Ok(_) => pass(
-            "address",
-            format!("{key} {address} belongs to this host and is free"),
-        ),
-        Err(error) => {
-            let text = match error.kind() {
-                io::ErrorKind::AddrInUse => {
-                    "another program listens on it; stop it, or use another port".into()
-                }
-                io::ErrorKind::AddrNotAvailable => {
-                    "this host does not have that address; correct the config or --node".into()
-                }
-                _ => error.to_string(),
-            };
-            fault(
-                "address",
-                Code::BadAddress,
-                format!("{key} {address}: {text}"),
-            )
+    let Err(error) = nbd_server::internal::host::net::bind(address) else {
+        return Ok(format!("{key} {address} belongs to this host and is free"));
+    };
+    let bad = |why: &str| {
+        Problem::new(
+            Code::BadAddress,
+            severity,
+            format!("{key} {address}: {why}"),
+        )
+    };
+    Err(match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            bad("another program listens on it").fix_after("; ", "stop it, or use another port")
         }
-    }
+        io::ErrorKind::AddrNotAvailable => bad("this host does not have that address")
+            .fix_after("; ", "correct the config or --node"),
+        _ => bad(&error.to_string()),
+    })
 }
 
 /// Probes a peer that has one address.
@@ -148,12 +156,14 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Probe {
     let timeout = TIMEOUT.max(least_timeout(config, node, other));
     let small = greet(config, node, other, &probe, timeout);
     let (stream, answer) = small.map_err(|error| match error {
-        GreetError::Socket(error) => (Code::Unreachable, unreachable(&error, other, timeout)),
-        GreetError::Refused(why) => (Code::Refused, why),
+        GreetError::Socket(error) => {
+            Problem::failure(Code::Unreachable, unreachable(&error, other, timeout))
+        }
+        GreetError::Refused(why) => Problem::failure(Code::Refused, why),
     })?;
     let address = stream.socket().peer_addr().unwrap_or(other.address);
     drop(stream);
-    let refused = |error: HelloError| (Code::Refused, error.to_string());
+    let refused = |error: HelloError| Problem::failure(Code::Refused, error.to_string());
     let refusal = Query::Check.obstacle(&answer);
     let answer = Hello {
         to: probe.from,
@@ -171,23 +181,20 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Probe {
         .map_err(refused)?;
     if let Some(text) = refusal {
         let text = format!("answers, but refuses the connection: {text}");
-        return Ok(Some((Code::Refused, text)));
+        return Err(Problem::warning(Code::Refused, text));
     }
-    if let Some(text) = other_volumes(config, node, other) {
-        return Err((Code::OtherVolumes, text));
-    }
-    // Test the MTU first: the status request of the next check needs large packets.
-    if let Some(text) = lost_packets(address, &probe.encode(), timeout) {
-        return Ok(Some((Code::LostPackets, text)));
-    }
-    Ok(disagreement(config, node, other))
+    let problem = other_volumes(config, node, other)
+        // Test the MTU first: the status request of the next check needs large packets.
+        .or_else(|| lost_packets(address, &probe.encode(), timeout))
+        .or_else(|| disagreement(config, node, other));
+    problem.map_or(Ok(()), Err)
 }
 
 /// Reports that the two nodes were created with different volumes, which blocks the first
 /// promotion.
 ///
 /// After that promotion the log defines the volumes, and the config files no longer do.
-fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
+fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     if !(is_data_node(node) && is_data_node(other)) {
         return None;
     }
@@ -202,7 +209,7 @@ fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<String> {
 }
 
 /// Describes the difference between two sets of volumes, given as sizes by name.
-fn difference(own: &BTreeMap<&str, u64>, theirs: &BTreeMap<&str, u64>) -> Option<String> {
+fn difference(own: &BTreeMap<&str, u64>, theirs: &BTreeMap<&str, u64>) -> Option<Problem> {
     let texts = |size_text: fn(u64) -> String| {
         [own, theirs].map(|volumes| {
             let line = |(name, size): (&&str, &u64)| format!("{name} of {}", size_text(*size));
@@ -215,11 +222,11 @@ fn difference(own: &BTreeMap<&str, u64>, theirs: &BTreeMap<&str, u64>) -> Option
             [own, theirs] if own == theirs => texts(|size| format!("{size} bytes")),
             rounded => rounded,
         };
-        format!(
-            "its volumes ({theirs}) differ from this node's ({own}): copy one config file to all \
-             nodes. On each node whose file changed, stop repld and run `replctl create --wipe`, \
-             which destroys the contents of the stores in that file"
-        )
+        let seen = format!("its volumes ({theirs}) differ from this node's ({own})");
+        let remedy = "copy one config file to all nodes. On each node whose file changed, stop \
+                      repld and run `replctl create --wipe`, which destroys the contents of the \
+                      stores in that file";
+        Problem::failure(Code::OtherVolumes, seen).fix(remedy)
     })
 }
 
@@ -232,19 +239,22 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     let is_missing = || matches!(node.meta_path().try_exists(), Ok(false));
     if status.epoch > 0 && status.peers.iter().any(is_member) && is_missing() {
         let (name, dir) = (&node.name, node.data_dir.display());
-        let text = format!(
-            "it knows {name} as a member, but {dir} here has no metadata: mount its disk. If the disk is lost, run replctl create here, start repld, and run replctl replace {name} on the Primary"
+        let seen = format!("it knows {name} as a member, but {dir} here has no metadata");
+        let remedy = format!(
+            "mount its disk. If the disk is lost, run replctl create here, start repld, and run \
+             replctl replace {name} on the Primary"
         );
-        return Some((Code::NotMounted, text));
+        return Some(Problem::warning(Code::NotMounted, seen).fix(remedy));
     }
     // A status shows only these two settings of `[policy]`.
     let differs = |key: &str, theirs: String, ours: String| {
         (theirs != ours).then(|| {
-            let text = format!(
-                "it runs with {key} = {theirs}, but {} here has {ours}: run replctl adjust --all on the host with the right file",
+            let seen = format!(
+                "it runs with {key} = {theirs}, but {} here has {ours}",
                 config.file.display()
             );
-            (Code::OtherSettings, text)
+            let remedy = "run replctl adjust --all on the host with the right file";
+            Problem::warning(Code::OtherSettings, seen).fix(remedy)
         })
     };
     let (theirs, ours) = (status.limits.lease_ms, config.policy.lease_ms);
@@ -257,14 +267,14 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
         theirs.to_string(),
         config.continues_alone.to_string(),
     );
-    let are_hosts = super::is_data_node(node) && super::is_data_node(other);
+    let are_hosts = is_data_node(node) && is_data_node(other);
     lease
-        .filter(|_| super::is_data_node(shorter))
+        .filter(|_| is_data_node(shorter))
         .or(alone.filter(|_| are_hosts))
 }
 
-/// Returns a message if full-size packets are lost on the way to `address`.
-fn lost_packets(address: SocketAddr, probe: &[u8], timeout: Duration) -> Option<String> {
+/// Returns a problem if full-size packets are lost on the way to `address`.
+fn lost_packets(address: SocketAddr, probe: &[u8], timeout: Duration) -> Option<Problem> {
     // Sends the probe, padded to a full packet. Returns the packet size if no reply arrives.
     let lost = |mut stream: TcpStream, timeout| {
         let (packet, held) = packet_bytes(&stream).ok()?;
@@ -290,17 +300,21 @@ fn lost_packets(address: SocketAddr, probe: &[u8], timeout: Duration) -> Option<
         TcpStream::connect_timeout(&address, timeout).ok()?,
         shorter_timeout,
     )?;
-    let remedy = match arrives {
-        Some(bytes) => format!(
-            "packets of {bytes} bytes do: set the MTU of this host's interface to {bytes}, or \
-             correct"
+    let (others, remedy) = match arrives {
+        Some(bytes) => (
+            format!("packets of {bytes} bytes"),
+            format!("set the MTU of this host's interface to {bytes}"),
         ),
-        None => "small ones do: lower the MTU of this host's interface, or correct".into(),
+        None => (
+            "small ones".into(),
+            "lower the MTU of this host's interface".into(),
+        ),
     };
-    Some(format!(
-        "answers, but packets of {lost_bytes} bytes do not arrive there, while {remedy} the \
-         switch, VLAN or tunnel between the hosts"
-    ))
+    let seen = format!(
+        "answers, but packets of {lost_bytes} bytes do not arrive there, while {others} do"
+    );
+    let remedy = format!("{remedy}, or correct the switch, VLAN or tunnel between the hosts");
+    Some(Problem::warning(Code::LostPackets, seen).fix(remedy))
 }
 
 /// Connects with packets of at most `packet_bytes`, headers included.
@@ -345,9 +359,9 @@ mod tests {
             |name, bytes| super::difference(&[("db", 8 << 30)].into(), &[(name, bytes)].into());
         assert_eq!(difference("db", 8 << 30), None);
         assert!(difference("rec", 8 << 30).is_some());
-        let text = difference("db", 4 << 30).unwrap();
+        let text = difference("db", 4 << 30).unwrap().seen;
         assert_contains(&text, &["(db of 4 GiB)", "(db of 8 GiB)"]);
-        let text = difference("db", (8 << 30) - 4096).unwrap();
+        let text = difference("db", (8 << 30) - 4096).unwrap().seen;
         assert_contains(&text, &["(db of 8589930496 bytes)"]);
     }
 }

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::host::mount_table;
 use nbd_server::{lossy, mounts};
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
 
-use super::block_stack::{Medium, Stacks};
-use super::{Line, is_data_node, pass, warning};
+use crate::block_stack::{Medium, Stacks};
+use crate::host::{Host, Outcome, is_data_node};
 
 /// A file, directory or device that can hold the volumes' data or a key.
 struct Place {
@@ -26,27 +27,32 @@ impl Place {
     }
 }
 
-/// Returns no finding if none of the node's files is encrypted.
-pub(super) fn check(config: &Config, node: &Node) -> Option<Line> {
-    let stacks = Stacks {
+fn stacks() -> Result<Stacks, Problem> {
+    Ok(Stacks {
         sys: "/sys".into(),
-        mounts: mount_table::read().ok()?,
+        mounts: mount_table::read().map_err(|why| Problem::unchecked("the mount table", why))?,
+    })
+}
+
+/// Returns no outcome if none of the node's files is encrypted.
+pub(super) fn check(host: &Host<'_>) -> Result<Vec<Outcome>, Problem> {
+    let swaps = match lossy::read("/proc/swaps") {
+        // A kernel without swap lacks the file.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        read => read.map_err(|why| Problem::unchecked("the swap space", why))?,
     };
-    let swaps = lossy::read("/proc/swaps").unwrap_or_default();
-    judge(config, node, &stacks, &swaps)
+    let outcome = judge(host.config, host.node, &stacks()?, &swaps);
+    Ok(Vec::from_iter(outcome))
 }
 
 /// Whether `dir` is encrypted, but its copy on a volume would reach an unencrypted disk here.
-pub fn loses_encryption(config: &Config, node: &Node, dir: &Path) -> bool {
-    let stacks = Stacks {
-        sys: "/sys".into(),
-        mounts: mount_table::read().unwrap_or_default(),
-    };
-    stacks.media(dir).contains(&Medium::Encrypted)
-        && names(&own_files(config, node, &stacks), Medium::Plain).is_some()
+pub fn loses_encryption(config: &Config, node: &Node, dir: &Path) -> Result<bool, Problem> {
+    let stacks = stacks()?;
+    Ok(stacks.media(dir).contains(&Medium::Encrypted)
+        && names(&own_files(config, node, &stacks), Medium::Plain).is_some())
 }
 
-fn judge(config: &Config, node: &Node, stacks: &Stacks, swaps: &str) -> Option<Line> {
+fn judge(config: &Config, node: &Node, stacks: &Stacks, swaps: &str) -> Option<Outcome> {
     let mut places = own_files(config, node, stacks);
     names(&places, Medium::Encrypted)?;
     let swaps = swaps.lines().skip(1);
@@ -59,18 +65,15 @@ fn judge(config: &Config, node: &Node, stacks: &Stacks, swaps: &str) -> Option<L
     let unknown = unknown.map(|names| format!("; could not examine {names}"));
     let unknown = unknown.unwrap_or_default();
     Some(match names(&places, Medium::Plain) {
-        Some(plain) => warning(
-            "luks",
-            Code::PartlyEncrypted,
-            format!(
-                "only a part of this node is encrypted, so a stolen disk can reveal its data; \
-                 encrypt or erase {plain}{unknown}"
-            ),
-        ),
-        None => pass(
-            "luks",
-            format!("found no data, key or swap on an unencrypted disk{unknown}"),
-        ),
+        Some(plain) => {
+            let seen = "only a part of this node is encrypted, so a stolen disk can reveal its \
+                        data";
+            let remedy = format!("encrypt or erase {plain}{unknown}");
+            Err(Problem::warning(Code::PartlyEncrypted, seen).fix_after("; ", remedy))
+        }
+        None => Ok(format!(
+            "found no data, key or swap on an unencrypted disk{unknown}"
+        )),
     })
 }
 
@@ -166,10 +169,12 @@ mod tests {
     fn outcome(site: &Site, stacks: &Stacks, swap: &str) -> Result<String, String> {
         let swaps = format!("Filename\tType\n{swap}");
         let finding = judge(&site.config, site.node(), stacks, &swaps).unwrap();
-        let text = finding.text.replace(site.path("").to_str().unwrap(), "");
-        match finding.code {
-            None => Ok(text),
-            Some(_) => Err(text.split_once("erase ").unwrap().1.to_owned()),
+        let relative = |text: &str| text.replace(site.path("").to_str().unwrap(), "");
+        match finding {
+            Ok(text) => Ok(relative(&text)),
+            Err(problem) => Err(relative(
+                problem.to_string().split_once("erase ").unwrap().1,
+            )),
         }
     }
 

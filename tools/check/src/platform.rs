@@ -1,63 +1,42 @@
 //! Checks the traits of the platform under which the promises do not hold, or are not tested.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
-use nbd_server::config::Node;
-use repl_base::ui::explain::Code;
-use repl_volume::attach;
-
-use super::{Line, snapshot_risk, warning};
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 
 /// `docs/guides/install.md` states these two requirements.
 const LINUX_MIN: (u32, u32) = (6, 1);
 /// The kernel of RHEL 9.3. RHEL 9 stays at Linux 5.14, and adds newer features to its builds.
 const RHEL_9_MIN: [u32; 4] = [5, 14, 0, 362];
 
-/// `has_service` tells whether this host can get the service of `[service]`.
-pub(super) fn check(node: &Node, has_service: bool) -> Vec<Line> {
-    let mut findings = of_kernel("/".as_ref());
-    findings.extend(snapshot_risk(node).map(|text| warning("snapshot", Code::RiskyHost, text)));
-    if has_service {
-        findings.extend(fuse_risk(node).map(|text| warning("client", Code::RiskyHost, text)));
-    }
-    findings
-}
-
-/// A running service keeps its device after the kernel's client is installed.
-fn fuse_risk(node: &Node) -> Option<String> {
-    let effect = "so a restart of repld would end its calls";
-    match attach::why_fuse() {
-        Some(why) => Some(format!("the service would use nbdfuse, {effect}: {why}")),
-        None => attach::uses_fuse(node).then(|| {
-            format!(
-                "the service still uses nbdfuse, {effect}: it gets the kernel's client at its \
-                 next start here, as in replctl drill"
-            )
-        }),
+/// Returns the text of a file, which is empty if the file does not exist.
+fn read(root: &Path, name: &str) -> Result<String, Problem> {
+    match std::fs::read_to_string(root.join(name)) {
+        Ok(text) => Ok(text.trim().to_owned()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+        Err(error) => Err(Problem::unchecked(&format!("/{name}"), error)),
     }
 }
 
-fn of_kernel(root: &Path) -> Vec<Line> {
-    let read = |path| {
-        std::fs::read_to_string(root.join(path))
-            .unwrap_or_default()
-            .trim()
-            .to_owned()
+pub(super) fn kernel(root: &Path) -> Option<Problem> {
+    let release = match read(root, "proc/sys/kernel/osrelease") {
+        Ok(release) => Some(release).filter(|release| is_too_old(release))?,
+        Err(unchecked) => return Some(unchecked),
     };
-    let (release, mut findings) = (read("proc/sys/kernel/osrelease"), Vec::new());
-    if is_too_old(&release) {
-        let (major, minor) = LINUX_MIN;
-        let remedy = kernel_remedy(&read("etc/os-release"));
-        let text =
-            format!("Linux {release} is older than {major}.{minor}, and is not tested: {remedy}");
-        findings.push(warning("kernel", Code::RiskyHost, text));
-    }
-    if read("sys/fs/selinux/enforce") == "1" {
-        let text = "SELinux is enforcing, so a confined program can break the NBD device: run setenforce 0, \
-                    and set SELINUX=permissive in /etc/selinux/config";
-        findings.push(warning("selinux", Code::RiskyHost, text));
-    }
-    findings
+    let (major, minor) = LINUX_MIN;
+    let seen = format!("Linux {release} is older than {major}.{minor}, and is not tested");
+    let remedy = kernel_remedy(&read(root, "etc/os-release").unwrap_or_default());
+    Some(Problem::warning(Code::RiskyHost, seen).fix(remedy))
+}
+
+pub(super) fn selinux(root: &Path) -> Option<Problem> {
+    let seen = "SELinux is enforcing, so a confined program can break the NBD device";
+    let remedy = "run setenforce 0, and set SELINUX=permissive in /etc/selinux/config";
+    read(root, "sys/fs/selinux/enforce").map_or_else(Some, |mode| {
+        (mode == "1").then(|| Problem::warning(Code::RiskyHost, seen).fix(remedy))
+    })
 }
 
 fn is_too_old(release: &str) -> bool {
@@ -108,6 +87,15 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_that_cannot_be_read_does_not_pass() {
+        let root = tempfile::tempdir().unwrap();
+        assert_eq!(super::selinux(root.path()), None);
+        std::fs::create_dir_all(root.path().join("sys/fs/selinux/enforce")).unwrap();
+        let problem = super::selinux(root.path()).unwrap();
+        assert_eq!(problem.code, super::Code::Unreadable);
+    }
+
+    #[test]
     fn an_old_kernel_and_an_enforcing_selinux_are_named() {
         for (release, enforce, expected) in [
             ("5.14.0-284.11.1.el9_2.x86_64", "1", "kernel selinux"),
@@ -127,11 +115,11 @@ mod tests {
                 std::fs::create_dir_all(root.path().join(dir)).unwrap();
                 std::fs::write(root.path().join(dir).join(file), text).unwrap();
             }
-            let found = Vec::from_iter(
-                super::of_kernel(root.path())
-                    .iter()
-                    .map(|finding| finding.what),
-            );
+            let found = [
+                super::kernel(root.path()).map(|_| "kernel"),
+                super::selinux(root.path()).map(|_| "selinux"),
+            ];
+            let found = Vec::from_iter(found.into_iter().flatten());
             assert_eq!(found.join(" "), expected, "{release}");
         }
     }

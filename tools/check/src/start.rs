@@ -3,15 +3,16 @@
 
 use nbd_server::admin::client::{Client, as_it_runs, status_of};
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::changed_sections;
 use nbd_server::running::{self, Running};
 use nbd_server::sandbox::Sandbox;
 use nbd_server::startup::{self, Daemon};
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
+use repl_base::ui::output::counted;
 
-use super::{Line, fail, is_data_node, pass, warning};
-use crate::outdated::{self, Remedy};
+use crate::host::{Host, Outcome};
 
 /// Returns the node's running daemon, even if it was started with another config file.
 pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
@@ -21,56 +22,59 @@ pub(super) fn daemon(config: &Config, node: &Node) -> Option<Running> {
     })
 }
 
-/// Compares the config with the node's superblock and with the running daemon.
-pub(super) fn check(config: &Config, node: &Node, running: Option<&Running>) -> Vec<Line> {
-    let superblock = startup::superblock(node);
-    let created_as = || {
-        startup::check_role(config, node)?;
-        let superblock = superblock.as_ref().filter(|_| is_data_node(node));
-        superblock.map_or(Ok(()), |found| startup::check_unused_volumes(config, found))
-    };
-    let changes = running.map_or(Ok(()), |running| changes(config, node, running));
-    if let Err(text) = changes.and_then(|()| created_as()) {
-        return vec![fail("config", Code::NoRestart, text)];
-    }
-    let advice =
-        superblock.and_then(|s| startup::journal_size_advice(config, node, s.journal_bytes));
-    let advice = advice.map(|text| warning("journal", Code::JournalSize, text));
-    let pending = running.and_then(|running| not_adjusted(config, node, &running.config));
-    let is_own_file = running.is_some_and(|running| running.config.file == config.file);
-    let pending = pending.or_else(|| is_own_file.then(|| not_reloaded(config, node))?);
-    advice.into_iter().chain(pending).collect()
+pub(super) fn summary(&Host { config, node, .. }: &Host<'_>) -> Outcome {
+    Ok(format!(
+        "{}: resource {}, {}, {}; this is {}",
+        config.file.display(),
+        config.resource,
+        counted(config.nodes.len() as u64, "node"),
+        counted(config.volumes.len() as u64, "volume"),
+        node.name
+    ))
 }
 
-/// Warns of another program that lacks a change, as after a reload of `repld` alone.
-fn not_reloaded(file: &Config, node: &Node) -> Option<Line> {
-    let (program, remedy) = match outdated::supervisor(file, node) {
-        Some((_, remedy)) => ("auto-failover", remedy),
-        None if outdated::is_page_outdated(file, node) => ("the web page", Remedy::Reload),
-        None => return None,
+/// Compares the config with the running daemon and with the node's superblock.
+pub(super) fn obstacle(host: &Host<'_>) -> Option<Problem> {
+    let (config, node) = (host.config, host.node);
+    let created_as = || {
+        startup::check_role(config, node)?;
+        let superblock = startup::superblock(node).filter(|_| host.is_data());
+        superblock.map_or(Ok(()), |found| {
+            startup::check_unused_volumes(config, &found)
+        })
     };
-    let (path, advice) = (file.file.display(), remedy.advice(node));
-    let text = format!("{program} has not loaded the changes in {path}: {advice}");
-    Some(warning("config", Code::OtherSettings, text))
+    let changes = (host.daemon.as_ref()).map_or(Ok(()), |running| changes(config, node, running));
+    let text = changes.and_then(|()| created_as()).err()?;
+    Some(Problem::failure(Code::NoRestart, text))
+}
+
+pub(super) fn journal_size(&Host { config, node, .. }: &Host<'_>) -> Option<Problem> {
+    let advice =
+        startup::journal_size_advice(config, node, startup::superblock(node)?.journal_bytes);
+    Some(Problem::warning(Code::JournalSize, advice?))
+}
+
+pub(super) fn pending(host: &Host<'_>) -> Option<Problem> {
+    not_adjusted(host.config, host.node, &host.daemon.as_ref()?.config)
 }
 
 /// Warns of changed settings that `repld` has not loaded.
-fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Line> {
+fn not_adjusted(file: &Config, node: &Node, runs: &Config) -> Option<Problem> {
     let changed = changed_sections(file, node, runs);
     (file.file == runs.file && !changed.is_empty()).then(|| {
-        let text = format!(
-            "repld has not loaded the changes to {} in {}: run replctl adjust on {}",
+        let seen = format!(
+            "repld has not loaded the changes to {} in {}",
             changed.join(", "),
-            file.file.display(),
-            node.name
+            file.file.display()
         );
-        warning("config", Code::OtherSettings, text)
+        let remedy = format!("run replctl adjust on {}", node.name);
+        Problem::warning(Code::OtherSettings, seen).fix(remedy)
     })
 }
 
 /// Returns the config with the journal size from the superblock, which is the size that `repld`
 /// uses.
-pub(super) fn as_created(config: &Config, node: &Node) -> Config {
+pub(super) fn as_created(&Host { config, node, .. }: &Host<'_>) -> Config {
     let mut config = config.clone();
     if let Some(superblock) = startup::superblock(node).filter(|s| s.journal_bytes > 0) {
         config.journal.size_bytes = superblock.journal_bytes;
@@ -93,7 +97,7 @@ fn changes(config: &Config, node: &Node, running: &Running) -> Result<(), String
 }
 
 /// Compares the config with the sandbox of the unit that would run it.
-pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Line> {
+pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Outcome> {
     let Some(sandbox) = Sandbox::of(config) else {
         return Vec::new();
     };
@@ -101,9 +105,9 @@ pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Line> {
     let has_systemd = repl_base::system::systemd::is_present();
     let conflict = |text| {
         if has_systemd {
-            fail("unit", Code::Sandbox, text)
+            Err(Problem::failure(Code::Sandbox, text))
         } else {
-            warning("unit", Code::Sandbox, text)
+            Err(Problem::warning(Code::Sandbox, text))
         }
     };
     let conflicts = sandbox.conflicts(config, node);
@@ -111,10 +115,10 @@ pub(super) fn sandbox(config: &Config, node: &Node) -> Vec<Line> {
     // Only a warning: the check merely searches the script for the names of mail programs.
     let notify = config.notify.as_ref();
     let mail = notify.and_then(|notify| sandbox.mail_conflict(&notify.command));
-    findings.extend(mail.map(|text| warning("unit", Code::Sandbox, text)));
+    findings.extend(mail.map(|text| Err(Problem::warning(Code::Sandbox, text))));
     if findings.is_empty() {
         let text = format!("{} may use every path of the config", sandbox.name());
-        findings.push(pass("unit", text));
+        findings.push(Ok(text));
     }
     findings
 }
@@ -126,7 +130,7 @@ mod tests {
     #[test]
     fn each_part_that_repld_has_not_loaded_is_named_but_only_for_its_own_file() {
         let site = repl_testing::Site::new("ab");
-        let pending = |file: &Config| not_adjusted(file, site.node(), &site.config).map(|f| f.text);
+        let pending = |file: &Config| not_adjusted(file, site.node(), &site.config).map(|f| f.seen);
         let mut file = site.config.clone();
         file.volumes[0].size_bytes *= 2;
         assert_eq!(pending(&file), None);
@@ -147,8 +151,18 @@ mod tests {
         let site = repl_testing::Site::new("a");
         let mut file = site.config.clone();
         file.journal.size_bytes = 64 << 20;
-        assert_eq!(as_created(&file, site.node()).journal.size_bytes, 64 << 20);
+        assert_eq!(
+            as_created(&Host::new(&file, site.node()))
+                .journal
+                .size_bytes,
+            64 << 20
+        );
         site.format();
-        assert_eq!(as_created(&file, site.node()).journal.size_bytes, 16 << 20);
+        assert_eq!(
+            as_created(&Host::new(&file, site.node()))
+                .journal
+                .size_bytes,
+            16 << 20
+        );
     }
 }

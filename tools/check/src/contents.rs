@@ -3,36 +3,46 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use nbd_server::config::{Config, Node, Volume};
+use nbd_server::config::Volume;
+use nbd_server::internal::admin::Problem;
 use nbd_server::stores;
 use repl_base::nodes::on_disk::Disk;
 use repl_base::ui::explain::Code;
 use replicator::recover::{RecoverError, recover};
 
-use super::{Line, fail, pass};
+use crate::host::{Host, Outcome};
+use crate::start::as_created;
+
+pub(super) fn journal(host: &Host<'_>) -> Option<Outcome> {
+    (host.contents.get_or_init(|| check(host)).clone()).filter(is_about_journal)
+}
+
+pub(super) fn stores(host: &Host<'_>) -> Option<Outcome> {
+    (host.contents.get_or_init(|| check(host)).clone()).filter(|found| !is_about_journal(found))
+}
+
+fn is_about_journal(outcome: &Outcome) -> bool {
+    (outcome.as_ref()).is_err_and(|problem| problem.code == Code::WrongJournal)
+}
 
 /// Runs the same checks as `repld` at its start. Other checks report files that cannot be read.
-pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
-    let replica = config.node(&node.name).ok();
-    let replica = replica.and_then(|(me, _)| config.replica(me).ok());
+fn check(host: &Host<'_>) -> Option<Outcome> {
+    let (config, node) = (&as_created(host), host.is_data().then_some(host.node)?);
+    let replica = config.replica(config.node(&node.name).ok()?.0).ok()?;
     let open = |path: &Path| Disk::open(path).ok();
-    let (Some(replica), Some(mut meta), Some(mut journal), Some(mut sums)) = (
-        replica,
-        open(&node.meta_path()),
-        open(&node.journal_path()),
-        open(&node.sums_path()),
-    ) else {
-        return Vec::new();
-    };
+    let (mut meta, mut sums) = (open(&node.meta_path())?, open(&node.sums_path())?);
+    let mut journal = open(&node.journal_path())?;
     let path = node.journal_path();
     let path = path.display();
     let recovered = match recover(&mut meta, &mut journal, &mut sums, &replica) {
         Ok(recovered) => recovered,
         Err(error @ RecoverError::Label(_)) => {
             let text = format!("{path}: {}{error}", stores::about_journal(config, node));
-            return vec![fail("journal", Code::WrongJournal, text)];
+            return Some(Err(Problem::failure(Code::WrongJournal, text)));
         }
-        Err(_) => return Vec::new(),
+        // An earlier failure, such as a damaged superblock, is the cause.
+        Err(_) if host.problems().any(Problem::is_failure) => return None,
+        Err(why) => return Some(Err(Problem::unchecked("the contents of the stores", why))),
     };
     // A store that cannot be located or opened is reported with its cause, not as a wrong disk.
     let is_hidden = |name: &str| {
@@ -42,16 +52,16 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
     };
     let volumes = &recovered.superblock.volumes;
     if volumes.iter().any(|(_, v)| is_hidden(&v.name)) {
-        return Vec::new();
+        return None;
     }
     let findings = stores::look(config, node, &recovered, |at| {
         let bytes = recovered.superblock.volumes.bytes(at.volume);
         open(&at.path).filter(|store| store.bytes() >= bytes)
     });
     if findings.strange.any() {
-        vec![fail("store", Code::WrongStore, findings.advice)]
+        Some(Err(Problem::failure(Code::WrongStore, findings.advice)))
     } else {
-        vec![pass("store", "the stores match this node's metadata")]
+        Some(Ok("the stores match this node's metadata".into()))
     }
 }
 
@@ -67,17 +77,18 @@ mod tests {
         for site in [&site, &twin] {
             create(&site.config, site.node(), false, Contents::Zeroed).unwrap();
         }
-        let codes = || Vec::from_iter(check(&site.config, site.node()).iter().map(|f| f.code));
+        let code_of = |outcome: Outcome| outcome.err().map(|problem| problem.code);
+        let found = || check(&Host::new(&site.config, site.node())).map(code_of);
         let store = std::fs::File::options()
             .write(true)
             .open(site.path("a/db.img"))
             .unwrap();
         for (kib, code) in [(4092, Some(Code::WrongStore)), (4096, None), (4100, None)] {
             store.set_len(kib << 10).unwrap();
-            assert_eq!(codes(), [code], "{kib}");
+            assert_eq!(found(), Some(code), "{kib}");
         }
         // The twin has the same names and sizes.
         std::fs::rename(twin.node().journal_path(), site.node().journal_path()).unwrap();
-        assert_eq!(codes(), [Some(Code::WrongJournal)]);
+        assert_eq!(found(), Some(Some(Code::WrongJournal)));
     }
 }

@@ -139,7 +139,7 @@ mod tests {
 
     impl Stacks {
         /// Builds a sysfs in `sys`, with the root on the disk `plain`, and the LUKS device `luks`.
-        pub(in crate::check) fn sample(sys: PathBuf) -> Self {
+        pub(crate) fn sample(sys: PathBuf) -> Self {
             let mounts = String::new();
             let mut stacks = Self { sys, mounts };
             stacks.add("plain", ("size", "1"), &[]);
@@ -150,7 +150,7 @@ mod tests {
         }
 
         /// Mounts a device. Its name stands for its number too.
-        pub(in crate::check) fn mount(&mut self, device: &str, kind: &str, point: &Path) {
+        pub(crate) fn mount(&mut self, device: &str, kind: &str, point: &Path) {
             let point = mounts::real(point).display().to_string();
             let line = format!("1 1 {device} / {point} rw - {kind} /dev/{device} rw\n");
             self.mounts.push_str(&line);

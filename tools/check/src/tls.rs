@@ -4,12 +4,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::SystemTime;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
 use nbd_server::tls::identity::{Identity, IdentityError, replctl};
 use repl_base::ui::explain::Code;
 
-use super::{Line, fail, pass, warning};
+use crate::host::Outcome;
 
-pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
+pub(super) fn check(config: &Config, node: &Node) -> Vec<Outcome> {
     let mut findings = Vec::new();
     let identity = match Identity::load(config, node) {
         Ok(identity) => identity,
@@ -18,7 +19,7 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
                 IdentityError::Missing { .. } => Code::NoSecret,
                 _ => Code::BadCertificate,
             };
-            return vec![fail("tls", code, error.to_string())];
+            return vec![Err(Problem::failure(code, error.to_string()))];
         }
     };
     if let Some(identity) = &identity {
@@ -27,44 +28,44 @@ pub(super) fn check(config: &Config, node: &Node) -> Vec<Line> {
             "connections are encrypted; the fingerprint is {fingerprints}, and must be the same \
              on every host"
         );
-        findings.push(pass("tls", text));
+        findings.push(Ok(text));
         if config.tls.files(&node.name).is_none() && identity.fingerprints().len() > 1 {
-            let text = format!(
-                "this host still trusts the old secret: when all hosts have the new one, run {} \
-                 certs roll --finish",
+            let seen = "this host still trusts the old secret";
+            let remedy = format!(
+                "when all hosts have the new one, run {} certs roll --finish",
                 replctl(config)
             );
-            findings.push(warning("tls", Code::OpenSecret, text));
+            findings.push(Err(Problem::warning(Code::OpenSecret, seen).fix(remedy)));
         }
         if let Some(text) = identity
             .expires()
             .and_then(|end| end.warning(SystemTime::now()))
         {
-            findings.push(warning("tls", Code::CertificateEnds, text));
+            findings.push(Err(Problem::warning(Code::CertificateEnds, text)));
         }
     }
     if config.tls.insecure && node.network_address().is_some() {
-        let text = match identity {
-            Some(_) => {
-                "insecure = true: unencrypted connections are also accepted; remove that line \
-                 once replctl status --verbose shows that all connections are encrypted"
-            }
-            None => {
-                "insecure = true: anyone who can reach the replication addresses can read and \
-                 write all data; run replctl certs new, or use a private network for the nodes"
-            }
+        let (effect, remedy) = match identity {
+            Some(_) => (
+                "unencrypted connections are also accepted",
+                "remove that line once replctl status --verbose shows that all connections are \
+                 encrypted",
+            ),
+            None => (
+                "anyone who can reach the replication addresses can read and write all data",
+                "run replctl certs new, or use a private network for the nodes",
+            ),
         };
-        findings.push(warning("tls", Code::NoTls, text));
+        let problem = Problem::warning(Code::NoTls, format!("insecure = true: {effect}"));
+        findings.push(Err(problem.fix_after("; ", remedy)));
     }
     let files = config.tls.files(&node.name).map(|files| files.key);
     for file in files.into_iter().chain([config.secret_file(&node.name)]) {
         let mode = std::fs::metadata(&file).map_or(0, |file| file.permissions().mode());
         if mode & 0o077 != 0 {
-            let text = format!(
-                "other users have access to {0}: run chmod 600 {0}",
-                file.display()
-            );
-            findings.push(warning("tls", Code::OpenSecret, text));
+            let seen = format!("other users have access to {}", file.display());
+            let remedy = format!("run chmod 600 {}", file.display());
+            findings.push(Err(Problem::warning(Code::OpenSecret, seen).fix(remedy)));
         }
     }
     findings
@@ -87,7 +88,9 @@ mod tests {
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
             let findings = check(&site.config, site.node());
             assert_eq!(
-                findings.iter().any(|f| f.code == Some(Code::OpenSecret)),
+                findings
+                    .iter()
+                    .any(|f| f.as_ref().is_err_and(|f| f.code == Code::OpenSecret)),
                 is_open,
                 "{mode:o}"
             );

@@ -1,8 +1,8 @@
 //! Checks the I/O engine, the available memory and this process's resource limits.
 
-use nbd_server::admin::Report;
 use nbd_server::config::Config;
 use nbd_server::control::FILES_MIN;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::channel::IoEngine;
 use nbd_server::reactor::ring::Ring;
 use nbd_server::reactor::{OPERATIONS_MAX, available_bytes, data_path_bytes};
@@ -12,7 +12,7 @@ use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
 use replicator::store::sums;
 
-use super::{Line, fail, pass, warning};
+use crate::host::{Host, Outcome};
 
 /// The number of open files that a busy `repld` may need for connections and disks, with a margin.
 const FILES_WANTED: u64 = 2048;
@@ -20,25 +20,18 @@ const FILES_WANTED: u64 = 2048;
 /// An allowance for the program itself, its threads and its connections.
 const PROCESS_BYTES: u64 = 32 << 20;
 
-pub(super) fn check(config: &Config, running: bool) -> Vec<Line> {
-    let mut findings = Vec::from_iter((!running).then(next_engine));
-    findings.extend(memory(config, running));
-    findings.push(files());
-    findings
-}
-
 /// Names the engine that a `repld` would get if this process started it.
-fn next_engine() -> Line {
+pub(super) fn next_engine() -> Outcome {
     match Ring::<u32>::new(OPERATIONS_MAX) {
-        Ok(ring) => engine_line(ring.engine().name(), ring.describe_engine()),
-        Err(error) => fail("io_uring", Code::LittleMemory, error.to_string()),
+        Ok(ring) => Ok(describe(ring.engine().name(), ring.describe_engine())),
+        Err(error) => Err(Problem::failure(Code::LittleMemory, error.to_string())),
     }
 }
 
 /// Names the engine of the running `repld`, whose unit or container can have other rules than this
 /// process.
-pub(super) fn running_engine(report: Option<&Report>) -> Line {
-    let Some(report) = report else {
+pub(super) fn running_engine(host: &Host<'_>) -> Outcome {
+    let Some(report) = &host.report else {
         return next_engine();
     };
     // A version that names no engine has only one.
@@ -46,19 +39,17 @@ pub(super) fn running_engine(report: Option<&Report>) -> Line {
         .io_engine
         .as_deref()
         .unwrap_or(IoEngine::IoUring.name());
-    engine_line(
-        name,
-        format!("the I/O engine is {name} in the running repld"),
-    )
+    let text = format!("the I/O engine is {name} in the running repld");
+    Ok(describe(name, text))
 }
 
 /// The plain engine gets no warning: it keeps all promises, and admins forbid io_uring on purpose.
-fn engine_line(name: &str, mut text: String) -> Line {
+fn describe(name: &str, mut text: String) -> String {
     if name == IoEngine::Plain.name() {
         let code = Code::NoIoUring.name();
         text += &format!("; it is as safe as io_uring, but slower: see replctl explain {code}");
     }
-    pass("io_uring", text)
+    text
 }
 
 /// Returns the peak memory use of `repld` with a data path of `pool_bytes` and these volume sizes.
@@ -66,29 +57,23 @@ fn peak_bytes(pool_bytes: u64, volumes: impl Iterator<Item = u64> + Clone) -> u6
     pool_bytes + PROCESS_BYTES + sums::peak_memory_bytes(volumes)
 }
 
-fn memory(config: &Config, running: bool) -> Vec<Line> {
+pub(super) fn memory(config: &Config) -> Outcome {
     let pool = data_path_bytes(config.policy.memory_bytes);
     let needed = peak_bytes(pool, config.volumes.iter().map(|volume| volume.size_bytes));
-    let text = bytes(needed);
-    let mut findings = Vec::new();
-    // A running node already has its memory. The module `start` checks a changed setting.
-    let fits = (!running).then(|| startup::check_memory(config, nix::unistd::getpid().as_raw()));
-    if let Some(Err(text)) = fits {
-        findings.push(fail("memory", Code::LittleMemory, text));
-    } else if let Some(available) = available_bytes().filter(|_| !running) {
-        findings.push(if available < needed {
-            fail(
-                "memory",
-                Code::LittleMemory,
-                format!(
-                    "repld needs up to {text}, but only {} is available; lower [policy] memory, or add memory",
-                    bytes(available)
-                ),
-            )
-        } else {
-            pass("memory", format!("repld needs up to {text}, and {} is available", bytes(available)))
-        });
+    let lack = |seen: String| Problem::failure(Code::LittleMemory, seen);
+    startup::check_memory(config, nix::unistd::getpid().as_raw()).map_err(lack)?;
+    let unknown = || Problem::unchecked("the available memory", "/proc/meminfo cannot be read");
+    let available = available_bytes().ok_or_else(unknown)?;
+    let (text, has) = (bytes(needed), bytes(available));
+    if available < needed {
+        let seen = format!("repld needs up to {text}, but only {has} is available");
+        return Err(lack(seen).fix_after("; ", "lower [policy] memory, or add memory"));
     }
+    Ok(format!("repld needs up to {text}, and {has} is available"))
+}
+
+pub(super) fn locked_memory(config: &Config) -> Outcome {
+    let pool = data_path_bytes(config.policy.memory_bytes);
     let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK).unwrap_or((0, 0));
     let most = if hard == RLIM_INFINITY {
         u64::MAX
@@ -96,37 +81,32 @@ fn memory(config: &Config, running: bool) -> Vec<Line> {
         hard.max(soft)
     };
     let text = bytes(pool);
-    findings.push(if most >= pool || nix::unistd::geteuid().is_root() {
-        pass("memlock", "the data path's memory can be locked")
+    if most >= pool || nix::unistd::geteuid().is_root() {
+        Ok("the data path's memory can be locked".into())
     } else {
-        warning(
-            "memlock",
-            Code::NotLocked,
-            format!(
-                "RLIMIT_MEMLOCK is {} here, but the data path needs {text}: unlocked memory can \
-                 be swapped out, which stalls I/O; set LimitMEMLOCK=infinity in the unit, or \
-                 raise ulimit -l",
-                bytes(most)
-            ),
-        )
-    });
-    findings
+        let seen = format!(
+            "RLIMIT_MEMLOCK is {} here, but the data path needs {text}: unlocked memory can be \
+             swapped out, which stalls I/O",
+            bytes(most)
+        );
+        let remedy = "set LimitMEMLOCK=infinity in the unit, or raise ulimit -l";
+        Err(Problem::warning(Code::NotLocked, seen).fix_after("; ", remedy))
+    }
 }
 
-fn files() -> Line {
+pub(super) fn files() -> Outcome {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((0, 0));
     let remedy = "set LimitNOFILE=65536 in the unit, or raise ulimit -n";
     if hard < FILES_MIN {
-        let text = format!("RLIMIT_NOFILE is {hard} here, but repld needs {FILES_MIN}; {remedy}");
-        fail("nofile", Code::FewFiles, text)
+        let text = format!("RLIMIT_NOFILE is {hard} here, but repld needs {FILES_MIN}");
+        Err(Problem::failure(Code::FewFiles, text).fix_after("; ", remedy))
     } else if hard < FILES_WANTED {
         let text = format!(
-            "RLIMIT_NOFILE is {hard} here: repld may refuse connections when there are many; \
-             {remedy}"
+            "RLIMIT_NOFILE is {hard} here: repld may refuse connections when there are many"
         );
-        warning("nofile", Code::FewFiles, text)
+        Err(Problem::warning(Code::FewFiles, text).fix_after("; ", remedy))
     } else {
-        pass("nofile", format!("{hard} open files are allowed"))
+        Ok(format!("{hard} open files are allowed"))
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use nbd_server::admin::Report;
-use nbd_server::config::{Config, Node, size};
+use nbd_server::config::size;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::UndoFile;
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
@@ -12,12 +12,10 @@ use repl_volume::undo::local;
 use repl_volume::undo::sizing::size_to_survive;
 use replicator::internal::undo::survivable_bytes;
 
-use super::{Line, fail, pass, warning};
+use crate::host::{Host, Outcome};
 
-const WHAT: &str = "undo";
-
-/// `report` comes from the node's `repld`, if that runs.
-pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Vec<Line> {
+pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
+    let (config, node, report) = (host.config, host.node, host.report.as_ref());
     let (wanted, running) = (config.undo_file(node), report.and_then(|r| r.undo.as_ref()));
     let loses_points = match running {
         Some(undo) => undo
@@ -28,9 +26,11 @@ pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Ve
             found.is_ok_and(|found| Some(found.len()) != wanted.as_ref().map(|file| file.bytes))
         }
     };
-    let text = "the undo settings have changed, so the next start of repld destroys points: restore \
-                the settings to keep them";
-    let mut findings = Vec::from_iter(loses_points.then(|| warning(WHAT, Code::StaleConfig, text)));
+    let mut findings = Vec::from_iter(loses_points.then(|| {
+        let seen = "the undo settings have changed, so the next start of repld destroys points";
+        let remedy = "restore the settings to keep them";
+        Err(Problem::warning(Code::StaleConfig, seen).fix(remedy))
+    }));
     // The disk of a failed file may hang, and has its own line.
     let has_failed = report.is_some_and(|report| report.has(Code::UndoFailed));
     let is_over = report.is_some_and(|report| report.rewinds().next().is_none());
@@ -38,12 +38,12 @@ pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Ve
         && is_over
         && let Some(path) = local::rewind_file(config, node)
     {
-        let text = format!(
-            "{} is left from an interrupted rewind, and its old data never expires: if replctl \
-             status --all shows no rewind, delete the file",
+        let seen = format!(
+            "{} is left from an interrupted rewind, and its old data never expires",
             path.display()
         );
-        findings.push(warning(WHAT, Code::Rewinding, text));
+        let remedy = "if replctl status --all shows no rewind, delete the file";
+        findings.push(Err(Problem::warning(Code::Rewinding, seen).fix(remedy)));
     }
     let Some(file) = wanted else {
         return findings;
@@ -52,26 +52,26 @@ pub(super) fn check(config: &Config, node: &Node, report: Option<&Report>) -> Ve
     let is_examined = !has_failed && (node.meta_path().exists() || file.dir().exists());
     let replaced = running.and_then(|undo| undo.path.as_deref()).map(Path::new);
     if is_examined && let Some((code, text)) = file.obstacle(node, replaced) {
-        findings.push(fail(WHAT, code, text));
+        findings.push(Err(Problem::failure(code, text)));
     }
     findings.push(reach(&file, on_disk::volumes(config, node).sizes().sum()));
     findings
 }
 
-fn reach(file: &UndoFile, data_bytes: u64) -> Line {
+fn reach(file: &UndoFile, data_bytes: u64) -> Outcome {
     let survived_bytes = survivable_bytes(file.bytes);
     let (survived, data) = size::texts(survived_bytes, data_bytes);
     let subject = format!("{}: {}", file.path.display(), size::text(file.bytes));
     if survived_bytes >= data_bytes {
-        return pass(
-            WHAT,
-            format!("{subject}, survives the overwriting of all data ({data})"),
-        );
+        return Ok(format!(
+            "{subject}, survives the overwriting of all data ({data})"
+        ));
     }
-    let text = format!(
-        "{subject}, survives the overwriting of {survived}, but not of all data ({data}): that \
-         needs size = \"{}\" under [undo]",
+    let seen =
+        format!("{subject}, survives the overwriting of {survived}, but not of all data ({data})");
+    let remedy = format!(
+        "that needs size = \"{}\" under [undo]",
         size::format(size_to_survive(data_bytes))
     );
-    warning(WHAT, Code::UndoRoom, text)
+    Err(Problem::warning(Code::UndoRoom, seen).fix(remedy))
 }

@@ -1,0 +1,48 @@
+//! Checks that this host cannot use the stores without `repld`.
+
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
+use nbd_server::shell::quoted;
+use repl_base::Failure;
+use repl_volume::hiding::{Store, fstab};
+
+use crate::host::{Host, Outcome};
+use crate::observer::warnings;
+
+fn unknown(why: &Failure) -> Problem {
+    let text = format!("cannot tell whether this host could mount a store: {why}");
+    Problem::warning(Code::ExposedStore, text)
+}
+
+pub(super) fn stores(host: &Host<'_>) -> Option<Result<Vec<Outcome>, Problem>> {
+    Some(host.survey()?.as_ref().map_err(unknown).map(|survey| {
+        let states = survey.stores.iter().filter_map(state);
+        let mut codes = host.report.iter().flat_map(|own| own.codes(host.config));
+        let texts = survey.warnings(host.config, codes.any(|code| code == Code::WrongStore));
+        let exposed = warnings(Code::ExposedStore, texts);
+        states.chain(exposed.into_iter().map(Err)).collect()
+    }))
+}
+
+pub(super) fn fstab(host: &Host<'_>) -> Option<Vec<Problem>> {
+    // `stores` reports a failed survey.
+    let survey = host.survey()?.as_ref().ok()?;
+    let found = fstab::warnings(host.config, host.node, host.report.as_ref(), survey);
+    Some(match found {
+        Ok(texts) => warnings(Code::ExposedStore, texts),
+        Err(why) => vec![unknown(&why)],
+    })
+}
+
+fn state(store: &Store) -> Option<Outcome> {
+    let subject = store.subject();
+    let Some(point) = store.mount_points.first() else {
+        return (store.is_hidden).then(|| Ok(format!("{subject} is hidden from udev")));
+    };
+    let seen = format!(
+        "{subject} is mounted on {}. Writes there are not replicated, and a repair discards them",
+        quoted(&point.to_string_lossy())
+    );
+    let remedy = "first save those files as in replctl explain exposed-store";
+    Some(Err(Problem::warning(Code::ExposedStore, seen).fix(remedy)))
+}

@@ -1,0 +1,127 @@
+//! The health of this node's running `repld`, so that `check` and `status` agree.
+
+use nbd_server::admin::client::{ClientError, report_of};
+use nbd_server::admin::{Finding, Health, Report, Severity};
+use nbd_server::attached::{UsedDevice, used_devices};
+use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Problem;
+use repl_base::system::processes;
+use repl_base::ui::explain::Code;
+
+use crate::host::{Host, Outcome};
+
+/// Returns the report of `repld`, or `None` if it is not running. `Err` means that it hangs.
+pub(super) fn report(config: &Config, node: &Node) -> Result<Option<Report>, Problem> {
+    let name = &node.name;
+    let pid = nbd_server::running::find(&config.file, name).map(|daemon| daemon.pid);
+    if let Some(pid) = pid.filter(|pid| is_stopped(*pid)) {
+        let seen = format!("repld on {name} is stopped by a signal");
+        let remedy = format!("run kill -CONT {pid}");
+        return Err(Problem::failure(Code::NoAnswer, seen).fix(remedy));
+    }
+    match report_of(node) {
+        Err(ClientError::Late(waited)) => {
+            let seen = format!(
+                "repld on {name} did not answer within {} s",
+                waited.as_secs()
+            );
+            let remedy = format!(
+                "run journalctl -u repld@{} to see what it waits for",
+                config.resource
+            );
+            Err(Problem::failure(Code::NoAnswer, seen).fix(remedy))
+        }
+        answer => Ok(answer.ok()),
+    }
+}
+
+fn is_stopped(pid: i32) -> bool {
+    processes::stat(pid).is_some_and(|stat| stat.state == 'T')
+}
+
+/// Returns the findings of the running `repld`. Without one, returns only the faults that follow
+/// from its absence.
+pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
+    let (config, node) = (host.config, host.node);
+    let dead =
+        |device: &UsedDevice| Problem::of(&device.finding(config, node, None), Severity::Down);
+    let mut found = match report_of(node) {
+        Ok(report) if report.health == Health::Ok && report.findings.is_empty() => {
+            return vec![Ok("repld runs, and reports no fault".into())];
+        }
+        Ok(report) => problems(config, &report),
+        Err(ClientError::Absent { .. }) => {
+            let devices = used_devices(node);
+            Vec::from_iter(devices.iter().filter(|d| !d.reconnects()).map(dead))
+        }
+        Err(error @ ClientError::SocketGone(_)) => {
+            vec![Problem::failure(Code::SocketLost, error.to_string())]
+        }
+        // The lines about `run_dir` explain a socket that cannot exist.
+        Err(_) if !host.is_running => Vec::new(),
+        Err(error) => vec![Problem::unchecked("the health of repld", error)],
+    };
+    // The screen has the audit's sentences already.
+    let audit = || {
+        host.problems()
+            .filter(|told| told.code == Code::NotReplicated)
+    };
+    found.retain(|new| !audit().any(|told| new.to_string().ends_with(&told.to_string())));
+    // Scripts rely on the exit code: a fault that `check` rates as a warning stays one.
+    for new in &mut found {
+        if (host.problems()).any(|told| told.code == new.code && !told.is_failure()) {
+            new.severity = Severity::Degraded;
+        }
+    }
+    found.into_iter().map(Err).collect()
+}
+
+/// Returns a problem for each finding of the report, and one for the rest of `health_reason`.
+fn problems(config: &Config, report: &Report) -> Vec<Problem> {
+    let rated = |finding: &Finding| match finding.severity {
+        Severity::Notice => Problem::of(finding, Severity::Notice),
+        _ => Problem::of(finding, Severity::Down),
+    };
+    let mut found = Vec::from_iter(report.findings.iter().map(rated));
+    // The state of the replication is only a warning: a new cluster has to pass `check` before
+    // its first promotion, and so does a node that is catching up.
+    let rest = report.state_reason();
+    if !rest.is_empty() {
+        let mut codes = report.codes(config).into_iter();
+        let code = codes.find(|code| !report.has(*code));
+        let seen = format!("{} is {}: {rest}", report.node, report.health);
+        found.push(Problem::warning(code.unwrap_or(Code::NodeFault), seen));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_fails_unless_it_is_a_notice_or_check_has_rated_it_a_warning() {
+        let site = repl_testing::Site::new("abc");
+        let repld = site.mock_repld();
+        let findings = [
+            (Code::LittleSpace, Severity::Degraded),
+            (Code::Stopping, Severity::Notice),
+        ];
+        let findings =
+            findings.map(|(code, severity)| Finding::new(code, severity, code.name(), ""));
+        repld.change(|r| *r = Report::merge(r.status.clone(), findings.into()));
+        for (earlier, fails) in [
+            (Problem::warning(Code::LittleSpace, ""), false),
+            (Problem::warning(Code::NoTls, ""), true),
+            (Problem::failure(Code::LittleSpace, ""), true),
+        ] {
+            let mut host = Host::new(&site.config, site.node());
+            host.lines = vec![("config", Ok(String::new())), ("space", Err(earlier))];
+            let found = check(&host).into_iter().map(Result::unwrap_err);
+            assert_eq!(
+                Vec::from_iter(found.map(|problem| problem.is_failure())),
+                [fails, false, false]
+            );
+        }
+    }
+}
