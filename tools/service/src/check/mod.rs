@@ -13,6 +13,7 @@ use repl_check::{Host, Observer, always, of_service, row, warnings};
 use crate::failover::watchers::{self, clients};
 use crate::failover::{containers, is_set_up, listeners};
 use crate::protocols::freeswitch::fusionpbx;
+use crate::systems::roots;
 use crate::ties::{self, bundles, databases, firewall, licences};
 
 /// Whether the service runs on this host's files, or is about to.
@@ -28,6 +29,7 @@ pub fn rows() -> Vec<Observer> {
     let is_loaded = |h: &Host<'_>| !h.has(Code::NoRestart) && !h.has(Code::OtherSettings);
     let can_read_backups = |h: &Host<'_>| h.disk_answers() && !h.has(Code::BackupStorage);
     let watchers = of_service(|_, s| warnings(Code::RiskyHost, watchers::warnings(s)));
+    let fusionpbx = of_service(|_, s| fusionpbx::problems(s, &Vec::from_iter(roots(s))));
     let firewall = of_service(|h, s| {
         firewall::problem(h.config, h.plan.map_or(&[], |plan| plan.spares), s)
     });
@@ -47,7 +49,7 @@ pub fn rows() -> Vec<Observer> {
         row(Platform, "service", all, always, of_service(|_, s| ties::sleeps(s))),
         row(Platform, "service", all, always, of_service(|_, s| clients::problems(s))),
         row(Platform, "service", all, has_data, firewall),
-        row(Platform, "service", all, has_data, of_service(|_, s| fusionpbx::problems(s))),
+        row(Platform, "service", all, has_data, fusionpbx),
         row(Platform, "service", all, has_data, of_service(|_, s| containers::skipped_hooks(s))),
         row(Platform, "service", &[Protect], has_data, of_service(|_, s| ties::limits(s))),
         row(Platform, "calls", checks, always, of_service(services::calls)),

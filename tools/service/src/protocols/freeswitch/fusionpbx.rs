@@ -3,7 +3,7 @@
 
 mod database;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
@@ -38,14 +38,15 @@ fn value<'a>(config: &'a str, key: &str) -> Option<&'a str> {
     )
 }
 
-pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
+/// `replicated` has the directories that are on the disk.
+pub(crate) fn problems(service: &Declared, replicated: &[&PathBuf]) -> Vec<Problem> {
     if !is_part_of(service) {
         return Vec::new();
     }
     let (config, mut console) = (settings_text(FUSIONPBX_CONFIG), Console::default());
     let mut found = Vec::from_iter(other_cache(&config));
     let music = real(MUSIC_DIR.as_ref());
-    found.extend(local_music(service, &music).filter(|_| music.is_dir()));
+    found.extend(local_music(service, replicated, &music).filter(|_| music.is_dir()));
     found.extend(database::problems(&config, service));
     let mut ask = || Ok::<_, String>((console.sip_settings()?, console.ask("switchname")?));
     match ask() {
@@ -77,8 +78,10 @@ fn other_name(name: &str, host: &str) -> Option<Problem> {
     })
 }
 
-fn local_music(service: &Declared, dir: &Path) -> Option<Problem> {
-    let mut decided = crate::systems::roots(service)
+fn local_music(service: &Declared, replicated: &[&PathBuf], dir: &Path) -> Option<Problem> {
+    let mut decided = replicated
+        .iter()
+        .copied()
         .chain(&service.local)
         .chain(&service.carry);
     (!decided.any(|root| dir.starts_with(root))).then(|| {
