@@ -12,6 +12,7 @@ pub(crate) mod memo;
 pub(crate) mod nbd_client;
 pub(crate) mod net;
 pub(crate) mod own_address;
+pub(crate) mod packages;
 pub(crate) mod path_watch;
 pub mod program;
 pub(crate) mod runner;

@@ -33,6 +33,11 @@ pub mod admin {
             pub use crate::admin::facts::containers::*;
         }
 
+        pub mod needs {
+            pub use crate::admin::facts::needs::*;
+            pub use crate::node::needs::lacking;
+        }
+
         pub mod pacemaker {
             pub use crate::admin::facts::pacemaker::*;
         }
@@ -184,6 +189,10 @@ pub mod host {
 
     pub mod net {
         pub use crate::host::net::*;
+    }
+
+    pub mod packages {
+        pub use crate::host::packages::*;
     }
 
     pub mod path_watch {

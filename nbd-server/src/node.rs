@@ -8,6 +8,7 @@ pub mod history;
 pub(crate) mod listen;
 pub(crate) mod migration;
 pub mod mounts;
+pub(crate) mod needs;
 pub(crate) mod observers;
 pub mod pacemaker;
 pub(crate) mod points;

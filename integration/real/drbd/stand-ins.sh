@@ -29,7 +29,7 @@ END
 primitive drbd_attr ocf:linbit:drbd-attr
 primitive drbd_devpath ocf:linbit:drbd params drbd_resource=r0 op monitor interval=10s
 clone drbd_devpath-clone drbd_devpath meta promotable=true promoted-max=1 clone-max=3 notify=true
-primitive vip IPaddr2 params ip=192.168.1.100 cidr_netmask=24
+primitive vip IPaddr2 params ip=192.168.1.100 cidr_netmask=24 op monitor interval=10s
 primitive src_pkt_ip IPsrcaddr params ipaddress=192.168.1.100 cidr_netmask=24
 primitive datapath_fs Filesystem params device=$2 directory=$3 fstype=xfs
 primitive pbx ocf:pacemaker:Dummy

@@ -2,6 +2,7 @@
 //! of `odbc.ini`. `node/observers` collects them, and `verdict/rules` compares them.
 
 pub(crate) mod containers;
+pub(crate) mod needs;
 pub(crate) mod pacemaker;
 pub(crate) mod topics;
 

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use self::plain::Start;
 use crate::admin::advice::Action;
+use crate::admin::facts::needs::Client;
 use crate::admin::remount::Remount;
 use crate::admin::{Advice, Finding, Status, faults, repairs};
 use crate::config::{Config, Node};
@@ -287,6 +288,11 @@ impl UsedDevice {
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the client of the device, unless that is read-only and so carries no service.
+    pub(crate) fn writing_client(&self) -> Option<Client> {
+        (!self.options.contains("--read-only")).then(|| Client::of(&self.path))
     }
 
     /// Whether a holder keeps the device alive while `repld` is away.

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::attached::used_devices;
 use super::software::{List, Question, helper};
-use super::{pacemaker, protection};
+use super::{needs, pacemaker, protection};
 use crate::admin::facts::containers::{self, Containers};
+use crate::admin::facts::pacemaker::NoView;
 use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
 use crate::admin::facts::{self, Facts, Seen, Topic, encode};
 use crate::admin::service::ServiceReport;
@@ -33,6 +35,9 @@ pub(crate) struct Observer {
 
 pub(crate) fn all() -> Vec<Observer> {
     let mut parsed = Memo::default();
+    // The needs of Pacemaker's resources outlast a view, which is often late.
+    let latest = Arc::new(Mutex::new(BTreeSet::new()));
+    let known = Arc::clone(&latest);
     vec![
         observer(&topics::CONFIG_FILE, move |config, node| {
             config_file(config, node, &mut parsed)
@@ -41,9 +46,19 @@ pub(crate) fn all() -> Vec<Observer> {
             not_enabled(ENABLED_DIR.as_ref(), &config.resource)
         }),
         observer(&topics::PACEMAKER, |_, node| Ok(pacemaker::manages(node))),
-        observer(&topics::PACEMAKER_VIEW, |_, node| {
-            facts::pacemaker::ask(&node.run_dir, facts::pacemaker::ANSWER_LIMIT)
-                .ok_or(facts::pacemaker::NO_REPORTER)?
+        observer(&topics::PACEMAKER_VIEW, move |_, node| {
+            let seen = facts::pacemaker::ask(&node.run_dir, facts::pacemaker::ANSWER_LIMIT);
+            let mut needs = latest.lock().unwrap_or_else(PoisonError::into_inner);
+            match &seen {
+                Ok(view) => needs.clone_from(&view.needs),
+                Err(NoView::NoResource) => needs.clear(),
+                Err(_) => {}
+            }
+            seen.map_err(String::from)
+        }),
+        observer(&topics::EQUIPMENT, move |config, node| {
+            let known = known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            needs::observe(config, node, known)
         }),
         observer(&topics::MOUNTS, |config, node| {
             let used = config.failover.is_none().then(|| used_devices(node));

@@ -5,7 +5,7 @@
 pub(crate) mod inside;
 #[cfg(test)]
 mod tests;
-mod unit;
+pub(crate) mod unit;
 
 use std::path::{Path, PathBuf};
 

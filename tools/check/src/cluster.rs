@@ -57,10 +57,7 @@ pub(super) fn pacemaker(host: &Host<'_>) -> Vec<Outcome> {
         Ok(Some(faults)) if faults.is_empty() => vec![Ok(
             "the constraints, monitors, time-outs and fencing suit this disk".into(),
         )],
-        Ok(faults) => Vec::from_iter(faults.into_iter().flatten().map(|fault| {
-            let problem = Problem::warning(Code::PacemakerSetting, fault.text);
-            Err((fault.command.into_iter()).fold(problem, |p, line| p.run("correct it", line)))
-        })),
+        Ok(faults) => Vec::from_iter(faults.into_iter().flatten().map(Err)),
         Err(failure) => {
             let text = format!("its configuration was not checked: {}", failure.line());
             vec![Err(Problem::warning(Code::PacemakerUnknown, text))]

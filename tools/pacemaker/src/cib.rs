@@ -9,7 +9,7 @@ const FIRST_SET: &str = "cib-bootstrap-options";
 /// The first schema that has the role `Promoted`.
 const SCHEMA_MIN: (u32, u32) = (3, 7);
 /// Pacemaker takes any score from this one on as infinite.
-const INFINITY: i64 = 1_000_000;
+pub(crate) const INFINITY: i64 = 1_000_000;
 
 pub(crate) fn is_agent(element: &Element, provider: &str, kind: &str) -> bool {
     element.tag == "primitive" && [element.get("provider"), element.get("type")] == [provider, kind]

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use nbd_server::config::DEFAULT_FILE;
 
-use crate::cib::{self, PARAMETERS, is_agent, is_clone, parameter, primitives};
+use crate::cib::{self, INFINITY, PARAMETERS, is_agent, is_clone, parameter, primitives};
 use crate::xml::Element;
 
 /// The defaults of `ocf:replicator:nbd`.
@@ -20,6 +20,42 @@ pub(crate) type IsOurs<'a> = &'a dyn Fn(&str) -> bool;
 /// Pairs of primitives, by their ids.
 type Ties<'a> = Vec<(&'a str, &'a str)>;
 
+/// The job of a primitive in the service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    /// A virtual address, which the phones must find on the host of the disk.
+    Address,
+    /// A resource that keeps no files on the disk, or that provides the disk.
+    Helper,
+    /// A unit, or any other agent, such as a maker's own.
+    Server,
+}
+
+/// The starts of the names of stock agents.
+#[rustfmt::skip]
+const ADDRESSES: [&str; 11] = [
+    "IPaddr", "IPv6addr", "VIPArip", "awseip", "awsvip", "aws-vpc-", "aliyun-vpc-", "azure-lb",
+    "gcp-vpc-", "openstack-floating-ip", "openstack-virtual-ip",
+];
+#[rustfmt::skip]
+const HELPERS: [&str; 14] = [
+    "IPsrcaddr", "Route", "SendArp", "portblock", "iface-", "ethmonitor", "dnsupdate", "Filesystem",
+    "LVM", "crypt", "symlink", "MailTo", "Delay", "Dummy",
+];
+
+impl Part {
+    pub(crate) fn of(primitive: &Element) -> Self {
+        let is_among = |names: &[&str]| names.iter().any(|n| primitive.get("type").starts_with(n));
+        match primitive.get("provider") {
+            "heartbeat" if is_among(&ADDRESSES) => Self::Address,
+            "heartbeat" if is_among(&HELPERS) => Self::Helper,
+            "pacemaker" | "replicator" | "linbit" => Self::Helper,
+            _ => Self::Server,
+        }
+    }
+}
+
+#[derive(Clone)]
 pub(crate) struct Graph<'a> {
     pub(crate) cib: &'a Element,
     /// The resource of `ocf:replicator:volume`. In a tie it stands for its promoted instance.
@@ -29,6 +65,8 @@ pub(crate) struct Graph<'a> {
     pub(crate) fence: Option<&'a Element>,
     /// Primitives that can only run on the same host, in both directions.
     together: Ties<'a>,
+    /// Primitives that a colocation with a negative score separates.
+    separated: Ties<'a>,
     /// Primitives of which the second starts after the first, and stops before it.
     ordered: Ties<'a>,
 }
@@ -75,6 +113,7 @@ impl<'a> Graph<'a> {
             devices: ours("nbd").filter(|e| has_socket(e)).collect(),
             fence: primitives(cib).find(|e| e.get("type") == "fence_repl" && has_config(e)),
             together: Vec::new(),
+            separated: Vec::new(),
             ordered: Vec::new(),
         };
         for element in cib.all() {
@@ -100,14 +139,15 @@ impl<'a> Graph<'a> {
     }
 
     fn add_colocation(&mut self, constraint: &'a Element) {
-        let is_infinite = |e: &Element| cib::score(e.get("score")) == cib::score("INFINITY");
-        if constraint.all().any(is_infinite) {
-            let side = |key, role| {
-                self.members(constraint.get(key), cib::is_promoted(constraint.get(role)))
-            };
-            let mut ties = chain(&[side("rsc", "rsc-role"), side("with-rsc", "with-rsc-role")]);
-            ties.extend(self.of_sets(constraint, |set| cib::is_promoted(set.get("role"))));
+        let side =
+            |key, role| self.members(constraint.get(key), cib::is_promoted(constraint.get(role)));
+        let mut ties = chain(&[side("rsc", "rsc-role"), side("with-rsc", "with-rsc-role")]);
+        ties.extend(self.of_sets(constraint, |set| cib::is_promoted(set.get("role"))));
+        let scores = Vec::from_iter(constraint.all().filter_map(|e| cib::score(e.get("score"))));
+        if scores.contains(&INFINITY) {
             self.together.extend(ties);
+        } else if scores.iter().any(|score| *score < 0) {
+            self.separated.extend(ties);
         }
     }
 
@@ -185,6 +225,14 @@ impl<'a> Graph<'a> {
         reach(&self.together, one.id()).contains(other.id())
     }
 
+    /// Adds a colocation, and returns whether it was missing.
+    pub(crate) fn join(&mut self, one: &'a Element, other: &'a Element) -> bool {
+        let is_new = !self.are_together(one, other);
+        self.together
+            .extend([(one.id(), other.id()), (other.id(), one.id())]);
+        is_new
+    }
+
     pub(crate) fn are_ordered(&self, first: &'a Element, then: &Element) -> bool {
         reach(&self.ordered, first.id()).contains(then.id())
     }
@@ -203,27 +251,91 @@ impl<'a> Graph<'a> {
             .collect()
     }
 
+    /// Returns the nodes on which the location constraints let all of these primitives run. Of the
+    /// rules, only one that just compares the node's name counts.
+    fn allowed_nodes(&self, ids: &BTreeSet<&str>) -> BTreeSet<&'a str> {
+        let score = |location: &Element, node: &str| match &location.children[..] {
+            [] => cib::score(location.get("score")).filter(|_| location.get("node") == node),
+            [rule] => match &rule.children[..] {
+                [test] if test.get("attribute") == "#uname" => {
+                    let operation = if test.get("value") == node {
+                        "eq"
+                    } else {
+                        "ne"
+                    };
+                    cib::score(rule.get("score")).filter(|_| test.get("operation") == operation)
+                }
+                _ => None,
+            },
+            _ => None,
+        };
+        // A move or a ban by `crm_resource` is meant to be cleared.
+        let lasts = |e: &&Element| e.tag == "rsc_location" && !e.id().starts_with("cli-");
+        let allows = |node: &str, id: &&str| {
+            let all = self.cib.section("constraints").iter().filter(lasts);
+            let own = all.filter(|e| self.members(e.get("rsc"), true).contains(id));
+            match own.filter_map(|e| score(e, node)).min() {
+                Some(lowest) => lowest > -INFINITY,
+                None => !cib::is_opt_in(self.cib),
+            }
+        };
+        let nodes = cib::node_names(self.cib);
+        nodes
+            .filter(|node| ids.iter().all(|id| allows(node, id)))
+            .collect()
+    }
+
+    /// Whether the admin has placed a primitive away from `core`, which are the disk and its users:
+    /// by a negative colocation, with another promoted clone, or on too few hosts for a failover.
+    fn is_apart(&self, id: &'a str, core: &BTreeSet<&str>) -> bool {
+        let own = reach(&self.together, id);
+        let separates = |one: &str, other: &str| own.contains(one) && core.contains(other);
+        let clones = self.cib.section("resources").iter().filter(|e| is_clone(e));
+        let is_confined = || {
+            let hosts = self.allowed_nodes(&BTreeSet::from([self.volume.id()]));
+            hosts.len() > 1 && hosts.intersection(&self.allowed_nodes(&own)).count() <= 1
+        };
+        self.separated
+            .iter()
+            .any(|&(a, b)| separates(a, b) || separates(b, a))
+            || clones.flat_map(primitives).any(|e| own.contains(e.id()))
+            || is_confined()
+    }
+
     /// Returns the primitives that use our disk or are tied to it, in the order of the configuration.
+    /// One that only an order ties to the disk is left out if it is apart on purpose.
     pub(crate) fn service(&self) -> Vec<&'a Element> {
         let users = self
             .devices
             .iter()
             .flat_map(|e| self.users(e, &device_of(e)));
-        let roots = users
-            .chain(self.devices.iter().copied())
-            .chain([self.volume]);
-        let tied =
-            roots.flat_map(|root| [&self.together, &self.ordered].map(|t| reach(t, root.id())));
-        let tied = BTreeSet::from_iter(tied.flatten());
+        let roots = Vec::from_iter(
+            users
+                .chain(self.devices.iter().copied())
+                .chain([self.volume]),
+        );
+        let follow = |ties| BTreeSet::from_iter(roots.iter().flat_map(|e| reach(ties, e.id())));
+        let core = follow(&self.together);
+        let tied = &core | &follow(&self.ordered);
+        // An address may also start before its server. One that has a server of its own is foreign.
+        let leads_in = |e: &'a Element| {
+            let own = reach(&self.together, e.id());
+            let mut others = primitives(self.cib).filter(|e| own.contains(e.id()));
+            Part::of(e) == Part::Address
+                && !reach(&self.ordered, e.id()).is_disjoint(&tied)
+                && others.all(|e| tied.contains(e.id()) || Part::of(e) != Part::Server)
+        };
+        let belongs = |e: &&'a Element| {
+            core.contains(e.id())
+                || (tied.contains(e.id()) || leads_in(e)) && !self.is_apart(e.id(), &core)
+        };
         let single = self
             .cib
             .section("resources")
             .iter()
             .filter(|top| !is_clone(top));
-        let all = single
-            .flat_map(primitives)
-            .filter(|e| e.id() != self.volume.id());
-        all.filter(|e| tied.contains(e.id()) && !cib::is_fence(e))
+        let all = single.flat_map(primitives).filter(belongs);
+        all.filter(|e| e.id() != self.volume.id() && !cib::is_fence(e))
             .collect()
     }
 }

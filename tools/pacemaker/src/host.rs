@@ -3,21 +3,23 @@
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::admin::Problem;
+use nbd_server::internal::admin::facts::needs::lacking;
 use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
 use repl_base::Failure;
 use repl_base::nodes::queries::service_view;
 use repl_base::system::paths::real;
-use repl_base::system::programs::{ask, is_in_path};
+use repl_base::system::programs::ask;
 use repl_base::system::systemd;
 
 use crate::cibadmin::Cib;
 use crate::graph::Graph;
 use crate::rules::routes::{self, Network};
-use crate::rules::{self, Fault, Site};
+use crate::rules::{self, Site};
 use crate::table::Names;
 use crate::votes::Votes;
 use crate::xml::Element;
-use crate::{build, cib};
+use crate::{build, cib, needs};
 
 /// Finds our disk in a configuration that is [`cib::resolved`].
 pub(crate) fn graph<'a>(config: &Config, cib: &'a Element) -> Option<Graph<'a>> {
@@ -107,7 +109,7 @@ pub(crate) fn config_file(config: &Config) -> String {
 }
 
 /// Judges the running configuration, or else the stored one. `None` if that lacks our disk.
-pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Fault>>, Failure> {
+pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Problem>>, Failure> {
     if !manages(config, node) {
         return Ok(None);
     }
@@ -137,12 +139,16 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Fault>>, Failure
         corosync_votes: Votes::ask(TIME_LIMIT).ok().map(|votes| votes.expected),
         reset_unit: reset.filter(|unit| !enabled.contains(unit)),
         enabled,
-        lacks_fuser: has_data && !is_in_path("fuser"),
         disconnects_clients: config.policy.disconnect_clients_after_ms != 0,
         network: match has_data && !routes::addresses(&graph).is_empty() {
             true => network()?,
             false => Network::default(),
         },
     };
-    Ok(Some(rules::judge(&graph, &site)))
+    let mut problems = rules::judge(&graph, &site);
+    if has_data {
+        let lacks = lacking(needs::of(&graph, &agent_path(""))).map_err(Failure::Failed)?;
+        problems.extend(lacks.iter().map(|need| need.problem(&node.name)));
+    }
+    Ok(Some(problems))
 }

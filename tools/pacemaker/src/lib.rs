@@ -5,6 +5,7 @@
 //! - [`table`] has the advised settings, and [`build`] makes elements of them.
 //! - [`layout`] puts a whole configuration together, and [`shells`] words it for crmsh and pcs.
 //! - [`rules`] judges any configuration by the table, and [`from_drbd`] converts that of DRBD.
+//! - [`needs`] lists the software that its resources need.
 //! - [`view`] turns the answers of Pacemaker's tools into a fact for the verdict.
 //!
 //! These modules do no I/O. [`cibadmin`], [`votes`], [`host`], [`reporter`] and [`verb`] do.
@@ -24,6 +25,7 @@ pub mod from_drbd;
 mod graph;
 pub mod host;
 mod layout;
+mod needs;
 pub mod reporter;
 pub mod rules;
 mod shells;

@@ -1,19 +1,19 @@
 //! Asks Pacemaker's tools for their view: for `repld`, as `replicator-pacemaker@.service`, and for
 //! the verbs that print a verdict. The tools work on a copy, so nothing here changes the cluster.
 
+use std::cell::Cell;
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::facts::pacemaker::{
-    self as fact, LATE, NO_RESOURCE, STOPPED, TIME_LIMIT, View,
-};
+use nbd_server::internal::admin::facts::pacemaker::{self as fact, NoView, TIME_LIMIT, View};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::queries::{self, Reply};
@@ -24,7 +24,7 @@ use crate::cibadmin::{Cib, temporary, xml_of};
 use crate::view::{Scene, Shutdown};
 use crate::votes::Votes;
 use crate::xml::Element;
-use crate::{cib, host};
+use crate::{cib, host, needs};
 
 /// The most transitions in a simulation. A promotion and the starts after it can need one each.
 const TRANSITIONS_MAX: usize = 4;
@@ -39,21 +39,32 @@ const UNIT_WAIT: Duration = Duration::from_secs(2);
 /// Pacemaker's configuration and status, Corosync's votes, and the names of our nodes.
 type Input = (Element, Votes, Vec<String>);
 
-/// The last view with its input, which saves the simulations on an idle cluster.
+/// The last view with its input, which saves the simulations on an idle cluster. The range has the
+/// times, in seconds since 1970, at which the scheduler gives the same answer.
 #[derive(Default)]
-struct Reporter(Option<(Input, View)>);
+struct Reporter(Option<(Input, Range<u64>, View)>);
 
 fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
 }
 
-/// Whether the scheduler's answer can change without a change of its input.
-fn depends_on_time(cib: &Element) -> bool {
-    cib.all().any(|element| element.tag == "date_expression")
+/// Returns the next time at which a recurring rule can begin or end. The scheduler announces only
+/// the times of the other rules.
+fn next_recurrence_s(cib: &Element, now_s: u64) -> u64 {
+    let step_s = |spec: &Element| match [spec.get("minutes"), spec.get("seconds")] {
+        // In each time zone, an hour begins at a quarter of an hour of UTC.
+        ["", ""] => 15 * 60,
+        [_, ""] => 60,
+        _ => 1,
+    };
+    let steps = cib.all().filter(|e| e.tag == "date_spec").map(step_s);
+    steps
+        .min()
+        .map_or(u64::MAX, |step_s| (now_s + 1).next_multiple_of(step_s))
 }
 
 impl Reporter {
-    fn look(&mut self, config: &Config, me: &str) -> Result<View, String> {
+    fn look(&mut self, config: &Config, me: &str) -> Result<View, NoView> {
         let deadline = Instant::now() + TIME_LIMIT;
         poll(
             TIME_LIMIT / 2,
@@ -61,11 +72,11 @@ impl Reporter {
             || self.look_until(config, me, deadline),
             |seen| !matches!(seen, Ok(None)),
         )
-        .and_then(|view| view.ok_or_else(|| Failure::Failed(ELECTS.to_owned())))
-        .map_err(|failure| match left(deadline).as_secs() {
-            0 => LATE.to_owned(),
-            _ if Cib::LIVE.is_stopped(left(deadline)) => STOPPED.to_owned(),
-            _ => failure.line(),
+        .and_then(|view| view.ok_or_else(|| NoView::Other(ELECTS.to_owned())))
+        .map_err(|why| match left(deadline).as_secs() {
+            0 => NoView::Late,
+            _ if Cib::LIVE.is_stopped(left(deadline)) => NoView::Stopped,
+            _ => why,
         })
     }
 
@@ -75,35 +86,40 @@ impl Reporter {
         config: &Config,
         me: &str,
         deadline: Instant,
-    ) -> Result<Option<View>, Failure> {
+    ) -> Result<Option<View>, NoView> {
+        let failed = |failure: Failure| NoView::Other(failure.line());
         let hosts = Vec::from_iter(config.nodes.iter().map(|node| node.name.clone()));
         let input = (
-            Cib::LIVE.with_status(left(deadline))?,
-            Votes::ask(left(deadline))?,
+            Cib::LIVE.with_status(left(deadline)).map_err(failed)?,
+            Votes::ask(left(deadline)).map_err(failed)?,
             hosts,
         );
-        if let Some((before, view)) = &self.0
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        if let Some((before, times, view)) = &self.0
             && *before == input
-            && !depends_on_time(&input.0)
+            && times.contains(&now_s)
         {
             return Ok(Some(view.clone()));
         }
-        let (cib, file) = (cib::resolved(&input.0), temporary(&input.0.to_string())?);
-        let graph =
-            &host::graph(config, &cib).ok_or_else(|| Failure::Failed(NO_RESOURCE.to_owned()))?;
-        let status = &status_of(file.path(), deadline)?;
+        let cib = cib::resolved(&input.0);
+        let file = temporary(&input.0.to_string()).map_err(failed)?;
+        let graph = &host::graph(config, &cib).ok_or(NoView::NoResource)?;
         let scene = Scene {
             config,
             me,
             graph,
-            status,
+            status: &status_of(file.path(), deadline).map_err(failed)?,
             votes: &input.1,
         };
+        let until_s = Cell::new(next_recurrence_s(&cib, now_s));
         let view = scene.view(&|shutdown, is_enough| {
-            simulate(file.path(), shutdown, is_enough, deadline).map_err(|failure| failure.line())
+            simulate(file.path(), shutdown, is_enough, &until_s, deadline).map_err(|f| f.line())
         });
-        let view = view.map_err(Failure::Failed)?;
-        self.0 = view.clone().map(|view| (input, view));
+        let needs = needs::of(graph, &host::agent_path(""));
+        let view = view
+            .map_err(NoView::Other)?
+            .map(|view| View { needs, ..view });
+        self.0 = view.clone().map(|view| (input, now_s..until_s.get(), view));
         Ok(view)
     }
 }
@@ -120,14 +136,16 @@ fn status_of(cib: &Path, deadline: Instant) -> Result<Element, Failure> {
 }
 
 /// See [`crate::view::Simulate`]. `crm_mon` reads the result, because the XML of `crm_simulate` 3.0
-/// ends before it.
+/// ends before it. Lowers `until_s` to the time at which the scheduler expects a rule or a failure to
+/// change its answer.
 fn simulate(
     cib: &Path,
     mut shutdown: Option<Shutdown<'_>>,
     is_enough: &dyn Fn(&Element) -> bool,
+    until_s: &Cell<u64>,
     deadline: Instant,
 ) -> Result<Element, Failure> {
-    let result = temporary("")?;
+    let (result, plan) = (temporary("")?, temporary("")?);
     let (mut input, mut status) = (cib, Element::new("none", &[]));
     for _ in 0..TRANSITIONS_MAX {
         let mut command = Command::new("crm_simulate");
@@ -135,6 +153,7 @@ fn simulate(
             .args(["--simulate", "--quiet", "--xml-file"])
             .arg(input);
         command.arg("--save-output").arg(result.path());
+        command.arg("--save-graph").arg(plan.path());
         if let Some(Shutdown { node, keeps_quorum }) = shutdown.take() {
             command.args([
                 format!("--node-down={node}"),
@@ -142,6 +161,7 @@ fn simulate(
             ]);
         }
         output(&mut command, left(deadline))?;
+        until_s.set(until_s.get().min(recheck_s(plan.path())?));
         input = result.path();
         let before = std::mem::replace(&mut status, status_of(input, deadline)?);
         if is_enough(&status) || before.section("resources") == status.section("resources") {
@@ -149,6 +169,14 @@ fn simulate(
         }
     }
     Ok(status)
+}
+
+/// Reads the time at which the scheduler wants to run again from a saved transition.
+fn recheck_s(plan: &Path) -> Result<u64, Failure> {
+    let text = nbd_server::lossy::read(plan).map_err(cannot("read", plan))?;
+    let plan = Element::parse(&text)
+        .map_err(|error| Failure::Failed(format!("crm_simulate saved no XML: {error}")))?;
+    Ok(plan.get("recheck-by").parse().unwrap_or(u64::MAX))
 }
 
 /// Waits for a client, and returns it with all others that wait, so that one look serves them all.
@@ -175,7 +203,7 @@ pub fn serve(config: &Config, node: &Node) -> Result<(), Failure> {
         let config = present.as_ref().map_or(config, |(config, _)| config);
         let view = match nbd_server::pacemaker::manages(node) {
             true => reporter.look(config, &node.name),
-            false => Err(NO_RESOURCE.to_owned()),
+            false => Err(NoView::NoResource),
         };
         let answer = serde_json::to_vec(&view).expect("a view has only text as keys");
         for mut client in clients {
@@ -194,8 +222,7 @@ pub fn ask_all(config: &Config, me: &Node) -> Vec<Reply> {
     }
     let began = Instant::now();
     let view = fact::ask(&as_it_runs(me).run_dir, UNIT_WAIT)
-        .filter(Result::is_ok)
-        .unwrap_or_else(|| Reporter::default().look(config, &me.name));
+        .or_else(|_| Reporter::default().look(config, &me.name));
     // The ages of facts are rounded down to seconds.
     let age_max = began.elapsed().saturating_sub(Duration::from_secs(1));
     let mut replies = queries::ask_all(config, me);
@@ -213,4 +240,25 @@ pub fn ask_all(config: &Config, me: &Node) -> Vec<Reply> {
         }
     }
     replies
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recurring_rule_limits_the_age_of_a_view() {
+        for (rule, until_s) in [
+            (
+                "<date_expression operation='lt' end='2020-01-01'/>",
+                u64::MAX,
+            ),
+            ("<date_spec hours='9-16' weekdays='1-5'/>", 2700),
+            ("<date_spec hours='9'/><date_spec minutes='0-29'/>", 1860),
+            ("<date_spec seconds='0-29'/>", 1801),
+        ] {
+            let cib = Element::parse(&format!("<cib>{rule}</cib>")).unwrap();
+            assert_eq!(next_recurrence_s(&cib, 1800), until_s, "{rule}");
+        }
+    }
 }

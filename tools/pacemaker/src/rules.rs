@@ -4,33 +4,31 @@
 
 pub(crate) mod commands;
 mod fencing;
-mod operations;
+pub(crate) mod operations;
 pub(crate) mod routes;
 #[cfg(test)]
 mod tests;
-mod ties;
+pub(crate) mod ties;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::{Advice, Problem};
 use nbd_server::shell::quoted;
 
-use crate::cib::{self, is_agent};
+use crate::cib;
 use crate::graph::Graph;
 use crate::table::{Names, Place, SETTINGS, Setting};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
-    /// What is wrong, and its harm. Without a command, it also says what to do.
-    pub text: String,
-    /// One shell line for this host, which repairs the fault.
-    pub command: Option<String>,
+/// A problem that one shell line for this host repairs.
+fn problem(seen: impl Into<String>, command: String) -> Problem {
+    // `Advice::run` would drop a line that is too long to travel between hosts.
+    let mut step = Advice::manual("", "run");
+    step.command = Some(command);
+    Problem::warning(Code::PacemakerSetting, seen).with([step])
 }
 
-impl Fault {
-    fn new(text: impl Into<String>, command: impl Into<Option<String>>) -> Self {
-        Self {
-            text: text.into(),
-            command: command.into(),
-        }
-    }
+/// A problem that no command repairs.
+fn manual(seen: impl Into<String>, remedy: impl AsRef<str>) -> Problem {
+    Problem::warning(Code::PacemakerSetting, seen).with([Advice::manual("", remedy)])
 }
 
 /// The facts outside Pacemaker's configuration.
@@ -49,19 +47,13 @@ pub(crate) struct Site {
     pub(crate) enabled: Vec<String>,
     /// The unit that resets a fenced host, if this host could run it and has not enabled it.
     pub(crate) reset_unit: Option<String>,
-    pub(crate) lacks_fuser: bool,
     pub(crate) disconnects_clients: bool,
     pub(crate) network: routes::Network,
 }
 
-pub(crate) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
-    if !cib::is_clone(graph.top(graph.volume)) {
-        let text = format!(
-            "{} is not a clone, so no node is promoted: make it a promotable clone, as replctl \
-             pacemaker prints it",
-            graph.volume.id()
-        );
-        return vec![Fault::new(text, None)];
+pub(crate) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
+    if let Some(fault) = no_clone(graph) {
+        return vec![fault];
     }
     let mut faults = ties::judge(graph);
     faults.extend(fencing::judge(graph, site));
@@ -72,7 +64,23 @@ pub(crate) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
     faults
 }
 
-fn setting(graph: &Graph<'_>, site: &Site, setting: &Setting) -> Option<Fault> {
+fn no_clone(graph: &Graph<'_>) -> Option<Problem> {
+    let text = format!(
+        "{} is not a clone, so no node is promoted",
+        graph.volume.id()
+    );
+    let remedy = "make it a promotable clone, as replctl pacemaker prints it";
+    (!cib::is_clone(graph.top(graph.volume))).then(|| manual(text, remedy))
+}
+
+/// Returns the settings of the disk's clone that keep Pacemaker from promoting any host.
+pub(crate) fn of_clone(graph: &Graph<'_>) -> Vec<Problem> {
+    let own = SETTINGS.iter().filter(|one| one.place == Place::Clone);
+    let settings = own.filter_map(|one| setting(graph, &Site::default(), one));
+    no_clone(graph).map_or_else(|| settings.collect(), |fault| vec![fault])
+}
+
+fn setting(graph: &Graph<'_>, site: &Site, setting: &Setting) -> Option<Problem> {
     let test = setting
         .test
         .filter(|test| fencing::applies(graph, site, test.scope))?;
@@ -101,7 +109,7 @@ fn setting(graph: &Graph<'_>, site: &Site, setting: &Setting) -> Option<Fault> {
         found => format!("has {name}={found}"),
     };
     let text = format!("{subject} {state}, so {}", test.harm);
-    (!(test.is_sound)(found)).then(|| Fault::new(text, command))
+    (!(test.is_sound)(found)).then(|| problem(text, command))
 }
 
 /// Returns the units that only Pacemaker may start, and those that would start them.
@@ -116,10 +124,10 @@ pub(crate) fn units(graph: &Graph<'_>) -> Vec<String> {
     names
 }
 
-fn host(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
+fn host(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
     let mut faults = Vec::new();
     for unit in units(graph).iter().filter(|u| site.enabled.contains(u)) {
-        faults.push(Fault::new(
+        faults.push(problem(
             format!(
                 "systemd starts {unit} too, so after a boot it runs without the disk, and \
                  Pacemaker finds it twice"
@@ -127,22 +135,14 @@ fn host(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
             format!("systemctl disable {}", quoted(unit)),
         ));
     }
-    let mounts = graph
-        .service()
-        .iter()
-        .any(|e| is_agent(e, "heartbeat", "Filesystem"));
-    if site.lacks_fuser && mounts {
-        let text = "fuser is missing, so the agent Filesystem cannot mount here: install the \
-                    package psmisc";
-        faults.push(Fault::new(text, None));
-    }
     if site.disconnects_clients {
-        let text = format!(
-            "with disconnect_clients_after_ms, Pacemaker can show a disconnected device as \
-             healthy: remove that key from {}, and run replctl adjust --all",
-            site.config_file
-        );
-        faults.push(Fault::new(text, None));
+        faults.push(manual(
+            "with disconnect_clients_after_ms, Pacemaker can show a disconnected device as healthy",
+            format!(
+                "remove that key from {}, and run replctl adjust --all",
+                site.config_file
+            ),
+        ));
     }
     faults
 }

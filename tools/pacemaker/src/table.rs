@@ -27,6 +27,7 @@ const ANY: (u64, &str) = (0, "");
 const STARTS: (u64, &str) = (TIMEOUT_DEFAULT_S, "a slow start bans the host");
 const STOPS: (u64, &str) = (TIMEOUT_DEFAULT_S, "a slow stop gets the host fenced");
 const ANSWERS: (u64, &str) = (10, "a short pause restarts the service");
+const UNWATCHED: &str = "Pacemaker shows it as started after it has died";
 const RESERVATION_S: u64 = nbd_server::restart::RESERVATION_MS_DEFAULT as u64 / 1000;
 const OUTLASTS_RESTART: (u64, &str) = (
     RESERVATION_S,
@@ -101,12 +102,10 @@ pub(crate) const SOURCE: &[Operation] = &[
 pub(crate) const UNIT: &[Operation] = &[
     action("start", 100, STARTS),
     action("stop", 100, STOPS),
-    monitor(
-        5,
-        100,
-        Some("Pacemaker shows it as started after it has died"),
-    ),
+    monitor(5, 100, Some(UNWATCHED)),
 ];
+/// Any address or server. Only its agent knows how long a start or a stop takes.
+pub(crate) const OTHER: &[Operation] = &[monitor(10, 60, Some(UNWATCHED))];
 pub(crate) const RESET: &[Operation] = &[UNIT[0], UNIT[1], monitor(30, 100, None)];
 pub(crate) const FENCE: &[Operation] = &[monitor(30, 20, None)];
 

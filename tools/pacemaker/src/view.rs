@@ -75,33 +75,50 @@ impl Scene<'_> {
             .cloned()
     }
 
+    fn controller(&self) -> Option<&Element> {
+        let mut all = self.status.all();
+        all.find(|e| e.tag == "current_dc" && e.get("present") == "true")
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.controller()
+            .is_some_and(|e| e.get("with_quorum") == "true")
+    }
+
     fn promoted<'a>(&self, status: &'a Element) -> Option<&'a str> {
         let mut ours = running(status).filter(|(e, _)| base(e.id()) == self.graph.volume.id());
         ours.find(|(e, _)| cib::is_promoted(e.get("role")))
             .map(|(_, node)| node)
     }
 
-    /// Returns those of `ids` that run. The disk counts if it is promoted.
+    /// Returns those of `ids` that run on the promoted host. The disk counts if it is promoted.
     fn running_of<'a>(&self, ids: &[&'a str], status: &Element) -> BTreeSet<&'a str> {
-        // Without a colocation, the simulation also starts a device on a Secondary.
-        let can_run = |id: &str, node| {
-            self.graph.devices.iter().all(|device| device.id() != id)
-                || self.promoted(status) == Some(node)
-        };
-        let runs = |id: &&str| match *id == self.graph.volume.id() {
-            true => self.promoted(status).is_some(),
-            false => running(status).any(|(e, node)| e.id() == *id && can_run(id, node)),
+        let promoted = self.promoted(status);
+        let runs = |id: &&str| {
+            running(status).any(|(e, node)| base(e.id()) == *id && promoted == Some(node))
         };
         ids.iter().copied().filter(runs).collect()
     }
 
+    /// Returns those of `ids` that run, but not on the promoted host.
+    fn elsewhere<'a>(&self, ids: &[&'a str], status: &Element) -> Vec<&'a str> {
+        let (here, is_promoted) = (
+            self.running_of(ids, status),
+            self.promoted(status).is_some(),
+        );
+        let strays = |id: &&str| !here.contains(id) && running(status).any(|(e, _)| e.id() == *id);
+        ids.iter()
+            .copied()
+            .filter(|id| is_promoted && strays(id))
+            .collect()
+    }
+
     /// Returns `None` while Pacemaker elects its controller.
     pub(crate) fn view(&self, simulate: Simulate<'_>) -> Result<Option<View>, String> {
-        let (cib, mut all) = (self.graph.cib, self.status.all());
-        let controller = all.find(|e| e.tag == "current_dc" && e.get("present") == "true");
-        let Some(controller) = controller else {
+        if self.controller().is_none() {
             return Ok(None);
-        };
+        }
+        let cib = self.graph.cib;
         let mut ids = Vec::from_iter(self.graph.service().into_iter().map(Element::id));
         if ids.is_empty() {
             ids.push(self.graph.volume.id());
@@ -114,8 +131,9 @@ impl Scene<'_> {
             let unknown = || format!("Pacemaker's node {node} has no host name of the config");
             self.our_name(node).ok_or_else(unknown)
         };
+        let mut strays = self.elsewhere(&ids, self.status);
         let mut view = View {
-            has_quorum: controller.get("with_quorum") == "true",
+            has_quorum: self.has_quorum(),
             version: ["admin_epoch", "epoch", "num_updates"]
                 .map(|key| cib.get(key).parse().unwrap_or(0)),
             promoted: self.promoted(self.status).map(named).transpose()?,
@@ -125,9 +143,10 @@ impl Scene<'_> {
                 .map(|id| (*id).to_owned())
                 .collect(),
             is_starting: soon.len() == ids.len(),
-            obstacles: obstacles::find(self, &settled),
+            elsewhere: strays.iter().map(|id| (*id).to_owned()).collect(),
             ..View::default()
         };
+        strays.extend(self.elsewhere(&ids, &settled));
         let survives = |status: &Element| self.running_of(&ids, status).is_superset(&soon);
         for node in self
             .status
@@ -146,6 +165,7 @@ impl Scene<'_> {
                 }),
                 &survives,
             )?;
+            strays.extend(self.elsewhere(&ids, &after));
             let stays =
                 self.promoted(&settled) == Some(name) && obstacles::pins_service(self, node);
             let heir = self.promoted(&after).filter(|_| survives(&after) && !stays);
@@ -158,6 +178,7 @@ impl Scene<'_> {
             };
             view.stops.insert(host, after);
         }
+        view.obstacles = obstacles::find(self, &settled, &strays);
         Ok(Some(view))
     }
 }

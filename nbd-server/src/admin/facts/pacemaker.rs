@@ -3,14 +3,14 @@
 //! `replicator-pacemaker@.service` asks Pacemaker's tools, and answers each connection to its
 //! socket with the result. Hosts have their names from the config file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Seen;
+use super::needs::Need;
 use crate::admin::{Advice, LINE_BYTES_MAX};
 use crate::host::unix;
 
@@ -18,14 +18,46 @@ use crate::host::unix;
 pub const TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The time that `repld` waits for the unit's answer.
 pub(crate) const ANSWER_LIMIT: Duration = TIME_LIMIT.saturating_add(Duration::from_secs(1));
-/// The reason for a missing view after either time.
-pub const LATE: &str = "Pacemaker does not answer in time";
-/// The reason for a missing view if the tools cannot connect.
-pub const STOPPED: &str = "Pacemaker does not run";
-/// The reason for a missing view if the configuration lacks this disk.
-pub const NO_RESOURCE: &str = "Pacemaker has no resource for this disk";
-/// The reason for a missing view on a host where nothing listens.
-pub(crate) const NO_REPORTER: &str = "its unit replicator-pacemaker@ does not run";
+
+/// The reason for a missing view. On the wire it is its sentence, as in version 0.6.0.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(from = "String", into = "String")]
+pub enum NoView {
+    /// One of the two times has passed.
+    #[error("Pacemaker does not answer in time")]
+    Late,
+    /// The tools cannot connect.
+    #[error("Pacemaker does not run")]
+    Stopped,
+    /// The configuration lacks this disk.
+    #[error("Pacemaker has no resource for this disk")]
+    NoResource,
+    /// Nothing listens on the socket.
+    #[error("its unit replicator-pacemaker@ does not run")]
+    NoReporter,
+    /// A reason that is only shown.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for NoView {
+    fn from(text: String) -> Self {
+        let known = [
+            Self::Late,
+            Self::Stopped,
+            Self::NoResource,
+            Self::NoReporter,
+        ];
+        let found = known.into_iter().find(|why| why.to_string() == text);
+        found.unwrap_or(Self::Other(text))
+    }
+}
+
+impl From<NoView> for String {
+    fn from(why: NoView) -> Self {
+        why.to_string()
+    }
+}
 
 /// What runs now, and what Pacemaker's scheduler would do next.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,14 +68,20 @@ pub struct View {
     pub version: [u64; 3],
     /// The host on which Pacemaker has promoted the disk.
     pub promoted: Option<String>,
-    /// The resources of the service that do not run.
+    /// The resources of the service that do not run on the promoted host.
     pub missing: Vec<String>,
+    /// Those of them that run on another host.
+    #[serde(default)]
+    pub elsewhere: Vec<String>,
     /// Whether the scheduler is about to start all of these.
     pub is_starting: bool,
     /// The effect of each host's shutdown. Empty if nothing runs or is about to.
     pub stops: BTreeMap<String, AfterStop>,
     /// Everything that keeps the service from a host.
     pub obstacles: Vec<Obstacle>,
+    /// The software that the disk and the service need on each data host.
+    #[serde(default)]
+    pub needs: BTreeSet<Need>,
 }
 
 /// The state of the service after a host has shut down.
@@ -70,12 +108,12 @@ pub struct Obstacle {
     pub step: Advice,
 }
 
-/// The kinds of [`Obstacle`].
+/// The kinds of [`Obstacle`]. Older versions cannot read a view with a further kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// The admin has stopped a resource.
     Stopped,
-    /// A standby, a ban or maintenance.
+    /// A standby, a ban, maintenance, or a setting that only the admin can change.
     Order,
     /// A failure that Pacemaker has on record.
     Failure,
@@ -91,9 +129,11 @@ pub fn socket(run_dir: &Path) -> PathBuf {
     run_dir.join("pacemaker.sock")
 }
 
-/// Asks that unit for the present view, and waits up to `limit`. Returns `None` if it does not run.
-#[must_use]
-pub fn ask(run_dir: &Path, limit: Duration) -> Option<Seen<View>> {
+/// Asks that unit for the present view, and waits up to `limit`.
+///
+/// # Errors
+/// The reason why there is no view.
+pub fn ask(run_dir: &Path, limit: Duration) -> Result<View, NoView> {
     let limit = Some(limit);
     let read = || {
         let (stream, mut answer) = (unix::connect(&socket(run_dir), limit)?, Vec::new());
@@ -102,8 +142,8 @@ pub fn ask(run_dir: &Path, limit: Duration) -> Option<Seen<View>> {
         bounded.read_to_end(&mut answer).map(|_| answer)
     };
     match read() {
-        Ok(answer) => serde_json::from_slice(&answer).ok(),
-        Err(error) if error.kind() == ErrorKind::WouldBlock => Some(Err(LATE.to_owned())),
-        Err(_) => None,
+        Ok(answer) => serde_json::from_slice(&answer).unwrap_or(Err(NoView::NoReporter)),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Err(NoView::Late),
+        Err(_) => Err(NoView::NoReporter),
     }
 }

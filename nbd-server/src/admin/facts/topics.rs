@@ -8,8 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::containers::Containers;
-use super::pacemaker::{LATE, View};
-use super::{Facts, Seen, Topic};
+use super::needs::Equipment;
+use super::pacemaker::{NoView, View};
+use super::{Facts, Topic};
 use crate::admin::Finding;
 use crate::admin::files::FilesReport;
 use crate::admin::hardware::HardwareAddress;
@@ -38,6 +39,7 @@ pub(crate) const NOT_ENABLED: Topic<Vec<String>> = Topic::new("not-enabled", "en
 /// Whether Pacemaker manages the node.
 pub(crate) const PACEMAKER: Topic<bool> = Topic::new("pacemaker", "cluster managers", 30);
 pub(crate) const PACEMAKER_VIEW: Topic<View> = Topic::new("pacemaker-view", "resources", 10);
+pub(crate) const EQUIPMENT: Topic<Equipment> = Topic::new("equipment", "programs", 30);
 /// The settings and crontabs that the service uses.
 pub(crate) const FILES: Topic<Entries> = Topic::new("files", "local files", 30);
 /// Further settings. Hosts may have good reasons to differ in them.
@@ -158,9 +160,9 @@ impl Facts {
     }
 
     /// Replaces the host's view with one that the caller has just got.
-    pub fn set_pacemaker_view(&mut self, view: Seen<View>) {
+    pub fn set_pacemaker_view(&mut self, view: Result<View, NoView>) {
         self.set_pacemaker();
-        self.set(&PACEMAKER_VIEW, view);
+        self.set(&PACEMAKER_VIEW, view.map_err(String::from));
     }
 
     /// Discards a view whose observation began more than `age` ago.
@@ -168,7 +170,7 @@ impl Facts {
         if let Some(fact) = self.0.get_mut(PACEMAKER_VIEW.name)
             && fact.age_seconds > age.as_secs()
         {
-            fact.seen = Err(LATE.to_owned());
+            fact.seen = Err(NoView::Late.into());
         }
     }
 }

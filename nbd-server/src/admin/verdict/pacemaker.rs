@@ -8,10 +8,12 @@ use super::pacemaker_view::Pacemaker;
 use super::redundancy::Redundancy;
 use super::words::after;
 use super::{Cause, Stopping, Urgency};
-use crate::admin::facts::pacemaker::{
-    AfterStop, Kind, NO_REPORTER, NO_RESOURCE, Obstacle, STOPPED, View,
-};
+use crate::admin::facts::pacemaker::{AfterStop, Kind, NoView, Obstacle, View};
 use crate::admin::{Advice, Code};
+
+/// The steps for a state that no obstacle explains, each as its text and its command.
+const FIND_VOTE: [&str; 2] = ["find the missing vote", "corosync-quorumtool -s"];
+const FIND_SCORE: [&str; 2] = ["look for a negative score", "crm_simulate -Ls"];
 
 impl View {
     fn has(&self, kind: Kind) -> bool {
@@ -32,6 +34,8 @@ impl View {
             is_elsewhere.then(|| format!("Pacemaker does not show the service on {primary} yet"))
         } else if self.is_starting {
             Some(format!("Pacemaker has yet to start {missing}"))
+        } else if self.missing == self.elsewhere {
+            Some(format!("Pacemaker runs {missing} on another host"))
         } else {
             Some(format!("Pacemaker does not run {missing}"))
         }
@@ -66,17 +70,21 @@ impl View {
         effect + &after(": ", &reasons.join(", "))
     }
 
+    /// Whether an obstacle ends by itself, and then leaves its host free to serve.
+    fn passes(&self, obstacle: &Obstacle) -> bool {
+        let bars = |found: &Obstacle| {
+            matches!(found.kind, Kind::Order | Kind::Failure)
+                && (found.host.is_none() || found.host == obstacle.host)
+        };
+        obstacle.kind == Kind::Passing && !self.obstacles.iter().any(bars)
+    }
+
     /// Whether a host may become able to replace `node` without an admin.
     fn may_recover(&self, node: &str) -> bool {
-        let is_barred = |host: &Option<String>| {
-            self.obstacles_without(node).any(|found| {
-                found.kind != Kind::Passing && (found.host.is_none() || found.host == *host)
-            })
-        };
         // A host in standby still brings its vote.
         let needs_vote = self.stops.get(node) == Some(&AfterStop::NoQuorum);
         self.obstacles_without(node)
-            .any(|found| found.kind == Kind::Passing && (needs_vote || !is_barred(&found.host)))
+            .any(|found| self.passes(found) || needs_vote && found.kind == Kind::Passing)
     }
 }
 
@@ -185,9 +193,9 @@ pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
     } else if let Some((node, after)) = needed
         && !known.iter().chain(&causes).any(is_fault)
     {
-        let (step, command) = match after {
-            AfterStop::NoQuorum => ("find the missing vote", "corosync-quorumtool -s"),
-            _ => ("look for a negative score", "crm_simulate -Ls"),
+        let [step, command] = match after {
+            AfterStop::NoQuorum => FIND_VOTE,
+            _ => FIND_SCORE,
         };
         let cause = Cause::new(Code::PacemakerBlocks, None, Urgency::Fault, view.loss(node));
         causes.push(cause.with([Advice::run(primary, step, command)]));
@@ -195,17 +203,17 @@ pub(super) fn causes(cluster: &ClusterView<'_>, known: &[Cause]) -> Vec<Cause> {
     causes
 }
 
-fn silence(cluster: &ClusterView<'_>, host: &str, why: &str) -> Cause {
+fn silence(cluster: &ClusterView<'_>, host: &str, why: &NoView) -> Cause {
     let text =
         format!("only the disk is judged, because Pacemaker's view is unknown ({host}: {why})");
     let step = match why {
-        NO_REPORTER => {
+        NoView::NoReporter => {
             let unit = format!("replicator-pacemaker@{}", cluster.config.resource);
             Advice::run(host, "start that unit", format!("systemctl start {unit}"))
         }
-        STOPPED => start(host),
-        NO_RESOURCE => Advice::run(host, "see how to add it", "replctl help pacemaker"),
-        _ => Advice::run(
+        NoView::Stopped => start(host),
+        NoView::NoResource => Advice::run(host, "see how to add it", "replctl help pacemaker"),
+        NoView::Late | NoView::Other(_) => Advice::run(
             host,
             "see Pacemaker's state",
             "systemctl status --no-pager corosync pacemaker",
@@ -225,8 +233,20 @@ pub(super) fn no_primary(cluster: &ClusterView<'_>, host: &str) -> Cause {
     let wait = Advice::run(host, text, "crm_mon -1rfL");
     let (urgency, step) = match &cluster.pacemaker {
         // The obstacles that Pacemaker has named come first.
-        Pacemaker::Answers(view) if !view.is_starting => (Urgency::Outage, wait),
-        Pacemaker::Silent { why, .. } if why == STOPPED => (Urgency::First, start(host)),
+        Pacemaker::Answers(view) if !view.is_starting => {
+            let look = |[text, command]: [&str; 2]| Advice::run(host, text, command);
+            let step = match view.has_quorum {
+                false => look(FIND_VOTE),
+                true if view.obstacles.iter().any(|found| view.passes(found)) => wait,
+                true if view.obstacles.is_empty() => look(FIND_SCORE),
+                true => look(["see the resources and their failures", "crm_mon -1rfL"]),
+            };
+            (Urgency::Outage, step)
+        }
+        Pacemaker::Silent {
+            why: NoView::Stopped,
+            ..
+        } => (Urgency::First, start(host)),
         _ => (Urgency::First, wait),
     };
     Cause::new(Code::NoPrimary, None, urgency, "no node is Primary").with([step])

@@ -1,7 +1,7 @@
 //! Chooses among the hosts' views of Pacemaker.
 
 use crate::admin::Report;
-use crate::admin::facts::pacemaker::{NO_REPORTER, View};
+use crate::admin::facts::pacemaker::{NoView, View};
 use crate::admin::facts::topics::PACEMAKER_VIEW;
 
 /// What the hosts know of Pacemaker.
@@ -13,7 +13,7 @@ pub(super) enum Pacemaker {
     /// No host has a view, and this one gives this reason.
     Silent {
         host: String,
-        why: String,
+        why: NoView,
     },
     Answers(View),
 }
@@ -23,12 +23,13 @@ impl Pacemaker {
     pub(super) fn of<'a>(reports: impl Iterator<Item = &'a Report>) -> Self {
         let seen = |report: &Report| {
             let facts = report.facts.as_ref().filter(|f| f.has(&PACEMAKER_VIEW))?;
-            Some((report.node.clone(), facts.get(&PACEMAKER_VIEW)))
+            let view = facts.get(&PACEMAKER_VIEW).map_err(NoView::from);
+            Some((report.node.clone(), view))
         };
         let all = reports.filter_map(seen);
         let best = all.max_by_key(|(_, seen)| match seen {
             Ok(view) => (Some((view.has_quorum, view.version)), true),
-            Err(why) => (None, why != NO_REPORTER),
+            Err(why) => (None, *why != NoView::NoReporter),
         });
         match best {
             Some((_, Ok(view))) => Self::Answers(view),

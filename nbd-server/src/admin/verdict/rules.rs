@@ -6,6 +6,7 @@
 mod containers;
 mod footprint;
 mod local;
+mod needs;
 mod offer;
 pub(crate) mod servers;
 pub(crate) mod settings;
@@ -21,7 +22,8 @@ use crate::admin::{Advice, Code, Finding, Report, Severity};
 use crate::config::{Config, Node, NodeRole};
 
 /// The rules for each data host by itself.
-const OF_HOST: [fn(&Config, Host<'_>) -> Found; 4] = [
+const OF_HOST: [fn(&Config, Host<'_>) -> Found; 5] = [
+    needs::of_host,
     footprint::of_host,
     offer::of_host,
     settings::not_loaded,
@@ -30,7 +32,8 @@ const OF_HOST: [fn(&Config, Host<'_>) -> Found; 4] = [
 /// The rules for two data hosts, whatever their roles.
 const OF_HOSTS: [Rule; 1] = [settings::alerts];
 /// The rules for a standby beside the active host.
-const OF_STANDBY: [Rule; 4] = [
+const OF_STANDBY: [Rule; 5] = [
+    needs::of_standby,
     settings::backups,
     settings::failover,
     settings::setup,

@@ -6,6 +6,7 @@ mod first_line;
 mod last_host;
 mod memberships;
 mod mounts;
+mod needs;
 mod pacemaker;
 mod placement;
 mod revival;

@@ -20,7 +20,7 @@ const SEARCH_PATH: [&str; 8] = [
 ];
 
 /// Returns the directories with unit files. `SYSTEMD_UNIT_PATH` has the same effect as for systemd.
-pub(super) fn search_path() -> Vec<PathBuf> {
+pub(crate) fn search_path() -> Vec<PathBuf> {
     let usual = SEARCH_PATH.map(PathBuf::from);
     let own = std::env::var("SYSTEMD_UNIT_PATH").unwrap_or_default();
     let dirs = own.split(':').filter(|dir| !dir.is_empty());

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::host::packages::how_to_install;
 use nbd_server::internal::host::runner::{Runner, file_with};
 use nbd_server::shell::quoted;
 
@@ -145,25 +146,6 @@ pub fn wait_until(limit: Duration, is_done: impl FnMut() -> bool) {
     poll(limit, PAUSE, is_done, |is_done| *is_done);
 }
 
-/// Each program with its package on Debian and on RHEL.
-const PACKAGES: [(&str, &str, &str); 15] = [
-    ("cibadmin", "pacemaker-cli-utils", "pacemaker-cli"),
-    ("nbd-client", "nbd-client", "nbd"),
-    ("nbdfuse", "libnbd-bin", "nbdfuse"),
-    ("fusermount3", "fuse3", "fuse3"),
-    ("losetup", "mount", "util-linux"),
-    ("setsid", "util-linux", "util-linux"),
-    ("modprobe", "kmod", "kmod"),
-    ("resize2fs", "e2fsprogs", "e2fsprogs"),
-    ("mkfs.ext4", "e2fsprogs", "e2fsprogs"),
-    ("blkid", "util-linux", "util-linux"),
-    ("restic", "restic", "restic"),
-    ("mkfs.xfs", "xfsprogs", "xfsprogs"),
-    ("sqlite3", "sqlite3", "sqlite"),
-    ("rsync", "rsync", "rsync"),
-    ("xfs_growfs", "xfsprogs", "xfsprogs"),
-];
-
 fn is_in(dir: &Path, program: &str) -> bool {
     let file = std::fs::metadata(dir.join(program));
     file.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
@@ -178,12 +160,7 @@ pub fn is_in_path(program: &str) -> bool {
 /// Returns a message that explains how to get a program that is not in `PATH`.
 pub fn missing(program: &str) -> String {
     let mut text = format!("{program} is not found");
-    if let Some((_, debian, rhel)) = PACKAGES.iter().find(|(name, ..)| *name == program) {
-        text += &format!(": install the package {debian}");
-        if rhel != debian {
-            text += &format!(" ({rhel} on RHEL)");
-        }
-    }
+    text.extend(how_to_install(program).map(|step| format!(": {step}")));
     // cron and plain `su` leave these directories out.
     let mut dirs = ["/usr/sbin", "/sbin"].into_iter();
     if let Some(dir) = dirs.find(|dir| is_in(Path::new(dir), program)) {

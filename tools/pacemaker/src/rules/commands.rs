@@ -10,7 +10,7 @@ fn cibadmin(verb: &str, section: &str, element: &Element) -> String {
     format!("cibadmin --{verb} --scope {section} --xml-text {xml}")
 }
 
-pub(super) fn create(section: &str, element: &Element) -> String {
+pub(crate) fn create(section: &str, element: &Element) -> String {
     cibadmin("create", section, element)
 }
 
@@ -55,7 +55,7 @@ pub(super) fn delete_meta(owner: Option<&Element>, name: &str) -> String {
     }
 }
 
-pub(super) fn free_id(cib: &Element, wanted: &str) -> String {
+pub(crate) fn free_id(cib: &Element, wanted: &str) -> String {
     build::free_id(wanted, |id| {
         cib.all()
             .any(|e| e.id() == id || e.id() == build::clone_id(id))

@@ -1,6 +1,6 @@
 //! Judges the fence devices, and what happens to a host that `fence_repl` has fenced.
 
-use super::{Fault, Site, commands};
+use super::{Problem, Site, commands, manual, problem};
 use crate::cib::{self, parameter, primitives};
 use crate::graph::Graph;
 use crate::table::{self, FENCING, REQUIRES, Scope};
@@ -29,7 +29,7 @@ pub(super) fn applies(graph: &Graph<'_>, site: &Site, scope: Scope) -> bool {
     }
 }
 
-pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
+pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
     if let Some(fault) = no_fencing(graph, site) {
         return vec![fault];
     }
@@ -43,7 +43,7 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
     );
     let id = fence.id();
     if !site.renamed.is_empty() && parameter(fence, "pcmk_host_map").is_none() {
-        faults.push(Fault::new(
+        faults.push(problem(
             format!("{id} does not know Pacemaker's names for the hosts, so it fences none"),
             commands::parameter(fence, "pcmk_host_map", &site.renamed.join(";")),
         ));
@@ -54,7 +54,7 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
         && applies(graph, site, Scope::OnlyOurFence)
     {
         let clone = build::reset_clone(&commands::free_id(graph.cib, "reset"), unit);
-        faults.push(Fault::new(
+        faults.push(problem(
             "nothing resets a host that was fenced while it served, so it keeps the address, and \
              its return restarts the service",
             commands::create("resources", &clone),
@@ -63,7 +63,7 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Fault> {
     faults
 }
 
-fn levels(graph: &Graph<'_>, site: &Site, fence: &Element) -> Option<Fault> {
+fn levels(graph: &Graph<'_>, site: &Site, fence: &Element) -> Option<Problem> {
     let (cib, id) = (graph.cib, fence.id());
     let missing = fences::missing_levels(cib, id, &site.hosts);
     let devices = Vec::from_iter(
@@ -74,20 +74,20 @@ fn levels(graph: &Graph<'_>, site: &Site, fence: &Element) -> Option<Fault> {
     // Only the admin knows whether fence_repl may stand in for a power fence that has failed.
     if let Some(power) = devices.iter().find(|e| !fences::is_fabric(cib, e)) {
         let text = format!(
-            "without fencing levels, Pacemaker uses only one of {id} and {}: register them for \
-             each host, as reference/pacemaker.md shows under Fencing",
+            "without fencing levels, Pacemaker uses only one of {id} and {}",
             power.id()
         );
-        return Some(Fault::new(text, None));
+        let remedy = "register them for each host, as reference/pacemaker.md shows under Fencing";
+        return Some(manual(text, remedy));
     }
     let other = devices.iter().find(|e| e.id() != id)?.id();
     let text = format!(
         "no fencing level joins {id} and {other}, so a fenced host can keep one of their disks"
     );
-    Some(Fault::new(text, commands::levels(missing)))
+    Some(problem(text, commands::levels(missing)))
 }
 
-fn no_fencing(graph: &Graph<'_>, site: &Site) -> Option<Fault> {
+fn no_fencing(graph: &Graph<'_>, site: &Site) -> Option<Problem> {
     let has_other = fences::has_other_means(graph.cib);
     let has_device = graph.fence.is_some() || has_other;
     let vote = missing_vote(site).filter(|_| !has_other);
@@ -100,10 +100,7 @@ fn no_fencing(graph: &Graph<'_>, site: &Site) -> Option<Fault> {
         }
     };
     if let Some(vote) = vote {
-        return Some(Fault::new(
-            format!("{text}: add a power fence, or first {vote}"),
-            None,
-        ));
+        return Some(manual(text, format!("add a power fence, or first {vote}")));
     }
     let mut repair = Repair::default();
     if !has_device {
@@ -133,12 +130,12 @@ struct Repair {
 }
 
 impl Repair {
-    fn of(self, text: &str) -> Option<Fault> {
+    fn of(self, text: &str) -> Option<Problem> {
         let text = match self.changes.is_empty() {
             true => text.to_owned(),
             false => format!("{text}. The repair changes {}", self.changes.join(", and ")),
         };
-        (!self.steps.is_empty()).then(|| Fault::new(text, self.steps.join(" && ")))
+        (!self.steps.is_empty()).then(|| problem(text, self.steps.join(" && ")))
     }
 
     /// Lets the disk and the service require fencing in place of unfencing. No other resource loses
@@ -173,7 +170,7 @@ impl Repair {
 }
 
 /// Only a resource that can restart without harm should require unfencing, and one must.
-fn unfencing(graph: &Graph<'_>) -> Option<Fault> {
+fn unfencing(graph: &Graph<'_>) -> Option<Problem> {
     // The service may use a disk of that device, and so need the order.
     if let Some(device) = fences::other_fabric(graph.cib) {
         return other_unfencing(graph, device);
@@ -194,7 +191,7 @@ fn unfencing(graph: &Graph<'_>) -> Option<Fault> {
 }
 
 /// The configuration of version 0.6.0 set the default `requires=fencing` beside any device.
-fn other_unfencing(graph: &Graph<'_>, device: &Element) -> Option<Fault> {
+fn other_unfencing(graph: &Graph<'_>, device: &Element) -> Option<Problem> {
     let (cib, name) = (graph.cib, REQUIRES.names[0]);
     if cib::in_section(cib, "rsc_defaults", name) != Some(REQUIRES.value)
         || fences::has_unfenced_resources(cib)

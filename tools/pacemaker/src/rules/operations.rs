@@ -1,13 +1,13 @@
 //! Finds missing monitors, and time-outs that are too short.
 
-use super::{Fault, commands};
+use super::{Problem, commands, problem};
 use crate::build::{self, duration};
 use crate::cib::{self, is_agent, seconds};
-use crate::graph::Graph;
+use crate::graph::{Graph, Part};
 use crate::table::{self, FAILURE_TIMEOUT, Operation, timeout_s};
 use crate::xml::Element;
 
-pub(super) fn judge(graph: &Graph<'_>) -> Vec<Fault> {
+pub(super) fn judge(graph: &Graph<'_>) -> Vec<Problem> {
     let (mut faults, mut resources) = (Vec::new(), graph.service());
     resources.insert(0, graph.volume);
     for resource in &resources {
@@ -16,6 +16,7 @@ pub(super) fn judge(graph: &Graph<'_>) -> Vec<Fault> {
             e if is_agent(e, "replicator", "nbd") => table::DEVICE,
             e if is_agent(e, "heartbeat", "Filesystem") => table::FILE_SYSTEM,
             e if cib::is_unit(e) => table::UNIT,
+            e if Part::of(e) != Part::Helper => table::OTHER,
             _ => &[],
         };
         faults.extend(
@@ -30,6 +31,16 @@ pub(super) fn judge(graph: &Graph<'_>) -> Vec<Fault> {
         }
     }
     faults
+}
+
+/// Finds the fault of the monitor that renews a standby's promotion score.
+pub(crate) fn of_scores(graph: &Graph<'_>) -> Option<Problem> {
+    let advised = table::VOLUME
+        .iter()
+        .find(|op| op.role == Some("Unpromoted"))?;
+    // A short time-out does not keep the monitor from running.
+    let least = (0, "");
+    operation(graph.cib, graph.volume, &Operation { least, ..*advised })
 }
 
 fn operations(top: &Element) -> impl Iterator<Item = &Element> {
@@ -53,7 +64,7 @@ fn matches(op: &Element, advised: &Operation) -> bool {
                 && (reads_disk == advised.writes || advised.if_missing.is_some()))
 }
 
-fn operation(cib: &Element, resource: &Element, advised: &Operation) -> Option<Fault> {
+fn operation(cib: &Element, resource: &Element, advised: &Operation) -> Option<Problem> {
     let role = advised.role.map(|role| format!(" for the role {role}"));
     let (id, name) = (
         resource.id(),
@@ -88,30 +99,30 @@ fn operation(cib: &Element, resource: &Element, advised: &Operation) -> Option<F
     if advised.interval_s > 0 {
         let Some(op) = found else {
             let text = format!("{id} has no {name}, so {}", advised.if_missing?);
-            return Some(Fault::new(text, add()));
+            return Some(problem(text, add()));
         };
         if let Some(harm) = advised.if_missing
             && first_with(interval_s(op)) != Some(op)
         {
             let text = format!("the {name} of {id} has the interval of another one, so {harm}");
-            return Some(Fault::new(text, change(op, "interval", free_s)));
+            return Some(problem(text, change(op, "interval", free_s)));
         }
     }
     let (least_s, harm) = advised.least;
     let timeout_s = timeout_s(cib, found).filter(|seconds| *seconds < least_s)?;
-    Some(Fault::new(
+    Some(problem(
         format!("the {name} of {id} has a time-out of only {timeout_s} s, so {harm}"),
         found.map_or_else(add, |op| change(op, "timeout", advised.timeout_s)),
     ))
 }
 
 /// The repair overrides a default, because other resources may rely on that.
-fn failure_timeout<'a>(graph: &Graph<'a>, resource: &'a Element) -> Option<Fault> {
+fn failure_timeout<'a>(graph: &Graph<'a>, resource: &'a Element) -> Option<Problem> {
     let (name, longest_s) = (FAILURE_TIMEOUT.names[0], table::longest_action_s(graph.cib));
     let (found, owner) = cib::meta(graph.cib, resource, name)?;
     let found_s = table::expires_within(found, longest_s)?;
     let owner = owner.unwrap_or_else(|| graph.top(resource));
-    Some(Fault::new(
+    Some(problem(
         format!(
             "with {name}={found_s}s, a failure of {} can expire during an action of {longest_s} s, \
              and Pacemaker shows a dead service as started",

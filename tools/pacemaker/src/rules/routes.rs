@@ -10,7 +10,7 @@ use nbd_server::internal::config::VirtualAddress;
 use nbd_server::shell::quoted;
 use serde_json::Value;
 
-use super::{Fault, commands};
+use super::{Problem, commands, problem};
 use crate::build;
 use crate::cib::{self, META, is_agent, parameter, primitives};
 use crate::graph::Graph;
@@ -121,7 +121,7 @@ pub(crate) fn addresses(graph: &Graph<'_>) -> Vec<IpAddr> {
     ours.filter_map(|e| ip_of(e, "ip")).collect()
 }
 
-pub(super) fn judge(graph: &Graph<'_>, network: &Network) -> Vec<Fault> {
+pub(super) fn judge(graph: &Graph<'_>, network: &Network) -> Vec<Problem> {
     let routes = addresses(graph).into_iter();
     let mut faults = Vec::from_iter(routes.filter_map(|ip| network_route(graph, network, ip)));
     faults.dedup();
@@ -133,7 +133,7 @@ pub(super) fn judge(graph: &Graph<'_>, network: &Network) -> Vec<Fault> {
     faults
 }
 
-fn network_route(graph: &Graph<'_>, network: &Network, ip: IpAddr) -> Option<Fault> {
+fn network_route(graph: &Graph<'_>, network: &Network, ip: IpAddr) -> Option<Problem> {
     let (interface, own) = network.own_beside(ip)?;
     let (IpAddr::V4(own_ip), bits) = (own.ip, own.prefix_bits) else {
         return None;
@@ -171,12 +171,12 @@ fn network_route(graph: &Graph<'_>, network: &Network, ip: IpAddr) -> Option<Fau
             .map(|metric| format!(" metric {metric}"))
             .unwrap_or_default()
     );
-    Some(Fault::new(text, command))
+    Some(problem(text, command))
 }
 
 /// Pacemaker would restart the resources after it. So during the change its group has no order, and
 /// the other resources are unmanaged, which keeps them from starting or stopping without that order.
-fn replacement(graph: &Graph<'_>, resource: &Element) -> Fault {
+fn replacement(graph: &Graph<'_>, resource: &Element) -> Problem {
     let (id, ip) = (resource.id(), parameter(resource, "ipaddress"));
     let meta = resource.children.iter().filter(|set| set.tag == META);
     let new = build::source(id, ip.unwrap_or_default()).with(meta.cloned());
@@ -212,5 +212,5 @@ fn replacement(graph: &Graph<'_>, resource: &Element) -> Fault {
         "{id} cannot start on this host, because its agent IPsrcaddr fails on a default route with \
          onlink. Once every host has the agent ocf:replicator:source, replace it{effect}"
     );
-    Fault::new(text, lines.join("; "))
+    problem(text, lines.join("; "))
 }

@@ -20,7 +20,14 @@ fn site() -> Site {
 fn faults(cib: &Element, site: &Site) -> Vec<String> {
     let cib = cib::resolved(cib);
     let graph = Graph::of(&cib, &|path| path.contains("pbx")).unwrap();
-    let line = |fault: Fault| format!("{}: {}", fault.text, fault.command.unwrap_or_default());
+    let line = |problem: Problem| {
+        let step = &problem.remedies[0];
+        format!(
+            "{}: {}",
+            problem.seen,
+            step.command.as_ref().unwrap_or(&step.text)
+        )
+    };
     judge(&graph, site).into_iter().map(line).collect()
 }
 
@@ -89,6 +96,7 @@ fn each_fault_of_the_printed_configuration_gets_its_own_warning() {
         ("repl-monitor-interval-4s interval=3", "has the interval of another one"),
         ("disk-monitor-interval-3s", "disk has no monitor"),
         ("asterisk-monitor-interval-5s", "asterisk has no monitor"),
+        ("address-monitor-interval-5s", "address has no monitor"),
         ("promote-interval-0s", "promote of repl has a time-out of only 20 s"),
         ("files-monitor-interval-30s timeout=1min", "timeout=\"24h\""),
         ("stonith-timeout value=5s", "has stonith-timeout=5s"),
@@ -160,7 +168,10 @@ fn sets_tags_and_a_reversed_colocation_tie_the_resources_too() {
     assert_faults(&judged(all, "", all), &[]);
     assert_faults(
         &judged("disk files", "", all),
-        &["keeps asterisk with files"],
+        &[
+            "keeps asterisk with files",
+            "keeps address with the promoted ms_repl",
+        ],
     );
     assert_faults(
         &judged(all, "", "disk files"),
@@ -174,6 +185,65 @@ fn sets_tags_and_a_reversed_colocation_tie_the_resources_too() {
         &judged(all, "sequential='false'", all),
         &["files after disk", "asterisk after files"],
     );
+}
+
+/// Judges the printed configuration on three nodes, with the resource `x` and these constraints.
+fn with_x(agent: &str, constraints: &str) -> Vec<String> {
+    let mut cib = released();
+    let x = build::primitive("x", agent, &[], crate::table::OTHER);
+    cib.append("resources", &x);
+    let more = Element::parse(&format!("<all>{constraints}</all>")).unwrap();
+    cib.children[1].children.extend(more.children);
+    let nodes = ["a", "b", "c"].map(|name| Element::new("node", &[("uname", name)]));
+    faults(&cib.with([Element::new("nodes", &[]).with(nodes)]), &site())
+}
+
+#[test]
+fn every_kind_of_resource_must_stay_with_the_disk_unless_it_is_apart_on_purpose() {
+    let (address, agent) = ("ocf:heartbeat:IPaddr2", "ocf:maker:phones");
+    let after = "<rsc_order first='files' then='x'/>";
+    let before = "<rsc_order first='x' then='asterisk'/>";
+    let with = |score| format!("<rsc_colocation rsc='x' with-rsc='g_pbx' score='{score}'/>");
+    let at = |id, node, score| {
+        format!("<rsc_location id='{id}' rsc='x' node='{node}' score='{score}'/>")
+    };
+    let only_on_c = "<rsc_location rsc='x'><rule score='-INFINITY'>\
+                     <expression attribute='#uname' operation='ne' value='c'/></rule></rsc_location>";
+    let bans = |id| at(id, "a", "-INFINITY") + &at(id, "b", "-INFINITY");
+    let (loose, unordered) = (
+        &["colocation keeps x with"][..],
+        &["order starts x after"][..],
+    );
+    for (kind, constraints, wanted) in [
+        (address, after.to_owned(), loose),
+        (address, before.to_owned(), loose),
+        (address, with("INFINITY"), &[]),
+        (address, String::new(), &[]),
+        (agent, after.to_owned(), loose),
+        (agent, with("INFINITY"), unordered),
+        (agent, with("INFINITY") + after, &[]),
+        (agent, before.to_owned(), &[]),
+        (agent, with("100") + after, loose),
+        (agent, with("-100") + after, &[]),
+        (agent, bans("ban") + after, &[]),
+        (agent, bans("cli-ban") + after, loose),
+        (agent, only_on_c.to_owned() + after, &[]),
+        (agent, at("ban", "c", "-INFINITY") + after, loose),
+        (agent, at("home", "a", "INFINITY") + after, loose),
+        ("systemd:reports", with("-INFINITY") + after, &[]),
+        ("ocf:heartbeat:MailTo", with("INFINITY"), &[]),
+    ] {
+        println!("{kind}: {constraints}");
+        assert_faults(&with_x(kind, &constraints), wanted);
+    }
+}
+
+#[test]
+fn a_maker_s_agent_needs_a_monitor() {
+    let own = "asterisk class=ocf, asterisk provider=maker";
+    assert_faults(&faults(&edited(own), &site()), &[]);
+    let unwatched = edited(&format!("{own}, asterisk-monitor-interval-5s"));
+    assert_faults(&faults(&unwatched, &site()), &["asterisk has no monitor"]);
 }
 
 #[test]
@@ -196,13 +266,6 @@ fn the_host_and_the_votes_count_too() {
                 ..site()
             },
             "systemctl disable asterisk",
-        ),
-        (
-            Site {
-                lacks_fuser: true,
-                ..site()
-            },
-            "psmisc",
         ),
         (
             Site {

@@ -3,14 +3,15 @@
 //! The obstacles only explain. Whether the service survives a stop is the scheduler's answer.
 
 use nbd_server::config::NodeRole;
-use nbd_server::internal::admin::Advice;
 use nbd_server::internal::admin::facts::pacemaker::{Kind, Obstacle};
+use nbd_server::internal::admin::{Advice, Problem};
 use nbd_server::shell::quoted;
 
 use super::{Scene, base, running};
 use crate::cib::{self, is_true};
+use crate::rules::{self, commands, operations, ties};
 use crate::xml::Element;
-use crate::{fences, table};
+use crate::{build, fences, table};
 
 /// A fact has a limited size.
 const OBSTACLES_MAX: usize = 16;
@@ -21,6 +22,7 @@ const NEVER: &str = "-INFINITY";
 
 struct Finder<'a> {
     scene: &'a Scene<'a>,
+    settled: &'a Element,
     /// The disk and the service, with their groups and clones.
     resources: Vec<&'a Element>,
     /// A host on which Pacemaker answers.
@@ -51,8 +53,9 @@ pub(super) fn pins_service(scene: &Scene<'_>, node: &Element) -> bool {
     has_property(scene, "shutdown-lock") || is_true(node.get("maintenance"))
 }
 
-/// `settled` is the status after the actions that are due.
-pub(super) fn find(scene: &Scene<'_>, settled: &Element) -> Vec<Obstacle> {
+/// `settled` is the status after the actions that are due. `strays` are the resources that run away
+/// from the disk, now or after a shutdown.
+pub(super) fn find(scene: &Scene<'_>, settled: &Element, strays: &[&str]) -> Vec<Obstacle> {
     let graph = scene.graph;
     let primitives = graph.service().into_iter().chain([graph.volume]);
     let active = scene
@@ -60,6 +63,7 @@ pub(super) fn find(scene: &Scene<'_>, settled: &Element) -> Vec<Obstacle> {
         .and_then(|node| scene.our_name(node));
     let mut finder = Finder {
         scene,
+        settled,
         resources: primitives
             .flat_map(|e| cib::lineage(graph.cib, e))
             .collect(),
@@ -68,7 +72,8 @@ pub(super) fn find(scene: &Scene<'_>, settled: &Element) -> Vec<Obstacle> {
     };
     finder.cluster();
     finder.resources();
-    finder.fences(settled);
+    finder.fences();
+    finder.settings(strays);
     for host in &scene.config.nodes {
         let (name, has_data) = (
             cib::node_named(graph.cib, &host.name),
@@ -80,6 +85,7 @@ pub(super) fn find(scene: &Scene<'_>, settled: &Element) -> Vec<Obstacle> {
                 finder.orders(&host.name, node);
                 finder.bans(&host.name, node.get("name"));
                 finder.failures(&host.name, node.get("name"));
+                finder.probes(&host.name, node);
             }
             finder.readiness(&host.name, node, has_data);
         }
@@ -88,13 +94,27 @@ pub(super) fn find(scene: &Scene<'_>, settled: &Element) -> Vec<Obstacle> {
     finder.found
 }
 
-impl Finder<'_> {
+impl<'a> Finder<'a> {
     fn add(&mut self, host: Option<&str>, kind: Kind, text: String, step: &str, command: String) {
         // Only a host itself can end its absence.
         let on = host.filter(|_| kind == Kind::Passing).unwrap_or(&self.here);
-        let (step, host) = (Advice::run(on, step, command), host.map(str::to_owned));
+        self.push(host, kind, text, Advice::run(on, step, command));
+    }
+
+    /// Adds a setting of which `replctl check` warns too.
+    fn add_setting(&mut self, host: Option<&str>, problem: Problem) {
+        for step in problem.remedies {
+            let step = match step.command {
+                Some(command) => Advice::run(&self.here, "correct that", command),
+                None => Advice::manual(&self.here, step.text),
+            };
+            self.push(host, Kind::Order, problem.seen.clone(), step);
+        }
+    }
+
+    fn push(&mut self, host: Option<&str>, kind: Kind, text: String, step: Advice) {
         let obstacle = Obstacle {
-            host,
+            host: host.map(str::to_owned),
             kind,
             text,
             step,
@@ -183,11 +203,11 @@ impl Finder<'_> {
 
     /// The simulation takes each fence for a success. A device also works while it does not run,
     /// unless the admin has stopped it.
-    fn fences(&mut self, settled: &Element) {
+    fn fences(&mut self) {
         let cib = self.scene.graph.cib;
         let is_usable = |device| fences::is_enabled(cib, device);
         let devices = Vec::from_iter(cib::primitives(cib).filter(|e| cib::is_fence(e)));
-        let is_needed = table::is_fencing_on(cib) && running(settled).next().is_some();
+        let is_needed = table::is_fencing_on(cib) && running(self.settled).next().is_some();
         if is_needed && !table::has_watchdog(cib) && !devices.iter().copied().any(is_usable) {
             let command = devices
                 .first()
@@ -199,6 +219,19 @@ impl Finder<'_> {
                 });
             let text = "no fence device is enabled, so Pacemaker would not replace a dead host";
             self.add(None, Kind::NoFence, text.to_owned(), "enable one", command);
+        }
+    }
+
+    /// Names the settings whose harm has come about, or would with a shutdown.
+    fn settings(&mut self, strays: &[&str]) {
+        let (graph, mut problems) = (self.scene.graph, Vec::new());
+        if self.scene.promoted(self.settled).is_none() {
+            problems = rules::of_clone(graph);
+        }
+        let strays = cib::primitives(graph.cib).filter(|e| strays.contains(&e.id()));
+        problems.extend(ties::colocations(graph, strays));
+        for problem in problems {
+            self.add_setting(None, problem);
         }
     }
 
@@ -260,17 +293,25 @@ impl Finder<'_> {
         }
     }
 
+    fn last_failure(&self, id: &str, uname: &str) -> Option<&'a Element> {
+        self.scene
+            .status
+            .section("failures")
+            .iter()
+            .find(|failure| {
+                // The key is RESOURCE_ACTION_INTERVAL.
+                let resource = failure.get("op_key").rsplitn(3, '_').last();
+                failure.get("node") == uname && resource == Some(id)
+            })
+    }
+
     fn failures(&mut self, host: &str, uname: &str) {
         let status = self.scene.status;
         let histories = status.section("node_history").iter();
         let own = histories.filter(|node| node.get("name") == uname);
         let counts = Vec::from_iter(own.flat_map(|node| &node.children));
         for id in self.resources.clone().into_iter().map(Element::id) {
-            let last = status.section("failures").iter().find(|failure| {
-                // The key is RESOURCE_ACTION_INTERVAL.
-                let resource = failure.get("op_key").rsplitn(3, '_').last();
-                failure.get("node") == uname && resource == Some(id)
-            });
+            let last = self.last_failure(id, uname);
             let at_limit = counts.iter().find(|history| {
                 let [count, limit] =
                     ["fail-count", "migration-threshold"].map(|key| cib::score(history.get(key)));
@@ -306,36 +347,118 @@ impl Finder<'_> {
         }
     }
 
-    fn readiness(&mut self, host: &str, node: &Element, has_data: bool) {
-        let score = format!("master-{}", self.scene.graph.volume.id());
-        let has_score = self.has_transient(node, &score);
-        let is_explained =
-            |found: &Obstacle| found.host.as_deref() == Some(host) || found.kind == Kind::Stopped;
-        let (state, step, command) = if !is_true(node.get("online"))
-            || ["shutdown", "pending"]
-                .iter()
-                .any(|key| is_true(node.get(key)))
-        {
-            (
-                "is offline in Pacemaker",
-                "start Pacemaker",
-                "systemctl start pacemaker",
-            )
-        } else if has_data && !has_score && !self.found.iter().any(is_explained) {
-            (
-                "has no promotion score yet",
-                "wait; if that lasts, check the host",
-                "replctl check",
-            )
-        } else {
-            return;
+    /// A probe that finds no agent bars the host until the next one, and `crm_mon` does not show that.
+    fn probes(&mut self, host: &str, node: &Element) {
+        let (graph, uname) = (self.scene.graph, node.get("name"));
+        let states = graph.cib.section("status").iter();
+        let history = Vec::from_iter(
+            states
+                .filter(|e| e.id() == node.id())
+                .flat_map(Element::all),
+        );
+        let has_failed = |resource: &&Element| {
+            let last = format!("{}_last_0", resource.id());
+            let mut last = history.iter().filter(|op| op.id() == last);
+            last.any(|op| {
+                op.get("operation") == "monitor" && HARD_ERRORS.contains(&op.get("rc-code"))
+            }) && self.last_failure(resource.id(), uname).is_none()
         };
+        let failed = Vec::from_iter(self.resources.iter().copied().filter(has_failed));
+        if failed.is_empty() {
+            return;
+        }
+        let ids = Vec::from_iter(failed.iter().map(|e| e.id())).join(", ");
+        let mut commands = Vec::from_iter(failed.iter().map(|resource| {
+            let (id, uname) = (quoted(graph.top(resource).id()), quoted(uname));
+            format!("crm_resource --refresh --resource {id} --node {uname}")
+        }));
+        commands.dedup();
         self.add(
             Some(host),
-            Kind::Passing,
-            format!("{host} {state}"),
-            step,
-            command.to_owned(),
+            Kind::Failure,
+            format!("the probe of {ids} on {host} found an agent or its software not installed"),
+            "once that is installed, repeat the probe",
+            commands.join(" && "),
         );
+    }
+
+    fn readiness(&mut self, host: &str, node: &Element, has_data: bool) {
+        let (graph, is) = (self.scene.graph, |key| is_true(node.get(key)));
+        let explains = |found: &Obstacle| match &found.host {
+            Some(other) => other == host,
+            None => found.kind != Kind::NoFence,
+        };
+        if !is("online") || is("shutdown") || is("pending") {
+            let text = format!("{host} is offline in Pacemaker");
+            let command = "systemctl start pacemaker".to_owned();
+            self.add(Some(host), Kind::Passing, text, "start Pacemaker", command);
+            return;
+        }
+        let has_score = self.has_transient(node, &format!("master-{}", graph.volume.id()));
+        if !has_data || has_score || self.found.iter().any(explains) {
+            return;
+        }
+        if self.scene.has_quorum() && !self.instances().contains(&node.get("name")) {
+            self.no_instance(host);
+        } else if let Some(problem) = operations::of_scores(graph) {
+            self.add_setting(Some(host), problem);
+        } else {
+            let text = format!("{host} has no promotion score yet");
+            let step = "wait for the next monitor; if that lasts, see the resources and scores";
+            self.add(
+                Some(host),
+                Kind::Passing,
+                text,
+                step,
+                "crm_mon -1rfA".to_owned(),
+            );
+        }
+    }
+
+    /// Returns the nodes that have an instance of the disk's clone, or are about to.
+    fn instances(&self) -> Vec<&'a str> {
+        let all = self.scene.status.all().chain(self.settled.all());
+        let own =
+            all.filter(|e| e.tag == "resource" && base(e.id()) == self.scene.graph.volume.id());
+        own.flat_map(|e| &e.children)
+            .map(|node| node.get("name"))
+            .collect()
+    }
+
+    /// Names the reason why the scheduler gives a data host no instance of the disk's clone.
+    fn no_instance(&mut self, host: &str) {
+        let (graph, config) = (self.scene.graph, self.scene.config);
+        let (clone, hosts) = (
+            graph.top(graph.volume),
+            crate::host::data_hosts(config, graph.cib),
+        );
+        let id = clone.id();
+        let limit = cib::own_meta(clone, "clone-max").and_then(|max| max.parse::<usize>().ok());
+        let misplaced = self
+            .instances()
+            .into_iter()
+            .find(|node| hosts.iter().all(|own| own != node));
+        let (reason, step, command) = match (limit, misplaced) {
+            (Some(max), _) if max < hosts.len() => (
+                format!(", because it has clone-max={max}"),
+                "correct that",
+                commands::meta(Some(clone), "clone-max", &hosts.len().to_string()),
+            ),
+            (Some(max), Some(node)) if max < cib::node_names(graph.cib).count() => {
+                let ban = commands::free_id(graph.cib, &format!("{id}_not_on_{node}"));
+                (
+                    format!(", because its instance runs on {node}, which has no data"),
+                    "keep it off that node",
+                    commands::create("constraints", &build::never_on(&ban, id, node)),
+                )
+            }
+            _ => (
+                String::new(),
+                "look for a negative score",
+                "crm_simulate -Ls".to_owned(),
+            ),
+        };
+        let text = format!("Pacemaker does not start {id} on {host}{reason}");
+        self.add(Some(host), Kind::Order, text, step, command);
     }
 }

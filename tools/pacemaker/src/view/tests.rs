@@ -140,3 +140,165 @@ fn an_election_gives_no_view_and_no_error() {
     let view = scene.view(&|_, _| Err("a simulation needs a controller".to_owned()));
     assert_eq!(view, Ok(None));
 }
+
+/// Returns the view of a real cluster whose standbys lacked our agents, after `change` has edited
+/// its configuration and its status. The scheduler changes nothing.
+fn recorded(hosts: &str, change: impl Fn(&mut Element, &mut Element)) -> View {
+    let files = [
+        include_str!("no-agents.cib.xml"),
+        include_str!("no-agents.status.xml"),
+    ];
+    let [mut cib, mut status] = files.map(|xml| Element::parse(xml).unwrap());
+    change(&mut cib, &mut status);
+    let scene = Scene {
+        config: &repl_testing::Site::new(hosts).config,
+        me: "pbx-a",
+        graph: &Graph::of(&cib, &|_| true).unwrap(),
+        status: &status,
+        votes: &Votes::parse("Expected votes: 3\nTotal votes: 3\nQuorum: 2\n1 1\n2 1\n3 1")
+            .unwrap(),
+    };
+    scene.view(&|_, _| Ok(status.clone())).unwrap().unwrap()
+}
+
+/// Returns the first obstacle as one line.
+fn first_obstacle(view: &View) -> String {
+    let found = &view.obstacles[0];
+    format!(
+        "{:?}: {}: {}",
+        found.kind,
+        found.text,
+        found.step.command.as_ref().unwrap()
+    )
+}
+
+fn forget_probes(cib: &mut Element) {
+    cib.remove(&|e| e.get("rc-code") == "5");
+}
+
+fn add_instance(status: &mut Element, node: &str) {
+    let xml = format!("<resource id='repl' role='Unpromoted'><node name='{node}'/></resource>");
+    status.children.extend(Element::parse(&xml));
+}
+
+fn set_on_clone(cib: &mut Element, name: &'static str, value: &str) {
+    cib.change_all(&mut |e| {
+        if e.id() == "ms_repl" {
+            e.remove(&|pair| pair.get("name") == name);
+            e.children.extend(crate::build::set(
+                cib::META,
+                "x",
+                &[(name, value.to_owned())],
+            ));
+        }
+    });
+}
+
+#[test]
+fn a_failed_probe_is_named_although_crm_mon_hides_it() {
+    let view = recorded("abc", |_, _| {});
+    assert_eq!(view.obstacles.len(), 2);
+    assert_eq!(
+        first_obstacle(&view),
+        "Failure: the probe of disk, source, repl on pbx-b found an agent or its software not \
+         installed: crm_resource --refresh --resource g_pbx --node pbx-b && crm_resource --refresh \
+         --resource ms_repl --node pbx-b"
+    );
+}
+
+#[test]
+fn a_host_without_a_score_is_awaited_only_if_it_will_get_one() {
+    type Change = fn(&mut Element, &mut Element);
+    let cases: [(Change, &str); 5] = [
+        (
+            |_, status| add_instance(status, "pbx-b"),
+            "Passing: pbx-b has no promotion score yet",
+        ),
+        (
+            |_, _| {},
+            "Order: Pacemaker does not start ms_repl on pbx-b: crm_simulate",
+        ),
+        (
+            |cib, _| set_on_clone(cib, "clone-max", "1"),
+            "clone-max --parameter-value 3",
+        ),
+        (
+            |cib, status| {
+                add_instance(status, "pbx-b");
+                cib.remove(&|e| e.tag == "op" && e.get("role") == "Unpromoted");
+            },
+            "Order: repl has no monitor for the role Unpromoted",
+        ),
+        (
+            |cib, status| {
+                set_on_clone(cib, "promotable", "false");
+                status.remove(&|e| e.get("role") == "Promoted");
+            },
+            "Order: ms_repl has promotable=false",
+        ),
+    ];
+    for (change, wanted) in cases {
+        let view = recorded("abc", |cib, status| {
+            forget_probes(cib);
+            change(cib, status);
+        });
+        repl_testing::assert_contains(&first_obstacle(&view), &[wanted]);
+    }
+    let misplaced = recorded("ab", |cib, status| {
+        forget_probes(cib);
+        set_on_clone(cib, "clone-max", "2");
+        add_instance(status, "pbx-c");
+    });
+    repl_testing::assert_contains(
+        &first_obstacle(&misplaced),
+        &[
+            "its instance runs on pbx-c",
+            r#"node="pbx-c" score="-INFINITY""#,
+        ],
+    );
+}
+
+#[test]
+fn an_address_on_another_host_is_missing_and_gets_its_colocation() {
+    let view = recorded("abc", |cib, status| {
+        let address = cib::primitives(cib).find(|e| e.id() == "address").cloned();
+        cib.remove(&|e| e.tag == "primitive" && e.id() == "address");
+        cib.append("resources", &address.unwrap());
+        cib.append(
+            "constraints",
+            &crate::build::order("address", "ms_repl", true),
+        );
+        status.change_all(&mut |e| {
+            if e.id() == "address" {
+                e.children[0].set("name", "pbx-b");
+            }
+        });
+    });
+    assert_eq!([&view.missing, &view.elsewhere], [&["address"]; 2]);
+    assert!(!view.is_starting);
+    repl_testing::assert_contains(
+        &first_obstacle(&view),
+        &["keeps address with the promoted ms_repl", "<rsc_colocation"],
+    );
+}
+
+#[test]
+fn the_resources_name_their_agents_units_and_programs() {
+    let cib = Element::parse(include_str!("no-agents.cib.xml")).unwrap();
+    let needs = crate::needs::of(&Graph::of(&cib, &|_| true).unwrap(), "/ocf".as_ref());
+    let all = format!("{needs:?}");
+    repl_testing::assert_contains(
+        &all,
+        &[
+            "\"nbdfuse",
+            "\"fuser\"",
+            "\"asterisk.service",
+            "/ocf/replicator/volume",
+            "/IPaddr2",
+        ],
+    );
+    assert!(
+        !all.contains("nbd-client") && !all.contains("reset"),
+        "{all}"
+    );
+}

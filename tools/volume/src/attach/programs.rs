@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use nbd_server::internal::admin::facts::needs::Client;
 use repl_base::Failure;
 use repl_base::system::programs::{is_in_path, missing};
 
@@ -11,11 +12,11 @@ use super::{Method, run};
 
 /// Refuses unless this host can both attach and detach a device with the given method.
 pub(super) fn require(method: Method, device: &Path) -> Result<(), Failure> {
-    let programs: &[&str] = match method {
-        Method::Kernel => &["nbd-client"],
-        _ => &["nbdfuse", "fusermount3", "losetup", "setsid"],
+    let client = match method {
+        Method::Kernel => Client::Kernel,
+        _ => Client::Fuse,
     };
-    let absent = programs.iter().filter(|program| !is_in_path(program));
+    let absent = client.programs().iter().filter(|name| !is_in_path(name));
     let mut problems: Vec<_> = absent.map(|program| missing(program)).collect();
     if problems.is_empty() {
         problems.extend(missing_module(method, device));

@@ -1,8 +1,10 @@
 //! The verdict on a service that Pacemaker runs.
 
 use super::scene::Scene;
-use crate::admin::facts::pacemaker::{AfterStop, Kind, LATE, Obstacle, View};
+use crate::admin::facts::pacemaker::{AfterStop, Kind, NoView, Obstacle, View};
 use crate::admin::{Advice, Code, Finding, Health, Severity, Stopping};
+
+const LATE: &str = "Pacemaker does not answer in time";
 
 /// Returns the view while `a` serves. Each obstacle is a host, or "" for all, with its kind.
 fn view(heir: Option<&str>, obstacles: &[(&str, Kind)]) -> View {
@@ -23,7 +25,7 @@ fn view(heir: Option<&str>, obstacles: &[(&str, Kind)]) -> View {
     }
 }
 
-fn tell(scene: &mut Scene, host: &str, view: Result<View, String>) {
+fn tell(scene: &mut Scene, host: &str, view: Result<View, NoView>) {
     scene
         .report(host)
         .facts
@@ -125,7 +127,7 @@ fn the_newest_view_with_quorum_counts() {
                 ..view(None, &[])
             }),
         );
-        tell(&mut scene, "c", Err(LATE.into()));
+        tell(&mut scene, "c", Err(NoView::Late));
         assert_eq!(scene.verdict().health, health);
     }
 }
@@ -133,7 +135,7 @@ fn the_newest_view_with_quorum_counts() {
 #[test]
 fn without_a_view_only_the_disk_is_promised() {
     let mut scene = Scene::new("abc");
-    tell(&mut scene, "a", Err(LATE.into()));
+    tell(&mut scene, "a", Err(NoView::Late));
     let verdict = scene.verdict();
     assert_eq!(verdict.health, Health::Ok);
     assert!(verdict.text.starts_with("a serves the disk;") && verdict.text.contains(LATE));
@@ -165,4 +167,54 @@ fn the_chosen_host_must_be_fit_and_its_repair_goes_through_a_standby() {
     {
         assert!(commands[index].contains(part), "{commands:?}");
     }
+}
+
+#[test]
+fn a_resource_on_another_host_is_an_outage() {
+    let verdict = scene(View {
+        missing: vec!["address".into()],
+        elsewhere: vec!["address".into()],
+        ..view(Some("b"), &[])
+    })
+    .verdict();
+    assert_eq!(verdict.health, Health::Down);
+    assert!(verdict.summary.contains("runs address on another host"));
+}
+
+#[test]
+fn without_a_primary_only_a_passing_state_is_awaited() {
+    for (has_quorum, obstacles, step) in [
+        (true, &[("b", Kind::Passing)][..], "wait for Pacemaker"),
+        (
+            true,
+            &[("b", Kind::Passing), ("", Kind::Order)],
+            "see the resources",
+        ),
+        (true, &[], "look for a negative score"),
+        (false, &[], "find the missing vote"),
+    ] {
+        let mut scene = scene(View {
+            has_quorum,
+            promoted: None,
+            ..view(None, obstacles)
+        });
+        scene.kill("a");
+        let causes = scene.verdict().causes;
+        let cause = causes
+            .iter()
+            .find(|cause| cause.is(Code::NoPrimary))
+            .unwrap();
+        assert!(cause.advice[0].text.starts_with(step), "{cause:?}");
+    }
+}
+
+#[test]
+fn a_view_and_its_absence_keep_their_released_form() {
+    let late = format!(r#"{{"Err":"{LATE}"}}"#);
+    let seen: Result<View, NoView> = serde_json::from_str(&late).unwrap();
+    assert_eq!(seen, Err(NoView::Late));
+    assert_eq!(serde_json::to_string(&seen).unwrap(), late);
+    let view = r#"{"has_quorum":false,"version":[0,0,0],"promoted":null,"missing":[],
+        "is_starting":false,"stops":{},"obstacles":[]}"#;
+    assert_eq!(serde_json::from_str::<View>(view).unwrap(), View::default());
 }

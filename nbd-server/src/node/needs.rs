@@ -1,0 +1,162 @@
+//! Observes which [`Need`]s this host lacks. It only looks for files, and runs no program.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::attached::{self, UsedDevice};
+use super::sandbox::unit;
+use crate::admin::facts::Seen;
+use crate::admin::facts::needs::{Client, Equipment, Need};
+use crate::config::{Config, Node};
+use crate::host::program;
+
+/// The directories in which a host has its software.
+struct Places {
+    programs: Vec<PathBuf>,
+    units: Vec<PathBuf>,
+    init_scripts: PathBuf,
+}
+
+/// Returns the first of the files that exists. A link is not followed, because its target may lie
+/// outside the sandbox of `repld`.
+fn first(files: impl IntoIterator<Item = PathBuf>) -> Seen<Option<PathBuf>> {
+    for file in files {
+        match file.symlink_metadata() {
+            Ok(_) => return Ok(Some(file)),
+            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+            Err(error) => return Err(format!("cannot look for {}: {error}", file.display())),
+        }
+    }
+    Ok(None)
+}
+
+impl Places {
+    fn of_this_host() -> Self {
+        let own = std::env::var_os("PATH").unwrap_or_default();
+        let programs = std::env::split_paths(program::PATH).chain(std::env::split_paths(&own));
+        Self {
+            programs: programs.collect(),
+            units: unit::search_path(),
+            init_scripts: "/etc/init.d".into(),
+        }
+    }
+
+    fn has(&self, need: &Need) -> Seen<bool> {
+        let found = match need {
+            Need::Agent(path) => first([path.clone()]),
+            Need::Program(name) => first(self.programs.iter().map(|dir| dir.join(name))),
+            Need::Unit(name) => {
+                let template = name.split_once('@').zip(name.rsplit_once('.'));
+                let template = template.map(|((stem, _), (_, kind))| format!("{stem}@.{kind}"));
+                let names = std::iter::once(name).chain(&template);
+                let files = names.flat_map(|name| self.units.iter().map(move |dir| dir.join(name)));
+                // systemd makes a unit of an init script.
+                let script = name.strip_suffix(".service");
+                first(files.chain(script.map(|stem| self.init_scripts.join(stem))))
+            }
+        };
+        let is_masked = |file: &Path| {
+            file.read_link()
+                .is_ok_and(|to| to == Path::new("/dev/null"))
+        };
+        Ok(found?.is_some_and(|file| !is_masked(&file)))
+    }
+
+    fn lacking(&self, needs: BTreeSet<Need>) -> Seen<BTreeSet<Need>> {
+        let mut lacks = BTreeSet::new();
+        for need in needs {
+            if !self.has(&need)? {
+                lacks.insert(need);
+            }
+        }
+        Ok(lacks)
+    }
+
+    /// With `takes_any_client`, one complete client is enough.
+    fn equipment(&self, needs: BTreeSet<Need>, takes_any_client: bool) -> Seen<Equipment> {
+        let clients = BTreeSet::from_iter(Client::ALL.into_iter().flat_map(Client::needs));
+        let mut lacks = self.lacking(&clients | &needs)?;
+        let is_complete = |client: Client| client.needs().all(|need| !lacks.contains(&need));
+        if takes_any_client && Client::ALL.into_iter().any(is_complete) {
+            lacks = &lacks - &clients;
+        }
+        Ok(Equipment { needs, lacks })
+    }
+}
+
+/// Returns those of `needs` that this host lacks.
+///
+/// # Errors
+/// The reason why a directory cannot be searched.
+pub fn lacking(needs: BTreeSet<Need>) -> Result<BTreeSet<Need>, String> {
+    Places::of_this_host().lacking(needs)
+}
+
+/// `needs` are those of Pacemaker's resources, if it has any.
+pub(super) fn observe(config: &Config, node: &Node, mut needs: BTreeSet<Need>) -> Seen<Equipment> {
+    if needs.is_empty() {
+        let devices = attached::used_devices(node);
+        let clients = devices.iter().filter_map(UsedDevice::writing_client);
+        needs.extend(clients.flat_map(Client::needs));
+    }
+    // `auto-failover` chooses the client of a `[service]` on each host.
+    Places::of_this_host().equipment(needs, config.service.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    fn host(files: &[&str]) -> (tempfile::TempDir, Places) {
+        let top = tempfile::tempdir().unwrap();
+        let dir = |name| {
+            std::fs::create_dir(top.path().join(name)).unwrap();
+            top.path().join(name)
+        };
+        let places = Places {
+            programs: vec![dir("bin")],
+            units: vec![dir("etc"), dir("lib")],
+            init_scripts: dir("init"),
+        };
+        for file in files {
+            std::fs::write(top.path().join(file), "").unwrap();
+        }
+        (top, places)
+    }
+
+    #[test]
+    fn a_unit_may_be_a_template_or_an_init_script_and_must_not_be_masked() {
+        let (top, places) = host(&["lib/a.service", "lib/b@.service", "init/c", "lib/d.service"]);
+        symlink("/dev/null", top.path().join("etc/d.service")).unwrap();
+        let has = |name| places.has(&Need::Unit(format!("{name}.service"))).unwrap();
+        assert_eq!(
+            ["a", "b@1.5-main", "c", "d", "e", "a@1"].map(has),
+            [true, true, true, false, false, false]
+        );
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_searched_proves_no_lack() {
+        let (top, places) = host(&[]);
+        symlink("loop", top.path().join("loop")).unwrap();
+        let has = |path| places.has(&Need::Agent(top.path().join(path)));
+        assert_eq!(has("none/agent"), Ok(false));
+        assert!(has("loop/agent").is_err());
+    }
+
+    #[test]
+    fn a_protected_service_takes_either_client() {
+        for (files, takes_any_client, count) in [
+            (&["bin/nbd-client"][..], true, 0),
+            (&["bin/nbd-client"], false, 4),
+            (&["bin/losetup", "bin/setsid", "bin/fusermount3"], true, 2),
+        ] {
+            let (_top, places) = host(files);
+            let found = places.equipment(BTreeSet::new(), takes_any_client);
+            assert_eq!(found.unwrap().lacks.len(), count, "{files:?}");
+        }
+    }
+}
