@@ -69,8 +69,9 @@ pub(crate) fn rows() -> Vec<Observer> {
         row(Daemon, "io_uring", &[Check], |h| h.is_running, limits::running_engine),
         row(Daemon, "status", &[Check], |h| h.denial.is_none(), running::check),
         row(Peers, "peer", &[Check], always, peers::check),
+        // The next two rows leave out a lack that this one has named.
+        row(Peers, "pacemaker", &[Check], always, cluster::pacemaker),
         row(Peers, "hosts", &[Check], always, cluster::differences),
         row(Cluster, "cluster", &[Check], always, cluster::causes),
-        row(Cluster, "pacemaker", &[Check], always, cluster::pacemaker),
     ]
 }

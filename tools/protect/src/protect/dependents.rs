@@ -33,7 +33,8 @@ struct Unit {
 fn observe(name: &str) -> Result<Unit, Failure> {
     let state = [Property::ActiveState, Property::TriggeredBy];
     let shown = systemd::unit(&[&STOPS[..], &STARTS, &state].concat(), name)?;
-    let units = |lists: &[Property]| Vec::from_iter(lists.iter().flat_map(|list| shown.units(*list)));
+    let units =
+        |lists: &[Property]| Vec::from_iter(lists.iter().flat_map(|list| shown.units(*list)));
     Ok(Unit {
         is_active: shown.text(Property::ActiveState) == "active",
         has_trigger: !shown.text(Property::TriggeredBy).is_empty(),
