@@ -233,7 +233,6 @@ fn every_kind_of_resource_must_stay_with_the_disk_unless_it_is_apart_on_purpose(
         ("systemd:reports", with("-INFINITY") + after, &[]),
         ("ocf:heartbeat:MailTo", with("INFINITY"), &[]),
     ] {
-        println!("{kind}: {constraints}");
         assert_faults(&with_x(kind, &constraints), wanted);
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the admin's units that systemd stops with the service, and does not start with it again.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 
 use repl_base::Failure;
 use repl_base::system::systemd::{self, Property};
@@ -47,10 +47,10 @@ fn observe(name: &str) -> Result<Unit, Failure> {
 pub(super) fn warning(listed: &[String]) -> Result<Option<String>, Failure> {
     let (mut stopped, mut open) = (BTreeMap::new(), listed.to_vec());
     while let Some(name) = open.pop() {
-        if !stopped.contains_key(&name) {
-            let unit = observe(&name)?;
+        if let Entry::Vacant(place) = stopped.entry(name) {
+            let unit = observe(place.key())?;
             open.extend(unit.stops.iter().cloned());
-            stopped.insert(name, unit);
+            place.insert(unit);
         }
     }
     let lost = left_stopped(listed, stopped).join(", ");
