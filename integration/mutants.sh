@@ -56,7 +56,7 @@ for part in "${parts[@]}"; do
     supervisor) scope=(--package supervisor) ;;
     plans)
         scope=(--package=repl-{base,service,protect} --file=tools/base/src/procedure/{executor,plan}.rs)
-        scope+=(--file=tools/{protect/src,service/src/rollout}'/**/plan'{.rs,'/*.rs'})
+        scope+=(--file=tools/{protect/src,operate/src/rollout}'/**/plan'{.rs,'/*.rs'})
         ;;
     core)
         scope=(

@@ -190,14 +190,14 @@ chooses tools/web/src/view.rs build compile lint tests-verbs web web-move !tests
 chooses tools/protect/src/protect/restore/plan.rs restore fire-short repository-short manual-short !fire !restore-current !protect-short
 chooses tools/protect/src/protect/plan/revert.rs tests-verbs protect-short protected-short manual-short !protect !twin-short !tests !fio
 chooses tools/protect/src/files/edits.rs tests-verbs protected-short !fio
-chooses tools/service/src/rollout/plan.rs tests adjust-all-short paths-short !adjust-all !web !fio !kernel !core
+chooses tools/operate/src/rollout/plan.rs tests adjust-all-short paths-short !adjust-all !web !fio !kernel !core
 chooses tools/pacemaker/src/reporter.rs managed-short cluster !managed !managed-13
 chooses tools/volume/src/hiding/rules.rs hiding
 chooses nbd-server/quorum/src/lib.rs core tests mount !web
 equals "$(crate_dirs quorum | xargs)" "nbd-server/quorum replicator"
 ! is_in tools/testing "$(crate_dirs repl-base | xargs)" || wrong "a crate of the tests counts as a part of the programs"
 equals "$( (add_paths @one +gone) 2> /dev/null; echo $?)" 2
-chooses tools/service/src/failover/tests.rs tests-unit !tests !service
+chooses tools/failover/src/tests.rs tests-unit !tests !service
 chooses tools/supervisor/src/lease.rs core tests verdicts twin-short !twin !fio
 chooses tools/supervisor/src/provider.rs cloud-short
 chooses replicator/src/lib.rs core tests mount cluster manual-short !fio !twin-short !oldest
@@ -205,7 +205,7 @@ chooses replicator/src/replica/copies/resync.rs resync full flips
 chooses replicator/src/wire/mod.rs released-0.6 update-in-call !released-0.2
 chooses nbd-server/data-path/src/nbd/transmission.rs fio qemu kernel tests-plain-short
 chooses nbd-server/data-path/src/reactor/ring.rs tests-plain-short oldest !soak
-chooses tools/service/src/failover/declared/run.rs protected-short audit-short twin-short year-short !protected
+chooses tools/failover/src/declared/run.rs protected-short audit-short twin-short year-short !protected
 chooses docs/guides/cloud.md links tests-unit named-blocks cloud-short !lint
 chooses docs/guides/operate.md manual
 equals "$(choice want_affected .gitignore)" "links named-blocks"

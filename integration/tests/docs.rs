@@ -107,6 +107,7 @@ fn the_source_files_named_in_the_docs_exist() {
         "nbd-server/servers/src",
         "nbd-server/data-path/src",
         "tools/src",
+        "tools/failover/src",
         "tools/service/src",
         "integration/simulator/src",
         "integration/simulator/src/scenarios",

@@ -34,12 +34,12 @@ use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::explain;
 use repl_base::ui::help::usage_text;
 use repl_base::ui::output::{is_brief, print, set_brief};
-use repl_service::{check, failover};
+use repl_failover as failover;
+use repl_service_check as check;
 use repl_volume::create::Contents;
 use repl_volume::{attach, create};
 
 use crate::verbs::{certs, demo, dump, init, ocf, verify};
-
 use requests::{HistoryForm, invalidate, show_events, show_history, show_status};
 use verb::Verb;
 
@@ -216,7 +216,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         requests::refuse_other_node(node)?;
     }
     if matches!(cli.verb, Verb::AutoFailover { .. }) {
-        repl_service::outdated::publish_config(&config, node);
+        repl_operate::outdated::publish_config(&config, node);
     }
     let (config, confirm) = (&config, |loss: &str| confirm::loss(&config.resource, loss));
     match cli.verb {
@@ -237,10 +237,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
             };
             certs::certs(config, node, args, &adjust, &answers)
         }
-        Verb::Move(args) => repl_service::relocate::run_command(config, node, &args),
-        Verb::Drill(args) => repl_service::relocate::drill::run(config, node, &args, &confirm),
-        Verb::Maintenance(args) => repl_service::relocate::orders::maintenance(config, node, &args),
-        Verb::Service(args) => repl_service::relocate::orders::service(config, node, &args),
+        Verb::Move(args) => repl_operate::relocate::run_command(config, node, &args),
+        Verb::Drill(args) => repl_operate::relocate::drill::run(config, node, &args, &confirm),
+        Verb::Maintenance(args) => repl_operate::relocate::orders::maintenance(config, node, &args),
+        Verb::Service(args) => repl_operate::relocate::orders::service(config, node, &args),
         Verb::Drbd(args) => repl_drbd::run(config, node, &args, &confirm::give_up_drbd),
         Verb::Protect(args) => repl_protect::protect::run(config, node, &args, &confirm),
         Verb::Files(args) => repl_protect::files::run(config, node, &args, &confirm),
@@ -258,7 +258,12 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::ServePoint(args) => repl_volume::undo::attach::serve(config, node, &args),
         Verb::Backup(args) => repl_protect::backup::run(config, node, &args, &confirm),
         Verb::Restart(args) => crate::verbs::restart::run(config, node, &args),
-        Verb::AutoFailover { can_resume } => failover::run(config, node, can_resume.as_deref()),
+        Verb::AutoFailover { can_resume } => failover::run(
+            config,
+            node,
+            can_resume.as_deref(),
+            repl_operate::relocate::give_to,
+        ),
         Verb::Web { .. } => repl_web::run(config, node),
         Verb::Create {
             wipe,

@@ -22,7 +22,7 @@ fn no_verb_imports_another_or_the_command_line() {
 
 #[test]
 fn the_modules_of_a_crate_form_no_circle() {
-    let places: [(&str, &[&str]); 10] = [
+    let places: [(&str, &[&str]); 13] = [
         (".", &["cli"]),
         ("base", &[]),
         ("base", &["nodes"]),
@@ -30,8 +30,11 @@ fn the_modules_of_a_crate_form_no_circle() {
         ("base", &["system"]),
         ("base", &["ui"]),
         ("check", &[]),
+        ("failover", &[]),
         ("fence", &[]),
+        ("operate", &[]),
         ("service", &[]),
+        ("service-check", &[]),
         ("volume", &[]),
     ];
     for (dir, parent) in places {

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 const OWNERS: [&str; 5] = [
     "nbd-server/servers/",
     "tools/service/src/protocols",
-    "tools/service/src/failover/declared/audit/asterisk.rs",
-    "tools/service/src/failover/declared/recovery",
+    "tools/service/src/audit/asterisk.rs",
+    "tools/failover/src/declared/recovery",
     "tools/protect/src/protect/freeswitch.rs",
 ];
 /// Programs of a profile that also have other uses.

@@ -1,4 +1,4 @@
-//! The disk's rows in the table of observers. `tools/service/src/check` has the manager's.
+//! The disk's rows in the table of observers. `tools/service-check/src` has the manager's.
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;

@@ -22,5 +22,5 @@ mod packages;
 mod pem;
 mod state;
 pub mod store;
-pub(crate) mod summary;
+pub mod summary;
 mod words;

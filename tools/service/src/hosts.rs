@@ -329,7 +329,7 @@ fn renumber(
 }
 
 /// Returns the other data hosts whose version has no audit.
-pub(crate) fn older_hosts(config: &Config, node: &Node) -> Vec<String> {
+pub fn older_hosts(config: &Config, node: &Node) -> Vec<String> {
     let hosts = Others::ask(config, node).hosts.into_iter();
     hosts
         .filter(|host| host.is_older)

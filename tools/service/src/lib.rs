@@ -1,4 +1,5 @@
-//! The protected service: its supervisor and drivers, its moves, its backups and its checks.
+//! The facts about a protected service: its units, processes, containers, files and backups, and the
+//! protocols of its servers. The failover, `check` and the operator's verbs build on them.
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
@@ -7,23 +8,49 @@
 #[macro_use]
 extern crate repl_base;
 
+pub mod audit;
 pub mod backups;
-pub mod check;
-pub mod failover;
+pub mod containers;
+pub mod databases;
 pub mod files;
+pub mod filter;
+pub mod groups;
 pub mod hosts;
+pub mod lingering;
+pub mod listeners;
 pub mod local;
-mod offer;
-pub mod outdated;
+pub mod manifest;
+pub mod offer;
+pub mod pidfd;
+pub mod ports;
+pub mod processes;
 pub mod protocols;
-pub mod released;
-pub mod relocate;
+pub mod record;
 pub mod required_settings;
-pub mod rollout;
 pub mod shares;
 pub mod systems;
-mod ties;
-pub mod unapplied;
 pub mod uncopied;
-mod update_step;
-mod view;
+pub mod units;
+pub mod update_step;
+pub mod view;
+
+use std::time::Duration;
+
+use nbd_server::internal::host::clock;
+use supervisor::Moment;
+
+/// Reads the clock, which the crate of [`Moment`] must not do.
+pub trait Clock {
+    fn now() -> Self;
+}
+
+impl Clock for Moment {
+    fn now() -> Self {
+        Self(Duration::from_nanos(clock::now().0))
+    }
+}
+
+/// Writes one line to the log.
+pub fn say(text: &str) {
+    eprintln!("replctl: {}", repl_base::text::line(text));
+}

@@ -14,8 +14,7 @@ use repl_base::ui::advice::shown_command;
 
 use super::hosts::{Others, accounts_of};
 use crate::protocols::asterisk::{mentioned, transports};
-use crate::systems;
-use crate::systems::places;
+use crate::systems::{self, places};
 
 /// Whether a path is on a volume, or is carried on one.
 fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
@@ -186,7 +185,7 @@ pub fn warnings(config: &Config, node: &Node, active: &str) -> Vec<String> {
 
 /// Compares the files and versions as `protect` does, if a host has no observers for them. That
 /// starts programs there, so the verdict leaves it out.
-pub(crate) fn beside_released(
+pub fn beside_released(
     config: &Config,
     node: &Node,
     replies: &[Reply],
@@ -208,7 +207,7 @@ pub(crate) fn beside_released(
 
 /// Returns a warning for each setting of this host's servers that names a local directory, or does
 /// not suit the provider's address.
-pub(crate) fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> {
+pub fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> {
     let Some(service) = &config.service else {
         return Vec::new();
     };
@@ -223,7 +222,7 @@ pub(crate) fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> 
 }
 
 /// Returns the SIP settings that do not work behind the provider's NAT.
-pub(crate) fn nat_problems(service: &Declared) -> Vec<Problem> {
+pub fn nat_problems(service: &Declared) -> Vec<Problem> {
     let Some(public) = service
         .provider
         .as_ref()

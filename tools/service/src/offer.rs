@@ -4,8 +4,8 @@
 //! The active host passes each [`Look`] to [`compare`], which keeps the [`Record`] current.
 //! [`findings`] has the texts. Nothing here has I/O or a clock; `declared/offer.rs` observes.
 
-pub(crate) mod compare;
-pub(crate) mod findings;
+pub mod compare;
+pub mod findings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,7 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// One part of the offer. A port sorts before the items that depend on it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Item {
+pub enum Item {
     /// The service listens on the port.
     Port(Port),
     /// A packet from another data host reaches the port.
@@ -41,12 +41,12 @@ pub(crate) enum Item {
     Module(String),
 }
 
-pub(crate) fn udp(at: SocketAddr) -> Port {
+pub fn udp(at: SocketAddr) -> Port {
     let transport = Transport::Udp;
     Port { at, transport }
 }
 
-pub(crate) fn tcp(at: SocketAddr) -> Port {
+pub fn tcp(at: SocketAddr) -> Port {
     let transport = Transport::Tcp;
     Port { at, transport }
 }
@@ -94,7 +94,7 @@ impl fmt::Display for Item {
 
 /// The result of one test of an item, from the worst to the best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
+pub enum State {
     /// The settings turn the item off.
     Disabled,
     Absent,
@@ -108,17 +108,17 @@ pub(crate) enum State {
 
 /// The answers and the settings of the phone servers.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Answers {
+pub struct Answers {
     pub(crate) states: BTreeMap<Item, State>,
     /// The trunks and modules that the settings name.
     pub(crate) configured: BTreeSet<Item>,
     /// The ports that the settings name, at the addresses to which they bind.
-    pub(crate) ports: BTreeSet<Port>,
+    pub ports: BTreeSet<Port>,
     /// The numbers of those that have TLS.
-    pub(crate) tls_ports: BTreeSet<u16>,
+    pub tls_ports: BTreeSet<u16>,
     /// Further TLS ports, which the server lists only while they work.
-    pub(crate) seen_tls_ports: BTreeSet<u16>,
-    pub(crate) audio_ports: Option<RangeInclusive<u16>>,
+    pub seen_tls_ports: BTreeSet<u16>,
+    pub audio_ports: Option<RangeInclusive<u16>>,
     pub(crate) side: SideSettings,
 }
 
@@ -163,7 +163,7 @@ impl Answers {
         *known = state.max(*known);
     }
 
-    pub(crate) fn names_port(&self, port: Port) -> bool {
+    pub fn names_port(&self, port: Port) -> bool {
         covers(&self.ports, port)
     }
 
@@ -176,7 +176,7 @@ impl Answers {
     }
 
     /// Returns the first, the middle and the last audio port.
-    pub(crate) fn audio_sample(&self) -> Option<[u16; 3]> {
+    pub fn audio_sample(&self) -> Option<[u16; 3]> {
         let (first, last) = self.audio_ports.clone()?.into_inner();
         Some([first, first.midpoint(last), last])
     }
@@ -184,18 +184,18 @@ impl Answers {
 
 /// One observation of the running service.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Look {
-    pub(crate) addresses: Vec<IpAddr>,
-    pub(crate) units: Vec<String>,
+pub struct Look {
+    pub addresses: Vec<IpAddr>,
+    pub units: Vec<String>,
     /// All open ports, and the results of this look's knocks and handshakes.
-    pub(crate) states: BTreeMap<Item, State>,
-    pub(crate) certificates: BTreeMap<Item, Certificate>,
+    pub states: BTreeMap<Item, State>,
+    pub certificates: BTreeMap<Item, Certificate>,
     /// The binds of the SIP transports, and the port of a SIP probe.
-    pub(crate) phone_ports: BTreeSet<Port>,
+    pub phone_ports: BTreeSet<Port>,
     /// Whether a drill or a hand-over waits for the result about those ports.
-    pub(crate) is_urgent: bool,
+    pub is_urgent: bool,
     /// `None` if a server could not be asked.
-    pub(crate) answers: Option<Answers>,
+    pub answers: Option<Answers>,
 }
 
 impl Look {
@@ -219,7 +219,7 @@ impl Look {
 /// An item that has worked.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// The host on which the item worked last.
     host: String,
     /// Whether the settings have named the item there. A database or a cache can also provide one.
@@ -243,9 +243,9 @@ pub(crate) struct Entry {
 /// The record, of which each data host has a copy. Later versions must be able to read it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Record {
+pub struct Record {
     #[serde(serialize_with = "write_pairs", deserialize_with = "read_pairs")]
-    pub(crate) entries: BTreeMap<Item, Entry>,
+    pub entries: BTreeMap<Item, Entry>,
     /// The hosts on which the admin has accepted the loss of each item.
     #[serde(serialize_with = "write_pairs", deserialize_with = "read_pairs")]
     accepted: BTreeMap<Item, BTreeSet<String>>,
@@ -254,9 +254,9 @@ pub(crate) struct Record {
     #[serde(serialize_with = "write_pairs", deserialize_with = "read_pairs")]
     dormant: BTreeMap<Item, BTreeSet<String>>,
     units: Vec<String>,
-    pub(crate) drills: Drills,
+    pub drills: Drills,
     /// Grows with each change. As the last field, it reveals a change during a fetch.
-    pub(crate) version: u64,
+    pub version: u64,
 }
 
 fn write_pairs<S: Serializer>(
@@ -281,7 +281,7 @@ impl Record {
         entry.is_some_and(|entry| entry.lost_on.as_deref() == Some(host))
     }
 
-    pub(crate) fn losses(&self, host: &str) -> impl Iterator<Item = (&Item, &Entry)> {
+    pub fn losses(&self, host: &str) -> impl Iterator<Item = (&Item, &Entry)> {
         let entries = self.entries.iter();
         entries.filter(move |(_, entry)| entry.lost_on.as_deref() == Some(host))
     }
@@ -295,7 +295,7 @@ impl Record {
     }
 
     /// Returns the items that have neither returned on `host`, nor count as lost there.
-    pub(crate) fn undecided(&self, host: &str) -> impl Iterator<Item = &Item> {
+    pub fn undecided(&self, host: &str) -> impl Iterator<Item = &Item> {
         self.entries.keys().filter(move |item| {
             self.awaits(item, host)
                 && !self.is_lost(item, host)
@@ -310,7 +310,7 @@ impl Record {
     }
 
     /// `has_failed_drill` tells whether `host` has failed a drill without losing an item.
-    pub(crate) fn standing(&self, host: &str, has_failed_drill: bool) -> Standing {
+    pub fn standing(&self, host: &str, has_failed_drill: bool) -> Standing {
         match self.lacks(host).map(|(_, entry)| entry.is_phone_port).max() {
             Some(true) => Standing::LackedPhonePort,
             None if !has_failed_drill => Standing::Clear,
@@ -328,7 +328,7 @@ impl Record {
     }
 
     /// Ends the findings about the losses on `host`, also for later starts there.
-    pub(crate) fn accept(&mut self, host: &str) {
+    pub fn accept(&mut self, host: &str) {
         let all = self.lacks(host).chain(self.losses(host));
         for item in BTreeSet::from_iter(all.map(|(item, _)| item.clone())) {
             if let Some(entry) = self.entries.get_mut(&item) {

@@ -28,7 +28,7 @@ pub fn default_probe(phone: &Phone, ip: IpAddr) -> String {
 }
 
 /// A lasting connection to a phone server, which is opened when it is first needed.
-pub(crate) trait CallConsole {
+pub trait CallConsole {
     /// Returns the server's answer about its calls, or `None` if [`Phone::count_command`] has to ask.
     /// `may_permit_stop` is true for a count on which a stop of the service depends.
     fn show_calls(&mut self, may_permit_stop: bool) -> Option<String>;
@@ -37,7 +37,7 @@ pub(crate) trait CallConsole {
     fn count_in(&self, output: &str) -> Option<u32>;
 }
 
-pub(crate) fn call_console(phone: &Phone) -> Box<dyn CallConsole> {
+pub fn call_console(phone: &Phone) -> Box<dyn CallConsole> {
     match phone.protocol {
         PhoneProtocol::Asterisk => Box::<asterisk::console::Console>::default(),
         PhoneProtocol::Freeswitch => Box::<freeswitch::console::Console>::default(),
@@ -45,13 +45,13 @@ pub(crate) fn call_console(phone: &Phone) -> Box<dyn CallConsole> {
 }
 
 /// A lasting connection on which a phone server lists its trunks, modules and ports.
-pub(crate) trait OfferConsole {
+pub trait OfferConsole {
     /// Fails unless the server has finished its start, and has answered every question.
     fn add_offer(&mut self, answers: &mut Answers) -> Result<(), String>;
 }
 
 /// Returns a console for each phone server among `units`.
-pub(crate) fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
+pub fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
     let mut phones = Vec::from_iter(servers::among(units).filter_map(|own| own.phone.as_ref()));
     phones.dedup();
     let console = |phone: &Phone| -> Box<dyn OfferConsole> {
@@ -68,7 +68,7 @@ pub(crate) fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
 
 /// Returns the steps that the service's phone servers need after an update. The kernel is known to
 /// grant real-time priority from `real_time_since_ms` after the boot.
-pub(crate) fn update_steps(
+pub fn update_steps(
     service: &Declared,
     is_active: bool,
     real_time_since_ms: Option<u64>,
@@ -94,14 +94,14 @@ fn total(output: &str, noun: &str) -> Option<u32> {
 
 /// When a database may get another connection.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub enum Next {
     Later,
     /// The server has refused the login, and would log each further attempt.
     Never,
 }
 
 /// Asks a database on a new connection. If that can stay open, asks again while `pause` returns true.
-pub(crate) fn ask_database(
+pub fn ask_database(
     question: Question,
     line: &mut (impl Read + Write),
     pause: impl FnMut() -> bool,

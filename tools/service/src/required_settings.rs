@@ -11,7 +11,7 @@ pub const LEASE_MS: u32 = 4500;
 /// `spare_addresses`.
 const KEYS_LEVEL: u16 = 7;
 /// The groups of those keys, as the subject of a refusal.
-pub(crate) const FILE_KEYS: &str = "carry and compare";
+pub const FILE_KEYS: &str = "carry and compare";
 pub const NETWORK_KEYS: &str = "other_gateways and network_move_wait_ms";
 pub const RECOVERY_KEYS: &str = "recover_calls and --recover-calls";
 pub const SPARE_KEYS: &str = "spare_addresses";
@@ -29,7 +29,7 @@ pub fn has_last_host(config: &Config) -> bool {
 }
 
 /// Returns the resource's feature level. The first promotion chooses the one that all nodes support.
-pub(crate) fn usable_level(report: &Report) -> Option<u16> {
+pub fn usable_level(report: &Report) -> Option<u16> {
     match report.epoch {
         0 => {
             let peers = report
@@ -47,7 +47,7 @@ pub fn keys_obstacle(report: &Report, keys: &str) -> Option<String> {
     keys_obstacle_at(usable_level(report)?, keys)
 }
 
-pub(crate) fn keys_obstacle_at(level: u16, keys: &str) -> Option<String> {
+pub fn keys_obstacle_at(level: u16, keys: &str) -> Option<String> {
     (level < KEYS_LEVEL).then(|| {
         format!(
             "{keys} need feature level {KEYS_LEVEL}: update all nodes, also the witness, and run \

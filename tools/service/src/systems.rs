@@ -66,7 +66,7 @@ pub fn of_units(units: &[String]) -> Result<Vec<&'static Profile>, String> {
 }
 
 /// Returns the other units that would start the server of `unit`.
-pub(crate) fn starters(unit: &str) -> Vec<String> {
+pub fn starters(unit: &str) -> Vec<String> {
     let names = servers::candidates(unit).flat_map(|profile| profile.starters);
     names.map(|name| (*name).to_owned()).collect()
 }

@@ -24,7 +24,7 @@ pub struct Uncopied {
 
 impl Uncopied {
     /// A record that cannot be read allows no exception.
-    pub(crate) fn load(node: &Node) -> Self {
+    pub fn load(node: &Node) -> Self {
         #[derive(Deserialize)]
         struct Stored {
             uncopied: Uncopied,
@@ -35,7 +35,7 @@ impl Uncopied {
     }
 
     /// Whether the volume or one of its directories waits for `protect`.
-    pub(crate) fn concerns(&self, mount: &VolumeMount) -> bool {
+    pub fn concerns(&self, mount: &VolumeMount) -> bool {
         self.volumes.contains(&mount.volume)
             || mount
                 .directories
@@ -44,7 +44,7 @@ impl Uncopied {
     }
 
     /// Whether a start leaves out the whole volume.
-    pub(crate) fn skips(&self, mount: &VolumeMount) -> bool {
+    pub fn skips(&self, mount: &VolumeMount) -> bool {
         self.volumes.contains(&mount.volume)
             && mount
                 .directories

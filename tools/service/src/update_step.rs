@@ -4,11 +4,11 @@ use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
 
 /// A step that has no remedy yet.
-pub(crate) fn new(reason: impl Into<String>) -> Problem {
+pub fn new(reason: impl Into<String>) -> Problem {
     Problem::warning(Code::UpdateStep, reason)
 }
 
 /// A step that one shell line on this host completes.
-pub(crate) fn run(reason: impl Into<String>, command: impl Into<String>) -> Problem {
+pub fn run(reason: impl Into<String>, command: impl Into<String>) -> Problem {
     new(reason).run("complete the update", command)
 }

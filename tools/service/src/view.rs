@@ -4,35 +4,35 @@
 //! read the kernel's tables, and an error there means "unknown". Each observer reads on its own
 //! thread, and judges the result in a function without I/O.
 
-pub(crate) mod connections;
-pub(crate) mod processes;
+pub mod connections;
+pub mod processes;
 #[cfg(test)]
-pub(crate) mod recorded;
-pub(crate) mod sockets;
-pub(crate) mod units;
+pub mod recorded;
+pub mod sockets;
+pub mod units;
 
 use std::collections::BTreeSet;
 
-pub(crate) use nbd_server::internal::host::units::ServiceUnits;
-pub(crate) use processes::Process;
+pub use nbd_server::internal::host::units::ServiceUnits;
+pub use processes::Process;
 pub(crate) use sockets::Socket;
 
 /// systemd holds the port of a socket unit, also before its service has started.
-pub(crate) const SYSTEMD_PID: i32 = 1;
+pub const SYSTEMD_PID: i32 = 1;
 
 /// A host at one moment.
 #[derive(Debug, Default)]
-pub(crate) struct Host {
-    pub(crate) units: ServiceUnits,
+pub struct Host {
+    pub units: ServiceUnits,
     /// The processes of the service's containers, which an engine runs outside the units.
     pub(crate) container_pids: BTreeSet<i32>,
-    pub(crate) processes: Vec<Process>,
-    pub(crate) sockets: Vec<Socket>,
+    pub processes: Vec<Process>,
+    pub sockets: Vec<Socket>,
 }
 
 impl Host {
     /// Reads all sockets, and these processes. The result has no units.
-    pub(crate) fn read(pids: Vec<i32>) -> std::io::Result<Self> {
+    pub fn read(pids: Vec<i32>) -> std::io::Result<Self> {
         Ok(Self {
             sockets: sockets::all()?,
             processes: processes::read_each(pids)?,
@@ -40,12 +40,12 @@ impl Host {
         })
     }
 
-    pub(crate) fn is_of_service(&self, process: &Process) -> bool {
+    pub fn is_of_service(&self, process: &Process) -> bool {
         self.units.has(&process.unit) || self.container_pids.contains(&process.pid)
     }
 
     /// Returns the TCP and UDP sockets on which the process waits for any peer.
-    pub(crate) fn listeners_of(&self, process: &Process) -> impl Iterator<Item = &Socket> {
+    pub fn listeners_of(&self, process: &Process) -> impl Iterator<Item = &Socket> {
         let all = self.sockets.iter();
         all.filter(|socket| socket.listens() && process.sockets.contains(&socket.inode))
     }

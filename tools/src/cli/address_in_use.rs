@@ -9,7 +9,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::hardware::{HardwareAddress, KnownHosts};
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts};
-use repl_service::failover::{announce, interfaces};
+use repl_failover::{announce, interfaces};
 
 use super::requests::optional_report;
 

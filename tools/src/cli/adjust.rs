@@ -18,9 +18,10 @@ use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::procedure::Consent;
 use repl_base::system::programs::within;
 use repl_base::system::systemd;
-use repl_service::outdated::{self, Remedy};
-use repl_service::released::{self, CANNOT_START, UNTIL_NEXT_START};
-use repl_service::{failover, rollout};
+use repl_failover as failover;
+use repl_operate::outdated::{self, Remedy};
+use repl_operate::released::{self, CANNOT_START, UNTIL_NEXT_START};
+use repl_operate::rollout;
 
 use super::{confirm, lost_points, requests, storage};
 

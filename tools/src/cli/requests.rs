@@ -16,8 +16,8 @@ use repl_base::nodes::send::{delay, report_in, send_with_bar};
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::output::{Reader, print, print_styled, to_json};
 use repl_base::ui::{explain, status};
-use repl_service::unapplied::Unapplied;
-use repl_service::{released, rollout};
+use repl_operate::unapplied::Unapplied;
+use repl_operate::{released, rollout};
 use replicator::wire::hello::FEATURE_LEVEL;
 use serde::Serialize;
 

@@ -5,9 +5,9 @@ use std::time::SystemTime;
 use clap::{Args, Subcommand};
 use repl_base::ui::help::seconds;
 use repl_drbd::DrbdArgs;
-use repl_service::relocate::MoveArgs;
-use repl_service::relocate::drill::DrillArgs;
-use repl_service::relocate::orders::{OnOff, OrderArgs, ServiceOrder};
+use repl_operate::relocate::MoveArgs;
+use repl_operate::relocate::drill::DrillArgs;
+use repl_operate::relocate::orders::{OnOff, OrderArgs, ServiceOrder};
 use repl_volume::attach::{AttachArgs, DetachArgs, HoldArgs};
 
 use crate::verbs::certs::CertsArgs;

@@ -10,7 +10,7 @@ use nbd_server::admin::{Event, EventKind, EventObject, timestamp};
 use nbd_server::config::{Config, Node};
 use nbd_server::history;
 use repl_base::system::mutex::lock;
-use repl_service::relocate::{self, MoveArgs};
+use repl_operate::relocate::{self, MoveArgs};
 use repl_volume::attach::{self, Attached};
 use tokio::time::timeout;
 

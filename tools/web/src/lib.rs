@@ -96,7 +96,7 @@ pub fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             node.name,
             if acceptor.is_some() { "https" } else { "http" }
         );
-        repl_service::outdated::publish_config(config, node);
+        repl_operate::outdated::publish_config(config, node);
         let router = routes::router(app);
         let serve = |listener| server::serve(listener, router.clone(), acceptor.clone());
         tokio::select! {

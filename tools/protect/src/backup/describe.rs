@@ -11,9 +11,9 @@ use repl_base::system::blkid;
 use repl_base::system::paths::below;
 use repl_base::system::tree::cannot;
 use repl_service::backups::description::{Contents, Description, FORMAT, Setting, Volume};
-use repl_service::failover::{containers, manifest};
 use repl_service::files::class::is_below;
 use repl_service::hosts::accounts_of;
+use repl_service::{containers, manifest};
 use toml::{Table, Value};
 
 use super::processes::say;

@@ -21,9 +21,9 @@ use repl_base::system::systemd;
 use repl_base::system::tree::{cannot, rewrite};
 use repl_base::system::watched::Watched;
 use repl_base::ui::output::{print, to_json};
+use repl_operate::unapplied::Unapplied;
 use repl_service::backups::cause::Cause;
 use repl_service::backups::restic::Repository;
-use repl_service::unapplied::Unapplied;
 
 use super::processes::say;
 use super::{BackupArgs, storage};

@@ -25,7 +25,7 @@ use repl_base::system::blkid;
 use repl_base::system::paths::create_private_dirs;
 use repl_base::system::programs;
 use repl_service::backups::description::{Contents, FileSystem, IMAGE, Volume};
-use repl_service::failover::manifest::refuse_half_restored;
+use repl_service::manifest::refuse_half_restored;
 use repl_volume::attach::point::{FILE_NAME, hide_from_udev};
 use repl_volume::mount;
 use repl_volume::undo::mounting;

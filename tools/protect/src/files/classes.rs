@@ -11,12 +11,13 @@ use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::procedure::{Confirm, Consent};
-use repl_service::failover::{containers, is_set_up};
+use repl_failover::is_set_up;
+use repl_operate::rollout::{self, Request};
+use repl_service::containers;
 use repl_service::files::carry::proposal::{self, Proposal};
 use repl_service::files::class::{self, Site, is_below};
 use repl_service::files::footprint::build;
 use repl_service::files::lists::{self, List};
-use repl_service::rollout::{self, Request};
 
 use super::{Change, other_active};
 use plan::Paths;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use repl_base::Failure;
 use repl_base::ui::output::{self, to_json};
-use repl_service::failover::{containers, is_set_up};
+use repl_failover::is_set_up;
+use repl_service::containers;
 use repl_service::files::carry::proposal;
 use repl_service::files::class::{self, Class, Site};
 use repl_service::files::footprint::{Footprint, Reason, build};

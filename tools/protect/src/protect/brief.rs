@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use nbd_server::config::size;
 use nbd_server::internal::protection::Step as Stage;
-use repl_service::failover::listeners;
 use repl_service::files::carry::proposal::RISK;
+use repl_service::listeners;
 
 use super::facts::{Facts, Survey};
 use super::job::Job;

@@ -9,7 +9,6 @@ use repl_base::Failure;
 use repl_base::system::programs::wait_until;
 use repl_base::system::tree::{self, cannot};
 use repl_service::backups::description::Setting;
-use repl_service::failover::{containers, listeners};
 use repl_service::files::carry::proposal::{self, RISK};
 use repl_service::files::carry::{self, Pass, RunId};
 use repl_service::files::class::{Site, is_below};
@@ -17,6 +16,7 @@ use repl_service::files::edits::hidden;
 use repl_service::files::footprint::{Footprint, build, neighbours};
 use repl_service::files::lists::{self, List};
 use repl_service::files::store::{self, Store};
+use repl_service::{containers, listeners};
 
 use super::args::Options;
 use super::job::{Job, NOTICE_WAIT, say};

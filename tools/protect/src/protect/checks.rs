@@ -98,7 +98,7 @@ pub(super) fn observe(job: &Job<'_>, has_data: bool) -> Vec<String> {
         spares: &Vec::from_iter(job.record.spares.values().flatten().copied()),
         has_data,
     };
-    repl_check::before_protecting(job.config, job.node, plan, &repl_service::check::rows())
+    repl_check::before_protecting(job.config, job.node, plan, &repl_service_check::rows())
 }
 
 /// Returns the settings and the files that would not follow the service to another host.

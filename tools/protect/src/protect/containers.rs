@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use nbd_server::internal::config::Probe;
 use repl_base::Failure;
-use repl_service::failover::audit;
-use repl_service::failover::containers::{self, Container, Engine, in_start_order};
+use repl_service::audit;
+use repl_service::containers::{self, Container, Engine, in_start_order};
 
 use super::args::Options;
 

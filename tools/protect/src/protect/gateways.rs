@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use nbd_server::admin::client::report_of;
 use nbd_server::internal::config::Declared;
 use repl_base::Failure;
-use repl_service::failover::{gateway, source};
+use repl_failover::{gateway, source};
 use repl_service::required_settings::{NETWORK_KEYS, keys_obstacle};
 use toml_edit::{Array, DocumentMut, value};
 

@@ -20,15 +20,15 @@ use repl_base::procedure::Lock;
 use repl_base::system::programs::wait_until;
 use repl_base::system::systemd;
 use repl_base::system::tree::{cannot, rewrite};
-use repl_service::failover;
-use repl_service::outdated::{self, Remedy};
+pub(super) use repl_base::ui::output::say;
+use repl_failover as failover;
+use repl_operate::outdated::{self, Remedy};
 use repl_service::systems;
 use repl_service::uncopied::Uncopied;
 
 use super::record::Record;
 use super::units::UnitState;
 use super::{policy, spare_path, undo_file, units};
-pub(super) use repl_base::ui::output::say;
 
 const PROMOTE_TIMEOUT_MS: u64 = 60_000;
 /// How long `repld` or `auto-failover` may take to be ready after its start.
@@ -105,7 +105,7 @@ impl<'a> Job<'a> {
         let epoch = || Some(report_of(self.node).ok()?.epoch);
         self.record.protected_in_epoch = self.record.protected_in_epoch.or_else(epoch);
         self.reach(Step::Protected)?;
-        let task = repl_service::rollout::task_path(self.config, self.node);
+        let task = repl_operate::rollout::task_path(self.config, self.node);
         durable::remove(&task).map_err(cannot("remove", &task))?;
         // Otherwise the next `status` could still say that this command is running.
         wait_until(NOTICE_WAIT, || {
@@ -251,8 +251,8 @@ impl<'a> Job<'a> {
         names.extend(self.service.units.clone());
         for name in &names {
             if self.record.units.iter().all(|unit| unit.name != *name) {
-                let is_supervised = units::is_in_use(&self.failover_unit)
-                    || repl_service::failover::is_set_up(self.node);
+                let is_supervised =
+                    units::is_in_use(&self.failover_unit) || repl_failover::is_set_up(self.node);
                 self.record.units.push(UnitState::of(name, is_supervised));
             }
         }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use nbd_server::internal::config::VolumeMount;
 use repl_base::Failure;
 use repl_base::system::tree;
-use repl_service::failover::manifest;
 use repl_service::files::store;
+use repl_service::manifest;
 
 /// Returns the topmost paths on the mounted volumes that have files, but no directory of the service.
 pub(super) fn find(mounts: &[VolumeMount]) -> Result<Vec<PathBuf>, Failure> {

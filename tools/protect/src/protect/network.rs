@@ -3,7 +3,7 @@
 use nbd_server::internal::config::{Declared, VirtualAddress};
 use repl_base::Failure;
 use repl_base::system::programs::{ask, change};
-use repl_service::failover::{announce, interfaces, source};
+use repl_failover::{announce, interfaces, source};
 
 /// Returns the virtual addresses that this host has now, each with its interface. Refuses an
 /// address for which `auto-failover` would find no interface.

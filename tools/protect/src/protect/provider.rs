@@ -2,7 +2,7 @@
 
 use nbd_server::internal::config::{Declared, Provider};
 use repl_base::Failure;
-use repl_service::failover::provider::run;
+use repl_failover::provider::run;
 use supervisor::{Call, Reply};
 
 use super::args::Options;

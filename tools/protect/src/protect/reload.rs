@@ -7,7 +7,7 @@ use nbd_server::internal::protection::read_parts;
 use repl_base::Failure;
 use repl_base::system::paths::real;
 use repl_base::ui::when::Clock;
-use repl_service::unapplied::Pending;
+use repl_operate::unapplied::Pending;
 use sha2::{Digest, Sha256};
 
 use super::facts::{Reload, Survey};

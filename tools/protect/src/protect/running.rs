@@ -6,8 +6,9 @@ use nbd_server::admin::service::CallCount;
 use repl_base::Failure;
 use repl_base::nodes::idle::{self, IdleWait};
 use repl_base::procedure::check_interrupt;
-use repl_service::failover::audit::{self, Stance, Subject};
-use repl_service::failover::{containers, count_calls};
+use repl_failover::count_calls;
+use repl_service::audit::{self, Stance, Subject};
+use repl_service::containers;
 
 use super::args::ProtectArgs;
 use super::job::{Job, say};

@@ -13,7 +13,7 @@ use nbd_server::internal::config::VirtualAddress;
 use nbd_server::internal::protection::{Query, Spares, Step, spares_of};
 use nbd_server::tls::identity::Identity;
 use repl_base::Failure;
-use repl_service::failover::interfaces;
+use repl_failover::interfaces;
 use repl_service::hosts::{Host, Others};
 use repl_service::required_settings::{SPARE_KEYS, keys_obstacle};
 use toml_edit::{Array, DocumentMut, Item, TableLike, Value};

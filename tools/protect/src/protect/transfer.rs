@@ -17,8 +17,8 @@ use repl_base::system::anchor::{Anchor, Entry};
 use repl_base::system::paths::below;
 use repl_base::system::tree::{self, TreeStats, cannot};
 use repl_base::system::{confined, mounts};
-use repl_service::failover::manifest::{self, PROTECT_DRAFTS as DRAFTS};
 use repl_service::files::edits::hidden;
+use repl_service::manifest::{self, PROTECT_DRAFTS as DRAFTS};
 use repl_volume::create::pools;
 
 use super::args::Keep;
@@ -131,7 +131,7 @@ fn check_copy(node: &Node, mount: &VolumeMount) -> Result<(), Failure> {
 
 /// Notes the parts of the section without which the service runs now, and checks their copy.
 pub(super) fn note_uncopied(job: &mut Job<'_>) -> Result<(), Failure> {
-    if !repl_service::failover::is_set_up(job.node) {
+    if !repl_failover::is_set_up(job.node) {
         return Ok(());
     }
     let attached = repl_volume::attach::attached(job.node).into_iter();

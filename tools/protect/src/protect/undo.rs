@@ -7,7 +7,8 @@ use nbd_server::admin::client::status_of;
 use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::protection::Step;
 use repl_base::Failure;
-use repl_service::failover::{manifest, watchers};
+use repl_failover::watchers;
+use repl_service::manifest;
 
 use super::facts::{Milestone, Survey};
 use super::job::{Job, say};
@@ -64,7 +65,7 @@ fn check_return(job: &Job<'_>, survey: &mut Survey) -> Result<(), Failure> {
                 .any(|point| Path::new(point) == mount.point)
         })
     };
-    if repl_service::failover::is_set_up(job.node) && mounts.iter().all(is_mounted) {
+    if repl_failover::is_set_up(job.node) && mounts.iter().all(is_mounted) {
         let complete = |mount| manifest::complete(mount, mounts).map_err(Failure::Failed);
         let mounts: Vec<_> = mounts.iter().map(complete).collect::<Result<_, _>>()?;
         survey.left_behind = left_behind::find(&mounts).ok();

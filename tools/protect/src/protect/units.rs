@@ -8,8 +8,8 @@ use nbd_server::internal::protection::load_state;
 use repl_base::Failure;
 use repl_base::system::systemd::{self, Property, unit_is};
 use repl_base::system::tree;
-use repl_service::failover::containers::{Name, Project};
-use repl_service::failover::lingering;
+use repl_service::containers::{Name, Project};
+use repl_service::lingering;
 use serde::{Deserialize, Serialize};
 
 use super::job::say;

@@ -84,7 +84,7 @@ pub(super) fn mount(
         job.save()?;
     }
     mount::mount_on(&["-o", "_netdev"], &real(&device), &mount.point)?;
-    repl_service::failover::manifest::refuse_half_restored(&mount.volume, &mount.point)
+    repl_service::manifest::refuse_half_restored(&mount.volume, &mount.point)
         .map_err(Failure::Failed)?;
     Ok(true)
 }

@@ -34,7 +34,7 @@ pub fn default_file(config_file: &Path) -> PathBuf {
 }
 
 /// Returns the `file` with the repository and its password, and the files that it names.
-pub(crate) fn access_files(file: &Path) -> Vec<PathBuf> {
+pub fn access_files(file: &Path) -> Vec<PathBuf> {
     let variables = access::read(file).unwrap_or_default();
     let named = access::FILES.iter().filter_map(|name| variables.get(*name));
     named.map(PathBuf::from).chain([file.to_owned()]).collect()

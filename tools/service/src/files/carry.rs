@@ -41,7 +41,7 @@ use scan::Scan;
 pub struct RunId(pub String);
 
 /// Returns the problem of a path that does not follow the service.
-pub(crate) fn fault(seen: String) -> Problem {
+pub fn fault(seen: String) -> Problem {
     Problem::warning(Code::NotCarried, seen)
 }
 
@@ -199,7 +199,7 @@ impl Pass {
     }
 
     /// Whether [`Self::note_shared`] could have an effect.
-    pub(crate) fn has_unshared(&self) -> bool {
+    pub fn has_unshared(&self) -> bool {
         self.ledger.unshared().next().is_some()
             || self
                 .scan
@@ -209,7 +209,7 @@ impl Pass {
     }
 
     /// Records which files of this standby the active host has too.
-    pub(crate) fn note_shared(&mut self, is_shared: impl Fn(&Path) -> bool) {
+    pub fn note_shared(&mut self, is_shared: impl Fn(&Path) -> bool) {
         let paths = self.own_files().into_keys().filter(|path| is_shared(path));
         self.ledger.shared.extend(paths);
     }
@@ -254,7 +254,7 @@ impl Pass {
 
     /// Like [`Self::serve`], for a service that runs already, and so has used this host's files at the
     /// paths that are new in `carry`. They count as changes.
-    pub(crate) fn serve_running(&mut self, volume: &Store, run: &RunId) -> io::Result<()> {
+    pub fn serve_running(&mut self, volume: &Store, run: &RunId) -> io::Result<()> {
         let index = volume.load::<Index>()?;
         self.ledger
             .files
@@ -348,7 +348,7 @@ impl Pass {
     }
 
     /// Removes the service's jobs, and notes this host's changes. `is_relieved` is whether another host serves.
-    pub(crate) fn stand_by(&mut self, is_relieved: bool) -> io::Result<()> {
+    pub fn stand_by(&mut self, is_relieved: bool) -> io::Result<()> {
         for role in self.ledger.roots.values_mut() {
             if is_relieved || *role != Role::Stopped {
                 *role = Role::Standby;

@@ -24,7 +24,7 @@ use super::packages::Packages;
 use super::state::{Access, FILE_BYTES_MAX, Place};
 use super::store::{INDEX, Store};
 use super::words::{arguments, some_of, word};
-pub(crate) use merge::Outline;
+pub use merge::Outline;
 
 /// The most edits of each kind that are read at a time. The others follow as these are settled.
 const EDITS_MAX: usize = 20;
@@ -131,7 +131,7 @@ fn read(site: Site<'_>, watch: Option<&PathWatch>, is_chosen: Choice<'_>) -> io:
     }
 }
 
-pub(crate) fn settle_these(site: Site<'_>, edits: &[Outline]) -> io::Result<usize> {
+pub fn settle_these(site: Site<'_>, edits: &[Outline]) -> io::Result<usize> {
     settle(site, &Vec::from_iter(edits.iter().map(Outline::id)))
 }
 
@@ -171,7 +171,7 @@ fn current(site: Site<'_>, path: &Path) -> io::Result<(PathBuf, Option<Place>)> 
 }
 
 /// Whether the service, which runs on this host, has the same change.
-pub(crate) fn is_used(site: Site<'_>, edit: &Outline, watch: &PathWatch) -> bool {
+pub fn is_used(site: Site<'_>, edit: &Outline, watch: &PathWatch) -> bool {
     watch.add_file(&edit.path);
     let place = current(site, &edit.path).ok().and_then(|(_, place)| place);
     place
@@ -209,7 +209,7 @@ impl Edit {
         matches!(self.body(), Some(Body::Link(_)))
     }
 
-    pub(crate) fn outline(&self) -> Outline {
+    pub fn outline(&self) -> Outline {
         match self.body() {
             Some(Body::File(after)) => Outline::of(&self.path, self.old_contents(), after),
             other => Outline::of_whole(&self.path, other),
@@ -277,7 +277,7 @@ impl Edit {
     }
 }
 
-pub(crate) fn finding(config: &Config, host: &str, edits: &[Outline]) -> Option<Finding> {
+pub fn finding(config: &Config, host: &str, edits: &[Outline]) -> Option<Finding> {
     let paths = || edits.iter().map(|edit| &edit.path);
     let (names, words) = (some_of(paths().map(word)), arguments(paths()));
     let text = format!("the service does not use the change of {names} that was made on {host}");

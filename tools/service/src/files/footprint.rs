@@ -12,9 +12,9 @@ pub mod directories;
 mod disks;
 mod libraries;
 mod look;
-pub(crate) mod named;
+pub mod named;
 pub mod neighbours;
-pub(crate) mod opens;
+pub mod opens;
 pub(crate) mod processes;
 mod references;
 mod series;
@@ -63,7 +63,7 @@ pub struct Footprint {
     /// The users and groups that carried files need.
     owners: BTreeSet<(Kind, String)>,
     /// Whether a limit has left files out.
-    pub(crate) is_cut: bool,
+    pub is_cut: bool,
     /// The directories to which the service writes.
     pub directories: BTreeMap<PathBuf, Directory>,
     /// The named files, as their settings spell them.
@@ -83,7 +83,7 @@ pub struct Footprint {
 /// One process's use of a file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Sighting {
+pub struct Sighting {
     program: String,
     /// The two flags are unset while the file is open, and its mode is unknown.
     is_read: bool,
@@ -179,7 +179,7 @@ impl fmt::Display for Reason {
 
 /// Keeps the results that are slow to get from one survey or comparison to the next.
 #[derive(Default)]
-pub(crate) struct Examiner {
+pub struct Examiner {
     packages: Packages,
     looks: Looks,
     neighbours: Neighbours,
@@ -215,12 +215,12 @@ impl Examiner {
     }
 
     /// Describes an input that the last survey or comparison could not read.
-    pub(crate) fn fault(&self) -> Option<String> {
+    pub fn fault(&self) -> Option<String> {
         self.packages.fault.clone().or(self.unread.clone())
     }
 
     /// Whether that result holds, apart from single unreadable files.
-    pub(crate) fn is_reliable(&self) -> bool {
+    pub fn is_reliable(&self) -> bool {
         self.packages.fault.is_none() && !self.is_incomplete
     }
 }
@@ -233,7 +233,7 @@ impl Footprint {
     }
 
     /// Whether the service has this carried file, if that is known.
-    pub(crate) fn has_carried(&self, site: Site<'_>, path: &Path) -> Option<bool> {
+    pub fn has_carried(&self, site: Site<'_>, path: &Path) -> Option<bool> {
         let root = site.carried_root(path)?;
         match self.carried_roots.get(root) {
             known if root == path => known.copied(),
@@ -248,7 +248,7 @@ impl Footprint {
     }
 
     /// Adds the new uses of an unreliable survey. A file may not be opened again for months.
-    pub(crate) fn with_uses_of(mut self, other: Self) -> Self {
+    pub fn with_uses_of(mut self, other: Self) -> Self {
         for (path, used) in other.uses {
             if self.uses.len() < FILES_MAX {
                 self.uses.entry(path).or_insert(used);

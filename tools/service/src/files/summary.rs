@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Summary {
+pub struct Summary {
     /// Only the active host sends one.
     pub footprint: Option<Footprint>,
     /// This host's edits.
@@ -34,7 +34,7 @@ pub(crate) struct Summary {
 }
 
 /// Replaces a file in `run_dir`, which only root and the account of `repld` can then read.
-pub(crate) fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = file.with_file_name(".");
     let mut draft = tempfile::NamedTempFile::new_in(&dir)?;
     draft.write_all(bytes)?;
@@ -43,7 +43,7 @@ pub(crate) fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Reads a file of another data host in parts. `request` gets the offset of each part.
-pub(crate) fn fetch_text(
+pub fn fetch_text(
     config: &Config,
     me: &Node,
     peer: &str,
@@ -64,7 +64,7 @@ pub(crate) fn fetch_text(
 }
 
 impl Summary {
-    pub(crate) fn publish(&self, node: &Node) -> io::Result<Stamp> {
+    pub fn publish(&self, node: &Node) -> io::Result<Stamp> {
         let (bytes, path) = (serde_json::to_vec(self)?, summary_path(&node.run_dir));
         if !std::fs::read(&path).is_ok_and(|old| old == bytes) {
             write_private(&path, &bytes)?;
@@ -73,12 +73,7 @@ impl Summary {
     }
 
     /// Fails if the file no longer has that `stamp`. The peer then reports a new one.
-    pub(crate) fn fetch(
-        config: &Config,
-        me: &Node,
-        peer: &str,
-        stamp: Stamp,
-    ) -> Result<Self, Failure> {
+    pub fn fetch(config: &Config, me: &Node, peer: &str, stamp: Stamp) -> Result<Self, Failure> {
         let text = fetch_text(config, me, peer, |offset_bytes| Request::FileSummary {
             offset_bytes,
         })?;

@@ -14,7 +14,7 @@ use nbd_server::internal::admin::offer::Certificate;
 use super::{Entry, Item, Look, Record, State};
 
 /// How long an item may take to return. Servers repeat a failed registration after a minute.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(70);
+pub const PATIENCE: Duration = Duration::from_secs(70);
 /// How long a firewall may take to admit packets to a port that is open.
 const FIREWALL_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a port of the phones may take in an urgent look. The phones have no service meanwhile.
@@ -28,7 +28,7 @@ const LINGER: Duration = Duration::from_secs(10);
 const DELETION_TIME: Duration = Duration::from_secs(40);
 /// The fewest failed tests for a decision. On a stalled host, time passes without tests.
 const MISSES_MIN: u32 = 3;
-pub(crate) const ENTRIES_MAX: usize = 4000;
+pub const ENTRIES_MAX: usize = 4000;
 
 /// An unbroken series of tests that an item has not passed.
 struct Doubt {
@@ -38,7 +38,7 @@ struct Doubt {
 }
 
 /// The state of one run. All times count from its start.
-pub(crate) struct Comparison {
+pub struct Comparison {
     host: String,
     doubts: BTreeMap<Item, Doubt>,
     /// When the server last listed each failed item.
@@ -46,7 +46,7 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    pub(crate) fn new(host: &str) -> Self {
+    pub fn new(host: &str) -> Self {
         Self {
             host: host.to_owned(),
             doubts: BTreeMap::new(),
@@ -55,23 +55,23 @@ impl Comparison {
     }
 
     /// Whether every tested item has a result.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub fn is_settled(&self) -> bool {
         self.doubts.values().all(|doubt| doubt.is_decided)
     }
 
     /// Whether the tests of this run have found a port of the phones to be lost.
-    pub(crate) fn lacks_phone_port(&self, record: &Record) -> bool {
+    pub fn lacks_phone_port(&self, record: &Record) -> bool {
         record.losses(&self.host).any(|(item, entry)| {
             entry.is_phone_port && self.doubts.get(item).is_some_and(|doubt| doubt.is_decided)
         })
     }
 
     /// Whether the next look must test the item again.
-    pub(crate) fn needs_test(&self, record: &Record, item: &Item) -> bool {
+    pub fn needs_test(&self, record: &Record, item: &Item) -> bool {
         self.doubts.contains_key(item) || record.awaits(item, &self.host)
     }
 
-    pub(crate) fn step(&mut self, record: &mut Record, look: &Look, now: Duration) {
+    pub fn step(&mut self, record: &mut Record, look: &Look, now: Duration) {
         let mut has_fewer_parts = record.units.iter().any(|unit| !look.units.contains(unit));
         record.units.clone_from(&look.units);
         let listed = look.answers.iter().flat_map(|own| own.states.keys());

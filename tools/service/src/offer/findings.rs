@@ -89,7 +89,7 @@ fn listed(names: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 /// Returns a finding for each kind of item that has not returned on `host`.
-pub(crate) fn losses(config: &Config, record: &Record, host: &str) -> Vec<Finding> {
+pub fn losses(config: &Config, record: &Record, host: &str) -> Vec<Finding> {
     let mut kinds = BTreeMap::<_, (&str, Vec<&Item>)>::new();
     for (item, entry) in record.losses(host) {
         let (_, items) = kinds
@@ -119,7 +119,7 @@ pub(crate) fn losses(config: &Config, record: &Record, host: &str) -> Vec<Findin
 }
 
 /// Names the faults of the last run on `host`. Only a start there shows their repair.
-pub(crate) fn last_choice(
+pub fn last_choice(
     config: &Config,
     record: &Record,
     host: &str,
@@ -146,7 +146,7 @@ pub(crate) fn last_choice(
 }
 
 /// Returns the end of the sentence of [`working`], about the `knocked` ports that are closed.
-pub(crate) fn blocked<'a>(record: &Record, knocked: impl Iterator<Item = &'a Item>) -> String {
+pub fn blocked<'a>(record: &Record, knocked: impl Iterator<Item = &'a Item>) -> String {
     match listed(knocked.filter(|item| !record.entries.contains_key(*item))).as_str() {
         "" => String::new(),
         names => format!("; closed to the other hosts, and so not compared: {names}"),
@@ -154,13 +154,13 @@ pub(crate) fn blocked<'a>(record: &Record, knocked: impl Iterator<Item = &'a Ite
 }
 
 /// Whether the certificate's renewal is overdue at the Unix time `now`.
-pub(crate) fn is_overdue(certificate: &Certificate, now: u64) -> bool {
+pub fn is_overdue(certificate: &Certificate, now: u64) -> bool {
     let lifetime = certificate.ends_at.saturating_sub(certificate.begins_at);
     now + WARNING_SECONDS_MAX.min(lifetime / LIFETIME_DIVISOR) >= certificate.ends_at
 }
 
 /// Returns a finding for each certificate that was overdue when the server presented it.
-pub(crate) fn endings(certificates: &BTreeMap<Item, Certificate>) -> Vec<Finding> {
+pub fn endings(certificates: &BTreeMap<Item, Certificate>) -> Vec<Finding> {
     let mut overdue = BTreeMap::new();
     for (item, own) in certificates
         .iter()
@@ -196,7 +196,7 @@ pub(crate) fn endings(certificates: &BTreeMap<Item, Certificate>) -> Vec<Finding
 }
 
 /// Names the items that have no result on `host`.
-pub(crate) fn undecided(record: &Record, host: &str) -> String {
+pub fn undecided(record: &Record, host: &str) -> String {
     let (knocks, others): (Vec<_>, Vec<_>) =
         record.undecided(host).partition(|item| item.needs_knock());
     let firewall = knocks
@@ -206,7 +206,7 @@ pub(crate) fn undecided(record: &Record, host: &str) -> String {
 }
 
 /// Counts the items that work on `host`.
-pub(crate) fn working(record: &Record, host: &str) -> String {
+pub fn working(record: &Record, host: &str) -> String {
     let mut counts = BTreeMap::<_, u64>::new();
     for item in record
         .entries

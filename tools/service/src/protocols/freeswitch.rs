@@ -8,7 +8,7 @@ pub mod fusionpbx;
 pub mod loaded;
 mod offer;
 mod repair;
-pub(crate) mod returns;
+pub mod returns;
 mod row;
 pub mod settings;
 pub mod store;

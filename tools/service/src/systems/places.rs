@@ -155,7 +155,7 @@ fn is_absent(kind: ErrorKind) -> bool {
 }
 
 /// Returns the text of a source. It is empty if the file, the program or the running server is absent.
-pub(crate) fn text_of(source: Source) -> Result<String, String> {
+pub fn text_of(source: Source) -> Result<String, String> {
     match source {
         Source::File(file) => file_text(file),
         Source::Options { command, reads } => options::printed_by(command, reads),
@@ -164,7 +164,7 @@ pub(crate) fn text_of(source: Source) -> Result<String, String> {
     }
 }
 
-pub(crate) fn file_text(file: &str) -> Result<String, String> {
+pub fn file_text(file: &str) -> Result<String, String> {
     match settings::read(file.as_ref(), FILE_BYTES_MAX) {
         Err(error) if is_absent(error.kind()) => Ok(String::new()),
         text => text.map_err(|error| format!("cannot read {file}: {error}")),

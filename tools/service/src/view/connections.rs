@@ -18,11 +18,11 @@ const UNIX_DIAG_NAME: u16 = 0;
 const UNIX_DIAG_PEER: u16 = 2;
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct Connection {
-    pub(crate) client_inode: u64,
-    pub(crate) server_inode: u64,
+pub struct Connection {
+    pub client_inode: u64,
+    pub server_inode: u64,
     /// The server's port or path.
-    pub(crate) place: String,
+    pub place: String,
 }
 
 /// Asks for all Unix sockets. `/proc` does not show their peers.
@@ -87,7 +87,7 @@ impl NetlinkDeserializable for UnixSocket {
     }
 }
 
-pub(crate) fn over_unix_sockets() -> io::Result<Vec<Connection>> {
+pub fn over_unix_sockets() -> io::Result<Vec<Connection>> {
     let all: Vec<UnixSocket> = netlink::exchange(
         netlink_sys::Socket::new(NETLINK_SOCK_DIAG)?,
         UnixQuery,
@@ -108,7 +108,7 @@ pub(crate) fn over_unix_sockets() -> io::Result<Vec<Connection>> {
     Ok(all.iter().filter_map(connection).collect())
 }
 
-pub(crate) fn over_ip(sockets: &[Socket]) -> Vec<Connection> {
+pub fn over_ip(sockets: &[Socket]) -> Vec<Connection> {
     let (servers, clients): (Vec<_>, Vec<_>) = sockets.iter().copied().partition(Socket::listens);
     let mut found = Vec::new();
     for client in clients {

@@ -6,34 +6,38 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::Duration;
 
+use procfs::process::Stat;
+use procfs::{Current, Uptime};
 use repl_base::system::descriptors::{self, Target};
 use repl_base::system::processes;
 use repl_base::system::shortage::or_absent;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::SYSTEMD_PID;
 
 #[derive(Debug, Default)]
-pub(crate) struct Process {
-    pub(crate) pid: i32,
-    pub(crate) name: String,
-    pub(crate) program: PathBuf,
+pub struct Process {
+    pub pid: i32,
+    pub name: String,
+    pub program: PathBuf,
     /// The result of [`group_of`].
-    pub(crate) group: String,
+    pub group: String,
     /// The unit that has that group, or an empty text.
-    pub(crate) unit: String,
-    pub(crate) files: Vec<File>,
+    pub unit: String,
+    pub files: Vec<File>,
     /// The inodes of its sockets.
-    pub(crate) sockets: BTreeSet<u64>,
+    pub sockets: BTreeSet<u64>,
     /// The numbers of its inotify descriptors.
-    pub(crate) watches: Vec<i32>,
+    pub watches: Vec<i32>,
 }
 
 #[derive(Debug)]
-pub(crate) struct File {
+pub struct File {
     pub(crate) descriptor: i32,
     /// The path in the namespace of the process.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
     pub(crate) is_written: bool,
 }
 
@@ -103,7 +107,7 @@ pub(crate) fn all_pids() -> io::Result<Vec<i32>> {
 }
 
 /// Returns the processes in these directories of control groups, and in those below them.
-pub(crate) fn pids_in(groups: &[impl AsRef<Path>]) -> io::Result<Vec<i32>> {
+pub fn pids_in(groups: &[impl AsRef<Path>]) -> io::Result<Vec<i32>> {
     let mut pids = Vec::new();
     for group in groups.iter().map(AsRef::as_ref) {
         let own = or_absent(fs::read_to_string(group.join("cgroup.procs")))?;
@@ -156,6 +160,51 @@ pub(crate) fn unit_in(group: &str) -> &str {
         .unwrap_or_default();
     // systemd escapes a name that could be one of the kernel's files.
     name.strip_prefix('_').unwrap_or(name)
+}
+
+/// Identifies a process, also after its number has been reused.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Handle {
+    pub pid: i32,
+    start_ticks: u64,
+}
+
+impl Handle {
+    pub(crate) fn of(stat: &Stat) -> Self {
+        Self {
+            pid: stat.pid,
+            start_ticks: stat.starttime,
+        }
+    }
+
+    pub(crate) fn is_alive(self) -> bool {
+        let stat = processes::stat(self.pid);
+        // The other threads of a zombie still have its files and sockets open.
+        stat.is_some_and(|stat| {
+            Self::of(&stat) == self && (stat.state != 'Z' || stat.num_threads > 1)
+        })
+    }
+
+    pub(crate) fn signal(self, signal: Signal) {
+        let opened =
+            Pid::from_raw(self.pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+        if let Some(opened) = opened.filter(|_| self.is_alive()) {
+            // The process may have ended just now.
+            let _ = pidfd_send_signal(opened, signal);
+        }
+    }
+}
+
+/// Returns the time since the boot.
+pub fn uptime() -> Duration {
+    Uptime::current()
+        .map(|now| now.uptime_duration())
+        .unwrap_or_default()
+}
+
+/// Returns the [`uptime`] at which a process has started.
+pub fn started_at(stat: &Stat) -> Duration {
+    Duration::from_millis(stat.starttime * 1000 / procfs::ticks_per_second())
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ fn words<const N: usize>(line: &str) -> [&str; N] {
 }
 
 /// Returns the host as a config with this one unit sees it.
-pub(crate) fn host(listed: &str) -> Host {
+pub fn host(listed: &str) -> Host {
     let show = |_: &[Property], units: &[String]| {
         let wanted = sections("unit ").filter(|(name, _)| units.iter().any(|unit| unit == name));
         Ok(Vec::from_iter(
@@ -53,6 +53,6 @@ pub(crate) fn host(listed: &str) -> Host {
     host
 }
 
-pub(crate) fn unix_listeners() -> UnixListeners {
+pub fn unix_listeners() -> UnixListeners {
     sockets::parse_unix(sections("unix").next().unwrap().1).unwrap()
 }

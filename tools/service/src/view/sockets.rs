@@ -14,10 +14,10 @@ use repl_base::system::processes;
 use repl_base::system::shortage::or_absent;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Socket {
-    pub(crate) inode: u64,
-    pub(crate) transport: Transport,
-    pub(crate) local: SocketAddr,
+pub struct Socket {
+    pub inode: u64,
+    pub transport: Transport,
+    pub local: SocketAddr,
     pub(crate) peer: SocketAddr,
 }
 
@@ -83,9 +83,9 @@ pub(super) fn parse(transport: Transport, table: &str) -> io::Result<Vec<Socket>
 }
 
 /// The paths of the Unix sockets that have no peer, by inode.
-pub(crate) type UnixListeners = BTreeMap<u64, PathBuf>;
+pub type UnixListeners = BTreeMap<u64, PathBuf>;
 
-pub(crate) fn unix_listeners() -> io::Result<UnixListeners> {
+pub fn unix_listeners() -> io::Result<UnixListeners> {
     parse_unix(&processes::read("self", "net/unix")?)
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
-use repl_base::system::systemd::{self, bus::Stamp};
+use repl_base::system::systemd::{self, Properties, Property, bus::Stamp};
 
 use super::ServiceUnits;
 
@@ -20,10 +20,13 @@ static NEWEST: Mutex<Weak<Search>> = Mutex::new(Weak::new());
 
 type Reaction = dyn Fn(&ServiceUnits) + Send + Sync;
 
-pub(crate) fn find(listed: &[String]) -> Result<ServiceUnits, String> {
-    ServiceUnits::find(listed, |names, units| {
-        systemd::show(names, units, ANSWER_TIMEOUT, &|| false)
-    })
+/// Returns these properties of each unit.
+pub fn show(properties: &[Property], units: &[impl AsRef<str>]) -> Result<Vec<Properties>, String> {
+    systemd::show(properties, units, ANSWER_TIMEOUT, &|| false)
+}
+
+pub fn find(listed: &[String]) -> Result<ServiceUnits, String> {
+    ServiceUnits::find(listed, |names, units| show(names, units))
 }
 
 /// The thread of a search ends after its last [`Watch`].
@@ -54,14 +57,14 @@ impl Search {
 }
 
 /// Keeps the units current, for a thread that must not wait for systemd.
-pub(crate) struct Watch {
+pub struct Watch {
     search: Arc<Search>,
     _reaction: Arc<Reaction>,
 }
 
 impl Watch {
     /// Calls `react` now, and after each change. `log` gets the reason if no search can start.
-    pub(crate) fn start(
+    pub fn start(
         listed: &[String],
         log: impl FnOnce(String),
         react: impl Fn(&ServiceUnits) + Send + Sync + 'static,
@@ -92,7 +95,7 @@ impl Watch {
     }
 
     /// The members are missing until systemd has answered once.
-    pub(crate) fn current(&self) -> ServiceUnits {
+    pub fn current(&self) -> ServiceUnits {
         lock(&self.search.units).clone()
     }
 }

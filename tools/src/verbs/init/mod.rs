@@ -20,16 +20,15 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::atomic_file;
 use nbd_server::config::{Config, ConfigError, DEFAULT_FILE, Node, size};
+use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::secret;
 use repl_base::nodes::secret::HostSecret;
 use repl_base::procedure::rollback::Rollback;
 use repl_base::system::systemd;
 use repl_base::ui::output::{is_brief, print};
-use repl_service::check;
+use repl_service_check as check;
 use repl_volume::create::{self, Contents};
-
-use nbd_server::shell::quoted;
 
 use from_drbd::Source;
 use host::Host;

@@ -10,11 +10,11 @@ use nbd_server::{pacemaker, running};
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_all, judge, service_view};
 use repl_base::system::programs::poll;
-use repl_service::failover;
+use repl_failover as failover;
 use repl_volume::attach;
 
-use super::peers::keeps_majority;
-use super::{POLL, no_keeper, peers, refusal};
+use super::peers::{self, keeps_majority};
+use super::{POLL, no_keeper, refusal};
 
 /// The first feature level with reservations.
 const RESERVATION_LEVEL: u16 = 2;

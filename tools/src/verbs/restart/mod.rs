@@ -17,7 +17,7 @@ use nbd_server::restart::{self, Options, RestartError};
 use repl_base::Failure;
 use repl_base::nodes::queries::{has_current_disks, service_view};
 use repl_base::ui::bar::Waiting;
-use repl_service::failover;
+use repl_failover as failover;
 use repl_volume::attach;
 
 /// How long a restarted node may take to catch up with the Primary.

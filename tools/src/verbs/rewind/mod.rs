@@ -22,7 +22,7 @@ use repl_base::system::signals;
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
-use repl_service::relocate::orders::{self, StopStart};
+use repl_operate::relocate::orders::{self, StopStart};
 use repl_volume::undo::{mark, select};
 
 use self::differences::Differences;

@@ -6,7 +6,7 @@ use repl_base::Failure;
 use repl_base::procedure::{Process, Rescue, Runtime};
 use repl_base::system::{programs, systemd};
 use repl_base::ui::when::Clock;
-use repl_service::relocate::orders;
+use repl_operate::relocate::orders;
 
 use super::site::{Site, lock_path};
 

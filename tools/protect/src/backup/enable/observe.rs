@@ -11,12 +11,12 @@ use repl_base::Failure;
 use repl_base::procedure::check_interrupt;
 use repl_base::system::tree::cannot;
 use repl_base::system::{programs, systemd};
+use repl_operate::unapplied::Unapplied;
 use repl_service::backups::choice::Reader;
 use repl_service::backups::description::Description;
 use repl_service::backups::restic::{Repository, default_file};
 use repl_service::backups::snapshot::{Origin, Snapshot};
 use repl_service::files::carry::require_replaceable;
-use repl_service::unapplied::Unapplied;
 use repl_volume::undo::local;
 use toml::Value;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use repl_base::Failure;
 use repl_base::procedure::{self, Plan};
-use repl_service::unapplied::Unapplied;
+use repl_operate::unapplied::Unapplied;
 use serde::{Deserialize, Serialize};
 use toml::Table;
 

@@ -2,10 +2,10 @@
 
 use nbd_server::internal::config::is_host_identity;
 use repl_base::Failure;
+use repl_operate::rollout::ClassChange;
 use repl_service::files::carry::proposal::Proposal;
 use repl_service::files::class::{Class, Site};
 use repl_service::files::lists::List;
-use repl_service::rollout::ClassChange;
 
 pub(super) enum Paths {
     Named(Proposal),

@@ -7,10 +7,10 @@ use repl_base::Failure;
 use repl_base::nodes::ssh::Login;
 use repl_base::procedure::Lock;
 use repl_base::system::step;
-use repl_service::failover::is_set_up;
+use repl_failover::is_set_up;
+use repl_operate::released;
 use repl_service::files::class::Site;
 use repl_service::files::edits::{Edit, Replacement};
-use repl_service::released;
 
 use super::plan::{Answer, not_taken};
 use super::{Preview, failed};

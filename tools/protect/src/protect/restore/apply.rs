@@ -18,8 +18,8 @@ use repl_base::system::systemd::{self, SYSTEMCTL};
 use repl_base::system::tree::cannot;
 use repl_base::system::watched::Watched;
 use repl_base::ui::when::Clock;
+use repl_operate::relocate::orders::{self, StopStart};
 use repl_service::hosts::Others;
-use repl_service::relocate::orders::{self, StopStart};
 use repl_volume::undo::mark;
 
 use super::facts::old_config;

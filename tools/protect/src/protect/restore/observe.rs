@@ -65,7 +65,7 @@ impl Work {
 }
 
 pub(super) fn orders(job: &Job<'_>) -> Orders {
-    repl_service::relocate::orders::stored(job.node).unwrap_or_default()
+    repl_operate::relocate::orders::stored(job.node).unwrap_or_default()
 }
 
 /// Returns [`Facts::marks`], or `None` if this node has no points.

@@ -93,7 +93,7 @@ pub(super) fn observe(
         .map_err(|why| Failure::Failed(format!("{why}. --provider sets another one, or none")))?;
     running::check(job)?;
     network::check(&job.service)
-        .and_then(|held| match repl_service::failover::is_set_up(job.node) {
+        .and_then(|held| match repl_failover::is_set_up(job.node) {
             true => Ok(()),
             false => network::check_routes(&held),
         })

@@ -22,7 +22,7 @@ use repl_base::system::watched::Watched;
 use repl_base::system::{blkid, confined};
 use repl_base::ui::bar;
 use repl_service::backups::description::{FileSystem, IMAGE, Volume};
-use repl_service::failover::manifest::RESTORE_DRAFT as DRAFT;
+use repl_service::manifest::RESTORE_DRAFT as DRAFT;
 use repl_service::systems;
 use repl_volume::attach::Attached;
 

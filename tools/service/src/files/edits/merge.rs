@@ -18,7 +18,7 @@ const LINES_MAX: usize = 100;
 
 /// An edit without its contents, for another host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Outline {
+pub struct Outline {
     pub path: PathBuf,
     sum: Option<Fingerprint>,
     added: BTreeSet<Line>,

@@ -14,7 +14,7 @@ use crate::files::words::{SEE_STATUS, arguments, some_of, word};
 
 impl Footprint {
     /// `standby` is a host with its [`Self::spares`].
-    pub(crate) fn findings(
+    pub fn findings(
         &self,
         config: &Config,
         site: Site<'_>,

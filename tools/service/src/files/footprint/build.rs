@@ -18,11 +18,11 @@ use repl_base::system::paths::{paths_in, settings_text};
 
 use super::disks::Disks;
 use super::look::{Look, effective_lines};
-use super::named::Mention;
+use super::named::{self, Mention};
 use super::processes::{Members, native_units};
 use super::{
     Examiner, FILES_MAX, Footprint, Item, PATH_BYTES_MAX, Package, Reason, Sighting, Sightings,
-    Use, directories, libraries, named,
+    Use, directories, libraries,
 };
 use crate::files::carry::Ledger;
 use crate::files::class::{self, Class, Site, is_below};
@@ -82,7 +82,7 @@ struct Builder<'a> {
 
 impl Examiner {
     /// Like [`Self::footprint`], but first reads the service's units and their open files.
-    pub(crate) fn survey(
+    pub fn survey(
         &mut self,
         site: Site<'_>,
         last: &Footprint,

@@ -73,7 +73,7 @@ struct Comparison<'a> {
 
 impl Examiner {
     /// `watch` reports when the result may have changed on this host.
-    pub(crate) fn compare(
+    pub fn compare(
         &mut self,
         config: &Config,
         site: Site<'_>,

@@ -71,7 +71,7 @@ pub(super) fn own_contents(path: &Path) -> Option<Vec<u8>> {
 }
 
 /// Returns the contents of the small file to which a path leads.
-pub(crate) fn contents(table: &[Mount], path: &Path) -> Option<Vec<u8>> {
+pub fn contents(table: &[Mount], path: &Path) -> Option<Vec<u8>> {
     own_contents(way_to(table, path)?.last()?)
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Mention {
 }
 
 /// Returns the absolute paths in a text, except those to which a shell would write.
-pub(crate) fn paths(text: &str) -> BTreeSet<&Path> {
+pub fn paths(text: &str) -> BTreeSet<&Path> {
     let inputs = mentions(text)
         .into_iter()
         .filter(|(_, mention)| mention.is_input);

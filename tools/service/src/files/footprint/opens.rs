@@ -44,16 +44,16 @@ const LOSS_TIME: Duration = Duration::from_secs(3600);
 
 /// The state that the reading thread shares.
 #[derive(Default)]
-pub(crate) struct Inbox {
-    pub(crate) members: Members,
-    pub(crate) sightings: Sightings,
+pub struct Inbox {
+    pub members: Members,
+    pub sightings: Sightings,
     fault: Option<String>,
     lost_at: Option<Instant>,
 }
 
 impl Inbox {
     /// Returns the reason why a file may have been missed.
-    pub(crate) fn blindness(&self) -> Option<String> {
+    pub fn blindness(&self) -> Option<String> {
         let has_lost = self.lost_at.is_some_and(|at| at.elapsed() < LOSS_TIME);
         self.fault
             .clone()
@@ -62,7 +62,7 @@ impl Inbox {
 }
 
 /// Observes until it is dropped.
-pub(crate) struct Opens(Arc<EventFd>);
+pub struct Opens(Arc<EventFd>);
 
 impl Drop for Opens {
     fn drop(&mut self) {
@@ -72,7 +72,7 @@ impl Drop for Opens {
 
 impl Opens {
     /// Sees all opens after its return, or puts the reason into the inbox. Rings `bell` at each news.
-    pub(crate) fn start(
+    pub fn start(
         service: &Declared,
         inbox: &Arc<Mutex<Inbox>>,
         bell: &Arc<EventFd>,

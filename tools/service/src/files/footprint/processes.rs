@@ -24,7 +24,7 @@ pub(super) fn native_units(units: &[String]) -> impl Iterator<Item = &String> {
 
 /// The processes of the service's units, and the cron jobs of its accounts.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Members {
+pub struct Members {
     units: Vec<String>,
     accounts: Vec<u32>,
 }
@@ -37,7 +37,7 @@ impl Members {
         members
     }
 
-    pub(crate) fn set_accounts(&mut self, footprint: &Footprint) {
+    pub fn set_accounts(&mut self, footprint: &Footprint) {
         let accounts = footprint
             .accounts
             .values()
@@ -45,7 +45,7 @@ impl Members {
         self.accounts = accounts.map(|account| account.id).collect();
     }
 
-    pub(crate) fn set_units(&mut self, units: &ServiceUnits) {
+    pub fn set_units(&mut self, units: &ServiceUnits) {
         self.units = native_units(units.all()).cloned().collect();
     }
 

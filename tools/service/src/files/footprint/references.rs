@@ -46,7 +46,7 @@ impl Footprint {
     }
 
     /// Returns the paths of this standby that would replace the lost files.
-    pub(crate) fn spares(&self, site: Site<'_>) -> BTreeSet<PathBuf> {
+    pub fn spares(&self, site: Site<'_>) -> BTreeSet<PathBuf> {
         let table = mounts::around_shares();
         let ways = self
             .lost()

@@ -121,7 +121,7 @@ pub fn probe(dir: &Path, ip: IpAddr) -> Option<String> {
 }
 
 /// Returns a warning for each transport that would not answer from a virtual address.
-pub(crate) fn problems(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> Vec<Problem> {
+pub fn problems(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> Vec<Problem> {
     let transports = read(dir);
     if let (true, Some(ip)) = (
         transports.is_empty() && !sends_from_address,

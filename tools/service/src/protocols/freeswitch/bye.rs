@@ -22,7 +22,7 @@ const SERVER_PORT_MIN: u16 = 1024;
 const UDP_HEADER_BYTES: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Bye {
+pub struct Bye {
     from: IpAddr,
     /// The port to which the phone sends. A NAT router admits UDP only from there.
     #[serde(default)]
@@ -64,7 +64,7 @@ impl Bye {
     }
 
     /// Returns once the phone has responded, or after a few seconds.
-    pub(crate) fn send(&self) -> io::Result<()> {
+    pub fn send(&self) -> io::Result<()> {
         let (kind, transport, attempts) = match self.is_tcp {
             true => (Type::STREAM, "TCP", 1),
             false => (Type::DGRAM, "UDP", ATTEMPTS),

@@ -18,15 +18,15 @@ const HEADER_BYTES_MAX: u64 = 4096;
 
 /// The server's connection to one phone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Leg {
+pub struct Leg {
     /// Whether it uses SIP and is answered, so that the server should have stored it.
-    pub(crate) is_established: bool,
+    pub is_established: bool,
     /// Whether it runs no application, as before its bridge is set up again.
-    pub(crate) is_waiting: bool,
+    pub is_waiting: bool,
 }
 
 /// The legs by their ids.
-pub(crate) type Legs = BTreeMap<String, Leg>;
+pub type Legs = BTreeMap<String, Leg>;
 
 #[derive(Default)]
 pub struct Console(Option<TcpStream>);
@@ -54,20 +54,20 @@ impl Console {
         Ok(output)
     }
 
-    pub(crate) fn legs(&mut self) -> Result<Legs, String> {
+    pub fn legs(&mut self) -> Result<Legs, String> {
         legs(&self.ask("show channels as json")?)
             .ok_or_else(|| "FreeSWITCH does not list its channels".to_owned())
     }
 
     /// Returns the state of a leg, or `None` if it has ended.
-    pub(crate) fn dump(&mut self, id: &str) -> Result<Option<Dump>, String> {
+    pub fn dump(&mut self, id: &str) -> Result<Option<Dump>, String> {
         self.ask(&format!("uuid_set_media_stats {id}"))?;
         self.ask(&format!("uuid_dump {id}")).map(Dump::new)
     }
 
     /// Hangs up a waiting leg if it was recovered, and the other phone has hung up during the outage.
     /// The server would keep such a leg, and a carrier would charge for it.
-    pub(crate) fn end_if_abandoned(&mut self, id: &str) -> Result<(), String> {
+    pub fn end_if_abandoned(&mut self, id: &str) -> Result<(), String> {
         if self.ask(&format!("uuid_getvar {id} recovered"))? == "true" {
             let other = self.ask(&format!("uuid_getvar {id} signal_bond"))?;
             if self.ask(&format!("uuid_exists {}", repl_base::text::line(other)))? == "false" {
@@ -78,7 +78,7 @@ impl Console {
     }
 
     /// Completes the open recordings. A kill would lose their buffers, and their lengths.
-    pub(crate) fn close_recordings(&mut self) -> Result<(), String> {
+    pub fn close_recordings(&mut self) -> Result<(), String> {
         for id in self.legs()?.keys() {
             self.ask(&format!("uuid_record {id} stop all"))?;
         }
@@ -86,7 +86,7 @@ impl Console {
     }
 
     /// Returns the SIP settings, even if a script or a web server provides them.
-    pub(crate) fn sip_settings(&mut self) -> Result<Loaded, String> {
+    pub fn sip_settings(&mut self) -> Result<Loaded, String> {
         let command = "xml_locate configuration configuration name sofia.conf";
         self.ask(command).map(Loaded)
     }

@@ -18,7 +18,7 @@ use super::xml::{self, Tag};
 const STAY: &str =
     "set auto-restart to false in FusionPBX's Sofia Global Settings, and flush its cache";
 
-pub(crate) fn is_installed() -> bool {
+pub fn is_installed() -> bool {
     Path::new(FUSIONPBX_CONFIG).exists()
 }
 
@@ -39,7 +39,7 @@ fn value<'a>(config: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// `replicated` has the directories that are on the disk.
-pub(crate) fn problems(service: &Declared, replicated: &[&PathBuf]) -> Vec<Problem> {
+pub fn problems(service: &Declared, replicated: &[&PathBuf]) -> Vec<Problem> {
     if !is_part_of(service) {
         return Vec::new();
     }

@@ -14,9 +14,9 @@ pub struct Loaded(pub(super) String);
 
 /// One SIP listener.
 #[derive(Debug)]
-pub(crate) struct Profile {
+pub struct Profile {
     pub name: String,
-    pub(crate) tracks_calls: bool,
+    pub tracks_calls: bool,
     is_ipv6: bool,
     udp_port: Option<u16>,
 }
@@ -39,7 +39,7 @@ impl Loaded {
         found.unwrap_or_default().to_vec()
     }
 
-    pub(crate) fn profiles(&self) -> Vec<Profile> {
+    pub fn profiles(&self) -> Vec<Profile> {
         let profile = |tags: &[Tag<'_>]| Profile {
             name: repl_base::text::line(tags[0].attribute("name").unwrap_or_default()),
             tracks_calls: is_true(xml::param(tags, "track-calls")),

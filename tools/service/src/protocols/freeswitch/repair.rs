@@ -122,7 +122,7 @@ pub(super) fn is_hold(line: &str) -> bool {
 
 /// Two bridged legs, or a single one.
 #[derive(Debug, Clone)]
-pub(crate) struct Call {
+pub struct Call {
     /// The leg that sets the bridge up comes last, because it waits only 2 s for the other one.
     pub(super) legs: Vec<Leg>,
     /// Whether the call lacks its other leg, or has encrypted video.
@@ -159,7 +159,7 @@ impl Call {
         calls
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
         self.legs.iter().map(|leg| &leg.row.id)
     }
 
@@ -170,7 +170,7 @@ impl Call {
 
     /// Whether the call returns if its phones keep to the standards. SRTP does not count: a new
     /// server cannot decrypt a stream whose packet number has wrapped, and the row does not show that.
-    pub(crate) fn would_return(&self) -> bool {
+    pub fn would_return(&self) -> bool {
         let returns = |leg: &Leg| {
             leg.dialog.as_ref().and_then(Dialog::destination).is_some()
                 && leg.suite().is_none()

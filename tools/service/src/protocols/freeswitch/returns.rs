@@ -13,11 +13,11 @@ const ANSWER_WAIT: Duration = Duration::from_secs(34);
 /// How long a phone with SRTP may send no audio that the server can decrypt.
 const AUDIO_WAIT: Duration = Duration::from_secs(5);
 /// After this time, each call has its result.
-pub(crate) const RESULT_WAIT: Duration = ANSWER_WAIT.saturating_add(AUDIO_WAIT);
+pub const RESULT_WAIT: Duration = ANSWER_WAIT.saturating_add(AUDIO_WAIT);
 
 /// The output of `uuid_dump` for a leg that exists.
 #[derive(Debug, Clone)]
-pub(crate) struct Dump(String);
+pub struct Dump(String);
 
 impl Dump {
     pub(super) fn new(text: String) -> Option<Self> {
@@ -65,7 +65,7 @@ impl Dump {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Action {
+pub enum Action {
     /// A command for the console.
     Command(String),
     Send(Bye),
@@ -84,7 +84,7 @@ struct Invited {
 
 /// A call that the server tries to recover.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Attempt {
+pub struct Attempt {
     legs: Vec<Invited>,
     is_direct: bool,
     is_hopeless: bool,
@@ -92,14 +92,14 @@ pub(crate) struct Attempt {
     #[serde(skip)]
     silent_since: Option<Duration>,
     #[serde(skip)]
-    pub(crate) has_returned: Option<bool>,
+    pub has_returned: Option<bool>,
     /// Whether the call needs no further look. SRTP on hold needs some after its result.
     #[serde(skip)]
-    pub(crate) is_over: bool,
+    pub is_over: bool,
 }
 
 impl Attempt {
-    pub(crate) fn of(call: &Call) -> Self {
+    pub fn of(call: &Call) -> Self {
         let invited = |leg: &Leg| Invited {
             id: repl_base::text::line(&leg.row.id),
             old_sequence: leg.row.get("sip_cseq").unwrap_or_default(),
@@ -117,12 +117,12 @@ impl Attempt {
         }
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
+    pub fn ids(&self) -> impl Iterator<Item = &String> {
         self.legs.iter().map(|leg| &leg.id)
     }
 
     /// Takes the state of each leg of [`Self::ids`], at this time after the INVITEs.
-    pub(crate) fn follow(&mut self, dumps: &[Option<Dump>], elapsed: Duration) -> Vec<Action> {
+    pub fn follow(&mut self, dumps: &[Option<Dump>], elapsed: Duration) -> Vec<Action> {
         for (leg, dump) in self.legs.iter_mut().zip(dumps) {
             leg.has_accepted |= dump
                 .iter()

@@ -220,7 +220,7 @@ impl Settings {
 
     /// Gives the `switchname` of [`Self::keep_identity`] a new value. Returns whether the server now
     /// has the name `host`, which it lacks if the admin has chosen another one.
-    pub(crate) fn rename(&mut self, host: &str) -> Result<bool, String> {
+    pub fn rename(&mut self, host: &str) -> Result<bool, String> {
         let core = self.file(CORE)?;
         if let Some((line, old)) = core.added(Purpose::Identity).pop() {
             let new = format!(r#"<param name="switchname" value="{host}"/>"#);
@@ -231,7 +231,7 @@ impl Settings {
     }
 
     /// Whether the core or a profile keeps its rows outside the default SQLite files.
-    pub(crate) fn has_other_database(&self) -> bool {
+    pub fn has_other_database(&self) -> bool {
         self.files.iter().any(|file| {
             let tags = xml::tags(&file.text);
             let mut names = ["core-db-dsn", "core-db-name", "odbc-dsn", "dbname"].into_iter();
@@ -334,7 +334,7 @@ impl Settings {
 }
 
 /// Fails if the next start could not make the installed server store its calls. Changes no file.
-pub(crate) fn check_recovery() -> Result<(), String> {
+pub fn check_recovery() -> Result<(), String> {
     Settings::read(super::SETTINGS_DIR.as_ref())?.store_calls()
 }
 

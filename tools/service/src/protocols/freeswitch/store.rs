@@ -25,7 +25,7 @@ pub const PROGRAM: &str = "sqlite3";
 pub(crate) const CORE: &str = "core.db";
 const CALLS: &str = "calls.db";
 /// The id of a row that the server's first transaction deletes, if [`COPY`] works.
-pub(crate) const UNUSED: &str = "unused";
+pub const UNUSED: &str = "unused";
 /// The unit allows 45 s for each step of its start.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A leg has about 15 KiB.
@@ -118,7 +118,7 @@ impl Store {
 
     /// Renames each damaged database that the server can create anew, and returns the messages. Such
     /// damage can prevent the start, or all registrations.
-    pub(crate) fn set_damaged_aside(&self) -> Vec<String> {
+    pub fn set_damaged_aside(&self) -> Vec<String> {
         let is_transient = |name: &String| {
             [CORE, CALLS].contains(&name.as_str())
                 || name.starts_with("sofia_reg_") && name.ends_with(".db")
@@ -151,7 +151,7 @@ impl Store {
 
     /// Replaces the server's table of calls with the stored one, and returns those calls. The server
     /// must be stopped.
-    pub(crate) fn load(&self) -> Result<Vec<Call>, String> {
+    pub fn load(&self) -> Result<Vec<Call>, String> {
         let calls = self.dir.join(CALLS);
         let sql = format!(
             "PRAGMA synchronous = OFF; ATTACH '{}' AS kept; PRAGMA kept.journal_mode = PERSIST;
@@ -171,7 +171,7 @@ impl Store {
     }
 
     /// Repairs the calls that were just loaded. After a failure, the server finds them unchanged.
-    pub(crate) fn repair(&self, calls: &mut [Call]) -> Result<(), String> {
+    pub fn repair(&self, calls: &mut [Call]) -> Result<(), String> {
         calls.iter_mut().for_each(Call::repair);
         let legs = calls.iter().flat_map(|call| &call.legs);
         let mut sql = "PRAGMA synchronous = OFF; BEGIN;\n".to_owned();
@@ -187,7 +187,7 @@ impl Store {
     }
 
     /// Returns the stored calls.
-    pub(crate) fn calls(&self) -> Result<Vec<Call>, String> {
+    pub fn calls(&self) -> Result<Vec<Call>, String> {
         let output = self.run(CALLS, "SELECT json_array(uuid, metadata) FROM legs");
         output
             .map(|output| calls_in(&output))
@@ -205,7 +205,7 @@ impl Store {
     }
 
     /// Returns the ids of the stored legs.
-    pub(crate) fn legs(&self) -> Result<BTreeSet<String>, String> {
+    pub fn legs(&self) -> Result<BTreeSet<String>, String> {
         let output = self.run(CALLS, "SELECT 'leg ' || uuid FROM legs");
         let output = output.map_err(|why| format!("{CALLS} cannot be read ({why})"))?;
         let ids = output.lines().filter_map(|line| line.strip_prefix("leg "));

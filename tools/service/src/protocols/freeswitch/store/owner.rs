@@ -21,7 +21,7 @@ fn has_owned_rows(file: &str) -> bool {
 
 impl Store {
     /// Gives all rows the name `host`, which must need no escaping. The server must be stopped.
-    pub(crate) fn hand_over(&self, host: &str) -> Result<(), String> {
+    pub fn hand_over(&self, host: &str) -> Result<(), String> {
         let update = |line: &str| {
             let (table, column) = line.split_once('|')?;
             Some(format!(

@@ -1,0 +1,107 @@
+//! Keeps the shares inside the service's directories in their places, while the volumes are mounted
+//! or unmounted below them.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use nbd_server::internal::host::mount_table::Mount;
+use nix::sys::statfs::statfs;
+use repl_base::system::anchor::Anchor;
+use repl_base::system::mounts::{self, Mounted, Unplaced};
+use repl_base::system::paths::entries_in;
+use repl_base::system::step;
+use repl_service::record::Record;
+use repl_service::{say, shares};
+
+/// The longest that one step for a share delays a start or stop. Its server may be down.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A copy of each share. The shares return to their places when this value is dropped.
+pub(super) struct InnerMounts(Vec<(Mount, Unplaced)>);
+
+impl InnerMounts {
+    /// Leaves out a share whose server does not answer. The units would wait for it.
+    pub(super) fn before_start(record: &Record) -> Self {
+        let mut shares = Self::copy(record);
+        let ask = |mount: &Mount| Ok(statfs(&Mounted::find(mount)?.path()).is_ok());
+        shares.0.retain(|(mount, _)| in_time(mount, ask).is_some());
+        shares
+    }
+
+    /// Also unmounts the originals, which would keep a volume busy.
+    pub(super) fn before_stop(record: &Record) -> Self {
+        let shares = Self::copy(record);
+        let is_on_volume = |mount: &Mount, table: &[Mount]| {
+            let parent = table.iter().find(|parent| parent.id == mount.parent);
+            table.iter().any(|other| other.id == mount.id)
+                && parent.is_some_and(|parent| is_volume(record, parent))
+        };
+        // The kernel repeats each share below the volume's mount point, and may unmount both at once.
+        for mount in mounts::table() {
+            let is_copied = |(own, _): &(Mount, _)| own.device == mount.device;
+            if shares.0.iter().any(is_copied) && is_on_volume(&mount, &mounts::table()) {
+                in_time(&mount, |mount| Mounted::find(mount)?.detach());
+            }
+        }
+        shares
+    }
+
+    fn copy(record: &Record) -> Self {
+        let (table, service) = (mounts::table(), &record.declared);
+        let mut found = shares::inside(&table, service);
+        found.retain(|mount| {
+            shares::stays(mount, service)
+                && mounts::holding(&table, &mount.point) == Some(mount)
+                && !is_volume(record, mount)
+        });
+        let copy =
+            |mount: &Mount| Some((mount.clone(), in_time(mount, |m| Mounted::find(m)?.copy())?));
+        Self(found.into_iter().filter_map(copy).collect())
+    }
+}
+
+impl Drop for InnerMounts {
+    fn drop(&mut self) {
+        for (mount, copy) in self.0.drain(..) {
+            let is_same = |top: &Mount| {
+                (&top.point, &top.device, &top.root) == (&mount.point, &mount.device, &mount.root)
+            };
+            if !mounts::holding(&mounts::table(), &mount.point).is_some_and(is_same) {
+                in_time(&mount, |mount| place(copy, &mount.point));
+            }
+        }
+    }
+}
+
+fn is_volume(record: &Record, mount: &Mount) -> bool {
+    record.points.iter().any(|own| own.device == mount.source)
+}
+
+fn place(copy: Unplaced, point: &Path) -> io::Result<()> {
+    let below = match copy.is_dir() {
+        true => Anchor::claim(point, 0o755, &say)?,
+        false => Anchor::open(point)?,
+    };
+    if entries_in(below.path()).next().is_some() {
+        say(&format!(
+            "warning: the mount on {point:?} covers other files"
+        ));
+    }
+    copy.place(&below)
+}
+
+/// Runs one step on a thread, and logs its failure. The audit reports a share that stays hidden.
+fn in_time<T: Send + 'static>(
+    mount: &Mount,
+    work: impl FnOnce(&Mount) -> io::Result<T> + Send + 'static,
+) -> Option<T> {
+    let (own, point) = (mount.clone(), &mount.point);
+    let warn = |why: &_| {
+        say(&format!(
+            "warning: cannot keep the mount on {point:?}: {why}"
+        ))
+    };
+    let result = step::call(TIMEOUT, &|| false, move || work(&own));
+    result.inspect_err(warn).ok()
+}

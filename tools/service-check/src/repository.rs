@@ -1,0 +1,71 @@
+//! Opens the repository of the built-in backup, and compares it with those of the other hosts.
+
+use std::time::{Duration, Instant};
+
+use nbd_server::config::Node;
+use nbd_server::internal::admin::Problem;
+use nbd_server::internal::backup::{Method, ResultFile};
+use nbd_server::tls::identity::replctl;
+use repl_base::Failure;
+use repl_base::ui::explain::Code;
+use repl_check::{Host, Outcome};
+use repl_service::backups::restic::Repository;
+use repl_service::backups::snapshot::UNKNOWN;
+use repl_service::backups::storage;
+use repl_service::update_step;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+fn open(node: &Node) -> Option<Repository> {
+    let Method::Restic { file, .. } = &node.backup()?.method else {
+        return None;
+    };
+    // The check of the method reports a faulty file.
+    Repository::from_file(file).ok()
+}
+
+fn time_limit(repository: &Repository) -> impl Fn() -> Result<(), Failure> {
+    let began = Instant::now();
+    move || match began.elapsed() < TIMEOUT {
+        true => Ok(()),
+        false => Err(Failure::Failed(format!(
+            "{} does not answer: check the storage",
+            repository.place()
+        ))),
+    }
+}
+
+pub(super) fn check(&Host { config, node, .. }: &Host<'_>) -> Option<Outcome> {
+    let repository = open(node)?;
+    let own = storage::inspect(config, node, &repository, &time_limit(&repository));
+    let own = own.map_err(|why| why.line());
+    let last = ResultFile::Cluster.load(node).last;
+    Some(
+        match own.and_then(|own| storage::compare(config, node, &own)) {
+            Err(why) => Err(Problem::warning(Code::BackupStorage, why)),
+            Ok(_) if last.is_some_and(|run| run.damaged) => {
+                let problem = Problem::warning(Code::BackupDamaged, "the repository is damaged");
+                Err(problem.fix("run replctl backup --repair on the Primary"))
+            }
+            Ok(text) => Ok(text),
+        },
+    )
+}
+
+/// Returns the step for the backups of an older version.
+pub(super) fn adoption(&Host { config, node, .. }: &Host<'_>) -> Option<Problem> {
+    let repository = open(node)?;
+    let all = match repository.snapshots(&time_limit(&repository)) {
+        Ok(all) => all,
+        Err(why) => return Some(Problem::unchecked("the list of backups", why.line())),
+    };
+    let mut own = all
+        .iter()
+        .filter(|s| s.is_described() && s.hostname == config.resource);
+    own.any(|snapshot| snapshot.cluster().is_none()).then(|| {
+        update_step::run(
+            "the backups of 0.3.0 name no cluster, so they never expire; if they are all yours",
+            format!("{} backup --adopt {UNKNOWN}", replctl(config)),
+        )
+    })
+}

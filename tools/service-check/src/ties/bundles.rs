@@ -1,0 +1,71 @@
+//! Checks the settings that a maker's script makes only on the host on which it runs.
+
+use std::fs;
+use std::path::Path;
+
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
+use nbd_server::internal::config::Declared;
+use repl_service::containers::{self, Engine};
+use repl_service::systems::bound_directories;
+use servers::Bundle;
+
+/// A new standby has neither the containers nor their files, so the config decides.
+fn among(service: &Declared) -> impl Iterator<Item = &'static Bundle> {
+    let is_marked = |mark: &&str| {
+        let mut paths = bound_directories(service).chain(&service.carry);
+        paths.any(|path| path.to_string_lossy().contains(mark))
+            || service.units.iter().any(|unit| unit.contains(mark))
+    };
+    let has_containers = containers::are_among(&service.units);
+    servers::bundles().filter(move |bundle| has_containers && bundle.marks.iter().any(is_marked))
+}
+
+pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for bundle in among(service) {
+        let (name, ports) = (bundle.name, bundle.firewalld_service);
+        for (key, value) in bundle.sysctls {
+            let present = fs::read_to_string(Path::new("/proc/sys").join(key.replace('.', "/")));
+            if !present.is_ok_and(|text| text.trim() == *value) {
+                let file = format!("/etc/sysctl.d/{key}.conf");
+                let seen = format!("this host lacks a kernel setting that {name} needs");
+                let remedy = format!("run echo {key}={value} > {file} && sysctl -p {file}");
+                found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
+            }
+        }
+        let holds = |question: &str| super::ask("firewall-cmd", &[question]).code == Some(0);
+        if holds("--state") && !holds(&format!("--query-service={ports}")) {
+            let seen = format!("this host's firewalld does not open the ports of {name}");
+            let remedy = format!(
+                "copy /etc/firewalld/services/{ports}.xml from the first host, and run \
+                 firewall-cmd --reload && firewall-cmd --permanent --add-service={ports} && \
+                 firewall-cmd --reload"
+            );
+            found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
+        }
+    }
+    found
+}
+
+/// Returns the limits of the profile, and names the maker's containers that stay behind.
+pub(super) fn limits(service: &Declared) -> Vec<String> {
+    let mut found = Vec::new();
+    for bundle in among(service).filter(|_| Engine::Docker.is_up()) {
+        found.push(bundle.limits.to_owned());
+        // The audit reports an engine that does not answer.
+        for container in Engine::Docker.containers().unwrap_or_default() {
+            let name = container.name().name;
+            if name.starts_with(bundle.container_prefix)
+                && container.is_running()
+                && container.unit_among(&service.units).is_none()
+            {
+                found.push(format!(
+                    "the container {name} stays on this host. To move it with the service, add \
+                     --container {name}"
+                ));
+            }
+        }
+    }
+    found
+}
