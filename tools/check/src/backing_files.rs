@@ -129,10 +129,7 @@ pub(super) fn copy_on_write(host: &Host<'_>) -> Vec<Problem> {
 }
 
 pub(super) fn thin_pools(host: &Host<'_>) -> Vec<Problem> {
-    let found = create::pools::findings(&as_created(host), host.node);
-    let refusal = (found.refusal).map(|text| Problem::failure(Code::ThinPool, text));
-    let rest = warnings(Code::ThinPool, found.warnings);
-    refusal.into_iter().chain(rest).collect()
+    create::pools::problems(&as_created(host), host.node)
 }
 
 /// Warns of a world-writable data directory, in which any user could replace the node's files.

@@ -7,7 +7,6 @@ use repl_base::Failure;
 use repl_volume::hiding::{Store, fstab};
 
 use crate::host::{Host, Outcome};
-use crate::observer::warnings;
 
 fn unknown(why: &Failure) -> Problem {
     let text = format!("cannot tell whether this host could mount a store: {why}");
@@ -18,8 +17,7 @@ pub(super) fn stores(host: &Host<'_>) -> Option<Result<Vec<Outcome>, Problem>> {
     Some(host.survey()?.as_ref().map_err(unknown).map(|survey| {
         let states = survey.stores.iter().filter_map(state);
         let mut codes = host.report.iter().flat_map(|own| own.codes(host.config));
-        let texts = survey.warnings(host.config, codes.any(|code| code == Code::WrongStore));
-        let exposed = warnings(Code::ExposedStore, texts);
+        let exposed = survey.problems(host.config, codes.any(|code| code == Code::WrongStore));
         states.chain(exposed.into_iter().map(Err)).collect()
     }))
 }
@@ -27,11 +25,8 @@ pub(super) fn stores(host: &Host<'_>) -> Option<Result<Vec<Outcome>, Problem>> {
 pub(super) fn fstab(host: &Host<'_>) -> Option<Vec<Problem>> {
     // `stores` reports a failed survey.
     let survey = host.survey()?.as_ref().ok()?;
-    let found = fstab::warnings(host.config, host.node, host.report.as_ref(), survey);
-    Some(match found {
-        Ok(texts) => warnings(Code::ExposedStore, texts),
-        Err(why) => vec![unknown(&why)],
-    })
+    let found = fstab::problems(host.config, host.node, host.report.as_ref(), survey);
+    Some(found.unwrap_or_else(|why| vec![unknown(&why)]))
 }
 
 fn state(store: &Store) -> Option<Outcome> {

@@ -26,7 +26,8 @@ pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {
     }
     let stores = volumes.iter().map(|v| (node.store_path(v), v.size_bytes));
     let shortages = space::shortages(stores.clone()).into_iter();
-    for text in (shortages.map(|shortage| shortage.warning())).chain(pools::warnings(stores)) {
+    let pools = pools::warnings(stores).into_iter().map(|p| p.to_string());
+    for text in (shortages.map(|shortage| shortage.warning())).chain(pools) {
         eprintln!("replctl: warning: {text}");
     }
 }

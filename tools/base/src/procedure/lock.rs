@@ -10,7 +10,7 @@ use std::time::Duration;
 use nbd_server::internal::host::lock_file;
 
 use crate::Failure;
-use crate::system::programs::{self, within};
+use crate::system::programs::{self, PAUSE, poll};
 use crate::system::tree::cannot;
 use crate::ui::output::say;
 
@@ -24,15 +24,22 @@ impl Lock {
     /// Takes the lock at `path`, and waits for a rescue that has it. `busy` is the refusal if
     /// another command has it.
     pub fn take(path: &Path, busy: &str) -> Result<Self, Failure> {
+        Self::try_take(path)?.ok_or_else(|| Failure::Failed(busy.into()))
+    }
+
+    /// Like [`Self::take`], but returns `None` if another command has the lock.
+    pub fn try_take(path: &Path) -> Result<Option<Self>, Failure> {
         let file = lock_file::open(path).map_err(cannot("write", path))?;
         let file = Arc::new(inherited(&file).unwrap_or(file));
-        let attempt = || file.try_lock().map_err(|_| Failure::Failed(busy.into()));
-        within(WAIT, attempt).or_else(|_| {
+        let attempt = || poll(WAIT, PAUSE, || file.try_lock(), Result::is_ok).is_ok();
+        let is_taken = attempt() || {
             await_rescue(path);
-            within(WAIT, attempt)
-        })?;
-        programs::share_with_changes(&file);
-        Ok(Self(file))
+            attempt()
+        };
+        if is_taken {
+            programs::share_with_changes(&file);
+        }
+        Ok(is_taken.then_some(Self(file)))
     }
 
     /// Returns the locked file, for the stdin of a child.

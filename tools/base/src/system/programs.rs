@@ -17,7 +17,7 @@ use nbd_server::shell::quoted;
 use crate::Failure;
 
 /// The pause between two looks at a state that is expected to change.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 /// The limit for a question, which changes nothing.
 pub const ANSWER: Duration = Duration::from_secs(120);

@@ -115,7 +115,6 @@ pub(super) fn warnings(job: &Job<'_>, stats: &TreeStats) -> Vec<String> {
     warnings.extend(outside.take(LINKS_MAX).map(|(link, to)| {
         format!("{link:?} is a link to {to:?}, which is not replicated. Add that with --directory.")
     }));
-    warnings.extend(own_addresses(job));
     warnings
 }
 
@@ -129,11 +128,11 @@ pub(super) fn held_addresses<'a>(
 }
 
 /// Returns a warning for each of the [`held_addresses`].
-pub(super) fn own_addresses(job: &Job<'_>) -> Vec<String> {
-    Vec::from_iter(held_addresses(job).map(|(address, interface)| {
+pub(super) fn own_addresses(job: &Job<'_>) -> impl Iterator<Item = String> {
+    held_addresses(job).map(|(address, interface)| {
         format!(
             "{interface} of this host has {address} now. Remove it from the network settings, or \
              two hosts can have it after a reboot."
         )
-    }))
+    })
 }

@@ -110,6 +110,8 @@ pub(super) fn survey(
         ),
         warnings: [
             checks::warnings(job, &stats),
+            // The short screen has these among its tasks.
+            Vec::from_iter(checks::own_addresses(job).filter(|_| !args.is_brief())),
             super::local_dirs::warnings(job)?,
             running::warnings(job),
             Vec::from_iter(super::dependents::warning(&job.service.units)?),
@@ -129,9 +131,6 @@ pub(super) fn survey(
         ..reload::survey(job, Edit::SectionAndSettings)?
     };
     if args.is_brief() {
-        // The short screen has these among its tasks.
-        let listed = checks::own_addresses(job);
-        survey.warnings.retain(|text| !listed.contains(text));
         brief::first(job, &survey, &found, &left_behind, &settings)
             .replace_summary(facts, &mut survey);
     }

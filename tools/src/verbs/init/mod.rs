@@ -209,10 +209,7 @@ pub(crate) fn init(
         }
     }
     // Print the steps even if the start failed: the other hosts need the same config and secret.
-    let mut next = steps::text(&config, node, plan.on_one_host(), again, started.is_ok());
-    if is_brief() {
-        next = steps::for_terminal(&next);
-    }
+    let next = steps::text(&config, node, plan.on_one_host(), again, started.is_ok());
     print(&next)?;
     if !plan.on_one_host() && repl_base::system::programs::is_in_path("pacemakerd") {
         print(steps::FOR_PACEMAKER)?;

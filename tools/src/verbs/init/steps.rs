@@ -7,6 +7,7 @@ use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
 use repl_base::nodes::enrolment::enrol_command;
 use repl_base::system::systemd;
+use repl_base::ui::output::is_brief;
 
 /// Commands to type, in groups under headings.
 pub(super) struct Steps(String);
@@ -57,17 +58,6 @@ fn first_data_node(config: &Config) -> &Node {
 /// Follows the steps on a host that has Pacemaker.
 pub(super) const FOR_PACEMAKER: &str = "\nFor Pacemaker, format the volumes as above. Then unmount, \
     detach and demote, and read replctl help pacemaker.\n";
-
-const OR_FORMAT: &str = "Or format and mount the volumes";
-
-/// Adds to the steps, for a terminal, that `mkfs` does not follow `protect`.
-pub(super) fn for_terminal(steps: &str) -> String {
-    steps.replace(
-        OR_FORMAT,
-        "Only for a plain disk, WITHOUT replctl protect (mkfs erases the volume):\n\
-         Format and mount the volumes",
-    )
-}
 
 /// Returns the text for a host that has got its command, and all later steps, from the first host.
 pub(super) fn on_further_host(config: &Config) -> String {
@@ -185,10 +175,14 @@ pub(super) fn text(
                 "replctl{named} protect --address VIRTUAL_IP/PREFIX"
             )],
         );
-        steps.add(
-            &format!("{OR_FORMAT}, on only one host. {heading}"),
-            commands,
-        );
+        let choice = match is_brief() {
+            true => {
+                "Only for a plain disk, WITHOUT replctl protect (mkfs erases the volume):\n\
+                 Format and mount the volumes"
+            }
+            false => "Or format and mount the volumes",
+        };
+        steps.add(&format!("{choice}, on only one host. {heading}"), commands);
     }
     let check = format!("replctl{named}{} check", node_of(me));
     steps.add("If something does not start:", [check]);

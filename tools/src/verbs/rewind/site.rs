@@ -39,10 +39,8 @@ impl<'a> Site<'a> {
         timeout: Duration,
     ) -> Result<Self, Failure> {
         let busy = "another replctl rewind runs on this host: wait until it ends";
-        let lock = Lock::take(&lock_path(node), busy).map_err(|failure| match failure {
-            Failure::Failed(why) if why == busy => AdminError::new(ExitCode::InUse, busy).into(),
-            other => other,
-        })?;
+        let lock = Lock::try_take(&lock_path(node))?;
+        let lock = lock.ok_or_else(|| AdminError::new(ExitCode::InUse, busy))?;
         Ok(Self {
             config,
             node,

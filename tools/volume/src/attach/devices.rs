@@ -14,8 +14,22 @@ use super::holder::{self, control};
 use super::state::State;
 use super::{Method, server};
 
-const NO_LEASE: &str =
-    "has no write lease: run replctl upgrade, then detach it and attach it again";
+/// The reason why a device cannot reconnect, with the remedy.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("belongs to an early start: wait until this node is Primary")]
+    Early,
+    #[error("has no holder: repeat its replctl attach")]
+    NoHolder,
+    #[error("uses nbdfuse, which cannot reconnect: attach the volume as /dev/nbdN")]
+    Fuse,
+    #[error("is read-only, and cannot reconnect: detach it")]
+    ReadOnly,
+    #[error("cannot reconnect, because the kernel has no NBD over netlink here: detach it")]
+    NoNetlink,
+    #[error("has no write lease: run replctl upgrade, then detach it and attach it again")]
+    NoLease,
+}
 
 /// Returns the attached devices of the `repld` at `socket`, each with its volume.
 pub(super) fn records(socket: &Path) -> impl Iterator<Item = (State, String)> {
@@ -79,8 +93,8 @@ pub fn devices(socket: &Path) -> Vec<Device> {
 /// Returns the devices that cannot reconnect only because they were attached below feature level 2.
 pub fn without_lease(socket: &Path) -> Vec<PathBuf> {
     let states = records(socket).map(|(state, _)| state);
-    let found =
-        states.filter(|state| state.failure().is_none() && obstacle(state) == Some(NO_LEASE));
+    let found = states
+        .filter(|state| state.failure().is_none() && obstacle(state) == Some(Obstacle::NoLease));
     found.map(|state| state.device().to_owned()).collect()
 }
 
@@ -94,21 +108,15 @@ fn working_devices(records: impl Iterator<Item = (State, String)>) -> Vec<Device
     working.map(describe).collect()
 }
 
-fn obstacle(state: &State) -> Option<&'static str> {
+fn obstacle(state: &State) -> Option<Obstacle> {
     Some(match control::report(state) {
-        Some(report) if report.provisional => {
-            "belongs to an early start: wait until this node is Primary"
-        }
+        Some(report) if report.provisional => Obstacle::Early,
         Some(_) => return None,
-        None if state.is_held() => "has no holder: repeat its replctl attach",
-        None if state.method() == Method::Fuse => {
-            "uses nbdfuse, which cannot reconnect: attach the volume as /dev/nbdN"
-        }
-        None if is_read_only(state.device()) => "is read-only, and cannot reconnect: detach it",
-        None if Attachment::of(state).is_some() => {
-            "cannot reconnect, because the kernel has no NBD over netlink here: detach it"
-        }
-        None => NO_LEASE,
+        None if state.is_held() => Obstacle::NoHolder,
+        None if state.method() == Method::Fuse => Obstacle::Fuse,
+        None if is_read_only(state.device()) => Obstacle::ReadOnly,
+        None if Attachment::of(state).is_some() => Obstacle::NoNetlink,
+        None => Obstacle::NoLease,
     })
 }
 

@@ -5,8 +5,10 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+use nbd_server::admin::Code;
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::inspect::inspect;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::host::thin::{self, Demand, Shortage, Storage, ThinPool, ThinVolume};
 use nbd_server::stores::space;
 use repl_base::nodes::on_disk;
@@ -41,25 +43,25 @@ impl Place {
 
     /// Describes a store whose unwritten parts would change by themselves. A file system never shows
     /// such parts.
-    fn instability(&self) -> Option<String> {
+    fn instability(&self) -> Option<Problem> {
         let is_unstable = |d: &Demand| d.bytes > 0 && !d.volume.pool.clears_chunks;
         let demand = self.filling().into_iter().find(is_unstable);
         let pool = demand.filter(|_| self.storage.is_device)?.volume.pool;
-        Some(format!(
+        let seen = format!(
             "the thin pool {} does not clear new chunks, so other volumes' old data would appear \
-             in the unwritten parts of {}: {}",
+             in the unwritten parts of {}",
             pool.name,
-            self.path.display(),
-            pool.clearing_advice()
-        ))
+            self.path.display()
+        );
+        Some(Problem::warning(Code::ThinPool, seen).fix(pool.clearing_advice()))
     }
 }
 
 /// Returns the first reason why the journal cannot be written, and the stores zeroed or kept.
 fn refusal(journal: &Place, zeroed: &[Place], kept: &[Place]) -> Result<(), String> {
-    kept.iter()
-        .find_map(Place::instability)
-        .map_or(Ok(()), Err)?;
+    if let Some(problem) = kept.iter().find_map(Place::instability) {
+        return Err(problem.to_string());
+    }
     let mut demands = journal.filling();
     for store in zeroed {
         demands.extend(store.storage.zeroing(&store.path, store.bytes, 0)?);
@@ -116,23 +118,16 @@ pub fn room_bytes(dir: &Path) -> Option<u64> {
 }
 
 /// Returns the warnings for existing stores with these sizes.
-pub fn warnings(stores: impl Iterator<Item = (PathBuf, u64)>) -> Vec<String> {
+pub fn warnings(stores: impl Iterator<Item = (PathBuf, u64)>) -> Vec<Problem> {
     let stores = Vec::from_iter(stores.map(|(path, bytes)| Place::at(path, bytes)));
-    judge(None, &[], &stores, None).warnings
+    judge(None, &[], &stores, None)
 }
 
-/// The problems of a node's thin pools.
-#[derive(PartialEq, Eq, Debug, Default)]
-pub struct Findings {
-    /// The reason why `create` would refuse this node.
-    pub refusal: Option<String>,
-    pub warnings: Vec<String>,
-}
-
-/// Examines the pools of a node, which need not be created yet.
-pub fn findings(config: &Config, node: &Node) -> Findings {
+/// Examines the pools of a node, which need not be created yet. A failure is the reason why `create`
+/// would refuse the node.
+pub fn problems(config: &Config, node: &Node) -> Vec<Problem> {
     if node.role != NodeRole::Data {
-        return Findings::default();
+        return Vec::new();
     }
     let is_created = node.meta_path().exists();
     let stores = on_disk::stores(config, node).into_iter();
@@ -156,30 +151,32 @@ fn judge(
     zeroed: &[Place],
     kept: &[Place],
     undo: Option<&Place>,
-) -> Findings {
+) -> Vec<Problem> {
+    let warning = |seen: String| Problem::warning(Code::ThinPool, seen);
     let refusal = journal.and_then(|journal| refusal(journal, zeroed, &[]).err());
-    let mut warnings = Vec::from_iter(kept.iter().filter_map(Place::instability));
+    let is_refused = refusal.is_some();
+    let mut found = Vec::from_iter(refusal.map(|why| Problem::failure(Code::ThinPool, why)));
+    found.extend(kept.iter().filter_map(Place::instability));
     let places = || (zeroed.iter().chain(kept)).chain(journal).chain(undo);
-    if refusal.is_none() {
-        let demands = Vec::from_iter(places().flat_map(Place::filling));
-        warnings.extend(thin::shortages(&demands).iter().map(Shortage::warning));
-        warnings.extend(places().find_map(|place| {
+    if !is_refused {
+        let shortages = thin::shortages(&Vec::from_iter(places().flat_map(Place::filling)));
+        found.extend(shortages.iter().map(Shortage::warning).map(warning));
+        found.extend(places().find_map(|place| {
             let (path, why) = (place.path.display(), place.storage.unknown.as_ref()?);
-            Some(format!(
-                "the thin pool below {path} was not checked ({why}): run replctl check as root"
-            ))
+            let seen = format!("the thin pool below {path} was not checked ({why})");
+            Some(warning(seen).fix("run replctl check as root"))
         }));
     }
     let is_filled = |store: &&Place| store.storage.is_device && store.storage.has_undefined_holes;
-    warnings.extend(zeroed.iter().filter(is_filled).map(|store| {
-        format!(
-            "{} is thin, but does not promise that its unused blocks read as zeroes, so create \
-             zeroes all {}: make sure that its storage has that room, or use a file as the store",
-            store.path.display(),
-            space::rounded(store.bytes)
-        )
+    found.extend(zeroed.iter().filter(is_filled).map(|store| {
+        let (path, size) = (store.path.display(), space::rounded(store.bytes));
+        let seen = format!(
+            "{path} is thin, but does not promise that its unused blocks read as zeroes, so create \
+             zeroes all {size}"
+        );
+        warning(seen).fix("make sure that its storage has that room, or use a file as the store")
     }));
-    Findings { refusal, warnings }
+    found
 }
 
 fn journal(config: &Config, node: &Node) -> Place {

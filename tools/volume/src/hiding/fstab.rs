@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::admin::{Report, Role, Suspended};
+use nbd_server::admin::{Code, Report, Role, Suspended};
 use nbd_server::config::{Config, Node, Volume};
+use nbd_server::internal::admin::Problem;
 use repl_base::Failure;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
@@ -48,12 +49,12 @@ impl Names {
 }
 
 /// Returns each such line with its remedy. `report` is that of the running `repld`.
-pub fn warnings(
+pub fn problems(
     config: &Config,
     node: &Node,
     report: Option<&Report>,
     survey: &Survey,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<Problem>, Failure> {
     let entries = parse_fstab(&text_of(FSTAB.as_ref())?);
     if entries.is_empty() {
         return Ok(Vec::new());
@@ -67,12 +68,13 @@ pub fn warnings(
 }
 
 /// Returns a warning if a line may name the volume by a UUID or label that could not be read.
-fn doubt(entries: &[Entry], names: &Names) -> Option<String> {
+fn doubt(entries: &[Entry], names: &Names) -> Option<Problem> {
     let (volume, why) = (&names.volume, names.failure.as_ref()?);
     let has_link = entries
         .iter()
         .any(|entry| entry.source.starts_with("/dev/disk"));
-    has_link.then(|| format!("cannot tell whether /etc/fstab names volume {volume}: {why}"))
+    let seen = format!("cannot tell whether /etc/fstab names volume {volume}: {why}");
+    has_link.then(|| Problem::warning(Code::ExposedStore, seen))
 }
 
 fn observe(
@@ -129,7 +131,7 @@ fn observe(
 }
 
 /// `target` is the entry's source with its links resolved.
-fn judge(entry: &Entry, target: &PathBuf, all: &[Names], nbdtab: &str) -> Option<String> {
+fn judge(entry: &Entry, target: &PathBuf, all: &[Names], nbdtab: &str) -> Option<Problem> {
     let line = &entry.place;
     // Another disk may have the same label, and then has the link.
     let is_inside = |names: &Names| {
@@ -150,20 +152,21 @@ fn judge(entry: &Entry, target: &PathBuf, all: &[Names], nbdtab: &str) -> Option
         } else {
             ""
         };
-        return Some(format!(
-            "{line} can mount the store of volume {} without replication{boot}: name the device of \
-             replctl attach there, such as /dev/nbd0, with the options noauto,_netdev",
-            names.volume
-        ));
+        let volume = &names.volume;
+        let seen =
+            format!("{line} can mount the store of volume {volume} without replication{boot}");
+        let remedy = "name the device of replctl attach there, such as /dev/nbd0, with the options \
+                      noauto,_netdev";
+        return Some(Problem::warning(Code::ExposedStore, seen).fix(remedy));
     }
     let is_volume = all
         .iter()
         .any(|names| names.attached.contains(target) || is_inside(names));
     (entry.is_required && (is_volume || is_unlisted_nbd(target, nbdtab))).then(|| {
-        format!(
-            "{line} stops the next boot, because its device exists only after replctl attach: add \
-             the options noauto,_netdev"
-        )
+        let seen = format!(
+            "{line} stops the next boot, because its device exists only after replctl attach"
+        );
+        Problem::warning(Code::ExposedStore, seen).fix("add the options noauto,_netdev")
     })
 }
 
@@ -241,7 +244,7 @@ mod tests {
                     failure: None,
                 };
                 match judge(entry, &target.into(), &[names], "nbd12 server export") {
-                    Some(text) if text.contains("the store") => 'S',
+                    Some(problem) if problem.seen.contains("the store") => 'S',
                     Some(_) => 'B',
                     None => '-',
                 }

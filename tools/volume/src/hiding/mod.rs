@@ -85,21 +85,20 @@ pub fn begin(config: &Config, node: &Node) {
 
 /// Prints the ways in which this host can still use the stores of a new node.
 pub fn warn(config: &Config, node: &Node) {
-    let texts = Survey::of(config, node).and_then(|survey| match survey.stores.is_empty() {
-        true => Ok(Vec::new()),
-        false => Ok([
-            survey.warnings(config, false),
-            fstab::warnings(config, node, None, &survey)?,
-        ]
-        .concat()),
-    });
-    let unknown = |why| {
-        vec![format!(
-            "cannot tell whether the stores are hidden from udev: {why}; run replctl check"
-        )]
+    let show = |survey: Survey| {
+        if !survey.stores.is_empty() {
+            let lines = fstab::problems(config, node, None, &survey)?;
+            for problem in survey.problems(config, false).iter().chain(&lines) {
+                eprintln!("replctl: warning: {problem}");
+            }
+        }
+        Ok(())
     };
-    for text in texts.unwrap_or_else(unknown) {
-        eprintln!("replctl: warning: {text}");
+    if let Err(why) = Survey::of(config, node).and_then(show) {
+        eprintln!(
+            "replctl: warning: cannot tell whether the stores are hidden from udev: {why}; run \
+             replctl check"
+        );
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use nbd_server::admin::Code;
 use nbd_server::config::{Config, Node, NodeRole, Volume};
+use nbd_server::internal::admin::Problem;
 use repl_base::Failure;
 use repl_base::nodes::on_disk;
 use repl_base::system::mounts;
@@ -88,7 +90,7 @@ impl Survey {
 
     /// Returns the faults that only the admin can correct, each with its remedy.
     /// If the node `has_wrong_store`, no remedy names a disk, because that may be another one.
-    pub fn warnings(&self, config: &Config, has_wrong_store: bool) -> Vec<String> {
+    pub fn problems(&self, config: &Config, has_wrong_store: bool) -> Vec<Problem> {
         let all = Vec::from_iter(self.stores.iter().flat_map(|store| &store.contents));
         let scanners = Scanners::observe(&all, &rules::file(&config.resource));
         let unit = super::unit(config);
@@ -96,7 +98,7 @@ impl Survey {
             has_wrong_store && matches!(store.obstacle, Some(Obstacle::NoName | Obstacle::Missed))
         };
         let stores = self.stores.iter().filter(|store| !is_in_doubt(store));
-        Vec::from_iter(stores.flat_map(|store| store.warnings(unit.as_deref(), &scanners)))
+        Vec::from_iter(stores.flat_map(|store| store.problems(unit.as_deref(), &scanners)))
     }
 }
 
@@ -178,60 +180,54 @@ impl Store {
         )
     }
 
-    fn warnings(&self, unit: Option<&str>, scanners: &Scanners) -> Vec<String> {
-        let mut faults = Vec::from_iter(
-            self.device
-                .as_ref()
-                .and_then(|device| self.why_visible(device, unit)),
-        );
+    fn exposed(&self, fault: &str, remedy: &str) -> Problem {
+        Problem::warning(Code::ExposedStore, format!("{} {fault}", self.subject())).fix(remedy)
+    }
+
+    fn problems(&self, unit: Option<&str>, scanners: &Scanners) -> Vec<Problem> {
+        let device = self.device.as_ref();
+        let mut found = Vec::from_iter(device.and_then(|device| self.why_visible(device, unit)));
         if let Some(link) = &self.inner_link {
             let names = self.device.iter().flat_map(Device::links);
             let lasting =
                 names.filter(|name| name.contains("/by-id/") && !links::is_of_contents(name));
-            faults.push(format!(
-                "keeps the link {} of its contents, because the config uses it, so the host can mount \
-                 it: set store to {}, and restart repld",
-                link.display(),
-                lasting.min().unwrap_or("a name of the disk itself")
-            ));
-        }
-        let mapping = self.device.as_ref().map_or("", |d| d.property("DM_UUID"));
-        if let Some(wwid) = mapping
-            .strip_prefix("mpath-")
-            .filter(|_| self.has_mapped_partitions)
-        {
-            faults.push(format!(
-                "has partitions that multipath maps: in /etc/multipath.conf, add the line skip_kpartx yes \
-                 to a section multipath with the wwid {wwid}, and reboot"
-            ));
-        }
-        for (scanner, remedy) in self
-            .contents
-            .iter()
-            .flat_map(|c| scanners.finding(c, self.is_hidden))
-        {
-            let text = format!(
-                "is visible to {scanner}, which can activate its contents without replication: {remedy}"
+            let name = lasting.min().unwrap_or("a name of the disk itself");
+            let fault = format!(
+                "keeps the link {} of its contents, because the config uses it, so the host can mount it",
+                link.display()
             );
-            if !faults.contains(&text) {
-                faults.push(text);
-            }
+            found.push(self.exposed(&fault, &format!("set store to {name}, and restart repld")));
         }
-        Vec::from_iter(
-            faults
-                .iter()
-                .map(|fault| format!("{} {fault}", self.subject())),
-        )
+        let wwid = device.and_then(|device| device.property("DM_UUID").strip_prefix("mpath-"));
+        if let Some(wwid) = wwid.filter(|_| self.has_mapped_partitions) {
+            let remedy = format!(
+                "in /etc/multipath.conf, add the line skip_kpartx yes to a section multipath with \
+                 the wwid {wwid}, and reboot"
+            );
+            found.push(self.exposed("has partitions that multipath maps", &remedy));
+        }
+        let contents = self.contents.iter();
+        for (scanner, remedy) in contents.flat_map(|c| scanners.finding(c, self.is_hidden)) {
+            let fault = format!(
+                "is visible to {scanner}, which can activate its contents without replication"
+            );
+            found.extend(Some(self.exposed(&fault, &remedy)).filter(|new| !found.contains(new)));
+        }
+        found
     }
 
     /// Explains why no rule can hide the device.
-    fn why_visible(&self, device: &Device, unit: Option<&str>) -> Option<String> {
+    fn why_visible(&self, device: &Device, unit: Option<&str>) -> Option<Problem> {
         let effect =
             "so it cannot be hidden from udev, and the host may mount it without replication";
+        let visible =
+            |cause: &str, remedy: &str| self.exposed(&format!("{cause}, {effect}"), remedy);
         let name = device.node().file_name()?.to_string_lossy();
         let Some(unit) = unit else {
+            let remedy = "move the config to /etc/replicator, and use repld@.service";
             // The loop device of a trial is gone after a reboot.
-            return (!name.starts_with("loop")).then(|| format!("has a config that no unit reads, {effect}: move the config to /etc/replicator, and use repld@.service"));
+            return (!name.starts_with("loop"))
+                .then(|| visible("has a config that no unit reads", remedy));
         };
         let (path, start) = (
             self.path.display(),
@@ -249,22 +245,29 @@ impl Store {
             self.volume
         );
         Some(match self.obstacle.as_ref()? {
-            Obstacle::Boot(place) => format!(
-                "may be needed at boot by {place}, {effect}: remove or disable that, or give a line the option noauto. Then start \
-                 repld, and run {start}"
+            Obstacle::Boot(place) => visible(
+                &format!("may be needed at boot by {place}"),
+                &format!(
+                    "remove or disable that, or give a line the option noauto. Then start repld, and run {start}"
+                ),
             ),
-            Obstacle::NoName => format!(
-                "has no lasting name of its own, {effect}: give the disk a serial number, or a clone of it a new \
-                 UUID. Or, {naming}"
+            Obstacle::NoName => visible(
+                "has no lasting name of its own",
+                &format!(
+                    "give the disk a serial number, or a clone of it a new UUID. Or, {naming}"
+                ),
             ),
-            Obstacle::Missed => format!(
-                "does not match its rule, probably because a later rule of this host sets its serial number, \
-                 {effect}: {naming}"
+            Obstacle::Missed => visible(
+                "does not match its rule, probably because a later rule of this host sets its serial number",
+                &naming,
             ),
-            Obstacle::Undone => format!(
-                "gets the type or a link of its contents from a later rule of this host, {effect}: find that rule \
-                 with udevadm test {}, add the condition ENV{{{MARK}}}==\"\" to it, and run {look_again}",
-                device.sys().display()
+            Obstacle::Undone => visible(
+                "gets the type or a link of its contents from a later rule of this host",
+                &format!(
+                    "find that rule with udevadm test {}, add the condition ENV{{{MARK}}}==\"\" to \
+                     it, and run {look_again}",
+                    device.sys().display()
+                ),
             ),
         })
     }
@@ -276,9 +279,8 @@ mod tests {
 
     fn warnings(line: &str, unit: Option<&str>, store: Store) -> String {
         let device = Devices::sample(&[line]).0.pop();
-        Store { device, ..store }
-            .warnings(unit, &Scanners::default())
-            .concat()
+        let found = Store { device, ..store }.problems(unit, &Scanners::default());
+        found.iter().map(Problem::to_string).collect()
     }
 
     #[test]

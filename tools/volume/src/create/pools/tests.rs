@@ -46,9 +46,9 @@ fn file(mib: u64, clears_chunks: bool) -> Place {
 fn a_large_thin_store_is_created_with_a_warning() {
     let stores = [device("data", 1024, 0, true)];
     let found = judge(Some(&file(64, true)), &stores, &[], None);
-    assert_eq!((found.refusal, found.warnings.len()), (None, 1));
+    assert_eq!((found[0].is_failure(), found.len()), (false, 1));
     let words = ["vg/pool has 200 MiB free", "/dev/vg/data, /var/file"];
-    assert_contains(&found.warnings[0], &words);
+    assert_contains(&found[0].to_string(), &words);
 }
 
 /// Returns that many MiB of data for a thin store of 1 GiB, of which 300 MiB are used.
@@ -94,8 +94,8 @@ fn the_journal_and_the_zeroes_share_a_pool_that_does_not_clear() {
     let stores = [device("data", 128, 0, false)];
     assert_eq!(refusal(&file(32, false), &stores, &[]), Ok(()));
     let found = judge(Some(&file(64, false)), &stores, &[], None);
-    assert_contains(&found.refusal.unwrap(), &["192 MiB", "--zero y vg/pool"]);
-    assert!(found.warnings.is_empty());
+    assert_contains(&found[0].to_string(), &["192 MiB", "--zero y vg/pool"]);
+    assert_eq!((found[0].is_failure(), found.len()), (true, 1));
 }
 
 #[test]
@@ -108,16 +108,16 @@ fn a_kept_store_must_not_have_chunks_that_would_show_old_data() {
     ] {
         let kept = [store];
         assert_eq!(refusal(&file(16, true), &[], &kept).is_ok(), is_stable);
-        assert_eq!(judge(None, &[], &kept, None).warnings.is_empty(), is_stable);
+        assert_eq!(judge(None, &[], &kept, None).is_empty(), is_stable);
     }
 }
 
 #[test]
 fn a_created_node_needs_room_for_the_rest_of_its_stores_and_its_undo_file() {
     let stores = [device("data", 1024, 900, true)];
-    assert_eq!(judge(None, &[], &stores, None), Findings::default());
+    assert_eq!(judge(None, &[], &stores, None), []);
     let found = judge(None, &[], &stores, Some(&file(100, true)));
-    assert_contains(&found.warnings[0], &["can take another 224 MiB"]);
+    assert_contains(&found[0].to_string(), &["can take another 224 MiB"]);
 }
 
 #[test]
@@ -126,11 +126,11 @@ fn storage_that_cannot_be_judged_is_named() {
     store.storage.volumes.clear();
     store.storage.has_undefined_holes = true;
     let found = judge(Some(&file(16, true)), &[store.clone()], &[], None);
-    assert_contains(&found.warnings[0], &["zeroes all 64 MiB"]);
+    assert_contains(&found[0].to_string(), &["zeroes all 64 MiB"]);
     store.storage.unknown = Some("Permission denied".into());
     let found = judge(None, &[], &[store], None);
-    assert_eq!(found.warnings.len(), 1);
-    assert_contains(&found.warnings[0], &["not checked (Permission denied)"]);
+    assert_eq!(found.len(), 1);
+    assert_contains(&found[0].to_string(), &["not checked (Permission denied)"]);
 }
 
 #[test]
