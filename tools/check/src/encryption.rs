@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::host::mount_table;
-use nbd_server::{lossy, mounts};
+use nbd_server::mounts;
 use repl_base::nodes::on_disk;
+use repl_base::system::paths::text_or_empty;
 use repl_base::ui::explain::Code;
 
 use crate::block_stack::{Medium, Stacks};
@@ -36,11 +37,9 @@ fn stacks() -> Result<Stacks, Problem> {
 
 /// Returns no outcome if none of the node's files is encrypted.
 pub(super) fn check(host: &Host<'_>) -> Result<Vec<Outcome>, Problem> {
-    let swaps = match lossy::read("/proc/swaps") {
-        // A kernel without swap lacks the file.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-        read => read.map_err(|why| Problem::unchecked("the swap space", why))?,
-    };
+    // A kernel without swap lacks the file.
+    let swaps = text_or_empty("/proc/swaps");
+    let swaps = swaps.map_err(|why| Problem::unchecked("the swap space", why))?;
     let outcome = judge(host.config, host.node, &stacks()?, &swaps);
     Ok(Vec::from_iter(outcome))
 }

@@ -7,6 +7,7 @@
 //! A second probe is padded to a full packet. If only that probe gets no reply, the network's MTU
 //! is smaller than the MTU of this host's interface.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -15,15 +16,15 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::{setsockopt, sockopt};
 use socket2::{Domain, Socket, Type};
 
-use nbd_server::admin::client::status_of;
+use nbd_server::admin::client::{Client, status_of};
 use nbd_server::admin::remote::{GreetError, exchange, greet, least_timeout, unreachable};
-use nbd_server::admin::{Membership, PeerStatus, Severity};
+use nbd_server::admin::{Membership, PeerStatus, Report, Severity};
 use nbd_server::config::{Config, MetricsListen, Node};
 use nbd_server::control::packets::packet_bytes;
 use nbd_server::internal::admin::hello::{self, Query};
-use nbd_server::internal::admin::{LastHost, Problem};
+use nbd_server::internal::admin::{LastHost, Problem, Silence, SilenceKind, feed};
 use repl_base::nodes::on_disk;
-use repl_base::nodes::queries::{ask_each, is_connected, remote_report};
+use repl_base::nodes::queries::{ask_each, is_connected};
 use repl_base::ui::explain::Code;
 use repl_base::ui::status::bytes;
 use replicator::wire::hello::{Hello, HelloError};
@@ -183,22 +184,31 @@ fn probe_peer(config: &Config, node: &Node, other: &Node) -> Probe {
         let text = format!("answers, but refuses the connection: {text}");
         return Err(Problem::warning(Code::Refused, text));
     }
-    let problem = other_volumes(config, node, other)
-        // Test the MTU first: the status request of the next check needs large packets.
+    let ask = || feed::status(&mut Client::query_remote(config, node, other)?);
+    let reply = LazyCell::new(ask);
+    let problem = (is_data_node(node) && is_data_node(other))
+        .then(|| other_volumes(config, node, reply.as_ref().ok()?))
+        .flatten()
+        // A status needs large packets, so their loss explains why there is none.
         .or_else(|| lost_packets(address, &probe.encode(), timeout))
-        .or_else(|| disagreement(config, node, other));
+        .or_else(|| match &*reply {
+            Ok(status) => disagreement(config, node, other, status),
+            Err(silence) => not_compared(silence),
+        });
     problem.map_or(Ok(()), Err)
+}
+
+/// Reports a peer that has answered the probe, but has sent no status. An older version never does.
+fn not_compared(silence: &Silence) -> Option<Problem> {
+    (silence.kind != SilenceKind::Older)
+        .then(|| Problem::unchecked("its volumes and settings", &silence.why))
 }
 
 /// Reports that the two nodes were created with different volumes, which blocks the first
 /// promotion.
 ///
 /// After that promotion the log defines the volumes, and the config files no longer do.
-fn other_volumes(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
-    if !(is_data_node(node) && is_data_node(other)) {
-        return None;
-    }
-    let status = remote_report(config, node, other)?;
+fn other_volumes(config: &Config, node: &Node, status: &Report) -> Option<Problem> {
     if status.epoch > 0 {
         return None;
     }
@@ -231,8 +241,7 @@ fn difference(own: &BTreeMap<&str, u64>, theirs: &BTreeMap<&str, u64>) -> Option
 }
 
 /// Compares the peer's status with this host's data directory and config.
-fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
-    let status = remote_report(config, node, other)?;
+fn disagreement(config: &Config, node: &Node, other: &Node, status: &Report) -> Option<Problem> {
     let is_member =
         |peer: &PeerStatus| peer.name == node.name && peer.membership == Some(Membership::Member);
     // Another account may not be able to see the file.
@@ -261,7 +270,7 @@ fn disagreement(config: &Config, node: &Node, other: &Node) -> Option<Problem> {
     // A witness learns a longer lease from the Primary's heartbeats.
     let shorter = if theirs < ours { other } else { node };
     let lease = differs("lease_ms", theirs.to_string(), ours.to_string());
-    let theirs = LastHost::of(&status).is_some_and(|last| last.is_wanted);
+    let theirs = LastHost::of(status).is_some_and(|last| last.is_wanted);
     let alone = differs(
         "continue_alone",
         theirs.to_string(),
@@ -363,5 +372,14 @@ mod tests {
         assert_contains(&text, &["(db of 4 GiB)", "(db of 8 GiB)"]);
         let text = difference("db", (8 << 30) - 4096).unwrap().seen;
         assert_contains(&text, &["(db of 8589930496 bytes)"]);
+    }
+
+    #[test]
+    fn a_peer_without_a_status_passes_only_if_its_version_sends_none() {
+        let mut silence = super::Silence::from("it has timed out".to_owned());
+        let text = super::not_compared(&silence).unwrap().seen;
+        assert_contains(&text, &["cannot check", "it has timed out"]);
+        silence.kind = super::SilenceKind::Older;
+        assert_eq!(super::not_compared(&silence), None);
     }
 }

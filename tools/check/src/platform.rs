@@ -1,10 +1,10 @@
 //! Checks the traits of the platform under which the promises do not hold, or are not tested.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
+use repl_base::system::paths::text_or_empty;
 
 /// `docs/guides/install.md` states these two requirements.
 const LINUX_MIN: (u32, u32) = (6, 1);
@@ -13,11 +13,8 @@ const RHEL_9_MIN: [u32; 4] = [5, 14, 0, 362];
 
 /// Returns the text of a file, which is empty if the file does not exist.
 fn read(root: &Path, name: &str) -> Result<String, Problem> {
-    match std::fs::read_to_string(root.join(name)) {
-        Ok(text) => Ok(text.trim().to_owned()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        Err(error) => Err(Problem::unchecked(&format!("/{name}"), error)),
-    }
+    let text = text_or_empty(root.join(name)).map(|text| text.trim().to_owned());
+    text.map_err(|error| Problem::unchecked(&format!("/{name}"), error))
 }
 
 pub(super) fn kernel(root: &Path) -> Option<Problem> {

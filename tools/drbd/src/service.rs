@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use nbd_server::lossy;
 use nbd_server::mounts::unescape;
 use repl_base::Failure;
 use repl_base::system::drbd::{drbdadm, sector_bytes};
-use repl_base::system::paths::{entries_in, real};
+use repl_base::system::paths::{entries_in, real, text_or_empty};
 use repl_base::system::programs::{ANSWER, ask, ended};
 use repl_base::system::systemd::{self, Property};
+use repl_base::system::tree::cannot;
 use repl_base::system::{blkid, processes};
 use repl_volume::{attach, mount};
 use serde::Deserialize;
@@ -200,7 +200,7 @@ pub(super) fn refuse_other_starters(migration: &Migration<'_>) -> Result<(), Fai
         )));
     }
     let (sources, targets) = (Sources::of(migration), mounts(migration, Side::Drbd)?);
-    let fstab = lossy::read("/etc/fstab").unwrap_or_default();
+    let fstab = text_or_empty("/etc/fstab").map_err(cannot("read", "/etc/fstab".as_ref()))?;
     for line in fstab.lines().filter(|l| !l.trim_start().starts_with('#')) {
         let [source, dir, _, options, ..] = Vec::from_iter(line.split_whitespace())[..] else {
             continue;

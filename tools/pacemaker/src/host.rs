@@ -8,9 +8,10 @@ use nbd_server::internal::admin::facts::needs::lacking;
 use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
 use repl_base::Failure;
 use repl_base::nodes::queries::service_view;
-use repl_base::system::paths::real;
+use repl_base::system::paths::{real, text_or_empty};
 use repl_base::system::programs::ask;
 use repl_base::system::systemd;
+use repl_base::system::tree::cannot;
 
 use crate::cibadmin::Cib;
 use crate::graph::Graph;
@@ -94,7 +95,8 @@ fn network() -> Result<Network, Failure> {
         serde_json::from_str(&text).map_err(|e| Failure::Failed(format!("ip printed no JSON: {e}")))
     };
     // A missing agent fails in another way, which the verdict names.
-    let agent = nbd_server::lossy::read(agent_path("heartbeat/IPsrcaddr")).unwrap_or_default();
+    let agent = agent_path("heartbeat/IPsrcaddr");
+    let agent = text_or_empty(&agent).map_err(cannot("read", &agent))?;
     let interfaces = json(&["address", "show", "up"])?;
     Ok(Network::of(
         &interfaces,
@@ -130,13 +132,15 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Problem>>, Failu
             enabled.extend((state == "enabled").then_some(unit));
         }
     }
+    let votes = Votes::if_running(TIME_LIMIT);
+    let unchecked = (votes.as_ref().err()).map(|why| Problem::unchecked("Corosync's votes", why));
     let site = Site {
         config_file: config_file(config),
         names: Names::of(version("cibadmin")?),
         renamed: renamed(config, &cib),
         hosts: data_hosts(config, &cib),
         voters: config.nodes.len(),
-        corosync_votes: Votes::ask(TIME_LIMIT).ok().map(|votes| votes.expected),
+        corosync_votes: votes.ok().flatten().map(|votes| votes.expected),
         reset_unit: reset.filter(|unit| !enabled.contains(unit)),
         enabled,
         disconnects_clients: config.policy.disconnect_clients_after_ms != 0,
@@ -146,6 +150,7 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Problem>>, Failu
         },
     };
     let mut problems = rules::judge(&graph, &site);
+    problems.extend(unchecked);
     if has_data {
         let lacks = lacking(needs::of(&graph, &agent_path(""))).map_err(Failure::Failed)?;
         problems.extend(lacks.iter().map(|need| need.problem(&node.name)));

@@ -5,7 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use repl_base::Failure;
-use repl_base::system::programs::ended;
+use repl_base::system::programs::{ended, is_in_path};
+
+const TOOL: &str = "corosync-quorumtool";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Votes {
@@ -18,13 +20,22 @@ pub(crate) struct Votes {
 
 impl Votes {
     pub(crate) fn ask(limit: Duration) -> Result<Self, Failure> {
+        Self::shown_by(TOOL, limit)?
+            .ok_or_else(|| Failure::Failed(format!("{TOOL} shows no votes")))
+    }
+
+    /// Like [`Self::ask`], but returns `None` on a host where Corosync is absent or stopped.
+    pub(crate) fn if_running(limit: Duration) -> Result<Option<Self>, Failure> {
+        match is_in_path(TOOL) {
+            true => Self::shown_by(TOOL, limit),
+            false => Ok(None),
+        }
+    }
+
+    fn shown_by(tool: &str, limit: Duration) -> Result<Option<Self>, Failure> {
         // The exit code is not 0 without a quorum. `-i` avoids the lookup of names.
-        let answer = ended(
-            Command::new("corosync-quorumtool").args(["-s", "-i"]),
-            limit,
-        )?;
-        Self::parse(&String::from_utf8_lossy(&answer.stdout))
-            .ok_or_else(|| Failure::Failed("corosync-quorumtool shows no votes".to_owned()))
+        let answer = ended(Command::new(tool).args(["-s", "-i"]), limit)?;
+        Ok(Self::parse(&String::from_utf8_lossy(&answer.stdout)))
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -70,5 +81,12 @@ mod tests {
             );
         }
         assert_eq!(Votes::parse(""), None);
+    }
+
+    #[test]
+    fn a_tool_that_cannot_run_is_not_taken_for_a_stopped_corosync() {
+        let limit = Duration::from_secs(60);
+        assert_eq!(Votes::shown_by("false", limit).unwrap(), None);
+        assert!(Votes::shown_by("/dev/null", limit).is_err());
     }
 }

@@ -15,6 +15,14 @@ pub fn settings_text(file: impl AsRef<Path>) -> String {
     settings::read(file.as_ref(), SETTINGS_BYTES_MAX).unwrap_or_default()
 }
 
+/// Returns a file's text, which is empty if there is no file.
+pub fn text_or_empty(file: impl AsRef<Path>) -> io::Result<String> {
+    match nbd_server::lossy::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
+        text => text,
+    }
+}
+
 /// Resolves the symbolic links in `path`. Returns a path that cannot be resolved unchanged.
 pub fn real(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
@@ -44,4 +52,16 @@ pub fn replace(file: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
 /// Creates `dir` and its missing parents with mode 700. Does not sync them.
 pub fn create_private_dirs(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_file_counts_as_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(text_or_empty(dir.path().join("missing")).unwrap(), "");
+        assert!(text_or_empty(dir.path()).is_err());
+    }
 }

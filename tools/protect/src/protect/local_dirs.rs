@@ -1,9 +1,11 @@
 //! Examines this host's own directories, which the volumes cover or will cover.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::host::mount_table::Mount;
 use nix::sys::statvfs::{FsFlags, statvfs};
 use repl_base::Failure;
@@ -77,10 +79,8 @@ pub(super) fn warnings(job: &Job<'_>) -> Result<Vec<String>, Failure> {
     warnings.sort();
     warnings.dedup();
     for mount in &job.service.mounts {
-        let point = &mount.point;
-        let has_files = point.read_dir().is_ok_and(|mut all| all.next().is_some());
-        if has_files && volume::attached(job, mount).is_none() {
-            warnings.push(format!("the volume will hide the files in {point:?}."));
+        if volume::attached(job, mount).is_none() {
+            warnings.extend(hidden_files(&mount.point));
         }
     }
     uncovered(job, |table| {
@@ -90,6 +90,21 @@ pub(super) fn warnings(job: &Job<'_>) -> Result<Vec<String>, Failure> {
         }
         Ok(warnings)
     })
+}
+
+fn hidden_files(point: &Path) -> Option<String> {
+    match point.read_dir() {
+        Ok(mut all) => all
+            .next()
+            .map(|_| format!("the volume will hide the files in {point:?}.")),
+        Err(error) => unchecked(point, &error),
+    }
+}
+
+/// Returns the warning for a directory that could not be examined. A missing one needs none.
+fn unchecked(dir: &Path, error: &io::Error) -> Option<String> {
+    (error.kind() != io::ErrorKind::NotFound)
+        .then(|| format!("{}.", Problem::unchecked(&format!("{dir:?}"), error)))
 }
 
 fn hidden(table: &[Mount], dir: &Path) -> Option<String> {
@@ -110,7 +125,10 @@ fn hidden(table: &[Mount], dir: &Path) -> Option<String> {
 }
 
 fn weakened(job: &Job<'_>, dir: &Path) -> Option<String> {
-    let flags = statvfs(dir).ok()?.flags();
+    let flags = match statvfs(dir) {
+        Ok(found) => found.flags(),
+        Err(errno) => return unchecked(dir, &errno.into()),
+    };
     let loses_encryption = match repl_check::loses_encryption(job.config, job.node, dir) {
         Ok(loses) => loses,
         Err(unchecked) => return Some(unchecked.to_string()),
@@ -213,4 +231,19 @@ fn check_room(job: &Job<'_>, table: &[Mount]) -> Result<(), Failure> {
         let remedy = "free some space or inodes there";
         TreeStats::of(demand.new)?.check_room(&demand.place, &TreeStats::of(demand.old)?, remedy)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mount_point_passes_only_if_it_is_empty_or_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
+        assert_eq!([dir.path(), &file].map(hidden_files), [None, None]);
+        std::fs::write(&file, "").unwrap();
+        assert!(hidden_files(dir.path()).unwrap().contains("will hide"));
+        assert!(hidden_files(&file).unwrap().contains("cannot check"));
+    }
 }

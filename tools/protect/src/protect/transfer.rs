@@ -299,7 +299,7 @@ pub(super) fn bring_back(job: &mut Job<'_>) -> Result<(), Failure> {
         for (_, dir) in present(std::slice::from_ref(&mount))? {
             directories.extend((!is_untouched(job, &mount, dir)?).then_some(dir));
         }
-        let (table, mut own) = (mounts::table(), Vec::new());
+        let (table, mut own) = (mounts::read().map_err(Failure::Failed)?, Vec::new());
         for &dir in &directories {
             check_interrupt()?;
             match Return::of(&table, dir) {

@@ -123,7 +123,7 @@ impl Needs {
                 .flat_map(|volume| all.stack(volume))
                 .map(Device::node),
         );
-        let table = mounts::table();
+        let table = mounts::read().map_err(Failure::Failed)?;
         let need = |entry: Entry| {
             let target = mounts::real(&table, &entry.source);
             let is_present = || !late.contains(&&*target) && target.exists();

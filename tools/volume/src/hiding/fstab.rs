@@ -60,7 +60,10 @@ pub fn problems(
         return Ok(Vec::new());
     }
     let all = observe(config, node, report, survey)?;
-    let (table, nbdtab) = (mounts::table(), settings_text("/etc/nbdtab"));
+    let (table, nbdtab) = (
+        mounts::read().map_err(Failure::Failed)?,
+        settings_text("/etc/nbdtab"),
+    );
     let nbdtab = without_server(&nbdtab, &node.nbd_socket());
     let warning = |entry: &Entry| judge(entry, &mounts::real(&table, &entry.source), &all, &nbdtab);
     let doubts = all.iter().filter_map(|names| doubt(&entries, names));

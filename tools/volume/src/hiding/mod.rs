@@ -20,7 +20,6 @@ mod rules;
 mod scanners;
 mod survey;
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -28,9 +27,9 @@ use std::time::Duration;
 use nbd_server::admin::client::{Client, ClientError, status_of};
 use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
 use nbd_server::internal::host::{durable, lock_file};
-use nbd_server::{lossy, running};
+use nbd_server::running;
 use repl_base::Failure;
-use repl_base::system::paths::{paths_in, real};
+use repl_base::system::paths::{paths_in, real, text_or_empty};
 use repl_base::system::tree::cannot;
 use repl_base::system::{processes, programs};
 
@@ -246,10 +245,7 @@ fn apply(file: &Path, plan: &Plan) -> Result<(), Failure> {
 
 /// Returns a file's text, which is empty if there is no file.
 fn text_of(file: &Path) -> Result<String, Failure> {
-    match lossy::read(file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        text => text.map_err(cannot("read", file)),
-    }
+    text_or_empty(file).map_err(cannot("read", file))
 }
 
 fn udevadm(words: &[&str], devices: &[PathBuf]) -> Result<String, Failure> {

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use nbd_server::internal::admin::Problem;
+use repl_base::Failure;
 use repl_base::system::paths::{paths_in, real, settings_text};
 use repl_base::system::programs::{self, is_in_path};
 use repl_base::system::systemd;
@@ -76,6 +78,8 @@ pub(super) struct Scanners {
     /// The path and the text of mdadm's settings, if it is installed.
     mdadm: Option<(&'static str, String)>,
     imports_pools: bool,
+    /// Set if systemd has not said whether ZFS scans.
+    pub(super) unchecked: Option<Problem>,
     initramfs: Option<Initramfs>,
 }
 
@@ -86,6 +90,9 @@ impl Scanners {
             true => "/etc/mdadm/mdadm.conf",
             false => "/etc/mdadm.conf",
         };
+        let scan = (has(ZFS) && systemd::is_present())
+            .then(|| systemd::value(systemd::Property::UnitFileState, ZFS_SCAN));
+        let imports_pools = scan.map_or(Ok(false), is_enabled);
         let every_path = || all.iter().map(|contents| contents.path.clone()).collect();
         Self {
             seen_by_lvm: match has(LVM) && is_in_path("lvm") {
@@ -94,7 +101,8 @@ impl Scanners {
             },
             has_devices_file: Path::new("/etc/lvm/devices/system.devices").exists(),
             mdadm: is_in_path("mdadm").then(|| (mdadm, settings_of(mdadm))),
-            imports_pools: has(ZFS) && systemd::unit_is("is-enabled", ZFS_SCAN),
+            imports_pools: imports_pools == Ok(true),
+            unchecked: imports_pools.err(),
             initramfs: Initramfs::find(rules),
         }
     }
@@ -161,6 +169,12 @@ impl Scanners {
         (!active_lines(settings).any(ignores))
             .then(|| format!("add the line ARRAY <ignore> UUID={uuid} to {file}"))
     }
+}
+
+fn is_enabled(scan_state: Result<String, Failure>) -> Result<bool, Problem> {
+    let state =
+        scan_state.map_err(|why| Problem::unchecked("whether ZFS scans the stores", why))?;
+    Ok(state.starts_with("enabled"))
 }
 
 fn seen_by_lvm() -> Option<Vec<PathBuf>> {
@@ -257,5 +271,12 @@ mod tests {
         assert_eq!(with(false, true, LVM), "run update-initramfs -u -k all");
         assert_eq!(with(false, false, LVM) + &with(true, true, "ext4"), "");
         assert!(with(true, false, RAID).contains("install_optional_items+=\" /r \""));
+    }
+
+    #[test]
+    fn a_silent_systemd_does_not_count_as_a_disabled_scan() {
+        let states = ["enabled", "disabled", ""].map(|state| is_enabled(Ok(state.into())));
+        assert_eq!(states, [Ok(true), Ok(false), Ok(false)]);
+        assert!(is_enabled(Err(Failure::Failed("no answer".into()))).is_err());
     }
 }

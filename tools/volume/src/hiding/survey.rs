@@ -98,7 +98,8 @@ impl Survey {
             has_wrong_store && matches!(store.obstacle, Some(Obstacle::NoName | Obstacle::Missed))
         };
         let stores = self.stores.iter().filter(|store| !is_in_doubt(store));
-        Vec::from_iter(stores.flat_map(|store| store.problems(unit.as_deref(), &scanners)))
+        let found = stores.flat_map(|store| store.problems(unit.as_deref(), &scanners));
+        found.chain(scanners.unchecked.clone()).collect()
     }
 }
 
@@ -145,7 +146,7 @@ impl Store {
         };
         let parts = nodes(&device.map(|d| all.with_partitions(d)).unwrap_or_default());
         let stack = device.map(|d| all.stack(d)).unwrap_or_default();
-        let (mut mounted, sources) = (mounts::table(), nodes(&stack));
+        let (mut mounted, sources) = (mounts::read().map_err(Failure::Failed)?, nodes(&stack));
         mounted.retain(|m| m.source.starts_with("/dev") && sources.contains(&real(&m.source)));
         let is_mapped = |d: &&Device| d.property("DM_UUID").starts_with("part");
         Ok(Self {
@@ -316,5 +317,14 @@ mod tests {
             ..named()
         };
         assert!(warnings("dm-0 DM_UUID=mpath-36", unit, mapped).contains("skip_kpartx yes"));
+    }
+
+    #[test]
+    fn a_store_is_not_taken_for_unmounted_without_the_mount_table() {
+        repl_testing::alone(|| {
+            let look = || Store::observe("db", "/dev/null".into(), &[], &Devices::default());
+            let why = repl_testing::without_descriptors(look).unwrap_err();
+            repl_testing::assert_contains(&why.line(), &["cannot read the mounts"]);
+        });
     }
 }

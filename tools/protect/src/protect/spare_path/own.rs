@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use nbd_server::config::Node;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::VirtualAddress;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage::{self, GetAddress, NewAddress};
@@ -53,7 +54,11 @@ fn parse(answer: RouteNetlinkMessage) -> Option<Own> {
 
 /// Warns if this host lacks its new spare address, or may lose it.
 pub(super) fn warning(node: &Node, ip: IpAddr) -> Option<String> {
-    let (name, listed) = (&node.name, listed().ok()?);
+    let name = &node.name;
+    let listed = match listed() {
+        Ok(listed) => listed,
+        Err(why) => return Some(format!("{}.", Problem::unchecked("the spare address", why))),
+    };
     match listed.iter().find(|own| own.address.ip == ip) {
         None => Some(format!(
             "{name} does not have its spare address {ip}. Correct spare_addresses on all hosts."
@@ -64,5 +69,21 @@ pub(super) fn warning(node: &Node, ip: IpAddr) -> Option<String> {
                  if it changes. Reserve it, or make it static."
             )
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_cannot_be_looked_up_gets_a_warning() {
+        repl_testing::alone(|| {
+            let site = repl_testing::Site::new("abc");
+            let look = || warning(site.node(), [127, 0, 0, 1].into());
+            assert_eq!(look(), None);
+            let text = repl_testing::without_descriptors(look).unwrap();
+            repl_testing::assert_contains(&text, &["cannot check the spare address"]);
+        });
     }
 }
