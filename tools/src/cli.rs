@@ -370,10 +370,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Return { peer, timeout } => {
             let peer = known_peer(config, node, peer)?;
-            let timeout_ms = timeout * 1000;
             let request = Request::Return {
                 peer: peer.clone(),
-                timeout_ms,
+                timeout_ms: timeout * 1000,
             };
             send_with_bar(|| Watcher::start(node, &peer), node, &request)
         }
@@ -381,10 +380,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let peer = known_peer(config, node, peer)?;
             repl_drbd::refuse_early_witness(config, node, &peer)?;
             confirm::replace(&peer)?;
-            let timeout_ms = timeout * 1000;
             let request = Request::Replace {
                 peer: peer.clone(),
-                timeout_ms,
+                timeout_ms: timeout * 1000,
             };
             send_with_bar(|| Watcher::start(node, &peer), node, &request)
         }

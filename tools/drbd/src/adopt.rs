@@ -162,19 +162,17 @@ pub(super) fn is_drbd_intact(migration: &Migration<'_>) -> bool {
 
 /// Whether DRBD has a Primary again, after a switch that had erased nothing.
 pub(super) fn serves_again(migration: &Migration<'_>) -> Result<bool, Failure> {
-    let serves = |state: State| state.is_primary() || state.has_primary_peer();
-    Ok(migration.state()?.is_some_and(serves) && is_drbd_intact(migration))
+    Ok(migration.state()?.is_some_and(|state| state.serves()) && is_drbd_intact(migration))
 }
 
 /// Refuses to go on with half-erased disks if DRBD has served meanwhile.
 pub(super) fn check_half_erased(migration: &Migration<'_>) -> Result<(), Failure> {
-    let serves = |state: State| state.is_primary() || state.has_primary_peer();
     let mut left = std::iter::zip(&migration.volumes, metadata::all(migration)?);
     let has_changed = left.any(|((volume, _), found)| {
         found
             .is_some_and(|found| Some(&found.current()) != migration.record.taken_uuids.get(volume))
     });
-    if has_changed || migration.state()?.is_some_and(serves) {
+    if has_changed || migration.state()?.is_some_and(|state| state.serves()) {
         return Err(Failure::Failed(format!(
             "DRBD has served since the switch was interrupted, so another host has newer data: \
              run `{}` here to let DRBD copy it, then begin again",

@@ -52,8 +52,7 @@ fn check_join(
              on DRBD's Primary first, or see replctl check"
         )));
     };
-    let state = migration.state()?;
-    if state.is_some_and(|state| state.is_primary() || state.has_primary_peer()) {
+    if migration.state()?.is_some_and(|state| state.serves()) {
         return Err(Failure::Failed(format!(
             "DRBD has a Primary too, whose writes {primary} lacks. Copy the files that you need \
              from it, then unmount it and run `drbdadm secondary {name}`"

@@ -219,8 +219,7 @@ fn own_name(cib: &Element) -> Result<String, Failure> {
 /// Returns the values of the new configuration.
 fn target(migration: &Migration<'_>, cib: &Element) -> Result<Target, Failure> {
     let Migration { config, node, .. } = migration;
-    let file = std::path::absolute(&config.file).unwrap_or_else(|_| config.file.clone());
-    let mut parameters = vec![("config", file.display().to_string())];
+    let mut parameters = vec![("config", repl_pacemaker::host::config_file(config))];
     parameters.extend(systemd::repld_unit(config).map(|unit| ("unit", unit + ".service")));
     let service = &migration.record.service;
     let volumes = migration.volumes.iter().map(|(volume, disk)| {

@@ -8,7 +8,7 @@ use nbd_server::internal::admin::facts::needs::lacking;
 use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
 use repl_base::Failure;
 use repl_base::nodes::queries::service_view;
-use repl_base::system::paths::{real, text_or_empty};
+use repl_base::system::paths::{absolute, real, text_or_empty};
 use repl_base::system::programs::ask;
 use repl_base::system::systemd;
 use repl_base::system::tree::cannot;
@@ -105,9 +105,8 @@ fn network() -> Result<Network, Failure> {
     ))
 }
 
-pub(crate) fn config_file(config: &Config) -> String {
-    let file = std::path::absolute(&config.file).unwrap_or_else(|_| config.file.clone());
-    file.display().to_string()
+pub fn config_file(config: &Config) -> String {
+    absolute(&config.file).display().to_string()
 }
 
 /// Judges the running configuration, or else the stored one. `None` if that lacks our disk.

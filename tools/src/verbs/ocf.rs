@@ -95,6 +95,11 @@ impl Outcome {
         }
     }
 
+    /// Returns the outcome of an action that has failed, which leaves the score as it is.
+    fn failed(reason: impl Into<String>) -> Self {
+        Self::because(Code::Generic, Score::Keep, reason)
+    }
+
     fn because(code: Code, score: Score, reason: impl Into<String>) -> Self {
         let mut outcome = Self::new(code, score);
         outcome.reason = Some(reason.into());
@@ -411,7 +416,7 @@ impl Call {
                 Outcome::because(Code::FailedPromoted, Score::Keep, why)
             }
             Err(Silent::Hangs(_)) if self.starting => Outcome::starting(),
-            Err(Silent::Hangs(why)) => Outcome::because(Code::Generic, Score::Keep, why),
+            Err(Silent::Hangs(why)) => Outcome::failed(why),
         }
     }
 
@@ -462,7 +467,7 @@ impl Call {
                 Err(Silent::Hangs(_) | Silent::Restarts(_)) => return Outcome::starting(),
             };
             if Instant::now() >= until {
-                return Outcome::because(Code::Generic, Score::Keep, why);
+                return Outcome::failed(why);
             }
             sleep(PAUSE.min(self.left()));
         }
@@ -491,13 +496,13 @@ impl Call {
                 Ok(()) => None,
                 Err(why) if self.is_primary() => {
                     let why = format!("this node is still Primary, and cannot be demoted: {why}");
-                    return Outcome::because(Code::Generic, Score::Keep, why);
+                    return Outcome::failed(why);
                 }
                 Err(why) => Some(why),
             },
             // A restarting Primary promotes itself again.
             Err(Silent::Restarts(restart)) if restart.reserved => {
-                return Outcome::because(Code::Generic, Score::Keep, STILL_RESTARTS);
+                return Outcome::failed(STILL_RESTARTS);
             }
             Ok(_) | Err(Silent::Dead | Silent::Restarts(_)) => None,
             Err(Silent::Hangs(why)) => Some(why),
@@ -516,19 +521,17 @@ impl Call {
 
     fn demote(&self) -> Outcome {
         match self.status_after_restart() {
-            Err(Silent::Restarts(_)) => {
-                Outcome::because(Code::Generic, Score::Keep, STILL_RESTARTS)
-            }
+            Err(Silent::Restarts(_)) => Outcome::failed(STILL_RESTARTS),
             Ok(status) if status.role == Role::Primary => match self.demoted() {
                 Ok(()) => match self.status() {
                     Ok(status) => Outcome::new(Code::Success, judge(&status, true).score),
                     Err(_) => Outcome::new(Code::Success, Score::Keep),
                 },
-                Err(why) => Outcome::because(Code::Generic, Score::Keep, why),
+                Err(why) => Outcome::failed(why),
             },
             Ok(status) => judge(&status, self.started),
             Err(Silent::Dead) => Outcome::new(Code::NotRunning, Score::Keep),
-            Err(Silent::Hangs(why)) => Outcome::because(Code::Generic, Score::Keep, why),
+            Err(Silent::Hangs(why)) => Outcome::failed(why),
         }
     }
 
@@ -544,9 +547,7 @@ impl Call {
                 }
                 Ok(_) => {}
                 Err(Silent::Dead) => return Outcome::new(Code::NotRunning, Score::Keep),
-                Err(Silent::Hangs(why)) => {
-                    return Outcome::because(Code::Generic, Score::Keep, why);
-                }
+                Err(Silent::Hangs(why)) => return Outcome::failed(why),
             }
             // End the attempt early enough to leave time for another status request.
             let left = self.left().saturating_sub(2 * MARGIN);
@@ -567,7 +568,7 @@ impl Call {
             sleep(PAUSE);
         };
         sleep(fail_at.saturating_duration_since(Instant::now()));
-        Outcome::because(Code::Generic, Score::Keep, why)
+        Outcome::failed(why)
     }
 }
 

@@ -188,8 +188,7 @@ impl<'a> Login<'a> {
 
     /// Returns the script for `replctl ARGUMENTS`.
     pub fn replctl(&self, arguments: &[&str]) -> String {
-        let file =
-            std::path::absolute(&self.config.file).unwrap_or_else(|_| self.config.file.clone());
+        let file = crate::system::paths::absolute(&self.config.file);
         let arguments = Vec::from_iter(arguments.iter().map(|word| quoted(word))).join(" ");
         format!(
             "{} --config {} {arguments}",

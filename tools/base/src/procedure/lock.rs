@@ -42,6 +42,11 @@ impl Lock {
         Ok(is_taken.then_some(Self(file)))
     }
 
+    /// Returns a descriptor with which `program` holds the lock as its stdin.
+    pub fn for_child(&self, program: &str) -> Result<File, Failure> {
+        self.0.try_clone().map_err(cannot("run", program.as_ref()))
+    }
+
     /// Returns the locked file, for the stdin of a child.
     pub fn file(&self) -> &File {
         &self.0

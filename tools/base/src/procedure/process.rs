@@ -33,6 +33,13 @@ pub struct Process<'a> {
     pub rescue: Option<Rescue>,
 }
 
+impl<'a> Process<'a> {
+    pub fn without_rescue(confirm: Confirm<'a>) -> Self {
+        let rescue = None;
+        Self { confirm, rescue }
+    }
+}
+
 impl Runtime for Process<'_> {
     fn say(&mut self, text: &str) {
         say(text);

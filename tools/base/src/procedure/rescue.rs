@@ -46,11 +46,16 @@ impl Rescue {
 
     /// Returns the rescue that runs `replctl VERB --rescue` on this host.
     pub fn of_verb(config: &Config, node: &Node, verb: &str, lock: &Path) -> Option<Self> {
+        Self::of_replctl(config, node, &[verb, "--rescue"], lock)
+    }
+
+    /// Like [`Self::of_verb`], for other arguments. The first one is the verb.
+    pub fn of_replctl(config: &Config, node: &Node, args: &[&str], lock: &Path) -> Option<Self> {
         let mut replctl = programs::replctl(config, node);
-        replctl.args([verb, "--rescue"]);
+        replctl.args(args);
         let words = std::iter::once(replctl.get_program()).chain(replctl.get_args());
         let command = words.map(|word| word.display().to_string()).collect();
-        Self::new(config, verb, lock, command).filter(|_| systemd::is_present())
+        Self::new(config, args[0], lock, command).filter(|_| systemd::is_present())
     }
 
     pub fn file(&self) -> PathBuf {

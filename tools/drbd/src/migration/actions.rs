@@ -24,18 +24,12 @@ impl Actions {
         self.0.iter().map(|(text, _)| text.as_str())
     }
 
-    /// Returns the actions as a numbered list.
-    fn list(&self) -> String {
-        let lines = (1..).zip(self.texts());
-        lines
-            .map(|(number, action)| format!("  {number}. {action}\n"))
-            .collect()
-    }
-
     /// Prints the actions, and runs none.
     pub(crate) fn show(&self) -> Result<(), Failure> {
         let heading = "All checks pass. Nothing was changed. The steps would be:";
-        print(&format!("{heading}\n{}", self.list())).map(drop)
+        let line = |(number, action)| format!("  {number}. {action}\n");
+        let list = String::from_iter((1..).zip(self.texts()).map(line));
+        print(&format!("{heading}\n{list}")).map(drop)
     }
 
     /// Runs the actions in their order, up to the first failure.

@@ -47,10 +47,7 @@ pub(super) fn run(
         repository,
         facts,
     };
-    let mut process = Process {
-        confirm,
-        rescue: None,
-    };
+    let mut process = Process::without_rescue(confirm);
     procedure::run(&mut host, &mut process, Consent::of(args.dry_run, false))
 }
 

@@ -25,6 +25,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::backup::{BackupStatus, Method, ResultFile, Results, Run};
 use nbd_server::internal::protection::{self, Step};
 use repl_base::Failure;
+use repl_base::procedure::Confirm;
 use repl_base::system::programs;
 use repl_base::system::tree::cannot;
 use repl_base::ui::when::Clock;
@@ -39,8 +40,6 @@ use workspace::Workspace;
 
 /// How long `repld` may take to show a result.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-
-type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
 
 /// The arguments of `replctl backup`.
 #[derive(Debug, clap::Args)]

@@ -80,15 +80,9 @@ pub(super) fn run(
         request,
         facts: &facts,
     };
-    let mut process = Process {
-        confirm,
-        rescue: None,
-    };
-    procedure::run(
-        &mut hosts,
-        &mut process,
-        Consent::of(preview.dry_run, false),
-    )?;
+    let mut process = Process::without_rescue(confirm);
+    let consent = Consent::of(preview.dry_run, false);
+    procedure::run(&mut hosts, &mut process, consent)?;
     plan::require_all(&facts, request)
 }
 

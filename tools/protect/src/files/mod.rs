@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use nbd_server::config::{Config, Node, NodeRole};
 use repl_base::Failure;
+use repl_base::procedure::Confirm;
 use repl_service::files::class::Site;
 use repl_service::files::lists::List;
 
@@ -65,8 +66,6 @@ struct Change {
     #[arg(long)]
     yes: bool,
 }
-
-type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
 
 pub fn run(
     config: &Config,

@@ -31,12 +31,8 @@ pub(super) fn apply(job: &mut Job<'_>, change: &Change) -> Result<(), Failure> {
 
         Change::AwaitIdle => running::await_idle(job)?,
         Change::StopSupervisor => job.failover(&["stop"])?,
-        Change::DisableSupervisor => job
-            .failover(&["disable", "--now"])
-            .and_then(|()| units::sync_links())?,
-        Change::EnableSupervisor => job
-            .failover(&["enable"])
-            .and_then(|()| units::sync_links())?,
+        Change::DisableSupervisor => job.switch_failover(&["disable", "--now"])?,
+        Change::EnableSupervisor => job.switch_failover(&["enable"])?,
         Change::ReloadSupervisor => job.reload_failover()?,
         Change::ResumeSupervisor { enables, releases } => resume(job, *enables, *releases)?,
         Change::StartService => start_service(job)?,
@@ -105,8 +101,7 @@ pub(super) fn apply(job: &mut Job<'_>, change: &Change) -> Result<(), Failure> {
 }
 
 fn enable_now(job: &Job<'_>) -> Result<(), Failure> {
-    job.failover(&["enable", "--now"])?;
-    units::sync_links()
+    job.switch_failover(&["enable", "--now"])
 }
 
 fn resume(job: &Job<'_>, enables: bool, releases: bool) -> Result<(), Failure> {

@@ -21,13 +21,14 @@ use repl_service::files::store::{self, Store};
 use super::args::Options;
 use super::job::{Job, NOTICE_WAIT, say};
 
+fn site<'a>(Job { node, service, .. }: &'a Job<'_>) -> Site<'a> {
+    Site { node, service }
+}
+
 /// Adds the known kinds and the paths of `--carry` to a new section. Returns a warning if an older
 /// version is in the way.
 pub(super) fn choose(job: &mut Job<'_>, options: &Options) -> Result<Option<String>, Failure> {
-    let site = Site {
-        node: job.node,
-        service: &job.service,
-    };
+    let site = site(job);
     let known = proposal::propose(
         site,
         &build::at_present(site),
@@ -72,10 +73,7 @@ pub(super) fn text(job: &Job<'_>) -> String {
 
 /// Warns of the losses of a new standby's other servers.
 pub(super) fn losses(job: &Job<'_>) -> Vec<String> {
-    neighbours::notices(Site {
-        node: job.node,
-        service: &job.service,
-    })
+    neighbours::notices(site(job))
 }
 
 /// Refuses to write `carry` while a host could not read it. Drops the `settings` that come with

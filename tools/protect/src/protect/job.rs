@@ -279,6 +279,12 @@ impl<'a> Job<'a> {
         systemd::order(words, &[&self.failover_unit])
     }
 
+    /// Like [`Self::failover`], for `enable` and `disable`, whose result must survive a power cut.
+    pub(super) fn switch_failover(&self, words: &[&str]) -> Result<(), Failure> {
+        self.failover(words)?;
+        units::sync_links()
+    }
+
     pub(super) fn is_primary(&self) -> Result<bool, Failure> {
         Ok(status_of(self.node)?.role == Role::Primary)
     }

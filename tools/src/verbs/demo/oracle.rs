@@ -236,17 +236,12 @@ impl Oracle {
     pub fn check_since(&mut self, since: Instant, offset: u64, data: &[u8]) -> (Vec<Loss>, u64) {
         let mut checked = data.len() as u64;
         let end = offset + checked;
-        let losses = self.settle_if(offset, data, |extent| {
-            extent.candidates.iter().all(|c| {
-                c.issued <= since.0 && c.resolved.is_some_and(|resolved| resolved <= since.0)
-            })
-        });
+        let is_over =
+            |c: &Candidate| c.issued <= since.0 && c.resolved.is_some_and(|at| at <= since.0);
+        let is_quiet = |extent: &Extent| extent.candidates.iter().all(is_over);
+        let losses = self.settle_if(offset, data, is_quiet);
         for (start, extent) in self.overlapping(offset..end) {
-            if extent
-                .candidates
-                .iter()
-                .any(|c| c.issued > since.0 || c.resolved.is_none_or(|resolved| resolved > since.0))
-            {
+            if !is_quiet(extent) {
                 checked -= extent.end.min(end) - start.max(offset);
             }
         }
@@ -419,23 +414,21 @@ impl Extent {
         if is_zero(data) {
             return Found::Zeroes;
         }
-        let mut first = [0; 8];
-        let known = data.len().min(8);
-        first[..known].copy_from_slice(&data[..known]);
-        Found::Other(first)
+        unrecognised(data)
     }
+}
+
+fn unrecognised(data: &[u8]) -> Found {
+    Found::Other(std::array::from_fn(|at| data.get(at).copied().unwrap_or(0)))
 }
 
 fn check_gap(offset: u64, data: &[u8], losses: &mut Vec<Loss>) {
     if !is_zero(data) {
-        let mut first = [0; 8];
-        let known = data.len().min(8);
-        first[..known].copy_from_slice(&data[..known]);
         losses.push(Loss {
             offset,
             length: data.len() as u64,
             legal: vec![Content::Zeroes],
-            found: Found::Other(first),
+            found: unrecognised(data),
         });
     }
 }

@@ -140,8 +140,7 @@ pub(super) fn dump(
     let (start, last) = (&parts.start, parts.entries.last());
     let end = last.map_or(start.position, |e| e.end());
     if start.id == label::IMAGE && start.checksum == 0 {
-        let text = "the log begins after the adopted data, which only the stores have".to_owned();
-        out.line(Line::Note { text })?;
+        out.note("the log begins after the adopted data, which only the stores have")?;
     } else if start.blocks > 0 {
         explain_log_start(&mut ring, start.position, start.blocks, end, out)?;
     }
@@ -208,7 +207,7 @@ fn explain_log_start(
     };
     if (position.saturating_sub(u64::from(BATCH_BLOCKS_MAX))..position).any(ends_here) {
         let text = format!("{offset:>10} the log begins after a resync; the stores have its data");
-        return out.line(Line::Note { text });
+        return out.note(text);
     }
     let why = match ring.batch(before) {
         Ok((_, _, Some(fault))) => fault.to_string(),
@@ -226,12 +225,10 @@ fn explain_log_start(
         );
         return out.damage(&path, offset, text);
     }
-    out.line(Line::Note {
-        text: format!(
-            "{offset:>10} older batches are overwritten ({why}); the stores have their \
+    out.note(format!(
+        "{offset:>10} older batches are overwritten ({why}); the stores have their \
              data"
-        ),
-    })
+    ))
 }
 
 /// Lists this log's batches that lie past its end, and unreadable blocks. Recovery ignores such
@@ -272,18 +269,15 @@ fn list_past_the_end(
             }
             Err(text) => text,
         };
-        out.line(Line::Note {
-            text: format!(
-                "past the end, at byte {offset}: records {}.{}..{}: {state}",
-                header.epoch,
-                header.first,
-                header.last()
-            ),
-        })?;
+        out.note(format!(
+            "past the end, at byte {offset}: records {}.{}..{}: {state}",
+            header.epoch,
+            header.first,
+            header.last()
+        ))?;
     }
     if later > 20 {
-        let text = format!("and {} more batches past the end", later - 20);
-        out.line(Line::Note { text })?;
+        out.note(format!("and {} more batches past the end", later - 20))?;
     }
     for (text, (first, count)) in unreadable {
         let path = ring.disk.path.display().to_string();
@@ -295,10 +289,9 @@ fn list_past_the_end(
 
 /// Lists all batches in file order. Without metadata, the start of the log is unknown.
 fn list_in_file_order(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure> {
-    out.line(Line::Note {
-        text: "without metadata the start of the log is unknown: listing all batches in file order"
-            .into(),
-    })?;
+    out.note(
+        "without metadata the start of the log is unknown: listing all batches in file order",
+    )?;
     let mut position = 0;
     let mut unreadable = None;
     while position < ring.blocks && !out.is_closed {
@@ -316,7 +309,7 @@ fn list_in_file_order(ring: &mut Ring<'_>, out: &mut Out) -> Result<(), Failure>
                 out.line(Line::Batch(batch))?;
                 if let Some(fault) = fault {
                     let text = format!("{:>12} its payload is overwritten or damaged: {fault}", "");
-                    out.line(Line::Note { text })?;
+                    out.note(text)?;
                 }
             }
             Err(text) => {

@@ -86,6 +86,7 @@ pub(crate) fn dump(config: &Config, node: &Node, options: Options) -> Result<(),
 }
 
 /// Prints the output, and counts the damage that it reports.
+#[derive(Default)]
 pub(crate) struct Out {
     json: bool,
     /// Whether output is suppressed. Damage is still counted.
@@ -100,9 +101,7 @@ impl Out {
     fn new(json: bool) -> Self {
         Self {
             json,
-            silent: false,
-            is_closed: false,
-            damage: None,
+            ..Self::default()
         }
     }
 
@@ -126,6 +125,10 @@ impl Out {
     fn file(&mut self, kind: &'static str, disk: &Disk) -> Result<(), Failure> {
         let (path, bytes) = (disk.path.display().to_string(), disk.bytes);
         self.line(Line::File { kind, path, bytes })
+    }
+
+    fn note(&mut self, text: impl Into<String>) -> Result<(), Failure> {
+        self.line(Line::Note { text: text.into() })
     }
 
     fn damage(&mut self, path: &str, offset: u64, text: String) -> Result<(), Failure> {

@@ -72,7 +72,7 @@ pub(super) fn dump(
         (loaded, pages)
     };
     let (stores, pages) = load(Table::Stores);
-    show("stores", &volumes, &stores, &pages, &path, out)?;
+    show(false, &volumes, &stores, &pages, &path, out)?;
     let resync = superblock.and_then(|s| s.resync);
     let (mut staged, pages) = load(resync.map_or(Table::Staged, |r| r.table()));
     let is_stage_stale = |s: &Superblock| {
@@ -85,7 +85,7 @@ pub(super) fn dump(
         let sizes = volumes.iter().map(|v| v.bytes);
         staged = SumTable::new(Table::Staged, sizes);
     } else if pages.iter().any(|page| page.found != Found::default()) {
-        show("staged", &volumes, &staged, &pages, &path, out)?;
+        show(true, &volumes, &staged, &pages, &path, out)?;
     }
     Ok(Tables {
         volumes,
@@ -95,7 +95,7 @@ pub(super) fn dump(
 }
 
 fn show(
-    table: &'static str,
+    is_staged: bool,
     volumes: &[Volume],
     loaded: &SumTable,
     pages: &[PageRead],
@@ -111,7 +111,7 @@ fn show(
         let groups = loaded.groups(volume.id);
         let changed = || (0..groups).map(|group| loaded.changed(volume.id, group));
         out.line(Line::Checksums(line::Checksums {
-            table,
+            table: if is_staged { "staged" } else { "stores" },
             volume: volume.name.clone(),
             pages: of_volume().count(),
             whole: found.whole,
@@ -129,11 +129,9 @@ fn show(
             );
             // A crash can leave a lost page in the staged table. That is not damage, because the
             // resync fetches the data again.
-            match table {
-                "stores" => out.damage(path, page.slots[0], text)?,
-                _ => out.line(Line::Note {
-                    text: format!("{path} at byte {}: {text}", page.slots[0]),
-                })?,
+            match is_staged {
+                false => out.damage(path, page.slots[0], text)?,
+                true => out.note(format!("{path} at byte {}: {text}", page.slots[0]))?,
             }
         }
     }
@@ -149,7 +147,7 @@ fn unapplied(
     let scanned = scan(superblock, journal);
     if scanned.end.decision == Decision::Damaged {
         let text = "the journal is damaged: its missing records may explain blocks that differ";
-        out.line(Line::Note { text: text.into() })?;
+        out.note(text)?;
     }
     Ok(Unapplied::of(&scanned.parts.descriptors))
 }
@@ -276,9 +274,7 @@ impl Faults {
         self.flush(out)?;
         match self.ranges.checked_sub(RANGES_MAX) {
             None | Some(0) => Ok(()),
-            Some(more) => out.line(Line::Note {
-                text: format!("and {more} more block ranges of {}", self.path),
-            }),
+            Some(more) => out.note(format!("and {more} more block ranges of {}", self.path)),
         }
     }
 }

@@ -4,7 +4,6 @@ use nbd_server::admin::client::report_of;
 use nbd_server::internal::admin::placement::{Orders, Switch};
 use repl_base::Failure;
 use repl_base::procedure::{Process, Rescue, Runtime};
-use repl_base::system::{programs, systemd};
 use repl_base::ui::when::Clock;
 use repl_service::relocate::orders;
 
@@ -16,14 +15,10 @@ fn stored(site: &Site<'_>) -> Result<Orders, Failure> {
 
 /// Returns the runtime whose rescue lifts the stop with this `version`.
 fn runtime(site: &Site<'_>, version: u64) -> Process<'static> {
-    let mut replctl = programs::replctl(site.config, site.node);
-    replctl.args(["rewind", "--abandon", "--rescue", &version.to_string()]);
-    let words = std::iter::once(replctl.get_program()).chain(replctl.get_args());
-    let command = words.map(|word| word.display().to_string()).collect();
-    let rescue = Rescue::new(site.config, "rewind", &lock_path(site.node), command);
+    let args = ["rewind", "--abandon", "--rescue", &version.to_string()];
     Process {
         confirm: &|_| Ok(()),
-        rescue: rescue.filter(|_| systemd::is_present()),
+        rescue: Rescue::of_replctl(site.config, site.node, &args, &lock_path(site.node)),
     }
 }
 

@@ -46,12 +46,7 @@ pub fn detach_all(node: Option<&Node>) -> Result<(), Failure> {
     };
     let mut result = Ok(());
     for state in State::all().filter(|state| state.has(Mark::Agent)) {
-        let record = state.recorded().unwrap_or_default();
-        if record
-            .lines()
-            .nth(1)
-            .is_some_and(|socket| has_ended(socket.as_ref()))
-        {
+        if (state.volume_and_socket()).is_some_and(|(_, socket)| has_ended(&socket)) {
             let device = state.device().to_owned();
             result = result.and(detach(&DetachArgs {
                 device,

@@ -5,19 +5,10 @@ use std::io::{ErrorKind, Seek, SeekFrom};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::host::mount_table;
+use nbd_server::internal::host::mount_table::{self, Mount};
 use nix::fcntl::OFlag;
 use repl_base::system::paths::entries_in;
 use repl_base::system::processes;
-
-/// One mount of a file system.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Mount {
-    pub(super) point: String,
-    /// The type of the file system, such as `ext4`.
-    pub(super) kind: String,
-    pub(super) is_writable: bool,
-}
 
 /// Returns the mounts of the file system on a block device.
 pub(super) fn mounts(device: &Path) -> Vec<Mount> {
@@ -29,21 +20,13 @@ pub(super) fn mounts(device: &Path) -> Vec<Mount> {
 /// Returns the mounts of the device `MAJOR:MINOR` in the text of `mountinfo`.
 pub(super) fn mounts_in(table: &str, number: &str) -> Vec<Mount> {
     let mounts = mount_table::parse(table).into_iter();
-    let own = mounts.filter(|mount| mount.device == number);
-    own.map(|mount| Mount {
-        point: mount.point.display().to_string(),
-        kind: mount.kind,
-        is_writable: mount.is_writable,
-    })
-    .collect()
+    mounts.filter(|mount| mount.device == number).collect()
 }
 
 /// Returns the mount points of the file system on a block device.
 pub(super) fn mounted_at(device: &Path) -> Vec<String> {
-    mounts(device)
-        .into_iter()
-        .map(|mount| mount.point)
-        .collect()
+    let mounts = mounts(device).into_iter();
+    Vec::from_iter(mounts.map(|mount| mount.point.display().to_string()))
 }
 
 /// Returns the sysfs directory of a block device.

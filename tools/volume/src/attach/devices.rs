@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::Node;
 use repl_base::Failure;
-use repl_base::system::paths::real;
 use serde::{Deserialize, Serialize};
 
 use super::attachment::Attachment;
@@ -34,10 +33,8 @@ enum Obstacle {
 /// Returns the attached devices of the `repld` at `socket`, each with its volume.
 pub(super) fn records(socket: &Path) -> impl Iterator<Item = (State, String)> {
     State::all().filter_map(move |state| {
-        let what = state.recorded()?;
-        let (volume, server) = what.trim_end().split_once('\n')?;
-        let is_ours = real(Path::new(server)) == real(socket) && state.is_attached();
-        is_ours.then(|| (state, volume.to_owned()))
+        let volume = state.volume_at(socket)?;
+        state.is_attached().then_some((state, volume))
     })
 }
 
@@ -65,13 +62,9 @@ pub fn attached(node: &Node) -> Vec<Attached> {
 
 /// Returns a device of a node that has a user, also one that has lost its server, and that user.
 pub fn in_use(node: &Node) -> Option<(PathBuf, String)> {
-    let socket = real(&as_it_runs(node).nbd_socket());
-    State::all().find_map(|state| {
-        let what = state.recorded()?;
-        let (_, server) = what.trim_end().split_once('\n')?;
-        let user = (real(Path::new(server)) == socket).then(|| user(state.device()));
-        Some((state.device().to_owned(), user??))
-    })
+    let socket = as_it_runs(node).nbd_socket();
+    let mut own = State::all().filter(|state| state.volume_at(&socket).is_some());
+    own.find_map(|state| Some((state.device().to_owned(), user(state.device())?)))
 }
 
 /// An attached device, and whether it survives a restart of its `repld`.
@@ -181,13 +174,23 @@ mod tests {
     fn a_device_survives_a_restart_only_with_a_holder_and_committed_writes() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::in_dir(&dir, "device");
-        assert!(obstacle(&state).unwrap().contains("nbdfuse"));
+        assert!(obstacle(&state).unwrap().to_string().contains("nbdfuse"));
         state.set(Mark::Held).unwrap();
-        assert!(obstacle(&state).unwrap().contains("has no holder"));
+        assert!(
+            obstacle(&state)
+                .unwrap()
+                .to_string()
+                .contains("has no holder")
+        );
         let _holder = holder_with(&state, true, false, "");
         assert_eq!(obstacle(&state), None);
         let early = State::in_dir(&dir, "early");
         let _holder = holder_with(&early, true, true, "");
-        assert!(obstacle(&early).unwrap().contains("early start"));
+        assert!(
+            obstacle(&early)
+                .unwrap()
+                .to_string()
+                .contains("early start")
+        );
     }
 }

@@ -28,14 +28,12 @@ pub fn all(socket: &Path, limit: Duration) {
 
 /// Flushes a device, as long as the `repld` of this host can commit.
 pub(super) fn while_served(state: &State, deadline: Instant) {
-    let what = state
-        .recorded()
+    if let Some((_, socket)) = state
+        .volume_and_socket()
         .filter(|_| !state.has(Mark::Point))
-        .unwrap_or_default();
-    if let Some((_, socket)) = what.trim_end().split_once('\n') {
-        device(state.device(), &|| {
-            Instant::now() >= deadline || !server::commits(Path::new(socket))
-        });
+    {
+        let cancel = || Instant::now() >= deadline || !server::commits(&socket);
+        device(state.device(), &cancel);
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::client::{as_it_runs, status_of};
 use nbd_server::config::Node;
+use nbd_server::internal::host::mount_table::Mount;
 use repl_base::Failure;
 use repl_base::system::programs;
 
@@ -32,13 +33,13 @@ impl Growable {
         Self::among(device, block::mounts(state.device()))
     }
 
-    fn among(device: String, mounts: Vec<block::Mount>) -> Result<Self, String> {
+    fn among(device: String, mounts: Vec<Mount>) -> Result<Self, String> {
         let Some(mount) = mounts.into_iter().find(|mount| mount.is_writable) else {
             return Err(format!("{device} is not mounted read-write"));
         };
         let (program, target) = match mount.kind.as_str() {
             "ext3" | "ext4" => ("resize2fs", device),
-            "xfs" => ("xfs_growfs", mount.point),
+            "xfs" => ("xfs_growfs", mount.point.display().to_string()),
             kind => return Err(format!("{device} has {kind}, not ext4 or XFS")),
         };
         if !programs::is_in_path(program) {
@@ -173,10 +174,10 @@ mod tests {
     #[test]
     fn only_a_writable_mount_of_ext4_or_xfs_can_grow() {
         let grown = |kind: &str, is_writable| {
-            let mount = |point: &str, is_writable| block::Mount {
-                point: point.to_owned(),
-                kind: kind.to_owned(),
-                is_writable,
+            let mount = |point: &str, is_writable| {
+                let mode = if is_writable { "rw" } else { "ro" };
+                let line = format!("21 1 43:0 / {point} {mode} - {kind} /dev/nbd0 rw\n");
+                block::mounts_in(&line, "43:0").remove(0)
             };
             let mounts = vec![mount("/ro", false), mount("/srv", is_writable)];
             Growable::among("nbd0".to_owned(), mounts).map(|found| (found.program, found.target))

@@ -1,6 +1,6 @@
 //! Takes and releases the write lease of a device, and keeps it in the device's record.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nbd_server::admin::ExitCode;
@@ -11,6 +11,7 @@ use nbd_server::nbd::protocol::TransmissionFlags;
 use nbd_server::pacemaker;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts};
+use repl_base::system::paths::absolute;
 use repl_base::system::tree::cannot;
 
 use super::attachment::{Attachment, Origin};
@@ -66,10 +67,6 @@ impl Terms {
             }),
         }
     }
-}
-
-fn absolute(path: &Path) -> PathBuf {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 impl Attachment {

@@ -118,6 +118,10 @@ pub struct AttachArgs {
 }
 
 impl AttachArgs {
+    fn block_bytes(&self, former: Option<u32>) -> u32 {
+        self.block_size.or(former).unwrap_or(BLOCK_BYTES_DEFAULT)
+    }
+
     /// Returns the device's full path, and the client that provides it.
     fn device_and_method(&self) -> Result<(PathBuf, Method), Failure> {
         let device = absolute(&self.device)?;
@@ -225,10 +229,7 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
         volume: &args.volume,
         socket: &socket,
         device: &device,
-        block_size: args
-            .block_size
-            .or(former_bytes)
-            .unwrap_or(BLOCK_BYTES_DEFAULT),
+        block_size: args.block_bytes(former_bytes),
         read_only: args.read_only,
     };
     let state = State::of(&device);

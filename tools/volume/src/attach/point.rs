@@ -13,16 +13,17 @@ use std::time::{Duration, Instant};
 
 use nbd_server::config::Node;
 use nbd_server::internal::host::mount_table;
-use nbd_server::lossy;
 use repl_base::Failure;
 use repl_base::procedure::rollback::Rollback;
+use repl_base::system::paths::text_or_empty;
+use repl_base::system::tree::cannot;
 
 use super::block::{is_read_only, opener, user};
 use super::detach::remove_device;
 use super::existing::lost_server_message;
 use super::lock::Lock;
 use super::state::{Mark, State};
-use super::{AttachArgs, AttachRequest, BLOCK_BYTES_DEFAULT, Method, former_sector_bytes};
+use super::{AttachArgs, AttachRequest, Method, former_sector_bytes};
 use super::{fuse, kernel, programs};
 
 pub use super::state::POINT_FILE_NAME as FILE_NAME;
@@ -77,7 +78,9 @@ impl<'a> Target<'a> {
             if self.method == Method::Fuse && fuse::is_foreign(device) {
                 return refuse("exists and is not a link to a loop device");
             }
-            if is_listed(&lossy::read("/etc/fstab").unwrap_or_default(), device) {
+            let fstab =
+                text_or_empty("/etc/fstab").map_err(cannot("read", "/etc/fstab".as_ref()))?;
+            if is_listed(&fstab, device) {
                 return refuse("is in /etc/fstab, so it could be mounted as the live volume");
             }
             return Ok(None);
@@ -120,15 +123,11 @@ impl<'a> Target<'a> {
 
     fn connect(&self, server_args: &[OsString]) -> Result<(), Failure> {
         let (state, args, home) = (&self.state, self.args, Home::of(self.device()));
-        let former_bytes = former_sector_bytes(self.node, &args.volume);
         let request = AttachRequest {
             volume: &args.volume,
             socket: &home.socket(),
             device: self.device(),
-            block_size: args
-                .block_size
-                .or(former_bytes)
-                .unwrap_or(BLOCK_BYTES_DEFAULT),
+            block_size: args.block_bytes(former_sector_bytes(self.node, &args.volume)),
             read_only: args.read_only,
         };
         state.set(Mark::Point)?;

@@ -134,6 +134,19 @@ impl State {
         fs::read_to_string(self.dir.join("what")).ok()
     }
 
+    /// Returns the two lines of [`Self::recorded`]. A device that was detached by force has none.
+    pub(super) fn volume_and_socket(&self) -> Option<(String, PathBuf)> {
+        let what = self.recorded()?;
+        let (volume, socket) = what.trim_end().split_once('\n')?;
+        Some((volume.to_owned(), socket.into()))
+    }
+
+    /// Returns the recorded volume, if the device belongs to the `repld` at `socket`.
+    pub(super) fn volume_at(&self, socket: &Path) -> Option<String> {
+        let (volume, server) = self.volume_and_socket()?;
+        (real(&server) == real(socket)).then_some(volume)
+    }
+
     /// Returns whether the record names the requested volume. Links in socket paths are resolved.
     pub(super) fn is_of(&self, request: &AttachRequest<'_>) -> bool {
         self.has_volume(request.volume, request.socket)
@@ -141,14 +154,9 @@ impl State {
 
     /// Like [`Self::is_of`], for a volume of the `repld` at `socket`.
     pub(super) fn has_volume(&self, volume: &str, socket: &Path) -> bool {
-        let what = self.recorded().unwrap_or_default();
-        what.trim_end()
-            .split_once('\n')
-            .is_some_and(|(name, server)| {
-                // An empty export name selects the only volume.
-                let is_any = name.is_empty() || volume.is_empty();
-                (is_any || name == volume) && real(Path::new(server)) == real(socket)
-            })
+        // An empty export name selects the only volume.
+        let is_meant = |name: String| name.is_empty() || volume.is_empty() || name == volume;
+        self.volume_at(socket).is_some_and(is_meant)
     }
 
     /// Records the volume and socket. Call this before attaching.

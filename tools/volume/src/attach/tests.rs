@@ -100,12 +100,9 @@ fn a_mount_has_its_type_and_its_mode() {
     let table = "\
         21 1 43:16 / /srv rw - ext4 /dev/nbd1 rw\n\
         46 21 43:0 / /srv/my\\040disk ro,relatime shared:9 - xfs /dev/nbd0 rw\n";
-    let expected = block::Mount {
-        point: "/srv/my disk".to_owned(),
-        kind: "xfs".to_owned(),
-        is_writable: false,
-    };
-    assert_eq!(block::mounts_in(table, "43:0"), [expected]);
+    let found = block::mounts_in(table, "43:0");
+    let found = Vec::from_iter(found.iter().map(|m| (&*m.point, &*m.kind, m.is_writable)));
+    assert_eq!(found, [(Path::new("/srv/my disk"), "xfs", false)]);
     assert!(block::mounts_in(table, "43:16")[0].is_writable);
 }
 

@@ -1,6 +1,5 @@
 //! `replctl mark`: gives the present state of all volumes a name, on every node (U9).
 
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -13,7 +12,7 @@ use nbd_server::internal::rewind::state::RewindState;
 use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
-use repl_base::system::tree;
+use repl_base::system::{step, tree};
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
@@ -181,12 +180,8 @@ fn sync_volumes(node: &Node, timeout: Duration) -> Result<(), Failure> {
     }
     for mount_point in mount_points(node) {
         // Without a quorum the call blocks, and cannot be interrupted.
-        let ((done, result), path) = (mpsc::channel(), mount_point.clone());
-        let sync = move || done.send(tree::sync_file_system(&path));
-        let synced = std::thread::Builder::new().spawn(sync).and_then(|_| {
-            let late = |_| Err(std::io::ErrorKind::TimedOut.into());
-            result.recv_timeout(timeout).unwrap_or_else(late)
-        });
+        let path = mount_point.clone();
+        let synced = step::call(timeout, &|| false, move || tree::sync_file_system(&path));
         synced.map_err(|error| {
             Failure::Failed(format!(
                 "no mark was set, because {} cannot be synced: {error}; see replctl status",

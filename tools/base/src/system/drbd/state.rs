@@ -64,8 +64,12 @@ impl State {
     }
 
     pub fn has_primary_peer(&self) -> bool {
-        self.all("connection")
-            .any(|peer| field(peer, "role") == "Primary")
+        self.primary_peer().is_some()
+    }
+
+    /// Whether this host or a connected one is Primary.
+    pub fn serves(&self) -> bool {
+        self.is_primary() || self.has_primary_peer()
     }
 
     /// Returns the name of the peer that is Primary. Only DRBD 9 reports host names.

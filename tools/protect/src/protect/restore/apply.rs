@@ -31,7 +31,7 @@ use super::step::Action;
 use super::volumes::{self, Target};
 use super::{Restore, destination, settings};
 use crate::protect::job::{DAEMON_WAIT, Job, say};
-use crate::protect::{first, running, units};
+use crate::protect::{first, running};
 
 /// How long the service may take to stop or to start, and a mark to become a point.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -80,10 +80,7 @@ pub(super) fn apply(restore: &mut Restore<'_>, action: &Action) -> Result<(), Fa
         Action::ReloadRepld => job.reload_repld(),
         Action::HandOver => note(job, |p| p.is_handed_over = true),
         Action::ResetSupervisor => reset_supervisor(job),
-        Action::EnableSupervisor => {
-            job.failover(&["enable", "--now"])?;
-            units::sync_links()
-        }
+        Action::EnableSupervisor => job.switch_failover(&["enable", "--now"]),
         Action::AwaitService => first::await_service(job),
         Action::Start => {
             orders::switch_service(config, node, StopStart::Start, TIMEOUT.as_secs()).map(drop)
@@ -187,11 +184,7 @@ fn found_cluster(job: &Job<'_>) -> Result<(), Failure> {
     );
     let mut shell = Watched::new("setsid", TIMEOUT);
     let replctl = replctl(job.config, job.node);
-    let lock = job
-        .lock
-        .file()
-        .try_clone()
-        .map_err(cannot("run", "sh".as_ref()))?;
+    let lock = job.lock.for_child("sh")?;
     shell
         .command
         .args(["--fork", "--wait", "sh", "-c", &script, &unit])

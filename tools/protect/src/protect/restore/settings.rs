@@ -83,9 +83,7 @@ pub(super) fn remove_staged(config_file: &Path) -> Result<(), Failure> {
     let path = staged(config_file);
     match path.symlink_metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        _ => durable::remove(&path)
-            .map(drop)
-            .map_err(cannot("remove", &path)),
+        _ => durable::remove(&path).map_err(cannot("remove", &path)),
     }
 }
 

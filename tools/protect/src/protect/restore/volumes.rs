@@ -255,11 +255,7 @@ impl Target {
         let missing = work.missing_directories(job, &self.volume.name);
         let rsync = || {
             let mut rsync = Watched::new("rsync", PATIENCE);
-            let lock = job
-                .lock
-                .file()
-                .try_clone()
-                .map_err(cannot("run", "rsync".as_ref()))?;
+            let lock = job.lock.for_child("rsync")?;
             rsync.command.args(tree::rsync().get_args()).stdin(lock);
             Ok::<_, Failure>(rsync)
         };

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nbd_server::internal::holder::{self, LOCK_FILE, write_lock};
 use nbd_server::internal::host::child::{self, Waited};
@@ -25,6 +25,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use repl_base::Failure;
 use repl_base::system::paths::create_private_dirs;
+use repl_base::system::programs::poll;
 use repl_base::system::signals;
 
 use crate::attach::holder::process;
@@ -142,10 +143,7 @@ impl Home {
     pub(in crate::attach) fn remove(&self) {
         if let Some(pid) = holder::pid(&self.0).filter(|pid| *pid > 0) {
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-            let deadline = Instant::now() + END_TIMEOUT;
-            while self.is_occupied() && Instant::now() < deadline {
-                sleep(PAUSE / 10);
-            }
+            poll(END_TIMEOUT, PAUSE / 10, || self.is_occupied(), |runs| !runs);
         }
         let _ = fs::remove_dir_all(&self.0);
     }
