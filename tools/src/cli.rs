@@ -472,7 +472,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
 
 /// Parses a size in the config file's notation.
 fn size_of(text: &str) -> Result<u64, Failure> {
-    nbd_server::config::size::parse(text).map_err(|why| Failure::Usage(why.to_string()))
+    nbd_server::config::size::parse(text).map_err(|why| usage!("{why}"))
 }
 
 fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Failure> {
@@ -481,9 +481,9 @@ fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Fail
         return Ok(name);
     }
     if name == node.name {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "{name} is this node: name one of its peers, or run the command on the Primary"
-        )));
+        ));
     }
     let known: Vec<_> = peers().map(|peer| peer.name.as_str()).collect();
     let known = if known.is_empty() {

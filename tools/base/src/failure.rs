@@ -9,6 +9,24 @@ use nbd_server::internal::admin::Response;
 
 pub use create::CreateError;
 
+/// Formats a [`Failure::Failed`].
+#[macro_export]
+macro_rules! failed {
+    ($($words:tt)+) => { $crate::Failure::Failed(format!($($words)+)) };
+}
+
+/// Formats a [`Failure::Usage`].
+#[macro_export]
+macro_rules! usage {
+    ($($words:tt)+) => { $crate::Failure::Usage(format!($($words)+)) };
+}
+
+/// Returns from the function with the error of [`failed!`].
+#[macro_export]
+macro_rules! bail {
+    ($($words:tt)+) => { return Err($crate::failed!($($words)+)) };
+}
+
 /// The reason why a verb failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -6,8 +6,9 @@
 
 #[macro_use]
 pub mod text;
-
+#[macro_use]
 pub mod failure;
+
 pub mod nodes;
 pub mod procedure;
 pub mod system;

@@ -84,17 +84,17 @@ pub(super) fn has_disks(migration: &Migration<'_>) -> String {
 /// Checks that the node can be created, while DRBD still has the disks.
 pub(super) fn check_node(migration: &Migration<'_>, wipe: bool) -> Result<(), Failure> {
     let Migration { config, node, .. } = migration;
-    Identity::load(config, node).map_err(|error| Failure::Failed(error.to_string()))?;
+    Identity::load(config, node).map_err(|error| failed!("{error}"))?;
     // The files of an interrupted run are ours.
     let is_repeated = matches!(
         migration.step(),
         Step::Stopping | Step::Erasing | Step::Joining
     );
     create::check_take_over(config, node, wipe || is_repeated).map_err(|error| match error {
-        CreateError::Exists(path) | CreateError::NotBlank(path) => Failure::Failed(format!(
+        CreateError::Exists(path) | CreateError::NotBlank(path) => failed!(
             "{} is in the way: add --wipe to overwrite it. DRBD is as it was before",
             path.display()
-        )),
+        ),
         other => other.into(),
     })
 }
@@ -103,11 +103,11 @@ pub(super) fn check_node(migration: &Migration<'_>, wipe: bool) -> Result<(), Fa
 pub(super) fn check(migration: &Migration<'_>, wipe: bool) -> Result<(), Failure> {
     check_node(migration, wipe)?;
     if let Some(primary) = migration.other_primary() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{} has already adopted its disks, and has newer data; `{} status` shows the next step",
             primary.node,
             replctl(migration.config)
-        )));
+        );
     }
     Ok(())
 }
@@ -121,12 +121,12 @@ pub(super) fn check_drbd(migration: &Migration<'_>, may_be_primary: bool) -> Res
     for (volume, (_, disk)) in std::iter::zip(&migration.config.volumes, &migration.volumes) {
         let bytes = state.bytes(disk.number)?;
         if bytes != volume.size_bytes {
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "DRBD's volume {} has another size than volume {}: set size = \"{}\" on every host",
                 disk.number,
                 volume.name,
                 size::format(bytes)
-            )));
+            ));
         }
     }
     Ok(())
@@ -173,11 +173,11 @@ pub(super) fn check_half_erased(migration: &Migration<'_>) -> Result<(), Failure
             .is_some_and(|found| Some(&found.current()) != migration.record.taken_uuids.get(volume))
     });
     if has_changed || migration.state()?.is_some_and(|state| state.serves()) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "DRBD has served since the switch was interrupted, so another host has newer data: \
              run `{}` here to let DRBD copy it, then begin again",
             migration.command("discard")
-        )));
+        );
     }
     Ok(())
 }
@@ -227,11 +227,11 @@ pub(super) fn create_node(migration: &Migration<'_>, contents: Contents) -> Resu
 /// Starts DRBD again after a failure, if it can simply go on.
 fn undo(migration: &mut Migration<'_>, failure: &Failure) -> Failure {
     if !is_drbd_intact(migration) {
-        return Failure::Failed(format!(
+        return failed!(
             "{failure}. The data is unchanged: run this again to continue, or `{}` to return to \
              DRBD",
             migration.command("switch-back")
-        ));
+        );
     }
     repl_volume::hiding::end(migration.config);
     let undone = revert::remove_node_files(migration)

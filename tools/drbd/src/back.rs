@@ -100,31 +100,27 @@ fn done(migration: &Migration<'_>, text: &str) -> Result<(), Failure> {
 fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
     let mut others = other_reports(migration.config, migration.node);
     if let Some(other) = others.find(|other| other.membership == Some(Membership::Member)) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{} is not lost, and has the new writes: run `{}` there",
             other.node,
             migration.command("switch-back")
-        )));
+        );
     }
     if migration.step() == Step::Finished {
-        let text = "this node has been admitted, and has the new writes: see recovery.md";
-        return Err(Failure::Failed(text.to_owned()));
+        bail!("this node has been admitted, and has the new writes: see recovery.md");
     }
     if migration.state()?.is_some_and(|s| s.has_primary_peer()) {
-        let text = "DRBD is Primary on another host, so there is nothing to go back from";
-        return Err(Failure::Failed(text.to_owned()));
+        bail!("DRBD is Primary on another host, so there is nothing to go back from");
     }
     if let Some(why) = migration.refusal_of_other_node() {
-        return Err(Failure::Failed(format!(
-            "another node runs, and may have the new writes: {why}"
-        )));
+        bail!("another node runs, and may have the new writes: {why}");
     }
     migration.waiting_drbd_host().map_or(Ok(()), |host| {
         let (name, discard) = (migration.name(), migration.command("discard"));
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "DRBD runs on {host}. If that host has gone back with the new writes, run `{discard}` \
              here instead. If it has an old copy too, run `drbdadm down {name}` there first"
-        )))
+        ))
     })
 }
 
@@ -135,11 +131,11 @@ fn check_still_lost(migration: &Migration<'_>) -> Result<(), Failure> {
         return Ok(());
     };
     let join = migration.command("join");
-    Err(Failure::Failed(format!(
+    Err(failed!(
         "{} is back, and has the new writes. To give up the way back instead, run \
          `{join} --start --wipe --discard-writes`",
         other.node
-    )))
+    ))
 }
 
 /// Refuses a service that could not be stopped or started again. A dry run may come while the
@@ -301,10 +297,10 @@ fn promote_connected(migration: &mut Migration<'_>) -> Result<(), Failure> {
         if state.is_primary() || state.is_connected(&migration.resource) {
             return Ok(());
         }
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "DRBD is not connected, so another host may have newer data: run `drbdadm adjust \
              {name}` on each. If they are lost, run `drbdadm primary {name}` here"
-        )))
+        ))
     })?;
     migration.drbdadm(&["primary"])
 }
@@ -324,15 +320,15 @@ fn after_failure(migration: &mut Migration<'_>, failure: &Failure, is_fresh: boo
             .run(migration)
             .and_then(|()| migration.reach(Step::Switched))
         {
-            Ok(()) => return Failure::Failed(format!("{text}. repld serves as before")),
+            Ok(()) => return failed!("{text}. repld serves as before"),
             Err(second) => text += &format!(". Starting the service failed too: {second}"),
         }
     }
-    Failure::Failed(format!(
+    failed!(
         "{text}. The data is intact, but the service may be stopped. Fix that and run `{}` to \
          continue",
         migration.command("switch-back")
-    ))
+    )
 }
 
 #[cfg(test)]

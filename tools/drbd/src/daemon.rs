@@ -43,10 +43,10 @@ pub(super) fn check(migration: &Migration<'_>) -> Result<(), Failure> {
     };
     let failover = unit.replace("repld@", "replicator-failover@");
     if systemd::may_be_active(&failover) || unit_is("is-enabled", &failover) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{failover} would start the service in the middle of this: run `systemctl disable \
              --now {failover}`"
-        )));
+        );
     }
     service::check_unit(&unit)
 }
@@ -70,7 +70,7 @@ pub(super) fn start(migration: &Migration<'_>) -> Result<(), Failure> {
                 status => Err(std::io::Error::other(format!("setsid ended with {status}"))),
             }
         };
-        spawn().map_err(|error| Failure::Failed(format!("cannot start repld: {error}")))?;
+        spawn().map_err(|error| failed!("cannot start repld: {error}"))?;
         eprintln!(
             "replctl: warning: the config is outside /etc/replicator, so nothing starts repld at \
              boot; its log is {}",
@@ -111,7 +111,7 @@ pub(super) fn stop(migration: &Migration<'_>) -> Result<(), Failure> {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
     within(LIMIT, || match is_running(&migration.node.data_dir) {
-        true => Err(Failure::Failed("repld does not stop: see its log".into())),
+        true => Err(failed!("repld does not stop: see its log")),
         false => Ok(()),
     })
 }

@@ -24,9 +24,7 @@ pub(super) fn join(
         check_join(migration, primary.as_deref(), args.discard_writes).map_err(refused)?;
         confirm(Loss::DrbdCopy, migration.name())?;
         take_disks(migration).map_err(|failure| {
-            Failure::Failed(format!(
-                "{failure}. The data on this host is unchanged: fix that, and run this again"
-            ))
+            failed!("{failure}. The data on this host is unchanged: fix that, and run this again")
         })?;
     } else if migration.step() != Step::Joined {
         return Err(unchanged(adopt::has_disks(migration)));
@@ -47,23 +45,23 @@ fn check_join(
 ) -> Result<(), Failure> {
     let (name, switch) = (migration.name(), migration.command("switch"));
     let Some(primary) = primary else {
-        return Err(Failure::Failed(format!(
+        bail!(
             "no other node answers as Primary, so this disk may be the only copy; run `{switch}` \
              on DRBD's Primary first, or see replctl check"
-        )));
+        );
     };
     if migration.state()?.is_some_and(|state| state.serves()) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "DRBD has a Primary too, whose writes {primary} lacks. Copy the files that you need \
              from it, then unmount it and run `drbdadm secondary {name}`"
-        )));
+        );
     }
     let cib = Cib::LIVE.query();
     if cib.is_ok_and(|cib| has_drbd(&cib, name)) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "Pacemaker still runs DRBD's resource {name}: finish the switch with `{switch}` on \
              {primary}"
-        )));
+        );
     }
     if discards_writes {
         return Ok(());
@@ -79,10 +77,10 @@ fn check_join(
             ),
             _ => continue,
         };
-        return Err(Failure::Failed(format!(
+        bail!(
             "{why}. To keep this host's data, see \"If a host is lost\" in from-drbd.md. To lose \
              those writes, add --discard-writes"
-        )));
+        );
     }
     Ok(())
 }
@@ -131,25 +129,22 @@ pub(super) fn discard(
 fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(), Failure> {
     let me = &migration.node.name;
     if migration.state()?.is_some_and(|state| state.is_primary()) {
-        return Err(Failure::Failed(format!(
-            "DRBD is Primary on {me}: run this on the host whose copy is to be replaced"
-        )));
+        bail!("DRBD is Primary on {me}: run this on the host whose copy is to be replaced");
     }
     service::refuse_attached(migration)?;
     if let Some(primary) = migration.other_primary() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{} has not gone back to DRBD: run `{}` there first",
             primary.node,
             migration.command("switch-back")
-        )));
+        );
     }
     let state = migration.state()?;
     if state
         .as_ref()
         .is_some_and(|s| s.is_synced(&migration.resource))
     {
-        let text = "all copies of DRBD are UpToDate, so there is nothing to replace";
-        return Err(Failure::Failed(text.to_owned()));
+        bail!("all copies of DRBD are UpToDate, so there is nothing to replace");
     }
     let has_served = match migration.step() {
         Step::Stopping | Step::Erasing | Step::Joining | Step::Joined => false,
@@ -161,22 +156,22 @@ fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(),
         Ok::<_, Failure>(found.any(Generations::is_ahead_of_peer))
     };
     if !discards_writes && (has_served || is_ahead()?) {
-        return Err(Failure::Failed(format!(
-            "{me} may have writes that no other host has. Copy the files that you need from it. To \
-             lose those writes, add --discard-writes"
-        )));
+        bail!(
+            "{me} may have writes that no other host has. Copy the files that you need from it. \
+             To lose those writes, add --discard-writes"
+        );
     }
     let has_source = || {
         state.is_some_and(|state| state.has_primary_peer())
             || migration.waiting_drbd_host().is_some()
     };
     if !discards_writes && !has_source() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "no other host offers its data through DRBD, so this may be the only way back: run \
              `drbdadm adjust {}` on the host that has gone back. To discard this copy anyway, add \
              --discard-writes",
             migration.name()
-        )));
+        );
     }
     Ok(())
 }

@@ -198,10 +198,10 @@ pub fn run(
     confirm: Confirm<'_>,
 ) -> Result<(), Failure> {
     if node.role != NodeRole::Data {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "{} is a witness and has no disks: run replctl create for it",
             node.name
-        )));
+        ));
     }
     let open = |resource: &str| Migration::open(config, node, resource);
     match &args.verb {

@@ -43,10 +43,11 @@ impl Generations {
             )
         };
         Self::of_answer(drbdadm(&["get-gi"], &object), dump).map_err(|why| {
-            Failure::Failed(format!(
-                "DRBD's metadata for {} cannot be read ({why}): try again once `drbdadm get-gi {object}` works",
+            failed!(
+                "DRBD's metadata for {} cannot be read ({why}): try again once `drbdadm get-gi \
+                 {object}` works",
                 disk.path.display()
-            ))
+            )
         })
     }
 
@@ -111,11 +112,10 @@ pub(super) fn all(migration: &Migration<'_>) -> Result<Vec<Option<Generations>>,
 pub(super) fn erase(migration: &Migration<'_>) -> Result<(), Failure> {
     migration.drbdadm(&["--", "--force", "wipe-md"])?;
     if all(migration)?.iter().any(Option::is_some) {
-        let text = "DRBD's metadata is still valid after `drbdadm wipe-md`";
-        return Err(Failure::Failed(text.to_owned()));
+        bail!("DRBD's metadata is still valid after `drbdadm wipe-md`");
     }
     repl_volume::create::refuse_drbd_metadata(migration.config, migration.node)
-        .map_err(|error| Failure::Failed(error.to_string()))
+        .map_err(|error| failed!("{error}"))
 }
 
 /// Returns a random current UUID.
@@ -190,13 +190,13 @@ impl Newest {
                 ([minor, "v09", device, index], Some(peers))
             }
             _ => {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "this version of DRBD is not supported: it would create its metadata with `{}`",
                     line.trim()
-                )));
+                );
             }
         };
-        let failed = |error| Failure::Failed(format!("cannot write a temporary file: {error}"));
+        let failed = |error| failed!("cannot write a temporary file: {error}");
         let mut file = tempfile::NamedTempFile::new_in(&migration.node.data_dir).map_err(failed)?;
         file.write_all(self.text(peers).as_bytes())
             .map_err(failed)?;

@@ -40,10 +40,10 @@ fn rehearse(
 ) -> Result<(), Failure> {
     let copy = temporary(&cib.to_string())?;
     changes(Cib(Some(copy.path()))).map_err(|failure| {
-        Failure::Failed(format!(
+        failed!(
             "Pacemaker would refuse the new configuration, which needs version 2.1 or later: \
              {failure}"
-        ))
+        )
     })
 }
 
@@ -79,7 +79,7 @@ fn managed_in(migration: &Migration<'_>, cib: &Element) -> Result<Option<Managed
 fn managed(migration: &Migration<'_>, cib: &Element) -> Result<Managed, Failure> {
     managed_in(migration, cib)?.ok_or_else(|| {
         let name = migration.name();
-        Failure::Failed(format!("Pacemaker no longer has a resource for {name}"))
+        failed!("Pacemaker no longer has a resource for {name}")
     })
 }
 
@@ -127,10 +127,10 @@ pub(super) fn find(
                 Cib::stored().is_some_and(|cib| !matches!(managed_in(migration, &cib), Ok(None)));
             let is_moving = migration.record.under_pacemaker && !migration.record.is_on_drbd();
             if has_it || is_moving && Path::new(CIB_FILE).exists() {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "Pacemaker runs this service, but {failure}. Start Pacemaker on this host. If \
                      it is no longer used, delete {CIB_FILE}"
-                )));
+                );
             }
             migration.record.under_pacemaker = false;
             return Ok(None);
@@ -142,17 +142,18 @@ pub(super) fn find(
         return Ok(None);
     };
     if !units.is_empty() {
-        let text = "Pacemaker stops and starts this service: omit --service";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(usage!(
+            "Pacemaker stops and starts this service: omit --service"
+        ));
     }
     let left_alone = unmanaged(&cib, &managed);
     let left_alone =
         left_alone.or((!is_repeated && is_in_maintenance(&cib)).then_some("the cluster"));
     match left_alone {
-        Some(what) => Err(Failure::Failed(format!(
+        Some(what) => Err(failed!(
             "{what} is unmanaged or in maintenance mode, so Pacemaker would not stop the service: \
              end that first"
-        ))),
+        )),
         None => Ok(Some(cib)),
     }
 }
@@ -172,11 +173,11 @@ pub(super) fn refuse_unconverted_user(migration: &Migration<'_>) -> Result<(), F
                 .any(|m| Path::new(&m.target) == Path::new(value))
     };
     from_drbd::user_of(&cib, &is_ours).map_or(Ok(()), |id| {
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "Pacemaker's resource {id} uses DRBD without a resource of ocf:linbit:drbd, and would \
              start on another host's old copy. Add such a resource as a promotable clone, or stop \
              {id} in Pacemaker and configure the agents by hand afterwards"
-        )))
+        ))
     })
 }
 
@@ -195,12 +196,12 @@ pub(super) fn refuse_managed(migration: &Migration<'_>, verb: &str) -> Result<()
     };
     match managed_in(migration, &cib) {
         Ok(Some(managed)) if !is_in_maintenance(&cib) && unmanaged(&cib, &managed).is_none() => {
-            Err(Failure::Failed(format!(
+            Err(failed!(
                 "Pacemaker manages {}, and would start it again: run `{}` instead, or turn \
                  maintenance mode on",
                 managed.clone,
                 migration.command(verb)
-            )))
+            ))
         }
         _ => Ok(()),
     }
@@ -264,10 +265,10 @@ fn require_agent(agent: &str, package: &str) -> Result<(), Failure> {
     let path = agent_path(agent);
     match path.exists() {
         true => Ok(()),
-        false => Err(Failure::Failed(format!(
+        false => Err(failed!(
             "{} is missing: install {package} on every host",
             path.display()
-        ))),
+        )),
     }
 }
 
@@ -286,10 +287,10 @@ fn refuse_other_server(managed: &Managed, me: &str) -> Result<(), Failure> {
     };
     let nodes = status.all().filter(is_promoted).flat_map(|e| &e.children);
     match nodes.map(|node| node.get("name")).find(|name| *name != me) {
-        Some(other) => Err(Failure::Failed(format!(
-            "Pacemaker serves from {other}, which may have other writes than this host: see \"If a \
-             host is lost\" in from-drbd.md"
-        ))),
+        Some(other) => Err(failed!(
+            "Pacemaker serves from {other}, which may have other writes than this host: see \"If \
+             a host is lost\" in from-drbd.md"
+        )),
         None => Ok(()),
     }
 }
@@ -321,8 +322,7 @@ fn hold(migration: &mut Migration<'_>) -> Result<(), Failure> {
     edit(migration, Managed::hold)?;
     settle()?;
     if migration.state()?.is_some_and(|state| state.is_primary()) {
-        let text = "Pacemaker has not demoted DRBD: `crm_mon -1r` shows why";
-        return Err(Failure::Failed(text.to_owned()));
+        bail!("Pacemaker has not demoted DRBD: `crm_mon -1r` shows why");
     }
     service::refuse_attached(migration)?;
     change(
@@ -360,10 +360,10 @@ pub(super) fn release(actions: &mut Actions) {
                 expected.retain(|id| !running.contains(id));
                 match expected.is_empty() {
                     true => Ok(()),
-                    false => Err(Failure::Failed(format!(
+                    false => Err(failed!(
                         "Pacemaker has not started {}: `crm_mon -1r` shows why",
                         expected.join(", ")
-                    ))),
+                    )),
                 }
             })?;
             m.record.service.resources.clear();
@@ -393,12 +393,12 @@ pub(super) fn prepare_switch(
         && is_fresh
         && !allows_other_users
     {
-        return Err(Failure::Failed(format!(
+        bail!(
             "no resource of Pacemaker names {}, so its user cannot be converted. Let that user, \
              such as LVM or a virtual machine, accept {} too. Then add --allow-other-users",
             disk.device(),
             volume.device
-        )));
+        );
     }
     rehearse(cib, |copy| {
         copy.upgrade()?;
@@ -453,11 +453,11 @@ fn way_back(
     });
     let is_converted = !from_drbd::has_drbd(cib, name);
     if is_converted && saved.is_none() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{} lacks Pacemaker's configuration from before the switch: copy that file from \
              another host",
             path.display()
-        )));
+        );
     }
     let drbd_device = |volume: &str| {
         let (_, disk) = migration.volumes.iter().find(|(name, _)| name == volume)?;
@@ -506,12 +506,12 @@ pub(super) fn await_other_hosts(migration: &mut Migration<'_>) -> Result<(), Fai
         if State::of_running(name)?.reaches_all_disks(&migration.resource) {
             return Ok(());
         }
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "the service runs on DRBD here, but DRBD has not connected to all hosts, so Pacemaker \
              may promote no other. Start Pacemaker on each. On one that has joined, or has served \
              since the switch, run `{}`. Then run this again",
             migration.command("discard")
-        )))
+        ))
     })?;
     edit(migration, Managed::allow_other_hosts)
 }

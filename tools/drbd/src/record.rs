@@ -43,17 +43,17 @@ impl Record {
         };
         let path = record_path(node).display().to_string();
         let record = read().map_err(|error| {
-            Failure::Failed(format!(
+            failed!(
                 "cannot read the progress of the move from {path}: {error}; run this as root, \
                  with the replctl that began the move"
-            ))
+            )
         })?;
         match record {
             Some(record) if record.resource == resource => Ok(record),
-            Some(record) if !record.is_on_drbd() => Err(Failure::Usage(format!(
+            Some(record) if !record.is_on_drbd() => Err(usage!(
                 "{path} records a move of DRBD's resource {}, not of {resource}",
                 record.resource
-            ))),
+            )),
             _ => Ok(Self {
                 resource: resource.to_owned(),
                 ..Self::default()
@@ -80,7 +80,7 @@ impl Record {
             }
             atomic_file::write(&path, &serde_json::to_string_pretty(&next)?, 0o600, true)
         };
-        write().map_err(|e| Failure::Failed(format!("cannot write {}: {e}", path.display())))?;
+        write().map_err(|e| failed!("cannot write {}: {e}", path.display()))?;
         self.step = step;
         Ok(())
     }

@@ -34,9 +34,7 @@ pub(super) fn revert(migration: &mut Migration<'_>) -> Result<(), Failure> {
     }
     let started = give_back(migration).and_then(|()| start_drbd(migration));
     started.map_err(|failure| {
-        Failure::Failed(format!(
-            "{failure}. The data is intact: fix that, and run this again"
-        ))
+        failed!("{failure}. The data is intact: fix that, and run this again")
     })?;
     // `switch-back` still has to restore Pacemaker's configuration.
     if !migration.record.under_pacemaker {
@@ -83,7 +81,7 @@ pub(super) fn next_steps(migration: &Migration<'_>) -> String {
 }
 
 fn read_superblock(migration: &Migration<'_>) -> Result<Superblock, Failure> {
-    let damaged = || Failure::Failed("the metadata is damaged: see replctl dump".to_owned());
+    let damaged = || failed!("the metadata is damaged: see replctl dump");
     superblock(migration.node).ok_or_else(damaged)
 }
 
@@ -106,15 +104,14 @@ pub(super) fn check_node(migration: &Migration<'_>) -> Result<(), Failure> {
     let (superblock, me) = (read_superblock(migration)?, &migration.node.name);
     // A seed has the mark of a resync from the start, but gets data only once it has an identity.
     if superblock.uuid.0 != 0 && superblock.resync.is_some_and(|r| r.in_place || r.merging) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "a resync has overwritten a part of the disks of {me}, so they hold no usable data: \
              bring the Primary back, or restore a backup"
-        )));
+        );
     }
     match other_copy(migration)? {
         Some(_) if migration.record.has_old_copy => {
-            let text = "this node has received the new writes: see recovery.md to serve from it";
-            return Err(Failure::Failed(text.to_owned()));
+            bail!("this node has received the new writes: see recovery.md to serve from it");
         }
         Some(other) => return Err(has_joined(&other)),
         None => {}
@@ -126,19 +123,19 @@ pub(super) fn check_node(migration: &Migration<'_>) -> Result<(), Failure> {
 }
 
 pub(super) fn has_joined(other: &str) -> Failure {
-    Failure::Failed(format!(
+    failed!(
         "{other} has joined, and may have newer data: to go back all the same, promote this node, \
          run `replctl drop {other}`, and stop and disable repld on {other}"
-    ))
+    )
 }
 
 pub(super) fn check_size(migration: &Migration<'_>, name: &str, bytes: u64) -> Result<(), Failure> {
     let adopted = migration.record.volume_bytes.get(name);
     if adopted.is_none_or(|adopted| bytes > *adopted) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "volume {name} was added or has grown since the adoption, so DRBD has no room for it: \
              copy its files to a new DRBD device instead"
-        )));
+        );
     }
     Ok(())
 }
@@ -153,13 +150,13 @@ fn is_given_back(migration: &Migration<'_>, found: Generations) -> bool {
 pub(super) fn check_metadata(migration: &Migration<'_>) -> Result<(), Failure> {
     for ((_, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration)?) {
         if found.is_some_and(|found| !found.is_new() && !is_given_back(migration, found)) {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "DRBD has used {} with metadata that was created by other means, and may have \
                  copied an older disk over it. Mount DRBD's device and check the newest files. To \
                  keep DRBD as it is, delete the directory {}",
                 disk.path.display(),
                 migration.node.data_dir.display()
-            )));
+            );
         }
     }
     Ok(())
@@ -193,14 +190,13 @@ pub(super) fn retire_node(migration: &mut Migration<'_>) -> Result<(), Failure> 
     let node = migration.node;
     service::refuse_attached(migration)?;
     let _lock = DataDirLock::take(&node.data_dir, &|text| eprintln!("replctl: {text}"))
-        .map_err(|error| Failure::Failed(error.to_string()))?;
+        .map_err(|error| failed!("{error}"))?;
     check_node(migration)?;
     if !migration.record.has_old_copy && has_unapplied_writes(migration)? {
-        return Err(Failure::Failed(
+        bail!(
             "the journal has writes that the disks lack: start repld, run replctl promote, and \
              stop repld cleanly"
-                .to_owned(),
-        ));
+        );
     }
     migration.reach(Step::Reverting)?;
     let renamed = durable::rename(&node.meta_path(), &retired_meta_path(node));
@@ -210,7 +206,7 @@ pub(super) fn retire_node(migration: &mut Migration<'_>) -> Result<(), Failure> 
 fn in_data_dir(migration: &Migration<'_>, change: io::Result<()>) -> Result<(), Failure> {
     change.map_err(|error| {
         let dir = migration.node.data_dir.display();
-        Failure::Failed(format!("cannot change the files in {dir}: {error}"))
+        failed!("cannot change the files in {dir}: {error}")
     })
 }
 
@@ -263,11 +259,11 @@ pub(super) fn start_drbd(migration: &Migration<'_>) -> Result<(), Failure> {
     migration.drbdadm(&["adjust"])?;
     let state = State::of_running(migration.name())?;
     if state.has_primary_peer() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "DRBD is Primary on another host: there, stop the service, unmount, and run `drbdadm \
              secondary {}`",
             migration.name()
-        )));
+        );
     }
     // Quorum or fencing may keep a host without peers from being promoted.
     match migration.drbdadm(&["primary"]) {

@@ -49,7 +49,7 @@ fn all_mounts() -> Result<Vec<Mount>, Failure> {
         &["--json", "--list", "--nofsroot", "-o", columns],
     )?;
     let table: Table = serde_json::from_str(&json)
-        .map_err(|error| Failure::Failed(format!("cannot read findmnt's output: {error}")))?;
+        .map_err(|error| failed!("cannot read findmnt's output: {error}"))?;
     Ok(table.filesystems)
 }
 
@@ -108,9 +108,9 @@ fn starts_at_boot(unit: &str) -> bool {
 pub(super) fn check_unit(unit: &str) -> Result<(), Failure> {
     let state = systemd::value(Property::LoadState, unit);
     match state.as_deref() {
-        Ok(state @ ("not-found" | "masked" | "bad-setting")) => Err(Failure::Failed(format!(
+        Ok(state @ ("not-found" | "masked" | "bad-setting")) => Err(failed!(
             "systemd's unit {unit} is {state}: `systemctl status {unit}` shows why"
-        ))),
+        )),
         _ => Ok(()),
     }
 }
@@ -125,9 +125,9 @@ pub(super) fn choose_devices(
     let count = migration.volumes.len();
     let distinct = BTreeSet::from_iter(given.iter().filter(|path| path.is_absolute())).len();
     if !given.is_empty() && (given.len(), distinct) != (count, count) {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "give --device once for each of the {count} volumes, with different absolute paths"
-        )));
+        ));
     }
     // Another DRBD resource gets its own minors when it moves.
     let others = drbdadm(&["sh-minor"], "all").unwrap_or_default();
@@ -152,7 +152,7 @@ pub(super) fn choose_devices(
         let device = device
             .or_else(|| chosen.get(volume).cloned())
             .or_else(|| numbers.map(|n| format!("/dev/nbd{n}")).find(is_free));
-        let none = || Failure::Failed("all NBD devices are in use: name one with --device".into());
+        let none = || failed!("all NBD devices are in use: name one with --device");
         let device = device.ok_or_else(none)?;
         attach::check_free(Path::new(&device))?;
         chosen.insert(volume.clone(), device);
@@ -194,10 +194,10 @@ impl<'a> Sources<'a> {
 pub(super) fn refuse_other_starters(migration: &Migration<'_>) -> Result<(), Failure> {
     let name = migration.name();
     if systemd::may_be_active(&format!("drbd-services@{name}.target")) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "drbd-reactor runs the service of {name}: disable its promoter on every host with \
              `drbd-reactorctl disable`, and restart drbd-reactor"
-        )));
+        );
     }
     let (sources, targets) = (Sources::of(migration), mounts(migration, Side::Drbd)?);
     let fstab = text_or_empty("/etc/fstab").map_err(cannot("read", "/etc/fstab".as_ref()))?;
@@ -210,10 +210,10 @@ pub(super) fn refuse_other_starters(migration: &Migration<'_>) -> Result<(), Fai
                 .iter()
                 .any(|m| Path::new(&m.target) == unescape(dir));
         if is_ours && !options.split(',').any(|option| option == "noauto") {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "/etc/fstab mounts {dir} at boot, which would bypass repld or stop the boot: add \
                  the option noauto to that line, on every host"
-            )));
+            );
         }
     }
     Ok(())
@@ -392,10 +392,12 @@ pub(super) fn check_mounts(migration: &Migration<'_>) -> Result<(), Failure> {
         let contains =
             |m: &Mount| m.volume == mount.volume && Path::new(&mount.fsroot).starts_with(&m.fsroot);
         if mount.fsroot != "/" && mount.fstype != "btrfs" && !mounts[..index].iter().any(contains) {
-            return Err(Failure::Failed(format!(
-                "{} is a bind mount of a part of {}: unmount it first, and mount it again afterwards",
-                mount.target, mount.source
-            )));
+            bail!(
+                "{} is a bind mount of a part of {}: unmount it first, and mount it again \
+                 afterwards",
+                mount.target,
+                mount.source
+            );
         }
     }
     ended(&mut mount::command(&["--version"], &[]), ANSWER).map(drop)
@@ -405,21 +407,21 @@ pub(super) fn check_mounts(migration: &Migration<'_>) -> Result<(), Failure> {
 pub(super) fn refuse_attached(migration: &Migration<'_>) -> Result<(), Failure> {
     let Some(attached) = attach::attached(migration.node).into_iter().next() else {
         return attach::in_use(migration.node).map_or(Ok(()), |(device, user)| {
-            Err(Failure::Failed(format!(
-                "{0} has lost its server, and is still in use by {user}. Writes that it has cached \
-                 are not on the disks: copy the newest files from it. Then unmount, and run \
-                 `replctl detach {0}`",
+            Err(failed!(
+                "{0} has lost its server, and is still in use by {user}. Writes that it has \
+                 cached are not on the disks: copy the newest files from it. Then unmount, and \
+                 run `replctl detach {0}`",
                 device.display()
-            )))
+            ))
         });
     };
     let mounted = attached.mounted.first();
     let mounted = mounted.map_or_else(String::new, |dir| format!(" and mounted at {dir}"));
-    Err(Failure::Failed(format!(
+    Err(failed!(
         "{0} is still attached{mounted}, and may hold writes that the disks lack. If repld is \
          stopped, start it and run replctl promote. Then unmount, and run `replctl detach {0}`",
         attached.device
-    )))
+    ))
 }
 
 #[cfg(test)]

@@ -156,14 +156,14 @@ fn after_failure(migration: &mut Migration<'_>, failure: &Failure, is_fresh: boo
     if is_fresh && !migration.has_node() && adopt::is_drbd_intact(migration) {
         let _ = print("That step failed. Returning to DRBD:\n");
         match back::undo_switch(migration) {
-            Ok(()) => return Failure::Failed(format!("{text}. DRBD is as it was before")),
+            Ok(()) => return failed!("{text}. DRBD is as it was before"),
             Err(second) => text += &format!(". Returning to DRBD failed too: {second}"),
         }
     }
-    Failure::Failed(format!(
-        "{text}. The data is intact, but the service may be stopped. Fix that and run `{again}` to \
-         continue, or run `{back}` to return to DRBD"
-    ))
+    failed!(
+        "{text}. The data is intact, but the service may be stopped. Fix that and run `{again}` \
+         to continue, or run `{back}` to return to DRBD"
+    )
 }
 
 /// Admits the nodes that are connected. Any admitted host can finish, because the host of the
@@ -221,9 +221,7 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
     }
     actions.run(migration)?;
     if let Some(missing) = missing {
-        return Err(Failure::Failed(format!(
-            "there is a second copy, but {missing}. Then run this again"
-        )));
+        bail!("there is a second copy, but {missing}. Then run this again");
     }
     migration.reach(Step::Finished)?;
     print(&format!(

@@ -95,9 +95,8 @@ impl Options {
             "local_node" => self.local_node = text(),
             "power_timeout" => {
                 let number = value.parse().ok().filter(|n| (1..=86_400).contains(n));
-                self.timeout = number.ok_or_else(|| {
-                    Failure::Usage(format!("power_timeout={value} is not a number of seconds"))
-                })?;
+                self.timeout = number
+                    .ok_or_else(|| usage!("power_timeout={value} is not a number of seconds"))?;
             }
             _ => {}
         }
@@ -138,7 +137,7 @@ impl Options {
                 }
                 // Ignoring a bare action would run the default action, which fences the node.
                 word if ACTIONS.contains(&action(word).as_str()) => {
-                    return Err(Failure::Usage(format!("write --action={word}")));
+                    return Err(usage!("write --action={word}"));
                 }
                 // Ignore the standard agent options that this agent does not use.
                 _ => continue,
@@ -172,7 +171,7 @@ fn run(args: &[String]) -> Result<u8, Failure> {
         std::io::stdin()
             .take(STDIN_BYTES_MAX)
             .read_to_end(&mut text)
-            .map_err(|error| Failure::Failed(format!("cannot read from stdin: {error}")))?;
+            .map_err(|error| failed!("cannot read from stdin: {error}"))?;
         options.read(&String::from_utf8_lossy(&text))?;
     }
     act(&options)
@@ -199,7 +198,7 @@ fn act(options: &Options) -> Result<u8, Failure> {
         _ => {}
     }
     let target = options.port.as_ref().or(options.nodename.as_ref());
-    let target = target.ok_or_else(|| Failure::Usage("no node is given: set port=NAME".into()))?;
+    let target = target.ok_or_else(|| usage!("no node is given: set port=NAME"))?;
     named(&config, node, target)?;
     match options.action.as_str() {
         "off" => fence(&config, node, target, options.timeout).map(|()| DONE),
@@ -210,10 +209,7 @@ fn act(options: &Options) -> Result<u8, Failure> {
             let off = is_off(status(node)?.as_ref(), target)?;
             Ok(if off { OFF } else { DONE })
         }
-        other => Err(Failure::Usage(format!(
-            "unknown action {other:?}: {}",
-            ACTIONS.join(", ")
-        ))),
+        other => Err(usage!("unknown action {other:?}: {}", ACTIONS.join(", "))),
     }
 }
 
@@ -231,15 +227,15 @@ fn monitor(node: &Node) -> Result<(), Failure> {
 /// Returns whether `target` is fenced. Fails if that is uncertain, as it is without a quorum.
 fn is_off(status: &Status, target: &str) -> Result<bool, Failure> {
     if status.quorum != Some(true) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{} has no quorum: the fencing state is unknown",
             status.node
-        )));
+        );
     }
     let known = fenced(status).find(|(name, _)| *name == target);
     known
         .and_then(|(_, fenced)| fenced)
-        .ok_or_else(|| Failure::Failed(format!("the fencing state of {target} is unknown")))
+        .ok_or_else(|| failed!("the fencing state of {target} is unknown"))
 }
 
 fn list(config: &Config, node: &Node, with_status: bool) -> Result<(), Failure> {

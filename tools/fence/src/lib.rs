@@ -242,10 +242,10 @@ fn named<'a>(config: &'a Config, node: &Node, name: &str) -> Result<&'a Node, Fa
 fn peer_of(config: &Config, node: &Node, target: &str) -> Result<String, Failure> {
     let peer = named(config, node, target)?.name.clone();
     if peer == node.name {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{peer} cannot fence itself: run repl-fence on another host, or select another node \
              of this host with --node"
-        )));
+        );
     }
     Ok(peer)
 }
@@ -326,10 +326,10 @@ fn show_status(node: &Node, json: bool) -> Result<(), Failure> {
     if sure {
         return Ok(());
     }
-    Err(Failure::Failed(format!(
+    Err(failed!(
         "{} has no quorum: this list may be out of date",
         status.node
-    )))
+    ))
 }
 
 fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
@@ -359,8 +359,8 @@ fn failover(node: &Node, timeout: u64) -> Result<(), Failure> {
     if done {
         return Ok(());
     }
-    Err(Failure::Failed(
-        "the new Primary is no longer reachable; run replctl status --all".to_owned(),
+    Err(failed!(
+        "the new Primary is no longer reachable; run replctl status --all"
     ))
 }
 
@@ -377,10 +377,10 @@ fn fenced_since<'a>(before: &Status, after: &'a Status) -> impl Iterator<Item = 
 fn with_fenced_node(failure: Failure, before: &Status, after: &Status) -> Failure {
     match fenced_since(before, after).next() {
         None => failure,
-        Some(name) => Failure::Failed(format!(
+        Some(name) => failed!(
             "{failure}. {name} is already fenced: fix the cause and run repl-fence failover \
              again, or run repl-fence unfence {name}"
-        )),
+        ),
     }
 }
 

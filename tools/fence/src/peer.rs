@@ -79,11 +79,10 @@ impl HandlerEnv<'_> {
         let name = (self.0)("DRBD_PEER").or_else(|| (self.0)("DRBD_PEERS"));
         match name {
             Some(name) if !name.is_empty() && !name.contains(' ') => Ok(PeerName::Is(name)),
-            _ => Err(Failure::Usage(
+            _ => Err(usage!(
                 "fence-peer is a DRBD-style handler and needs DRBD_PEER, or DRBD_PEER_NODE_ID \
                  with DRBD_NODE_ID_n, in the environment; to fence a node by hand, run repl-fence \
                  fence NODE"
-                    .to_owned(),
             )),
         }
     }
@@ -114,11 +113,11 @@ pub(super) fn run(
     let name = node.or(me).map_or_else(host_name, Ok)?;
     let config = in_use::load(&config_file(config, &env), &name, Renamed::Follow)?;
     if let Some(resource) = env.resource().filter(|name| *name != config.resource) {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "DRBD_RESOURCE is {resource}, but the config is for {}: select the right file with \
              --config",
             config.resource
-        )));
+        ));
     }
     let (_, node) = config.local_node(&name)?;
     let target = match env.peer()? {
@@ -126,10 +125,10 @@ pub(super) fn run(
         PeerName::Number(number) => match config.nodes.get(number) {
             Some(node) => node.name.clone(),
             None => {
-                return Err(Failure::Usage(format!(
+                return Err(usage!(
                     "DRBD_PEER_NODE_ID is {number}, but the config has {} nodes",
                     config.nodes.len()
-                )));
+                ));
             }
         },
     };

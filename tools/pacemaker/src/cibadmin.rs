@@ -70,7 +70,7 @@ impl Cib<'_> {
         let diff = ended(diff.arg("--new").arg(new.path()), ANSWER)?;
         if diff.stdout.is_empty() {
             let why = String::from_utf8_lossy(&diff.stderr);
-            return Err(Failure::Failed(format!("crm_diff failed: {why}")));
+            bail!("crm_diff failed: {why}");
         }
         let patch = temporary(&String::from_utf8_lossy(&diff.stdout))?;
         output(
@@ -94,7 +94,7 @@ impl Cib<'_> {
 pub fn xml_of(command: &mut Command, limit: Duration) -> Result<Element, Failure> {
     Element::parse(&output(command, limit)?).map_err(|error| {
         let program = command.get_program().display();
-        Failure::Failed(format!("{program} printed no XML: {error}"))
+        failed!("{program} printed no XML: {error}")
     })
 }
 
@@ -103,5 +103,5 @@ pub fn temporary(text: &str) -> Result<NamedTempFile, Failure> {
         let mut file = NamedTempFile::new()?;
         file.write_all(text.as_bytes()).map(|()| file)
     };
-    write().map_err(|error| Failure::Failed(format!("cannot write a temporary file: {error}")))
+    write().map_err(|error| failed!("cannot write a temporary file: {error}"))
 }

@@ -92,7 +92,7 @@ pub fn agent_path(agent: &str) -> PathBuf {
 fn network() -> Result<Network, Failure> {
     let json = |words: &[&str]| {
         let text = ask("ip", &[&["-json", "-4"], words].concat())?;
-        serde_json::from_str(&text).map_err(|e| Failure::Failed(format!("ip printed no JSON: {e}")))
+        serde_json::from_str(&text).map_err(|e| failed!("ip printed no JSON: {e}"))
     };
     // A missing agent fails in another way, which the verdict names.
     let agent = agent_path("heartbeat/IPsrcaddr");

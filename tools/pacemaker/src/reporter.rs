@@ -174,8 +174,8 @@ fn simulate(
 /// Reads the time at which the scheduler wants to run again from a saved transition.
 fn recheck_s(plan: &Path) -> Result<u64, Failure> {
     let text = nbd_server::lossy::read(plan).map_err(cannot("read", plan))?;
-    let plan = Element::parse(&text)
-        .map_err(|error| Failure::Failed(format!("crm_simulate saved no XML: {error}")))?;
+    let plan =
+        Element::parse(&text).map_err(|error| failed!("crm_simulate saved no XML: {error}"))?;
     Ok(plan.get("recheck-by").parse().unwrap_or(u64::MAX))
 }
 

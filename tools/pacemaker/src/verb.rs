@@ -128,7 +128,7 @@ fn check_request(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(
     for mut words in [names, directories, ips, args.unit.clone()] {
         words.sort();
         if let Some(pair) = words.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(Failure::Usage(format!("{} is given twice", pair[0])));
+            return Err(usage!("{} is given twice", pair[0]));
         }
     }
     for host in &config.nodes {

@@ -20,8 +20,7 @@ pub(crate) struct Votes {
 
 impl Votes {
     pub(crate) fn ask(limit: Duration) -> Result<Self, Failure> {
-        Self::shown_by(TOOL, limit)?
-            .ok_or_else(|| Failure::Failed(format!("{TOOL} shows no votes")))
+        Self::shown_by(TOOL, limit)?.ok_or_else(|| failed!("{TOOL} shows no votes"))
     }
 
     /// Like [`Self::ask`], but returns `None` on a host where Corosync is absent or stopped.

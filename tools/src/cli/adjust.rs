@@ -107,9 +107,7 @@ pub(super) fn adjust_all(
     if pid.is_none()
         && file != Path::new(DEFAULT_FILE).with_file_name(format!("{}.toml", config.resource))
     {
-        return Err(Failure::Failed(
-            "repld does not run here, so the path of its config is unknown: start it first".into(),
-        ));
+        bail!("repld does not run here, so the path of its config is unknown: start it first");
     }
     let command = format!("{} adjust --all", replctl(&config));
     config.file = pid.and_then(running::config_file).unwrap_or(config.file);
@@ -166,7 +164,7 @@ fn restart_page(file: &Config, node: &Node, unit: &str) -> Result<(), Failure> {
     systemd::order(&["restart"], &[unit])?;
     within(PAGE_START, || {
         let is_ready = file.web.is_none() || outdated::page_config(file, node).is_some();
-        let why = || Failure::Failed(format!("it does not listen; see journalctl -u {unit}"));
+        let why = || failed!("it does not listen; see journalctl -u {unit}");
         is_ready.then_some(()).ok_or_else(why)
     })
 }

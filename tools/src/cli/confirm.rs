@@ -182,7 +182,7 @@ pub(super) fn give(names: Vec<String>) {
 /// only on a terminal.
 fn require(prompt: &str, name: &str, refusal: String) -> Result<(), Failure> {
     let given = GIVEN.with_borrow(Vec::clone);
-    let refusal = Failure::Usage(format!("{refusal}, or add --confirm {name}"));
+    let refusal = usage!("{refusal}, or add --confirm {name}");
     if given.iter().any(|given| given == name) {
         return Ok(());
     } else if !given.is_empty() {
@@ -196,7 +196,7 @@ fn require(prompt: &str, name: &str, refusal: String) -> Result<(), Failure> {
         .lock()
         .take(LINE_BYTES_MAX)
         .read_line(&mut line)
-        .map_err(|error| Failure::Failed(format!("cannot read from stdin: {error}")))?;
+        .map_err(|error| failed!("cannot read from stdin: {error}"))?;
     let is_confirmed = line.lines().next().map(str::trim) == Some(name);
     is_confirmed.then_some(()).ok_or(refusal)
 }

@@ -128,12 +128,13 @@ pub(super) fn invalidate(node: &Node, force: bool, timeout_ms: u64) -> Result<()
             return Ok(());
         }
         if began.elapsed() >= Duration::from_millis(timeout_ms) {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "{} has discarded its data and is not UpToDate yet: the resync continues in the \
                  background, see replctl status; if it does not start, run replctl replace {} on \
                  the Primary",
-                node.name, node.name
-            )));
+                node.name,
+                node.name
+            );
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -337,10 +338,10 @@ pub(super) fn show_history(
     let read = |since| {
         history::read_since(node, since).map_err(|error| {
             let (path, name) = (node.events_file(), &node.name);
-            Failure::Failed(format!(
+            failed!(
                 "{}: {error}; run this as root, on the host of {name}",
                 path.display()
-            ))
+            )
         })
     };
     if form == HistoryForm::Readable {

@@ -150,11 +150,11 @@ pub(super) fn resume_io(node: &Node, expect_hold: bool) -> Result<(), Failure> {
     let lacks_hold = expect_hold && !is_held();
     send(node, &Request::ResumeIo)?;
     if lacks_hold {
-        return Err(Failure::Failed(format!(
-            "discard the copy and start again: {} held no writes, so the hold ended early or was on \
-             a former Primary",
+        bail!(
+            "discard the copy and start again: {} held no writes, so the hold ended early or was \
+             on a former Primary",
             node.name
-        )));
+        );
     }
     Ok(())
 }

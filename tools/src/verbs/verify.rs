@@ -54,11 +54,11 @@ pub(crate) fn verify(node: &Node, options: &Options) -> Result<(), Failure> {
             None => break (status.verify.last, unfit),
         }
         if status.last_progress_ms > Some(STALL_MS) {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "the verification is stuck, because the data thread of repld has not moved for {} \
                  s; a disk may hang, see replctl status",
                 STALL_MS / 1000
-            )));
+            );
         }
         std::thread::sleep(PAUSE);
     };

@@ -76,8 +76,7 @@ pub fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             config.file.display()
         );
     }
-    let failed =
-        |what: &str, error: &dyn std::fmt::Display| Failure::Failed(format!("{what}: {error}"));
+    let failed = |what: &str, error: &dyn std::fmt::Display| failed!("{what}: {error}");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -89,7 +88,7 @@ pub fn run(config: &Config, node: &Node) -> Result<(), Failure> {
             .map_err(|error| failed("cannot generate random numbers", &error))?;
         let mut ends = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
         let [Ok(terminate), Ok(interrupt)] = &mut ends else {
-            return Err(Failure::Failed("cannot install signal handlers".to_owned()));
+            bail!("cannot install signal handlers");
         };
         eprintln!(
             "replctl: serving the web page of {} at {}://{address}/",
@@ -111,11 +110,8 @@ pub fn run(config: &Config, node: &Node) -> Result<(), Failure> {
 /// Binds `address`. Other nodes connect to this node's own addresses, so those of the other IP
 /// version are bound as well.
 async fn listen(node: &Node, address: SocketAddr) -> Result<Vec<TcpListener>, Failure> {
-    let failed = |address, error| {
-        Failure::Failed(format!(
-            "cannot listen on {address}: {error}. Check listen under [web]"
-        ))
-    };
+    let failed =
+        |address, error| failed!("cannot listen on {address}: {error}. Check listen under [web]");
     let first = TcpListener::bind(address).await;
     let mut listeners = vec![first.map_err(|error| failed(address, error))?];
     let all = hosts::addresses(node).into_iter();

@@ -12,22 +12,20 @@ use super::login::{PASSWORD_BYTES_MAX, hash};
 pub fn hash_password(name: &str) -> Result<(), Failure> {
     let known = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     if !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || !name.bytes().all(known) {
-        let text = "a user name may contain only letters, digits, '.', '_' and '-', and must start with a letter or digit";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(usage!(
+            "a user name may contain only letters, digits, '.', '_' and '-', and must start with \
+             a letter or digit"
+        ));
     }
-    let password = read(name).map_err(|error| {
-        Failure::Failed(format!(
-            "cannot read the password from standard input: {error}"
-        ))
-    })?;
+    let password = read(name)
+        .map_err(|error| failed!("cannot read the password from standard input: {error}"))?;
     // The password may come from a file that an editor saved with a BOM and CRLF.
     let password = password.trim_start_matches('\u{feff}');
     let password = password.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-        let text = format!(
+        return Err(usage!(
             "the password must be one line of 1 to {PASSWORD_BYTES_MAX} bytes on standard input"
-        );
-        return Err(Failure::Usage(text));
+        ));
     }
     let hash = hash(password).map_err(Failure::Failed)?;
     // Quote the name, because TOML would parse an unquoted name with a dot as a table.

@@ -10,10 +10,10 @@ use crate::ui::output::print;
 /// Prints the enrolment, which is the input of `repl-witness add`.
 pub fn enrol(config: &Config, node: &Node) -> Result<(), Failure> {
     let witness = config.repl_witness().ok_or_else(|| {
-        Failure::Usage(format!(
+        usage!(
             "{} has no node with daemon = \"repl-witness\": add it first",
             config.file.display()
-        ))
+        )
     })?;
     let enrolment = Enrolment::issue(config, node, witness).map_err(Failure::Failed)?;
     print(&enrolment.text()).map(drop)

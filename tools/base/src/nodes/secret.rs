@@ -47,11 +47,11 @@ pub fn choose_secret(
             if existing.contains(&secret) {
                 return Ok(HostSecret::Existing(secret));
             }
-            Err(Failure::Failed(format!(
+            Err(failed!(
                 "{} contains a different secret: remove the file if no node uses that secret, or \
                  omit --secret",
                 file.display()
-            )))
+            ))
         }
         (Some(typed), None) => parse(typed).map(HostSecret::New),
         (None, Some(newest)) => Ok(HostSecret::Existing(newest.clone())),
@@ -132,13 +132,13 @@ pub fn join(
         .map(drop);
     }
     if !existing.is_empty() && !force {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{} contains a different secret. To change the secret of a running cluster, run \
              `{replctl} certs roll SECRET`. To overwrite it, which disconnects this node from \
              peers with the old secret, add --force",
             file.display(),
             replctl = replctl(config)
-        )));
+        );
     }
     write(config, node, &[secret], force)?;
     adjust()?;
@@ -179,9 +179,7 @@ pub fn add(
     let replctl = replctl(config);
     let mut existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
     if existing.is_empty() {
-        return Err(Failure::Failed(format!(
-            "there is no secret to replace; run `{replctl} certs` for the next step"
-        )));
+        bail!("there is no secret to replace; run `{replctl} certs` for the next step");
     }
     let wanted = typed.map(|typed| read(Some(typed))).transpose()?;
     let is_begun = existing.len() > 1;
@@ -189,12 +187,12 @@ pub fn add(
         (Some(wanted), _) if existing.contains(&wanted) => wanted,
         (None, Some(newest)) if is_begun => newest.clone(),
         (Some(_), _) if is_begun => {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "another change of the secret is in progress: first run `{replctl} certs roll \
                  --finish` on every host. If two hosts have each created a new secret, choose one, \
                  and give it to all hosts that accept it. Then run `{replctl} certs join --force \
                  SECRET` with it on the others"
-            )));
+            );
         }
         (wanted, _) => {
             let new = wanted.map_or_else(generate, Ok)?;
@@ -218,7 +216,7 @@ pub fn finish(
 ) -> Result<(), Failure> {
     let existing = secrets(config, node).map_err(failed)?.unwrap_or_default();
     let newest = match existing.as_slice() {
-        [] => return Err(Failure::Failed("there is no secret".to_owned())),
+        [] => bail!("there is no secret"),
         [_] => {
             // An earlier run may have been interrupted before the reload.
             adjust()?;
@@ -261,11 +259,11 @@ pub fn finish(
                 format!("Run `{replctl} certs roll {secret}` on {hosts}, make sure that repld runs")
             }
         };
-        return Err(Failure::Failed(format!(
-            "{}. Nothing is changed. {remedy} there, and try again. To lock {names} out of the cluster, which \
-             stops I/O if the other nodes are no majority, add --force",
+        bail!(
+            "{}. Nothing is changed. {remedy} there, and try again. To lock {names} out of the \
+             cluster, which stops I/O if the other nodes are no majority, add --force",
             problems.join("; ")
-        )));
+        );
     }
     write(config, node, std::slice::from_ref(&newest), true)?;
     adjust()?;
@@ -324,7 +322,7 @@ pub fn write(
             io::ErrorKind::PermissionDenied => "; run this as root",
             _ => "",
         };
-        Failure::Failed(format!("cannot write {}: {error}{remedy}", file.display()))
+        failed!("cannot write {}: {error}{remedy}", file.display())
     })
 }
 
@@ -344,7 +342,7 @@ fn read(typed: Option<&str>) -> Result<Secret, Failure> {
             // comment.
             while input
                 .read_until(b'\n', &mut saved)
-                .map_err(|error| Failure::Failed(format!("cannot read the secret: {error}")))?
+                .map_err(|error| failed!("cannot read the secret: {error}"))?
                 > 0
             {
                 match Secret::parse_file(&saved) {
@@ -354,7 +352,7 @@ fn read(typed: Option<&str>) -> Result<Secret, Failure> {
                     Ok(mut secrets) => return Ok(secrets.swap_remove(0)),
                 }
             }
-            Err(Failure::Usage("no secret was given".to_owned()))
+            Err(usage!("no secret was given"))
         }
         Some(typed) => parse(typed),
     }
@@ -365,17 +363,14 @@ fn parse(typed: &str) -> Result<Secret, Failure> {
 }
 
 fn no_secret(error: &SecretError) -> Failure {
-    Failure::Usage(format!("the secret is not valid: {error}"))
+    usage!("the secret is not valid: {error}")
 }
 
 fn generate() -> Result<Secret, Failure> {
-    Secret::generate().map_err(|error| {
-        Failure::Failed(format!(
-            "cannot get random numbers from the system: {error}"
-        ))
-    })
+    Secret::generate()
+        .map_err(|error| failed!("cannot get random numbers from the system: {error}"))
 }
 
-pub fn failed(error: impl ToString) -> Failure {
-    Failure::Failed(error.to_string())
+pub fn failed(error: impl std::fmt::Display) -> Failure {
+    failed!("{error}")
 }

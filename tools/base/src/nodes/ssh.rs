@@ -198,7 +198,7 @@ impl<'a> Login<'a> {
     }
 
     pub fn failed(&self, why: impl std::fmt::Display) -> Failure {
-        Failure::Failed(format!("on {}: {why}", self.node.name))
+        failed!("on {}: {why}", self.node.name)
     }
 
     /// Runs a script to its end, whatever its exit code.

@@ -152,7 +152,7 @@ fn carry_out<P: Procedure>(
     Err(if state.is_empty() {
         failure
     } else {
-        Failure::Failed(format!("{failure}. {state}"))
+        failed!("{failure}. {state}")
     })
 }
 

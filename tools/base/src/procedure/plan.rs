@@ -55,7 +55,7 @@ impl<S: Step> Plan<S> {
 
 /// Returns a refusal that comes before the first change.
 pub fn unchanged(why: impl std::fmt::Display) -> Failure {
-    Failure::Failed(format!("nothing was changed: {why}"))
+    failed!("nothing was changed: {why}")
 }
 
 /// Adds "nothing was changed" to the failure of a check, and keeps the exit code of a usage error.

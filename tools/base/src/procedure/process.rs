@@ -22,7 +22,7 @@ pub fn check_interrupt() -> Result<(), Failure> {
         .get()
         .is_some_and(|flag| flag.load(Ordering::Relaxed));
     match has_signal && !IGNORES_SIGNALS.load(Ordering::Relaxed) {
-        true => Err(Failure::Failed("interrupted".into())),
+        true => Err(failed!("interrupted")),
         false => Ok(()),
     }
 }
@@ -51,9 +51,8 @@ impl Runtime for Process<'_> {
 
     fn check_signals(&mut self) -> Result<(), Failure> {
         if HAS_SIGNAL.get().is_none() {
-            let flag = signals::termination_flag().map_err(|error| {
-                Failure::Failed(format!("cannot install signal handlers: {error}"))
-            })?;
+            let flag = signals::termination_flag()
+                .map_err(|error| failed!("cannot install signal handlers: {error}"))?;
             HAS_SIGNAL.get_or_init(|| flag);
         }
         check_interrupt()

@@ -24,9 +24,7 @@ use crate::Failure;
 const ROOT: &str = "/run/replicator-view";
 
 fn failed(error: io::Error) -> Failure {
-    Failure::Failed(format!(
-        "cannot set up a private view of the files: {error}; run this as root"
-    ))
+    failed!("cannot set up a private view of the files: {error}; run this as root")
 }
 
 /// Runs `work` on a thread with a mount table of its own. A kill leaves none of its mounts behind.

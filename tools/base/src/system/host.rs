@@ -14,11 +14,8 @@ use crate::Failure;
 
 /// Returns the host name, which is the default node name.
 pub fn host_name() -> Result<String, Failure> {
-    nbd_server::internal::host::name().map_err(|errno| {
-        Failure::Usage(format!(
-            "cannot read the host name ({errno}): add --node NAME"
-        ))
-    })
+    nbd_server::internal::host::name()
+        .map_err(|errno| usage!("cannot read the host name ({errno}): add --node NAME"))
 }
 
 /// Returns the message for a `path` that the user may not read. A missing file is another fault.

@@ -39,7 +39,7 @@ pub(crate) fn feed(command: &mut Command, input: &[u8], limit: Duration) -> io::
 fn failed(command: &Command, why: &str) -> Failure {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let line = Vec::from_iter(words.map(|word| quoted(&word.to_string_lossy()))).join(" ");
-    Failure::Failed(format!("`{line}` failed: {why}"))
+    failed!("`{line}` failed: {why}")
 }
 
 /// Runs a command to its end. Fails only if it cannot be started, or is late.
@@ -51,10 +51,10 @@ fn run_to_end(command: &mut Command, limit: Duration) -> Result<Output, Failure>
     let ended = Runner::within(limit).finish(command);
     ended.map_err(|error| match error.kind() {
         io::ErrorKind::TimedOut => failed(command, &error.to_string()),
-        _ => Failure::Failed(format!(
+        _ => failed!(
             "cannot run {}: {error}; run this as root on a host that has it",
             command.get_program().display()
-        )),
+        ),
     })
 }
 

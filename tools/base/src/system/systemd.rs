@@ -154,15 +154,15 @@ pub fn enable_repld(node: &Node, unit: &str) -> Result<(), Failure> {
         .status();
     match ended {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Failure::Failed(format!(
+        Ok(status) => Err(failed!(
             "{} was created but did not start: {command} ended with {status}; see journalctl -u \
              {unit}",
             node.name
-        ))),
-        Err(error) => Err(Failure::Failed(format!(
+        )),
+        Err(error) => Err(failed!(
             "{} was created but did not start: {command}: {error}",
             node.name
-        ))),
+        )),
     }
 }
 

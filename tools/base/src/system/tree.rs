@@ -26,7 +26,7 @@ const ERROR_LINES_MAX: usize = 3;
 /// Returns the conversion of an error in doing `what` to `path`.
 pub fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> Failure + use<> {
     let text = format!("cannot {what} {}", path.display());
-    move |error| Failure::Failed(format!("{text}: {error}"))
+    move |error| failed!("{text}: {error}")
 }
 
 /// Turns the error for a missing file into `None`. A running service deletes files at any time.
@@ -137,9 +137,9 @@ impl TreeStats {
             return Ok(());
         };
         let place = place.display();
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "the copy needs {needed}, but {place} has {free} free: {remedy}"
-        )))
+        ))
     }
 }
 
@@ -217,10 +217,7 @@ fn run_rsync(rsync: &mut Command, lock: &File, is_live: bool) -> Result<(), Fail
     }
     let errors = String::from_utf8_lossy(&ended.stderr);
     let errors = Vec::from_iter(errors.lines().take(ERROR_LINES_MAX)).join("; ");
-    Err(Failure::Failed(format!(
-        "rsync failed ({}): {errors}",
-        ended.status
-    )))
+    Err(failed!("rsync failed ({}): {errors}", ended.status))
 }
 
 /// Makes all writes to the file system of `path` durable.

@@ -82,7 +82,7 @@ impl Watched {
         };
         let ran = runner.run(&mut self.command);
         bar.inspect(|bar| bar.finish_and_clear());
-        let (_, ended) = ran.map_err(|why| Failure::Failed(format!("cannot run {name}: {why}")))?;
+        let (_, ended) = ran.map_err(|why| failed!("cannot run {name}: {why}"))?;
         stop()?;
         self.errors = String::from_utf8_lossy(&ended.stderr).into_owned();
         self.code = ended.status.code().filter(|_| !is_stalled.get());
@@ -92,7 +92,7 @@ impl Watched {
             false => ended.status.to_string(),
         };
         let cause = cause(&self.errors);
-        Err(Failure::Failed(format!("{name} failed ({how}){cause}")))
+        Err(failed!("{name} failed ({how}){cause}"))
     }
 }
 

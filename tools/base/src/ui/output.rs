@@ -108,7 +108,7 @@ pub fn to_json<T: serde::Serialize>(value: &T, pretty: bool) -> Result<String, F
     } else {
         serde_json::to_string(value)
     }
-    .map_err(|error| Failure::Failed(format!("cannot write JSON: {error}")))
+    .map_err(|error| failed!("cannot write JSON: {error}"))
 }
 
 /// Returns "1 call" or "3 calls".

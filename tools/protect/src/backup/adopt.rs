@@ -60,10 +60,10 @@ pub(super) fn run(
     let mut chosen = others(config, Some(&origin), &all);
     chosen.retain(|s| s.cluster_name() == name || s.cluster() == Some(name) || s.has_id(name));
     if chosen.is_empty() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{name:?} has no backups that this cluster could take over; replctl restore --list \
              shows the clusters"
-        )));
+        );
     }
     let clock = Clock::system();
     for snapshot in &chosen {

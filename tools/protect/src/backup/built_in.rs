@@ -75,9 +75,7 @@ impl BuiltIn<'_> {
         let share = self.due_share();
         self.read_back(share)?;
         let new = new.ok_or_else(|| {
-            Failure::Failed(
-                "the repository does not list the new backup: check the storage".to_owned(),
-            )
+            failed!("the repository does not list the new backup: check the storage")
         })?;
         self.record.damaged = false;
         self.record.shares_read = self.record.shares_read.wrapping_add(1);
@@ -165,9 +163,7 @@ impl BuiltIn<'_> {
         say("the storage is full, so the expired backups are removed first");
         // In a damaged repository, an expired backup may be the only sound one.
         self.read_back(self.due_share()).map_err(|why| {
-            Failure::Failed(format!(
-                "the storage is full, so enlarge it; no backup was removed, because {why}"
-            ))
+            failed!("the storage is full, so enlarge it; no backup was removed, because {why}")
         })?;
         let own = self.own(all);
         let good = own
@@ -175,10 +171,10 @@ impl BuiltIn<'_> {
             .max_by_key(|s| (self.good.is_some_and(|id| s.has_id(id)), s.number()));
         let expired = good.map(|good| retention::expired(&own, good, self.retention));
         room::free(self.repository, &expired.unwrap_or_default(), self.stop).map_err(|why| {
-            Failure::Failed(format!(
+            failed!(
                 "the storage is full, and restic cannot prune it: allow deletions, free some MiB \
                  there or raise its quota, and run replctl backup; {why}"
-            ))
+            )
         })
     }
 
@@ -188,11 +184,11 @@ impl BuiltIn<'_> {
         }
         // The data of the failed attempt would keep the storage full for its other users.
         let _ = room::clean_up(self.repository, self.stop);
-        Failure::Failed(format!(
-            "the storage is full: enlarge it, or lower keep and keep_months under [backup] and run \
-             replctl adjust. replctl backup then prunes this cluster's expired backups, but never \
-             the last good one; those of 0.3.0 or a former cluster need --adopt first; {why}"
-        ))
+        failed!(
+            "the storage is full: enlarge it, or lower keep and keep_months under [backup] and \
+             run replctl adjust. replctl backup then prunes this cluster's expired backups, but \
+             never the last good one; those of 0.3.0 or a former cluster need --adopt first; {why}"
+        )
     }
 
     fn own<'s>(&self, all: &'s [Snapshot]) -> Vec<&'s Snapshot> {
@@ -209,7 +205,7 @@ impl BuiltIn<'_> {
 
     fn read_back(&mut self, share: Share) -> Result<(), Failure> {
         let checked = self.repository.check(share, self.stop);
-        let unread = |why| Failure::Failed(format!("the repository cannot be read back: {why}"));
+        let unread = |why| failed!("the repository cannot be read back: {why}");
         let Some(damage) = checked.map_err(unread)? else {
             return Ok(());
         };
@@ -221,10 +217,10 @@ impl BuiltIn<'_> {
                         backup --enable on each data host"
             }
         };
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "the repository is damaged ({}): {remedy}",
             damage.summary()
-        )))
+        ))
     }
 
     /// Removes the expired backups. The `new` one is good even if the storage refuses that.

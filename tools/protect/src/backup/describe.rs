@@ -53,10 +53,10 @@ pub(super) fn describe(
             // A wiped volume must not count as a good backup, and push out the real ones.
             let kind = blkid::kind(&image)?.filter(|kind| kind != blkid::AMBIGUOUS);
             kind.ok_or_else(|| {
-                Failure::Failed(format!(
+                failed!(
                     "the service's volume {} has no file system: run replctl restore",
                     volume.name
-                ))
+                )
             })?;
         }
         let (contents, found) = Contents::of(&root.join(&volume.name))?;

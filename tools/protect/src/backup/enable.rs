@@ -116,11 +116,11 @@ impl Host<'_> {
 /// because it cannot continue half of a creation.
 fn create(repository: &Repository, file: &Path) -> Result<(), Failure> {
     match repository.create(&|| Ok(())) {
-        Err(why) if !Cause::Exists.is_in(&why.line()) => Err(Failure::Failed(format!(
+        Err(why) if !Cause::Exists.is_in(&why.line()) => Err(failed!(
             "cannot create {}: {why}; check {}",
             repository.place(),
             file.display()
-        ))),
+        )),
         _ => Ok(()),
     }
 }

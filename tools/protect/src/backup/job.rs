@@ -60,10 +60,10 @@ impl Job<'_> {
 
         let is_ended = signals::termination_flag().map_err(processes::failed)?;
         let stop = || match is_ended.load(Ordering::Relaxed) {
-            _ if began.elapsed() > limit => Err(Failure::Failed(format!(
+            _ if began.elapsed() > limit => Err(failed!(
                 "the backup was ended after {}: check its storage, or raise timeout under [backup]",
                 humantime::format_duration(limit)
-            ))),
+            )),
             true => Err(Failure::Failed(INTERRUPTED.to_owned())),
             false => Ok(()),
         };
@@ -134,9 +134,7 @@ impl Job<'_> {
                 .iter()
                 .find(|name| catalogue.volumes.find(name).is_none())
         {
-            return Err(Failure::Usage(format!(
-                "there is no volume {name:?} to mount"
-            )));
+            return Err(usage!("there is no volume {name:?} to mount"));
         }
         check_method(self.method).map(drop)
     }

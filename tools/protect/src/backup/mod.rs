@@ -144,9 +144,7 @@ pub fn run(
 }
 
 fn needs_restic(option: &str) -> Failure {
-    Failure::Usage(format!(
-        "{option} needs restic under [backup]: run replctl backup --enable"
-    ))
+    usage!("{option} needs restic under [backup]: run replctl backup --enable")
 }
 
 fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> {
@@ -200,9 +198,7 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
     }
     let backup = node.backup().ok_or_else(|| {
         let file = config.file.display();
-        Failure::Usage(format!(
-            "{file} has no [backup]: run replctl backup --enable, or replctl backup -- COMMAND"
-        ))
+        usage!("{file} has no [backup]: run replctl backup --enable, or replctl backup -- COMMAND")
     })?;
 
     let mut results = ResultFile::Run.load(node);

@@ -32,10 +32,7 @@ pub(super) fn say(text: &str) {
 }
 
 pub(super) fn failed(error: impl Into<io::Error>) -> Failure {
-    Failure::Failed(format!(
-        "cannot manage the backup's processes: {}",
-        error.into()
-    ))
+    failed!("cannot manage the backup's processes: {}", error.into())
 }
 
 pub(super) fn pid(child: &Child) -> Pid {
@@ -114,9 +111,6 @@ pub(super) fn run_command(
         // A script may exit 0 from its signal handler.
         _ if was_interrupted => stop(),
         status if status.success() => Ok(()),
-        status => Err(Failure::Failed(format!(
-            "{} failed ({status})",
-            program.display()
-        ))),
+        status => Err(failed!("{} failed ({status})", program.display())),
     }
 }

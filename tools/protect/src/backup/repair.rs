@@ -66,20 +66,20 @@ pub(super) fn remove_incomplete(
         repository.put_packs_back(stop)?;
     }
     if !others.is_empty() {
-        return Err(Failure::Failed(format!(
-            "backups of another or an unknown cluster stay damaged. Run replctl backup --repair in \
-             that cluster. If they stay damaged, delete them with restic forget. Then repeat this \
-             command. They are: {}",
+        bail!(
+            "backups of another or an unknown cluster stay damaged. Run replctl backup --repair \
+             in that cluster. If they stay damaged, delete them with restic forget. Then repeat \
+             this command. They are: {}",
             ids(&others)
-        )));
+        );
     }
     if !own.is_empty() {
         if !repair.may_delete {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "older backups stay damaged. replctl restore --to DIR --at ID saves their other \
                  files. replctl backup --repair --yes then completes the repair, and deletes them: {}",
                 ids(&own)
-            )));
+            );
         }
         // Old backups are given up only for a new one that is sound.
         let damage = repository.check(Share::All, stop)?;

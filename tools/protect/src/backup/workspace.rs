@@ -42,7 +42,7 @@ const FUSE_START_TIMEOUT: Duration = Duration::from_secs(60);
 const FUSE_END_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
-    move |error| Failure::Failed(format!("{}: {error}", path.display()))
+    move |error| failed!("{}: {error}", path.display())
 }
 
 fn create_dir(dir: &Path) -> Result<(), Failure> {
@@ -151,10 +151,10 @@ impl Served<'_> {
         let image = self.as_file(volume, server)?;
         let kind = blkid::kind(&image)?.unwrap_or_else(|| "no file system".to_owned());
         if !MOUNTABLE.contains(&kind.as_str()) {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "volume {volume} holds {kind}, and a backup mounts only ext4 and XFS; copy its \
                  image instead"
-            )));
+            );
         }
         self.mount_image(volume, &image, &kind)
     }
@@ -239,7 +239,7 @@ impl Served<'_> {
         self.fuses.push(fuse);
         match waited {
             Waited::Done => Ok(image),
-            _ => Err(Failure::Failed("nbdfuse did not start in time".to_owned())),
+            _ => Err(failed!("nbdfuse did not start in time")),
         }
     }
 
@@ -252,14 +252,11 @@ impl Served<'_> {
     pub(super) fn check(&self) -> Result<(), Failure> {
         for (volume, server) in &self.servers {
             if let Some(error) = server.first_error() {
-                return Err(Failure::Failed(format!(
-                    "the copy of {volume} is incomplete, because {error}"
-                )));
+                bail!("the copy of {volume} is incomplete, because {error}");
             }
         }
         if self.fuses.iter().any(child::has_ended) {
-            let text = "nbdfuse has exited during the backup; it needs root and /dev/fuse";
-            return Err(Failure::Failed(text.to_owned()));
+            bail!("nbdfuse has exited during the backup; it needs root and /dev/fuse");
         }
         Ok(())
     }

@@ -25,9 +25,9 @@ use plan::Paths;
 fn to_carry(config: &Config, site: Site<'_>, named: &[PathBuf]) -> Result<Paths, Failure> {
     if !is_set_up(site.node) {
         let active = &other_active(config, site.node)?.name;
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "the files of {active} count, because it has the service: run this there"
-        )));
+        ));
     } else if named.is_empty() {
         let projects = containers::project_files(site.service);
         return Ok(Paths::Proposed(proposal::propose(
@@ -94,7 +94,7 @@ pub(super) fn change(
     let text = edit.applied(&config.file, &text)?;
     // The usual message names a line, which the file does not have yet.
     if let Err(ConfigError::Refused { refusal, .. }) = Config::parse(&config.file, &text) {
-        return Err(Failure::Usage(refusal.to_string()));
+        return Err(usage!("{refusal}"));
     }
     lists::refuse_unreadable(&Vec::from_iter(edit.seeds.keys().cloned()))?;
     let consent = Consent::of(change.dry_run, change.yes);

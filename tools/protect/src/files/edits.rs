@@ -32,7 +32,7 @@ pub(super) struct Preview {
 }
 
 fn failed(error: io::Error) -> Failure {
-    Failure::Failed(format!("cannot process the edits: {error}"))
+    failed!("cannot process the edits: {error}")
 }
 
 /// Returns each path as it was typed, and without links.

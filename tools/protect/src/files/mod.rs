@@ -78,15 +78,15 @@ pub fn run(
         .as_ref()
         .filter(|_| node.role == NodeRole::Data)
     else {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "{} has no protected service: run this on a data host, after replctl protect",
             node.name
-        )));
+        ));
     };
     let site = Site { node, service };
     match &args.action {
         None => listing::print(site, args.json),
-        Some(_) if args.json => Err(Failure::Usage("--json is only for the list".to_owned())),
+        Some(_) if args.json => Err(usage!("--json is only for the list")),
         Some(Action::Carry(change)) => classes::change(config, site, List::Carry, change, confirm),
         Some(Action::Compare(change)) => {
             classes::change(config, site, List::Compare, change, confirm)

@@ -88,9 +88,7 @@ pub(super) fn fit_restore(
         && job.record.restore.is_none()
         && !(job.service.carry.is_empty() && job.service.compare.is_empty());
     if let Some(why) = lists::level_obstacle(&report_of(job.node)?).filter(|_| adds_keys) {
-        return Err(Failure::Failed(format!(
-            "the backup's service has newer keys; {why}"
-        )));
+        bail!("the backup's service has newer keys; {why}");
     }
     let paths = old
         .get("service")

@@ -21,9 +21,7 @@ pub(super) fn programs(job: &Job<'_>, names: &[&str]) -> Result<(), Failure> {
     programs::require(names)?;
     let unit = &job.failover_unit;
     if units::find(&full_unit_name(unit))?.is_empty() {
-        return Err(Failure::Failed(format!(
-            "systemd cannot load {unit}: see `systemctl status {unit}`"
-        )));
+        bail!("systemd cannot load {unit}: see `systemctl status {unit}`");
     }
     Ok(())
 }
@@ -42,16 +40,16 @@ pub(super) fn directories(job: &Job<'_>) -> Result<(), Failure> {
     let table = mounts::read().map_err(Failure::Failed)?;
     let mut inside = shares::inside(&table, &job.service).into_iter();
     if let Some(inner) = inside.find(|mount| !shares::stays(mount, &job.service)) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "the volume would hide the file system at {:?}: {}",
             inner.point,
             shares::remedy(inner)
-        )));
+        );
     }
     if let Some(path) = systems::roots(&job.service).find_map(|dir| anchor::obstacle(dir)) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{path:?} is a link or a file that another account can change: put a directory there"
-        )));
+        );
     }
     for dir in job.directories() {
         let problem = match dir.canonicalize() {
@@ -61,7 +59,7 @@ pub(super) fn directories(job: &Job<'_>) -> Result<(), Failure> {
             Ok(real) if !real.is_dir() => "is not a directory: leave it out".to_owned(),
             _ => continue,
         };
-        return Err(Failure::Failed(format!("{dir:?} {problem}")));
+        bail!("{dir:?} {problem}");
     }
     Ok(())
 }

@@ -80,9 +80,9 @@ pub(super) fn select(
         .iter()
         .find(|name| !all.iter().any(|found| is_named(found, name)))
     {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "--container {name:?} is no running container or Compose project: start it first"
-        )));
+        ));
     } else if all.is_empty() {
         return Ok(Found::default());
     }
@@ -116,11 +116,11 @@ pub(super) fn select(
             continue;
         } else if container.is_transient() && !wrappers.iter().any(|unit| unit.creates(&name.name))
         {
-            return Err(Failure::Usage(format!(
-                "a stop would delete the container {0}: create it without --rm, or give it a --name in \
-                 its unit and add that with --unit, or add --omit {0}",
+            return Err(usage!(
+                "a stop would delete the container {0}: create it without --rm, or give it a \
+                 --name in its unit and add that with --unit, or add --omit {0}",
                 name.name
-            )));
+            ));
         }
         found.units.push(name.unit());
     }

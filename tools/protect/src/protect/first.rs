@@ -59,9 +59,7 @@ pub(super) fn survey(
             others.hosts.iter().all(|host| !host.is_older),
         )?)?;
         if let Some(dir) = job.directories().iter().find(|dir| !dir.is_dir()) {
-            return Err(Failure::Usage(format!(
-                "--directory {dir:?} is not a directory"
-            )));
+            return Err(usage!("--directory {dir:?} is not a directory"));
         }
         no_gateways = gateways::choose(job, &args.options.gateway, Routers::Add)?;
         no_carry = carried::choose(job, &args.options)?;
@@ -141,9 +139,7 @@ pub(super) fn survey(
 pub(super) fn await_service(job: &Job<'_>) -> Result<(), Failure> {
     let failed = |why: &str| {
         let unit = &job.failover_unit;
-        Failure::Failed(format!(
-            "the service did not start: {why}; see `journalctl -u {unit}`"
-        ))
+        failed!("the service did not start: {why}; see `journalctl -u {unit}`")
     };
     let (mut shown, mut last_active) = (None, Instant::now());
     loop {

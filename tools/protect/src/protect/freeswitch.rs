@@ -45,10 +45,9 @@ fn is_replicated(job: &Job<'_>, dir: &str) -> bool {
 /// Adds `recover_calls` to the section of this run.
 pub(super) fn add_key(job: &mut Job<'_>) -> Result<(), Failure> {
     if !is_part_of(&job.service) {
-        return Err(Failure::Usage(
+        return Err(usage!(
             "only FreeSWITCH can recover calls, and this service has no freeswitch.service: leave \
              out --recover-calls"
-                .into(),
         ));
     } else if let Some(why) = keys_obstacle(&report_of(job.node)?, RECOVERY_KEYS) {
         return Err(Failure::Failed(why));
@@ -57,9 +56,7 @@ pub(super) fn add_key(job: &mut Job<'_>) -> Result<(), Failure> {
         .record
         .section
         .parse::<toml_edit::DocumentMut>()
-        .map_err(|_| {
-            Failure::Failed("cannot edit [service]: add recover_calls = true yourself".into())
-        })?;
+        .map_err(|_| failed!("cannot edit [service]: add recover_calls = true yourself"))?;
     document["service"]["recover_calls"] = toml_edit::value(true);
     job.use_section(document.to_string())
 }
@@ -87,10 +84,10 @@ fn movable(job: &Job<'_>, dir: &Path) -> Result<Settings, String> {
 fn recovery_text(job: &Job<'_>) -> Result<String, Failure> {
     for dir in [SETTINGS_DIR, DATABASE_DIR] {
         if !is_replicated(job, dir) || !Path::new(dir).is_dir() {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "call recovery needs {dir} on the volume: use the directories of FreeSWITCH's \
                  packages, or leave out --recover-calls"
-            )));
+            );
         }
     }
     if let Some(why) = fusionpbx::recovery_obstacle(&job.service) {

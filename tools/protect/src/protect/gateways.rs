@@ -28,9 +28,9 @@ fn parse(given: &[String]) -> Result<Option<Vec<IpAddr>>, Failure> {
     }
     let parse = |text: &String| {
         text.trim().parse().map_err(|_| {
-            Failure::Usage(format!(
+            usage!(
                 "--gateway {text:?} is not an IP address such as 192.0.2.1; none must stand alone"
-            ))
+            )
         })
     };
     given.iter().map(parse).collect::<Result<_, _>>().map(Some)
@@ -65,9 +65,9 @@ fn completed(
     let mut service = service.clone();
     for (at, &ip) in given.iter().enumerate() {
         if let Some(other) = assign(&mut service, ip).filter(|old| given[..at].contains(old)) {
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "--gateway {other} and {ip} are for the same network: leave one out"
-            )));
+            ));
         }
     }
     for &ip in routers {
@@ -82,11 +82,8 @@ fn completed(
 
 /// Returns this host's routers that can be gateways.
 fn candidates(job: &Job<'_>) -> Result<Vec<IpAddr>, Failure> {
-    let mut routers = source::routers().map_err(|error| {
-        Failure::Failed(format!(
-            "cannot read this host's routes ({error}): add --gateway none"
-        ))
-    })?;
+    let mut routers = source::routers()
+        .map_err(|error| failed!("cannot read this host's routes ({error}): add --gateway none"))?;
     let nodes = job
         .config
         .nodes

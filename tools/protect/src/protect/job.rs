@@ -59,9 +59,7 @@ pub(super) struct Job<'a> {
 impl<'a> Job<'a> {
     pub(super) fn open(config: &'a Config, node: &'a Node) -> Result<Self, Failure> {
         systemd::repld_unit(config).ok_or_else(|| {
-            Failure::Usage(
-                "protect needs the config in /etc/replicator, where the units read it".into(),
-            )
+            usage!("protect needs the config in /etc/replicator, where the units read it")
         })?;
         Self::open_anywhere(config, node)
     }
@@ -135,7 +133,7 @@ impl<'a> Job<'a> {
         let config =
             Config::parse(&self.config.file, &parts.text()).map_err(|error| match error {
                 // The file does not have that line yet.
-                ConfigError::Refused { refusal, .. } => Failure::Usage(refusal.to_string()),
+                ConfigError::Refused { refusal, .. } => usage!("{refusal}"),
                 other => other.into(),
             })?;
         let scripted =
@@ -271,7 +269,7 @@ impl<'a> Job<'a> {
             Some((supervisor, _)) => supervisor.replace().map(drop),
             None => Ok(()),
         };
-        replaced.map_err(|why| Failure::Failed(format!("auto-failover was not reloaded: {why}")))
+        replaced.map_err(|why| failed!("auto-failover was not reloaded: {why}"))
     }
 
     /// Runs `systemctl WORDS...` for the unit of `auto-failover`.

@@ -35,20 +35,20 @@ pub(super) fn survey(
 ) -> Result<(), Failure> {
     let (me, other) = (&job.node.name, model.node.clone());
     if has_missed_revert(job.config, job.node, &other.name) {
-        return Err(Failure::Failed(format!(
+        bail!(
             "{} has missed the revert, and the volumes have no current data: run `{}` there first",
             other.name,
             job.command("protect --revert")
-        )));
+        );
     }
     job.use_section(model.section.clone())?;
     section::check_agrees(&args.options, &job.service, &other.name)?;
     if args.options.recover_calls && !job.service.recovers_calls {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "run `{}` on {} first, which has the service",
             job.command("protect --recover-calls"),
             other.name
-        )));
+        ));
     }
     let no_sqlite = super::freeswitch::check_host(job)?;
     checks::programs(job, &[])?;

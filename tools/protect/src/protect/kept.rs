@@ -36,9 +36,9 @@ pub(super) fn check_owners(job: &Job<'_>) -> Result<(), Failure> {
         return Ok(());
     };
     let problems = Others::ask(job.config, job.node).advise_ids(&job.service, accounts)?;
-    Err(Failure::Failed(format!(
+    Err(failed!(
         "the volume's copy of {dir:?} has another owner than the local one: {problems}. Run the \
          commands above, then repeat this one. If the volume's owner is right as it is, give the \
          local directory that owner instead"
-    )))
+    ))
 }

@@ -156,11 +156,11 @@ pub(super) fn check_return(job: &Job<'_>) -> Result<Vec<String>, Failure> {
             let places = dir.ancestors().take(2);
             let mut holders = places.filter_map(|place| mounts::holding(table, place));
             if let Some(mount) = holders.find(|m| !m.is_writable || m.options.starts_with("ro")) {
-                return Err(Failure::Failed(format!(
-                    "{dir:?} cannot get its files back, because this host's own file system on {:?} \
-                     is read-only: remount it for writing",
+                bail!(
+                    "{dir:?} cannot get its files back, because this host's own file system on \
+                     {:?} is read-only: remount it for writing",
                     mount.point
-                )));
+                );
             }
             warnings.extend(shares::under(table, &dir).map(|share| {
                 format!(

@@ -66,9 +66,9 @@ pub fn run(
     let is_scripted = config.failover.is_some() && config.service.is_none();
     if node.role == NodeRole::Witness {
         let name = &node.name;
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "{name} is a witness: run protect on the data hosts only"
-        )));
+        ));
     } else if args.rescue && (is_scripted || pacemaker::manages(node)) {
         say("Another manager has the service by now, so nothing is taken back.");
         return Ok(());

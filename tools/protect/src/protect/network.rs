@@ -14,10 +14,10 @@ pub(super) fn check(service: &Declared) -> Result<Vec<(VirtualAddress, String)>,
     let (held, own): (Vec<_>, Vec<_>) = present.into_iter().partition(|(_, a)| is_virtual(a));
     for address in &service.addresses {
         if service.interface.is_none() && interfaces::nearest(&own, address.ip).is_none() {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "this host has no address of its own in the network of {address}: give it one, or \
                  name the interface with --interface"
-            )));
+            );
         }
         interfaces::find(*address, service.interface.as_deref()).map_err(Failure::Failed)?;
     }
@@ -34,12 +34,12 @@ pub(super) fn check_routes(held: &[(VirtualAddress, String)]) -> Result<(), Fail
         let table = ask("ip", &["-4", "-oneline", "route", "show", "table", "all"])?;
         let commands = without_source(&table, &address.ip.to_string());
         if !commands.is_empty() {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "this host would lose its routes whose source is {}. Take that source out of its \
                  network settings, and run {}",
                 address.ip,
                 commands.join(" && ")
-            )));
+            );
         }
     }
     Ok(())
@@ -69,10 +69,10 @@ pub(super) fn check_free(service: &Declared) -> Result<(), Failure> {
     {
         let interface = interfaces::find(*address, service.interface.as_deref());
         if let Some(mac) = announce::holder(address.ip, &interface.map_err(Failure::Failed)?) {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "another machine ({mac}) has {}: remove the address there, or choose a free one",
                 address.ip
-            )));
+            );
         }
     }
     Ok(())

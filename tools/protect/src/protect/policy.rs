@@ -88,9 +88,7 @@ pub(super) fn add(text: &str, settings: &Table) -> Result<String, Failure> {
     let mut last_first = settings.iter().rev();
     last_first.try_fold(text.to_owned(), |text, (key, value)| {
         add_one(&text, key, value).ok_or_else(|| {
-            Failure::Failed(format!(
-                "cannot edit [policy] in the config: add {key} = {value} there yourself"
-            ))
+            failed!("cannot edit [policy] in the config: add {key} = {value} there yourself")
         })
     })
 }

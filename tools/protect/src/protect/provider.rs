@@ -10,7 +10,7 @@ use super::args::Options;
 pub(super) fn of(options: &Options) -> Result<Option<Provider>, Failure> {
     let parse = |text: &String| {
         text.parse()
-            .map_err(|why| Failure::Usage(format!("--provider {text:?} {why}")))
+            .map_err(|why| usage!("--provider {text:?} {why}"))
     };
     options.provider.as_ref().map(parse).transpose()
 }
@@ -43,10 +43,10 @@ fn test(provider: &Provider) -> Reply {
 /// Refuses unless this host could take the address.
 pub(super) fn check_access(service: &Declared) -> Result<(), Failure> {
     match service.provider.as_ref().map(test) {
-        Some(Reply::Failed(why)) => Err(Failure::Failed(format!(
+        Some(Reply::Failed(why)) => Err(failed!(
             "this host cannot take the provider's address: {why}; correct that, and repeat this \
              command. The provider's program gets no variables from this shell"
-        ))),
+        )),
         _ => Ok(()),
     }
 }

@@ -29,11 +29,11 @@ pub(super) fn check(job: &Job<'_>) -> Result<(), Failure> {
     let problems = findings.iter().map(ToString::to_string);
     match Vec::from_iter(problems.chain(containers::obstacles(&job.service.units))) {
         problems if problems.is_empty() => Ok(()),
-        problems => Err(Failure::Failed(format!(
+        problems => Err(failed!(
             "on {}, {}",
             job.node.name,
             problems.join("; also, ")
-        ))),
+        )),
     }
 }
 
@@ -110,9 +110,9 @@ pub(super) fn retire(job: &mut Job<'_>, names: &[String]) -> Result<(), Failure>
 /// Refuses if a process or a container can still write to one of the directories.
 pub(super) fn refuse_writers(job: &Job<'_>) -> Result<(), Failure> {
     match subject(job).writer().map_err(Failure::Failed)? {
-        Some(writer) => Err(Failure::Failed(format!(
+        Some(writer) => Err(failed!(
             "{writer} after the units have stopped: stop it, or add its unit to the service"
-        ))),
+        )),
         None => Ok(()),
     }
 }

@@ -23,7 +23,7 @@ use super::{containers, gateways, provider};
 const NONE: &str = "none";
 
 fn text_of(path: &Path) -> Result<Value, Failure> {
-    let not_text = || Failure::Usage(format!("{path:?} is not UTF-8: rename it"));
+    let not_text = || usage!("{path:?} is not UTF-8: rename it");
     path.to_str().map(Value::from).ok_or_else(not_text)
 }
 
@@ -31,7 +31,7 @@ fn addresses(options: &Options) -> Result<Vec<VirtualAddress>, Failure> {
     let parse = |text: &String| {
         text.trim()
             .parse()
-            .map_err(|why| Failure::Usage(format!("--address {text:?} {why}")))
+            .map_err(|why| usage!("--address {text:?} {why}"))
     };
     options
         .address
@@ -58,9 +58,9 @@ fn omit(installed: &mut Installed, names: &[String]) -> Result<(), Failure> {
                 .retain(|other| !name.contains('/') || real(other) != path);
         }
         if count(systems) == before {
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "--omit {name:?} is no unit or directory of the plan, which --dry-run shows"
-            )));
+            ));
         }
     }
     // Workers are of no use without their server.
@@ -82,12 +82,10 @@ fn omit(installed: &mut Installed, names: &[String]) -> Result<(), Failure> {
 fn target(dir: &Path) -> Result<PathBuf, Failure> {
     let target = real(dir);
     match anchor::obstacle(dir) {
-        Some(link) if Anchor::open(&target).is_ok_and(|target| target.is_closed()) => {
-            Err(Failure::Failed(format!(
-                "another account can change {link:?}, which leads to root's {target:?}: remove \
-                 that link, or name its target"
-            )))
-        }
+        Some(link) if Anchor::open(&target).is_ok_and(|target| target.is_closed()) => Err(failed!(
+            "another account can change {link:?}, which leads to root's {target:?}: remove \
+             that link, or name its target"
+        )),
         _ => Ok(target),
     }
 }
@@ -99,10 +97,12 @@ fn directories(options: &Options, systems: &[System]) -> Result<Vec<PathBuf>, Fa
         let before = all.len();
         all.extend(system.directories.iter().filter(|dir| dir.is_dir()));
         if all.len() == before && options.directory.is_empty() {
-            return Err(Failure::Usage(format!(
-                "{} has none of its usual directories: name them with --directory, or add --omit {}",
-                system.profile.name, system.units[0]
-            )));
+            return Err(usage!(
+                "{} has none of its usual directories: name them with --directory, or add --omit \
+                 {}",
+                system.profile.name,
+                system.units[0]
+            ));
         }
     }
     all.extend(&options.directory);
@@ -173,10 +173,9 @@ pub(super) fn compose(
 ) -> Result<String, Failure> {
     let has_provider = provider::check_option(options, allows_new_keys)?;
     if options.address.is_empty() && !has_provider {
-        return Err(Failure::Usage(
+        return Err(usage!(
             "no host is protected yet: on the host that has the phone system's data, name the \
              phones' virtual address, as in --address 192.0.2.10/24, or give --address none"
-                .to_owned(),
         ));
     }
     let addresses = addresses(options)?;
@@ -207,10 +206,9 @@ pub(super) fn compose(
         && options.unit.is_empty()
         && found.units.is_empty()
     {
-        return Err(Failure::Usage(
+        return Err(usage!(
             "no known phone system is installed on this host: install one, or name yours with \
              --unit and --directory, or with --container"
-                .to_owned(),
         ));
     }
     units.retain(|unit| !found.units.contains(unit));
@@ -354,13 +352,14 @@ pub(super) fn check_agrees(
         ),
     ];
     match agreements.iter().find(|(_, agrees)| !agrees) {
-        Some(("carry", _)) => Err(Failure::Usage(
-            "the service is protected already: leave out --carry, and run replctl files carry on the active host".to_owned(),
+        Some(("carry", _)) => Err(usage!(
+            "the service is protected already: leave out --carry, and run replctl files carry on \
+             the active host"
         )),
-        Some((option, _)) => Err(Failure::Usage(format!(
-            "--{option} differs from the [service] that {host} has already: leave the option out. To \
-             change the service, edit the config, or begin anew after --revert"
-        ))),
+        Some((option, _)) => Err(usage!(
+            "--{option} differs from the [service] that {host} has already: leave the option \
+             out. To change the service, edit the config, or begin anew after --revert"
+        )),
         None => Ok(()),
     }
 }

@@ -55,11 +55,11 @@ pub(super) fn choose(
     if wanted.is_empty() {
         return Ok(Vec::new());
     } else if let Some(model) = model.filter(|_| is_declined) {
-        return Err(Failure::Usage(format!(
-            "{DECLINE} contradicts the config of {0}: remove {KEY} there and run replctl adjust on \
-             {0}, or leave the option out",
+        return Err(usage!(
+            "{DECLINE} contradicts the config of {0}: remove {KEY} there and run replctl adjust \
+             on {0}, or leave the option out",
             model.node.name
-        )));
+        ));
     } else if let Some(why) = obstacle(job, &wanted)? {
         return Ok(vec![not_added(&why)]);
     }

@@ -118,8 +118,7 @@ pub(super) fn withdraw_unused(job: &Job<'_>) -> Result<(), Failure> {
 /// this host's store.
 fn check_copy(node: &Node, mount: &VolumeMount) -> Result<(), Failure> {
     if let Some(dir) = mount.directories.iter().find(|dir| !dir.is_dir()) {
-        let text = format!("neither this host nor the volume has the directory {dir:?}: create it");
-        return Err(Failure::Failed(text));
+        bail!("neither this host nor the volume has the directory {dir:?}: create it");
     }
     let drafts = TreeStats::of(mount.directories.iter().map(|dir| draft_of(mount, dir)))?;
     let remedy = "attach and mount the volume, and enlarge it with replctl resize --grow";
@@ -188,10 +187,10 @@ pub(super) fn choose(job: &mut Job<'_>, keep: Option<Keep>) -> Result<(), Failur
                 ));
             }
             None => {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "the volume {volume} already has a copy of {shown}: add --keep volume to run \
                      on that copy, or --keep local to set it aside"
-                )));
+                );
             }
         }
     }

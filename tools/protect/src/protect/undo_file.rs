@@ -72,9 +72,7 @@ pub(super) fn choose(
     let bytes = match asked {
         Some(Some(bytes)) if wanted.is_some() && bytes > free_bytes / 10 * 9 => {
             let free = size::text(free_bytes);
-            return Err(Failure::Failed(format!(
-                "{me} has only {free} free: lower --undo-size"
-            )));
+            bail!("{me} has only {free} free: lower --undo-size");
         }
         // Hosts with similar disks get the same config.
         Some(bytes) if wanted.is_some() || bytes <= Some(room_bytes + room_bytes / 2) => bytes,

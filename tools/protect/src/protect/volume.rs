@@ -58,10 +58,10 @@ pub(super) fn mount(
     if blkid::kind(&device)?.is_none() {
         let volume = &mount.volume;
         if job.record.formatting.as_ref() != Some(volume) && !is_blank(job, volume)? {
-            return Err(Failure::Failed(format!(
-                "the volume {volume} has data, but no known file system: repair it, choose another \
-                 one with --volume, or attach it and destroy the data with mkfs.ext4"
-            )));
+            bail!(
+                "the volume {volume} has data, but no known file system: repair it, choose \
+                 another one with --volume, or attach it and destroy the data with mkfs.ext4"
+            );
         } else if !may_format {
             return Ok(false);
         }
@@ -146,11 +146,7 @@ pub(super) fn size_bytes(job: &Job<'_>, name: &str) -> Result<u64, Failure> {
         .iter()
         .find(|volume| volume.name == name)
         .map(|volume| volume.size);
-    size.ok_or_else(|| {
-        Failure::Failed(format!(
-            "the volume {name} does not exist yet: run replctl adjust"
-        ))
-    })
+    size.ok_or_else(|| failed!("the volume {name} does not exist yet: run replctl adjust"))
 }
 
 fn is_zero(

@@ -52,8 +52,7 @@ fn on_others(
     let mut missed = Vec::new();
     for node in ssh::others(config, me) {
         let name = node.name.as_str();
-        let login = Login::open(config, me, node)
-            .map_err(|why| Failure::Failed(format!("{name}: no login: {why}")));
+        let login = Login::open(config, me, node).map_err(|why| failed!("{name}: no login: {why}"));
         if let Err(why) = login.and_then(|login| step(&login)) {
             print(&format!(
                 "{why}\n  {name}# {} {arguments}\n",
@@ -64,8 +63,9 @@ fn on_others(
     }
     match missed.join(" and ").as_str() {
         "" => Ok(()),
-        names => Err(Failure::Failed(format!(
-            "this step is missing on {names}: run the command above there, unless that host is to be locked out"
-        ))),
+        names => Err(failed!(
+            "this step is missing on {names}: run the command above there, unless that host is \
+             to be locked out"
+        )),
     }
 }

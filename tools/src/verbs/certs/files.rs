@@ -37,11 +37,11 @@ fn write(
     rollback
         .write_file(file, text, mode, overwrite)
         .map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => Failure::Failed(format!(
+            io::ErrorKind::AlreadyExists => failed!(
                 "{} already exists and was not changed: choose another directory with --dir DIR",
                 file.display()
-            )),
-            _ => Failure::Failed(format!("cannot write {}: {error}", file.display())),
+            ),
+            _ => failed!("cannot write {}: {error}", file.display()),
         })
 }
 
@@ -53,10 +53,10 @@ pub(super) fn client(
     days: u32,
 ) -> Result<(), Failure> {
     if !is_name(name) {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "{name:?} is not a valid client name: use letters, digits, '.', '_' or '-', and \
              start with a letter or digit"
-        )));
+        ));
     }
     let secrets = secrets(config, node).map_err(failed)?.unwrap_or_default();
     let authorities: Result<Vec<_>, _> = secrets.iter().map(Authority::of).collect();
@@ -162,12 +162,13 @@ fn shared_names<'a>(
         if let Ok(address) = name.parse() {
             addresses.push(address);
         } else if DnsName::try_from(name).is_err() {
-            let text = format!("--name {name:?} is neither a DNS name nor an address");
-            return Err(Failure::Usage(text));
+            return Err(usage!(
+                "--name {name:?} is neither a DNS name nor an address"
+            ));
         } else if config.nodes.iter().any(is_it) {
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "--name {name} would let every node impersonate node {name}; leave it out"
-            )));
+            ));
         } else {
             names.push(name);
         }
@@ -189,17 +190,17 @@ pub(super) fn nodes(
     let mut rollback = Rollback::default();
     let authority = match std::fs::read_to_string(&ca_key) {
         Ok(pem) => Authority::from_key_pem(&pem).map_err(|error| {
-            Failure::Failed(format!(
+            failed!(
                 "{} is not a key created by replctl certs nodes ({error})",
                 ca_key.display()
-            ))
+            )
         })?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let key = new_key().map_err(failed)?;
             write(&mut rollback, &ca_key, &key.serialize_pem(), 0o600, false)?;
             Authority::with_key(key).map_err(failed)?
         }
-        Err(error) => return Err(Failure::Failed(format!("{}: {error}", ca_key.display()))),
+        Err(error) => bail!("{}: {error}", ca_key.display()),
     };
     let mut replace =
         |name: &str, text: &str, mode| write(&mut rollback, &dir.join(name), text, mode, true);

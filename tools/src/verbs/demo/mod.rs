@@ -103,19 +103,17 @@ const MIB: u64 = 1 << 20;
 
 /// Runs the demo and prints its report. Fails if data was lost or the stores differ.
 pub fn run(args: DemoArgs) -> Result<(), Failure> {
-    let report = try_run(&args).map_err(|error| Failure::Failed(error.to_string()))?;
+    let report = try_run(&args).map_err(|error| failed!("{error}"))?;
     if args.json {
         let text = serde_json::to_string(&report);
-        print(&(text.map_err(|error| Failure::Failed(error.to_string()))? + "\n"))?;
+        print(&(text.map_err(|error| failed!("{error}"))? + "\n"))?;
     } else {
         print(&format!("\n{report}\n"))?;
     }
     if report.ok {
         return Ok(());
     }
-    Err(Failure::Failed(
-        "the demo found errors; they are listed above".into(),
-    ))
+    Err(failed!("the demo found errors; they are listed above"))
 }
 
 fn try_run(args: &DemoArgs) -> Result<Report, DemoError> {

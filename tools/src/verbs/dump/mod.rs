@@ -66,10 +66,9 @@ pub(crate) fn dump(config: &Config, node: &Node, options: Options) -> Result<(),
         let tables = sums::dump(&mut disk, config, superblock.as_ref(), &mut out)?;
         if options.verify {
             let superblock = superblock.as_ref().ok_or_else(|| {
-                Failure::Failed(
+                failed!(
                     "the stores are not checked: without metadata it is unknown which records \
                      were applied"
-                        .to_owned(),
                 )
             })?;
             let mut journal = Disk::open(&node.journal_path())?;
@@ -78,10 +77,8 @@ pub(crate) fn dump(config: &Config, node: &Node, options: Options) -> Result<(),
     }
     match out.damage {
         None => Ok(()),
-        Some((1, first)) => Err(Failure::Failed(format!("damage: {first}"))),
-        Some((count, first)) => Err(Failure::Failed(format!(
-            "damage in {count} places, first {first}"
-        ))),
+        Some((1, first)) => Err(failed!("damage: {first}")),
+        Some((count, first)) => Err(failed!("damage in {count} places, first {first}")),
     }
 }
 

@@ -76,11 +76,11 @@ impl Source {
             .filter(|port| is_free_of(of_configs, *port));
         match given.or_else(|| free.next()) {
             Some(port) if is_free_of(of_drbd, port) && is_free_of(of_configs, port) => Ok(port),
-            port => Err(Failure::Usage(format!(
+            port => Err(usage!(
                 "DRBD or another resource uses port {}, or its NBD port: give another --port, the \
                  same on every host",
                 port.unwrap_or(PORT)
-            ))),
+            )),
         }
     }
 
@@ -105,18 +105,18 @@ impl Source {
                 .or_else(|| look_up(ip, host))
                 .map(|name| (name, ip))
                 .ok_or_else(|| {
-                    Failure::Usage(format!(
+                    usage!(
                         "DRBD's resource {resource} has a floating host, and no name is known for \
                          {ip}: add --node NAME={ip}, where NAME is the output of hostname there"
-                    ))
+                    )
                 });
         };
         if of.addresses.len() > 1 {
             let all = Vec::from_iter(of.addresses.iter().map(|a| a.ip().to_string())).join(" and ");
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "DRBD reaches {name} at {all}, but a node has one address: add --node \
                  {name}=ADDRESS with an address that all hosts reach, and the same for each host"
-            )));
+            ));
         }
         Ok((name.clone(), ip))
     }
@@ -157,11 +157,11 @@ impl Source {
         let is_used = |given: &&plan::Node| nodes.iter().any(|node| node.name == given.name);
         if let Some(unused) = given.iter().find(|given| !is_used(given)) {
             let hosts = Vec::from_iter(self.resource.hosts.iter().map(drbd::Host::label));
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "--node {} is none of DRBD's hosts, which are {}",
                 unused.name,
                 hosts.join(", ")
-            )));
+            ));
         }
         if self.resource.has_spare_paths {
             eprintln!(

@@ -17,9 +17,8 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn this() -> Result<Self, Failure> {
-        let addresses = addresses().map_err(|errno| {
-            Failure::Failed(format!("cannot list this host's addresses: {errno}"))
-        })?;
+        let addresses =
+            addresses().map_err(|errno| failed!("cannot list this host's addresses: {errno}"))?;
         Ok(Self {
             name: host_name()?,
             addresses: addresses

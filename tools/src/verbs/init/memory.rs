@@ -20,7 +20,7 @@ pub(super) fn choose(args: &InitArgs, host: &Host, has_data: bool) -> Result<Opt
         let small = total.and_then(|total| SMALL_HOSTS.iter().find(|(below, _)| total < *below));
         return Ok(small.map(|(_, bytes)| *bytes));
     };
-    let refuse = |why: String| Failure::Usage(format!("--memory: {why}"));
+    let refuse = |why: String| usage!("--memory: {why}");
     let bytes = size::parse(text).map_err(|why| refuse(why.to_string()))?;
     if bytes < MEMORY_BYTES_MIN || !bytes.is_multiple_of(1 << 20) {
         let least = size::format(MEMORY_BYTES_MIN);

@@ -134,16 +134,15 @@ pub(crate) fn init(
     let text = plan.text();
     let config = Config::parse(&file, &text).map_err(|error| match error {
         // Omit the file name and line number, because the file does not exist yet.
-        ConfigError::Refused { refusal, .. } => Failure::Usage(refusal.to_string()),
+        ConfigError::Refused { refusal, .. } => usage!("{refusal}"),
         other => other.into(),
     })?;
     let (_, node) = config.local_node(plan.me())?;
     let unit = systemd::repld_unit(&config).filter(|_| !plan.on_one_host());
     if args.start && unit.is_none() {
-        return Err(Failure::Usage(
+        return Err(usage!(
             "--start needs one host for each node and the config in /etc/replicator: omit \
              --config or --start"
-                .to_owned(),
         ));
     }
     // Nodes on one host connect over loopback, which needs no secret.
@@ -289,11 +288,11 @@ impl InitArgs {
 }
 
 fn exists(file: &Path) -> Failure {
-    Failure::Failed(format!(
+    failed!(
         "{} already exists and was not changed: run replctl check to test it, use --config FILE \
          to write another file, or --force to overwrite it",
         file.display()
-    ))
+    )
 }
 
 fn not_written(file: &Path, error: &io::Error) -> Failure {
@@ -303,7 +302,7 @@ fn not_written(file: &Path, error: &io::Error) -> Failure {
         }
         _ => "",
     };
-    Failure::Failed(format!("cannot write {}: {error}{remedy}", file.display()))
+    failed!("cannot write {}: {error}{remedy}", file.display())
 }
 
 /// Writes the config file. Overwrites an existing file only with `force`.

@@ -25,12 +25,13 @@ pub(super) fn refuse_second_secret(config: &Config, me: &Node) -> Result<(), Fai
     });
     match listening.into_iter().flatten().next() {
         None => Ok(()),
-        Some(node) => Err(Failure::Failed(format!(
+        Some(node) => Err(failed!(
             "{} is already set up, and this host needs the same secret: run the command that \
              `replctl init` printed there, or add --secret SECRET (`replctl certs new` on {} \
              prints it)",
-            node.name, node.name
-        ))),
+            node.name,
+            node.name
+        )),
     }
 }
 

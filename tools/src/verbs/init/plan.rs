@@ -270,7 +270,7 @@ fn missing_arguments(resource: &str, args: &InitArgs, host: &Host) -> Failure {
         },
         ..args.clone()
     };
-    Failure::Usage(format!("{lacks}; run {}", complete.command()))
+    usage!("{lacks}; run {}", complete.command())
 }
 
 /// Parses `NAME=ADDRESS`, with or without a port. Spare addresses follow after commas.
@@ -374,7 +374,7 @@ fn storage(argument: &str, text: &str) -> Result<Storage, Failure> {
             device: None,
         });
     }
-    let refused = |why: String| Failure::Failed(format!("{argument}: {why}"));
+    let refused = |why: String| failed!("{argument}: {why}");
     let path = Path::new(text);
     match std::fs::metadata(path) {
         Ok(found) if found.file_type().is_block_device() => {}

@@ -68,7 +68,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
         usual: Option<&str>,
         validate: impl Fn(&str) -> Result<(), Failure>,
     ) -> Result<String, Failure> {
-        let failed = |error| Failure::Failed(format!("cannot prompt: {error}"));
+        let failed = |error| failed!("cannot prompt: {error}");
         loop {
             let hint = usual.map_or_else(String::new, |usual| format!(" [{usual}]"));
             write!(self.output, "{what}{hint}: ")
@@ -76,9 +76,7 @@ impl<I: BufRead, O: Write> Questions<I, O> {
                 .map_err(failed)?;
             let mut line = String::new();
             if self.input.read_line(&mut line).map_err(failed)? == 0 {
-                return Err(Failure::Failed(
-                    "no answer was given; nothing was written".into(),
-                ));
+                bail!("no answer was given; nothing was written");
             }
             let answer = match (line.trim(), usual) {
                 ("", Some(usual)) => usual,

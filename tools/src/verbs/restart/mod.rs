@@ -106,12 +106,12 @@ pub(crate) fn await_rejoined(node: &Node, before: &Status) -> Result<(), Failure
     let deadline = Instant::now() + REJOIN_TIMEOUT;
     while counts(before) && !counts(&status_of(node)?) {
         if Instant::now() >= deadline {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "{} was restarted, but is not up to date with a Primary after {} s; do not \
                  restart another host until replctl status --all reports ok",
                 node.name,
                 REJOIN_TIMEOUT.as_secs()
-            )));
+            );
         }
         std::thread::sleep(POLL);
     }
@@ -133,7 +133,7 @@ fn restart_repld(config: &Config, node: &Node, args: &RestartArgs) -> Result<(),
         }
         RestartError::Refused(error) | RestartError::Failed(error) => error.into(),
         RestartError::Client(error) => error.into(),
-        error => Failure::Failed(error.to_string()),
+        error => failed!("{error}"),
     })?;
     let (version, pause) = (&done.version, Duration::from_millis(done.pause_ms));
     if done.is_primary {
@@ -147,10 +147,10 @@ fn restart_repld(config: &Config, node: &Node, args: &RestartArgs) -> Result<(),
 
 fn replace_keeper(keeper: &failover::Running) -> Result<(), Failure> {
     let version = keeper.replace().map_err(|why| {
-        Failure::Failed(format!(
+        failed!(
             "auto-failover was not replaced: {why}. To try again, run replctl restart --only \
              auto-failover"
-        ))
+        )
     })?;
     eprintln!("replctl: auto-failover {version} runs");
     Ok(())

@@ -18,7 +18,7 @@ const DEPTH: usize = 32;
 /// Returns when every change is committed. A change that is written twice does no harm.
 pub(super) fn write_all(site: &Site<'_>) -> Result<(), Failure> {
     let unreadable = |error| site.file_failure(error);
-    let failed = |error| Failure::Failed(format!("a write has failed: {error}"));
+    let failed = |error| failed!("a write has failed: {error}");
     let (header, mut reader) = Reader::open(&site.names.ready).map_err(unreadable)?;
     // All claims are checked before the first write.
     let mut writers = BTreeMap::new();
@@ -70,7 +70,7 @@ impl VolumeWriter {
             let is_refusal = matches!(error, ClientError::Policy { .. });
             let error = OpenError::from(error);
             if !is_refusal || error.is_final() || Instant::now() >= deadline {
-                return Err(Failure::Failed(error.to_string()));
+                bail!("{error}");
             }
             std::thread::sleep(POLL);
         }

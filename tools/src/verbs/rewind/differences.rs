@@ -105,11 +105,11 @@ impl<'a> Differences<'a> {
             return Ok(());
         }
         let (needed, free) = size::texts(needed, free);
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "the rewind needs {needed} in {}, but only {free} is free: make room there, or rewind \
              fewer volumes",
             dir.display()
-        )))
+        ))
     }
 
     /// Calls `each` with every change, and with whether it may fill a hole of the store.
@@ -203,10 +203,10 @@ fn windows(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
 }
 
 fn unreadable(part: &Part, error: &ReadError) -> Failure {
-    Failure::Failed(format!(
+    failed!(
         "{} cannot be rewound: {error}; replctl points lists the other points and nodes",
         part.name
-    ))
+    )
 }
 
 #[cfg(test)]

@@ -87,9 +87,10 @@ pub(crate) fn run(
     let report = mark::ready_primary(node)?;
     if args.to.is_none() && report.rewinds().next().is_none() {
         if args.abandon {
-            let text = "no rewind is unfinished; to undo a finished one, rewind to the mark \
-                        before it, which replctl points lists";
-            return Err(Failure::Failed(text.to_owned()));
+            bail!(
+                "no rewind is unfinished; to undo a finished one, rewind to the mark \
+                 before it, which replctl points lists"
+            );
         }
         print("no rewind is unfinished\n")?;
         return resume_service(site, false);
@@ -101,11 +102,8 @@ pub(crate) fn run(
         return complete(site, header, *rest);
     }
     // The newest records, such as the marks of an interrupted run, may have no points yet.
-    select::await_write_back(node, site.timeout).map_err(|why| {
-        Failure::Failed(format!(
-            "this node cannot rewind now, because {why}; see replctl status"
-        ))
-    })?;
+    select::await_write_back(node, site.timeout)
+        .map_err(|why| failed!("this node cannot rewind now, because {why}; see replctl status"))?;
     let planner = Planner::new(site, &report, clock)?;
     let mut plan = match &args.to {
         Some(when) => planner.to(when, &args.volumes)?,

@@ -75,8 +75,7 @@ impl<'a> Planner<'a> {
             .map(|found| found.volumes)
             .filter(has_all)
         else {
-            let text = "the volumes have just changed, or the metadata is unreadable: try again";
-            return Err(Failure::Failed(text.to_owned()));
+            bail!("the volumes have just changed, or the metadata is unreadable: try again");
         };
         Ok(Self {
             site,
@@ -96,9 +95,9 @@ impl<'a> Planner<'a> {
         let known = Vec::from_iter(self.report.volumes.iter().map(|v| v.name.as_str()));
         if let Some(name) = named.iter().find(|name| !known.contains(&name.as_str())) {
             let known = known.join(", ");
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "there is no volume {name:?}; the volumes are {known}"
-            )));
+            ));
         }
         let point = self.choose(when)?;
         let mut parts = Vec::new();
@@ -125,20 +124,18 @@ impl<'a> Planner<'a> {
                 continue;
             };
             if part.former.is_some() {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "{name} {obstacle}, but has an unfinished rewind: first run replctl rewind \
                      --finish, or replctl rewind --abandon"
-                )));
+                );
             } else if named.contains(name) {
-                return Err(Failure::Failed(format!(
-                    "{name} cannot be rewound: it {obstacle}"
-                )));
+                bail!("{name} cannot be rewound: it {obstacle}");
             } else if is_wanted {
                 eprintln!("replctl: {name} stays as it is, because it {obstacle}");
             }
         }
         if parts.is_empty() {
-            return Err(Failure::Failed("no volume is left to rewind".to_owned()));
+            bail!("no volume is left to rewind");
         }
         Ok(self.plan(parts, Goal::Record(point.record.seq)))
     }
@@ -167,9 +164,10 @@ impl<'a> Planner<'a> {
     pub(super) fn abandon(&self) -> Result<Plan, Failure> {
         let mut parts = self.locked();
         if !parts.iter().any(Part::is_partial) {
-            let text = "the rewind has no writes left, so it is too late to abandon it: run replctl \
-                        rewind --finish; replctl points lists the mark before it";
-            return Err(Failure::Failed(text.to_owned()));
+            bail!(
+                "the rewind has no writes left, so it is too late to abandon it: run replctl \
+                 rewind --finish; replctl points lists the mark before it"
+            );
         }
         for part in &mut parts {
             part.target = part.start;
@@ -280,11 +278,11 @@ impl<'a> Planner<'a> {
         let closer =
             select::closer_elsewhere(self.site.config, self.site.node, chosen, &self.clock, false);
         closer.map_or(Ok(()), |(holder, text)| {
-            Err(Failure::Failed(format!(
+            Err(failed!(
                 "{text}: {}, and rewind there. For this node's older point, use --to {}",
                 self.promotion(&holder),
                 chosen.point.record
-            )))
+            ))
         })
     }
 
@@ -299,10 +297,10 @@ impl<'a> Planner<'a> {
 
     fn cannot_finish(&self, missing: &str) -> Failure {
         let here = &self.site.node.name;
-        Failure::Failed(format!(
-            "{here} has neither the rewind's file nor {missing}. replctl status --all shows whether \
-             another node can finish it. To go on here, run replctl rewind --to with a point from \
-             replctl points, or replctl rewind --abandon"
-        ))
+        failed!(
+            "{here} has neither the rewind's file nor {missing}. replctl status --all shows \
+             whether another node can finish it. To go on here, run replctl rewind --to with a \
+             point from replctl points, or replctl rewind --abandon"
+        )
     }
 }

@@ -62,7 +62,7 @@ fn lifts(own: Switch, orders: Orders, is_locked: Option<bool>) -> Result<bool, F
     if orders.stopped > own || orders.maintenance.is_on {
         return Ok(false);
     }
-    let unknown = || Failure::Failed("no node is Primary yet: see replctl status --all".into());
+    let unknown = || failed!("no node is Primary yet: see replctl status --all");
     is_locked.map(|is_locked| !is_locked).ok_or_else(unknown)
 }
 

@@ -51,7 +51,7 @@ impl<'a> Site<'a> {
     }
 
     pub(super) fn file_failure(&self, error: io::Error) -> Failure {
-        Failure::Failed(format!("{}: {error}", self.names.ready.display()))
+        failed!("{}: {error}", self.names.ready.display())
     }
 
     /// Takes a rewind's lease, unless the volume's lock is no longer `replaces`.

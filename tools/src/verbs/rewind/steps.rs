@@ -33,9 +33,7 @@ pub(super) fn prepare(
     clients::require_detached(site, &Vec::from_iter(&plan.parts))?;
     let numbers = |report: &Report| Vec::from_iter(report.rewinds().map(|lease| lease.number));
     if numbers(&mark::ready_primary(site.node)?) != numbers(seen) {
-        return Err(Failure::Failed(
-            "another rewind has run meanwhile".to_owned(),
-        ));
+        bail!("another rewind has run meanwhile");
     }
     let mut header = Header {
         volumes: Vec::new(),

@@ -75,10 +75,10 @@ pub fn detach(args: &DetachArgs) -> Result<(), Failure> {
     loop {
         let used = (!args.force).then(|| obstacle(&state, method)).flatten();
         let tried = match used {
-            Some(user) => Err(Failure::Failed(format!(
+            Some(user) => Err(failed!(
                 "{} is in use by {user}: stop or unmount that first",
                 device.display()
-            ))),
+            )),
             None => remove_device(&state, method, args.force),
         };
         let Err(failure) = tried else { return Ok(()) };

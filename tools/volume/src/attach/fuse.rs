@@ -24,7 +24,7 @@ use super::{AttachRequest, Detached, PAUSE, bytes, run, user};
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn failed(what: &str, path: &Path, error: &std::io::Error) -> Failure {
-    Failure::Failed(format!("{}: {what}: {error}", path.display()))
+    failed!("{}: {what}: {error}", path.display())
 }
 
 /// Returns whether nbdfuse runs, the link leads to its loop device, and that device is usable.
@@ -76,7 +76,7 @@ pub(super) fn attach(
         .stdout(output)
         .stderr(again)
         .spawn()
-        .map_err(|error| Failure::Failed(format!("cannot run nbdfuse: {error}")))?;
+        .map_err(|error| failed!("cannot run nbdfuse: {error}"))?;
     // nbdfuse writes its pid file after mounting. Until then only `child` can stop the process.
     await_mount(&mut child, state, deadline)?;
     let size = request.block_size.to_string();
@@ -106,11 +106,11 @@ pub(super) fn attach(
     if is_attached(state) {
         return Ok(());
     }
-    Err(Failure::Failed(format!(
+    Err(failed!(
         "{} was attached, but disappeared at once: {}",
         request.device.display(),
         read_log(state)
-    )))
+    ))
 }
 
 fn read_log(state: &State) -> String {
@@ -127,7 +127,7 @@ fn await_mount(child: &mut Child, state: &State, deadline: Instant) -> Result<()
     };
     let _ = child.kill();
     let _ = child.wait();
-    Err(Failure::Failed(format!("nbdfuse failed: {}", why.trim())))
+    Err(failed!("nbdfuse failed: {}", why.trim()))
 }
 
 /// Returns the pid of nbdfuse if it still runs.
@@ -183,11 +183,7 @@ pub(super) fn detach(state: &State, force: bool) -> Result<Detached, Failure> {
     if let Some(left) = &left
         && !force
     {
-        return Err(Failure::Failed(format!(
-            "{} ({}) is still in use",
-            device.display(),
-            left.display()
-        )));
+        bail!("{} ({}) is still in use", device.display(), left.display());
     }
     let mount = state.mount();
     if mounts::table().iter().any(|m| m.point == mount) {

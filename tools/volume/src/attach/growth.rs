@@ -72,10 +72,10 @@ fn growable(node: &Node, volume: &str) -> Result<Growable, String> {
 /// Fails unless `resize --grow` could grow the volume's file system. Call it before the resize.
 pub fn check_growable(node: &Node, volume: &str) -> Result<(), Failure> {
     growable(node, volume).map(drop).map_err(|why| {
-        Failure::Failed(format!(
+        failed!(
             "nothing was resized, because {why}. Correct that, or resize without --grow and grow \
              the file system yourself"
-        ))
+        )
     })
 }
 

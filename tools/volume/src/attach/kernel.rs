@@ -154,10 +154,10 @@ fn connect_once(request: &AttachRequest<'_>, export: &str) -> Result<(), Failure
     }
     client(&args, device).map_err(|failure| match opener(device) {
         // `nbd-client` does not report the cause.
-        Some(opener) if Refusal::of(&failure) == Some(Refusal::Setup) => Failure::Failed(format!(
+        Some(opener) if Refusal::of(&failure) == Some(Refusal::Setup) => failed!(
             "{} cannot be attached while {opener} has it open: stop that process first",
             device.display()
-        )),
+        ),
         _ => failure,
     })?;
     Ok(())
@@ -166,10 +166,10 @@ fn connect_once(request: &AttachRequest<'_>, export: &str) -> Result<(), Failure
 fn await_usable(device: &Path, deadline: Instant) -> Result<(), Failure> {
     while !(is_attached(device) && is_usable(device)) {
         if Instant::now() >= deadline {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "{} is attached, but did not become usable in time; see dmesg",
                 device.display()
-            )));
+            );
         }
         sleep(PAUSE);
     }
@@ -201,7 +201,7 @@ pub(super) fn detach(device: &Path, force: bool) -> Result<Detached, Failure> {
         let disconnected = netlink(device, None).and_then(|nbd| nbd.disconnect());
         disconnected.map_err(|error| {
             let (why, device) = (refusal(device, &error), device.display());
-            Failure::Failed(format!("{device} cannot be detached: {why}"))
+            failed!("{device} cannot be detached: {why}")
         })?;
     } else {
         client(&["-d".as_ref()], device)?;
@@ -215,8 +215,5 @@ pub(super) fn detach(device: &Path, force: bool) -> Result<Detached, Failure> {
     let user = user(device)
         .or_else(|| opener(device))
         .map_or(String::new(), |user| format!(", in use by {user}"));
-    Err(Failure::Failed(format!(
-        "{} is still attached{user}",
-        device.display()
-    )))
+    Err(failed!("{} is still attached{user}", device.display()))
 }

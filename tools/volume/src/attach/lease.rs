@@ -139,9 +139,7 @@ pub(super) fn take(
         Err(LeaseError::Unsupported) => return Ok(None),
         Err(error) if needs_no_lease(request, &error) => return Ok(None),
         Err(error) => {
-            return Err(Failure::Failed(format!(
-                "{volume} cannot be attached: {error}"
-            )));
+            bail!("{volume} cannot be attached: {error}");
         }
     };
     let attachment = Attachment {

@@ -127,10 +127,10 @@ impl AttachArgs {
         let device = absolute(&self.device)?;
         let method = self.client.of(&device);
         if method == Method::Kernel && !kernel::is_nbd(&device) {
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "{} is not a kernel NBD device: use a name such as /dev/nbd0, or --client fuse",
                 device.display()
-            )));
+            ));
         }
         Ok((device, method))
     }
@@ -240,10 +240,7 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
             agent::mark(&state);
             return Ok(());
         }
-        return Err(Failure::Failed(format!(
-            "{} is not attached",
-            device.display()
-        )));
+        bail!("{} is not attached", device.display());
     }
     // A forgotten point must not block a failover.
     if args.take_over || Owner::of_this_process().is_some() {
@@ -270,10 +267,10 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
                 return leftovers::mark(&state, request.socket);
             }
             if method == Method::Fuse && fuse::is_foreign(&device) {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "{} exists and is not a link to a loop device: choose another name",
                     device.display()
-                )));
+                );
             }
             // nbdfuse has exited, but its loop device is still in use.
             if fuse::live_loop_device(&state).is_some()
@@ -289,10 +286,10 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
             remove_device(&state, state.method(), false)?;
             let clients = server::clients(request.socket, request.volume);
             if let Some(other) = others::find(&request, clients) {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "{} is already attached on this host, as {other}",
                     request.volume
-                )));
+                );
             }
             let mut rollback = Rollback::default();
             rollback.track_missing_parents(&device);
@@ -323,9 +320,7 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
 
 /// Returns the refusal for a device or volume whose lock another command holds.
 fn busy(what: &str) -> Failure {
-    Failure::Failed(format!(
-        "another replctl is attaching or detaching {what}: try again"
-    ))
+    failed!("another replctl is attaching or detaching {what}: try again")
 }
 
 /// Makes one attempt: records the device, takes the write lease, and connects the device.
@@ -383,19 +378,17 @@ pub fn load(config: &Path, node: Option<String>, volume: &str) -> Result<(Config
         repl_base::nodes::in_use::load(config, &name, repl_base::nodes::in_use::Renamed::Refuse)?;
     let (_, node): (_, &Node) = config.node(&name)?;
     if node.role == NodeRole::Witness {
-        return Err(Failure::Usage(format!(
-            "{name} is a witness: it has no volumes"
-        )));
+        return Err(usage!("{name} is a witness: it has no volumes"));
     }
     let volumes = on_disk::volumes(&config, node);
     // `repld` can serve a new volume a moment before its superblock lists it.
     let is_served = || status_of(node).is_ok_and(|s| s.volumes.iter().any(|v| v.name == volume));
     if volumes.find(volume).is_none() && !is_served() {
         let known: Vec<_> = volumes.iter().map(|(_, v)| v.name.to_string()).collect();
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "there is no volume {volume:?}; the volumes are {}",
             known.join(", ")
-        )));
+        ));
     }
     let node = node.clone();
     Ok((config, node))
@@ -415,12 +408,7 @@ fn absolute(device: &Path) -> Result<PathBuf, Failure> {
     if is_bare(device) && kernel::is_nbd(&in_dev) && !is_attached_here {
         return Ok(in_dev);
     }
-    here.map_err(|error| {
-        Failure::Usage(format!(
-            "{} is not a valid device path: {error}",
-            device.display()
-        ))
-    })
+    here.map_err(|error| usage!("{} is not a valid device path: {error}", device.display()))
 }
 
 /// Runs a program and returns its stdout. On failure, the error contains the program's output.
@@ -432,17 +420,14 @@ fn run_within(limit: Duration, program: &str, args: &[&OsStr]) -> Result<String,
     let output =
         finish(Command::new(program).args(args), limit).map_err(|error| match error.kind() {
             ErrorKind::NotFound => Failure::Failed(missing(program)),
-            _ => Failure::Failed(format!("cannot run {program}: {error}")),
+            _ => failed!("cannot run {program}: {error}"),
         })?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {
         return Ok(text(&output.stdout));
     }
     let printed = [text(&output.stdout), text(&output.stderr)].concat();
-    Err(Failure::Failed(format!(
-        "{program} failed ({}): {printed}",
-        output.status
-    )))
+    Err(failed!("{program} failed ({}): {printed}", output.status))
 }
 
 /// Returns the sector size that a volume had under DRBD, if this host has moved it from there.

@@ -69,9 +69,9 @@ impl<'a> Target<'a> {
         let (state, device) = (&self.state, self.device());
         let refuse = |why: &str| {
             let device = device.display();
-            Err(Failure::Failed(format!(
+            Err(failed!(
                 "{device} {why}: choose another device for the point"
-            )))
+            ))
         };
         let is_present = state.is_attached() || fuse::live_loop_device(state).is_some();
         if !is_present {

@@ -24,11 +24,11 @@ pub(super) fn require(method: Method, device: &Path) -> Result<(), Failure> {
     if problems.is_empty() {
         return Ok(());
     }
-    Err(Failure::Failed(format!(
+    Err(failed!(
         "{} cannot be attached: {}",
         device.display(),
         problems.join("; ")
-    )))
+    ))
 }
 
 /// Loads the method's kernel module if necessary. Returns the problem if it is still missing.

@@ -120,10 +120,7 @@ pub(super) fn refusal(request: &AttachRequest<'_>) -> Option<Failure> {
         ),
         _ => return None,
     };
-    Some(Failure::Failed(format!(
-        "{} cannot be attached: {why}",
-        request.volume
-    )))
+    Some(failed!("{} cannot be attached: {why}", request.volume))
 }
 
 /// Returns whether the server itself fails reads, as with `on_no_quorum = "io-error"` and no

@@ -256,10 +256,10 @@ impl State {
         let made = create_private_dirs(&self.dir);
         made.and_then(|()| fs::write(self.dir.join(name), text))
             .map_err(|error| {
-                Failure::Failed(format!(
+                failed!(
                     "cannot write to {}: {error}; run replctl attach as root",
                     self.dir.display()
-                ))
+                )
             })
     }
 

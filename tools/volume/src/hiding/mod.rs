@@ -133,7 +133,7 @@ fn places_in_use(config: &Config, node: &Node) -> Result<Option<Vec<(String, Pla
     };
     let pid = client
         .process()
-        .map_err(|why| Failure::Failed(format!("cannot find the process of repld: {why}")))?;
+        .map_err(|why| failed!("cannot find the process of repld: {why}"))?;
     let status = status_of(node)?;
     // A daemon that is still starting lists no volumes. It announces them later.
     let Some(has_foreign) = status.strange_stores else {

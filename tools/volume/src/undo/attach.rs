@@ -24,9 +24,7 @@ pub fn attach(
     at: &str,
 ) -> Result<(), Failure> {
     let clock = Clock::system();
-    let when: When = at
-        .parse()
-        .map_err(|why| Failure::Usage(format!("--at: {why}")))?;
+    let when: When = at.parse().map_err(|why| usage!("--at: {why}"))?;
     let (config, node) = crate::attach::load(file, node, &args.volume)?;
     let target = Target::lock(args, &node)?;
     let device = quoted(&target.device().to_string_lossy());
@@ -40,15 +38,15 @@ pub fn attach(
                 .iter()
                 .any(|p| p.record.to_string() == shown.record)
             {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "the point on {device} has expired, or newer changes have taken its room: run \
                      replctl detach {device}"
-                )));
+                );
             }
             format!("{device} already shows {} at {}", args.volume, shown.label)
         }
         Some(shown) => return Err(shown.is_in_the_way(target.device())),
-        None if args.check => return Err(Failure::Failed(format!("{device} is not attached"))),
+        None if args.check => bail!("{device} is not attached"),
         None => {
             let selected = select()?;
             let (catalogue, point) = (&selected.catalogue, &selected.point);
@@ -113,7 +111,7 @@ pub struct ServeArgs {
 
 /// Serves a point until the process is killed, or its directory is removed.
 pub fn serve(config: &Config, node: &Node, args: &ServeArgs) -> Result<(), Failure> {
-    let failed = |error| Failure::Failed(format!("{}: {error}", args.dir.display()));
+    let failed = |error| failed!("{}: {error}", args.dir.display());
     let home = Home::at(&args.dir);
     home.occupy().map_err(failed)?;
     let (_, catalogue) = local::open(config, node)?;

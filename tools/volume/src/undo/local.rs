@@ -15,9 +15,7 @@ use replicator::types::{BLOCK_BYTES_U64, VolumeId};
 pub fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure> {
     let name = &node.name;
     if node.role == NodeRole::Witness {
-        return Err(Failure::Failed(format!(
-            "{name} is a witness and has no points; run this command on a data node"
-        )));
+        bail!("{name} is a witness and has no points; run this command on a data node");
     }
     let mut files = Files::open(config, node).map_err(|error| {
         Failure::Failed(match error.kind() {
@@ -33,9 +31,8 @@ pub fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure>
             _ => error.to_string(),
         })
     })?;
-    let catalogue = Catalogue::load(&mut files).map_err(|error| {
-        Failure::Failed(format!("{name} has no points: {error}; see replctl status"))
-    })?;
+    let catalogue = Catalogue::load(&mut files)
+        .map_err(|error| failed!("{name} has no points: {error}; see replctl status"))?;
     Ok((files, catalogue))
 }
 
@@ -48,7 +45,7 @@ pub fn overwritten_bytes(
 ) -> Result<Vec<Range<u64>>, Failure> {
     let mut files = ConcurrentFiles::from(open(config, node)?.0);
     let image = Image::open(&mut files, point, volume);
-    let image = image.map_err(|error| Failure::Failed(error.to_string()))?;
+    let image = image.map_err(|error| failed!("{error}"))?;
     let bytes = |blocks: Range<u64>| blocks.start * BLOCK_BYTES_U64..blocks.end * BLOCK_BYTES_U64;
     Ok(image.overwritten().map(bytes).collect())
 }

@@ -35,16 +35,18 @@ pub struct MarkArgs {
 pub fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), Failure> {
     let (name, timeout) = (args.name, Duration::from_secs(args.timeout));
     if RewindState::decode(&name).is_some() {
-        let text = "names of this form belong to replctl rewind: choose another name";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(usage!(
+            "names of this form belong to replctl rewind: choose another name"
+        ));
     }
     if name
         .as_str()
         .parse::<When>()
         .is_ok_and(|words| words.has_meaning(&Clock::system()))
     {
-        let text = "--at and --to would read this name as a time or a record: add a word to it";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(usage!(
+            "--at and --to would read this name as a time or a record: add a word to it"
+        ));
     }
     let keepers = config
         .nodes
@@ -52,11 +54,11 @@ pub fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), Failure>
         .filter(|n| config.undo_file(n).is_some());
     let keepers = Vec::from_iter(keepers.map(|node| node.name.as_str()));
     if keepers.is_empty() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "no node has an undo file, so none could keep the mark: set [undo] size in {}, and \
              run replctl adjust --all",
             config.file.display()
-        )));
+        );
     }
     let shown = quoted(name.as_str());
     sync_volumes(node, timeout)?;
@@ -95,10 +97,10 @@ pub fn set(
 /// A half rewound volume is no state to return to, and must not replace a good backup.
 fn refuse_half_rewound(report: &Report) -> Result<(), Failure> {
     report.rewinds().next().map_or(Ok(()), |lease| {
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "{} is in the middle of a rewind: replctl status shows how to finish or abandon that",
             lease.volume
-        )))
+        ))
     })
 }
 
@@ -121,12 +123,12 @@ pub fn make_point(
             return Ok(point);
         }
         if Instant::now() >= deadline {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "the mark is committed, but {} has no point for it after {} s; see replctl status \
                  and replctl points",
                 node.name,
                 timeout.as_secs()
-            )));
+            );
         }
         std::thread::sleep(POLL);
     }
@@ -183,10 +185,10 @@ fn sync_volumes(node: &Node, timeout: Duration) -> Result<(), Failure> {
         let path = mount_point.clone();
         let synced = step::call(timeout, &|| false, move || tree::sync_file_system(&path));
         synced.map_err(|error| {
-            Failure::Failed(format!(
+            failed!(
                 "no mark was set, because {} cannot be synced: {error}; see replctl status",
                 mount_point.display()
-            ))
+            )
         })?;
     }
     Ok(())

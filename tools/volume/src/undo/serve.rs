@@ -33,11 +33,7 @@ pub(crate) fn volume_at(
 ) -> Result<VolumeId, Failure> {
     let id = catalogue.volumes.find(name).map(|(id, _)| id);
     id.filter(|id| point.sizes[usize::from(id.0)] > 0)
-        .ok_or_else(|| {
-            Failure::Failed(format!(
-                "volume {name} did not exist yet at that point; choose a later one"
-            ))
-        })
+        .ok_or_else(|| failed!("volume {name} did not exist yet at that point; choose a later one"))
 }
 
 /// The NBD server of one volume at one point. All clones and connections see the same data.
@@ -66,11 +62,8 @@ impl Server {
     ) -> Result<Self, Failure> {
         let (files, catalogue) = local::open(config, node)?;
         let id = volume_at(&catalogue, point, volume)?;
-        let reader = PointReader::open(node, files, point, (id, volume)).map_err(|error| {
-            Failure::Failed(format!(
-                "{error}; choose a later point, or use another node"
-            ))
-        })?;
+        let reader = PointReader::open(node, files, point, (id, volume))
+            .map_err(|error| failed!("{error}; choose a later point, or use another node"))?;
         let scratch = (!read_only).then(|| Scratch::create(config, node, &catalogue.volumes));
         let export = Export {
             name: volume.to_owned(),
@@ -78,8 +71,7 @@ impl Server {
             trims: !read_only,
             read_only,
         };
-        let mut exports = ExportTable::new(vec![export], "")
-            .map_err(|error| Failure::Failed(error.to_string()))?;
+        let mut exports = ExportTable::new(vec![export], "").map_err(|error| failed!("{error}"))?;
         exports.set_serving(Ok(()));
         let volume = Arc::new(Mutex::new(Volume {
             reader,

@@ -81,12 +81,11 @@ impl Resource {
     pub fn read(name: &str) -> Result<Self, Failure> {
         // `drbdadm` would take these for an option, for all resources, or for a part of one.
         if name.starts_with('-') || name == "all" || name.contains(['/', ':']) {
-            return Err(Failure::Usage(format!(
+            return Err(usage!(
                 "{name:?} is not the name of one DRBD resource: `drbdadm sh-resources` lists them"
-            )));
+            ));
         }
-        let refused =
-            |why| Failure::Failed(format!("DRBD's resource {name} cannot be used: {why}"));
+        let refused = |why| failed!("DRBD's resource {name} cannot be used: {why}");
         let resource = Self::parse(name, &drbdadm(&["dump-xml"], name)?).map_err(refused)?;
         let all = drbdadm(&["dump-xml"], "all").unwrap_or_default();
         match resource.stacked_on_top(&all) {
@@ -162,7 +161,7 @@ impl Resource {
         };
         self.hosts.iter().find(is_node).ok_or_else(|| {
             let (name, node) = (&self.name, &node.name);
-            Failure::Usage(format!("DRBD's resource {name} has no host {node}"))
+            usage!("DRBD's resource {name} has no host {node}")
         })
     }
 
@@ -176,13 +175,13 @@ impl Resource {
             Some((volume.name.clone(), disks.iter().find(is_store)?.clone()))
         };
         let pairs: Option<Vec<_>> = config.volumes.iter().map(pair).collect();
-        pairs.filter(|pairs| pairs.len() == disks.len()).ok_or_else(|| {
-            Failure::Usage(format!(
-                "the stores in {} are not the disks of DRBD's resource {name}: write the config \
-                 with replctl init --from-drbd {name}",
-                config.file.display(),
-                name = self.name
-            ))
+        let pairs = pairs.filter(|pairs| pairs.len() == disks.len());
+        let (file, name) = (config.file.display(), &self.name);
+        pairs.ok_or_else(|| {
+            usage!(
+                "the stores in {file} are not the disks of DRBD's resource {name}: write the \
+                 config with replctl init --from-drbd {name}"
+            )
         })
     }
 }

@@ -32,10 +32,10 @@ impl State {
     /// Like [`Self::read`], for a resource that has to be up.
     pub fn of_running(resource: &str) -> Result<Self, Failure> {
         Self::read(resource)?.ok_or_else(|| {
-            Failure::Failed(format!(
+            failed!(
                 "DRBD's resource {resource} is not up on this host: run `drbdadm up {resource}` \
                  on each of its hosts"
-            ))
+            )
         })
     }
 
@@ -132,9 +132,7 @@ impl State {
         let kib = device.and_then(|device| field(device, "size").parse::<u64>().ok());
         let bytes = kib.map(|kib| kib.saturating_mul(1024) / BLOCK_BYTES * BLOCK_BYTES);
         bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
-            Failure::Failed(format!(
-                "DRBD reports no size for its volume {number}: attach its disk, and try again"
-            ))
+            failed!("DRBD reports no size for its volume {number}: attach its disk, and try again")
         })
     }
 

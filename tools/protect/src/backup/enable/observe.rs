@@ -56,10 +56,10 @@ pub(super) fn facts(config: &Config, node: &Node) -> Result<(Facts, Repository),
 fn access_file(config: &Config, node: &Node) -> Result<PathBuf, Failure> {
     match node.backup().map(|backup| &backup.method) {
         Some(Method::Restic { file, .. }) => Ok(file.clone()),
-        Some(Method::Command { .. }) => Err(Failure::Failed(format!(
+        Some(Method::Command { .. }) => Err(failed!(
             "[backup] has a command of your own: to replace it, first remove that table from {}",
             config.file.display()
-        ))),
+        )),
         None => std::path::absolute(&config.file)
             .map(|file| default_file(&file))
             .map_err(cannot("find", &config.file)),
@@ -89,7 +89,7 @@ fn opens_at_once(repository: &Repository) -> bool {
     let began = Instant::now();
     let stop = || match began.elapsed() < FIRST_ANSWER_TIMEOUT {
         true => Ok(()),
-        false => Err(Failure::Failed("no answer".to_owned())),
+        false => Err(failed!("no answer")),
     };
     repository.open(&stop).is_ok()
 }
@@ -120,10 +120,10 @@ pub(super) fn backups(
 fn former(repository: &Repository, last: &Snapshot) -> Result<Former, Failure> {
     let id = last.short_id.clone();
     let found = Description::fetch(repository, last, &check_interrupt).map_err(|why| {
-        Failure::Failed(format!(
+        failed!(
             "cannot read the settings in backup {id}: {why}; add [backup] with the key restic to \
              the config yourself, and repeat the command"
-        ))
+        )
     })?;
     let table = found.config.get(TABLE).and_then(Value::as_table);
     Ok(Former {

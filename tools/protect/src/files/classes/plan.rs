@@ -16,7 +16,7 @@ pub(super) enum Paths {
 pub(super) fn edit(site: Site<'_>, list: List, found: Paths) -> Result<ClassChange, Failure> {
     let (mut paths, mut seeds) = match found {
         Paths::Named(named) if named.is_empty() => {
-            return Err(Failure::Usage("name at least one path".to_owned()));
+            return Err(usage!("name at least one path"));
         }
         Paths::Named(named) => (Vec::new(), named),
         // An interrupted run may have given its proposal only to this host.
@@ -30,7 +30,7 @@ pub(super) fn edit(site: Site<'_>, list: List, found: Paths) -> Result<ClassChan
             }
             _ => continue,
         };
-        return Err(Failure::Usage(format!("{path:?} {why}")));
+        return Err(usage!("{path:?} {why}"));
     }
     paths.extend(seeds.keys().cloned());
     seeds.retain(|path, _| list == List::Carry && site.class_of(path) != Class::Carried);

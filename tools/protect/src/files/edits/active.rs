@@ -101,10 +101,11 @@ impl<'a> Active<'a> {
 }
 
 fn unreached(host: &str, edit: &Edit, why: &str) -> Failure {
-    Failure::Failed(format!(
-        "ssh does not reach {host} ({why}). Make the change of {:?} there by hand, which also ends the report",
+    failed!(
+        "ssh does not reach {host} ({why}). Make the change of {:?} there by hand, which also \
+         ends the report",
         edit.path
-    ))
+    )
 }
 
 /// Checks or applies the edit that `take` sends from another host.

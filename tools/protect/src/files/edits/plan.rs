@@ -110,9 +110,9 @@ pub(super) fn plan(facts: &Facts, request: Request) -> Result<Plan<Step>, Failur
         require_all(facts, request)?;
         // A repeated command succeeds, but a mistyped path must not.
         return match &facts.missing {
-            Some(path) => Err(Failure::Usage(format!(
+            Some(path) => Err(usage!(
                 "{path:?} does not exist here: replctl files edits lists the paths"
-            ))),
+            )),
             None => Ok(Plan::new(Vec::new(), none_unused(&facts.host, " there"))),
         };
     }

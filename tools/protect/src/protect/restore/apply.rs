@@ -124,9 +124,7 @@ fn check_directories(job: &Job<'_>, work: &Work) -> Result<(), Failure> {
     let volumes = work.source.volumes().filter(|v| v.file_system.is_some());
     let missing = Vec::from_iter(volumes.flat_map(|v| work.missing_directories(job, &v.name)));
     if !missing.is_empty() && missing.len() == job.directories().len() {
-        return Err(Failure::Failed(
-            "the backup has none of the service's directories: choose another one with --at".into(),
-        ));
+        bail!("the backup has none of the service's directories: choose another one with --at");
     }
     for dir in missing {
         say(&format!(

@@ -19,20 +19,17 @@ pub(super) fn open(dir: &Path) -> Result<Anchor, Failure> {
     let found = Anchor::create(dir, 0o700).map_err(cannot("write to", dir))?;
     match found.is_closed() {
         true => Ok(found),
-        false => Err(Failure::Failed(format!(
+        false => Err(failed!(
             "another account can write to {:?}: name a directory that does not exist yet",
             found.real()
-        ))),
+        )),
     }
 }
 
 /// Refuses unless `dir` is empty, or a download.
 pub(super) fn refuse_other_files(dir: &Path) -> Result<(), Failure> {
     if !dir.join(RECEIPT).exists() && entries_in(dir).any(|e| e.file_name() != "lost+found") {
-        return Err(Failure::Failed(format!(
-            "{} is not empty: name a new directory",
-            dir.display()
-        )));
+        bail!("{} is not empty: name a new directory", dir.display());
     }
     Ok(())
 }
@@ -46,9 +43,7 @@ pub(super) fn check_scratch(dir: &Path) -> Result<(), Failure> {
             found => found.map_err(cannot("write to", dir))?,
         };
         if !found.is_fixed() || !found.is_closed() && (place == dir || !found.is_sticky()) {
-            return Err(Failure::Failed(format!(
-                "another account can change {place:?}: name a directory of root with --scratch"
-            )));
+            bail!("another account can change {place:?}: name a directory of root with --scratch");
         }
         break;
     }

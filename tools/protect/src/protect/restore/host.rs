@@ -44,11 +44,11 @@ impl Fit {
             }
         }
         if !missing.is_empty() {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "this host lacks owners of the backup's files: install the service's packages, or \
                  run this on each data host: {}",
                 missing.join("; ")
-            )));
+            );
         }
         let mut fit = Self {
             ids,

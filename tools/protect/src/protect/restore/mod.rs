@@ -91,7 +91,7 @@ impl<'a> Restore<'a> {
             Course::Needs(wanted) => Some(self.open_backup(&facts, &others, &wanted)?),
         };
         let json = serde_json::to_string_pretty(&(facts, backup));
-        say(&json.map_err(|error| Failure::Failed(format!("cannot print the facts: {error}")))?);
+        say(&json.map_err(|error| failed!("cannot print the facts: {error}"))?);
         Ok(())
     }
 }
@@ -221,10 +221,10 @@ pub fn run(
     confirm: Confirm<'_>,
 ) -> Result<(), Failure> {
     if node.role == NodeRole::Witness {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "{} is a witness: run restore on a data host",
             node.name
-        )));
+        ));
     }
     status_of(node)?;
     let mut restore = Restore {

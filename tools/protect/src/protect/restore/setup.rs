@@ -35,8 +35,8 @@ pub(super) fn choose_service(
     }
     if !installs || !job.record.adds_section {
         if *network != Network::default() && !has_section {
-            return Err(Failure::Usage(
-                "this host sets up no [service]: leave out the options for its network".into(),
+            return Err(usage!(
+                "this host sets up no [service]: leave out the options for its network"
             ));
         }
         section::check_agrees(&options(network), &job.service, &job.node.name)?;
@@ -90,7 +90,7 @@ pub(super) fn observe(
     checks::programs(job, &[])?;
     checks::directories(job)?;
     provider::check_access(&job.service)
-        .map_err(|why| Failure::Failed(format!("{why}. --provider sets another one, or none")))?;
+        .map_err(|why| failed!("{why}. --provider sets another one, or none"))?;
     running::check(job)?;
     network::check(&job.service)
         .and_then(|held| match repl_service::failover::is_set_up(job.node) {
@@ -98,7 +98,7 @@ pub(super) fn observe(
             false => network::check_routes(&held),
         })
         .and_then(|()| network::check_free(&job.service))
-        .map_err(|why| Failure::Failed(format!("{why}; --address sets another virtual address")))?;
+        .map_err(|why| failed!("{why}; --address sets another virtual address"))?;
     others.compare(&job.service, &work.fit.stats(), None)?;
     warnings.extend(policy::choose(job, others, None)?);
     warnings.extend(network::warnings(&job.service));

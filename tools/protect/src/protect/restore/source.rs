@@ -92,9 +92,9 @@ impl Listing {
             Err(why) => {
                 let entries =
                     (purpose == Purpose::Trial).then(|| repository.entries(&snapshot, stop));
-                let entries = entries.and_then(Result::ok).ok_or_else(|| {
-                    Failure::Failed(format!("backup {id} is unreadable: {why}; {OTHER_BACKUP}"))
-                })?;
+                let entries = entries
+                    .and_then(Result::ok)
+                    .ok_or_else(|| failed!("backup {id} is unreadable: {why}; {OTHER_BACKUP}"))?;
                 (Description::derive(entries), Some(why.line()))
             }
         };
@@ -110,11 +110,11 @@ impl Listing {
             .iter()
             .find(|name| found.iter().all(|v| v.name != **name))
         {
-            return Err(Failure::Usage(format!("backup {id} has no volume {name:?}")).into());
+            return Err(usage!("backup {id} has no volume {name:?}").into());
         } else if found.is_empty() {
-            return Err(Failure::Failed(format!(
+            return Err(failed!(
                 "backup {id} has no directory for a volume: restore it with restic"
-            ))
+            )
             .into());
         }
         let unwanted = found.extract_if(.., |v| !volumes.is_empty() && !volumes.contains(&v.name));
@@ -229,7 +229,7 @@ impl Source {
         destination::refuse_other_files(dir)?;
         let lock = lock_file::open(&receipt).map_err(cannot("write to", dir))?;
         lock.try_lock()
-            .map_err(|_| Failure::Failed(format!("another restore writes to {}", dir.display())))?;
+            .map_err(|_| failed!("another restore writes to {}", dir.display()))?;
         lock.set_len(0)
             .and_then(|()| lock.sync_all())
             .map_err(cannot("write to", dir))?;
@@ -252,11 +252,11 @@ impl Source {
                 Purpose::Trial => salvage::run(self, dir, restic.errors)?
                     .unwrap_or_else(|| format!("The files in {} may be incomplete", dir.display())),
             };
-            return Err(Failure::Failed(format!(
+            bail!(
                 "backup {} cannot be restored: {}. {rest}; {OTHER_BACKUP}",
                 self.snapshot.short_id,
                 why.replace(char::is_control, " ")
-            )));
+            );
         }
         tree::sync(dir)?;
         fs::write(&receipt, self.receipt()).map_err(cannot("write", &receipt))
@@ -269,10 +269,10 @@ impl Source {
             let found = totals(Contents::of(&dir.join(&volume.name))?.0);
             let wanted = totals(volume.contents);
             if found != wanted {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "it has {found} of {}, but the volume had {wanted}",
                     volume.name
-                )));
+                );
             }
         }
         Ok(())

@@ -137,10 +137,10 @@ impl Target {
             Some("ext2" | "ext3" | "ext4") => Checker::Ext,
             Some("xfs") => Checker::Xfs,
             Some(other) => {
-                return Err(Failure::Failed(format!(
-                    "the volume {name} holds {other}, but the backup has plain files: erase it with \
-                     wipefs, or use --to and copy the files yourself"
-                )));
+                bail!(
+                    "the volume {name} holds {other}, but the backup has plain files: erase it \
+                     with wipefs, or use --to and copy the files yourself"
+                );
             }
         };
         let damage = target.damage(checker);
@@ -153,10 +153,10 @@ impl Target {
                 "      the file system of {name} is damaged: {why}"
             )),
             Err(why) => {
-                return Err(Failure::Failed(format!(
+                bail!(
                     "the file system of {name} cannot be checked: {why}. Correct that, and repeat \
                      the command. To lose its files instead, attach the volume and erase it with wipefs"
-                )));
+                );
             }
         }
         Ok(target)
@@ -205,12 +205,7 @@ impl Target {
     /// Syncs the file system. After a failover it is gone, and the mount point is a local directory.
     fn sync(&self) -> Result<(), Failure> {
         tree::sync(&self.point)?;
-        let lost = || {
-            Failure::Failed(format!(
-                "the volume {} is no longer mounted",
-                self.volume.name
-            ))
-        };
+        let lost = || failed!("the volume {} is no longer mounted", self.volume.name);
         self.is_mounted().then_some(()).ok_or_else(lost)
     }
 

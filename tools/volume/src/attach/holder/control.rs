@@ -88,7 +88,7 @@ pub(in crate::attach) fn start(state: &State) -> Result<(), Failure> {
     }
     let failed = |why: String| {
         let device = state.device().display();
-        Failure::Failed(format!("cannot start the holder of {device}: {why}"))
+        failed!("cannot start the holder of {device}: {why}")
     };
     let mut child = spawn(state).map_err(|error| failed(error.to_string()))?;
     let waited = child::wait(&child, START_TIMEOUT, || pid(state).is_some());
@@ -159,7 +159,7 @@ pub(in crate::attach) fn await_device(state: &State, deadline: Instant) -> Resul
     });
     let outcome = outcome.unwrap_or_else(|| Err("repld did not answer in time".to_owned()));
     let device = state.device().display();
-    outcome.map_err(|why| Failure::Failed(format!("{device} cannot be attached: {why}")))
+    outcome.map_err(|why| failed!("{device} cannot be attached: {why}"))
 }
 
 /// Has the holder replace itself with the installed program, and waits until it has.
@@ -179,10 +179,10 @@ pub(in crate::attach) fn replace(state: &State) -> Result<(), Failure> {
     let outcome = outcome.unwrap_or_else(|| Err("it does not answer".to_owned()));
     outcome.map_err(|why| {
         let device = state.device().display();
-        Failure::Failed(format!(
+        failed!(
             "the holder of {device} was not replaced: {why}. Correct that, end the holder, and \
              repeat the replctl attach for {device}"
-        ))
+        )
     })
 }
 

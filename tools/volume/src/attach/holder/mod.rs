@@ -93,9 +93,7 @@ pub fn hold(args: &HoldArgs) -> Result<(), Failure> {
     process::detach_from_caller();
     process::protect();
     let state = State::of(&args.device);
-    let failed = |error: io::Error| {
-        Failure::Failed(format!("cannot hold {}: {error}", args.device.display()))
-    };
+    let failed = |error: io::Error| failed!("cannot hold {}: {error}", args.device.display());
     let (sender, events) = channel();
     process::forward_signals(&sender).map_err(failed)?;
     // `detach` marks the record and then looks for the lock, so it finds or stops every holder.

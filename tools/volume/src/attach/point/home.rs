@@ -79,7 +79,7 @@ impl Home {
     /// Runs this program with `args` and the directory, and waits until it listens. The wait has no
     /// limit, because its length depends on the amount of changes since the point.
     pub(super) fn start(&self, args: &[OsString]) -> Result<(), Failure> {
-        let failed = |why: String| Failure::Failed(format!("cannot serve the point: {why}"));
+        let failed = |why: String| failed!("cannot serve the point: {why}");
         let spawn = || {
             create_private_dirs(&self.0)?;
             let log = File::options().create(true).append(true).open(self.log())?;

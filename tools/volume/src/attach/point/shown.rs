@@ -39,10 +39,11 @@ impl Shown {
     /// Returns the refusal for a command that wants the device for something else.
     pub(crate) fn is_in_the_way(&self, device: &Path) -> Failure {
         let device = quoted(&device.to_string_lossy());
-        Failure::Failed(format!(
+        failed!(
             "{device} shows {} as it was at {}: choose another device, or run replctl detach \
              {device} first",
-            self.volume, self.label
-        ))
+            self.volume,
+            self.label
+        )
     }
 }

@@ -69,10 +69,10 @@ pub fn hide_from_udev() -> Result<(), Failure> {
         return Ok(());
     }
     let failed = |why: String| {
-        Failure::Failed(format!(
+        failed!(
             "udev would give the point the live volume's names in /dev/disk, because its rule \
              cannot be installed: {why}; see systemctl status systemd-udevd"
-        ))
+        )
     };
     for (name, text) in files() {
         let file = udev.join(name);

@@ -94,9 +94,9 @@ impl Scratch {
                 Err(error) => problem = format!("{}: {error}", dir.display()),
             }
         }
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "cannot create the point's scratch file ({problem}); attach --read-only needs none"
-        )))
+        ))
     }
 
     fn at(place: Place) -> io::Result<Self> {
