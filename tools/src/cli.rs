@@ -375,10 +375,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }
         Verb::Return { peer, timeout } => {
             let peer = known_peer(config, node, peer)?;
-            let timeout_ms = timeout * 1000;
             let request = Request::Return {
                 peer: peer.clone(),
-                timeout_ms,
+                timeout_ms: timeout * 1000,
             };
             send_with_bar(|| Watcher::start(node, &peer), node, &request)
         }
@@ -386,10 +385,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
             let peer = known_peer(config, node, peer)?;
             repl_drbd::refuse_early_witness(config, node, &peer)?;
             confirm::replace(&peer)?;
-            let timeout_ms = timeout * 1000;
             let request = Request::Replace {
                 peer: peer.clone(),
-                timeout_ms,
+                timeout_ms: timeout * 1000,
             };
             send_with_bar(|| Watcher::start(node, &peer), node, &request)
         }
@@ -479,7 +477,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
 
 /// Parses a size in the config file's notation.
 fn size_of(text: &str) -> Result<u64, Failure> {
-    nbd_server::config::size::parse(text).map_err(|why| Failure::Usage(why.to_string()))
+    nbd_server::config::size::parse(text).map_err(|why| usage!("{why}"))
 }
 
 fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Failure> {
@@ -488,9 +486,9 @@ fn known_peer(config: &Config, node: &Node, name: String) -> Result<String, Fail
         return Ok(name);
     }
     if name == node.name {
-        return Err(Failure::Usage(format!(
+        return Err(usage!(
             "{name} is this node: name one of its peers, or run the command on the Primary"
-        )));
+        ));
     }
     let known: Vec<_> = peers().map(|peer| peer.name.as_str()).collect();
     let known = if known.is_empty() {

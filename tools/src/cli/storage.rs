@@ -26,7 +26,8 @@ pub(super) fn warn_of_sparse_stores(node: &Node, volumes: &[Volume]) {
     }
     let stores = volumes.iter().map(|v| (node.store_path(v), v.size_bytes));
     let shortages = space::shortages(stores.clone()).into_iter();
-    for text in (shortages.map(|shortage| shortage.warning())).chain(pools::warnings(stores)) {
+    let pools = pools::warnings(stores).into_iter().map(|p| p.to_string());
+    for text in (shortages.map(|shortage| shortage.warning())).chain(pools) {
         eprintln!("replctl: warning: {text}");
     }
 }
@@ -149,11 +150,11 @@ pub(super) fn resume_io(node: &Node, expect_hold: bool) -> Result<(), Failure> {
     let lacks_hold = expect_hold && !is_held();
     send(node, &Request::ResumeIo)?;
     if lacks_hold {
-        return Err(Failure::Failed(format!(
-            "discard the copy and start again: {} held no writes, so the hold ended early or was on \
-             a former Primary",
+        bail!(
+            "discard the copy and start again: {} held no writes, so the hold ended early or was \
+             on a former Primary",
             node.name
-        )));
+        );
     }
     Ok(())
 }

@@ -25,6 +25,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::backup::{BackupStatus, Method, ResultFile, Results, Run};
 use nbd_server::internal::protection::{self, Step};
 use repl_base::Failure;
+use repl_base::procedure::Confirm;
 use repl_base::system::programs;
 use repl_base::system::tree::cannot;
 use repl_base::ui::when::Clock;
@@ -39,8 +40,6 @@ use workspace::Workspace;
 
 /// How long `repld` may take to show a result.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-
-type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
 
 /// The arguments of `replctl backup`.
 #[derive(Debug, clap::Args)]
@@ -145,9 +144,7 @@ pub fn run(
 }
 
 fn needs_restic(option: &str) -> Failure {
-    Failure::Usage(format!(
-        "{option} needs restic under [backup]: run replctl backup --enable"
-    ))
+    usage!("{option} needs restic under [backup]: run replctl backup --enable")
 }
 
 fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> {
@@ -201,9 +198,7 @@ fn work(config: &Config, node: &Node, args: &BackupArgs) -> Result<(), Failure> 
     }
     let backup = node.backup().ok_or_else(|| {
         let file = config.file.display();
-        Failure::Usage(format!(
-            "{file} has no [backup]: run replctl backup --enable, or replctl backup -- COMMAND"
-        ))
+        usage!("{file} has no [backup]: run replctl backup --enable, or replctl backup -- COMMAND")
     })?;
 
     let mut results = ResultFile::Run.load(node);

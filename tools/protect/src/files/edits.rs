@@ -32,7 +32,7 @@ pub(super) struct Preview {
 }
 
 fn failed(error: io::Error) -> Failure {
-    Failure::Failed(format!("cannot process the edits: {error}"))
+    failed!("cannot process the edits: {error}")
 }
 
 /// Returns each path as it was typed, and without links.
@@ -80,15 +80,9 @@ pub(super) fn run(
         request,
         facts: &facts,
     };
-    let mut process = Process {
-        confirm,
-        rescue: None,
-    };
-    procedure::run(
-        &mut hosts,
-        &mut process,
-        Consent::of(preview.dry_run, false),
-    )?;
+    let mut process = Process::without_rescue(confirm);
+    let consent = Consent::of(preview.dry_run, false);
+    procedure::run(&mut hosts, &mut process, consent)?;
     plan::require_all(&facts, request)
 }
 

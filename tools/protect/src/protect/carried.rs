@@ -21,13 +21,14 @@ use repl_service::{containers, listeners};
 use super::args::Options;
 use super::job::{Job, NOTICE_WAIT, say};
 
+fn site<'a>(Job { node, service, .. }: &'a Job<'_>) -> Site<'a> {
+    Site { node, service }
+}
+
 /// Adds the known kinds and the paths of `--carry` to a new section. Returns a warning if an older
 /// version is in the way.
 pub(super) fn choose(job: &mut Job<'_>, options: &Options) -> Result<Option<String>, Failure> {
-    let site = Site {
-        node: job.node,
-        service: &job.service,
-    };
+    let site = site(job);
     let known = proposal::propose(
         site,
         &build::at_present(site),
@@ -72,10 +73,7 @@ pub(super) fn text(job: &Job<'_>) -> String {
 
 /// Warns of the losses of a new standby's other servers.
 pub(super) fn losses(job: &Job<'_>) -> Vec<String> {
-    neighbours::notices(Site {
-        node: job.node,
-        service: &job.service,
-    })
+    neighbours::notices(site(job))
 }
 
 /// Refuses to write `carry` while a host could not read it. Drops the `settings` that come with
@@ -90,9 +88,7 @@ pub(super) fn fit_restore(
         && job.record.restore.is_none()
         && !(job.service.carry.is_empty() && job.service.compare.is_empty());
     if let Some(why) = lists::level_obstacle(&report_of(job.node)?).filter(|_| adds_keys) {
-        return Err(Failure::Failed(format!(
-            "the backup's service has newer keys; {why}"
-        )));
+        bail!("the backup's service has newer keys; {why}");
     }
     let paths = old
         .get("service")

@@ -59,9 +59,7 @@ pub(super) fn survey(
             others.hosts.iter().all(|host| !host.is_older),
         )?)?;
         if let Some(dir) = job.directories().iter().find(|dir| !dir.is_dir()) {
-            return Err(Failure::Usage(format!(
-                "--directory {dir:?} is not a directory"
-            )));
+            return Err(usage!("--directory {dir:?} is not a directory"));
         }
         no_gateways = gateways::choose(job, &args.options.gateway, Routers::Add)?;
         no_carry = carried::choose(job, &args.options)?;
@@ -110,6 +108,8 @@ pub(super) fn survey(
         ),
         warnings: [
             checks::warnings(job, &stats),
+            // The short screen has these among its tasks.
+            Vec::from_iter(checks::own_addresses(job).filter(|_| !args.is_brief())),
             super::local_dirs::warnings(job)?,
             running::warnings(job),
             Vec::from_iter(super::dependents::warning(&job.service.units)?),
@@ -129,9 +129,6 @@ pub(super) fn survey(
         ..reload::survey(job, Edit::SectionAndSettings)?
     };
     if args.is_brief() {
-        // The short screen has these among its tasks.
-        let listed = checks::own_addresses(job);
-        survey.warnings.retain(|text| !listed.contains(text));
         brief::first(job, &survey, &found, &left_behind, &settings)
             .replace_summary(facts, &mut survey);
     }
@@ -142,9 +139,7 @@ pub(super) fn survey(
 pub(super) fn await_service(job: &Job<'_>) -> Result<(), Failure> {
     let failed = |why: &str| {
         let unit = &job.failover_unit;
-        Failure::Failed(format!(
-            "the service did not start: {why}; see `journalctl -u {unit}`"
-        ))
+        failed!("the service did not start: {why}; see `journalctl -u {unit}`")
     };
     let (mut shown, mut last_active) = (None, Instant::now());
     loop {

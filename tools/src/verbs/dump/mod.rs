@@ -66,10 +66,9 @@ pub(crate) fn dump(config: &Config, node: &Node, options: Options) -> Result<(),
         let tables = sums::dump(&mut disk, config, superblock.as_ref(), &mut out)?;
         if options.verify {
             let superblock = superblock.as_ref().ok_or_else(|| {
-                Failure::Failed(
+                failed!(
                     "the stores are not checked: without metadata it is unknown which records \
                      were applied"
-                        .to_owned(),
                 )
             })?;
             let mut journal = Disk::open(&node.journal_path())?;
@@ -78,14 +77,13 @@ pub(crate) fn dump(config: &Config, node: &Node, options: Options) -> Result<(),
     }
     match out.damage {
         None => Ok(()),
-        Some((1, first)) => Err(Failure::Failed(format!("damage: {first}"))),
-        Some((count, first)) => Err(Failure::Failed(format!(
-            "damage in {count} places, first {first}"
-        ))),
+        Some((1, first)) => Err(failed!("damage: {first}")),
+        Some((count, first)) => Err(failed!("damage in {count} places, first {first}")),
     }
 }
 
 /// Prints the output, and counts the damage that it reports.
+#[derive(Default)]
 pub(crate) struct Out {
     json: bool,
     /// Whether output is suppressed. Damage is still counted.
@@ -100,9 +98,7 @@ impl Out {
     fn new(json: bool) -> Self {
         Self {
             json,
-            silent: false,
-            is_closed: false,
-            damage: None,
+            ..Self::default()
         }
     }
 
@@ -126,6 +122,10 @@ impl Out {
     fn file(&mut self, kind: &'static str, disk: &Disk) -> Result<(), Failure> {
         let (path, bytes) = (disk.path.display().to_string(), disk.bytes);
         self.line(Line::File { kind, path, bytes })
+    }
+
+    fn note(&mut self, text: impl Into<String>) -> Result<(), Failure> {
+        self.line(Line::Note { text: text.into() })
     }
 
     fn damage(&mut self, path: &str, offset: u64, text: String) -> Result<(), Failure> {

@@ -133,16 +133,15 @@ pub(crate) fn init(
     let text = plan.text();
     let config = Config::parse(&file, &text).map_err(|error| match error {
         // Omit the file name and line number, because the file does not exist yet.
-        ConfigError::Refused { refusal, .. } => Failure::Usage(refusal.to_string()),
+        ConfigError::Refused { refusal, .. } => usage!("{refusal}"),
         other => other.into(),
     })?;
     let (_, node) = config.local_node(plan.me())?;
     let unit = systemd::repld_unit(&config).filter(|_| !plan.on_one_host());
     if args.start && unit.is_none() {
-        return Err(Failure::Usage(
+        return Err(usage!(
             "--start needs one host for each node and the config in /etc/replicator: omit \
              --config or --start"
-                .to_owned(),
         ));
     }
     // Nodes on one host connect over loopback, which needs no secret.
@@ -208,10 +207,7 @@ pub(crate) fn init(
         }
     }
     // Print the steps even if the start failed: the other hosts need the same config and secret.
-    let mut next = steps::text(&config, node, plan.on_one_host(), again, started.is_ok());
-    if is_brief() {
-        next = steps::for_terminal(&next);
-    }
+    let next = steps::text(&config, node, plan.on_one_host(), again, started.is_ok());
     print(&next)?;
     if !plan.on_one_host() && repl_base::system::programs::is_in_path("pacemakerd") {
         print(steps::FOR_PACEMAKER)?;
@@ -291,11 +287,11 @@ impl InitArgs {
 }
 
 fn exists(file: &Path) -> Failure {
-    Failure::Failed(format!(
+    failed!(
         "{} already exists and was not changed: run replctl check to test it, use --config FILE \
          to write another file, or --force to overwrite it",
         file.display()
-    ))
+    )
 }
 
 fn not_written(file: &Path, error: &io::Error) -> Failure {
@@ -305,7 +301,7 @@ fn not_written(file: &Path, error: &io::Error) -> Failure {
         }
         _ => "",
     };
-    Failure::Failed(format!("cannot write {}: {error}{remedy}", file.display()))
+    failed!("cannot write {}: {error}{remedy}", file.display())
 }
 
 /// Writes the config file. Overwrites an existing file only with `force`.

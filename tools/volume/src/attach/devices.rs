@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::Node;
 use repl_base::Failure;
-use repl_base::system::paths::real;
 use serde::{Deserialize, Serialize};
 
 use super::attachment::Attachment;
@@ -14,16 +13,28 @@ use super::holder::{self, control};
 use super::state::State;
 use super::{Method, server};
 
-const NO_LEASE: &str =
-    "has no write lease: run replctl upgrade, then detach it and attach it again";
+/// The reason why a device cannot reconnect, with the remedy.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum Obstacle {
+    #[error("belongs to an early start: wait until this node is Primary")]
+    Early,
+    #[error("has no holder: repeat its replctl attach")]
+    NoHolder,
+    #[error("uses nbdfuse, which cannot reconnect: attach the volume as /dev/nbdN")]
+    Fuse,
+    #[error("is read-only, and cannot reconnect: detach it")]
+    ReadOnly,
+    #[error("cannot reconnect, because the kernel has no NBD over netlink here: detach it")]
+    NoNetlink,
+    #[error("has no write lease: run replctl upgrade, then detach it and attach it again")]
+    NoLease,
+}
 
 /// Returns the attached devices of the `repld` at `socket`, each with its volume.
 pub(super) fn records(socket: &Path) -> impl Iterator<Item = (State, String)> {
     State::all().filter_map(move |state| {
-        let what = state.recorded()?;
-        let (volume, server) = what.trim_end().split_once('\n')?;
-        let is_ours = real(Path::new(server)) == real(socket) && state.is_attached();
-        is_ours.then(|| (state, volume.to_owned()))
+        let volume = state.volume_at(socket)?;
+        state.is_attached().then_some((state, volume))
     })
 }
 
@@ -51,13 +62,9 @@ pub fn attached(node: &Node) -> Vec<Attached> {
 
 /// Returns a device of a node that has a user, also one that has lost its server, and that user.
 pub fn in_use(node: &Node) -> Option<(PathBuf, String)> {
-    let socket = real(&as_it_runs(node).nbd_socket());
-    State::all().find_map(|state| {
-        let what = state.recorded()?;
-        let (_, server) = what.trim_end().split_once('\n')?;
-        let user = (real(Path::new(server)) == socket).then(|| user(state.device()));
-        Some((state.device().to_owned(), user??))
-    })
+    let socket = as_it_runs(node).nbd_socket();
+    let mut own = State::all().filter(|state| state.volume_at(&socket).is_some());
+    own.find_map(|state| Some((state.device().to_owned(), user(state.device())?)))
 }
 
 /// An attached device, and whether it survives a restart of its `repld`.
@@ -79,8 +86,8 @@ pub fn devices(socket: &Path) -> Vec<Device> {
 /// Returns the devices that cannot reconnect only because they were attached below feature level 2.
 pub fn without_lease(socket: &Path) -> Vec<PathBuf> {
     let states = records(socket).map(|(state, _)| state);
-    let found =
-        states.filter(|state| state.failure().is_none() && obstacle(state) == Some(NO_LEASE));
+    let found = states
+        .filter(|state| state.failure().is_none() && obstacle(state) == Some(Obstacle::NoLease));
     found.map(|state| state.device().to_owned()).collect()
 }
 
@@ -94,21 +101,15 @@ fn working_devices(records: impl Iterator<Item = (State, String)>) -> Vec<Device
     working.map(describe).collect()
 }
 
-fn obstacle(state: &State) -> Option<&'static str> {
+fn obstacle(state: &State) -> Option<Obstacle> {
     Some(match control::report(state) {
-        Some(report) if report.provisional => {
-            "belongs to an early start: wait until this node is Primary"
-        }
+        Some(report) if report.provisional => Obstacle::Early,
         Some(_) => return None,
-        None if state.is_held() => "has no holder: repeat its replctl attach",
-        None if state.method() == Method::Fuse => {
-            "uses nbdfuse, which cannot reconnect: attach the volume as /dev/nbdN"
-        }
-        None if is_read_only(state.device()) => "is read-only, and cannot reconnect: detach it",
-        None if Attachment::of(state).is_some() => {
-            "cannot reconnect, because the kernel has no NBD over netlink here: detach it"
-        }
-        None => NO_LEASE,
+        None if state.is_held() => Obstacle::NoHolder,
+        None if state.method() == Method::Fuse => Obstacle::Fuse,
+        None if is_read_only(state.device()) => Obstacle::ReadOnly,
+        None if Attachment::of(state).is_some() => Obstacle::NoNetlink,
+        None => Obstacle::NoLease,
     })
 }
 
@@ -173,13 +174,23 @@ mod tests {
     fn a_device_survives_a_restart_only_with_a_holder_and_committed_writes() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::in_dir(&dir, "device");
-        assert!(obstacle(&state).unwrap().contains("nbdfuse"));
+        assert!(obstacle(&state).unwrap().to_string().contains("nbdfuse"));
         state.set(Mark::Held).unwrap();
-        assert!(obstacle(&state).unwrap().contains("has no holder"));
+        assert!(
+            obstacle(&state)
+                .unwrap()
+                .to_string()
+                .contains("has no holder")
+        );
         let _holder = holder_with(&state, true, false, "");
         assert_eq!(obstacle(&state), None);
         let early = State::in_dir(&dir, "early");
         let _holder = holder_with(&early, true, true, "");
-        assert!(obstacle(&early).unwrap().contains("early start"));
+        assert!(
+            obstacle(&early)
+                .unwrap()
+                .to_string()
+                .contains("early start")
+        );
     }
 }

@@ -20,7 +20,6 @@ mod rules;
 mod scanners;
 mod survey;
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -28,9 +27,9 @@ use std::time::Duration;
 use nbd_server::admin::client::{Client, ClientError, status_of};
 use nbd_server::config::{Config, DEFAULT_FILE, Node, NodeRole, Volume};
 use nbd_server::internal::host::{durable, lock_file};
-use nbd_server::{lossy, running};
+use nbd_server::running;
 use repl_base::Failure;
-use repl_base::system::paths::{paths_in, real};
+use repl_base::system::paths::{paths_in, real, text_or_empty};
 use repl_base::system::tree::cannot;
 use repl_base::system::{processes, programs};
 
@@ -85,21 +84,20 @@ pub fn begin(config: &Config, node: &Node) {
 
 /// Prints the ways in which this host can still use the stores of a new node.
 pub fn warn(config: &Config, node: &Node) {
-    let texts = Survey::of(config, node).and_then(|survey| match survey.stores.is_empty() {
-        true => Ok(Vec::new()),
-        false => Ok([
-            survey.warnings(config, false),
-            fstab::warnings(config, node, None, &survey)?,
-        ]
-        .concat()),
-    });
-    let unknown = |why| {
-        vec![format!(
-            "cannot tell whether the stores are hidden from udev: {why}; run replctl check"
-        )]
+    let show = |survey: Survey| {
+        if !survey.stores.is_empty() {
+            let lines = fstab::problems(config, node, None, &survey)?;
+            for problem in survey.problems(config, false).iter().chain(&lines) {
+                eprintln!("replctl: warning: {problem}");
+            }
+        }
+        Ok(())
     };
-    for text in texts.unwrap_or_else(unknown) {
-        eprintln!("replctl: warning: {text}");
+    if let Err(why) = Survey::of(config, node).and_then(show) {
+        eprintln!(
+            "replctl: warning: cannot tell whether the stores are hidden from udev: {why}; run \
+             replctl check"
+        );
     }
 }
 
@@ -135,7 +133,7 @@ fn places_in_use(config: &Config, node: &Node) -> Result<Option<Vec<(String, Pla
     };
     let pid = client
         .process()
-        .map_err(|why| Failure::Failed(format!("cannot find the process of repld: {why}")))?;
+        .map_err(|why| failed!("cannot find the process of repld: {why}"))?;
     let status = status_of(node)?;
     // A daemon that is still starting lists no volumes. It announces them later.
     let Some(has_foreign) = status.strange_stores else {
@@ -247,10 +245,7 @@ fn apply(file: &Path, plan: &Plan) -> Result<(), Failure> {
 
 /// Returns a file's text, which is empty if there is no file.
 fn text_of(file: &Path) -> Result<String, Failure> {
-    match lossy::read(file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
-        text => text.map_err(cannot("read", file)),
-    }
+    text_or_empty(file).map_err(cannot("read", file))
 }
 
 fn udevadm(words: &[&str], devices: &[PathBuf]) -> Result<String, Failure> {

@@ -1,6 +1,5 @@
 //! `replctl mark`: gives the present state of all volumes a name, on every node (U9).
 
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -13,7 +12,7 @@ use nbd_server::internal::rewind::state::RewindState;
 use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
-use repl_base::system::tree;
+use repl_base::system::{step, tree};
 use repl_base::ui::help::seconds;
 use repl_base::ui::output::print;
 use repl_base::ui::when::{Clock, When};
@@ -36,16 +35,18 @@ pub struct MarkArgs {
 pub fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), Failure> {
     let (name, timeout) = (args.name, Duration::from_secs(args.timeout));
     if RewindState::decode(&name).is_some() {
-        let text = "names of this form belong to replctl rewind: choose another name";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(usage!(
+            "names of this form belong to replctl rewind: choose another name"
+        ));
     }
     if name
         .as_str()
         .parse::<When>()
         .is_ok_and(|words| words.has_meaning(&Clock::system()))
     {
-        let text = "--at and --to would read this name as a time or a record: add a word to it";
-        return Err(Failure::Usage(text.to_owned()));
+        return Err(usage!(
+            "--at and --to would read this name as a time or a record: add a word to it"
+        ));
     }
     let keepers = config
         .nodes
@@ -53,11 +54,11 @@ pub fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), Failure>
         .filter(|n| config.undo_file(n).is_some());
     let keepers = Vec::from_iter(keepers.map(|node| node.name.as_str()));
     if keepers.is_empty() {
-        return Err(Failure::Failed(format!(
+        bail!(
             "no node has an undo file, so none could keep the mark: set [undo] size in {}, and \
              run replctl adjust --all",
             config.file.display()
-        )));
+        );
     }
     let shown = quoted(name.as_str());
     sync_volumes(node, timeout)?;
@@ -96,10 +97,10 @@ pub fn set(
 /// A half rewound volume is no state to return to, and must not replace a good backup.
 fn refuse_half_rewound(report: &Report) -> Result<(), Failure> {
     report.rewinds().next().map_or(Ok(()), |lease| {
-        Err(Failure::Failed(format!(
+        Err(failed!(
             "{} is in the middle of a rewind: replctl status shows how to finish or abandon that",
             lease.volume
-        )))
+        ))
     })
 }
 
@@ -122,12 +123,12 @@ pub fn make_point(
             return Ok(point);
         }
         if Instant::now() >= deadline {
-            return Err(Failure::Failed(format!(
+            bail!(
                 "the mark is committed, but {} has no point for it after {} s; see replctl status \
                  and replctl points",
                 node.name,
                 timeout.as_secs()
-            )));
+            );
         }
         std::thread::sleep(POLL);
     }
@@ -181,17 +182,13 @@ fn sync_volumes(node: &Node, timeout: Duration) -> Result<(), Failure> {
     }
     for mount_point in mount_points(node) {
         // Without a quorum the call blocks, and cannot be interrupted.
-        let ((done, result), path) = (mpsc::channel(), mount_point.clone());
-        let sync = move || done.send(tree::sync_file_system(&path));
-        let synced = std::thread::Builder::new().spawn(sync).and_then(|_| {
-            let late = |_| Err(std::io::ErrorKind::TimedOut.into());
-            result.recv_timeout(timeout).unwrap_or_else(late)
-        });
+        let path = mount_point.clone();
+        let synced = step::call(timeout, &|| false, move || tree::sync_file_system(&path));
         synced.map_err(|error| {
-            Failure::Failed(format!(
+            failed!(
                 "no mark was set, because {} cannot be synced: {error}; see replctl status",
                 mount_point.display()
-            ))
+            )
         })?;
     }
     Ok(())

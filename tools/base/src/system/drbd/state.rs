@@ -32,10 +32,10 @@ impl State {
     /// Like [`Self::read`], for a resource that has to be up.
     pub fn of_running(resource: &str) -> Result<Self, Failure> {
         Self::read(resource)?.ok_or_else(|| {
-            Failure::Failed(format!(
+            failed!(
                 "DRBD's resource {resource} is not up on this host: run `drbdadm up {resource}` \
                  on each of its hosts"
-            ))
+            )
         })
     }
 
@@ -64,8 +64,12 @@ impl State {
     }
 
     pub fn has_primary_peer(&self) -> bool {
-        self.all("connection")
-            .any(|peer| field(peer, "role") == "Primary")
+        self.primary_peer().is_some()
+    }
+
+    /// Whether this host or a connected one is Primary.
+    pub fn serves(&self) -> bool {
+        self.is_primary() || self.has_primary_peer()
     }
 
     /// Returns the name of the peer that is Primary. Only DRBD 9 reports host names.
@@ -128,9 +132,7 @@ impl State {
         let kib = device.and_then(|device| field(device, "size").parse::<u64>().ok());
         let bytes = kib.map(|kib| kib.saturating_mul(1024) / BLOCK_BYTES * BLOCK_BYTES);
         bytes.filter(|bytes| *bytes > 0).ok_or_else(|| {
-            Failure::Failed(format!(
-                "DRBD reports no size for its volume {number}: attach its disk, and try again"
-            ))
+            failed!("DRBD reports no size for its volume {number}: attach its disk, and try again")
         })
     }
 

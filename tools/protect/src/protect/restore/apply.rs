@@ -31,7 +31,7 @@ use super::step::Action;
 use super::volumes::{self, Target};
 use super::{Restore, destination, settings};
 use crate::protect::job::{DAEMON_WAIT, Job, say};
-use crate::protect::{first, running, units};
+use crate::protect::{first, running};
 
 /// How long the service may take to stop or to start, and a mark to become a point.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -80,10 +80,7 @@ pub(super) fn apply(restore: &mut Restore<'_>, action: &Action) -> Result<(), Fa
         Action::ReloadRepld => job.reload_repld(),
         Action::HandOver => note(job, |p| p.is_handed_over = true),
         Action::ResetSupervisor => reset_supervisor(job),
-        Action::EnableSupervisor => {
-            job.failover(&["enable", "--now"])?;
-            units::sync_links()
-        }
+        Action::EnableSupervisor => job.switch_failover(&["enable", "--now"]),
         Action::AwaitService => first::await_service(job),
         Action::Start => {
             orders::switch_service(config, node, StopStart::Start, TIMEOUT.as_secs()).map(drop)
@@ -127,9 +124,7 @@ fn check_directories(job: &Job<'_>, work: &Work) -> Result<(), Failure> {
     let volumes = work.source.volumes().filter(|v| v.file_system.is_some());
     let missing = Vec::from_iter(volumes.flat_map(|v| work.missing_directories(job, &v.name)));
     if !missing.is_empty() && missing.len() == job.directories().len() {
-        return Err(Failure::Failed(
-            "the backup has none of the service's directories: choose another one with --at".into(),
-        ));
+        bail!("the backup has none of the service's directories: choose another one with --at");
     }
     for dir in missing {
         say(&format!(
@@ -187,11 +182,7 @@ fn found_cluster(job: &Job<'_>) -> Result<(), Failure> {
     );
     let mut shell = Watched::new("setsid", TIMEOUT);
     let replctl = replctl(job.config, job.node);
-    let lock = job
-        .lock
-        .file()
-        .try_clone()
-        .map_err(cannot("run", "sh".as_ref()))?;
+    let lock = job.lock.for_child("sh")?;
     shell
         .command
         .args(["--fork", "--wait", "sh", "-c", &script, &unit])
