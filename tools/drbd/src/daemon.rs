@@ -42,7 +42,7 @@ pub(super) fn check(migration: &Migration<'_>) -> Result<(), Failure> {
         return Ok(());
     };
     let failover = unit.replace("repld@", "replicator-failover@");
-    if systemd::may_be_active(&failover) || unit_is("is-enabled", &failover) {
+    if systemd::may_be_active(&failover) || unit_is("is-enabled", &failover)? {
         bail!(
             "{failover} would start the service in the middle of this: run `systemctl disable \
              --now {failover}`"

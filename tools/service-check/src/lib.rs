@@ -13,7 +13,7 @@ mod update;
 use nbd_server::admin::Code;
 use repl_check::Stage::{Cluster, Daemon, Files, Paths, Peers, Platform, Start};
 use repl_check::User::{Check, Init, Protect};
-use repl_check::{Host, Observer, always, of_service, row, warnings};
+use repl_check::{Host, Observer, always, of_service, row};
 use repl_failover::is_set_up;
 use repl_failover::watchers::{self, clients};
 use repl_service::protocols::freeswitch::fusionpbx;
@@ -34,7 +34,6 @@ pub fn rows() -> Vec<Observer> {
     let has_service = |h: &Host<'_>| h.service().is_some();
     let is_loaded = |h: &Host<'_>| !h.has(Code::NoRestart) && !h.has(Code::OtherSettings);
     let can_read_backups = |h: &Host<'_>| h.disk_answers() && !h.has(Code::BackupStorage);
-    let watchers = of_service(|_, s| warnings(Code::RiskyHost, watchers::warnings(s)));
     let fusionpbx = of_service(|_, s| fusionpbx::problems(s, &Vec::from_iter(roots(s))));
     let firewall = of_service(|h, s| {
         firewall::problem(h.config, h.plan.map_or(&[], |plan| plan.spares), s)
@@ -47,7 +46,7 @@ pub fn rows() -> Vec<Observer> {
         row(Platform, "audit", checks, always, of_service(services::audit)),
         row(Platform, "service", checks, always, of_service(|_, s| listeners::problems(s))),
         row(Platform, "files", checks, has_data, of_service(services::not_carried)),
-        row(Platform, "service", &[Protect], always, watchers),
+        row(Platform, "service", &[Protect], always, of_service(|_, s| watchers::problems(s))),
         row(Platform, "service", &[Protect], has_data, of_service(|_, s| services::transports(s))),
         row(Platform, "service", all, always, of_service(|_, s| licences::problems(s))),
         row(Platform, "service", all, always, of_service(|_, s| bundles::problems(s))),

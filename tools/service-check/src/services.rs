@@ -160,10 +160,14 @@ pub(super) fn no_backup(host: &Host<'_>) -> Option<Problem> {
         return Some(Problem::warning(Code::NoBackup, seen).fix("see replctl help backup"));
     }
     let timer = systemd::backup_timer(host.config)?;
-    (!systemd::unit_is("is-enabled", &timer)).then(|| {
-        Problem::warning(Code::NoBackup, "no timer starts backups on this host")
-            .fix(format!("run systemctl enable --now {timer}"))
-    })
+    match systemd::unit_is("is-enabled", &timer) {
+        Ok(true) => None,
+        Ok(false) => Some(
+            Problem::warning(Code::NoBackup, "no timer starts backups on this host")
+                .fix(format!("run systemctl enable --now {timer}")),
+        ),
+        Err(why) => Some(Problem::unchecked(&timer, why)),
+    }
 }
 
 /// Checks that `[backup]` would work if this node were Primary. `repld` runs without that.

@@ -85,7 +85,7 @@ pub fn pinned<T: Send>(
 
 fn build(paths: &[PathBuf]) -> io::Result<()> {
     create_private_dirs(ROOT.as_ref())?;
-    let table = mounts::table();
+    let table = mounts::read().map_err(io::Error::other)?;
     for dir in BTreeSet::from_iter(paths.iter().flat_map(|path| path.ancestors())) {
         if let Some(mount) = mounts::holding(&table, dir).filter(|mount| mount.point == dir) {
             let mut flags = MountFlags::BIND | MountFlags::NOSYMFOLLOW | MountFlags::NODEV;

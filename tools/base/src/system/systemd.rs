@@ -46,20 +46,25 @@ pub fn ask(words: &[&str], unit: &str) -> Result<String, Failure> {
     programs::output(&mut command(words, &[unit]), ANSWER)
 }
 
-/// Whether `systemctl QUESTION UNIT` succeeds, as for `is-enabled`. False without systemd.
-pub fn unit_is(question: &str, unit: &str) -> bool {
-    ask(&[question, "--quiet"], unit).is_ok()
+/// Whether `systemctl QUESTION UNIT` succeeds, as for `is-enabled`. False on a host without systemd.
+/// Fails if systemd does not answer.
+pub fn unit_is(question: &str, unit: &str) -> Result<bool, Failure> {
+    let asked = programs::finish(&mut command(&[question, "--quiet"], &[unit]), ANSWER);
+    match asked.map(|output| output.status.code()) {
+        Ok(Some(0)) => Ok(true),
+        // The unit is inactive, or does not exist.
+        Ok(Some(3 | 4)) => Ok(false),
+        _ if !is_present() => Ok(false),
+        // A disabled unit has the same code as a systemd that cannot be reached.
+        Ok(Some(_)) => value(Property::ActiveState, unit).map(|_| false),
+        Ok(None) => bail!("systemctl {question} {unit} was killed"),
+        Err(error) => bail!("systemctl {question} {unit}: {error}"),
+    }
 }
 
-/// Whether a unit is active, or `systemctl` has failed without an answer.
+/// Whether a unit is active, or systemd does not answer.
 pub fn may_be_active(unit: &str) -> bool {
-    let asked = programs::finish(&mut command(&["is-active", "--quiet"], &[unit]), ANSWER);
-    match asked.ok().and_then(|output| output.status.code()) {
-        Some(0) => true,
-        // The unit is inactive, or does not exist.
-        Some(3 | 4) => false,
-        _ => is_present(),
-    }
+    unit_is("is-active", unit).unwrap_or(true)
 }
 
 /// Runs a verb such as `start`. If it waits for a job, only the units' own time-outs limit it: a

@@ -237,7 +237,8 @@ pub fn remove(path: &Path) -> Result<(), Failure> {
             return fs::remove_file(&entry);
         }
         let real = entry.dir.real().join(path.file_name().unwrap_or_default());
-        match mounts::table().iter().find(|m| m.point.starts_with(&real)) {
+        let table = mounts::read().map_err(io::Error::other)?;
+        match table.iter().find(|m| m.point.starts_with(&real)) {
             Some(mount) => Err(io::Error::other(format!(
                 "a file system is mounted on {:?}: unmount it",
                 mount.point

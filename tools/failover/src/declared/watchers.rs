@@ -15,6 +15,8 @@ use std::sync::Mutex;
 use std::sync::mpsc::{SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
+use nbd_server::admin::Code;
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::real;
@@ -343,33 +345,37 @@ fn exempt_probe(name: &str) -> Result<(), String> {
 }
 
 /// Describes the programs of this host that need the operator once the directories are replicated.
-pub fn warnings(service: &Declared) -> Vec<String> {
-    let mut warnings = [jail_warnings(service), others::units(service)].concat();
-    warnings.extend(others::cron_jobs(service));
+pub fn problems(service: &Declared) -> Vec<Problem> {
+    let mut found = [jail_problems(service), others::units(service)].concat();
+    found.extend(others::cron_jobs(service));
     if run(SYSTEMCTL, &["is-enabled", FAIL2BAN]).is_ok()
         && run("fail2ban-client", &["--test"]).is_err()
     {
-        warnings.push(
-            "fail2ban cannot start on this host's own files, so none of its jails guards a standby. \
-             Run fail2ban-client --test, and create each log that it misses."
-                .to_owned(),
-        );
+        found.push(risk(
+            "fail2ban cannot start on this host's own files, so none of its jails guards a standby",
+            "Run fail2ban-client --test, and create each log that it misses.",
+        ));
     }
-    warnings
+    found
 }
 
-/// Returns a warning for each jail that would ban the probe after a reload of fail2ban.
-fn jail_warnings(service: &Declared) -> Vec<String> {
+fn risk(seen: impl Into<String>, remedy: impl AsRef<str>) -> Problem {
+    Problem::warning(Code::RiskyHost, seen).fix_after(". ", remedy)
+}
+
+/// Names each jail that would ban the probe after a reload of fail2ban.
+fn jail_problems(service: &Declared) -> Vec<Problem> {
     let jails = match jails(service) {
         Ok(jails) => jails.into_iter(),
         Err(_) if !has_fail2ban() || !systemd::may_be_active(FAIL2BAN) => return Vec::new(),
-        Err(why) => return vec![format!("the jails of fail2ban are unknown: {why}")],
+        Err(why) => return vec![Problem::unchecked("the jails of fail2ban", why)],
     };
     let banning = jails.filter(|(_, jail)| jail.bans_probe() && service.probe.is_some());
     Vec::from_iter(banning.map(|(name, _)| {
-        format!(
-            "the jail {name} of fail2ban can ban the probe. Add {} to its ignoreip.",
-            PROBE_SOURCES.join(" ")
+        let remedy = format!("Add {} to its ignoreip.", PROBE_SOURCES.join(" "));
+        risk(
+            format!("the jail {name} of fail2ban can ban the probe"),
+            remedy,
         )
     }))
 }

@@ -59,9 +59,7 @@ impl Host for ThisHost {
     }
 
     fn is_in_use(&self, unit: &str) -> Result<bool, Failure> {
-        // `is-active` has no exit code of its own for a systemd that does not answer.
-        let state = systemd::value(Property::ActiveState, unit)?;
-        Ok(state == "active" || units::is_in_use(unit))
+        units::is_in_use(unit)
     }
 
     fn has_file(&self, path: &str) -> bool {

@@ -250,8 +250,8 @@ impl<'a> Job<'a> {
         for name in &names {
             if self.record.units.iter().all(|unit| unit.name != *name) {
                 let is_supervised =
-                    units::is_in_use(&self.failover_unit) || repl_failover::is_set_up(self.node);
-                self.record.units.push(UnitState::of(name, is_supervised));
+                    units::is_in_use(&self.failover_unit)? || repl_failover::is_set_up(self.node);
+                self.record.units.push(UnitState::of(name, is_supervised)?);
             }
         }
         Ok(names)

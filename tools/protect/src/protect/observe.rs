@@ -119,8 +119,8 @@ fn state(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failure> {
         },
         supervisor: Supervisor {
             unit: unit.clone(),
-            is_enabled: unit_is("is-enabled", unit),
-            is_in_use: units::is_in_use(unit),
+            is_enabled: unit_is("is-enabled", unit)?,
+            is_in_use: units::is_in_use(unit)?,
             service: own,
             serves_all: has_section && own == Service::Running && volume::is_all_bound(job),
             recovers_calls: job

@@ -38,7 +38,7 @@ pub(super) fn choose(
     );
     let is_first = !is_resumed
         && (job.config.service.is_none()
-            || job.record.step == Step::Idle && !units::is_in_use(&job.failover_unit));
+            || job.record.step == Step::Idle && !units::is_in_use(&job.failover_unit)?);
     // The operator may have removed or changed the addresses of an earlier run.
     let is_written = |name: &String, list: &Vec<_>| present.get(name) == Some(list);
     let spares = &mut job.record.spares;

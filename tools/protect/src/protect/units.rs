@@ -36,8 +36,8 @@ pub(super) fn triggers(unit: &str) -> Result<Vec<String>, Failure> {
     Ok(shown.units(Property::TriggeredBy).collect())
 }
 
-pub(super) fn is_in_use(unit: &str) -> bool {
-    unit_is("is-active", unit) || unit_is("is-enabled", unit)
+pub(super) fn is_in_use(unit: &str) -> Result<bool, Failure> {
+    Ok(unit_is("is-active", unit)? || unit_is("is-enabled", unit)?)
 }
 
 /// Records the Compose projects that still run without their units.
@@ -77,15 +77,14 @@ fn retire_container(unit: &str) -> Result<(), String> {
 }
 
 pub(super) fn disable(units: &[String]) -> Result<(), Failure> {
-    let enabled = Vec::from_iter(units.iter().filter(|unit| unit_is("is-enabled", unit)));
-    for unit in &enabled {
-        systemd::order(&["disable"], &[unit])?;
+    let mut has_changed = false;
+    for unit in units {
+        if unit_is("is-enabled", unit)? {
+            systemd::order(&["disable"], &[unit])?;
+            has_changed = true;
+        }
     }
-    if enabled.is_empty() {
-        Ok(())
-    } else {
-        sync_links()
-    }
+    if has_changed { sync_links() } else { Ok(()) }
 }
 
 /// Makes the result of `systemctl enable` or `disable` durable, which systemd does not.
@@ -109,10 +108,10 @@ pub(super) struct UnitState {
 
 impl UnitState {
     /// `is_supervised` tells whether `auto-failover` may have started the unit.
-    pub(super) fn of(unit: &str, is_supervised: bool) -> Self {
+    pub(super) fn of(unit: &str, is_supervised: bool) -> Result<Self, Failure> {
         let container = Name::of_unit(unit).and_then(|name| name.find().ok()?);
-        let (is_enabled, is_active) = (unit_is("is-enabled", unit), unit_is("is-active", unit));
-        Self {
+        let (is_enabled, is_active) = (unit_is("is-enabled", unit)?, unit_is("is-active", unit)?);
+        Ok(Self {
             name: unit.to_owned(),
             is_enabled,
             was_started_by_hand: is_active && !is_enabled && !is_supervised,
@@ -120,7 +119,7 @@ impl UnitState {
             is_active: container.is_some_and(|found| found.is_running())
                 || Project::of_unit(unit).is_some_and(|project| project.is_running())
                 || is_active,
-        }
+        })
     }
 
     fn start(&self) -> Result<(), Failure> {

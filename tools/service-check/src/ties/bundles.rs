@@ -1,11 +1,13 @@
 //! Checks the settings that a maker's script makes only on the host on which it runs.
 
-use std::fs;
 use std::path::Path;
+use std::process::Command;
+use std::{fs, io};
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
+use repl_base::system::step;
 use repl_service::containers::{self, Engine};
 use repl_service::systems::bound_directories;
 use servers::Bundle;
@@ -34,8 +36,11 @@ pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
                 found.push(Problem::warning(Code::RiskyHost, seen).fix(remedy));
             }
         }
-        let holds = |question: &str| super::ask("firewall-cmd", &[question]).code == Some(0);
-        if holds("--state") && !holds(&format!("--query-service={ports}")) {
+        let is_closed = lacks_ports(ports).unwrap_or_else(|why| {
+            found.push(Problem::unchecked("firewalld", why));
+            false
+        });
+        if is_closed {
             let seen = format!("this host's firewalld does not open the ports of {name}");
             let remedy = format!(
                 "copy /etc/firewalld/services/{ports}.xml from the first host, and run \
@@ -46,6 +51,18 @@ pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
         }
     }
     found
+}
+
+/// Whether firewalld runs, and does not open the ports of its service `name`.
+fn lacks_ports(name: &str) -> io::Result<bool> {
+    let holds = |question: &str| {
+        let mut command = Command::new("firewall-cmd");
+        match step::attempt(command.arg(question), super::ANSWER_TIMEOUT, &|| false) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            ended => Ok::<_, io::Error>(ended?.code == Some(0)),
+        }
+    };
+    Ok(holds("--state")? && !holds(&format!("--query-service={name}"))?)
 }
 
 /// Returns the limits of the profile, and names the maker's containers that stay behind.

@@ -54,9 +54,13 @@ pub(crate) fn steps(config: &Config, node: &Node) -> Vec<Problem> {
         }));
         if let Some(Service::Unit(name)) = config.failover.as_ref().map(|own| &own.service)
             && config.service.is_none()
-            && let Ok(shown) = systemd::unit(&[Property::LoadState, Property::Before], name)
+            && systemd::is_present()
         {
-            steps.extend(target(name, &shown, &instance));
+            let shown = systemd::unit(&[Property::LoadState, Property::Before], name);
+            steps.extend(match shown {
+                Ok(shown) => target(name, &shown, &instance),
+                Err(why) => Some(Problem::unchecked(name, why)),
+            });
         }
         let tables = paths_in("/etc/cron.d").chain(CRON_TABLES.map(PathBuf::from));
         for table in tables.filter_map(|file| read(&file)) {

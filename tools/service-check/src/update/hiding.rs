@@ -27,8 +27,12 @@ pub(super) fn step(config: &Config, report: Option<&Report>, survey: &Survey) ->
     let has_wrong_rule = survey.has_stale_rule || survey.has_unsafe_rule;
     let unit = hiding::unit(config).filter(|_| named().next().is_some() || has_wrong_rule)?;
     let path = format!("{unit}.path");
-    let repld = systemd::unit(&[Property::Wants], &systemd::repld_unit(config)?).ok()?;
-    let state = systemd::unit(&[Property::LoadState, Property::ActiveState], &path).ok()?;
+    let repld = systemd::repld_unit(config).filter(|_| systemd::is_present())?;
+    let properties = [Property::Wants, Property::LoadState, Property::ActiveState];
+    let (repld, state) = match [&repld, &path].map(|unit| systemd::unit(&properties, unit)) {
+        [Ok(repld), Ok(state)] => (repld, state),
+        [Err(why), _] | [_, Err(why)] => return Some(Problem::unchecked(&path, why)),
+    };
     let facts = Facts {
         is_exposed: named().any(|store| !store.is_hidden),
         has_stale_rule: survey.has_stale_rule,

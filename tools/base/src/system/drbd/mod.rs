@@ -27,7 +27,7 @@ pub fn sector_bytes(disk: &Path) -> u32 {
         .unwrap_or(512)
 }
 
-/// Whether `drbd.service` is enabled on this host.
+/// Whether `drbd.service` is enabled on this host, or may be.
 pub fn has_drbd_unit() -> bool {
-    unit_is("is-enabled", DRBD_UNIT)
+    unit_is("is-enabled", DRBD_UNIT).unwrap_or(true)
 }

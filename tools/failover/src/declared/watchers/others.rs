@@ -6,6 +6,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
 use nbd_server::shell::quoted;
 use nix::sys::stat::makedev;
@@ -14,7 +15,7 @@ use repl_base::system::processes;
 use repl_service::processes::whole_host;
 use repl_service::view;
 
-use super::{DAEMONS, FAIL2BAN, roots};
+use super::{DAEMONS, FAIL2BAN, risk, roots};
 
 /// The most files that are compared with the watches, from the top of the directories down.
 const FILES_MAX: usize = 20_000;
@@ -75,15 +76,11 @@ pub(super) fn watched(line: &str) -> Option<FileId> {
 }
 
 /// Returns a warning for each other unit that watches a file of the service, or has one open.
-pub(super) fn units(service: &Declared) -> Vec<String> {
+pub(super) fn units(service: &Declared) -> Vec<Problem> {
     let read = |units| whole_host(&units).map_err(|error| error.to_string());
     let host = match view::units::find(&service.units).and_then(read) {
         Ok(host) => host,
-        Err(why) => {
-            return vec![format!(
-                "the other users of the service's files are unknown: {why}"
-            )];
-        }
+        Err(why) => return vec![Problem::unchecked("the other users of the files", why)],
     };
     let mut known = host.units.all().to_vec();
     known.extend(
@@ -121,10 +118,11 @@ pub(super) fn units(service: &Declared) -> Vec<String> {
         found.extend(used.map(|path| (unit, path)));
     }
     let warning = |(unit, path): (String, PathBuf)| {
-        format!(
-            "{unit} watches {path:?}, and would keep seeing this host's old copy. Make it a part of \
-             the service: add --unit {} on the first host.",
-            quoted(&unit)
+        let seen = format!("{unit} watches {path:?}, and would keep seeing this host's old copy");
+        let unit = quoted(&unit);
+        risk(
+            seen,
+            format!("Make it a part of the service: add --unit {unit} on the first host."),
         )
     };
     found.into_iter().map(warning).collect()
@@ -147,7 +145,7 @@ fn has_unguarded_job(text: &str, service: &Declared) -> bool {
 }
 
 /// Warns of cron jobs that would work on a standby's old files.
-pub(super) fn cron_jobs(service: &Declared) -> Option<String> {
+pub(super) fn cron_jobs(service: &Declared) -> Option<Problem> {
     let mut tables = Vec::from_iter(
         CRON_DIRECTORIES
             .iter()
@@ -162,10 +160,13 @@ pub(super) fn cron_jobs(service: &Declared) -> Option<String> {
     let names = Vec::from_iter(tables.iter().map(|file| format!("{file:?}"))).join(", ");
     let point = service.mounts.first()?.point.to_string_lossy();
     (!names.is_empty()).then(|| {
-        format!(
-            "jobs in {names} use the service's directories, which have old files on a standby. If a \
-             job copies or sends those files, begin it with: mountpoint -q {} &&",
-            quoted(&point)
+        let seen = format!(
+            "jobs in {names} use the service's directories, which have old files on a standby"
+        );
+        let test = format!("mountpoint -q {} &&", quoted(&point));
+        risk(
+            seen,
+            format!("If a job copies or sends those files, begin it with: {test}"),
         )
     })
 }

@@ -124,7 +124,7 @@ pub(super) fn cluster(job: &Job<'_>, others: &Others<'_>) -> Result<Facts, Failu
         has_failover: config.failover.is_some(),
         has_units: systemd::repld_unit(config).is_some(),
         has_manager: match config.service {
-            Some(_) => units::is_in_use(&job.failover_unit),
+            Some(_) => units::is_in_use(&job.failover_unit)?,
             None => pacemaker::manages(node),
         },
         failover_unit: job.failover_unit.clone(),
