@@ -265,28 +265,6 @@ impl Report {
         }
     }
 
-    /// The health reason without the findings: the part that describes the replication.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn state_reason(&self) -> String {
-        self.without_findings(&self.health_reason)
-    }
-
-    /// Undoes [`Report::merge`] for the health reason or the notice.
-    pub(super) fn without_findings(&self, merged: &str) -> String {
-        let mut rest = format!("{merged}; ");
-        for finding in &self.findings {
-            rest = rest.replacen(&format!("{finding}; "), "", 1);
-        }
-        rest.trim_end_matches("; ").to_owned()
-    }
-
-    /// [`Report::state_reason`] without the remedy, which follows a semicolon.
-    pub(super) fn state_headline(&self) -> String {
-        let reason = self.state_reason();
-        reason.split("; ").next().unwrap_or_default().to_owned()
-    }
-
     /// The leases that lock volumes for an unfinished rewind.
     #[doc(hidden)]
     pub fn rewinds(&self) -> impl Iterator<Item = &WriteLeaseStatus> {

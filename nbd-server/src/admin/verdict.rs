@@ -13,7 +13,7 @@
 //! - [`pacemaker`] adds Pacemaker's view of a service that it runs.
 //! - [`unused`] tells a disk that nothing needs from an outage.
 //! - [`notices`] chooses the nodes' hints that are shown beside them.
-//! - [`older`] reads the reports of released nodes.
+//! - [`older`] reads the reports of released nodes, and the texts of the released status.
 
 mod causes;
 mod cluster_view;
@@ -154,7 +154,7 @@ impl Cause {
     #[doc(hidden)]
     #[must_use]
     pub fn quotes_reason_of(&self, node: &str) -> bool {
-        self.quote == Some(Quote::Reason) && self.node.as_deref() == Some(node)
+        self.quote == Some(Quote::Reason) && self.is_of(node)
     }
 
     /// Whether the text includes the error of the query to `node`.
@@ -167,6 +167,10 @@ impl Cause {
     fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
         self.advice.extend(advice);
         self
+    }
+
+    fn is_of(&self, node: &str) -> bool {
+        self.node.as_deref() == Some(node)
     }
 
     /// Whether the cause has this code.
@@ -242,8 +246,8 @@ impl Judgement {
             .map(|name| Redundancy::new(&cluster, name));
         let redundancy = redundancy.as_ref();
         let causes = causes::find(&cluster, service, redundancy);
-        let (head, outlook) = summary::summary(&cluster, service, redundancy, &causes);
-        let summary = format!("{head}{outlook}");
+        let summary = summary::summary(&cluster, service, redundancy, &causes);
+        let (outlook, summary) = (summary.outlook(), summary.line());
         let serves = service.serving();
         let stops = cluster.names().map(|name| {
             let stop = stopping::judge(&cluster, service, redundancy, name);
@@ -277,10 +281,7 @@ impl Judgement {
             summary,
             may_stop: may_stop.map(|(name, _)| name.clone()).collect(),
             causes,
-            outlook: outlook
-                .trim_start_matches(", but")
-                .trim_start_matches([';', ':', ',', ' '])
-                .to_owned(),
+            outlook,
             differences: cluster.differences.clone(),
             is_locked_out: cluster.is_locked_out(),
             unused: Unused::of(&cluster),

@@ -61,6 +61,7 @@ pub struct UsedDevice {
     mounts: Vec<PathBuf>,
     /// The `replctl attach` options that recreate the device.
     options: String,
+    is_read_only: bool,
     holder: Holder,
     /// The commands that mount the file systems of a new device as they are mounted now.
     mount_commands: Vec<String>,
@@ -270,7 +271,8 @@ impl UsedDevice {
         {
             options += " --block-size 512";
         }
-        if read_trimmed(&block.join("ro")).is_some_and(|ro| ro != "0") {
+        let is_read_only = read_trimmed(&block.join("ro")).is_some_and(|ro| ro != "0");
+        if is_read_only {
             options += " --read-only";
         }
         Some(Self {
@@ -279,6 +281,7 @@ impl UsedDevice {
             since_ms: None,
             mounts: mounts.into_iter().map(|mount| mount.point).collect(),
             options,
+            is_read_only,
             holder: Holder::Absent,
             mount_commands,
             is_used,
@@ -292,7 +295,7 @@ impl UsedDevice {
 
     /// Returns the client of the device, unless that is read-only and so carries no service.
     pub(crate) fn writing_client(&self) -> Option<Client> {
-        (!self.options.contains("--read-only")).then(|| Client::of(&self.path))
+        (!self.is_read_only).then(|| Client::of(&self.path))
     }
 
     /// Whether a holder keeps the device alive while `repld` is away.
@@ -375,7 +378,7 @@ impl UsedDevice {
         };
         let mut prepare =
             Vec::from_iter(self.mounts.first().map(|p| format!("mkdir -p {}", show(p))));
-        if self.path.to_string_lossy().starts_with("/dev/nbd") {
+        if Client::of(&self.path) == Client::Kernel {
             prepare.push("modprobe nbd".to_owned());
         }
         prepare.push(attach(replctl(config)));

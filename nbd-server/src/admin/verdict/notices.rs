@@ -3,31 +3,12 @@
 
 use super::Cause;
 use super::causes::{EFFECTS_OF_PROTECT, unfinished_protect};
+use super::older::{NO_PRIMARY, Notice};
 use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::{Code, Finding, Report, Severity};
 
-/// The core of every version sends this notice as text only.
-const NO_PRIMARY: &str =
-    "nobody serves: no node is Primary; run replctl promote on the node that is to serve";
 const NOT_PROMOTED: &str =
     "nobody serves: Pacemaker has promoted no node; replctl status --all says why";
-
-/// One part of a node's notice, apart from its findings.
-enum Notice<'a> {
-    NoPrimary,
-    Other(&'a str),
-}
-
-impl<'a> Notice<'a> {
-    /// Splits the text of any version. Only this function reads its words.
-    fn all_in(text: &'a str) -> Vec<Self> {
-        let other = |part: &'a str| Self::Other(part.trim_matches([';', ' ']));
-        match text.split_once(NO_PRIMARY) {
-            Some((before, after)) => vec![other(before), Self::NoPrimary, other(after)],
-            None => vec![Self::Other(text)],
-        }
-    }
-}
 
 impl Report {
     /// The parts of the notice on which the verdict, with these `causes`, has not decided.

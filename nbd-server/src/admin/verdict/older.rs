@@ -1,4 +1,5 @@
-//! Reads the reports of released nodes, which have fewer codes than today's.
+//! Reads the reports of released nodes, which have fewer codes than today's. It also takes apart
+//! `health_reason` and `notice`, which the released status of every version has only as texts.
 
 use replicator::internal::Ailment;
 
@@ -20,6 +21,51 @@ const ACTIONS: [(&str, Action); 6] = [
     ("systemctl stop repld@", Action::StopNode),
     ("replctl demote", Action::StopNode),
 ];
+
+/// The core of every version sends this notice as text only.
+pub(super) const NO_PRIMARY: &str =
+    "nobody serves: no node is Primary; run replctl promote on the node that is to serve";
+
+/// One part of a node's notice, apart from its findings.
+pub(super) enum Notice<'a> {
+    NoPrimary,
+    Other(&'a str),
+}
+
+impl<'a> Notice<'a> {
+    /// Splits the text of any version.
+    pub(super) fn all_in(text: &'a str) -> Vec<Self> {
+        let other = |part: &'a str| Self::Other(part.trim_matches([';', ' ']));
+        match text.split_once(NO_PRIMARY) {
+            Some((before, after)) => vec![other(before), Self::NoPrimary, other(after)],
+            None => vec![Self::Other(text)],
+        }
+    }
+}
+
+impl Report {
+    /// The health reason without the findings: the part that describes the replication.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state_reason(&self) -> String {
+        self.without_findings(&self.health_reason)
+    }
+
+    /// Undoes [`Report::merge`] for the health reason or the notice.
+    pub(super) fn without_findings(&self, merged: &str) -> String {
+        let mut rest = format!("{merged}; ");
+        for finding in &self.findings {
+            rest = rest.replacen(&format!("{finding}; "), "", 1);
+        }
+        rest.trim_end_matches("; ").to_owned()
+    }
+
+    /// [`Report::state_reason`] without the remedy, which follows a semicolon.
+    pub(in crate::admin) fn state_headline(&self) -> String {
+        let reason = self.state_reason();
+        reason.split("; ").next().unwrap_or_default().to_owned()
+    }
+}
 
 /// Gives the steps of a finding in `report` their actions, if the node's version sends none.
 pub(super) fn add_actions(report: &Report, steps: &mut [Advice]) {

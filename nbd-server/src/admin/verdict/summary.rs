@@ -7,107 +7,114 @@ use super::words::{after, are, list};
 use super::{Cause, Unused, outage};
 use crate::admin::{Code, Role, Suspended};
 
-/// Returns who serves, and the rest of the line.
+/// The verdict's line: who serves, and further clauses, each with the words that lead to it.
+pub(super) struct Summary {
+    head: String,
+    clauses: Vec<(&'static str, String)>,
+}
+
+impl Summary {
+    fn new(head: impl Into<String>) -> Self {
+        let (head, clauses) = (head.into(), Vec::new());
+        Self { head, clauses }
+    }
+
+    /// Adds a clause, unless it is empty.
+    fn and(mut self, lead: &'static str, clause: impl Into<String>) -> Self {
+        self.clauses
+            .extend(Some((lead, clause.into())).filter(|(_, text)| !text.is_empty()));
+        self
+    }
+
+    pub(super) fn line(&self) -> String {
+        let lead = self.clauses.first().map_or("", |(lead, _)| lead);
+        format!("{}{lead}{}", self.head, self.outlook())
+    }
+
+    /// Returns the clauses without the statement of who serves.
+    pub(super) fn outlook(&self) -> String {
+        let parts = self.clauses.iter().flat_map(|(lead, text)| [*lead, text]);
+        parts.skip(1).collect()
+    }
+}
+
 pub(super) fn summary(
     cluster: &ClusterView<'_>,
     service: Service<'_>,
     redundancy: Option<&Redundancy<'_>>,
     causes: &[Cause],
-) -> (String, String) {
+) -> Summary {
     match (service, redundancy) {
-        (Service::Split(one, other), _) => (
-            format!("{one} and {other} both serve"),
-            ", with different data since a forced promotion".to_owned(),
-        ),
-        (Service::Served(primary), Some(redundancy)) => {
-            let report = cluster.report(primary);
-            let is_its_silence = |cause: &Cause| {
-                cause.is(Code::Unreachable) && cause.node.as_deref() == Some(primary)
-            };
-            let held = match report.is_some_and(|report| report.suspended == Suspended::User) {
-                true => ", with writes held until replctl resume-io",
-                false if causes.iter().any(|cause| cause.is(Code::Rewinding)) => {
-                    ", except for the volumes of an unfinished rewind"
-                }
-                false if causes.iter().any(is_its_silence) => ", unless it has just failed",
-                false => "",
-            };
-            let subject = match has_auto_failover(cluster) {
-                true => "the cluster",
-                false => "the disk",
-            };
-            match Interruption::of(cluster, primary) {
-                Some(state) => (
-                    format!("{primary} serves the disk"),
-                    format!(
-                        "{held}, but the service {}; {}",
-                        state.words(),
-                        outlook(cluster, redundancy, "the disk")
-                    ),
-                ),
-                None if cluster.has_pacemaker() == Some(true) => {
-                    under_pacemaker(cluster, redundancy, held)
-                }
-                None => (
-                    format!("{primary} serves"),
-                    format!("{held}; {}", outlook(cluster, redundancy, subject)),
-                ),
-            }
-        }
+        (Service::Split(one, other), _) => Summary::new(format!("{one} and {other} both serve"))
+            .and(", ", "with different data since a forced promotion"),
+        (Service::Served(_), Some(redundancy)) => served(cluster, redundancy, causes),
         _ if cluster.is_locked_out() => {
             let running = Vec::from_iter(cluster.names().filter(|name| cluster.refuses(name)));
-            (
-                "this host is locked out".to_owned(),
-                format!(
-                    ": {} running, but refusing it; run replctl status --all there to see who serves",
-                    are(&running)
-                ),
-            )
+            Summary::new("this host is locked out")
+                .and(": ", format!("{} running, but refusing it", are(&running)))
+                .and("; ", "run replctl status --all there to see who serves")
         }
-        _ if let Some(unused) = Unused::of(cluster) => (
-            "the disk is not in use".to_owned(),
-            format!(": {}", unused.words(cluster)),
-        ),
-        (Service::Absent, _) if let Some(host) = outage::unseen_last_host(cluster) => (
-            "no reachable node serves".to_owned(),
-            format!(": {host} may serve alone, if it is only cut off; run replctl status there"),
-        ),
-        _ => (
-            if cluster.has_refusing_host() || cluster.has_unseen_majority() {
-                "no reachable node serves"
-            } else {
-                "nobody serves"
-            }
-            .to_owned(),
-            format!(": {}", outage::why(cluster, service, causes)),
-        ),
+        _ if let Some(unused) = Unused::of(cluster) => {
+            Summary::new("the disk is not in use").and(": ", unused.words(cluster))
+        }
+        (Service::Absent, _) if let Some(host) = outage::unseen_last_host(cluster) => {
+            Summary::new("no reachable node serves")
+                .and(
+                    ": ",
+                    format!("{host} may serve alone, if it is only cut off"),
+                )
+                .and("; ", "run replctl status there")
+        }
+        _ if cluster.has_refusing_host() || cluster.has_unseen_majority() => {
+            Summary::new("no reachable node serves")
+                .and(": ", outage::why(cluster, service, causes))
+        }
+        _ => Summary::new("nobody serves").and(": ", outage::why(cluster, service, causes)),
     }
 }
 
-/// Only Pacemaker knows whether its service runs, and whether another host would get it.
-fn under_pacemaker(
-    cluster: &ClusterView<'_>,
-    redundancy: &Redundancy<'_>,
-    held: &str,
-) -> (String, String) {
-    let (primary, disk) = (redundancy.primary, outlook(cluster, redundancy, "the disk"));
-    let only_disk = format!("{primary} serves the disk");
+fn served(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, causes: &[Cause]) -> Summary {
+    let primary = redundancy.primary;
+    let report = cluster.report(primary);
+    let is_its_silence = |cause: &Cause| cause.is(Code::Unreachable) && cause.is_of(primary);
+    let held = match report.is_some_and(|report| report.suspended == Suspended::User) {
+        true => "with writes held until replctl resume-io",
+        false if causes.iter().any(|cause| cause.is(Code::Rewinding)) => {
+            "except for the volumes of an unfinished rewind"
+        }
+        false if causes.iter().any(is_its_silence) => "unless it has just failed",
+        false => "",
+    };
+    let serves = Summary::new(format!("{primary} serves")).and(", ", held);
+    let only_disk = Summary::new(format!("{primary} serves the disk")).and(", ", held);
+    let disk = outlook(cluster, redundancy, "the disk");
+    if let Some(state) = Interruption::of(cluster, primary) {
+        let state = format!("the service {}", state.words());
+        return only_disk.and(", but ", state).and("; ", disk);
+    }
+    if cluster.has_pacemaker() != Some(true) {
+        return match has_auto_failover(cluster) {
+            true => serves.and("; ", outlook(cluster, redundancy, "the cluster")),
+            false => serves.and("; ", disk),
+        };
+    }
+    // Only Pacemaker knows whether its service runs, and whether another host would get it.
     let Some(view) = cluster.pacemaker.view() else {
-        return (only_disk, format!("{held}; {disk}"));
+        return only_disk.and("; ", disk);
     };
     if let Some(state) = view.interruption(primary) {
-        return (only_disk, format!("{held}, but {state}; {disk}"));
+        return only_disk.and(", but ", state).and("; ", disk);
     }
-    let rest = match view.heir(primary) {
-        _ if !redundancy.has_successor() => format!("{held}; {disk}"),
+    let next = match view.heir(primary) {
+        _ if !redundancy.has_successor() => String::new(),
         // One of only two nodes loses its quorum with the Primary, and then its promotion score.
         Ok(heir) if redundancy.quorum.partner_of(primary).is_some() => {
-            format!("{held}; {disk}; without a witness, Pacemaker may not promote {heir}")
+            format!("without a witness, Pacemaker may not promote {heir}")
         }
-        Ok(heir) => format!("{held}; {disk}; Pacemaker would move the service to {heir}"),
-        Err(why) => format!("{held}, but {why}; {disk}"),
+        Ok(heir) => format!("Pacemaker would move the service to {heir}"),
+        Err(why) => return serves.and(", but ", why).and("; ", disk),
     };
-    (format!("{primary} serves"), rest)
+    serves.and("; ", disk).and("; ", next)
 }
 
 /// Says which further failure `subject` survives. The failure of the Primary counts too.
