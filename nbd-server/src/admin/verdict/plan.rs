@@ -162,6 +162,11 @@ pub(super) fn arrange(
             cause.urgency = Urgency::Prerequisite;
         }
     }
+    for cause in causes.iter_mut() {
+        if cause.is(Code::NoQuorum) || cause.is(Code::NoPrimary) {
+            mounts::follow_last_resort(cluster, cause);
+        }
+    }
     mounts::restore(cluster, service, choice.map(|choice| choice.host), causes);
     routing::advise_move(cluster, service.serving(), causes);
     revival::put_first(cluster, service, causes);

@@ -42,6 +42,28 @@ pub(super) fn mount_on(host: &str, commands: impl IntoIterator<Item = String>) -
     )
 }
 
+/// Makes a last resort that promotes a node also mount the volumes. A step that can lose data is
+/// the last of its cause, so the mounts are a part of that step.
+pub(super) fn follow_last_resort(cluster: &ClusterView<'_>, cause: &mut Cause) {
+    let promotes = |step: &&mut Advice| {
+        step.loses.is_some() && matches!(step.action, Action::Force | Action::Promote)
+    };
+    let has_dead = cluster.reports().any(|report| report.has(Code::DeadMount));
+    for step in cause.advice.iter_mut().filter(promotes) {
+        // The promotion begins another epoch, so no later verdict shows the lost mounts.
+        if let Some(last) = lost(cluster) {
+            let mounts = last.devices.into_iter().map(|device| device.elsewhere);
+            let line = Vec::from_iter(step.command.iter().cloned().chain(mounts)).join(" && ");
+            step.command = Advice::run(&step.host, "", line)
+                .command
+                .or(step.command.take());
+            step.text += "; then mount the volume here, and start the programs that use it";
+        } else if has_dead && !is_managed(cluster) {
+            step.text += "; replctl status --all then shows how to mount the volume again";
+        }
+    }
+}
+
 /// Whether the devices on the host of `user` would reconnect to a Primary on `host`.
 pub(super) fn can_follow(cluster: &ClusterView<'_>, user: &Report, host: &str) -> bool {
     let mut nodes = cluster.nodes();

@@ -282,3 +282,38 @@ fn neither_a_released_node_nor_a_managed_one_adds_a_promotion() {
         );
     }
 }
+
+#[test]
+fn a_last_resort_mounts_the_volume_only_after_its_promotion() {
+    let force = "!b# echo pbx | replctl promote --force";
+    let confirm = "!b# echo a | replctl confirm-stopped a && replctl promote";
+    for (can_succeed_alone, promotion) in [(false, force), (true, confirm)] {
+        let mut scene = Scene::new("ab");
+        let last = LastMounts {
+            host: "a".into(),
+            epoch: scene.of("a").epoch,
+            started_ms: None,
+            devices: vec![*dead("a", Use::Attach).remount.unwrap()],
+        };
+        scene.kill("a");
+        scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+        scene.diagnosis("b").can_succeed_alone = can_succeed_alone;
+        assert_eq!(scene.commands().pop().unwrap(), promotion);
+        let facts = scene.report("b").facts.get_or_insert_default();
+        facts.set(&LAST_MOUNTS, Ok(Some(last)));
+        assert_eq!(
+            scene.commands().pop().unwrap(),
+            format!("{promotion} && mount")
+        );
+
+        // A dead mount keeps its finding, so the next verdict has its steps.
+        find(&mut scene, "b", dead("b", Use::Attach));
+        assert_eq!(scene.commands().pop().unwrap(), promotion);
+        let verdict = scene.verdict();
+        let step = verdict.faults().last().unwrap().advice.last().unwrap();
+        assert!(
+            step.text.ends_with("how to mount the volume again"),
+            "{step:?}"
+        );
+    }
+}
