@@ -9,13 +9,15 @@ use super::sandbox::unit;
 use crate::admin::facts::Seen;
 use crate::admin::facts::needs::{Client, Equipment, Need};
 use crate::config::{Config, Node};
-use crate::host::program;
+use crate::host::{lossy, program};
 
 /// The directories in which a host has its software.
 struct Places {
     programs: Vec<PathBuf>,
     units: Vec<PathBuf>,
     init_scripts: PathBuf,
+    /// The directory above `proc`, `sys`, `lib` and `boot`.
+    root: PathBuf,
 }
 
 /// Returns the first of the files that exists. A link is not followed, because its target may lie
@@ -39,11 +41,31 @@ impl Places {
             programs: programs.collect(),
             units: unit::search_path(),
             init_scripts: "/etc/init.d".into(),
+            root: "/".into(),
         }
+    }
+
+    /// Whether the running kernel's own files show that it has no such module. The sandbox of `repld`
+    /// hides the modules, which leaves the kernel's config. A container has neither, and its host may
+    /// load the module later. So a file that cannot be read proves no lack.
+    fn lacks_module(&self, name: &str) -> bool {
+        let read = |file: &str| lossy::read(self.root.join(file)).ok();
+        if self.root.join("sys/module").join(name).exists() {
+            return false;
+        }
+        let release = read("proc/sys/kernel/osrelease").unwrap_or_default();
+        let list = |kind| read(&format!("lib/modules/{}/modules.{kind}", release.trim()));
+        if let Some(loadable) = list("dep") {
+            let all = loadable + &list("builtin").unwrap_or_default();
+            return !all.contains(&format!("/{name}.ko"));
+        }
+        let unset = format!("# CONFIG_BLK_DEV_{} is not set", name.to_uppercase());
+        read(&format!("boot/config-{}", release.trim())).is_some_and(|text| text.contains(&unset))
     }
 
     fn has(&self, need: &Need) -> Seen<bool> {
         let found = match need {
+            Need::Module(name) => return Ok(!self.lacks_module(name)),
             Need::Agent(path) => first([path.clone()]),
             Need::Program(name) => first(self.programs.iter().map(|dir| dir.join(name))),
             Need::Unit(name) => {
@@ -120,6 +142,7 @@ mod tests {
             programs: vec![dir("bin")],
             units: vec![dir("etc"), dir("lib")],
             init_scripts: dir("init"),
+            root: top.path().to_owned(),
         };
         for file in files {
             std::fs::write(top.path().join(file), "").unwrap();
@@ -158,5 +181,45 @@ mod tests {
             let found = places.equipment(BTreeSet::new(), takes_any_client);
             assert_eq!(found.unwrap().lacks.len(), count, "{files:?}");
         }
+    }
+
+    #[test]
+    fn a_kernel_lacks_its_client_only_if_its_own_files_show_that() {
+        let [dep, builtin] = [
+            "lib/modules/6.1/modules.dep",
+            "lib/modules/6.1/modules.builtin",
+        ];
+        let other = (dep, "kernel/drivers/block/rnbd.ko.xz:");
+        let unset = ("boot/config-6.1", "# CONFIG_BLK_DEV_NBD is not set");
+        let module = Need::Module("nbd".into());
+        for (files, is_lacking) in [
+            (&[][..], false),
+            (&[("lib/modules/5.10/modules.dep", "")], false),
+            (&[(dep, "extra/nbd.ko.xz:"), unset], false),
+            (&[other, (builtin, "kernel/drivers/block/nbd.ko")], false),
+            (&[other, unset, ("sys/module/nbd/refcnt", "0")], false),
+            (&[("boot/config-6.1", "CONFIG_BLK_DEV_NBD=m")], false),
+            (&[other], true),
+            (&[unset], true),
+        ] {
+            let (top, places) = host(&["bin/nbd-client"]);
+            let write = |(file, text): &(&str, &str)| {
+                let path = top.path().join(file);
+                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+                std::fs::write(path, text).unwrap();
+            };
+            write(&("proc/sys/kernel/osrelease", "6.1\n"));
+            files.iter().for_each(write);
+            let lacks = |takes_any_client| {
+                let found = places.equipment(BTreeSet::new(), takes_any_client);
+                found.unwrap().lacks.contains(&module)
+            };
+            assert_eq!([false, true].map(lacks), [is_lacking; 2], "{files:?}");
+            for program in Client::Fuse.programs() {
+                write(&(&format!("bin/{program}"), ""));
+            }
+            assert_eq!([false, true].map(lacks), [is_lacking, false], "{files:?}");
+        }
+        assert!(Client::Fuse.needs().all(|need| need != module));
     }
 }

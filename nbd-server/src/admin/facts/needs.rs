@@ -19,6 +19,8 @@ pub enum Need {
     Unit(String),
     /// The script of a resource agent, or an init script.
     Agent(PathBuf),
+    /// A module of the running kernel.
+    Module(String),
 }
 
 impl Need {
@@ -32,6 +34,12 @@ impl Need {
                 Some("install its package as on the other hosts, or unmask it".to_owned()),
             ),
             Self::Agent(path) => (format!("the agent {}", path.display()), None),
+            Self::Module(name) => (
+                format!("the kernel module {name}"),
+                Some(format!(
+                    "install it or a kernel that has it, and run modprobe {name}"
+                )),
+            ),
         };
         let step = step.unwrap_or_else(|| "install it as on the other hosts".to_owned());
         let seen = format!("{host} lacks {what}, so it could not start the service");
@@ -70,10 +78,13 @@ impl Client {
         }
     }
 
-    /// [`Self::programs`] as needs.
+    /// [`Self::programs`] as needs, and the kernel's part of its client.
     pub fn needs(self) -> impl Iterator<Item = Need> {
         let programs = self.programs().iter();
-        programs.map(|name| Need::Program((*name).to_owned()))
+        let module = (self == Self::Kernel).then(|| Need::Module("nbd".to_owned()));
+        programs
+            .map(|name| Need::Program((*name).to_owned()))
+            .chain(module)
     }
 }
 
@@ -82,6 +93,6 @@ impl Client {
 pub(crate) struct Equipment {
     /// The needs of Pacemaker's resources, or else those of the devices in use on this host.
     pub(crate) needs: BTreeSet<Need>,
-    /// The absent ones among these, and among the programs of all clients.
+    /// The absent ones among these, and among the needs of all clients.
     pub(crate) lacks: BTreeSet<Need>,
 }
