@@ -21,7 +21,7 @@ mod undo;
 pub(crate) use self::context::{ANSWER_TIMEOUT, Context, await_data_thread, stopping};
 pub(crate) use self::history::resource_event;
 pub(crate) use self::link_state::LinkState;
-pub(crate) use self::probes::{Probes, Subject};
+pub(crate) use self::probes::{Probes, Subject, on_mounts, or_last};
 pub(crate) use self::readiness::{BRIEF, POLL, WORK_MIN};
 pub(crate) use self::trust::{Party, Trust};
 

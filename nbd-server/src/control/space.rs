@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use crate::admin::catalogue::mounts;
 use crate::admin::file_system::FileSystem;
-use crate::admin::{Code, Finding, Role, Severity, load};
-use crate::control::common::{Probes, Subject};
+use crate::admin::{Finding, Role, Severity, load};
+use crate::control::common::{Probes, Subject, on_mounts, or_last};
 use crate::host::clock::now_ms;
 use crate::node::attached::space::{Meter, Mounted};
-use crate::node::attached::watched_devices;
+use crate::node::attached::{UsedDevice, watched_devices};
 
 /// How often the file systems are measured.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ impl Space {
     pub(super) fn watch(&self, probes: &Probes) {
         let latest = Arc::clone(&self.0);
         let (mut meter, mut warned, started_ms) = (Meter::new(), BTreeMap::new(), now_ms());
-        let mut look = move |subject: &Subject| -> io::Result<Vec<Finding>> {
+        let look = move |subject: &Subject| -> io::Result<Vec<Finding>> {
             let only_volume = subject.status.volumes.first().map_or("", |v| &v.name);
             let measured = meter.measure(&subject.node, only_volume)?;
             let mut findings = broken(subject, &measured, started_ms)?;
@@ -48,15 +48,7 @@ impl Space {
             *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), all));
             Ok(findings)
         };
-        let mut last = Vec::new();
-        probes.start("volume-use", PERIOD, move |subject| {
-            let error = look(subject).map(|found| last = found).err();
-            let notice = error.map(|error| {
-                let text = format!("{} cannot look at its mounts: {error}", subject.node.name);
-                Finding::new(Code::NotCompared, Severity::Notice, text, "")
-            });
-            last.iter().cloned().chain(notice).collect()
-        });
+        probes.start("volume-use", PERIOD, or_last(on_mounts, look));
     }
 }
 
@@ -73,10 +65,11 @@ fn broken(
     for (mounted, used) in measured {
         // A dead device stops its file system too, and has a finding of its own.
         let is_dead = || {
-            let mut devices = watched_devices(node).into_iter();
-            devices.any(|own| own.path() == mounted.device && own.is_dead(status, started_ms))
+            let is_it =
+                |own: &UsedDevice| own.path() == mounted.device && own.is_dead(status, started_ms);
+            watched_devices(node).map(|all| all.iter().any(is_it))
         };
-        if mounted.is_broken(Path::new("/"))? && !is_dead() {
+        if mounted.is_broken(Path::new("/"))? && !is_dead()? {
             let mounter = mounted.mounter(config, node, &used.volume);
             findings.push(mounts::broken(config, &node.name, used, mounter));
         }

@@ -10,12 +10,13 @@ pub(crate) mod plain;
 pub(crate) mod space;
 pub(crate) mod waiting;
 
-use std::fs;
 use std::iter::once;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use self::plain::Start;
 use crate::admin::advice::Action;
+use crate::admin::facts::Seen;
 use crate::admin::facts::needs::Client;
 use crate::admin::remount::Remount;
 use crate::admin::{Advice, Finding, Status, faults, repairs};
@@ -100,17 +101,22 @@ impl Holder {
 }
 
 /// Returns the devices that `replctl attach` or `nbd-client` created for the node's volumes and that
-/// are in use.
+/// are in use. The list is empty if the mount table cannot be read.
 #[must_use]
 pub fn used_devices(node: &Node) -> Vec<UsedDevice> {
-    let mut devices = watched_devices(node);
+    observe_used(node).unwrap_or_default()
+}
+
+/// Like [`used_devices`], for an observer, which must tell a failure from an empty list.
+pub(super) fn observe_used(node: &Node) -> Seen<Vec<UsedDevice>> {
+    let mut devices = watched_devices(node).map_err(|e| format!("cannot read the mounts: {e}"))?;
     devices.retain(|device| device.is_used);
-    devices
+    Ok(devices)
 }
 
 /// Like [`used_devices`], but with the unused devices of `nbd-client`, which cannot connect a dead
 /// device again until it is detached.
-pub(crate) fn watched_devices(node: &Node) -> Vec<UsedDevice> {
+pub(crate) fn watched_devices(node: &Node) -> io::Result<Vec<UsedDevice>> {
     devices_under(Path::new("/"), node)
 }
 
@@ -139,20 +145,21 @@ pub(crate) fn watch_records(watch: &PathWatch) {
     }
 }
 
-fn devices_under(root: &Path, node: &Node) -> Vec<UsedDevice> {
-    let mut devices: Vec<_> = records(root)
-        .filter_map(|record| UsedDevice::read(root, &record, node))
-        .collect();
-    for (record, block) in plain::current(root, node) {
-        let path = Path::new("/dev").join(&record.setup.name);
-        // `replctl attach` also runs `nbd-client`, for a device without a holder.
-        if !devices.iter().any(|device| device.path == path) {
-            devices.extend(UsedDevice::of_client(root, path, record, &block));
-        }
+fn devices_under(root: &Path, node: &Node) -> io::Result<Vec<UsedDevice>> {
+    let recorded = Recorded::all(root, node);
+    if recorded.is_empty() {
+        return Ok(Vec::new());
     }
+    let table = mounts_under(root)?;
+    let observe = |device| UsedDevice::observe(root, device, &table);
+    let mut devices = Vec::from_iter(recorded.into_iter().filter_map(observe));
     devices.retain(|device| device.is_used || device.plain.is_some());
     devices.sort_by(|a, b| a.path.cmp(&b.path));
-    devices
+    Ok(devices)
+}
+
+fn mounts_under(root: &Path) -> io::Result<Vec<Mount>> {
+    lossy::read(root.join("proc/self/mountinfo")).map(|table| mount_table::parse(&table))
 }
 
 fn records(root: &Path) -> impl Iterator<Item = PathBuf> {
@@ -174,9 +181,33 @@ struct Recorded {
     volume: String,
     /// The device's directory in `/sys`.
     block: PathBuf,
+    origin: Origin,
+}
+
+/// The record of the program that has connected a device.
+enum Origin {
+    Attach(PathBuf),
+    Plain(plain::Record),
 }
 
 impl Recorded {
+    /// Returns the node's devices.
+    fn all(root: &Path, node: &Node) -> Vec<Self> {
+        let mut all = Vec::from_iter(records(root).filter_map(|dir| Self::read(root, &dir, node)));
+        for (record, block) in plain::current(root, node) {
+            // `replctl attach` also runs `nbd-client`, for a device without a holder.
+            if all.iter().all(|device| device.block != block) {
+                all.push(Self {
+                    path: Path::new("/dev").join(&record.setup.name),
+                    volume: record.volume.clone(),
+                    block,
+                    origin: Origin::Plain(record),
+                });
+            }
+        }
+        all
+    }
+
     fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
         let what = lossy::read(record.join("what")).ok()?;
         let (volume, socket) = what.trim_end().split_once('\n')?;
@@ -196,11 +227,11 @@ impl Recorded {
                 return None;
             }
         }
-        let volume = volume.to_owned();
         Some(Self {
             path,
-            volume,
+            volume: volume.to_owned(),
             block,
+            origin: Origin::Attach(record.to_owned()),
         })
     }
 }
@@ -214,44 +245,20 @@ fn replctl_on(config: &Config, node: &Node) -> String {
 }
 
 impl UsedDevice {
-    fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
-        let Recorded {
-            path,
-            volume,
-            block,
-        } = Recorded::read(root, record, node)?;
-        Some(Self {
-            since_ms: read_trimmed(&record.join(SINCE_FILE)).and_then(|ms| ms.parse().ok()),
-            holder: Holder::of(record),
-            ..Self::observe(root, path, volume, &block)?
-        })
-    }
-
-    fn of_client(root: &Path, path: PathBuf, record: plain::Record, block: &Path) -> Option<Self> {
-        let is_closed =
-            nbd_client::sockets_of("self").is_ok_and(|own| !own.contains(&record.socket));
-        Some(Self {
-            plain: Some(Plain {
-                start: record.start,
-                is_connected: !is_closed,
-            }),
-            ..Self::observe(root, path, record.volume, block)?
-        })
-    }
-
-    /// Reads the kernel's facts about a device, given its directory in `/sys`.
-    fn observe(root: &Path, path: PathBuf, volume: String, block: &Path) -> Option<Self> {
+    /// Reads the kernel's facts about a device. Returns `None` if it has just been removed.
+    fn observe(root: &Path, device: Recorded, table: &[Mount]) -> Option<Self> {
+        let (path, block) = (device.path, &device.block);
         let entries = fs::read_dir(block).ok()?.flatten();
         let partitions = entries
             .filter(|e| !e.file_type().is_ok_and(|kind| kind.is_file()))
             .map(|e| e.path());
         let partitions = partitions.filter(|dir| dir.join("partition").exists());
         let parts: Vec<_> = partitions.chain([block.to_owned()]).collect();
-        let mounts = mounts_of(root, &parts);
+        let mounts = mounts_of(table, &parts);
         let is_used = !mounts.is_empty() || parts.iter().any(|part| is_claimed(root, part));
         let mounted_partition = |part: &PathBuf| {
             let name = part.file_name()?.to_str()?;
-            let mounts = mounts_of(root, std::slice::from_ref(part));
+            let mounts = mounts_of(table, std::slice::from_ref(part));
             (part != block && name.starts_with("nbd") && !mounts.is_empty())
                 .then(|| (Path::new("/dev").join(name), mounts))
         };
@@ -275,17 +282,39 @@ impl UsedDevice {
         if is_read_only {
             options += " --read-only";
         }
+        let (since_ms, holder, plain) = match device.origin {
+            Origin::Attach(record) => {
+                let since = read_trimmed(&record.join(SINCE_FILE));
+                (
+                    since.and_then(|ms| ms.parse().ok()),
+                    Holder::of(&record),
+                    None,
+                )
+            }
+            Origin::Plain(plain::Record { start, socket, .. }) => {
+                let own = nbd_client::sockets_of("self");
+                let is_connected = own.map_or(true, |own| own.contains(&socket));
+                (
+                    None,
+                    Holder::Absent,
+                    Some(Plain {
+                        start,
+                        is_connected,
+                    }),
+                )
+            }
+        };
         Some(Self {
             path,
-            volume,
-            since_ms: None,
+            volume: device.volume,
+            since_ms,
             mounts: mounts.into_iter().map(|mount| mount.point).collect(),
             options,
             is_read_only,
-            holder: Holder::Absent,
+            holder,
             mount_commands,
             is_used,
-            plain: None,
+            plain,
         })
     }
 
@@ -450,14 +479,16 @@ fn show(path: &Path) -> String {
 }
 
 /// Returns the mounts of a device and its partitions, given their directories in `/sys`.
-fn mounts_of(root: &Path, parts: &[PathBuf]) -> Vec<Mount> {
+fn mounts_of(table: &[Mount], parts: &[PathBuf]) -> Vec<Mount> {
     let numbers: Vec<_> = parts
         .iter()
         .filter_map(|p| read_trimmed(&p.join("dev")))
         .collect();
-    let table = lossy::read(root.join("proc/self/mountinfo")).unwrap_or_default();
-    let mounts = mount_table::parse(&table).into_iter();
-    mounts.filter(|m| numbers.contains(&m.device)).collect()
+    table
+        .iter()
+        .filter(|m| numbers.contains(&m.device))
+        .cloned()
+        .collect()
 }
 
 /// Whether LVM, RAID, or a file system in another mount namespace uses a device.

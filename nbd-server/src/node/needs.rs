@@ -118,7 +118,7 @@ pub fn lacking(needs: BTreeSet<Need>) -> Result<BTreeSet<Need>, String> {
 /// `needs` are those of Pacemaker's resources, if it has any.
 pub(super) fn observe(config: &Config, node: &Node, mut needs: BTreeSet<Need>) -> Seen<Equipment> {
     if needs.is_empty() {
-        let devices = attached::used_devices(node);
+        let devices = attached::observe_used(node)?;
         let clients = devices.iter().filter_map(UsedDevice::writing_client);
         needs.extend(clients.flat_map(Client::needs));
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::attached::used_devices;
+use super::attached::observe_used;
 use super::software::{List, Question, helper};
 use super::{needs, pacemaker, protection};
 use crate::admin::facts::containers::{self, Containers};
@@ -45,7 +45,7 @@ pub(crate) fn all() -> Vec<Observer> {
         observer(&topics::NOT_ENABLED, |config, _| {
             not_enabled(ENABLED_DIR.as_ref(), &config.resource)
         }),
-        observer(&topics::PACEMAKER, |_, node| Ok(pacemaker::manages(node))),
+        observer(&topics::PACEMAKER, |_, node| pacemaker::observe(node)),
         observer(&topics::PACEMAKER_VIEW, move |_, node| {
             let seen = facts::pacemaker::ask(&node.run_dir, facts::pacemaker::ANSWER_LIMIT);
             let mut needs = latest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,7 +61,11 @@ pub(crate) fn all() -> Vec<Observer> {
             needs::observe(config, node, known)
         }),
         observer(&topics::MOUNTS, |config, node| {
-            let used = config.failover.is_none().then(|| used_devices(node));
+            let used = config
+                .failover
+                .is_none()
+                .then(|| observe_used(node))
+                .transpose()?;
             let used = used.iter().flatten();
             Ok(used.map(|device| device.remount(config, node)).collect())
         }),

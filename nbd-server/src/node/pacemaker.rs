@@ -1,9 +1,12 @@
 //! Detects whether Pacemaker manages a node, from the files on its host.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::admin::facts::Seen;
 use crate::config::Node;
+use crate::host::lossy;
 
 /// The directory for the resource agents' state, unless `HA_RSCTMP` names another.
 const AGENT_STATE: &str = "/run/resource-agents";
@@ -14,10 +17,27 @@ const CIB: &str = "/var/lib/pacemaker/cib/cib.xml";
 /// The second test covers a host in standby, where the agent has removed its state.
 #[must_use]
 pub fn manages(node: &Node) -> bool {
+    observe(node) == Ok(true)
+}
+
+/// Like [`manages`], for an observer, which must tell a failure from a host without Pacemaker.
+pub(super) fn observe(node: &Node) -> Seen<bool> {
     let path = |name, default: &str| std::env::var_os(name).map_or(default.into(), PathBuf::from);
-    has_started(&path("HA_RSCTMP", AGENT_STATE), &node.admin_socket())
-        || fs::read_to_string(path("CIB_file", CIB))
-            .is_ok_and(|cib| cib.contains("provider=\"replicator\""))
+    Ok(
+        has_started(&path("HA_RSCTMP", AGENT_STATE), &node.admin_socket())
+            || has_agent(&path("CIB_file", CIB))?,
+    )
+}
+
+fn has_agent(cib: &Path) -> Seen<bool> {
+    match lossy::read(cib) {
+        Ok(text) => Ok(text.contains("provider=\"replicator\"")),
+        // Pacemaker starts only nodes that run as root, and these can read the file.
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+            Ok(false)
+        }
+        Err(error) => Err(format!("cannot read {}: {error}", cib.display())),
+    }
 }
 
 /// The agent writes the admin socket of each node that it has started into a state file.
@@ -52,5 +72,12 @@ mod tests {
         let started =
             |name| has_started(dir.path(), &Path::new("/run").join(name).join("admin.sock"));
         assert_eq!(["pbx", "pbx2", "rec"].map(started), [true, false, false]);
+    }
+
+    #[test]
+    fn a_configuration_that_cannot_be_read_is_not_an_absent_one() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(has_agent(&dir.path().join("cib.xml")), Ok(false));
+        assert!(has_agent(dir.path()).is_err());
     }
 }

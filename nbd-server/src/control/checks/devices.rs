@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use crate::admin::Finding;
-use crate::control::common::Subject;
+use crate::control::common::{Subject, on_mounts, or_last};
 use crate::host::clock::now_ms;
 use crate::host::path_watch::PathWatch;
 use crate::node::attached::waiting::held_devices;
@@ -27,9 +27,9 @@ pub(super) fn watcher() -> impl FnMut(&Subject) -> Vec<Finding> + Send {
     let started_ms = now_ms();
     let mut before: Option<Vec<UsedDevice>> = None;
     let mut faulty_since = BTreeMap::new();
-    move |subject| {
+    or_last(on_mounts, move |subject| {
         let (node, status) = (&subject.node, &subject.status);
-        let used = watched_devices(node);
+        let used = watched_devices(node)?;
         // The status is older than this list, so it may not count a device that is new. And a
         // regular disconnection closes the socket a moment before the device is gone.
         let is_known = |device: &&UsedDevice| before.as_ref().is_none_or(|b| b.contains(device));
@@ -39,8 +39,8 @@ pub(super) fn watcher() -> impl FnMut(&Subject) -> Vec<Finding> + Send {
         let mut findings: Vec<_> = findings.collect();
         findings.extend(waiting(subject, &mut faulty_since));
         before = Some(used);
-        findings
-    }
+        Ok(findings)
+    })
 }
 
 /// Returns the findings of the devices that have had a fault for [`PATIENCE`].

@@ -1,30 +1,26 @@
-//! Keeps a check that cannot read its input from reporting that nothing is wrong.
+//! Keeps a check that cannot read its record from reporting that nothing is wrong.
 
 use std::io;
 
-use crate::admin::{Code, Finding, Severity};
-use crate::control::common::Subject;
+use crate::admin::Finding;
+use crate::control::common::{Subject, or_last};
 
 /// While `check` fails, its last finding stays, and a notice names the `input` and the error.
 pub(super) fn keeping_last(
     input: &'static str,
     check: fn(&Subject) -> io::Result<Option<Finding>>,
 ) -> impl FnMut(&Subject) -> Vec<Finding> {
-    let mut last = None;
-    move |subject| {
-        let error = check(subject).map(|found| last = found).err();
-        let notice = error.map(|error| {
-            let text = format!("{} cannot read {input}: {error}", subject.node.name);
-            let remedy = format!("check the files in {}", subject.node.data_dir.display());
-            Finding::new(Code::NotCompared, Severity::Notice, text, remedy)
-        });
-        last.iter().cloned().chain(notice).collect()
-    }
+    let words = move |subject: &Subject| {
+        let remedy = format!("check the files in {}", subject.node.data_dir.display());
+        (format!("read {input}"), remedy)
+    };
+    or_last(words, move |subject| check(subject).map(Vec::from_iter))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::Code;
     use crate::node::protection::{record_path, unfinished};
 
     #[test]

@@ -1,11 +1,12 @@
 //! Runs periodic checks that may block, and reports their results as findings.
 
+use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::context::Context;
-use crate::admin::{Finding, Report, Status};
+use crate::admin::{Code, Finding, Report, Severity, Status};
 use crate::config::{Config, Node};
 use crate::control::runtime;
 use crate::host::path_watch::PathWatch;
@@ -23,6 +24,29 @@ pub(crate) struct Subject {
     pub(crate) node: Node,
     /// The current status.
     pub(crate) status: Status,
+}
+
+/// While `check` fails, its last findings stay, and a notice has the error. `words` returns what the
+/// node cannot do, and the remedy.
+pub(crate) fn or_last(
+    words: impl Fn(&Subject) -> (String, String),
+    mut check: impl FnMut(&Subject) -> io::Result<Vec<Finding>>,
+) -> impl FnMut(&Subject) -> Vec<Finding> {
+    let mut last = Vec::new();
+    move |subject| {
+        let error = check(subject).map(|found| last = found).err();
+        let notice = error.map(|error| {
+            let (task, remedy) = words(subject);
+            let text = format!("{} cannot {task}: {error}", subject.node.name);
+            Finding::new(Code::NotCompared, Severity::Notice, text, remedy)
+        });
+        last.iter().cloned().chain(notice).collect()
+    }
+}
+
+/// The words of [`or_last`] for a check of the mounts.
+pub(crate) fn on_mounts(_: &Subject) -> (String, String) {
+    ("look at its mounts".to_owned(), String::new())
 }
 
 /// Starts probes. Each also runs when an operator asks for the status.

@@ -11,12 +11,12 @@ use std::{fs, io};
 use nix::libc::EIO;
 use nix::sys::statvfs::statvfs;
 
-use super::{Recorded, mount_again, now_ms, plain, read_trimmed, records, show, unmount};
+use super::{Origin, Recorded, mount_again, mounts_under, now_ms, read_trimmed, show, unmount};
 use crate::admin::catalogue::mounts::Mounter;
 use crate::admin::file_system::FileSystem;
 use crate::config::{Config, Node};
 use crate::host::lossy;
-use crate::host::mount_table::{self, Mount};
+use crate::host::mount_table::Mount;
 use crate::host::path_watch::PathWatch;
 use crate::node::pacemaker;
 
@@ -82,11 +82,7 @@ impl Mounted {
 
     /// Returns the way to mount the file system again. `volume` is the name of its volume.
     pub(crate) fn mounter(&self, config: &Config, node: &Node, volume: &str) -> Mounter {
-        let is_supervised = match &config.service {
-            Some(service) => service.mounts.iter().any(|mount| mount.volume == volume),
-            None => config.failover.is_some(),
-        };
-        if is_supervised {
+        if config.service_may_use(volume) {
             return Mounter::AutoFailover;
         }
         // Pacemaker's agent attaches only with `replctl`.
@@ -184,36 +180,15 @@ impl Meter {
     }
 }
 
-/// Returns the node's devices, each with whether it is one of plain `nbd-client`.
-fn devices(root: &Path, node: &Node) -> Vec<(Recorded, bool)> {
-    let attached = records(root).filter_map(|record| Recorded::read(root, &record, node));
-    let mut all = Vec::from_iter(attached.map(|device| (device, false)));
-    for (record, block) in plain::current(root, node) {
-        // `replctl attach` also runs `nbd-client`, for a device without a holder.
-        if all.iter().all(|(device, _)| device.block != block) {
-            let (path, volume) = (Path::new("/dev").join(record.setup.name), record.volume);
-            all.push((
-                Recorded {
-                    path,
-                    volume,
-                    block,
-                },
-                true,
-            ));
-        }
-    }
-    all
-}
-
 pub(super) fn mounted_under(root: &Path, node: &Node) -> io::Result<Vec<Mounted>> {
-    let devices = devices(root, node);
+    let devices = Recorded::all(root, node);
     if devices.is_empty() {
         return Ok(Vec::new());
     }
-    let table = lossy::read(root.join("proc/self/mountinfo"))?;
-    let table = mount_table::parse(&table);
+    let table = mounts_under(root)?;
     let mut all = Vec::new();
-    for (device, is_plain) in devices {
+    for device in devices {
+        let is_plain = matches!(device.origin, Origin::Plain(_));
         for block in stacked_on(&device.block) {
             let mount = mount_of(&table, &block).filter(|m| KINDS.contains(&m.kind.as_str()));
             let Some(mount) = mount else {
@@ -243,9 +218,11 @@ pub(super) fn mounted_under(root: &Path, node: &Node) -> io::Result<Vec<Mounted>
 #[must_use]
 pub fn mount_points(node: &Node) -> Vec<PathBuf> {
     let root = Path::new("/");
-    let table = mount_table::parse(&mount_table::read().unwrap_or_default());
-    let blocks =
-        (devices(root, node).into_iter()).flat_map(|(device, _)| stacked_on(&device.block));
+    let (table, devices) = (
+        mounts_under(root).unwrap_or_default(),
+        Recorded::all(root, node),
+    );
+    let blocks = devices.iter().flat_map(|device| stacked_on(&device.block));
     let mounts = blocks.filter_map(|block| mount_of(&table, &block));
     mounts.map(|mount| mount.point.clone()).collect()
 }

@@ -52,7 +52,7 @@ impl Host {
     }
 
     fn used(&self) -> Vec<UsedDevice> {
-        devices_under(self.0.path(), &self.1.nodes[0])
+        devices_under(self.0.path(), &self.1.nodes[0]).unwrap()
     }
 }
 
@@ -225,6 +225,7 @@ fn the_file_system_of_a_plain_device_is_measured_too() {
     assert!(matches!(&mounted[..], [only] if !only.can_grow));
     fs::remove_file(host.0.path().join("proc/self/mountinfo")).unwrap();
     assert!(space::mounted_under(host.0.path(), &host.1.nodes[0]).is_err());
+    assert!(devices_under(host.0.path(), &host.1.nodes[0]).is_err());
 }
 
 #[test]

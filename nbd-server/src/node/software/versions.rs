@@ -8,15 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::libc::{EACCES, ENOENT, ENOTDIR, EPERM, ESRCH};
 use servers::{OtherRelease, Profile, Program};
 
 use super::pooled;
 use crate::admin::facts::Seen;
 use crate::admin::facts::topics::{Entries, NOT_INSTALLED, STILL_RUNNING};
-use crate::host::account;
 use crate::host::runner::Runner;
 use crate::host::service_units::ServiceUnits;
 use crate::host::units::{find_program, server_of, with_members};
+use crate::host::{account, lossy};
 
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long versions are kept while neither a program nor [`PACKAGE_LISTS`] has changed.
@@ -75,7 +76,8 @@ impl Inputs {
         // A key with a path names its release, so only an update can replace that program.
         if program.rule.other_release != OtherRelease::MayDiffer
             && key == program.name
-            && let Some(link) = replaced_server(program.name, units).map_err(fails)?
+            && let Some(link) =
+                replaced_server("/proc".as_ref(), program.name, units).map_err(fails)?
         {
             let runs = running_version(program.name, program.option, &link).map_err(fails)?;
             found.extend(runs.map(|runs| (format!("{key}{STILL_RUNNING}"), runs)));
@@ -204,7 +206,7 @@ fn of_server(profile: &Profile, units: &[String], inputs: &mut Inputs) -> Seen<O
 }
 
 /// Returns `/proc/PID/exe` for a process of the units whose `program` has been replaced on the disk.
-fn replaced_server(program: &str, units: &[String]) -> io::Result<Option<PathBuf>> {
+fn replaced_server(proc: &Path, program: &str, units: &[String]) -> io::Result<Option<PathBuf>> {
     // dpkg renames a file before it deletes it.
     let is_replaced = |target: PathBuf| {
         let name = target.file_name().unwrap_or_default().to_string_lossy();
@@ -215,13 +217,28 @@ fn replaced_server(program: &str, units: &[String]) -> io::Result<Option<PathBuf
             .split(['/', '\n'])
             .any(|name| units.iter().any(|unit| unit == name))
     };
-    let mut links = fs::read_dir("/proc")?
-        .flatten()
-        .map(|process| process.path().join("exe"));
-    Ok(links.find(|link| {
-        link.read_link().is_ok_and(is_replaced)
-            && fs::read_to_string(link.with_file_name("cgroup")).is_ok_and(is_of_service)
-    }))
+    for process in fs::read_dir(proc)? {
+        let link = process?.path().join("exe");
+        let look = || -> io::Result<bool> {
+            let groups = link.with_file_name("cgroup");
+            Ok(is_replaced(link.read_link()?) && is_of_service(lossy::read(groups)?))
+        };
+        match look() {
+            Ok(true) => return Ok(Some(link)),
+            Err(error) if !is_out_of_sight(&error) => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
+/// Whether an entry of `/proc` is no process, or one that has ended or is closed to this one. A
+/// container closes other users' processes for good, which must not hide the installed versions.
+fn is_out_of_sight(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(ENOENT | ENOTDIR | ESRCH | EACCES | EPERM)
+    )
 }
 
 /// Runs a deleted program through its descriptor, with the server's account.
@@ -326,5 +343,21 @@ mod tests {
             let found = super::pooled_programs(&[format!("{unit}.service")]);
             assert_eq!(Vec::from_iter(found.into_keys()).join(" "), keys);
         }
+    }
+
+    #[test]
+    fn a_process_that_cannot_be_read_may_be_the_replaced_server() {
+        let proc = tempfile::tempdir().unwrap();
+        let [exe, groups] = ["7/exe", "7/cgroup"].map(|name| proc.path().join(name));
+        let find = || super::replaced_server(proc.path(), "db", &["db.service".to_owned()]);
+        std::fs::write(proc.path().join("uptime"), "").unwrap();
+        std::fs::create_dir(proc.path().join("7")).unwrap();
+        std::os::unix::fs::symlink("/bin/db (deleted)", &exe).unwrap();
+        assert_eq!(find().unwrap(), None);
+        std::fs::create_dir(&groups).unwrap();
+        assert!(find().is_err());
+        std::fs::remove_dir(&groups).unwrap();
+        std::fs::write(&groups, "0::/system.slice/db.service\n").unwrap();
+        assert_eq!(find().unwrap(), Some(exe));
     }
 }
