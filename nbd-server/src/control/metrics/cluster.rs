@@ -1,13 +1,11 @@
 //! Encodes the verdict on the cluster, and the outages of its service.
 
-use std::collections::BTreeMap;
 use std::fmt;
+use std::iter::zip;
 use std::time::Duration;
 
-use prometheus_client::registry::Unit;
-
 use super::Scrape;
-use super::page::{Number, Page, one_of};
+use super::page::{Page, one_of, tally};
 use crate::admin::Health;
 use crate::control::common::news::Ending;
 
@@ -18,43 +16,19 @@ pub(super) fn encode(page: &mut Page<'_>, scrape: &Scrape) -> fmt::Result {
         None => (scrape.status.health, Vec::from_iter(&scrape.causes)),
     };
     let help = "The verdict of replctl status --all on this host";
-    page.word("cluster_health", help, "health", &one_of!(Health, health))?;
-    let mut counts = BTreeMap::from([("none", 0_u64)]);
-    for cause in causes {
-        *counts.entry(&cause.code).or_default() += 1;
-    }
-    page.gauges(
-        ("cluster_causes", None, "Causes of the verdict, by code"),
-        counts
-            .into_iter()
-            .map(|(code, n)| ([("code", code)], n.into())),
-    )?;
+    page.gauges("cluster_health", help, one_of!(Health, health, "health"))?;
+    let counts = tally(["code"], causes.iter().map(|cause| [&*cause.code]));
+    page.gauges("cluster_causes", "Causes of the verdict, by code", counts)?;
 
-    let calls = scrape
-        .status
-        .service_state
-        .as_ref()
-        .and_then(|service| service.calls);
-    page.gauges(
-        ("service_calls", None, "Calls of the service on this host"),
-        calls.map(|count| ([], u64::from(count).into())),
-    )?;
+    let service = scrape.status.service_state.as_ref();
+    let calls = service.and_then(|service| service.calls);
+    page.gauge("service_calls", "Calls of the service on this host", calls)?;
 
-    let totals = Ending::ALL.map(|ending| {
-        (
-            [("remedy", ending.as_str())],
-            scrape.outages[ending as usize],
-        )
-    });
+    let labels = Ending::ALL.map(|ending| [("remedy", ending.as_str())]);
     let help = "Outages of the service that have ended on this host";
-    page.counters(
-        ("service_outages", None, help),
-        totals.map(|(labels, total)| (labels, total.count.into())),
-    )?;
-    let seconds = |ms| Number::Real(Duration::from_millis(ms).as_secs_f64());
+    let counts = scrape.outages.map(|total| total.count);
+    page.counters("service_outages", help, zip(labels, counts))?;
     let help = "The length of the outages that have ended on this host";
-    page.counters(
-        ("service_outage", Some(Unit::Seconds), help),
-        totals.map(|(labels, total)| (labels, seconds(total.length_ms))),
-    )
+    let lengths = (scrape.outages).map(|total| Duration::from_millis(total.length_ms));
+    page.counters("service_outage_seconds", help, zip(labels, lengths))
 }

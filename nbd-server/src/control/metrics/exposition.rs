@@ -2,25 +2,27 @@
 //!
 //! `docs/reference/metrics.md` documents every metric, and a test compares the two.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::Registry;
 use replicator::io::SideFile;
 use replicator::replica::{INCOMING_MAX, UNAPPLIED_MAX};
 use replicator::types::{BLOCK_BYTES_U64, Time};
 
 use super::CONNECTIONS_MAX;
 use super::http::Format;
-use super::page::{Label, Number, Page, one_of, seconds, words_of};
+use super::page::{Label, Page, one_of, tally, words_of};
 use crate::admin::{
-    Cause, Connection, DiskState, Health, Judgement, Replication, Report, Role, Suspended,
+    Cause, Connection, DiskState, Health, Judgement, PeerStatus, Replication, Report, Role,
+    Suspended, VolumeStatus,
 };
-use crate::channel::meters::{DiskFile, DiskKind, Meters, PeerMeters, RequestKind, Work};
+use crate::channel::meters::{DiskFile, DiskKind, Meters, RequestKind, Work};
 use crate::channel::{Snapshot, Usage};
+use crate::control::common::deadlines::time_until;
 use crate::control::common::limits::{
     ADMIN_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX, REMOTE_CONNECTIONS_MAX,
 };
@@ -89,177 +91,79 @@ impl Collector for Scrape {
 
 impl Scrape {
     fn states(&self, page: &mut Page<'_>) -> fmt::Result {
-        let status = &self.status;
-        let version = [([("version", status.version.as_str())], Number::Integer(1))];
-        page.gauges(("build_info", None, "The version of repld"), version)?;
-        let health = one_of!(Health, status.health);
-        page.word(
-            "health",
-            "The overall health of this node",
-            "health",
-            &health,
-        )?;
-        // The series `none` is always 0, so that sums over this metric are never empty.
-        let mut findings = BTreeMap::from([([("code", "none"), ("severity", "none")], 0_u64)]);
-        for finding in &status.findings {
-            let labels = [
-                ("code", finding.code.as_str()),
-                ("severity", finding.severity.as_str()),
-            ];
-            *findings.entry(labels).or_default() += 1;
-        }
-        page.gauges(
-            (
-                "findings",
-                None,
-                "Findings on this node, by code and severity",
-            ),
-            findings.into_iter().map(|(labels, n)| (labels, n.into())),
-        )?;
-        let mut causes = BTreeMap::from([([("code", "none")], 0_u64)]);
-        for cause in &self.causes {
-            *causes.entry([("code", cause.code.as_str())]).or_default() += 1;
-        }
-        page.gauges(
-            ("causes", None, "Causes of this node's health, by code"),
-            causes.into_iter().map(|(labels, n)| (labels, n.into())),
-        )?;
-        page.word(
-            "role",
-            "The role of this node",
-            "role",
-            &one_of!(Role, status.role),
-        )?;
-        page.gauge(
-            "serving",
-            "Whether this node serves I/O",
-            self.snapshot.view.serving,
-        )?;
-        let quorum = status.quorum.map(|is| ([], Number::from(is)));
-        page.gauges(
-            (
-                "quorum",
-                None,
-                "Whether this node reaches a majority of the voters",
-            ),
-            quorum,
-        )?;
+        let (status, view) = (&self.status, &self.snapshot.view);
+        let version = [([("version", status.version.as_str())], true)];
+        page.gauges("build_info", "The version of repld", version)?;
+        let help = "The overall health of this node";
+        page.gauges("health", help, one_of!(Health, status.health, "health"))?;
+        let help = "Findings on this node, by code and severity";
+        let findings = status.findings.iter();
+        let findings = findings.map(|finding| [&*finding.code, finding.severity.as_str()]);
+        page.gauges("findings", help, tally(["code", "severity"], findings))?;
+        let help = "Causes of this node's health, by code";
+        let causes = self.causes.iter().map(|cause| [&*cause.code]);
+        page.gauges("causes", help, tally(["code"], causes))?;
+        let help = "The role of this node";
+        page.gauges("role", help, one_of!(Role, status.role, "role"))?;
+        let help = "Whether this node serves I/O";
+        page.gauge("serving", help, Some(view.serving))?;
+        let help = "Whether this node reaches a majority of the voters";
+        page.gauge("quorum", help, status.quorum)?;
+        let help = "Whether a node is fenced, as seen from this node";
         let own = std::iter::once((status.node.as_str(), status.fenced));
-        let peers = status.peers.iter().map(|p| (p.name.as_str(), p.fenced));
-        let fenced = own.chain(peers);
-        page.gauges(
-            (
-                "fenced",
-                None,
-                "Whether a node is fenced, as seen from this node",
-            ),
-            fenced.filter_map(|(name, is)| Some(([("fenced_node", name)], Number::from(is?)))),
-        )?;
-        let ends = Number::from(status.certificate_ends.unwrap_or(0));
+        let all = own.chain(status.peers.iter().map(|p| (p.name.as_str(), p.fenced)));
+        let fenced = all.filter_map(|(name, is)| Some(([("fenced_node", name)], is?)));
+        page.gauges("fenced", help, fenced)?;
         let help = "When the configured certificates expire, as Unix time; 0 if there are none";
-        page.gauges(
-            ("certificate_ends_timestamp", Some(Unit::Seconds), help),
-            [([], ends)],
-        )?;
-        let suspended = one_of!(Suspended, status.suspended);
-        page.word(
-            "suspended",
-            "The reason why I/O is suspended",
-            "reason",
-            &suspended,
-        )?;
-        let volumes = &status.volumes;
-        page.gauges(
-            (
-                "volume_disk_state",
-                None,
-                "The disk state of a volume on this node",
-            ),
-            words_of!(DiskState, volumes, "volume", disk_state, "state"),
-        )?;
-        page.gauges(
-            ("volume_size", Some(Unit::Bytes), "The size of a volume"),
-            volumes
-                .iter()
-                .map(|v| ([("volume", v.name.as_str())], v.size.into())),
-        )?;
-        let lease = u64::from(status.limits.lease_ms) * 1_000_000;
-        page.gauges(
-            ("lease", Some(Unit::Seconds), "The configured lease time"),
-            [([], Number::Real(seconds(lease)))],
-        )?;
-        let until = self.snapshot.view.lease_until;
-        let left = (until != Time(0) && until != Time(u64::MAX))
-            .then(|| ([], Number::Real(seconds(until.since(now())))));
-        page.gauges(
-            (
-                "lease_remaining",
-                Some(Unit::Seconds),
-                "Time until the lease expires; only on a Primary with peers",
-            ),
-            left,
-        )
+        let ends = status.certificate_ends.or(Some(0));
+        page.gauge("certificate_ends_timestamp_seconds", help, ends)?;
+        let help = "The reason why I/O is suspended";
+        let reasons = one_of!(Suspended, status.suspended, "reason");
+        page.gauges("suspended", help, reasons)?;
+        let help = "The disk state of a volume on this node";
+        let states = words_of!(DiskState, status.volumes, "volume", disk_state, "state");
+        page.gauges("volume_disk_state", help, states)?;
+        let volumes = status.volumes.iter();
+        let sizes = volumes.map(|v| ([("volume", v.name.as_str())], v.size));
+        page.gauges("volume_size_bytes", "The size of a volume", sizes)?;
+        let lease = Duration::from_millis(status.limits.lease_ms.into());
+        page.gauge("lease_seconds", "The configured lease time", Some(lease))?;
+        let help = "Time until the lease expires; only on a Primary with peers";
+        let has_end = view.lease_until != Time(0) && view.lease_until != Time(u64::MAX);
+        let left = has_end.then(|| time_until(view.lease_until));
+        page.gauge("lease_remaining_seconds", help, left)
     }
 
     fn records(&self, page: &mut Page<'_>) -> fmt::Result {
-        page.gauge(
-            "epoch",
-            "The epoch of the latest Primary known to this node",
-            self.status.epoch,
-        )?;
-        let seq = &self.status.seq;
-        for (name, help, number) in [
-            (
-                "admitted_seq",
-                "The last record that this node accepted",
-                seq.admitted,
-            ),
-            (
-                "durable_seq",
-                "The record up to which this node's journal is durable",
-                seq.durable,
-            ),
-            (
-                "committed_seq",
-                "The last record known to be committed",
-                seq.committed,
-            ),
-            (
-                "applied_seq",
-                "The record up to which the stores are written",
-                seq.applied,
-            ),
-        ] {
-            let number = number.map(|number| ([], number.into()));
-            page.gauges((name, None, help), number)?;
-        }
-        let journal = &self.status.limits.journal;
-        for (name, help, bytes) in [
-            ("journal_size", "The capacity of the journal", journal.size),
-            (
-                "journal_used",
-                "Journal space used by records that are not yet durable in the stores",
-                journal.used,
-            ),
-        ] {
-            let bytes = bytes.map(|bytes| ([], bytes.into()));
-            page.gauges((name, Some(Unit::Bytes), help), bytes)?;
-        }
-        Ok(())
+        let (seq, journal) = (&self.status.seq, &self.status.limits.journal);
+        let help = "The epoch of the latest Primary known to this node";
+        page.gauge("epoch", help, Some(self.status.epoch))?;
+        let help = "The last record that this node accepted";
+        page.gauge("admitted_seq", help, seq.admitted)?;
+        let help = "The record up to which this node's journal is durable";
+        page.gauge("durable_seq", help, seq.durable)?;
+        let help = "The last record known to be committed";
+        page.gauge("committed_seq", help, seq.committed)?;
+        let help = "The record up to which the stores are written";
+        page.gauge("applied_seq", help, seq.applied)?;
+        let help = "The capacity of the journal";
+        page.gauge("journal_size_bytes", help, journal.size)?;
+        let help = "Journal space used by records that are not yet durable in the stores";
+        page.gauge("journal_used_bytes", help, journal.used)
     }
 
     fn bounds(&self, page: &mut Page<'_>) -> fmt::Result {
         let (view, queues) = (&self.snapshot.view, &self.snapshot.queues);
-        let usage = |used: u64, limit: u64| (Number::from(used), Some(Number::from(limit)));
-        let of = |queue: Usage| usage(queue.used.into(), queue.limit.into());
+        let usage = |used: u64, limit: usize| (used, Some(limit as u64));
+        let control = |used: u32, limit: u32| (used.into(), Some(limit.into()));
+        let of = |queue: Usage| control(queue.used, queue.limit);
         let unapplied = view.admitted.0.saturating_sub(view.applied.0);
-        let control = |used: u32, limit: u32| usage(used.into(), limit.into());
-        let all = [
+        let all: [(_, (u64, Option<u64>)); _] = [
             ("requests", control(view.requests, view.requests_max)),
-            ("unapplied_records", usage(unapplied, UNAPPLIED_MAX as u64)),
+            ("unapplied_records", usage(unapplied, UNAPPLIED_MAX)),
             (
                 "incoming_batches",
-                usage(view.incoming.into(), INCOMING_MAX as u64),
+                usage(view.incoming.into(), INCOMING_MAX),
             ),
             ("ring_operations", of(queues.operations)),
             ("disk_operations", of(queues.disk_operations)),
@@ -284,16 +188,11 @@ impl Scrape {
                 control(self.metrics_connections, CONNECTIONS_MAX),
             ),
         ];
-        let length = all
-            .iter()
-            .map(|(name, (used, _))| ([("queue", *name)], *used));
-        page.gauges(
-            ("queue_length", None, "The number of entries in a queue"),
-            length,
-        )?;
+        let lengths = all.map(|(name, (used, _))| ([("queue", name)], used));
+        page.gauges("queue_length", "The number of entries in a queue", lengths)?;
         let limits = all.iter();
         let limits = limits.filter_map(|(name, (_, limit))| Some(([("queue", *name)], (*limit)?)));
-        page.gauges(("queue_limit", None, "The capacity of a queue"), limits)?;
+        page.gauges("queue_limit", "The capacity of a queue", limits)?;
 
         let [client, edge, core, apply, peer, connection] = queues.memory;
         let shares = [
@@ -305,395 +204,181 @@ impl Scrape {
             ("connection", connection),
             ("read_answers", queues.read_answers),
         ];
-        let bytes = |blocks: u32| Number::from(u64::from(blocks) * BLOCK_BYTES_U64);
-        let used = shares
-            .iter()
-            .map(|(name, share)| ([("share", *name)], bytes(share.used)));
-        page.gauges(
-            (
-                "memory_used",
-                Some(Unit::Bytes),
-                "Buffer memory in use, by share",
-            ),
-            used,
-        )?;
-        let sizes = shares
-            .iter()
-            .map(|(name, share)| ([("share", *name)], bytes(share.limit)));
-        page.gauges(
-            (
-                "memory_size",
-                Some(Unit::Bytes),
-                "Buffer memory reserved, by share",
-            ),
-            sizes,
-        )?;
-        let locked = self.status.memory_locked.map(|is| ([], Number::from(is)));
-        page.gauges(
-            (
-                "memory_locked",
-                None,
-                "Whether the buffer memory is locked against swapping",
-            ),
-            locked,
-        )?;
-        let clients = self.status.volumes.iter().filter_map(|volume| {
-            Some((
-                [("volume", volume.name.as_str())],
-                volume.nbd_clients?.into(),
-            ))
-        });
-        page.gauges(
-            ("nbd_clients", None, "NBD clients connected to a volume"),
-            clients,
-        )
+        let bytes = |blocks: u32| u64::from(blocks) * BLOCK_BYTES_U64;
+        let used = shares.map(|(name, share)| ([("share", name)], bytes(share.used)));
+        page.gauges("memory_used_bytes", "Buffer memory in use, by share", used)?;
+        let help = "Buffer memory reserved, by share";
+        let sizes = shares.map(|(name, share)| ([("share", name)], bytes(share.limit)));
+        page.gauges("memory_size_bytes", help, sizes)?;
+        let help = "Whether the buffer memory is locked against swapping";
+        page.gauge("memory_locked", help, self.status.memory_locked)?;
+        let volumes = self.status.volumes.iter();
+        let clients = volumes.filter_map(|v| Some(([("volume", &*v.name)], v.nbd_clients?)));
+        page.gauges("nbd_clients", "NBD clients connected to a volume", clients)
     }
 
     fn data_thread(&self, page: &mut Page<'_>) -> fmt::Result {
-        let stalled = self.status.last_progress_ms.map(|ms| {
-            let nanos = ms.saturating_mul(1_000_000);
-            ([], Number::Real(seconds(nanos)))
-        });
-        page.gauges(
-            (
-                "data_thread_stalled",
-                Some(Unit::Seconds),
-                "Time since the data thread last reported its state; normally at most 0.2 s",
-            ),
-            stalled,
-        )?;
-        page.counters(
-            (
-                "data_thread_turns",
-                None,
-                "Iterations of the data thread's event loop",
-            ),
-            [([], self.meters.turns.get().into())],
-        )?;
-        page.counters(
-            (
-                "data_thread_idle",
-                Some(Unit::Seconds),
-                "Time that the data thread spent idle",
-            ),
-            [([], Number::Real(seconds(self.meters.idle_nanos.get())))],
-        )
+        let help = "Time since the data thread last reported its state; normally at most 0.2 s";
+        let stalled = self.status.last_progress_ms.map(Duration::from_millis);
+        page.gauge("data_thread_stalled_seconds", help, stalled)?;
+        let help = "Iterations of the data thread's event loop";
+        page.counter("data_thread_turns", help, Some(self.meters.turns.get()))?;
+        let help = "Time that the data thread spent idle";
+        let idle = Duration::from_nanos(self.meters.idle_nanos.get());
+        page.counter("data_thread_idle_seconds", help, Some(idle))
     }
 
     fn requests(&self, page: &mut Page<'_>) -> fmt::Result {
-        let all = || {
-            self.status
-                .volumes
-                .iter()
-                .map(|volume| (volume.id, volume))
-                .flat_map(|(index, volume)| {
-                    RequestKind::ALL.iter().map(move |kind| {
-                        let labels = [
-                            ("volume", volume.name.as_str()),
-                            ("operation", kind.as_str()),
-                        ];
-                        (labels, self.meters.requests(index, *kind))
-                    })
-                })
-        };
-        page.durations(
-            (
-                "request_duration",
-                "Time from accepting a client request to its reply",
-            ),
-            all().map(|(labels, work)| (labels, &work.duration)),
-        )?;
-        page.counters(
-            (
-                "request",
-                Some(Unit::Bytes),
-                "Bytes in completed client requests",
-            ),
-            all().map(|(labels, work)| (labels, work.bytes.get().into())),
-        )?;
-        page.counters(
-            ("request_failures", None, "Client requests that failed"),
-            all().map(|(labels, work)| (labels, work.failed.get().into())),
-        )
+        let mut all = Vec::new();
+        for volume in &self.status.volumes {
+            for kind in RequestKind::ALL {
+                let labels = [("volume", &*volume.name), ("operation", kind.as_str())];
+                all.push((labels, self.meters.requests(volume.id, *kind)));
+            }
+        }
+        let help = "Time from accepting a client request to its reply";
+        let durations = all.iter().map(|(labels, work)| (*labels, &work.duration));
+        page.durations("request_duration_seconds", help, durations)?;
+        let bytes = all.iter().map(|(labels, work)| (*labels, work.bytes.get()));
+        page.counters("request_bytes", "Bytes in completed client requests", bytes)?;
+        let failed = all
+            .iter()
+            .map(|(labels, work)| (*labels, work.failed.get()));
+        page.counters("request_failures", "Client requests that failed", failed)
     }
 
     /// Returns the meters of each kind of disk operation, with their labels: file, volume (for a
     /// store) and operation.
     fn disk_work(&self) -> Vec<([Label<'_>; 3], &Work)> {
         let mut all = Vec::new();
-        let mut add = |file: (DiskFile, &'static str), volume, kinds: &[DiskKind]| {
+        let mut add = |file, name, volume, kinds: &[DiskKind]| {
             for kind in kinds {
                 let labels = [
-                    ("file", file.1),
+                    ("file", name),
                     ("volume", volume),
                     ("operation", kind.as_str()),
                 ];
-                all.push((labels, self.meters.disk(file.0, *kind)));
+                all.push((labels, self.meters.disk(file, *kind)));
             }
         };
         add(
-            (DiskFile::Journal, "journal"),
+            DiskFile::Journal,
+            "journal",
             "",
             &[DiskKind::Read, DiskKind::Write],
         );
-        add((DiskFile::Meta, "metadata"), "", &[DiskKind::Write]);
-        for volume in &self.status.volumes {
-            add(
-                (DiskFile::Store(volume.id), "store"),
-                &volume.name,
-                DiskKind::ALL,
-            );
+        add(DiskFile::Meta, "metadata", "", &[DiskKind::Write]);
+        for VolumeStatus { id, name, .. } in &self.status.volumes {
+            add(DiskFile::Store(*id), "store", name, DiskKind::ALL);
         }
-        add((DiskFile::Side(SideFile::Sums), "sums"), "", DiskKind::ALL);
-        add(
-            (DiskFile::Side(SideFile::Stage), "stage"),
-            "",
-            DiskKind::ALL,
-        );
+        add(DiskFile::Side(SideFile::Sums), "sums", "", DiskKind::ALL);
+        add(DiskFile::Side(SideFile::Stage), "stage", "", DiskKind::ALL);
         all
     }
 
     fn disks(&self, page: &mut Page<'_>) -> fmt::Result {
         let all = self.disk_work();
-        page.durations(
-            (
-                "disk_duration",
-                "Disk latency; for journal and metadata writes, until they are durable",
-            ),
-            all.iter().map(|(labels, work)| (*labels, &work.duration)),
-        )?;
-        page.counters(
-            (
-                "disk",
-                Some(Unit::Bytes),
-                "Bytes in completed disk operations",
-            ),
-            all.iter()
-                .map(|(labels, work)| (*labels, work.bytes.get().into())),
-        )?;
-        let silent = self.snapshot.queues.disk_silent_nanos;
-        page.gauges(
-            (
-                "disk_silent",
-                Some(Unit::Seconds),
-                "Age of the oldest pending disk operation; 0 below two seconds",
-            ),
-            [([], Number::Real(seconds(silent)))],
-        )?;
-        page.counters(
-            ("disk_failures", None, "Disk operations that failed"),
-            all.iter()
-                .map(|(labels, work)| (*labels, work.failed.get().into())),
-        )
+        let help = "Disk latency; for journal and metadata writes, until they are durable";
+        let durations = all.iter().map(|(labels, work)| (*labels, &work.duration));
+        page.durations("disk_duration_seconds", help, durations)?;
+        let bytes = all.iter().map(|(labels, work)| (*labels, work.bytes.get()));
+        page.counters("disk_bytes", "Bytes in completed disk operations", bytes)?;
+        let help = "Age of the oldest pending disk operation; 0 below two seconds";
+        let silent = Duration::from_nanos(self.snapshot.queues.disk_silent_nanos);
+        page.gauge("disk_silent_seconds", help, Some(silent))?;
+        let failed = all
+            .iter()
+            .map(|(labels, work)| (*labels, work.failed.get()));
+        page.counters("disk_failures", "Disk operations that failed", failed)
     }
 
     fn integrity(&self, page: &mut Page<'_>) -> fmt::Result {
         let found = &self.status.integrity;
-        let sample = |count: Option<u64>| count.map(|count| ([], Number::from(count)));
-        for (name, help, count) in [
-            (
-                "bad_blocks",
-                "Store blocks that failed their checksum or could not be read",
-                found.bad_blocks,
-            ),
-            (
-                "repaired_blocks",
-                "Bad blocks that were repaired from a good copy",
-                found.repaired_blocks,
-            ),
-            (
-                "lost_blocks",
-                "Bad blocks for which no good copy was found",
-                found.lost_blocks,
-            ),
-        ] {
-            page.counters((name, None, help), sample(count))?;
-        }
-        page.gauges(
-            (
-                "sums_pages_lost",
-                None,
-                "Pages of the checksum table that could not be read",
-            ),
-            sample(found.sums_pages_lost.map(u64::from)),
-        )
+        let help = "Store blocks that failed their checksum or could not be read";
+        page.counter("bad_blocks", help, found.bad_blocks)?;
+        let help = "Bad blocks that were repaired from a good copy";
+        page.counter("repaired_blocks", help, found.repaired_blocks)?;
+        let help = "Bad blocks for which no good copy was found";
+        page.counter("lost_blocks", help, found.lost_blocks)?;
+        let help = "Pages of the checksum table that could not be read";
+        page.gauge("sums_pages_lost", help, found.sums_pages_lost)
     }
 
     fn verify(&self, page: &mut Page<'_>) -> fmt::Result {
         let verify = &self.status.verify;
-        let running = verify.running.as_ref();
-        let here = running.is_some_and(|r| r.counts.is_some());
-        let last = verify.last.as_ref();
-        let sample = |n: u64| [([], Number::from(n))];
+        let (running, last) = (verify.running.as_ref(), verify.last.as_ref());
+        let help = "Whether this node is running a verification";
+        let is_here = running.is_some_and(|r| r.counts.is_some());
+        page.gauge("verify_running", help, Some(is_here))?;
+        let help = "Bytes that the running verification has yet to compare";
         let left = running.and_then(|r| r.left_bytes).unwrap_or(0);
-        for (name, unit, help, value) in [
-            (
-                "verify_running",
-                None,
-                "Whether this node is running a verification",
-                u64::from(here),
-            ),
-            (
-                "verify_left",
-                Some(Unit::Bytes),
-                "Bytes that the running verification has yet to compare",
-                left,
-            ),
-            (
-                "verify_last_clean",
-                None,
-                "Whether the last verification was clean: all copies intact and identical, or repaired",
-                last.map_or(0, |l| u64::from(l.clean)),
-            ),
-            (
-                "verify_last_left_blocks",
-                None,
-                "Damaged blocks that the last verification did not repair",
-                last.map_or(0, |l| l.counts.left_blocks),
-            ),
-        ] {
-            page.gauges((name, unit, help), sample(value))?;
-        }
+        page.gauge("verify_left_bytes", help, Some(left))?;
+        let help =
+            "Whether the last verification was clean: all copies intact and identical, or repaired";
+        let is_clean = last.is_some_and(|last| last.clean);
+        page.gauge("verify_last_clean", help, Some(is_clean))?;
+        let help = "Damaged blocks that the last verification did not repair";
+        let blocks = last.map_or(0, |last| last.counts.left_blocks);
+        page.gauge("verify_last_left_blocks", help, Some(blocks))?;
         let help =
             "The deadline for the next clean verification, as Unix time; absent on a witness";
-        let overdue = sample(self.verify_overdue_at).into_iter();
-        page.gauges(
-            ("verify_overdue_timestamp", Some(Unit::Seconds), help),
-            overdue.filter(|_| self.status.role != Role::Witness),
-        )?;
-        page.gauges(
-            (
-                "verify_clean_timestamp",
-                Some(Unit::Seconds),
-                "When the last clean verification ended, as Unix time; 0 if never",
-            ),
-            sample(self.verify_clean_at.unwrap_or(0)),
-        )
+        let overdue = (self.status.role != Role::Witness).then_some(self.verify_overdue_at);
+        page.gauge("verify_overdue_timestamp_seconds", help, overdue)?;
+        let help = "When the last clean verification ended, as Unix time; 0 if never";
+        let clean_at = self.verify_clean_at.or(Some(0));
+        page.gauge("verify_clean_timestamp_seconds", help, clean_at)
     }
 
     fn peers(&self, page: &mut Page<'_>) -> fmt::Result {
-        let peers = &self.status.peers;
-        let help = "The state of the connection to a peer";
-        page.gauges(
-            ("peer_connection", None, help),
-            words_of!(Connection, peers, "peer", connection, "state"),
-        )?;
-        let help = "Whether the connection to a peer is encrypted";
-        let encrypted = peers
-            .iter()
-            .filter_map(|p| Some(([("peer", p.name.as_str())], p.encrypted?.into())));
-        page.gauges(("peer_encrypted", None, help), encrypted)?;
-        let help = "The replication state of a peer";
-        page.gauges(
-            ("peer_replication", None, help),
-            words_of!(Replication, peers, "peer", replication, "state"),
-        )?;
-        let help = "The disk state of a peer";
-        page.gauges(
-            ("peer_disk_state", None, help),
-            words_of!(DiskState, peers, "peer", disk_state, "state"),
-        )?;
-        let help = "The role of a peer";
-        page.gauges(
-            ("peer_role", None, help),
-            words_of!(Role, peers, "peer", role, "role"),
-        )?;
-        page.gauges(
-            (
-                "peer_durable_seq",
-                None,
-                "The last record known to be durable on a peer",
-            ),
-            peers
-                .iter()
-                .filter_map(|p| Some(([("peer", p.name.as_str())], p.durable_seq?.into()))),
-        )?;
-        page.gauges(
-            (
-                "peer_behind",
-                Some(Unit::Bytes),
-                "Journal data that a peer does not have yet",
-            ),
-            peers
-                .iter()
-                .filter_map(|p| Some(([("peer", p.name.as_str())], p.behind_bytes?.into()))),
-        )?;
-
-        let queues = &self.snapshot.queues;
-        let nodes = self.peers.iter().copied();
-        let nodes: Vec<_> = nodes
-            .zip(peers.iter().map(|p| [("peer", p.name.as_str())]))
-            .collect();
-        let now = now();
-        page.gauges(
-            (
-                "peer_unacknowledged",
-                Some(Unit::Seconds),
-                "Age of the oldest batch of writes that a connected peer has not acknowledged",
-            ),
-            nodes.iter().map(|(node, labels)| {
-                let since = queues.unacknowledged_since[*node];
-                let age = if since == Time(0) {
-                    0
-                } else {
-                    now.since(since)
-                };
-                (*labels, Number::Real(seconds(age)))
-            }),
-        )?;
-        page.gauges(
-            (
-                "peer_frames_waiting",
-                None,
-                "Frames in the send queue for a peer",
-            ),
-            nodes
-                .iter()
-                .map(|(node, labels)| (*labels, queues.peer_frames[*node].into())),
-        )?;
-        page.gauges(
-            (
-                "peer_frames_waiting_limit",
-                None,
-                "The capacity of the send queue; the connection is closed when it overflows",
-            ),
-            nodes
-                .iter()
-                .map(|(_, labels)| (*labels, queues.peer_frames_max.into())),
-        )?;
-        page.durations(
-            (
-                "peer_acknowledgement_duration",
-                "Time from accepting a batch of writes until a peer reports it durable",
-            ),
-            nodes
-                .iter()
-                .map(|(node, labels)| (*labels, &self.meters.peer(*node).acknowledgement)),
-        )?;
-        let counted = |get: fn(&PeerMeters) -> u64| {
-            let nodes = nodes.clone().into_iter();
-            nodes.map(move |(node, labels)| (labels, Number::from(get(self.meters.peer(node)))))
+        let (peers, queues) = (&self.status.peers, &self.snapshot.queues);
+        let known = |get: fn(&PeerStatus) -> Option<u64>| {
+            (peers.iter()).filter_map(move |p| Some(([("peer", &*p.name)], get(p)?)))
         };
-        page.counters(
-            ("peer_sent", Some(Unit::Bytes), "Bytes sent to a peer"),
-            counted(|peer| peer.sent_bytes.get()),
-        )?;
-        page.counters(
-            (
-                "peer_received",
-                Some(Unit::Bytes),
-                "Bytes received from a peer",
-            ),
-            counted(|peer| peer.received_bytes.get()),
-        )?;
-        page.counters(
-            (
-                "peer_connections_made",
-                None,
-                "Connections established with a peer",
-            ),
-            counted(|peer| peer.connections.get()),
-        )
+        let help = "The state of the connection to a peer";
+        let states = words_of!(Connection, peers, "peer", connection, "state");
+        page.gauges("peer_connection", help, states)?;
+        let help = "Whether the connection to a peer is encrypted";
+        let encrypted = known(|p| p.encrypted.map(u64::from));
+        page.gauges("peer_encrypted", help, encrypted)?;
+        let help = "The replication state of a peer";
+        let states = words_of!(Replication, peers, "peer", replication, "state");
+        page.gauges("peer_replication", help, states)?;
+        let states = words_of!(DiskState, peers, "peer", disk_state, "state");
+        page.gauges("peer_disk_state", "The disk state of a peer", states)?;
+        let roles = words_of!(Role, peers, "peer", role, "role");
+        page.gauges("peer_role", "The role of a peer", roles)?;
+        let help = "The last record known to be durable on a peer";
+        page.gauges("peer_durable_seq", help, known(|p| p.durable_seq))?;
+        let help = "Journal data that a peer does not have yet";
+        page.gauges("peer_behind_bytes", help, known(|p| p.behind_bytes))?;
+
+        let labels = peers.iter().map(|p| [("peer", p.name.as_str())]);
+        let nodes = || labels.clone().zip(self.peers.iter().copied());
+        let help = "Age of the oldest batch of writes that a connected peer has not acknowledged";
+        let age = |node: usize| match queues.unacknowledged_since[node] {
+            Time(0) => Duration::ZERO,
+            since => Duration::from_nanos(now().since(since)),
+        };
+        let ages = nodes().map(|(labels, node)| (labels, age(node)));
+        page.gauges("peer_unacknowledged_seconds", help, ages)?;
+        let help = "Frames in the send queue for a peer";
+        let frames = nodes().map(|(labels, node)| (labels, queues.peer_frames[node]));
+        page.gauges("peer_frames_waiting", help, frames)?;
+        let help = "The capacity of the send queue; the connection is closed when it overflows";
+        let limits = nodes().map(|(labels, _)| (labels, queues.peer_frames_max));
+        page.gauges("peer_frames_waiting_limit", help, limits)?;
+        let meters = || nodes().map(|(labels, node)| (labels, self.meters.peer(node)));
+        let help = "Time from accepting a batch of writes until a peer reports it durable";
+        let durations = meters().map(|(labels, peer)| (labels, &peer.acknowledgement));
+        page.durations("peer_acknowledgement_duration_seconds", help, durations)?;
+        let sent = meters().map(|(labels, peer)| (labels, peer.sent_bytes.get()));
+        page.counters("peer_sent_bytes", "Bytes sent to a peer", sent)?;
+        let help = "Bytes received from a peer";
+        let received = meters().map(|(labels, peer)| (labels, peer.received_bytes.get()));
+        page.counters("peer_received_bytes", help, received)?;
+        let help = "Connections established with a peer";
+        let made = meters().map(|(labels, peer)| (labels, peer.connections.get()));
+        page.counters("peer_connections_made", help, made)
     }
 }
 

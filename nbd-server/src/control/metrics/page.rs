@@ -1,6 +1,9 @@
-//! Helpers that write metric families to the encoder.
+//! Helpers that write metric families to the encoder. A family's name ends with its unit, if it has
+//! one, as on the page.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
@@ -39,21 +42,38 @@ impl From<bool> for Number {
     }
 }
 
+impl From<Duration> for Number {
+    fn from(time: Duration) -> Self {
+        Self::Real(time.as_secs_f64())
+    }
+}
+
 /// The encoder of one metrics page.
 pub(super) struct Page<'a>(pub(super) DescriptorEncoder<'a>);
+
+/// The encoder appends the unit to the name by itself.
+fn split_unit(name: &str) -> (&str, Option<Unit>) {
+    match name.rsplit_once('_') {
+        Some((stem, "bytes")) => (stem, Some(Unit::Bytes)),
+        Some((stem, "seconds")) => (stem, Some(Unit::Seconds)),
+        _ => (name, None),
+    }
+}
 
 impl Page<'_> {
     fn numbers<'l, const N: usize>(
         &mut self,
         kind: MetricType,
-        (name, unit, help): (&str, Option<Unit>, &str),
-        samples: impl IntoIterator<Item = ([Label<'l>; N], Number)>,
+        name: &str,
+        help: &str,
+        samples: impl IntoIterator<Item = ([Label<'l>; N], impl Into<Number>)>,
     ) -> fmt::Result {
+        let (name, unit) = split_unit(name);
         let mut family = self.0.encode_descriptor(name, help, unit.as_ref(), kind)?;
         for (labels, number) in samples {
             let mut sample = family.encode_family(&labels)?;
             let none = None::<&Exemplar<NoLabelSet, f64>>;
-            match (kind, number) {
+            match (kind, number.into()) {
                 (MetricType::Counter, Number::Integer(n)) => sample.encode_counter(&n, none)?,
                 (MetricType::Counter, Number::Real(n)) => sample.encode_counter(&n, none)?,
                 (_, Number::Integer(n)) => sample.encode_gauge(&n)?,
@@ -63,54 +83,54 @@ impl Page<'_> {
         Ok(())
     }
 
+    /// Writes a gauge without labels. An unknown value has no sample.
     pub(super) fn gauge(
         &mut self,
         name: &str,
         help: &str,
-        number: impl Into<Number>,
+        value: Option<impl Into<Number>>,
     ) -> fmt::Result {
-        let samples = [([], number.into())];
-        self.numbers(MetricType::Gauge, (name, None, help), samples)
+        self.gauges(name, help, value.map(|value| ([], value)))
+    }
+
+    pub(super) fn counter(
+        &mut self,
+        name: &str,
+        help: &str,
+        value: Option<impl Into<Number>>,
+    ) -> fmt::Result {
+        self.counters(name, help, value.map(|value| ([], value)))
     }
 
     pub(super) fn gauges<'l, const N: usize>(
         &mut self,
-        (name, unit, help): (&str, Option<Unit>, &str),
-        samples: impl IntoIterator<Item = ([Label<'l>; N], Number)>,
+        name: &str,
+        help: &str,
+        samples: impl IntoIterator<Item = ([Label<'l>; N], impl Into<Number>)>,
     ) -> fmt::Result {
-        self.numbers(MetricType::Gauge, (name, unit, help), samples)
+        self.numbers(MetricType::Gauge, name, help, samples)
     }
 
     pub(super) fn counters<'l, const N: usize>(
         &mut self,
-        (name, unit, help): (&str, Option<Unit>, &str),
-        samples: impl IntoIterator<Item = ([Label<'l>; N], Number)>,
-    ) -> fmt::Result {
-        self.numbers(MetricType::Counter, (name, unit, help), samples)
-    }
-
-    /// Writes one gauge for each status word: 1 for the current word, 0 for the others.
-    pub(super) fn word(
-        &mut self,
         name: &str,
         help: &str,
-        key: &'static str,
-        words: &[(&str, bool)],
+        samples: impl IntoIterator<Item = ([Label<'l>; N], impl Into<Number>)>,
     ) -> fmt::Result {
-        let samples = words
-            .iter()
-            .map(|(word, is)| ([(key, *word)], Number::from(*is)));
-        self.gauges((name, None, help), samples)
+        self.numbers(MetricType::Counter, name, help, samples)
     }
 
     pub(super) fn durations<'l, const N: usize>(
         &mut self,
-        (name, help): (&str, &str),
+        name: &str,
+        help: &str,
         samples: impl IntoIterator<Item = ([Label<'l>; N], &'l Histogram)>,
     ) -> fmt::Result {
-        let unit = Some(Unit::Seconds);
-        let kind = MetricType::Histogram;
-        let mut family = self.0.encode_descriptor(name, help, unit.as_ref(), kind)?;
+        let (name, unit) = split_unit(name);
+        let mut family =
+            self.0
+                .encode_descriptor(name, help, unit.as_ref(), MetricType::Histogram)?;
+        let seconds = |nanos| Duration::from_nanos(nanos).as_secs_f64();
         for (labels, histogram) in samples {
             let counts = histogram.buckets();
             let ends = BUCKET_NANOS.iter().map(|&end| seconds(end));
@@ -128,17 +148,23 @@ impl Page<'_> {
     }
 }
 
-pub(super) fn seconds(nanos: u64) -> f64 {
-    std::time::Duration::from_nanos(nanos).as_secs_f64()
+/// Counts equal labels. The series `none` is always 0, so that sums over the metric are never empty.
+pub(super) fn tally<'l, const N: usize>(
+    keys: [&'static str; N],
+    all: impl IntoIterator<Item = [&'l str; N]>,
+) -> BTreeMap<[Label<'l>; N], u64> {
+    let labels = |values: [&'l str; N]| std::array::from_fn(|at| (keys[at], values[at]));
+    let mut counts = BTreeMap::from([(labels(["none"; N]), 0)]);
+    for values in all {
+        *counts.entry(labels(values)).or_default() += 1;
+    }
+    counts
 }
 
-/// Pairs each word of a status type with whether it is the current one.
+/// Returns one sample for each word of a status type: 1 for the current word, 0 for the others.
 macro_rules! one_of {
-    ($kind:ty, $holds:expr) => {
-        <$kind>::ALL
-            .iter()
-            .map(|word| (word.as_str(), *word == $holds))
-            .collect::<Vec<_>>()
+    ($kind:ty, $holds:expr, $key:literal) => {
+        (<$kind>::ALL.iter()).map(|word| ([($key, word.as_str())], *word == $holds))
     };
 }
 
@@ -147,7 +173,7 @@ macro_rules! words_of {
     ($kind:ty, $things:expr, $label:literal, $field:ident, $key:literal) => {
         $things.iter().flat_map(|thing| {
             <$kind>::ALL.iter().map(move |word| {
-                let is = Number::from(*word == thing.$field);
+                let is = *word == thing.$field;
                 ([($label, thing.name.as_str()), ($key, word.as_str())], is)
             })
         })
