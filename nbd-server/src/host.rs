@@ -1,24 +1,24 @@
 //! The operating system: files, mounts, block devices, locks, sockets, programs and the clock.
 //! Nothing here knows the config.
 
-pub(crate) mod account;
+pub mod account;
 pub(crate) mod alarms;
 pub mod atomic_file;
-pub(crate) mod child;
+pub mod child;
 pub(crate) mod disk_probe;
 pub mod early_start;
-pub(crate) mod lock_file;
+pub mod lock_file;
 pub(crate) mod memo;
 pub(crate) mod nbd_client;
-pub(crate) mod net;
+pub mod net;
 pub(crate) mod own_address;
-pub(crate) mod packages;
-pub(crate) mod path_watch;
+pub mod packages;
+pub mod path_watch;
 pub mod program;
-pub(crate) mod runner;
+pub mod runner;
 pub(crate) mod send_queues;
 pub(crate) mod service_units;
-pub(crate) mod settings;
+pub mod settings;
 pub mod shell;
 pub(crate) mod ticks;
 pub(crate) mod unit_properties;

@@ -6,9 +6,7 @@ pub use data_path::reactor::{
     holes, link, peer, pool, queues, replies, ring, runs, sealed, sizes, slab, stage, summary, tag,
     trouble,
 };
-pub(crate) use data_path::reactor::{
-    bpf, event_loop, exec, launch, priority, publisher, tcp_info, thin,
-};
+pub(crate) use data_path::reactor::{event_loop, exec, launch, priority, publisher, tcp_info};
 
 #[allow(deprecated)]
 pub use crate::compat::reactor::*;

@@ -1,9 +1,9 @@
 //! The facts about one host that mean something only beside those of another, such as the checksum
 //! of `odbc.ini`. `node/observers` collects them, and `verdict/rules` compares them.
 
-pub(crate) mod containers;
+pub mod containers;
 pub(crate) mod needs;
-pub(crate) mod pacemaker;
+pub mod pacemaker;
 pub(crate) mod topics;
 
 use std::collections::BTreeMap;

@@ -8,8 +8,10 @@
 //! Other nodes can be asked for `status` and `watch` ([`remote`]). Data nodes can also move the
 //! service ([`service`]).
 
-pub(crate) mod activity;
-pub(crate) mod adjusted;
+#[doc(hidden)]
+pub mod activity;
+#[doc(hidden)]
+pub mod adjusted;
 pub(crate) mod advice;
 pub(crate) mod backup;
 pub(crate) mod catalogue;
@@ -18,23 +20,30 @@ mod client_error;
 pub(crate) mod diagnosis;
 mod event;
 pub(crate) mod facts;
-pub(crate) mod feed;
+#[doc(hidden)]
+pub mod feed;
 pub(crate) mod file_system;
 pub(crate) mod files;
 pub(crate) mod finding;
-pub(crate) mod hardware;
-pub(crate) mod hello;
-pub(crate) mod hold;
-pub(crate) mod impairment;
+#[doc(hidden)]
+pub mod hardware;
+#[doc(hidden)]
+pub mod hello;
+#[doc(hidden)]
+pub mod hold;
+#[doc(hidden)]
+pub mod impairment;
 pub(crate) mod inventory;
 pub(crate) mod last_host;
 pub mod lease;
 mod line;
-pub(crate) mod lookup;
+#[doc(hidden)]
+pub mod lookup;
 pub(crate) mod offer;
 pub(crate) mod paths;
 pub(crate) mod placement;
-pub(crate) mod points;
+#[doc(hidden)]
+pub mod points;
 pub(crate) mod primary;
 pub(crate) mod problem;
 pub(crate) mod protocol;
@@ -49,10 +58,12 @@ pub(crate) mod silence;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
-pub(crate) mod undo;
+#[doc(hidden)]
+pub mod undo;
 pub(crate) mod verdict;
 mod verify;
-pub(crate) mod votes;
+#[doc(hidden)]
+pub mod votes;
 
 pub(crate) use advice::Advice;
 pub use catalogue::Code;

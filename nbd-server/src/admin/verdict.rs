@@ -17,7 +17,7 @@
 
 mod causes;
 mod cluster_view;
-pub(crate) mod fitness;
+pub mod fitness;
 mod harm;
 mod interruption;
 mod moving;

@@ -5,7 +5,8 @@
 //! failed. This module reads the records of `replctl attach` and of [`plain`], `/sys` and `/proc`.
 //! It never opens a device, so it cannot block on one.
 
-pub(crate) mod holder;
+#[doc(hidden)]
+pub mod holder;
 pub(crate) mod plain;
 pub(crate) mod space;
 pub(crate) mod waiting;
