@@ -85,21 +85,11 @@ pub(super) fn backup(root: &Table<'_>, nodes: &mut [Node], volumes: &[Volume]) -
     Ok(())
 }
 
-fn unknown<T>(
-    table: &Table<'_>,
-    key: &'static str,
-    text: &Located<&str>,
-    known: &'static str,
-) -> Result<T> {
-    let found = text.value.to_owned();
-    table.refuse(&text.span, Refusal::UnknownWord { key, found, known })
-}
-
 fn mount(table: &Table<'_>, volumes: &[Volume]) -> Result<Vec<String>> {
     let names = table.list("mount", table.get("mount"), "mount = [\"data\"]")?;
     let is_unknown = |name: &&Located<&str>| volumes.iter().all(|v| v.name != name.value);
     match names.iter().find(is_unknown) {
-        Some(name) => unknown(table, "mount", name, "the name of a [[volume]]"),
+        Some(name) => table.unknown("mount", name, "the name of a [[volume]]"),
         None => Ok(names.iter().map(|name| name.value.to_owned()).collect()),
     }
 }
@@ -108,23 +98,13 @@ fn every(table: &Table<'_>) -> Result<Duration> {
     let Some(text) = table.opt_text("every", "every = \"1d\"")? else {
         return Ok(EVERY_DEFAULT);
     };
-    match parse_duration(text.value).filter(|every| *every >= EVERY_MIN) {
-        Some(every) => Ok(every),
-        None => unknown(
-            table,
-            "every",
-            &text,
-            "an hour or more, such as \"6h\" or \"1d\"",
-        ),
-    }
+    let every = parse_duration(text.value).filter(|every| *every >= EVERY_MIN);
+    let known = "an hour or more, such as \"6h\" or \"1d\"";
+    every.map_or_else(|| table.unknown("every", &text, known), Ok)
 }
 
 fn duration(table: &Table<'_>, key: &'static str) -> Result<Option<Duration>> {
-    let known = "a time such as \"12h\" or \"14d\"";
-    let parse = |text: Located<&str>| {
-        parse_duration(text.value).map_or_else(|| unknown(table, key, &text, known), Ok)
-    };
-    table.opt_text(key, known)?.map(parse).transpose()
+    table.opt_word(key, "a time such as \"12h\" or \"14d\"", parse_duration)
 }
 
 fn number(
@@ -138,10 +118,7 @@ fn number(
     };
     match u8::try_from(number.value) {
         Ok(value) if value <= most => Ok(Some(value)),
-        _ => {
-            let found = number.value.to_string();
-            table.refuse(&number.span, Refusal::UnknownWord { key, found, known })
-        }
+        _ => table.unknown(key, &number, known),
     }
 }
 

@@ -4,9 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::limits::{
-    START_DELAY_MS_DEFAULT, START_DELAY_MS_RANGE, STOP_TIMEOUT_MS_DEFAULT, STOP_TIMEOUT_MS_RANGE,
-};
+use super::limits::{START_DELAY, STOP_TIMEOUT};
 use super::table::{Result, Table};
 use super::{Refusal, keys};
 
@@ -49,12 +47,8 @@ pub(super) fn failover(root: &Table<'_>) -> Result<Option<Failover>> {
         (None, Some(unit)) if early => return table.refuse(&unit.span, Refusal::EarlyUnit),
         (None, Some(unit)) if is_unit(unit.value) => Service::Unit(unit.value.to_owned()),
         (None, Some(unit)) => {
-            let refusal = Refusal::UnknownWord {
-                key: "unit",
-                found: unit.value.to_owned(),
-                known: "the name of a unit, for example \"pbx.target\"",
-            };
-            return table.refuse(&unit.span, refusal);
+            let known = "the name of a unit, for example \"pbx.target\"";
+            return table.unknown("unit", &unit, known);
         }
         (Some(_), Some(unit)) => return table.refuse(&unit.span, Refusal::TwoServices),
         (None, None) => {
@@ -73,8 +67,8 @@ pub(super) fn implied(root: &Table<'_>, resource: &str) -> Result<Failover> {
     let Some(table) = root.section("failover", "a table [failover]")? else {
         return Ok(Failover {
             service,
-            start_delay: Duration::from_millis(START_DELAY_MS_DEFAULT.into()),
-            stop_timeout: Duration::from_millis(STOP_TIMEOUT_MS_DEFAULT.into()),
+            start_delay: Duration::from_millis(START_DELAY.default.into()),
+            stop_timeout: Duration::from_millis(STOP_TIMEOUT.default.into()),
             early: false,
         });
     };
@@ -96,17 +90,11 @@ pub(super) fn implied(root: &Table<'_>, resource: &str) -> Result<Failover> {
 fn with_times(table: &Table<'_>, service: Service, early: bool) -> Result<Failover> {
     Ok(Failover {
         service,
-        start_delay: table.milliseconds(
-            "start_delay_ms",
-            "start_delay_ms = 0",
-            START_DELAY_MS_RANGE,
-            START_DELAY_MS_DEFAULT,
-        )?,
+        start_delay: table.milliseconds("start_delay_ms", "start_delay_ms = 0", &START_DELAY)?,
         stop_timeout: table.milliseconds(
             "stop_timeout_ms",
             "stop_timeout_ms = 60000",
-            STOP_TIMEOUT_MS_RANGE,
-            STOP_TIMEOUT_MS_DEFAULT,
+            &STOP_TIMEOUT,
         )?,
         early,
     })

@@ -3,10 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::limits::{
-    HANDLER_TIMEOUT_MS_DEFAULT, HANDLER_TIMEOUT_MS_RANGE, WATCHDOG_AFTER_MS_DEFAULT,
-    WATCHDOG_AFTER_MS_RANGE,
-};
+use super::limits::{HANDLER_TIMEOUT, WATCHDOG_AFTER};
 use super::table::{Result, Table};
 use super::{Node, NodeRole, OnNoQuorum, Policy, Refusal, keys};
 
@@ -43,12 +40,7 @@ pub(super) fn fencing(
     if !two || policy.on_no_quorum != OnNoQuorum::SuspendIo {
         return table.refuse(&located.span, Refusal::HandlerForTwo);
     }
-    let timeout = table.milliseconds(
-        "timeout_ms",
-        "timeout_ms = 120000",
-        HANDLER_TIMEOUT_MS_RANGE,
-        HANDLER_TIMEOUT_MS_DEFAULT,
-    )?;
+    let timeout = table.milliseconds("timeout_ms", "timeout_ms = 120000", &HANDLER_TIMEOUT)?;
     Ok(Some(FencePeer { handler, timeout }))
 }
 
@@ -57,13 +49,7 @@ pub(super) fn watchdog(root: &Table<'_>) -> Result<Option<Watchdog>> {
         return Ok(None);
     };
     table.reject_unknown_keys(&keys::WATCHDOG)?;
-    let located = table.text("device", "device = \"/dev/watchdog\"")?;
-    let device = table.path("device", &located)?;
-    let after = table.milliseconds(
-        "after_ms",
-        "after_ms = 5000",
-        WATCHDOG_AFTER_MS_RANGE,
-        WATCHDOG_AFTER_MS_DEFAULT,
-    )?;
+    let device = table.required_path("device", "device = \"/dev/watchdog\"")?;
+    let after = table.milliseconds("after_ms", "after_ms = 5000", &WATCHDOG_AFTER)?;
     Ok(Some(Watchdog { device, after }))
 }

@@ -641,7 +641,7 @@ pub(super) const SERVICE: Section = Section {
             name: "network_move_wait_ms",
             about: "How long a move to a host that reaches more networks waits for a moment \
                     without calls. The move then ends the calls.",
-            values: Values::Milliseconds(limits::NETWORK_MOVE_WAIT_MS_RANGE),
+            values: Values::Milliseconds(limits::NETWORK_MOVE_WAIT.range),
             unset: Unset::Described("no limit"),
         },
         PROVIDER,
@@ -685,14 +685,14 @@ pub(super) const FAILOVER: Section = Section {
             name: "start_delay_ms",
             about: "How long a new Primary waits before it starts the service. The service on \
                     the old Primary gets this much more time to stop.",
-            values: Values::Milliseconds(limits::START_DELAY_MS_RANGE),
-            unset: Unset::Milliseconds(limits::START_DELAY_MS_DEFAULT),
+            values: Values::Milliseconds(limits::START_DELAY.range),
+            unset: Unset::Milliseconds(limits::START_DELAY.default),
         },
         Key {
             name: "stop_timeout_ms",
             about: "How long the service may take for a planned stop.",
-            values: Values::Milliseconds(limits::STOP_TIMEOUT_MS_RANGE),
-            unset: Unset::Milliseconds(limits::STOP_TIMEOUT_MS_DEFAULT),
+            values: Values::Milliseconds(limits::STOP_TIMEOUT.range),
+            unset: Unset::Milliseconds(limits::STOP_TIMEOUT.default),
         },
         PROVIDER,
     ],
@@ -713,8 +713,8 @@ pub(super) const FENCING: Section = Section {
         Key {
             name: "timeout_ms",
             about: "The handler is killed after this time.",
-            values: Values::Milliseconds(limits::HANDLER_TIMEOUT_MS_RANGE),
-            unset: Unset::Milliseconds(limits::HANDLER_TIMEOUT_MS_DEFAULT),
+            values: Values::Milliseconds(limits::HANDLER_TIMEOUT.range),
+            unset: Unset::Milliseconds(limits::HANDLER_TIMEOUT.default),
         },
     ],
 };
@@ -733,8 +733,8 @@ pub(super) const WATCHDOG: Section = Section {
             name: "after_ms",
             about: "`repld` stops feeding the watchdog this long after a Primary's lease has \
                     expired or the data thread has stalled.",
-            values: Values::Milliseconds(limits::WATCHDOG_AFTER_MS_RANGE),
-            unset: Unset::Milliseconds(limits::WATCHDOG_AFTER_MS_DEFAULT),
+            values: Values::Milliseconds(limits::WATCHDOG_AFTER.range),
+            unset: Unset::Milliseconds(limits::WATCHDOG_AFTER.default),
         },
     ],
 };
@@ -752,14 +752,14 @@ pub(super) const NOTIFY: Section = Section {
         Key {
             name: "after_ms",
             about: "A change that lasts less than this is not reported.",
-            values: Values::Milliseconds(limits::NOTIFY_AFTER_MS_RANGE),
-            unset: Unset::Milliseconds(limits::NOTIFY_AFTER_MS_DEFAULT),
+            values: Values::Milliseconds(limits::NOTIFY_AFTER.range),
+            unset: Unset::Milliseconds(limits::NOTIFY_AFTER.default),
         },
         Key {
             name: "timeout_ms",
             about: "The program is killed after this time.",
-            values: Values::Milliseconds(limits::NOTIFY_TIMEOUT_MS_RANGE),
-            unset: Unset::Milliseconds(limits::NOTIFY_TIMEOUT_MS_DEFAULT),
+            values: Values::Milliseconds(limits::NOTIFY_TIMEOUT.range),
+            unset: Unset::Milliseconds(limits::NOTIFY_TIMEOUT.default),
         },
     ],
 };

@@ -2,35 +2,27 @@
 
 use std::ops::RangeInclusive;
 
-/// The default of `start_delay_ms`.
-pub(super) const START_DELAY_MS_DEFAULT: u32 = 0;
-/// The valid values of `start_delay_ms`.
-pub(super) const START_DELAY_MS_RANGE: RangeInclusive<u32> = 0..=600_000;
-/// The default of `stop_timeout_ms`.
-pub(super) const STOP_TIMEOUT_MS_DEFAULT: u32 = 60_000;
-/// The valid values of `stop_timeout_ms`.
-pub(super) const STOP_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 100..=3_600_000;
-/// The valid values of `network_move_wait_ms`.
-pub(super) const NETWORK_MOVE_WAIT_MS_RANGE: RangeInclusive<u32> = 0..=86_400_000;
+/// The valid values of a key in milliseconds, and its default.
+#[derive(Debug)]
+pub(super) struct Time {
+    pub(super) range: RangeInclusive<u32>,
+    pub(super) default: u32,
+}
 
-/// The default of `timeout_ms` under `[fencing]`.
-pub(super) const HANDLER_TIMEOUT_MS_DEFAULT: u32 = 120_000;
-/// The valid values of `timeout_ms` under `[fencing]`.
-pub(super) const HANDLER_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
-/// The default of `after_ms` under `[watchdog]`.
-pub(super) const WATCHDOG_AFTER_MS_DEFAULT: u32 = 5000;
-/// The valid values of `after_ms` under `[watchdog]`.
-pub(super) const WATCHDOG_AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
+const fn time(range: RangeInclusive<u32>, default: u32) -> Time {
+    Time { range, default }
+}
 
-/// The default of `after_ms`. A successful restart or failover is over by then, so it is not
-/// reported.
-pub(super) const NOTIFY_AFTER_MS_DEFAULT: u32 = 10_000;
-/// The valid values of `after_ms`.
-pub(super) const NOTIFY_AFTER_MS_RANGE: RangeInclusive<u32> = 0..=3_600_000;
-/// The default of `timeout_ms`.
-pub(super) const NOTIFY_TIMEOUT_MS_DEFAULT: u32 = 30_000;
-/// The valid values of `timeout_ms`.
-pub(super) const NOTIFY_TIMEOUT_MS_RANGE: RangeInclusive<u32> = 1000..=3_600_000;
+pub(super) const DISCONNECT_CLIENTS: Time = time(super::DISCONNECT_CLIENTS_AFTER_MS_RANGE, 0);
+pub(super) const START_DELAY: Time = time(0..=600_000, 0);
+pub(super) const STOP_TIMEOUT: Time = time(100..=3_600_000, 60_000);
+/// Without the key, the wait has no limit.
+pub(super) const NETWORK_MOVE_WAIT: Time = time(0..=86_400_000, 0);
+pub(super) const HANDLER_TIMEOUT: Time = time(1000..=3_600_000, 120_000);
+pub(super) const WATCHDOG_AFTER: Time = time(0..=3_600_000, 5000);
+/// A successful restart or failover is over within the default, so it is not reported.
+pub(super) const NOTIFY_AFTER: Time = time(0..=3_600_000, 10_000);
+pub(super) const NOTIFY_TIMEOUT: Time = time(1000..=3_600_000, 30_000);
 
 /// The default of `rate`, in bytes per second.
 pub(super) const SCRUB_RATE_DEFAULT: u64 = 20 << 20;

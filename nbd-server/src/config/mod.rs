@@ -470,7 +470,7 @@ impl Config {
         format!(
             "nbd+unix:///{}?socket={}",
             volume.name,
-            uri_escape(&node.nbd_socket())
+            uri_escape(node.nbd_socket().as_os_str().as_encoded_bytes())
         )
     }
 }
@@ -615,11 +615,10 @@ impl Node {
     }
 }
 
-/// Percent-encodes a path for the query of a URI.
-fn uri_escape(path: &Path) -> String {
-    use std::os::unix::ffi::OsStrExt;
+/// Percent-encodes a path or a name for a URI.
+pub(crate) fn uri_escape(bytes: &[u8]) -> String {
     let mut out = String::new();
-    for &byte in path.as_os_str().as_bytes() {
+    for &byte in bytes {
         match byte {
             b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => {
                 out.push(char::from(byte));

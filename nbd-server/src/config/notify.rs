@@ -4,10 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::keys;
-use super::limits::{
-    NOTIFY_AFTER_MS_DEFAULT, NOTIFY_AFTER_MS_RANGE, NOTIFY_TIMEOUT_MS_DEFAULT,
-    NOTIFY_TIMEOUT_MS_RANGE,
-};
+use super::limits::{NOTIFY_AFTER, NOTIFY_TIMEOUT};
 use super::table::{Result, Table};
 
 /// The settings of `[notify]`.
@@ -26,20 +23,10 @@ pub(super) fn notify(root: &Table<'_>) -> Result<Option<Notify>> {
         return Ok(None);
     };
     table.reject_unknown_keys(&keys::NOTIFY)?;
-    let located = table.text("command", "command = \"/usr/local/sbin/notify\"")?;
+
     Ok(Some(Notify {
-        command: table.path("command", &located)?,
-        after: table.milliseconds(
-            "after_ms",
-            "after_ms = 10000",
-            NOTIFY_AFTER_MS_RANGE,
-            NOTIFY_AFTER_MS_DEFAULT,
-        )?,
-        timeout: table.milliseconds(
-            "timeout_ms",
-            "timeout_ms = 30000",
-            NOTIFY_TIMEOUT_MS_RANGE,
-            NOTIFY_TIMEOUT_MS_DEFAULT,
-        )?,
+        command: table.required_path("command", "command = \"/usr/local/sbin/notify\"")?,
+        after: table.milliseconds("after_ms", "after_ms = 10000", &NOTIFY_AFTER)?,
+        timeout: table.milliseconds("timeout_ms", "timeout_ms = 30000", &NOTIFY_TIMEOUT)?,
     }))
 }

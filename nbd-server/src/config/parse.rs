@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use toml::de::DeTable;
 
+use super::limits::DISCONNECT_CLIENTS;
 use super::table::{Located, Refused, Result, Table, line_of};
 use super::{
-    Ack, Config, DATA_NODES_MAX, DISCONNECT_CLIENTS_AFTER_MS_RANGE, DISK_TIMEOUT_MS_DEFAULT,
-    DISK_TIMEOUT_MS_RANGE, DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, Daemon, JOURNAL_BYTES_MIN,
-    Journal, LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN,
-    MetricsListen, Node, NodeRole, OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath,
-    VOLUMES_MAX, Volume, WITNESSES_MAX, WithoutRoom, keys, text, undo,
+    Ack, Config, DATA_NODES_MAX, DISK_TIMEOUT_MS_DEFAULT, DISK_TIMEOUT_MS_RANGE,
+    DROP_AFTER_MS_DEFAULT, DROP_AFTER_MS_RANGE, Daemon, JOURNAL_BYTES_MIN, Journal,
+    LEASE_MS_DEFAULT, LEASE_MS_RANGE, MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MetricsListen, Node,
+    NodeRole, OnNoQuorum, Policy, Refusal, SOCKET_PATH_BYTES_MAX, StorePath, VOLUMES_MAX, Volume,
+    WITNESSES_MAX, WithoutRoom, keys, text, undo,
 };
 use crate::host::net::collide;
 
@@ -200,77 +201,39 @@ fn policy(root: &Table<'_>) -> Result<Policy> {
     table.reject_unknown_keys(&keys::POLICY)?;
 
     let known = "\"suspend-io\" or \"io-error\"";
-    if let Some(word) = table.opt_text("on_no_quorum", known)? {
-        policy.on_no_quorum = match word.value {
-            "suspend-io" => OnNoQuorum::SuspendIo,
-            "io-error" => OnNoQuorum::IoError,
-            found => {
-                let found = found.to_owned();
-                let refusal = Refusal::UnknownWord {
-                    key: "on_no_quorum",
-                    found,
-                    known,
-                };
-                return table.refuse(&word.span, refusal);
-            }
-        };
-    }
-    let known = "\"majority\" or \"all\"";
-    if let Some(word) = table.opt_text("ack", known)? {
-        policy.ack = match word.value {
-            "majority" => Ack::Majority,
-            "all" => Ack::All,
-            found => {
-                let refusal = Refusal::UnknownWord {
-                    key: "ack",
-                    found: found.to_owned(),
-                    known,
-                };
-                return table.refuse(&word.span, refusal);
-            }
-        };
-    }
+    let all = [
+        ("suspend-io", OnNoQuorum::SuspendIo),
+        ("io-error", OnNoQuorum::IoError),
+    ];
+    policy.on_no_quorum = table.choice("on_no_quorum", known, &all)?;
+    let all = [("majority", Ack::Majority), ("all", Ack::All)];
+    policy.ack = table.choice("ack", "\"majority\" or \"all\"", &all)?;
     let known = "\"wait\" or \"in-place\"";
-    if let Some(word) = table.opt_text("resync_without_room", known)? {
-        policy.resync_without_room = match word.value {
-            "wait" => WithoutRoom::Wait,
-            "in-place" => WithoutRoom::InPlace,
-            found => {
-                let refusal = Refusal::UnknownWord {
-                    key: "resync_without_room",
-                    found: found.to_owned(),
-                    known,
-                };
-                return table.refuse(&word.span, refusal);
-            }
-        };
-    }
-    if let Some(lease) = table.opt_integer("lease_ms", "lease_ms = 1000")? {
-        match u32::try_from(lease.value) {
-            Ok(lease_ms) if LEASE_MS_RANGE.contains(&lease_ms) => policy.lease_ms = lease_ms,
-            _ => return table.refuse(&lease.span, Refusal::LeaseOutOfRange { found: lease.value }),
-        }
-    }
-    if let Some(timeout) = table.opt_integer("disk_timeout_ms", "disk_timeout_ms = 30000")? {
-        let found = timeout.value;
-        match u32::try_from(found) {
-            Ok(ms) if DISK_TIMEOUT_MS_RANGE.contains(&ms) => policy.disk_timeout_ms = ms,
-            _ => return table.refuse(&timeout.span, Refusal::DiskTimeoutOutOfRange { found }),
-        }
-    }
-    if let Some(after) = table.opt_integer("drop_after_ms", "drop_after_ms = 3000")? {
-        let found = after.value;
-        match u32::try_from(found) {
-            Ok(ms) if ms == 0 || DROP_AFTER_MS_RANGE.contains(&ms) => policy.drop_after_ms = ms,
-            _ => return table.refuse(&after.span, Refusal::DropAfterOutOfRange { found }),
-        }
-    }
-    let after = table.milliseconds(
-        "disconnect_clients_after_ms",
-        "disconnect_clients_after_ms = 10000",
-        DISCONNECT_CLIENTS_AFTER_MS_RANGE,
-        0,
+    let all = [
+        ("wait", WithoutRoom::Wait),
+        ("in-place", WithoutRoom::InPlace),
+    ];
+    policy.resync_without_room = table.choice("resync_without_room", known, &all)?;
+
+    let is_valid = |ms: &u32| LEASE_MS_RANGE.contains(ms);
+    let refusal = |found| Refusal::LeaseOutOfRange { found };
+    let lease = table.opt_number("lease_ms", "lease_ms = 1000", is_valid, refusal)?;
+    policy.lease_ms = lease.unwrap_or(policy.lease_ms);
+    let (key, example) = ("disk_timeout_ms", "disk_timeout_ms = 30000");
+    let refusal = |found| Refusal::DiskTimeoutOutOfRange { found };
+    let timeout = table.opt_number(
+        key,
+        example,
+        |ms| DISK_TIMEOUT_MS_RANGE.contains(ms),
+        refusal,
     )?;
+    policy.disk_timeout_ms = timeout.unwrap_or(policy.disk_timeout_ms);
+    let is_valid = |ms: &u32| *ms == 0 || DROP_AFTER_MS_RANGE.contains(ms);
+    let refusal = |found| Refusal::DropAfterOutOfRange { found };
+    let after = table.opt_number("drop_after_ms", "drop_after_ms = 3000", is_valid, refusal)?;
+    policy.drop_after_ms = after.unwrap_or(policy.drop_after_ms);
+    let example = "disconnect_clients_after_ms = 10000";
+    let after = table.milliseconds("disconnect_clients_after_ms", example, &DISCONNECT_CLIENTS)?;
     policy.disconnect_clients_after_ms = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
     if let Some(bytes) = memory(&table, "memory", "memory = \"256MiB\"")? {
         policy.memory_bytes = bytes;
@@ -297,12 +260,21 @@ fn metrics(root: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
     for index in 0..nodes.len() {
         let place = if listen.value.starts_with('/') {
             let path = table.expand("listen", &listen, &nodes[index].name)?;
-            if path.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
-                let path = path.display().to_string();
-                let key = "listen";
-                return table.refuse(&listen.span, Refusal::SocketPathTooLong { key, path });
-            }
-            check_metrics_path(&table, &listen, &path, &nodes[index])?;
+            check_socket_path(&table, "listen", &listen.span, &path)?;
+            let (node, what) = (&nodes[index], "the socket for metrics");
+            let sockets = [
+                (node.admin_socket(), "the admin socket"),
+                (node.nbd_socket(), "the NBD socket"),
+            ];
+            let mut used = fixed_files(node);
+            used.insert(node.journal_path(), "the journal".to_owned());
+            used.extend(
+                node.stores
+                    .iter()
+                    .map(|s| (s.path.clone(), format!("volume {:?}", s.volume))),
+            );
+            used.extend(sockets.map(|(path, what)| (path, what.to_owned())));
+            claim(&table, &listen.span, node, &mut used, (&path, what))?;
             MetricsListen::Unix(path)
         } else {
             MetricsListen::Tcp(metrics_address(&table, &listen, nodes)?)
@@ -339,37 +311,48 @@ fn metrics_address(
     }
 }
 
-/// Fails if another file or socket of the node has the path of the metrics socket.
-fn check_metrics_path(
+fn check_socket_path(
     table: &Table<'_>,
-    listen: &Located<&str>,
+    key: &'static str,
+    span: &Range<usize>,
     path: &Path,
-    node: &Node,
 ) -> Result<()> {
-    let sockets = [
-        (node.admin_socket(), "the admin socket".to_owned()),
-        (node.nbd_socket(), "the NBD socket".to_owned()),
+    if path.as_os_str().len() <= SOCKET_PATH_BYTES_MAX {
+        return Ok(());
+    }
+    let path = path.display().to_string();
+    table.refuse(span, Refusal::SocketPathTooLong { key, path })
+}
+
+/// Returns the paths of the files that every node has, with their purposes.
+fn fixed_files(node: &Node) -> BTreeMap<PathBuf, String> {
+    BTreeMap::from([
         (node.meta_path(), "the metadata".to_owned()),
         (node.lock_path(), "the lock".to_owned()),
-        (node.journal_path(), "the journal".to_owned()),
         (node.sums_path(), "the checksums".to_owned()),
         (node.stage_path(), "the resync stage".to_owned()),
         (node.undo_path(), "the undo file".to_owned()),
-    ];
-    let stores = node.stores.iter();
-    let stores = stores.map(|s| (s.path.clone(), format!("volume {:?}", s.volume)));
-    match sockets.into_iter().chain(stores).find(|(p, _)| p == path) {
-        None => Ok(()),
-        Some((_, other)) => table.refuse(
-            &listen.span,
-            Refusal::DuplicatePath {
-                what: "the socket for metrics".to_owned(),
-                path: path.display().to_string(),
-                node: node.name.clone(),
-                other,
-            },
-        ),
-    }
+    ])
+}
+
+/// Adds a path with its purpose to the `used` ones. Fails if another file of the node has it.
+fn claim(
+    table: &Table<'_>,
+    span: &Range<usize>,
+    node: &Node,
+    used: &mut BTreeMap<PathBuf, String>,
+    (path, what): (&Path, &str),
+) -> Result<()> {
+    let Some(other) = used.insert(path.to_owned(), what.to_owned()) else {
+        return Ok(());
+    };
+    let refusal = Refusal::DuplicatePath {
+        what: what.to_owned(),
+        path: path.display().to_string(),
+        node: node.name.clone(),
+        other,
+    };
+    table.refuse(span, refusal)
 }
 
 fn nodes(
@@ -440,23 +423,8 @@ fn node(
         return table.refuse(span, Refusal::DuplicateAddress { address, node });
     }
 
-    let known = "\"data\" or \"witness\"";
-    let role_text = table.opt_text("role", known)?;
-    let role_span = role_text
-        .as_ref()
-        .map_or(name_span, |role| role.span.clone());
-    let role = match role_text.as_ref().map_or("data", |role| role.value) {
-        "data" => NodeRole::Data,
-        "witness" => NodeRole::Witness,
-        found => {
-            let refusal = Refusal::UnknownWord {
-                key: "role",
-                found: found.to_owned(),
-                known,
-            };
-            return table.refuse(&role_span, refusal);
-        }
-    };
+    let all = [("data", NodeRole::Data), ("witness", NodeRole::Witness)];
+    let role = table.choice("role", "\"data\" or \"witness\"", &all)?;
 
     let daemon = daemon(table, role, before)?;
     let dir = |key, example| match daemon {
@@ -491,11 +459,7 @@ fn node(
         stores: Vec::new(),
     };
     for path in [node.nbd_socket(), node.admin_socket()] {
-        if path.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
-            let path = path.display().to_string();
-            let key = "run_dir";
-            return table.refuse(&run_dir_text.span, Refusal::SocketPathTooLong { key, path });
-        }
+        check_socket_path(table, "run_dir", &run_dir_text.span, &path)?;
     }
     Ok(node)
 }
@@ -508,8 +472,7 @@ fn daemon(table: &Table<'_>, role: NodeRole, before: &[Node]) -> Result<Daemon> 
     };
     let mut keys_of_repld = ["data_dir", "run_dir", "nbd_listen"].into_iter();
     let refusal = if word.value != super::limits::WITNESS_PROGRAM {
-        let found = word.value.to_owned();
-        Refusal::UnknownWord { key, found, known }
+        return table.unknown(key, &word, known);
     } else if role != NodeRole::Witness {
         Refusal::ReplWitnessWithData
     } else if before.iter().any(Node::runs_repl_witness) {
@@ -536,31 +499,13 @@ fn stores(
         };
         node.journal_device = Some(table.expand("device", &located, &node.name)?);
     }
-    let mut used = BTreeMap::from([
-        (node.meta_path(), "the metadata".to_owned()),
-        (node.lock_path(), "the lock".to_owned()),
-        (node.sums_path(), "the checksums".to_owned()),
-        (node.stage_path(), "the resync stage".to_owned()),
-        (node.undo_path(), "the undo file".to_owned()),
-    ]);
-    let mut claim = |path: &Path, what: String, span: &Range<usize>| match used
-        .insert(path.to_owned(), what.clone())
-    {
-        None => Ok(()),
-        Some(other) => table.refuse(
-            span,
-            Refusal::DuplicatePath {
-                what,
-                path: path.display().to_string(),
-                node: node.name.clone(),
-                other,
-            },
-        ),
-    };
+    let (mut used, path) = (fixed_files(node), node.journal_path());
     claim(
-        &node.journal_path(),
-        "the journal".to_owned(),
+        table,
         &journal.span,
+        node,
+        &mut used,
+        (&path, "the journal"),
     )?;
     for Located {
         value: volume,
@@ -577,7 +522,8 @@ fn stores(
                 table.expand("store", &located, &node.name)?
             }
         };
-        claim(&path, format!("volume {:?}", volume.name), span)?;
+        let what = format!("volume {:?}", volume.name);
+        claim(table, span, node, &mut used, (&path, &what))?;
         node.stores.push(StorePath {
             volume: volume.name.clone(),
             path,

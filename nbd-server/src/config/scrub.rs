@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::keys;
 use super::limits::SCRUB_RATE_DEFAULT;
 use super::table::{Result, Table};
-use super::{Refusal, keys};
 
 /// The default of `every`.
 const EVERY_DEFAULT: Duration = Duration::from_secs(7 * 86_400);
@@ -35,20 +35,13 @@ pub(super) fn scrub(root: &Table<'_>) -> Result<Scrub> {
     };
     table.reject_unknown_keys(&keys::SCRUB)?;
     let known = "\"off\", or a time such as \"7d\", \"12h\" or \"30m\"";
-    if let Some(text) = table.opt_text("every", known)? {
-        scrub.every = match (text.value, parse_duration(text.value)) {
-            ("off", _) => None,
-            (_, Some(every)) => Some(every),
-            (found, None) => {
-                let refusal = Refusal::UnknownWord {
-                    key: "every",
-                    found: found.to_owned(),
-                    known,
-                };
-                return table.refuse(&text.span, refusal);
-            }
-        };
-    }
+    let parse = |text: &str| match text {
+        "off" => Some(None),
+        time => parse_duration(time).map(Some),
+    };
+    scrub.every = table
+        .opt_word("every", known, parse)?
+        .unwrap_or(scrub.every);
     if let Some(rate) = table.opt_size("rate", "rate = \"20MiB\"")? {
         scrub.bytes_per_second = rate.value;
     }

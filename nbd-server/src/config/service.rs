@@ -288,8 +288,8 @@ impl<'t> Table<'t> {
 
     fn network_move_wait(&self) -> Result<Option<Duration>> {
         const KEY: &str = "network_move_wait_ms";
-        let range = limits::NETWORK_MOVE_WAIT_MS_RANGE;
-        let wait = self.milliseconds(KEY, "network_move_wait_ms = 600000", range, 0)?;
+        let example = "network_move_wait_ms = 600000";
+        let wait = self.milliseconds(KEY, example, &limits::NETWORK_MOVE_WAIT)?;
         Ok(self.get(KEY).map(|_| wait))
     }
 

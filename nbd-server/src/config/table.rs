@@ -1,7 +1,7 @@
 //! Typed access to a TOML table, with a line number in every error.
 
 use std::net::SocketAddr;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::Section;
+use super::limits::Time;
 use super::{BLOCK_BYTES, NAME_BYTES_MAX, Refusal, VOLUME_BYTES_MAX, size};
 
 /// A config error and its line.
@@ -128,6 +129,40 @@ impl<'t> Table<'t> {
     ) -> Result<Option<Located<&'t str>>> {
         let string = |value| self.string(key, value, example);
         self.get(key).map(string).transpose()
+    }
+
+    /// Reads a string that `parse` must accept. `known` describes the accepted ones.
+    pub(super) fn opt_word<T>(
+        &self,
+        key: &'static str,
+        known: &'static str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let word = |text: Located<&str>| {
+            parse(text.value).map_or_else(|| self.unknown(key, &text, known), Ok)
+        };
+        self.opt_text(key, known)?.map(word).transpose()
+    }
+
+    /// Like [`Self::opt_word`], for a list of words with their meanings. The first is the default.
+    pub(super) fn choice<T: Copy>(
+        &self,
+        key: &'static str,
+        known: &'static str,
+        all: &[(&str, T)],
+    ) -> Result<T> {
+        let find = |text: &str| Some(all.iter().find(|(word, _)| *word == text)?.1);
+        Ok(self.opt_word(key, known, find)?.unwrap_or(all[0].1))
+    }
+
+    pub(super) fn unknown<T>(
+        &self,
+        key: &'static str,
+        text: &Located<impl ToString>,
+        known: &'static str,
+    ) -> Result<T> {
+        let found = text.value.to_string();
+        self.refuse(&text.span, Refusal::UnknownWord { key, found, known })
     }
 
     /// Reads the value of `key`, or one element of it, as a string.
@@ -250,16 +285,26 @@ impl<'t> Table<'t> {
         key: &'static str,
         example: &'static str,
     ) -> Result<Option<Table<'t>>> {
-        let Some(value) = self.get(key) else {
-            return Ok(None);
-        };
+        let place = example.trim_start_matches("a table ");
+        self.get(key)
+            .map(|value| self.nested(key, value, place, example))
+            .transpose()
+    }
+
+    fn nested(
+        &self,
+        key: &'static str,
+        value: &'t Spanned<DeValue<'t>>,
+        place: &'static str,
+        example: &'static str,
+    ) -> Result<Table<'t>> {
         match value.get_ref() {
-            DeValue::Table(table) => Ok(Some(Table {
+            DeValue::Table(table) => Ok(Table {
                 text: self.text,
-                place: example.trim_start_matches("a table "),
+                place,
                 span: value.span(),
                 table,
-            })),
+            }),
             _ => self.wrong_type(key, value, example),
         }
     }
@@ -276,18 +321,8 @@ impl<'t> Table<'t> {
         if array.is_empty() {
             return self.refuse(&value.span(), Refusal::None { what: key });
         }
-        array
-            .iter()
-            .map(|value| match value.get_ref() {
-                DeValue::Table(table) => Ok(Table {
-                    text: self.text,
-                    place,
-                    span: value.span(),
-                    table,
-                }),
-                _ => self.wrong_type(key, value, place),
-            })
-            .collect()
+        let nested = |value| self.nested(key, value, place, place);
+        array.iter().map(nested).collect()
     }
 
     pub(super) fn opt_address(&self, key: &'static str) -> Result<Option<Located<SocketAddr>>> {
@@ -314,34 +349,48 @@ impl<'t> Table<'t> {
         }
     }
 
-    /// Reads a duration in milliseconds within `range`. Returns `default` if the key is absent.
+    /// Reads a number that `is_valid`. `refusal` gets any other one.
+    pub(super) fn opt_number(
+        &self,
+        key: &'static str,
+        example: &'static str,
+        is_valid: impl Fn(&u32) -> bool,
+        refusal: impl FnOnce(i128) -> Refusal,
+    ) -> Result<Option<u32>> {
+        let Some(Located { value, span }) = self.opt_integer(key, example)? else {
+            return Ok(None);
+        };
+        match u32::try_from(value).ok().filter(is_valid) {
+            None => self.refuse(&span, refusal(value)),
+            number => Ok(number),
+        }
+    }
+
+    /// Reads a duration in milliseconds.
     pub(super) fn milliseconds(
         &self,
         key: &'static str,
         example: &'static str,
-        range: RangeInclusive<u32>,
-        default: u32,
+        time: &Time,
     ) -> Result<Duration> {
-        let ms = match self.opt_integer(key, example)? {
-            None => default,
-            Some(located) => match u32::try_from(located.value) {
-                Ok(ms) if range.contains(&ms) => ms,
-                _ => {
-                    let found = located.value;
-                    let (least, most) = range.into_inner();
-                    return self.refuse(
-                        &located.span,
-                        Refusal::OutOfRange {
-                            key,
-                            found,
-                            least,
-                            most,
-                        },
-                    );
-                }
-            },
+        let (least, most) = (*time.range.start(), *time.range.end());
+        let refusal = |found| Refusal::OutOfRange {
+            key,
+            found,
+            least,
+            most,
         };
-        Ok(Duration::from_millis(ms.into()))
+        let ms = self.opt_number(key, example, |ms| time.range.contains(ms), refusal)?;
+        Ok(Duration::from_millis(ms.unwrap_or(time.default).into()))
+    }
+
+    /// Reads a required absolute path that is the same on every node.
+    pub(super) fn required_path(
+        &self,
+        key: &'static str,
+        example: &'static str,
+    ) -> Result<PathBuf> {
+        self.path(key, &self.text(key, example)?)
     }
 
     /// Validates an absolute path that is the same on every node.

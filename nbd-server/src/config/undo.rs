@@ -93,13 +93,9 @@ pub(super) fn common(root: &Table<'_>) -> Result<Settings> {
     };
     table.reject_unknown_keys(&keys::UNDO)?;
     settings.bytes = Some(size(&table, "size", "size = \"100GiB\"")?);
-    let key = "keep";
+
     let known = "a time from \"1s\" to \"3650d\", such as \"14d\" or \"12h\"";
-    if let Some(text) = table.opt_text(key, known)? {
-        let Some(keep) = parse_duration(text.value) else {
-            let found = text.value.to_owned();
-            return table.refuse(&text.span, Refusal::UnknownWord { key, found, known });
-        };
+    if let Some(keep) = table.opt_word("keep", known, parse_duration)? {
         settings.keep_ms = keep.as_secs() * 1000;
     }
     Ok(settings)

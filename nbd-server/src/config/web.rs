@@ -83,17 +83,8 @@ pub(super) fn web(root: &Table<'_>, nodes: &mut [Node]) -> Result<Option<Web>> {
     table.reject_unknown_keys(&keys::WEB)?;
     listen(&table, nodes)?;
     let known = "\"login\" or \"anyone\"";
-    let read = match table.opt_text("read", known)? {
-        None => WebRead::Login,
-        Some(word) => match word.value {
-            "login" => WebRead::Login,
-            "anyone" => WebRead::Anyone,
-            found => {
-                let (key, found) = ("read", found.to_owned());
-                return table.refuse(&word.span, Refusal::UnknownWord { key, found, known });
-            }
-        },
-    };
+    let all = [("login", WebRead::Login), ("anyone", WebRead::Anyone)];
+    let read = table.choice("read", known, &all)?;
     let phones = line(&table, "phones", "phones = \"/usr/local/bin/phones\"")?;
     let cert = table.opt_expandable("cert", "cert = \"/etc/ssl/%n.pem\"")?;
     let key = table.opt_expandable("key", "key = \"/etc/ssl/%n-key.pem\"")?;
@@ -150,19 +141,8 @@ fn listen(table: &Table<'_>, nodes: &mut [Node]) -> Result<()> {
 
 /// Reads an optional shell command, which must not be blank or contain a NUL.
 fn line(table: &Table<'_>, key: &'static str, example: &'static str) -> Result<Option<String>> {
-    let Some(text) = table.opt_text(key, example)? else {
-        return Ok(None);
-    };
-    if text.value.trim().is_empty() || text.value.contains('\0') {
-        let found = text.value.to_owned();
-        let refusal = Refusal::UnknownWord {
-            key,
-            found,
-            known: example,
-        };
-        return table.refuse(&text.span, refusal);
-    }
-    Ok(Some(text.value.to_owned()))
+    let is_line = |text: &str| !text.trim().is_empty() && !text.contains('\0');
+    table.opt_word(key, example, |text| is_line(text).then(|| text.to_owned()))
 }
 
 fn passwords(web: &Table<'_>) -> Result<Vec<(String, String)>> {
@@ -211,8 +191,7 @@ fn services(web: &Table<'_>) -> Result<Vec<WebService>> {
             (Some(unit), None) if start.is_none() && stop.is_none() => {
                 if !is_unit(unit.value) {
                     let known = "the name of a unit, for example \"asterisk.service\"";
-                    let (key, found) = ("unit", unit.value.to_owned());
-                    return table.refuse(&unit.span, Refusal::UnknownWord { key, found, known });
+                    return table.unknown("unit", &unit, known);
                 }
                 let name = unit.value.strip_suffix(".service").unwrap_or(unit.value);
                 (

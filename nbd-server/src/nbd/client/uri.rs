@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
+use crate::config::uri_escape;
 use crate::nbd::protocol::STRING_BYTES_MAX;
 
 /// The TCP port for a URI that has none.
@@ -120,13 +121,13 @@ impl FromStr for Uri {
 
 impl fmt::Display for Uri {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let export = Encoded(self.export.as_bytes());
+        let export = uri_escape(self.export.as_bytes());
         match &self.endpoint {
             Endpoint::Unix(path) => {
                 write!(
                     f,
                     "nbd+unix:///{export}?socket={}",
-                    Encoded(path_bytes(path))
+                    uri_escape(path_bytes(path))
                 )
             }
             Endpoint::Tcp { host, port } if host.contains(':') => {
@@ -184,21 +185,4 @@ fn decode(text: &str) -> Result<String, UriError> {
 
 fn path_bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_encoded_bytes()
-}
-
-/// Displays bytes with percent-encoding for all that are not safe in a URI.
-struct Encoded<'a>(&'a [u8]);
-
-impl fmt::Display for Encoded<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for &byte in self.0 {
-            match byte {
-                b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => {
-                    write!(f, "{}", char::from(byte))?;
-                }
-                _ => write!(f, "%{byte:02X}")?,
-            }
-        }
-        Ok(())
-    }
 }
