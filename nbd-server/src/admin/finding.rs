@@ -7,10 +7,11 @@
 use std::fmt;
 use std::ops::Deref;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::backup::BackupStatus;
-use super::facts::Facts;
+use super::facts::{Facts, Topic};
 use super::file_system::FileSystem;
 use super::line::bounded_line;
 use super::offer::Drills;
@@ -117,6 +118,18 @@ impl Finding {
     #[must_use]
     pub fn with_advice(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
         self.advice.extend(advice);
+        self
+    }
+
+    /// Adds the remedy as a step on `host` that no command does.
+    pub(crate) fn by_hand(self, host: &str) -> Self {
+        let step = Advice::manual(host, &self.remedy);
+        self.with_advice([step])
+    }
+
+    /// Marks a fault despite which the node can take over the service, or vote.
+    pub(crate) fn sparing(mut self) -> Self {
+        self.spares_service = true;
         self
     }
 
@@ -278,12 +291,20 @@ impl Report {
         self.diagnosis.as_ref().is_some_and(|codes| codes.can_push)
     }
 
+    /// Returns a fact of the node's host, unless it is unknown or was not asked for.
+    pub(crate) fn fact<T: DeserializeOwned>(&self, topic: &Topic<T>) -> Option<T> {
+        self.facts.as_ref()?.get(topic).ok()
+    }
+
+    /// The state of the service on the node's host. `None` if no `auto-failover` reports there.
+    pub(crate) fn phase(&self) -> Option<Phase> {
+        self.service_state.as_ref()?.phase
+    }
+
     /// Whether there is a finding with this code.
     #[must_use]
     pub fn has(&self, code: Code) -> bool {
-        self.findings
-            .iter()
-            .any(|finding| finding.code == code.name())
+        self.findings.iter().any(|own| own.code == code.name())
     }
 }
 

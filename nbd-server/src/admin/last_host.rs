@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Connection, Report};
-use crate::config::{Config, NodeRole};
+use super::Report;
+use crate::config::Config;
 
 /// Whether a node needs votes as the only member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,15 +38,8 @@ impl LastHost {
     #[must_use]
     pub fn unseen<'a>(config: &'a Config, report: &Report) -> Vec<&'a str> {
         let has_setting = config.continues_alone || Self::of(report).is_some_and(|n| n.is_wanted);
-        let is_seen = |name: &str| {
-            let mut peers = report.peers.iter();
-            name == report.node
-                || peers.any(|peer| peer.name == name && peer.connection == Connection::Connected)
-        };
-        let hosts = config
-            .nodes
-            .iter()
-            .filter(|n| n.role == NodeRole::Data && !n.gone);
+        let is_seen = |name: &str| name == report.node || report.reaches(name);
+        let hosts = config.data_nodes().filter(|node| !node.gone);
         let names = hosts.map(|node| node.name.as_str());
         names.filter(|name| has_setting && !is_seen(name)).collect()
     }

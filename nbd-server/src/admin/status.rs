@@ -85,6 +85,12 @@ impl Status {
     pub fn is_version_0_1(&self) -> bool {
         self.version.starts_with("0.1.")
     }
+
+    /// Whether the node has a connection to the peer `name`.
+    pub(crate) fn reaches(&self, name: &str) -> bool {
+        let mut peers = self.peers.iter();
+        peers.any(|peer| peer.name == name && peer.connection == Connection::Connected)
+    }
 }
 
 /// An early start: local clients are served while the lease of a lost Primary runs out.

@@ -36,6 +36,8 @@ pub(crate) mod tests;
 mod unused;
 mod words;
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::facts::pacemaker::View;
@@ -225,14 +227,15 @@ pub struct Judgement {
     #[serde(skip)]
     has_model: bool,
     #[serde(skip)]
-    stops: Vec<(String, Stopping)>,
-    /// The stops without regard to Pacemaker.
-    #[serde(skip)]
-    stops_of_disk: Vec<(String, Stopping)>,
-    #[serde(skip)]
-    needed: Vec<String>,
-    #[serde(skip)]
-    moves: Vec<(String, Result<(), AdminError>)>,
+    effects: BTreeMap<String, Effects>,
+}
+
+/// The verdict on the verbs that name one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Effects {
+    stop: Stopping,
+    restart: Stopping,
+    move_there: Result<(), AdminError>,
 }
 
 impl Judgement {
@@ -245,23 +248,29 @@ impl Judgement {
             .primary()
             .map(|name| Redundancy::new(&cluster, name));
         let redundancy = redundancy.as_ref();
-        let causes = causes::find(&cluster, service, redundancy);
-        let summary = summary::summary(&cluster, service, redundancy, &causes);
+        let causes = causes::find(&cluster, redundancy);
+        let summary = summary::summary(&cluster, redundancy, &causes);
         let (outlook, summary) = (summary.outlook(), summary.line());
         let serves = service.serving();
-        let stops = cluster.names().map(|name| {
-            let stop = stopping::judge(&cluster, service, redundancy, name);
-            (name.to_owned(), stop)
-        });
-        let stops_of_disk: Vec<_> = stops.collect();
-        let stops = Vec::from_iter(stops_of_disk.iter().cloned().map(|(name, on_disk)| {
-            let stop = pacemaker::stop(&cluster, redundancy, &name, on_disk);
-            (name, stop)
-        }));
+        let effects_on = |name: &str| {
+            let on_disk = stopping::judge(&cluster, redundancy, name);
+            let is_needed = on_disk.is_allowed() && redundancy.is_some_and(|q| q.needs(name));
+            Effects {
+                stop: pacemaker::stop(&cluster, redundancy, name, on_disk.clone()),
+                // A restart in place does not concern Pacemaker.
+                restart: match is_needed {
+                    true => Stopping::NotYet(outlook.clone()),
+                    false => on_disk,
+                },
+                move_there: moving::judge(&cluster, service.primary(), name),
+            }
+        };
+        let effects = BTreeMap::from_iter(cluster.names().map(|n| (n.to_owned(), effects_on(n))));
         // Only the Primary knows whether it relies on a node that does not answer here.
         let has_primary_answered = serves.is_some_and(|name| cluster.report(name).is_some());
-        let may_stop = stops.iter().filter(|(name, stop)| {
-            stop.is_allowed() && (has_primary_answered || cluster.report(name).is_some())
+        let may_stop = cluster.names().filter(|name| {
+            effects[*name].stop.is_allowed()
+                && (has_primary_answered || cluster.report(name).is_some())
         });
         let has_fault = causes.iter().any(|c| c.urgency != Urgency::Notice);
         Self {
@@ -279,7 +288,7 @@ impl Judgement {
             },
             text: summary::with_causes(&summary, &causes),
             summary,
-            may_stop: may_stop.map(|(name, _)| name.clone()).collect(),
+            may_stop: may_stop.map(str::to_owned).collect(),
             causes,
             outlook,
             differences: cluster.differences.clone(),
@@ -294,40 +303,23 @@ impl Judgement {
                 .primary()
                 .and_then(|name| cluster.report(name))
                 .is_some_and(|report| report.facts.is_some()),
-            stops,
-            stops_of_disk,
-            needed: cluster
-                .names()
-                .filter(|name| redundancy.is_some_and(|q| q.needs(name)))
-                .map(str::to_owned)
-                .collect(),
-            moves: cluster
-                .names()
-                .map(|to| {
-                    (
-                        to.to_owned(),
-                        moving::judge(&cluster, service.primary(), to),
-                    )
-                })
-                .collect(),
+            effects,
         }
     }
 
     /// The effect of stopping the host of `node` now.
     #[must_use]
     pub fn stop_of(&self, node: &str) -> Stopping {
-        stopping::find(&self.stops, node)
+        let found = self.effects.get(node);
+        found.map_or_else(|| stopping::unused(node), |own| own.stop.clone())
     }
 
     /// The effect of restarting the `repld` of a Secondary or witness in place. Unlike a clean stop,
     /// that does not release the node from the membership first.
     #[must_use]
     pub fn restart_of(&self, node: &str) -> Stopping {
-        let stop = stopping::find(&self.stops_of_disk, node);
-        if stop.is_allowed() && self.needed.iter().any(|name| name == node) {
-            return Stopping::NotYet(self.outlook.clone());
-        }
-        stop
+        let found = self.effects.get(node);
+        found.map_or_else(|| stopping::unused(node), |own| own.restart.clone())
     }
 
     /// Checks that the service can move to the data node `to` now.
@@ -335,8 +327,8 @@ impl Judgement {
     /// # Errors
     /// The refusal, with its remedy.
     pub fn move_to(&self, to: &str) -> Result<(), AdminError> {
-        let found = self.moves.iter().find(|(name, _)| name == to);
-        found.map_or_else(|| moving::unknown(to), |(_, result)| result.clone())
+        let found = self.effects.get(to);
+        found.map_or_else(|| moving::unknown(to), |own| own.move_there.clone())
     }
 
     /// The differences of which a move to `to` only warns.
@@ -375,8 +367,6 @@ impl Report {
         }
         let own = |node: &crate::config::Node| (node.name == self.node).then_some(Ok(self));
         let replies: Vec<_> = config.nodes.iter().map(own).collect();
-        let mut causes = Judgement::new(config, &replies).causes;
-        causes.retain(|cause| cause.urgency != Urgency::Notice);
-        causes
+        Judgement::new(config, &replies).faults().cloned().collect()
     }
 }

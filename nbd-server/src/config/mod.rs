@@ -355,6 +355,11 @@ impl Config {
         }
     }
 
+    /// Returns the nodes that store data, including those that a reload has removed.
+    pub(crate) fn data_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.role == NodeRole::Data)
+    }
+
     /// Returns the node that `repl-witness` runs. A config has at most one.
     pub fn repl_witness(&self) -> Option<&Node> {
         self.nodes

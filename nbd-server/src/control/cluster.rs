@@ -70,7 +70,7 @@ impl Cluster {
     fn note_mounts(&self, peers: &[&Report]) {
         let primaries = peers.iter().filter(|peer| peer.role == Role::Primary);
         if let Some(primary) = primaries.max_by_key(|peer| peer.epoch)
-            && let Some(Ok(devices)) = primary.facts.as_ref().map(|facts| facts.get(&MOUNTS))
+            && let Some(devices) = primary.fact(&MOUNTS)
         {
             self.last_mounts.replace(Some(LastMounts {
                 host: primary.node.clone(),

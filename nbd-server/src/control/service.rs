@@ -16,7 +16,7 @@ use crate::admin::offer::Task;
 use crate::admin::placement::Reach;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{
-    AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults, networks, provider,
+    AdminError, ExitCode, Finding, Role, Severity, Status, faults, networks, provider,
 };
 use crate::config::NodeRole;
 use crate::control::common::Context;
@@ -356,8 +356,7 @@ impl Service {
         if status.role != Role::Primary || status.epoch != what.epoch {
             return Err("the Primary has just changed; try again".to_owned());
         }
-        let mut peers = status.peers.iter();
-        if !peers.any(|peer| peer.name == *to && peer.connection == Connection::Connected) {
+        if !status.reaches(to) {
             return Err(format!(
                 "{to} is not connected to the Primary; run replctl status --all"
             ));

@@ -210,23 +210,25 @@ pub(crate) fn unfinished(config: &Config, node: &Node) -> io::Result<Option<Find
 
 fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding {
     let name = &node.name;
+    let unprotected = |text: &str, remedy: &str| {
+        Finding::new(Code::Unprotected, Severity::Degraded, text, remedy)
+    };
     let lock = File::open(lock_path(node)).map(|lock| lock.try_lock_shared());
     if matches!(lock, Ok(Err(TryLockError::WouldBlock))) {
         let text = format!("replctl {verb} is running on {name}, and may have stopped the service");
-        let remedy = "wait until it ends";
-        let finding = Finding::new(Code::Unprotected, Severity::Degraded, text, remedy);
-        return finding.with_advice([Advice::manual(name, remedy)]);
+        return unprotected(&text, "wait until it ends").by_hand(name);
     }
     let text = format!("replctl {verb} did not finish on {name}, so the service may be stopped");
     // `protect` alone is refused once the standbys run again. `--yes` would accept other edits too.
     if matches!(step, Step::Copying | Step::Starting) && task_path(config, node).exists() {
         let remedy = format!("run replctl adjust --all on {name}");
         let advice = Advice::replctl(config, name, "finish the change", "adjust --all");
-        return Finding::new(Code::Unprotected, Severity::Degraded, text, remedy)
-            .with_advice([advice]);
+        return unprotected(&text, &remedy).with_advice([advice]);
     }
     if step != Step::Restoring {
-        return next_command(config, name, &text, "finish it", verb);
+        let remedy = format!("run replctl {verb} on {name}");
+        let advice = Advice::replctl(config, name, "finish it", &format!("{verb} --yes"));
+        return unprotected(&text, &remedy).with_advice([advice]);
     }
     // The service may have run since. So both commands must show their effect, and ask.
     let abandon = "keep the data from before the restore";
@@ -236,11 +238,5 @@ fn open_command(config: &Config, node: &Node, step: Step, verb: &str) -> Finding
             .losing("all changes since the backup"),
     ];
     let remedy = format!("run replctl restore on {name}, or add --abandon");
-    Finding::new(Code::Unprotected, Severity::Degraded, text, remedy).with_advice(advice)
-}
-
-fn next_command(config: &Config, host: &str, text: &str, what: &str, verb: &str) -> Finding {
-    let remedy = format!("run replctl {verb} on {host}");
-    let advice = Advice::replctl(config, host, what, &format!("{verb} --yes"));
-    Finding::new(Code::Unprotected, Severity::Degraded, text, remedy).with_advice([advice])
+    unprotected(&text, &remedy).with_advice(advice)
 }

@@ -3,7 +3,7 @@
 use super::Code;
 use super::load::sparing;
 use crate::admin::{Advice, Finding, Severity};
-use crate::config::{Config, NodeRole};
+use crate::config::Config;
 
 fn repeat(config: &Config, primary: &str) -> Advice {
     Advice::replctl(config, primary, "back up now", "backup")
@@ -71,10 +71,7 @@ pub(crate) fn overdue(config: &Config, primary: &str) -> Finding {
         "systemctl enable --now replicator-backup@{}.timer",
         config.resource
     );
-    let hosts = config
-        .nodes
-        .iter()
-        .filter(|node| node.role == NodeRole::Data);
+    let hosts = config.data_nodes();
     let steps = hosts.map(|node| Advice::run(&node.name, "enable the timer", &enable));
     let text = "a backup is overdue: none has succeeded for two periods";
     sparing(

@@ -61,7 +61,7 @@ pub(crate) fn volumes_not_in_config(config: &Config, node: &str, volumes: &[&str
 pub(crate) fn host_copied(node: &str, host: &str) -> Finding {
     let text = format!("a second {host} dials {node}, and would take the place of the real one");
     let work = format!("switch the copy of {host} off, or block its way to the witness");
-    degraded(Code::HostCopied, text, &work).with_advice([Advice::manual(node, &work)])
+    degraded(Code::HostCopied, text, work).by_hand(node)
 }
 
 /// A disk operation does not complete.
@@ -80,7 +80,7 @@ pub(crate) fn frozen(code: Code, severity: Severity, node: &str, dir: &Path) -> 
         "let the snapshot that has frozen it end. If that hangs, or none runs, thaw it with fsfreeze -u {}",
         quoted(&dir.to_string_lossy())
     );
-    Finding::new(code, severity, text, &work).with_advice([Advice::manual(node, &work)])
+    Finding::new(code, severity, text, work).by_hand(node)
 }
 
 /// The finding for a probe's fault. `effect` follows the disk's state in its text.
@@ -128,10 +128,7 @@ pub(crate) fn witness_disk(node: &str, fault: &Fault) -> Finding {
 
 /// The same fault as the Primary repeats it, with the text that the witness has sent.
 pub(crate) fn reported_witness_disk(node: &str, text: &str) -> Finding {
-    Finding {
-        spares_service: true,
-        ..repair_disk(Code::WitnessDisk, node, text)
-    }
+    repair_disk(Code::WitnessDisk, node, text).sparing()
 }
 
 /// The file system that holds `path` has less than `limit_bytes` free.
@@ -163,19 +160,15 @@ pub(crate) fn data_file_gone(node: &str, cause: &str) -> Finding {
 /// The lock file was deleted or replaced.
 pub(crate) fn lock_file_gone(resource: &str, node: &str, cause: &str) -> Finding {
     let text = format!("on {node}, {cause}: other programs cannot see that repld runs");
-    let remedy =
-        format!("run systemctl restart repld@{resource} on {node} while it is not Primary");
     let restart = format!("systemctl restart repld@{resource}");
-    Finding {
-        spares_service: true,
-        ..degraded(Code::FilesGone, text, remedy)
-    }
-    .with_advice([Advice::run(
+    let remedy = format!("run {restart} on {node} while it is not Primary");
+    let step = Advice::run(
         node,
         "restart repld while this node is not Primary",
         restart,
-    )
-    .doing(Action::StopNode)])
+    );
+    let finding = degraded(Code::FilesGone, text, remedy).sparing();
+    finding.with_advice([step.doing(Action::StopNode)])
 }
 
 /// A verification left damaged blocks on these nodes.
@@ -400,20 +393,18 @@ pub(crate) fn service_silenced(node: &str) -> Finding {
     );
     let work = "restore the contact with a majority; do not restart the service or this host, \
                 because that ends the calls";
-    Finding {
-        spares_service: true,
-        ..degraded(Code::ServiceSilenced, text, work).with_advice([Advice::manual(node, work)])
-    }
+    degraded(Code::ServiceSilenced, text, work)
+        .by_hand(node)
+        .sparing()
 }
 
 /// The service of `[service]` has a fault that ends no call. `what` includes the remedy.
 pub(crate) fn service_impaired(config: &Config, node: &str, what: &str) -> Finding {
     let (_, units) = service_names(config);
     let step = repairs::log_of(node, "read the cause", &units);
-    Finding {
-        spares_service: true,
-        ..degraded(Code::ServiceImpaired, format!("on {node}, {what}"), "").with_advice([step])
-    }
+    degraded(Code::ServiceImpaired, format!("on {node}, {what}"), "")
+        .with_advice([step])
+        .sparing()
 }
 
 /// The audit of this host has a finding.
@@ -423,16 +414,15 @@ pub(crate) fn not_replicated(node: &str, found: &crate::admin::service::AuditFin
         None => Advice::manual(node, &found.remedy),
     };
     let text = format!("on {node}, {}", found.text);
-    Finding {
-        spares_service: true,
-        ..degraded(Code::NotReplicated, text, found.advice()).with_advice([step])
-    }
+    degraded(Code::NotReplicated, text, found.advice())
+        .with_advice([step])
+        .sparing()
 }
 
 /// This host lacks a unit or a network of `[service]`. `why` includes the remedy.
 pub(crate) fn service_unfit(node: &str, why: &str) -> Finding {
     let text = format!("{node} could not start the service");
-    degraded(Code::ServiceUnfit, text, why).with_advice([Advice::manual(node, why)])
+    degraded(Code::ServiceUnfit, text, why).by_hand(node)
 }
 
 /// The `[failover]` service failed.
@@ -506,10 +496,9 @@ pub(crate) fn maintenance(config: &Config, node: &str) -> Finding {
 pub(crate) fn service_stopped(config: &Config, node: &str) -> Finding {
     let text = "an operator has stopped the service on all hosts";
     let step = Advice::replctl(config, node, "start the service", "service start");
-    Finding {
-        spares_service: true,
-        ..degraded(Code::ServiceStopped, text, "run replctl service start").with_advice([step])
-    }
+    degraded(Code::ServiceStopped, text, "run replctl service start")
+        .with_advice([step])
+        .sparing()
 }
 
 /// The gateway of `[service]` does not answer this host. The verdict compares the hosts, because a
@@ -518,11 +507,8 @@ pub(crate) fn no_gateway(config: &Config, node: &str) -> Finding {
     let gateway = config.service.as_ref().and_then(|service| service.gateway);
     let gateway = gateway.map_or_else(|| "of [service]".to_owned(), |ip| ip.to_string());
     let text = format!("the gateway {gateway} does not answer {node}, so phones may not reach it");
-    gateway_fault(
-        node,
-        text,
-        "check the link to the phones' network, and that the gateway answers ping",
-    )
+    let remedy = "check the link to the phones' network, and that the gateway answers ping";
+    gateway_fault(node, text, remedy)
 }
 
 /// `replctl auto-failover` may not open an ICMP socket.
@@ -532,8 +518,7 @@ pub(crate) fn gateway_untested(node: &str) -> Finding {
 }
 
 fn gateway_fault(node: &str, text: String, remedy: &str) -> Finding {
-    Finding {
-        spares_service: true,
-        ..degraded(Code::NoGateway, text, remedy).with_advice([Advice::manual(node, remedy)])
-    }
+    degraded(Code::NoGateway, text, remedy)
+        .by_hand(node)
+        .sparing()
 }

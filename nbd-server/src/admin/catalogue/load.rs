@@ -10,10 +10,7 @@ use crate::config::{Config, size};
 use crate::host::shell::quoted;
 
 pub(super) fn sparing(code: Code, severity: Severity, text: &str, remedy: &str) -> Finding {
-    Finding {
-        spares_service: true,
-        ..Finding::new(code, severity, text, remedy)
-    }
+    Finding::new(code, severity, text, remedy).sparing()
 }
 
 /// A file system is nearly full. `grown_bytes` is a size that `resize --grow` can give it.

@@ -1,5 +1,6 @@
 //! The findings about the service's networks beside that of the phones.
 
+use super::load::sparing;
 use crate::admin::placement::{Attachment, Reach};
 use crate::admin::service::ServiceReport;
 use crate::admin::{Advice, Code, Finding, Severity};
@@ -39,11 +40,7 @@ fn no_network(config: &Config, node: &str, name: &str, own: &Attachment) -> Find
         format!("the gateway {gateway} does not answer ping: check it, and the link to it")
     });
     let text = format!("{node} does not reach the network {name}");
-    Finding {
-        spares_service: true,
-        ..Finding::new(Code::NoNetwork, Severity::Degraded, text, &remedy)
-            .with_advice([Advice::manual(node, &remedy)])
-    }
+    sparing(Code::NoNetwork, Severity::Degraded, &text, &remedy).by_hand(node)
 }
 
 fn move_now(config: &Config, node: &str, to: &str, report: &ServiceReport) -> Advice {

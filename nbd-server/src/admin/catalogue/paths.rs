@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::Code;
+use super::load::sparing;
 use crate::admin::paths::{PathState, PathStatus};
-use crate::admin::{Advice, Finding, Severity};
+use crate::admin::{Finding, Severity};
 
 /// Reports the faulty paths of `node`, apart from those to a peer that answers on no path.
 pub(crate) fn findings(node: &str, paths: &[PathStatus]) -> Vec<Finding> {
@@ -23,11 +24,7 @@ pub(crate) fn findings(node: &str, paths: &[PathStatus]) -> Vec<Finding> {
     let work = "check the cable, the switch, the MTU and the firewall of that network";
     let lost = faulty(true).map(|paths| {
         let text = format!("{node} has lost a path: {paths}");
-        let finding = Finding::new(Code::PathLost, Severity::Degraded, text, work);
-        Finding {
-            spares_service: true,
-            ..finding.with_advice([Advice::manual(node, work)])
-        }
+        sparing(Code::PathLost, Severity::Degraded, &text, work).by_hand(node)
     });
     let untried = faulty(false).map(|paths| {
         let text = format!("a spare path of {node} has never worked: {paths}");
@@ -53,11 +50,7 @@ pub(crate) fn poor(node: &str, paths: &[PathStatus]) -> Option<Finding> {
     if !poor().any(is_defect) {
         return Some(Finding::new(Code::BadPath, Severity::Notice, text, work));
     }
-    let finding = Finding::new(Code::BadPath, Severity::Degraded, text, work);
-    Some(Finding {
-        spares_service: true,
-        ..finding.with_advice([Advice::manual(node, work)])
-    })
+    Some(sparing(Code::BadPath, Severity::Degraded, &text, work).by_hand(node))
 }
 
 /// The text leaves the error out, because that varies while a cable is dead.

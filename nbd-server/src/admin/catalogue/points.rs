@@ -23,9 +23,8 @@ pub(crate) fn undo_findings(
         UndoView::Failed(fault) => return vec![failed(config, node, file, fault)],
         UndoView::Saving(rings) => rings,
     };
-    let notice = |code, text: String, work: &str| {
-        sparing(code, Severity::Notice, &text, work).with_advice([Advice::manual(node, work)])
-    };
+    let notice =
+        |code, text: String, work: &str| sparing(code, Severity::Notice, &text, work).by_hand(node);
     let mut findings = Vec::new();
     if rings.lacks_room {
         let (size, keep) = (size::text(file.bytes), keep_text(file.keep_ms));

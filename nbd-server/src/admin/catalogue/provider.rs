@@ -3,7 +3,7 @@
 use super::Code;
 use super::load::sparing;
 use crate::admin::placement::{Access, Route, Routing};
-use crate::admin::{Advice, Finding, Severity, repairs};
+use crate::admin::{Finding, Severity, repairs};
 use crate::config::Config;
 
 /// Returns the findings for a report of the `auto-failover` on `node`.
@@ -49,8 +49,5 @@ fn access(node: &str, access: &Access) -> Option<Finding> {
             "check the host's credentials, and its route to the provider's API",
         ),
     };
-    Some(
-        Finding::new(Code::NoProviderAccess, severity, text, remedy)
-            .with_advice([Advice::manual(node, remedy)]),
-    )
+    Some(Finding::new(Code::NoProviderAccess, severity, text, remedy).by_hand(node))
 }

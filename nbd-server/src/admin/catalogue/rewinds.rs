@@ -64,11 +64,12 @@ pub(crate) fn unfinished(
         [finish, abandon.losing(loss)]
     };
     let finding = Finding::new(Code::Rewinding, Severity::Degraded, text, remedy);
-    Some(Finding {
-        // The lock is the same on all nodes, so it makes none of them a worse choice.
-        spares_service: true,
-        ..finding.with_advice(primary.into_iter().flat_map(steps))
-    })
+    // The lock is the same on all nodes, so it makes none of them a worse choice.
+    Some(
+        finding
+            .with_advice(primary.into_iter().flat_map(steps))
+            .sparing(),
+    )
 }
 
 /// Returns whether a node that reports the leases `own` can finish the rewind in `leases`.

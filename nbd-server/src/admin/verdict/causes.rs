@@ -20,31 +20,23 @@ use crate::admin::{
 use crate::config::{Node, NodeRole};
 
 /// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
-pub(super) fn find(
-    cluster: &ClusterView<'_>,
-    service: Service<'_>,
-    redundancy: Option<&Redundancy<'_>>,
-) -> Vec<Cause> {
-    let mut causes = of_nodes(cluster, service, redundancy);
+pub(super) fn find(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Cause> {
+    let mut causes = of_nodes(cluster, redundancy);
     if cluster.has_pacemaker() == Some(true) {
         for cause in &mut causes {
             pacemaker::advice::amend(cause, |host| !cluster.is_witness(host));
         }
     }
-    if !matches!(service, Service::Split(..)) {
+    if !matches!(cluster.service(), Service::Split(..)) {
         causes.extend(pacemaker::causes(cluster, &causes));
     }
     causes.sort_by_key(|cause| cause.urgency);
     causes
 }
 
-fn of_nodes(
-    cluster: &ClusterView<'_>,
-    service: Service<'_>,
-    redundancy: Option<&Redundancy<'_>>,
-) -> Vec<Cause> {
+fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Cause> {
     // Any other repair would be undone on the side that is given up.
-    if let Service::Split(one, other) = service {
+    if let Service::Split(one, other) = cluster.service() {
         let text = format!("each write to {one} or {other} is missing on the other one");
         let cause = Cause::new(Code::SplitBrain, None, Urgency::First, text);
         return vec![cause.with(repairs::end_split(cluster.config, one, other))];
@@ -54,7 +46,7 @@ fn of_nodes(
     if !missed_reverts.is_empty() {
         return missed_reverts;
     }
-    let primary = service.serving();
+    let primary = cluster.service().serving();
     let mut causes = links::find(cluster, primary);
     causes.extend(votes::find(cluster, primary));
     for node in cluster.nodes().filter(|node| !cluster.is_away(&node.name)) {
@@ -75,13 +67,13 @@ fn of_nodes(
         let remaining = seen_by_primary(cluster, redundancy, &causes);
         causes.extend(remaining);
     }
-    if causes.iter().any(|c| c.code == Code::DrbdMove.name()) {
+    if causes.iter().any(|c| c.is(Code::DrbdMove)) {
         causes.retain(|cause| !is_part_of_move(cluster, cause));
     }
-    let choice = plan::choose(cluster, service, &causes);
+    let choice = plan::choose(cluster, &causes);
     causes.extend(match choice {
         Some(choice) => plan::promotion(cluster, choice),
-        None => outage::cause(cluster, service, &causes),
+        None => outage::cause(cluster, &causes),
     });
     if causes.iter().all(|cause| cause.urgency == Urgency::Notice) {
         let unwell = cluster.nodes().filter_map(|node| {
@@ -112,7 +104,7 @@ fn of_nodes(
     if causes.iter().all(|cause| cause.urgency == Urgency::Notice) {
         causes.extend(primary.and_then(|name| interruption::cause(cluster, name)));
     }
-    plan::arrange(cluster, service, choice, &mut causes);
+    plan::arrange(cluster, choice, &mut causes);
     causes
 }
 
@@ -123,7 +115,7 @@ fn is_part_of_move(cluster: &ClusterView<'_>, cause: &Cause) -> bool {
         let is_member = |peer: &PeerStatus| peer.membership == Some(Membership::Member);
         !cluster.is_witness(name) && cluster.is_away(name) && !cluster.views(name).any(is_member)
     };
-    cause.code == Code::NotAdmitted.name() || cause.node.as_deref().is_some_and(is_awaited)
+    cause.is(Code::NotAdmitted) || cause.node.as_deref().is_some_and(is_awaited)
 }
 
 /// The findings on a host whose `replctl protect` is unfinished. That command sets the host's config,
@@ -153,7 +145,7 @@ fn is_part_of_protect(report: &Report, cause: &Cause) -> bool {
     unfinished_protect(report).is_some_and(|unfinished| match cause.is(Code::Unprotected) {
         // The Primary also reports a standby that is not set up.
         true => has_step_on(report, &cause.advice) && cause.advice != unfinished.advice,
-        false => cause.node.as_ref() == Some(&report.node) && is_effect,
+        false => cause.is_of(&report.node) && is_effect,
     })
 }
 
@@ -360,29 +352,24 @@ fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) 
             text,
         ));
     }
-    let (code, text) = match why {
-        Ailment::NotAdmitted => (
-            Code::NotAdmitted,
-            format!("{name} runs, but has not been admitted"),
-        ),
-        Ailment::Dropped => (
-            Code::NotAdmitted,
-            format!("{name} was dropped by an operator"),
-        ),
+    let (code, state) = match why {
+        Ailment::NotAdmitted => (Code::NotAdmitted, "runs, but has not been admitted".into()),
+        Ailment::Dropped => (Code::NotAdmitted, "was dropped by an operator".into()),
         Ailment::FormerDisks => (
             Code::NotAdmitted,
-            format!("{name} has the disks from before it was replaced"),
+            "has the disks from before it was replaced".into(),
         ),
         Ailment::OtherHistory => (
             Code::Standalone,
-            format!("{name} has another history than {other} since a forced promotion"),
+            format!("has another history than {other} since a forced promotion"),
         ),
         Ailment::OtherResource => (
             Code::Standalone,
-            format!("{name} and {other} belong to different resources with the same name"),
+            format!("and {other} belong to different resources with the same name"),
         ),
         _ => return None,
     };
+    let text = format!("{name} {state}");
     // A witness that withholds its vote cannot help an old host, so it rejoins after the hosts.
     let withholds = is_witness && votes::withheld_for(cluster, name).is_some();
     let is_out = |other: &str| {
@@ -475,8 +462,7 @@ fn seen_by_primary(
     // The causes for links explain a node that does not answer.
     let answers = |node: &&Standing<'_>| node.is_connected && cluster.silence(node.name).is_none();
     for node in redundancy.others.iter().filter(answers) {
-        let explains =
-            |c: &Cause| c.node.as_deref() == Some(node.name) && c.urgency != Urgency::Notice;
+        let explains = |c: &Cause| c.is_of(node.name) && c.urgency != Urgency::Notice;
         if let Some(fault) = node.fault.filter(|_| !known.iter().any(explains)) {
             let step = match cluster.is_complete() {
                 true => repairs::wait(node.name),

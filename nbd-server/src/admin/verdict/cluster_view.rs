@@ -61,10 +61,10 @@ pub(super) fn peer<'a>(status: &'a Status, name: &str) -> Option<&'a PeerStatus>
 
 /// Returns the Primary that a node is connected to.
 pub(super) fn followed(status: &Status) -> Option<&str> {
-    let primary = status.primary.as_deref()?;
-    peer(status, primary)
-        .is_some_and(is_connected)
-        .then_some(primary)
+    status
+        .primary
+        .as_deref()
+        .filter(|name| status.reaches(name))
 }
 
 /// Returns what is wrong with a node, apart from its findings.
@@ -129,8 +129,18 @@ impl<'a> ClusterView<'a> {
     /// Whether a node's silence is explained by the asking host, which has lost its own connection
     /// to that node. The connections of the other nodes then decide whether it counts.
     pub(super) fn is_out_of_sight(&self, name: &str) -> bool {
-        let asker = self.silence(name).and_then(|s| s.asked_by.as_deref());
-        asker.is_some_and(|asker| self.is_cut(asker, name))
+        self.asker(name)
+            .is_some_and(|asker| self.is_cut(asker, name))
+    }
+
+    /// The node whose host could not open a connection to `name`.
+    fn asker(&self, name: &str) -> Option<&'a str> {
+        self.silence(name)?.asked_by.as_deref()
+    }
+
+    /// Whether the query of a node has failed in this way.
+    pub(super) fn is_silent(&self, name: &str, kind: SilenceKind) -> bool {
+        self.silence(name).is_some_and(|why| why.kind == kind)
     }
 
     /// Whether a node's service waits for a lease.
@@ -152,10 +162,8 @@ impl<'a> ClusterView<'a> {
     /// Whether Pacemaker manages the resource, if any node tells. Its files do not count beside a
     /// running `auto-failover`, because they may be left over.
     pub(super) fn has_pacemaker(&self) -> Option<bool> {
-        let is_supervised =
-            |r: &Report| r.service_state.as_ref().is_some_and(|s| s.phase.is_some());
-        let has_files = |report: &Report| report.facts.as_ref()?.get(&PACEMAKER).ok();
-        Some(self.reports().filter_map(has_files).max()? && !self.reports().any(is_supervised))
+        let has_files = self.reports().filter_map(|r| r.fact(&PACEMAKER)).max()?;
+        Some(has_files && self.reports().all(|report| report.phase().is_none()))
     }
 
     /// Whether a node reports that its service does not answer. Its disk may still be served.
@@ -173,11 +181,7 @@ impl<'a> ClusterView<'a> {
                 .findings
                 .iter()
                 .any(|f| f.code() == Some(Code::NoAutoFailover) && f.severity != Severity::Notice);
-        is_abandoned
-            || report
-                .service_state
-                .as_ref()
-                .is_some_and(|service| service.down)
+        is_abandoned || report.service_state.as_ref().is_some_and(|own| own.down)
     }
 
     pub(super) fn is_witness(&self, name: &str) -> bool {
@@ -195,6 +199,10 @@ impl<'a> ClusterView<'a> {
         self.silence(name).is_some() && !self.views(name).any(is_connected)
     }
 
+    pub(super) fn away(&self) -> Vec<&'a str> {
+        self.names().filter(|name| self.is_away(name)).collect()
+    }
+
     /// Whether a node runs, but it and the asking host do not accept each other.
     pub(super) fn refuses(&self, name: &str) -> bool {
         self.silence(name)
@@ -210,12 +218,7 @@ impl<'a> ClusterView<'a> {
     /// Whether the nodes that refuse the asking host are a majority.
     pub(super) fn is_locked_out(&self) -> bool {
         // A host that refuses itself cannot use its own certificates, and has not reached the others.
-        let refuses_itself = |name: &str| {
-            self.refuses(name)
-                && self
-                    .silence(name)
-                    .is_some_and(|s| s.asked_by.as_deref() == Some(name))
-        };
+        let refuses_itself = |name: &str| self.refuses(name) && self.asker(name) == Some(name);
         self.is_majority(|name| self.refuses(name))
             && !self.names().any(refuses_itself)
             && self.service().serving().is_none()
@@ -223,12 +226,7 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the nodes that may only be cut off from the asking host are a majority.
     pub(super) fn has_unseen_majority(&self) -> bool {
-        self.is_majority(|name| {
-            self.is_away(name)
-                && self
-                    .silence(name)
-                    .is_some_and(|s| s.kind == SilenceKind::NoAnswer)
-        })
+        self.is_majority(|name| self.is_away(name) && self.is_silent(name, SilenceKind::NoAnswer))
     }
 
     /// Counts all nodes of the config, because a host outside the majority lacks its membership.

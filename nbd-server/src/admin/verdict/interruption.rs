@@ -28,7 +28,7 @@ impl Interruption {
             Some(Code::NoAutoFailover) => true,
             _ => false,
         };
-        match report.service_state.as_ref().and_then(|state| state.phase) {
+        match report.phase() {
             Some(Phase::Stopped) if has_order => Some(Self::Ordered),
             _ if cluster.is_service_down(primary) => Some(Self::Down),
             // Without an order, a stopped service is about to start.

@@ -16,10 +16,7 @@ impl Report {
     #[must_use]
     pub fn notices_beside(&self, causes: &[Cause]) -> Vec<String> {
         let whole = self.without_findings(&self.notice);
-        let is_managed = self
-            .facts
-            .as_ref()
-            .is_some_and(|facts| facts.get(&PACEMAKER) == Ok(true));
+        let is_managed = self.fact(&PACEMAKER) == Some(true);
         let has_cause = causes.iter().any(|cause| cause.is(Code::NoPrimary));
         let parts = Notice::all_in(&whole)
             .into_iter()

@@ -55,7 +55,7 @@ pub(super) fn has_usable_votes(cluster: &ClusterView<'_>, report: &Report) -> bo
 
 /// The nodes on which `promote` succeeds.
 pub(super) fn candidates<'a>(cluster: &ClusterView<'a>) -> impl Iterator<Item = &'a Report> {
-    let is_ready_and_new = is_new(cluster) && cluster.names().all(|name| !cluster.is_away(name));
+    let is_ready_and_new = is_new(cluster) && cluster.away().is_empty();
     eligible(cluster).filter(move |report| {
         (is_ready_and_new || has_disks(report, |disk| disk == DiskState::UpToDate))
             && has_usable_votes(cluster, report)
@@ -104,25 +104,20 @@ pub(super) fn unseen_last_host<'a>(cluster: &ClusterView<'a>) -> Option<&'a str>
         )
     });
     // Two nodes can drop a host that reaches neither of them, without its knowledge.
-    let away = cluster.names().filter(|name| cluster.is_away(name));
-    let is_cut_off = cluster.reports().count() == 1 && away.count() > 1;
+    let is_cut_off = cluster.reports().count() == 1 && cluster.away().len() > 1;
     unseen
         .into_iter()
         .find(|name| (are_dropped || is_cut_off) && cluster.is_away(name))
 }
 
 /// Returns the reason why nobody serves, in a few words.
-pub(super) fn why(cluster: &ClusterView<'_>, service: Service<'_>, causes: &[Cause]) -> String {
-    let away = cluster.names().filter(|name| cluster.is_away(name));
-    let down = after(
-        ": ",
-        &list(&Vec::from_iter(
-            away.map(|name| (name, cluster.absence(name).to_owned())),
-        )),
-    );
-    if let Service::Stalled(primary) = service {
+pub(super) fn why(cluster: &ClusterView<'_>, causes: &[Cause]) -> String {
+    let state = |name| (name, cluster.absence(name).to_owned());
+    let away = Vec::from_iter(cluster.away().into_iter().map(state));
+    let down = after(": ", &list(&away));
+    if let Service::Stalled(primary) = cluster.service() {
         let (name, has_quorum) = (&primary.node, primary.quorum != Some(false));
-        let own = causes.iter().find(|c| c.node.as_ref() == Some(name));
+        let own = causes.iter().find(|c| c.is_of(name));
         return match own.filter(|_| has_quorum) {
             Some(cause) => format!("{name} is Primary, but cannot serve ({})", cause.code),
             None => format!("{name} is Primary, but cannot serve without quorum{down}"),
@@ -146,18 +141,14 @@ pub(super) fn why(cluster: &ClusterView<'_>, service: Service<'_>, causes: &[Cau
 
 /// Returns the cause for the missing Primary if the plan has no host, given the causes of the single
 /// nodes.
-pub(super) fn cause(
-    cluster: &ClusterView<'_>,
-    service: Service<'_>,
-    known: &[Cause],
-) -> Option<Cause> {
+pub(super) fn cause(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Cause> {
     if cluster.is_locked_out() {
         return None;
     }
-    if let Some(cause) = kept_history(cluster, service) {
+    if let Some(cause) = kept_history(cluster) {
         return Some(cause);
     }
-    let (code, text) = match service {
+    let (code, text) = match cluster.service() {
         Service::Stalled(primary) if primary.quorum != Some(false) => return None,
         Service::Stalled(primary) => (
             Code::NoQuorum,
@@ -180,7 +171,7 @@ pub(super) fn cause(
 
 /// The cause while a witness votes for the history from before a forced promotion, as after
 /// `restore-vote`. Each history can then get a Primary, and the operator has to choose.
-pub(super) fn kept_history(cluster: &ClusterView<'_>, service: Service<'_>) -> Option<Cause> {
+pub(super) fn kept_history(cluster: &ClusterView<'_>) -> Option<Cause> {
     let is_voting = |r: &&Report| r.role == Role::Witness && r.votes.superseded_by.is_none();
     let witness = &cluster.reports().find(is_voting)?.node;
     let old = newest(cluster.reports().filter(|report| {
@@ -191,7 +182,7 @@ pub(super) fn kept_history(cluster: &ClusterView<'_>, service: Service<'_>) -> O
             && !cluster.is_cut(&report.node, witness)
     }))?;
     let (old, forced) = (old.node.as_str(), old.votes.superseded_by.as_deref()?);
-    if !matches!(service, Service::Absent) || !cluster.is_complete() {
+    if !matches!(cluster.service(), Service::Absent) || !cluster.is_complete() {
         return None;
     }
     let promote = |host: &str, other: &str| {
@@ -257,7 +248,7 @@ fn last_resort(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Advice> {
         let why = cluster.report(name).and_then(ailment);
         matches!(why, Some(Ailment::NotAdmitted | Ailment::ForeignStores))
     };
-    let away: Vec<_> = cluster.names().filter(|n| cluster.is_away(n)).collect();
+    let away = cluster.away();
     let blank: Vec<_> = cluster.names().filter(is_blank).collect();
     let has_image = |report: &&Report| {
         has_disks(report, |disk| {

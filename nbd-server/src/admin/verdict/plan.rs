@@ -43,22 +43,19 @@ fn is_managed(cluster: &ClusterView<'_>) -> bool {
 fn revives(cause: &Cause, host: &str) -> bool {
     let restarts = |step: &Advice| step.host == host && step.action == Action::StopNode;
     cause.is(Code::DiskFailed) && cause.advice.iter().any(restarts)
-        || cause.is(Code::NodeDown) && cause.node.as_deref() == Some(host)
+        || cause.is(Code::NodeDown) && cause.is_of(host)
 }
 
 /// Chooses the host, given the causes of the single nodes. Returns `None` if no host can serve
 /// without another repair, or without a decision of the operator.
-pub(super) fn choose<'a>(
-    cluster: &ClusterView<'a>,
-    service: Service<'a>,
-    known: &[Cause],
-) -> Option<Choice<'a>> {
+pub(super) fn choose<'a>(cluster: &ClusterView<'a>, known: &[Cause]) -> Option<Choice<'a>> {
+    let service = cluster.service();
     let choice = |host, way| Some(Choice { host, way });
     if let Some(host) = service.serving() {
         return choice(host, Way::Serves);
     }
     if cluster.is_locked_out()
-        || outage::kept_history(cluster, service).is_some()
+        || outage::kept_history(cluster).is_some()
         || matches!(service, Service::Stalled(primary) if primary.quorum == Some(true))
     {
         return None;
@@ -88,10 +85,7 @@ pub(super) fn choose<'a>(
     };
     let failed = cluster.reports().filter(is_user).find(is_worth_repair);
     // Only its own `repld` knows whether the mounts of a running host are dead, wait, or are gone.
-    let stopped = former.filter(|name| {
-        let silence = cluster.silence(name);
-        silence.is_some_and(|silence| silence.kind == SilenceKind::NotListening)
-    });
+    let stopped = former.filter(|name| cluster.is_silent(name, SilenceKind::NotListening));
     match failed.map(|user| user.node.as_str()).or(stopped) {
         Some(host) => choice(host, Way::Repair { spare }),
         None => choice(spare, Way::Promotion),
@@ -149,12 +143,7 @@ pub(super) fn promotion(cluster: &ClusterView<'_>, choice: Choice<'_>) -> Option
 
 /// Makes the steps of all causes lead to the chosen host, and ranks the causes: the repair of that
 /// host, its promotion, the mounts, and then all that the service does not need.
-pub(super) fn arrange(
-    cluster: &ClusterView<'_>,
-    service: Service<'_>,
-    choice: Option<Choice<'_>>,
-    causes: &mut [Cause],
-) {
+pub(super) fn arrange(cluster: &ClusterView<'_>, choice: Option<Choice<'_>>, causes: &mut [Cause]) {
     if let Some(Choice { host, way }) = choice
         && matches!(way, Way::Repair { .. })
     {
@@ -167,7 +156,7 @@ pub(super) fn arrange(
             mounts::follow_last_resort(cluster, cause);
         }
     }
-    mounts::restore(cluster, service, choice.map(|choice| choice.host), causes);
-    routing::advise_move(cluster, service.serving(), causes);
-    revival::put_first(cluster, service, causes);
+    mounts::restore(cluster, choice.map(|choice| choice.host), causes);
+    routing::advise_move(cluster, causes);
+    revival::put_first(cluster, causes);
 }

@@ -1,6 +1,6 @@
 //! Decides whether the service goes on if one host stops now.
 
-use super::cluster_view::{ClusterView, Service};
+use super::cluster_view::ClusterView;
 use super::harm::Answer;
 use super::outage;
 use super::redundancy::Redundancy;
@@ -29,22 +29,17 @@ impl Stopping {
     }
 }
 
-pub(super) fn find(stops: &[(String, Stopping)], node: &str) -> Stopping {
-    let stop = stops.iter().find(|(name, _)| name == node);
-    stop.map_or_else(|| unused(node), |(_, stop)| stop.clone())
-}
-
-fn unused(node: &str) -> Stopping {
+pub(super) fn unused(node: &str) -> Stopping {
     Stopping::Safe(format!("{node} does not answer, so nothing relies on it"))
 }
 
 pub(super) fn judge(
     cluster: &ClusterView<'_>,
-    service: Service<'_>,
+
     redundancy: Option<&Redundancy<'_>>,
     node: &str,
 ) -> Stopping {
-    let alone = judge_alone(cluster, service, redundancy, node);
+    let alone = judge_alone(cluster, redundancy, node);
     let announced = cluster
         .reports()
         .filter(|r| r.node != node && r.has(Code::Stopping));
@@ -82,12 +77,14 @@ pub(super) fn judge(
 /// Judges the stop as if no other host had announced its own.
 fn judge_alone(
     cluster: &ClusterView<'_>,
-    service: Service<'_>,
+
     redundancy: Option<&Redundancy<'_>>,
     node: &str,
 ) -> Stopping {
     match redundancy {
-        Some(redundancy) if service.serving().is_some() => with_primary(cluster, redundancy, node),
+        Some(redundancy) if cluster.service().serving().is_some() => {
+            with_primary(cluster, redundancy, node)
+        }
         // The Primary's service waits for its I/O, and ends with the host.
         Some(redundancy)
             if redundancy.primary == node && outage::heirs(cluster).next().is_none() =>

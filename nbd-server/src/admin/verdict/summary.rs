@@ -40,11 +40,10 @@ impl Summary {
 
 pub(super) fn summary(
     cluster: &ClusterView<'_>,
-    service: Service<'_>,
     redundancy: Option<&Redundancy<'_>>,
     causes: &[Cause],
 ) -> Summary {
-    match (service, redundancy) {
+    match (cluster.service(), redundancy) {
         (Service::Split(one, other), _) => Summary::new(format!("{one} and {other} both serve"))
             .and(", ", "with different data since a forced promotion"),
         (Service::Served(_), Some(redundancy)) => served(cluster, redundancy, causes),
@@ -66,10 +65,9 @@ pub(super) fn summary(
                 .and("; ", "run replctl status there")
         }
         _ if cluster.has_refusing_host() || cluster.has_unseen_majority() => {
-            Summary::new("no reachable node serves")
-                .and(": ", outage::why(cluster, service, causes))
+            Summary::new("no reachable node serves").and(": ", outage::why(cluster, causes))
         }
-        _ => Summary::new("nobody serves").and(": ", outage::why(cluster, service, causes)),
+        _ => Summary::new("nobody serves").and(": ", outage::why(cluster, causes)),
     }
 }
 

@@ -21,10 +21,7 @@ pub enum Unused {
 impl Unused {
     pub(super) fn of(cluster: &ClusterView<'_>) -> Option<Self> {
         let is_awaited = |report: &Report| {
-            report
-                .service_state
-                .as_ref()
-                .is_some_and(|s| s.phase.is_some())
+            report.phase().is_some()
                 || report.has(Code::DrbdMove)
                 || report.has(Code::Unprotected)
                 || report.has(Code::DeadMount)
@@ -48,7 +45,7 @@ impl Unused {
 
     /// Returns the reason in a few words.
     pub(super) fn words(self, cluster: &ClusterView<'_>) -> String {
-        let away = Vec::from_iter(cluster.names().filter(|name| cluster.is_away(name)));
+        let away = cluster.away();
         match self {
             Self::New if away.is_empty() => "it is new".to_owned(),
             // The absent nodes may have the data of an older cluster.
@@ -58,15 +55,11 @@ impl Unused {
     }
 }
 
-fn config_file(report: &Report) -> Option<ConfigFile> {
-    report.facts.as_ref()?.get(&CONFIG_FILE).ok()
-}
-
 /// Whether nothing has been promoted or written since the service returned to local directories.
 fn is_reverted(cluster: &ClusterView<'_>) -> bool {
     let epoch = cluster.reports().map(|report| report.epoch).max();
     let is_unchanged = |report: &Report| {
-        let (then, seq) = config_file(report)?.reverted_at?;
+        let (then, seq) = report.fact(&CONFIG_FILE)?.reverted_at?;
         // A node that has stayed Primary adds one record when it is demoted. Only a majority would
         // know of a later promotion.
         Some(then == epoch? && report.seq.durable?.checked_sub(seq)? <= 1 && report.quorum?)
@@ -78,7 +71,7 @@ fn is_reverted(cluster: &ClusterView<'_>) -> bool {
 
 /// Returns a cause for each host that was off during `replctl protect --revert`.
 pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
-    let files = cluster.reports().filter_map(config_file);
+    let files = cluster.reports().filter_map(|r| r.fact(&CONFIG_FILE));
     let local = files.filter(|file| file.step == Step::Idle && file.storage_digest.is_none());
     let reverted_in_epoch = local.filter_map(|file| Some(file.reverted_at?.0)).max();
     let has_missed = |file: ConfigFile| {
@@ -101,6 +94,6 @@ pub(super) fn missed_reverts(cluster: &ClusterView<'_>) -> Vec<Cause> {
         );
         Cause::new(Code::Unprotected, Some(name), Urgency::First, text).with([step])
     };
-    let is_left = |report: &&Report| config_file(report).is_some_and(has_missed);
+    let is_left = |report: &&Report| report.fact(&CONFIG_FILE).is_some_and(has_missed);
     cluster.reports().filter(is_left).map(cause).collect()
 }

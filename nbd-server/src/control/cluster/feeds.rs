@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use crate::admin::client::Client;
 use crate::admin::feed::{self, Pace, Reply};
-use crate::admin::{Connection, Report, Role, SilenceKind};
+use crate::admin::{Report, Role, SilenceKind};
 use crate::config::{Config, Node, NodeRole};
 
 /// The pace for alerts and metrics, which also report a node that accepts no new connection.
@@ -63,12 +63,6 @@ pub(super) struct Feeds {
     arrived: Arc<Notify>,
 }
 
-fn is_connected(own: &Report, name: &str) -> bool {
-    own.peers
-        .iter()
-        .any(|peer| peer.name == name && peer.connection == Connection::Connected)
-}
-
 /// Returns how to follow `peer`, unless no part of this node uses its replies.
 fn pace(config: &Config, me: &Node, own: &Report, peer: &Node) -> Option<Pace> {
     let is_needed = if peer.runs_repl_witness() {
@@ -77,7 +71,7 @@ fn pace(config: &Config, me: &Node, own: &Report, peer: &Node) -> Option<Pace> {
         let has_sibling = own
             .peers
             .iter()
-            .any(|other| other.name != peer.name && is_connected(own, &other.name));
+            .any(|other| other.name != peer.name && own.reaches(&other.name));
         let is_compared = config.service.is_some() || me.backup().is_some();
         has_sibling && own.primary.as_ref() == Some(&peer.name)
             || is_compared && [me.role, peer.role] == [NodeRole::Data; 2]
@@ -85,7 +79,7 @@ fn pace(config: &Config, me: &Node, own: &Report, peer: &Node) -> Option<Pace> {
     };
     let pace = match config.notify.is_some() || me.metrics_listen.is_some() {
         true => FOR_ALERTS,
-        false => (is_needed && is_connected(own, &peer.name)).then_some(QUIET)?,
+        false => (is_needed && own.reaches(&peer.name)).then_some(QUIET)?,
     };
     // `repl-witness` serves many clusters, and each standing connection costs it memory.
     Some(Pace {
@@ -104,7 +98,7 @@ impl Feeds {
             let Some(pace) = pace(config, &config.nodes[me], own, peer) else {
                 continue;
             };
-            let is_connected = is_connected(own, &peer.name);
+            let is_connected = own.reaches(&peer.name);
             let feed = match before.remove(&index) {
                 Some(feed)
                     if Arc::ptr_eq(&feed.config, config)

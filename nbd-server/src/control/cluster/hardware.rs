@@ -29,7 +29,7 @@ impl Hardware {
     pub(super) fn note(self: &Rc<Self>, cx: &Rc<Context>, peers: &[&Report]) {
         let mut known = self.saved.borrow().clone();
         for peer in peers {
-            if let Some(Ok(reported)) = peer.facts.as_ref().map(|facts| facts.get(&HARDWARE)) {
+            if let Some(reported) = peer.fact(&HARDWARE) {
                 known.note(&peer.node, &reported);
             }
         }

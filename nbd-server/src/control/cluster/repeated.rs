@@ -1,19 +1,12 @@
 //! The findings that the Primary reports for nodes that cannot report them.
 
 use crate::admin::verdict::rules::{Host, Pair, settings};
-use crate::admin::{Code, Connection, Finding, Report, Role, faults};
+use crate::admin::{Code, Finding, Report, Role, faults};
 use crate::config::Config;
 
 pub(super) fn findings(config: &Config, own: &Report, peers: &[&Report]) -> Vec<Finding> {
-    let is_connected = |report: &&&Report| {
-        own.peers
-            .iter()
-            .any(|peer| peer.name == report.node && peer.connection == Connection::Connected)
-    };
-    let peers = peers
-        .iter()
-        .filter(is_connected)
-        .filter(|_| own.role == Role::Primary);
+    let is_followed = |peer: &&&Report| own.role == Role::Primary && own.reaches(&peer.node);
+    let peers = peers.iter().filter(is_followed);
     peers
         .filter_map(|peer| witness_disk(config, peer).or_else(|| not_joined(config, own, peer)))
         .collect()
@@ -41,10 +34,7 @@ fn not_joined(config: &Config, own: &Report, peer: &Report) -> Option<Finding> {
         standby,
     })
     .ok()??;
-    Some(Finding {
-        spares_service: true,
-        ..found.finding
-    })
+    Some(found.finding.sparing())
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::admin::undo::UndoStatus;
 use crate::admin::{AdminError, ExitCode};
 use crate::channel::{Command, DataHandle, Snapshot};
 use crate::config::undo::UndoFile;
-use crate::config::{Config, Node, NodeRole};
+use crate::config::{Config, Node};
 use crate::host::clock::now as boottime;
 use crate::host::disk_probe::Progress;
 use crate::host::worker::Worker;
@@ -120,9 +120,7 @@ impl Context {
 
     /// Whether the config has a node with this name that is no witness.
     pub(crate) fn is_data_node(&self, name: &str) -> bool {
-        let config = self.config();
-        let mut nodes = config.nodes.iter();
-        nodes.any(|node| node.name == name && node.role == NodeRole::Data)
+        self.config().data_nodes().any(|node| node.name == name)
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -155,10 +155,7 @@ fn unknown_volumes(config: &Config, status: &Status, diagnosis: &Diagnosis) -> O
 /// A Secondary that is disconnected from the Primary cannot see that it falls behind.
 fn disconnected(status: &Status) -> Option<Finding> {
     let mut peers = status.peers.iter();
-    let follows = |name: &String| {
-        let mut peers = status.peers.iter();
-        peers.any(|peer| peer.name == *name && peer.connection == Connection::Connected)
-    };
+    let follows = |name: &String| status.reaches(name);
     if status.health != Health::Ok
         || status.role == Role::Primary
         || status.primary.as_ref().is_some_and(follows)

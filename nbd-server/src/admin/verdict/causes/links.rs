@@ -52,11 +52,7 @@ fn wrong_addresses(cluster: &ClusterView<'_>, host: &str) -> Option<Cause> {
 
 /// A node that reaches none of the others may be the one that is cut off.
 fn isolated(cluster: &ClusterView<'_>, report: &Report) -> Option<Cause> {
-    let is_lost = |name| {
-        cluster
-            .silence(name)
-            .is_some_and(|s| s.kind == SilenceKind::NoAnswer)
-    };
+    let is_lost = |name| cluster.is_silent(name, SilenceKind::NoAnswer);
     let mut peers = report.peers.iter();
     let (name, has_peers) = (report.node.as_str(), !report.peers.is_empty());
     (has_peers && peers.all(|p| !is_connected(p) && is_lost(&p.name))).then(|| {
@@ -224,17 +220,9 @@ fn cut(cluster: &ClusterView<'_>, one: &Node, other: &Node) -> Option<Cause> {
     if is_explained || !cluster.is_cut(first, second) {
         return None;
     }
-    let reason = |of, name| {
-        peer(cluster.report(of)?, name)?
-            .connection_reason
-            .as_deref()
-    };
-    let why = after(
-        ": ",
-        reason(first, second)
-            .or(reason(second, first))
-            .unwrap_or_default(),
-    );
+    let reason = |of, name| peer(cluster.report(of)?, name)?.connection_reason.clone();
+    let why = reason(first, second).or(reason(second, first));
+    let why = after(": ", &why.unwrap_or_default());
     if !cluster.is_complete() {
         let here = cluster.report(first).or(cluster.report(second))?;
         let name = if here.node == first { second } else { first };

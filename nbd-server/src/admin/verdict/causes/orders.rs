@@ -7,12 +7,7 @@ use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Code, Report, Role, faults};
 
 pub(super) fn find(cluster: &ClusterView<'_>, primary: Option<&str>) -> Vec<Cause> {
-    let is_supervised = |r: &&Report| {
-        r.service_state
-            .as_ref()
-            .is_some_and(|service| service.phase.is_some())
-    };
-    let is_ready = |r: &Report| is_supervised(&r) && !r.has(Code::Rewinding);
+    let is_ready = |r: &Report| r.phase().is_some() && !r.has(Code::Rewinding);
     let can_start = primary.is_some_and(|name| cluster.report(name).is_none_or(is_ready));
     let cause = |code, finding: fn(_, _) -> crate::admin::Finding| {
         let hosts = cluster.reports().filter(|report| report.has(code));

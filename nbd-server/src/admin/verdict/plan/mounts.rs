@@ -6,7 +6,7 @@ use super::is_managed;
 use crate::admin::advice::Action;
 use crate::admin::facts::topics::LAST_MOUNTS;
 use crate::admin::remount::LastMounts;
-use crate::admin::verdict::cluster_view::{ClusterView, Service};
+use crate::admin::verdict::cluster_view::ClusterView;
 use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Report, repairs};
 
@@ -20,8 +20,7 @@ pub(super) fn has_mount(report: &Report) -> bool {
 /// Returns the mounts of the last Primary, if they have been lost with its host or its `repld`.
 pub(super) fn lost(cluster: &ClusterView<'_>) -> Option<LastMounts> {
     let epoch = cluster.reports().map(|report| report.epoch).max()?;
-    let remembered = |report: &Report| report.facts.as_ref()?.get(&LAST_MOUNTS).ok()?;
-    let mut all = cluster.reports().filter_map(remembered);
+    let mut all = cluster.reports().filter_map(|r| r.fact(&LAST_MOUNTS)?);
     let last = all.find(|last| last.epoch == epoch && !last.devices.is_empty())?;
     // A `repld` that still runs would report a mount, so the operator has removed it.
     let is_gone = match cluster.report(&last.host) {
@@ -78,12 +77,7 @@ fn is_idle(cluster: &ClusterView<'_>, host: &str, volume: &str) -> bool {
 
 /// Replaces the steps that the nodes have worded for their devices. `chosen` is the host that serves
 /// after the steps of the earlier causes.
-pub(super) fn restore(
-    cluster: &ClusterView<'_>,
-    service: Service<'_>,
-    chosen: Option<&str>,
-    causes: &mut [Cause],
-) {
+pub(super) fn restore(cluster: &ClusterView<'_>, chosen: Option<&str>, causes: &mut [Cause]) {
     // Each volume is mounted once. A device that the chosen host has had takes precedence.
     let own = causes.iter().filter(|c| c.node.as_deref() == chosen);
     let mut restored =
@@ -92,7 +86,7 @@ pub(super) fn restore(
     for cause in causes.iter_mut().filter(is_of_device) {
         let remount = cause.remount.take().filter(|_| !is_managed(cluster));
         let Some((remount, host)) = remount.zip(cause.node.clone()) else {
-            if service.serving().is_none() {
+            if cluster.service().serving().is_none() {
                 cause.advice.retain(|step| step.action != Action::Promote);
             }
             continue;

@@ -16,9 +16,9 @@ const OF_NODE: [Code; 4] = [
 const OF_SUPERVISOR: [Code; 2] = [Code::NoAutoFailover, Code::Unprotected];
 const ORDERS: [Code; 2] = [Code::Maintenance, Code::ServiceStopped];
 
-pub(super) fn put_first(cluster: &ClusterView<'_>, service: Service<'_>, causes: &mut [Cause]) {
+pub(super) fn put_first(cluster: &ClusterView<'_>, causes: &mut [Cause]) {
     // The hosts that could run the service without any other repair.
-    let hosts = match service {
+    let hosts = match cluster.service() {
         Service::Served(name) if !are_phones_down(cluster, name) => return,
         Service::Served(name) => vec![name],
         Service::Stalled(report) if report.quorum == Some(true) => vec![&*report.node],

@@ -8,7 +8,8 @@ use crate::admin::verdict::harm::Harm;
 use crate::admin::verdict::{Cause, Urgency, moving};
 use crate::admin::{Advice, Code, Report};
 
-pub(super) fn advise_move(cluster: &ClusterView<'_>, primary: Option<&str>, causes: &mut [Cause]) {
+pub(super) fn advise_move(cluster: &ClusterView<'_>, causes: &mut [Cause]) {
+    let primary = cluster.service().serving();
     // With an address that is only unconfirmed, the service may have calls.
     let is_stuck = |report: &&Report| {
         let mut findings = report.findings.iter();
@@ -32,21 +33,21 @@ pub(super) fn advise_move(cluster: &ClusterView<'_>, primary: Option<&str>, caus
     let step = |to: &str, text: String| {
         Advice::replctl(cluster.config, &stuck.node, text, &format!("move {to}"))
     };
+    let on = |to: &str| {
+        step(
+            to,
+            format!("move the service to {to}, which can take the address"),
+        )
+    };
+    let back = |to: &str| {
+        step(
+            to,
+            format!("if {to} had the address last, move the service back to it"),
+        )
+    };
     let steps = match targets.iter().find(|to| !to.has(Code::NoProviderAccess)) {
-        Some(able) => {
-            let to = &able.node;
-            vec![step(
-                to,
-                format!("move the service to {to}, which can take the address"),
-            )]
-        }
-        None => Vec::from_iter(targets.iter().map(|target| {
-            let to = &target.node;
-            step(
-                to,
-                format!("if {to} had the address last, move the service back to it"),
-            )
-        })),
+        Some(able) => vec![on(&able.node)],
+        None => Vec::from_iter(targets.iter().map(|target| back(&target.node))),
     };
     if !steps.is_empty() {
         (cause.advice, cause.urgency) = (steps, Urgency::Revives);
