@@ -74,6 +74,9 @@ pub struct Cause {
     quote: Option<Quote>,
     #[serde(skip)]
     remount: Option<Box<Remount>>,
+    /// For a cause that counts against the next host, a few words that follow "NODE is".
+    #[serde(skip)]
+    state: String,
 }
 
 /// A text about a node that a cause includes, so that a screen need not repeat it.
@@ -123,6 +126,7 @@ impl Cause {
             harm: Harm::HostFault,
             quote: None,
             remount: None,
+            state: String::new(),
         }
     }
 
@@ -131,13 +135,11 @@ impl Cause {
         let remedy = in_words.then(|| Advice::manual(node, &finding.remedy));
         Self {
             code: finding.code.clone(),
-            node: Some(node.to_owned()),
-            text: finding.text.clone(),
+
             advice: finding.advice.iter().cloned().chain(remedy).collect(),
-            urgency,
             harm,
-            quote: None,
             remount: finding.remount.clone(),
+            ..Self::new(Code::NodeFault, Some(node), urgency, &finding.text)
         }
     }
 

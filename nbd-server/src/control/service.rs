@@ -401,6 +401,7 @@ fn severity(has_run: bool, serves: bool, absent_for: Duration) -> Severity {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::Connection;
 
     const LIFETIME: Duration = Duration::from_secs(100);
 

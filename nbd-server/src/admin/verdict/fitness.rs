@@ -3,46 +3,38 @@
 
 use super::cluster_view::{ClusterView, is_connected};
 use super::harm::Harm;
+use super::{Cause, Urgency};
 use crate::admin::inventory::awaits_protect;
 use crate::admin::placement::Fitness;
 use crate::admin::{
     Code, DiskState, Finding, Health, Membership, PeerStatus, Replication, Report, Status,
 };
 
-/// Something that counts against a node with a good copy as the next host of the service.
-pub(super) struct Flaw {
-    pub(super) harm: Harm,
-    /// Whether the Primary has a finding with the same code.
-    pub(super) is_shared: bool,
-    /// A few words that follow "NODE is".
-    pub(super) state: String,
-    /// The cause and the remedy.
-    pub(super) text: String,
+/// Returns the cause that keeps the service from the node `name`. `state` follows "NODE is".
+fn flaw(name: &str, harm: Harm, state: &str, text: String) -> Cause {
+    let cause = Cause::new(Code::NodeFault, Some(name), Urgency::Fault, text);
+    Cause {
+        harm,
+        state: state.to_owned(),
+        ..cause
+    }
 }
 
-impl Flaw {
-    fn new(harm: Harm, state: impl Into<String>, text: String) -> Self {
-        Self {
-            harm,
-            is_shared: false,
-            state: state.into(),
-            text,
-        }
-    }
-
-    fn of_finding(name: &str, finding: &Finding) -> Self {
-        let harm = Harm::of(finding);
-        let state = match harm {
-            Harm::Untested => "still testing its access to the provider".to_owned(),
-            Harm::NoRoute => {
-                return Self::new(harm, "without access to the provider", finding.to_string());
-            }
-            _ if finding.code() == Some(Code::NoAutoFailover) => {
-                "not running auto-failover".to_owned()
-            }
-            _ => format!("unfit to serve ({})", finding.code),
-        };
-        Self::new(harm, &state, format!("{name} is {state}: {finding}"))
+fn of_finding(name: &str, finding: &Finding) -> Cause {
+    let harm = Harm::of(finding);
+    let state = match harm {
+        Harm::Untested => "still testing its access to the provider",
+        Harm::NoRoute => "without access to the provider",
+        _ if finding.code() == Some(Code::NoAutoFailover) => "not running auto-failover",
+        _ => &format!("unfit to serve ({})", finding.code),
+    };
+    let text = match harm {
+        Harm::NoRoute => finding.to_string(),
+        _ => format!("{name} is {state}: {finding}"),
+    };
+    Cause {
+        code: finding.code.clone(),
+        ..flaw(name, harm, state, text)
     }
 }
 
@@ -55,40 +47,34 @@ pub(super) fn grave_findings(report: &Report) -> impl Iterator<Item = &Finding> 
         .filter(|finding| Harm::of(finding).is_grave())
 }
 
-/// Returns a node's flaws. Some of them show only beside the report of the Primary.
+/// Returns all that counts against a node with a good copy as the next host of the service. Each text
+/// includes the remedy. Some flaws show only beside the report of the Primary.
 pub(super) fn flaws(
     cluster: &ClusterView<'_>,
     report: &Report,
     primary: Option<&Report>,
-) -> impl Iterator<Item = Flaw> + use<> {
+) -> impl Iterator<Item = Cause> + use<> {
     const NOT_SET_UP: &str = "not set up for the service";
     let (name, mut flaws) = (&report.node, Vec::new());
     if let Some(primary) = primary {
-        let own = cluster
-            .differences
-            .iter()
-            .filter(|found| found.host == *name);
-        let state = |harm| match harm {
-            Harm::OneWay | Harm::NoData => "on another release of the database",
-            _ => NOT_SET_UP,
-        };
-        flaws.extend(
-            own.map(|found| Flaw::new(found.harm, state(found.harm), found.finding.to_string())),
-        );
+        for found in cluster.differences.iter().filter(|d| d.host == *name) {
+            let state = match found.harm {
+                Harm::OneWay | Harm::NoData => "on another release of the database",
+                _ => NOT_SET_UP,
+            };
+            flaws.push(flaw(name, found.harm, state, found.finding.to_string()));
+        }
         // The Primary repeats this result for callers that lack the facts.
         if awaits_protect(primary, name) {
             let text = format!("{name} is {NOT_SET_UP}; run replctl protect on {name}");
-            flaws.push(Flaw::new(Harm::NoStart, NOT_SET_UP, text));
+            flaws.push(flaw(name, Harm::NoStart, NOT_SET_UP, text));
         }
         if lacks_gateway(report) && !lacks_gateway(primary) {
             let text = format!(
                 "the gateway does not answer {name}; repair its link to the phones' network first"
             );
-            flaws.push(Flaw::new(
-                Harm::HostFault,
-                "cut off from the phones' network",
-                text,
-            ));
+            let state = "cut off from the phones' network";
+            flaws.push(flaw(name, Harm::HostFault, state, text));
         }
         let is_own_loss = |network: &&String| !lost_networks(primary).contains(network);
         if let Some(network) = lost_networks(report).iter().find(is_own_loss) {
@@ -97,13 +83,10 @@ pub(super) fn flaws(
                 "{name} is {state}, which {} reaches; repair that link first",
                 primary.node
             );
-            flaws.push(Flaw::new(Harm::NoAddress, state, text));
+            flaws.push(flaw(name, Harm::NoAddress, &state, text));
         }
     }
-    flaws.extend(report.findings.iter().map(|finding| Flaw {
-        is_shared: primary.is_some_and(|p| p.findings.iter().any(|own| own.code == finding.code)),
-        ..Flaw::of_finding(name, finding)
-    }));
+    flaws.extend(report.findings.iter().map(|own| of_finding(name, own)));
     // A released reservation lasts for one more lease, which a failover waits for anyway.
     if let Some(restart) = &report.restart
         && restart.node != *name
@@ -111,7 +94,7 @@ pub(super) fn flaws(
     {
         let state = format!("waiting for a restart of {}", restart.node);
         let text = format!("{name} is {state}; try again when that has ended");
-        flaws.push(Flaw::new(Harm::NoStart, state, text));
+        flaws.push(flaw(name, Harm::NoStart, &state, text));
     }
     flaws.into_iter()
 }

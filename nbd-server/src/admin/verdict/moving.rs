@@ -3,11 +3,14 @@
 //! Unlike a failover, a move keeps the vote of the old Primary. So it also works with two nodes,
 //! and to a host that has lost the witness.
 
+use super::Cause;
 use super::cluster_view::{ClusterView, peer};
-use super::fitness::{Flaw, flaws, has_caught_up, lacks_gateway};
+use super::fitness::{flaws, has_caught_up, lacks_gateway};
 use super::harm::Answer;
 use crate::admin::service::Phase;
-use crate::admin::{AdminError, Connection, DiskState, ExitCode, Membership, Status, Suspended};
+use crate::admin::{
+    AdminError, Connection, DiskState, ExitCode, Membership, Report, Status, Suspended,
+};
 
 pub(super) fn judge(
     cluster: &ClusterView<'_>,
@@ -31,15 +34,21 @@ pub(super) fn judge(
     // A gateway that is dead for both hosts says nothing about the phones.
     let is_cut_off = primary.is_some_and(lacks_gateway) && !lacks_gateway(target);
     let runs = is_up && !is_cut_off && service.is_some_and(|s| s.phase == Some(Phase::Running));
-    let bars = |flaw: &Flaw| match flaw.harm.answers().moving {
+    let bars = |flaw: &Cause| match flaw.harm.answers().moving {
         Answer::Accepts | Answer::Warns => false,
-        Answer::RefusesIfNew => primary.is_some() && !flaw.is_shared,
+        Answer::RefusesIfNew => primary.is_some_and(|own| !is_shared(own, target, flaw)),
         Answer::RefusesIfUp => is_up,
         Answer::RefusesIfRuns => runs,
         Answer::Refuses => true,
     };
     let flaw = flaws(cluster, target, primary).find(bars);
     flaw.map_or(Ok(()), |flaw| refuse(ExitCode::Failed, flaw.text))
+}
+
+/// Whether both nodes report a finding like `flaw` about themselves.
+fn is_shared(primary: &Report, target: &Report, flaw: &Cause) -> bool {
+    let has = |report: &Report| report.findings.iter().any(|own| own.code == flaw.code);
+    has(primary) && has(target)
 }
 
 pub(super) fn unknown(to: &str) -> Result<(), AdminError> {
