@@ -11,12 +11,13 @@ mod race;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 pub use self::choice::Choice;
 pub use self::race::{connect as connect_to_any, note_stall};
 use crate::config::Node;
+use crate::host::threads::{lock, spawn};
 
 /// How long a connection waits for a lookup if it could use the last known addresses.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(300);
@@ -44,10 +45,6 @@ impl Lookups {
 static NAMES: Mutex<BTreeMap<String, Lookups>> = Mutex::new(BTreeMap::new());
 static FINISHED: Condvar = Condvar::new();
 
-fn names() -> MutexGuard<'static, BTreeMap<String, Lookups>> {
-    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns the node's addresses, in the order in which to try them. Blocks for at most `timeout`.
 pub(crate) fn resolve(node: &Node, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
     let Some(name) = &node.host_name else {
@@ -63,17 +60,15 @@ fn look_up(
     timeout: Duration,
     ask: fn(&str) -> io::Result<Vec<IpAddr>>,
 ) -> io::Result<Vec<IpAddr>> {
-    let mut all = names();
+    let mut all = lock(&NAMES);
     let lookups = all.entry(name.to_owned()).or_default();
     if !lookups.is_running {
         let name = name.to_owned();
-        std::thread::Builder::new()
-            .name("dns".into())
-            .spawn(move || {
-                let result = ask(&name);
-                names().entry(name).or_default().finish(result);
-                FINISHED.notify_all();
-            })?;
+        spawn("dns", move || {
+            let result = ask(&name);
+            lock(&NAMES).entry(name).or_default().finish(result);
+            FINISHED.notify_all();
+        })?;
         lookups.is_running = true;
     }
     let timeout = match lookups.known.is_empty() {
@@ -94,7 +89,7 @@ fn look_up(
 
 /// Records that no connection to this address of the node came about, so that it is tried last.
 pub(crate) fn note_failure(node: &Node, address: SocketAddr) {
-    let mut all = names();
+    let mut all = lock(&NAMES);
     if let Some(lookups) = node.host_name.as_ref().and_then(|name| all.get_mut(name)) {
         lookups.known.sort_by_key(|ip| *ip == address.ip());
     }
@@ -145,7 +140,7 @@ mod tests {
         node.host_name = Some(name.to_owned());
         let ip = |last: u8| IpAddr::from([192, 0, 2, last]);
         let finish = |found: &[u8]| {
-            let mut all = names();
+            let mut all = lock(&NAMES);
             let lookups = all.entry(name.to_owned()).or_default();
             lookups.finish(Ok(found.iter().copied().map(ip).collect()));
             lookups.known.clone()

@@ -20,6 +20,7 @@ use crate::channel::Command;
 use crate::config::Volume;
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, BRIEF, Context, POLL, WORK_MIN};
+use crate::host::threads::spawn;
 use crate::node::stores::Devices;
 
 /// How long a demotion may take. It first applies all pending records.
@@ -198,10 +199,7 @@ impl Commands {
                 tracing::warn!("cannot record the names of this node's disks: {error}");
             }
         };
-        let spawned = std::thread::Builder::new()
-            .name("devices".into())
-            .spawn(save);
-        if let Err(error) = spawned {
+        if let Err(error) = spawn("devices", save) {
             tracing::warn!(
                 "cannot record the names of this node's disks: cannot start a thread ({error})"
             );

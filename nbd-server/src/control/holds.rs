@@ -26,6 +26,7 @@ use crate::admin::{AdminError, ExitCode};
 use crate::control::common::Context;
 use crate::control::runtime;
 use crate::host::atomic_file;
+use crate::host::threads::spawn_awaited;
 
 /// A job that has not resumed this long after its hold ended has probably crashed, and no longer
 /// makes later jobs fail.
@@ -142,10 +143,9 @@ impl Holds {
             return Ok(());
         }
         let text = serde_json::to_string(&jobs).map_err(|error| error.to_string())?;
-        let (path, (answer, answered)) = (self.path.clone(), oneshot::channel());
-        let write = move || answer.send(atomic_file::write(&path, &text, 0o600, true));
-        let thread = std::thread::Builder::new().name("holds".into());
-        thread.spawn(write).map_err(|error| error.to_string())?;
+        let path = self.path.clone();
+        let write = move || atomic_file::write(&path, &text, 0o600, true);
+        let answered = spawn_awaited("holds", write).map_err(|error| error.to_string())?;
         let written = answered.await.map_err(|error| error.to_string())?;
         written.map_err(|error| error.to_string())?;
         *saved = jobs;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use crate::admin::facts::{Facts, Seen};
@@ -11,6 +11,7 @@ use crate::admin::service::ServiceReport;
 use crate::config::NodeRole;
 use crate::control::common::Context;
 use crate::control::runtime;
+use crate::host::threads::lock;
 use crate::host::ticks::tick;
 use crate::node::observers::{self, NOT_YET, Observer};
 
@@ -53,21 +54,10 @@ impl Observers {
         let mut turn = self.cx.looks.join();
         runtime::spawn(async move {
             while !this.cx.is_stopping() {
-                let (began, config, me, look) = (
-                    Instant::now(),
-                    this.cx.config(),
-                    this.cx.me,
-                    Arc::clone(&look),
-                );
-                let job = move || {
-                    look.lock().unwrap_or_else(PoisonError::into_inner)(&config, &config.nodes[me])
-                };
-                let seen = this
-                    .cx
-                    .worker
-                    .run(job)
-                    .await
-                    .unwrap_or_else(|error| Err(error.to_string()));
+                let (began, config, me) = (Instant::now(), this.cx.config(), this.cx.me);
+                let look = Arc::clone(&look);
+                let job = move || lock(&look)(&config, &config.nodes[me]);
+                let seen = this.cx.worker.run_or_say(job).await;
                 let before = this
                     .results
                     .borrow_mut()

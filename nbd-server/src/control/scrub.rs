@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use replicator::io::AdminCommand;
@@ -28,6 +28,7 @@ use crate::channel::Snapshot;
 use crate::config::{Config, NodeRole};
 use crate::control::common::{Context, percent};
 use crate::host::atomic_file;
+use crate::host::threads::{lock, spawn};
 use crate::host::ticks::tick;
 
 /// How often to check whether a verification is due.
@@ -87,7 +88,7 @@ struct Saver {
 impl Saver {
     /// Takes the next state to write. After `None`, the calling thread must exit.
     fn take(saver: &Mutex<Self>) -> Option<Saved> {
-        let mut saver = saver.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saver = lock(saver);
         let next = saver.next.take();
         saver.is_running = next.is_some();
         next
@@ -110,10 +111,7 @@ impl Dates {
         let file = node.verify_file();
         let every = config.scrub.every.filter(|_| node.role == NodeRole::Data);
         let read = fs::read(&file);
-        let saved = match &read {
-            Ok(bytes) => serde_json::from_slice(bytes).ok(),
-            Err(_) => None,
-        };
+        let saved = serde_json::from_slice(read.as_deref().unwrap_or_default()).ok();
         if read.is_ok() && saved.is_none() {
             tracing::warn!(
                 "cannot read {}: the date of the last verification is lost; the next verification rewrites the file",
@@ -151,7 +149,7 @@ impl Dates {
     /// Saves the dates from another thread, because the disk may hang.
     fn save(&self) {
         {
-            let mut saver = self.saver.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut saver = lock(&self.saver);
             saver.next = Some(self.saved.clone());
             if std::mem::replace(&mut saver.is_running, true) {
                 return;
@@ -171,15 +169,11 @@ impl Dates {
                 }
             }
         };
-        let spawned = std::thread::Builder::new()
-            .name("verify-date".into())
-            .spawn(write);
-        if let Err(error) = spawned {
+        if let Err(error) = spawn("verify-date", write) {
             tracing::warn!(
                 "cannot save the date of the verification: cannot start a thread ({error})"
             );
-            let mut saver = self.saver.lock().unwrap_or_else(PoisonError::into_inner);
-            saver.is_running = false;
+            lock(&self.saver).is_running = false;
         }
     }
 

@@ -7,7 +7,7 @@ mod register;
 mod served;
 
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::admin::feed::OBSERVERS_WAIT;
@@ -21,6 +21,7 @@ use crate::admin::{
 use crate::config::NodeRole;
 use crate::control::common::Context;
 use crate::control::runtime;
+use crate::host::threads::lock;
 use register::Register;
 use served::Served;
 
@@ -51,10 +52,6 @@ pub(super) struct Service {
     state: Arc<Mutex<State>>,
     register: Rc<Register>,
     served: Served,
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]

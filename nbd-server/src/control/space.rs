@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::admin::catalogue::mounts;
@@ -12,6 +12,7 @@ use crate::admin::file_system::FileSystem;
 use crate::admin::{Finding, Role, Severity, load};
 use crate::control::common::{Probes, Subject, on_mounts, or_last};
 use crate::host::clock::now_ms;
+use crate::host::threads::lock;
 use crate::node::attached::space::{Meter, Mounted};
 use crate::node::attached::{UsedDevice, watched_devices};
 
@@ -30,7 +31,7 @@ pub(super) struct Space(Arc<Mutex<Option<Measurement>>>);
 
 impl Space {
     pub(super) fn file_systems(&self) -> Vec<FileSystem> {
-        let latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = lock(&self.0);
         let fresh = latest.as_ref().filter(|(at, _)| at.elapsed() < LIFETIME);
         fresh.map(|(_, all)| all.clone()).unwrap_or_default()
     }
@@ -45,7 +46,7 @@ impl Space {
             let mut findings = broken(subject, &measured, started_ms)?;
             findings.extend(full(subject, &measured, &mut warned));
             let all = measured.into_iter().map(|(_, used)| used).collect();
-            *latest.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), all));
+            *lock(&latest) = Some((Instant::now(), all));
             Ok(findings)
         };
         probes.start("volume-use", PERIOD, or_last(on_mounts, look));

@@ -14,13 +14,14 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 use nix::sys::statvfs::{FsFlags, fstatvfs};
 
+use crate::host::threads::lock;
 use crate::host::ticks::tick;
 use crate::host::worker::Worker;
 
@@ -72,7 +73,7 @@ struct Step {
 
 impl Progress {
     fn step(&self) -> MutexGuard<'_, Step> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     fn begin(&self, path: &Path) {
@@ -117,7 +118,7 @@ pub(crate) async fn watch(
         let ((paths, hang_timeout), probes, shown) =
             (paths(), Arc::clone(&probes), progress.clone());
         let job = worker.run(move || {
-            let mut probes = probes.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut probes = lock(&probes);
             probes.check(&paths, Instant::now(), &shown)
         });
         tokio::pin!(job);

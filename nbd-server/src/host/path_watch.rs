@@ -4,13 +4,14 @@
 //! also looks at a slow interval. A replaced directory loses its watch: add the paths again before
 //! each look.
 
+use crate::host::threads::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -101,7 +102,7 @@ impl PathWatch {
             .map(|inotify| inotify.add_watch(path, flags))
         {
             Some(Ok(watch)) => {
-                let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut names = lock(&self.names);
                 names
                     .entry(watch)
                     .or_default()
@@ -146,7 +147,7 @@ impl PathWatch {
     /// Returns whether one of the queued events matters.
     fn take_events(&self) -> bool {
         let events = self.inotify.iter().flat_map(Inotify::read_events).flatten();
-        let mut all = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.names);
         let mut matters = false;
         for event in events {
             let is_wanted = |names: &Names| names.contains(&None) || names.contains(&event.name);

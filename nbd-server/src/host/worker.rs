@@ -44,12 +44,19 @@ impl Worker {
             }
         }
     }
+
+    /// Like [`Self::run`], for a job whose own errors are texts.
+    pub(crate) async fn run_or_say<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        self.run(job).await.map_err(|error| error.to_string())?
+    }
 }
 
 fn start_thread() -> io::Result<Sender<Job>> {
     let (queue, jobs) = channel::<Job>();
-    let thread = std::thread::Builder::new().name("checks".into());
-    thread.spawn(move || jobs.into_iter().for_each(|job| job()))?;
+    super::threads::spawn("checks", move || jobs.into_iter().for_each(|job| job()))?;
     Ok(queue)
 }
 

@@ -13,6 +13,7 @@ use std::time::SystemTime;
 
 use crate::admin::{Event, timestamp};
 use crate::config::Node;
+use crate::host::threads::spawn;
 
 /// The maximum size of one history file.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -32,8 +33,7 @@ impl Writer {
     pub fn start(node: &Node) -> io::Result<Self> {
         let (sender, events) = sync_channel(WAITING_MAX);
         let path = node.events_file();
-        let thread = std::thread::Builder::new().name("events".into());
-        thread.spawn(move || write_all(&path, &events))?;
+        spawn("events", move || write_all(&path, &events))?;
         Ok(Self(sender))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -20,6 +20,7 @@ use crate::config::service::Declared;
 use crate::config::{Config, Node, compare};
 use crate::host::memo::Memo;
 use crate::host::mount_table;
+use crate::host::threads::lock;
 
 /// The directory in which `systemctl enable` puts our units.
 const ENABLED_DIR: &str = "/etc/systemd/system/multi-user.target.wants";
@@ -48,7 +49,7 @@ pub(crate) fn all() -> Vec<Observer> {
         observer(&topics::PACEMAKER, |_, node| pacemaker::observe(node)),
         observer(&topics::PACEMAKER_VIEW, move |_, node| {
             let seen = facts::pacemaker::ask(&node.run_dir, facts::pacemaker::ANSWER_LIMIT);
-            let mut needs = latest.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut needs = lock(&latest);
             match &seen {
                 Ok(view) => needs.clone_from(&view.needs),
                 Err(NoView::NoResource) => needs.clear(),
@@ -57,7 +58,7 @@ pub(crate) fn all() -> Vec<Observer> {
             seen.map_err(String::from)
         }),
         observer(&topics::EQUIPMENT, move |config, node| {
-            let known = known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let known = lock(&known).clone();
             needs::observe(config, node, known)
         }),
         observer(&topics::MOUNTS, |config, node| {

@@ -11,7 +11,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use clap::Parser;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, decode};
 use crate::host::mounts::real;
+use crate::host::threads::lock;
 use crate::node::args::Args;
 
 /// The name of the anonymous file.
@@ -55,7 +56,7 @@ pub fn publish(node: &str, bytes: &[u8]) {
     let file = write().inspect_err(|error| {
         tracing::warn!("cannot keep a copy of the config, so replctl depends on the file: {error}");
     });
-    *COPY.lock().unwrap_or_else(PoisonError::into_inner) = file.ok();
+    *lock(&COPY) = file.ok();
 }
 
 /// Finds the `repld` that was started with config file `file` as node `node`.
@@ -91,7 +92,7 @@ pub fn published_text(pid: i32, node: &str) -> Option<String> {
 
 /// Returns the config that this process has published.
 pub(super) fn own(file: &Path) -> Option<Config> {
-    let copy = COPY.lock().unwrap_or_else(PoisonError::into_inner);
+    let copy = lock(&COPY);
     let bytes = std::fs::read(format!("/proc/self/fd/{}", copy.as_ref()?.as_raw_fd())).ok()?;
     drop(copy);
     Config::parse(

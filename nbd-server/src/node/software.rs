@@ -9,7 +9,7 @@ mod versions;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 use servers::{Pooled, Profile};
@@ -20,6 +20,7 @@ use crate::admin::facts::{Seen, encode};
 use crate::admin::inventory::{self, Query, ServerTraits, Servers, Traits};
 use crate::config::service::Declared;
 use crate::host::settings;
+use crate::host::threads::lock;
 use versions::{ServerVersions, Versions};
 
 const LINKS_MAX: usize = 40;
@@ -103,10 +104,6 @@ impl Reader {
             List::Servers => encode(scope.servers(&mut lock(&self.servers))),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the servers whose facts travel in the shared lists.

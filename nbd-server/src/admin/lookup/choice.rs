@@ -4,13 +4,14 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::admin::paths::PathStatus;
 use crate::admin::protocol::{Request, Response};
 use crate::admin::{LINE_BYTES_MAX, to_line};
 use crate::config::Node;
+use crate::host::threads::lock;
 use crate::host::unix;
 
 /// The wait for the local status. A `repld` that hangs must not keep its host from the others.
@@ -41,7 +42,7 @@ impl Choice {
             return Self::default();
         }
         let socket = from.admin_socket();
-        let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = lock(&LATEST);
         latest.take_if(|(asked, at, _)| *asked != socket || at.elapsed() > LIFETIME);
         let (.., paths) = latest.get_or_insert_with(|| {
             let paths = local_paths(from).unwrap_or_default();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsFd, AsRawFd};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -16,6 +16,7 @@ use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage,
 
 use super::Choice;
 use crate::host::net::SMALL_SEGMENT_BYTES;
+use crate::host::threads::lock;
 
 /// The head start of each address over the next one.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -25,7 +26,7 @@ const DEMOTION: Duration = Duration::from_secs(30);
 static FAILED: Mutex<BTreeMap<SocketAddr, Instant>> = Mutex::new(BTreeMap::new());
 
 fn failed() -> MutexGuard<'static, BTreeMap<SocketAddr, Instant>> {
-    let mut failed = FAILED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut failed = lock(&FAILED);
     failed.retain(|_, at| at.elapsed() < DEMOTION);
     failed
 }

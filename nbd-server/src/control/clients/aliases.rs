@@ -13,6 +13,7 @@ use rustls::pki_types::DnsName;
 use tokio::sync::watch;
 
 use crate::host::lossy;
+use crate::host::threads::spawn;
 
 /// The most names in a certificate.
 const NAMES_MAX: usize = 64;
@@ -70,8 +71,7 @@ impl Aliases {
                 sender.send_replace(String::from_utf8_lossy(&output.stdout).into_owned());
             }
         };
-        let thread = std::thread::Builder::new().name("resolver".into());
-        thread.spawn(resolve).ok()?;
+        spawn("resolver", resolve).ok()?;
         lookups.push(Lookup {
             address,
             began: Instant::now(),

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use crate::admin::client::Client;
 use crate::admin::feed::{self, Pace, Reply};
 use crate::admin::{Report, Role, SilenceKind};
 use crate::config::{Config, Node, NodeRole};
+use crate::host::threads::{lock, spawn};
 
 /// The pace for alerts and metrics, which also report a node that accepts no new connection.
 const FOR_ALERTS: Pace = Pace {
@@ -43,10 +44,7 @@ struct Feed {
 
 impl Feed {
     fn latest(&self) -> Option<Latest> {
-        self.latest
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        lock(&self.latest).clone()
     }
 }
 
@@ -151,14 +149,12 @@ impl Feeds {
                 let Some(latest) = latest.upgrade() else {
                     return false;
                 };
-                *latest.lock().unwrap_or_else(PoisonError::into_inner) =
-                    Some((Instant::now(), Arc::new(reply)));
+                *lock(&latest) = Some((Instant::now(), Arc::new(reply)));
                 arrived.notify_one();
                 true
             });
         };
-        let spawned = std::thread::Builder::new().name("feed".into()).spawn(work);
-        Some(spawned.ok()?.thread().clone())
+        Some(spawn("feed", work).ok()?.thread().clone())
     }
 
     pub(super) fn replies(&self) -> Replies {

@@ -10,6 +10,7 @@ use tokio::sync::watch::Receiver;
 use super::changes::Changes;
 use crate::host::alarms::alarm;
 use crate::host::path_watch::PathWatch;
+use crate::host::threads::spawn;
 use crate::host::ticks::tick;
 
 /// The period of a check while nothing changes. A lost event delays a finding this long.
@@ -43,10 +44,7 @@ impl HostWatch {
                     std::thread::sleep(REST);
                 }
             };
-            std::thread::Builder::new()
-                .name("paths".into())
-                .spawn(listen)
-                .map(|_| owner)
+            spawn("paths", listen).map(|_| owner)
         });
         Self {
             paths,

@@ -7,7 +7,6 @@ use replicator::internal::undo::UnixMs;
 use replicator::meta::label::LABEL_BLOCKS;
 use replicator::meta::volumes::Volumes;
 use replicator::types::BLOCK_BYTES_U64;
-use tokio::sync::oneshot;
 
 use super::context::Context;
 use crate::admin::adjusted::{Line, Meaning};
@@ -15,6 +14,7 @@ use crate::admin::undo::range_text;
 use crate::admin::{AdminError, ExitCode};
 use crate::config::undo::UndoFile;
 use crate::config::{Config, programs};
+use crate::host::threads::spawn_awaited;
 use crate::host::{clock, program};
 use crate::startup::{self, Daemon};
 
@@ -55,10 +55,8 @@ pub(crate) async fn check(
         Ok::<_, String>(journal.into_iter().map(Line::left).chain(faults).collect())
     };
     // A disk may hang, and this thread has to keep answering.
-    let (sender, receiver) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("adjust".into());
-    let spawned = thread.spawn(move || drop(sender.send(check())));
-    spawned.map_err(|error| refused(format!("cannot start a thread: {error}")))?;
+    let spawned = spawn_awaited("adjust", check);
+    let receiver = spawned.map_err(|error| refused(format!("cannot start a thread: {error}")))?;
     match tokio::time::timeout(CHECK_TIMEOUT, receiver).await {
         Ok(Ok(result)) => result.map_err(refused),
         _ => Err(AdminError::new(

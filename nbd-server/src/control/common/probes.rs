@@ -2,7 +2,7 @@
 
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::context::Context;
@@ -10,6 +10,7 @@ use crate::admin::{Code, Finding, Report, Severity, Status};
 use crate::config::{Config, Node};
 use crate::control::runtime;
 use crate::host::path_watch::PathWatch;
+use crate::host::threads::lock;
 use crate::host::ticks::tick;
 
 /// How often a probe checks whether the data thread has started.
@@ -136,7 +137,7 @@ impl Probes {
                     status: report().status.clone(),
                 };
                 let check = Arc::clone(&check);
-                let job = move || check.lock().unwrap_or_else(PoisonError::into_inner)(&subject);
+                let job = move || lock(&check)(&subject);
                 let result = cx.worker.run(job).await;
                 let has_findings = !result.as_ref().is_ok_and(Vec::is_empty);
                 match result {

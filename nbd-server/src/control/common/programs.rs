@@ -4,11 +4,10 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-
 use crate::host::child::Waited;
 use crate::host::program;
 use crate::host::runner::{Capture, Kill, Runner};
+use crate::host::threads::spawn_awaited;
 
 /// Builds a command that inherits no environment.
 pub(crate) fn command(program: &Path) -> Command {
@@ -29,16 +28,9 @@ pub(crate) async fn run_to_end(
     mut command: Command,
     timeout: Duration,
 ) -> Result<ExitStatus, String> {
-    let (sender, receiver) = oneshot::channel();
-    // The caller may have stopped waiting.
-    let work = move || drop(sender.send(run(&mut command, timeout)));
-    let thread = std::thread::Builder::new().name(thread.into());
-    thread
-        .spawn(work)
-        .map_err(|error| format!("cannot start a thread: {error}"))?;
-    receiver
-        .await
-        .unwrap_or_else(|_| Err("its thread ended unexpectedly".to_owned()))
+    let result = spawn_awaited(thread, move || run(&mut command, timeout));
+    let result = result.map_err(|error| format!("cannot start a thread: {error}"))?;
+    result.await.map_err(|_| "its thread ended unexpectedly")?
 }
 
 fn run(command: &mut Command, timeout: Duration) -> Result<ExitStatus, String> {

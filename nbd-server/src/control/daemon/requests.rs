@@ -182,18 +182,12 @@ impl Daemon {
                     _ => summary_path(&self.cx.node().run_dir),
                 };
                 let job = move || text_part(&file, offset_bytes).map_err(|error| error.to_string());
-                let answer = self.cx.worker.run(job).await;
-                Ok(Response::FileSummary(
-                    answer.unwrap_or_else(|error| Err(error.to_string())),
-                ))
+                Ok(Response::FileSummary(self.cx.worker.run_or_say(job).await))
             }
             Request::Inventory { query } => {
                 let (config, node) = (self.cx.config(), self.cx.node());
                 let job = move || protection::inventory(&config, &node, &query);
-                let answer = self.cx.worker.run(job).await;
-                Ok(Response::Inventory(
-                    answer.unwrap_or_else(|error| Err(error.to_string())),
-                ))
+                Ok(Response::Inventory(self.cx.worker.run_or_say(job).await))
             }
             Request::TakeLease {
                 volume,

@@ -20,8 +20,9 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Question, Reader, lock};
+use super::{Question, Reader};
 use crate::admin::facts::Seen;
+use crate::host::threads::{lock, spawn};
 
 const NAME: &str = "repl-observer";
 /// A helper that takes no question for this long is replaced.
@@ -100,20 +101,18 @@ impl Link {
             waiting: Arc::default(),
         };
         let waiting = Arc::clone(&link.waiting);
-        thread::Builder::new()
-            .name("observer".into())
-            .spawn(move || {
-                for (number, seen) in messages(BufReader::new(&socket)) {
-                    if let Some(caller) = lock(&waiting).remove(&number) {
-                        // The caller may have given up.
-                        let _ = caller.send(seen);
-                    }
+        spawn("observer", move || {
+            for (number, seen) in messages(BufReader::new(&socket)) {
+                if let Some(caller) = lock(&waiting).remove(&number) {
+                    // The caller may have given up.
+                    let _ = caller.send(seen);
                 }
-                // This comes first, so that a later question fails and does not wait.
-                let _ = socket.shutdown(Shutdown::Both);
-                lock(&waiting).clear();
-                at_end();
-            })?;
+            }
+            // This comes first, so that a later question fails and does not wait.
+            let _ = socket.shutdown(Shutdown::Both);
+            lock(&waiting).clear();
+            at_end();
+        })?;
         Ok(link)
     }
 
