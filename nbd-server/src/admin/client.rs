@@ -1,7 +1,7 @@
 //! A blocking client for the admin protocol.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -132,8 +132,12 @@ impl Client {
         stream
             .set_write_timeout(Some(ANSWER_TIMEOUT))
             .map_err(ClientError::Broken)?;
-        Ok(Self {
-            stream: Stream::new(stream),
+        Ok(Self::on(Stream::new(stream)))
+    }
+
+    fn on(stream: Stream<UnixStream>) -> Self {
+        Self {
+            stream,
             is_remote: false,
             timeout: None,
             least_timeout: Duration::ZERO,
@@ -143,7 +147,7 @@ impl Client {
             expected: None,
             refusal: None,
             last_report: None,
-        })
+        }
     }
 
     /// Connects to the `repld` of another node at its replication address. See [`remote`] for the
@@ -157,34 +161,28 @@ impl Client {
     /// [`ClientError::Remote`] if the node is unreachable, or [`ClientError::Older`] if its version
     /// has no remote status.
     pub fn connect_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, ClientError> {
-        let stream = remote::connect(config, from, to).map_err(|failed| failed.error)?;
-        Ok(Self::remote(stream, config, from, to))
+        Self::remote(config, from, to).map_err(|failed| failed.error)
     }
 
     /// Like [`Client::connect_remote`], with the kind of a failure.
     #[doc(hidden)]
     pub fn query_remote(config: &Config, from: &Node, to: &Node) -> Result<Self, Silence> {
-        let stream = remote::connect(config, from, to).map_err(|failed| Silence {
+        Self::remote(config, from, to).map_err(|failed| Silence {
             asked_by: Some(from.name.clone()),
             ..failed.silence
-        })?;
-        Ok(Self::remote(stream, config, from, to))
+        })
     }
 
-    fn remote(stream: Stream<TcpStream>, config: &Config, from: &Node, to: &Node) -> Self {
+    fn remote(config: &Config, from: &Node, to: &Node) -> Result<Self, Box<remote::Unanswered>> {
+        let (stream, _) = remote::open_status(config, from, to)?;
         let address = stream.socket().peer_addr().ok();
-        Self {
-            stream: stream.map(|socket| UnixStream::from(OwnedFd::from(socket))),
+        Ok(Self {
             is_remote: true,
             timeout: Some(remote::TIMEOUT),
             least_timeout: remote::least_timeout(config, from, to),
             one_of_paths: address.filter(|_| !to.spare_addresses().is_empty()),
-            lines: LineBuffer::default(),
-            codec: Codec::default(),
-            expected: None,
-            refusal: None,
-            last_report: None,
-        }
+            ..Self::on(stream.map(|socket| UnixStream::from(OwnedFd::from(socket))))
+        })
     }
 
     /// Whether a new connection could take another path than this one.
@@ -498,10 +496,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
 /// # Errors
 /// Fails if the node cannot be reached, or answers with anything but a status.
 pub fn status_of(node: &Node) -> Result<Status, ClientError> {
-    match Client::connect_to(node)?.request(&Request::Status)? {
-        Response::Status(report) => Ok(report.status),
-        _ => Err(ClientError::Closed),
-    }
+    report_of(node).map(|report| report.status)
 }
 
 /// The status of a node, with its findings.
@@ -509,7 +504,11 @@ pub fn status_of(node: &Node) -> Result<Status, ClientError> {
 /// # Errors
 /// As [`status_of`].
 pub fn report_of(node: &Node) -> Result<Report, ClientError> {
-    match Client::connect_to(node)?.request(&Request::Status)? {
+    report_on(Client::connect_to(node)?)
+}
+
+fn report_on(mut client: Client) -> Result<Report, ClientError> {
+    match client.request(&Request::Status)? {
         Response::Status(report) => Ok(*report),
         _ => Err(ClientError::Closed),
     }
@@ -540,8 +539,5 @@ pub fn set_findings(
 /// # Errors
 /// As [`status_of`].
 pub fn status(path: &Path) -> Result<Status, ClientError> {
-    match Client::connect(path)?.request(&Request::Status)? {
-        Response::Status(report) => Ok(report.status),
-        _ => Err(ClientError::Closed),
-    }
+    report_on(Client::connect(path)?).map(|report| report.status)
 }

@@ -279,15 +279,7 @@ pub fn config_digest(config: &Config, from: &Node, to: &Node) -> Result<[u8; 16]
 }
 
 /// Opens a status connection to `to`, and checks that the right node answers.
-pub(super) fn connect(
-    config: &Config,
-    from: &Node,
-    to: &Node,
-) -> Result<Stream<TcpStream>, Box<Unanswered>> {
-    open_status(config, from, to).map(|(stream, _)| stream)
-}
-
-fn open_status(
+pub(super) fn open_status(
     config: &Config,
     from: &Node,
     to: &Node,
@@ -351,11 +343,7 @@ pub fn unreachable(error: &io::Error, node: &Node, timeout: Duration) -> String 
 }
 
 fn cause_of(error: &io::Error, node: &Node, timeout: Duration) -> String {
-    let program = if node.runs_repl_witness() {
-        "repl-witness"
-    } else {
-        "repld"
-    };
+    let program = node.program();
     match error.kind() {
         io::ErrorKind::ConnectionRefused => format!(
             "connection refused: {program} is not running there, or a firewall rejects the connection"

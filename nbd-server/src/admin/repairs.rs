@@ -15,15 +15,6 @@ pub(super) const STANDBY: [[&str; 2]; 2] = [
     ["give the host back to Pacemaker", "crm_standby -D"],
 ];
 
-/// The daemon of a node.
-pub(super) fn program(node: &Node) -> &'static str {
-    if node.runs_repl_witness() {
-        "repl-witness"
-    } else {
-        "repld"
-    }
-}
-
 fn unit(node: &Node) -> String {
     match node.runs_repl_witness() {
         true => "repl-witness".to_owned(),
@@ -32,7 +23,7 @@ fn unit(node: &Node) -> String {
 }
 
 fn systemctl(node: &Node, verb: &str) -> Advice {
-    let (text, unit) = (format!("{verb} {}", program(node)), unit(node));
+    let (text, unit) = (format!("{verb} {}", node.program()), unit(node));
     Advice::run(&node.name, text, format!("systemctl {verb} {unit}"))
 }
 

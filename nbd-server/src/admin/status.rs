@@ -86,6 +86,11 @@ impl Status {
         self.version.starts_with("0.1.")
     }
 
+    /// Returns the volume of an export. The empty name refers to the only volume.
+    pub(crate) fn export(&self, name: &str) -> Option<&VolumeStatus> {
+        (self.volumes.iter()).find(|volume| name.is_empty() || volume.name == name)
+    }
+
     /// Whether the node has a connection to the peer `name`.
     pub(crate) fn reaches(&self, name: &str) -> bool {
         let mut peers = self.peers.iter();

@@ -518,6 +518,14 @@ impl Node {
         self.daemon == Daemon::ReplWitness
     }
 
+    /// Returns the name of the node's daemon.
+    pub(crate) fn program(&self) -> &'static str {
+        match self.daemon {
+            Daemon::Repld => "repld",
+            Daemon::ReplWitness => limits::WITNESS_PROGRAM,
+        }
+    }
+
     /// Returns the replication address as the config has it: with an IP address or a host name.
     #[doc(hidden)]
     pub fn endpoint(&self) -> String {
@@ -610,13 +618,15 @@ impl Node {
 
     /// Returns the path of the file or device that stores a volume.
     pub fn store_path(&self, volume: &Volume) -> PathBuf {
-        self.stores
-            .iter()
-            .find(|store| store.volume == volume.name)
-            .map_or_else(
-                || self.data_dir.join(format!("{}.img", volume.name)),
-                |s| s.path.clone(),
-            )
+        self.store_of(&volume.name)
+    }
+
+    /// Like [`Node::store_path`], for a volume that the config may lack.
+    pub(crate) fn store_of(&self, volume: &str) -> PathBuf {
+        match self.stores.iter().find(|store| store.volume == volume) {
+            Some(store) => store.path.clone(),
+            None => self.data_dir.join(format!("{volume}.img")),
+        }
     }
 }
 

@@ -17,7 +17,6 @@ use replicator::types::Time;
 use crate::admin::votes::{DECISION_TIMEOUT, Decision};
 use crate::admin::{AdminError, ExitCode};
 use crate::channel::Command;
-use crate::config::Volume;
 use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, BRIEF, Context, POLL, WORK_MIN};
 use crate::host::threads::spawn;
@@ -190,10 +189,7 @@ impl Commands {
     fn record_devices(&self) {
         let (node, volumes) = (self.cx.node(), self.cx.snapshot().volumes);
         let save = move || {
-            let store = |v: &VolumeRecord| {
-                let path = node.store_path(&Volume::named(&v.name, v.bytes));
-                (v.name.to_string(), path)
-            };
+            let store = |v: &VolumeRecord| (v.name.to_string(), node.store_of(&v.name));
             let devices = Devices::of(volumes.iter().map(|(_, v)| store(v)));
             if let Err(error) = devices.save(&node) {
                 tracing::warn!("cannot record the names of this node's disks: {error}");

@@ -221,10 +221,7 @@ impl Socket {
 
     /// Returns the local IP address of a TCP connection, or `None` for a Unix socket.
     pub fn reached_at(&self) -> Option<IpAddr> {
-        match &self.stream {
-            Some(Stream::Tcp(stream)) => Some(stream.local_addr().ok()?.ip().to_canonical()),
-            _ => None,
-        }
+        Some(self.tcp()?.local_addr().ok()?.ip().to_canonical())
     }
 
     /// Waits for input and returns at most `max` bytes. The result is empty at the end of the
@@ -308,18 +305,19 @@ impl Socket {
     /// # Errors
     /// Fails if the socket options cannot be read.
     pub fn packet_bytes(&self) -> io::Result<(u32, usize)> {
-        match &self.stream {
-            Some(Stream::Tcp(stream)) => packet_bytes(stream),
-            _ => Ok((0, 0)),
-        }
+        self.tcp().map_or(Ok((0, 0)), packet_bytes)
     }
 
     /// Shuts down the write side. Reading is still possible.
     pub fn end_writing(&self) {
+        self.shut_down(Shutdown::Write);
+    }
+
+    fn shut_down(&self, how: Shutdown) {
         // Fails only if there is no connection left.
         let _ = match &self.stream {
-            Some(Stream::Unix(stream)) => stream.shutdown(Shutdown::Write),
-            Some(Stream::Tcp(stream)) => stream.shutdown(Shutdown::Write),
+            Some(Stream::Unix(stream)) => stream.shutdown(how),
+            Some(Stream::Tcp(stream)) => stream.shutdown(how),
             None => Ok(()),
         };
     }
@@ -357,12 +355,8 @@ impl Drop for Socket {
             let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
             let _ = send(stream.as_raw_fd(), &tls.close(), flags);
         }
-        // Ends whatever is in flight; fails only if there is no connection left.
-        let _ = match &self.stream {
-            Some(Stream::Unix(stream)) => stream.shutdown(Shutdown::Both),
-            Some(Stream::Tcp(stream)) => stream.shutdown(Shutdown::Both),
-            None => Ok(()),
-        };
+        // Ends whatever is in flight.
+        self.shut_down(Shutdown::Both);
     }
 }
 

@@ -172,12 +172,9 @@ impl Sockets {
         // A spare address must not keep the node from starting. `maintain` reports the errors.
         self.listen_at_spares();
         let nbd = listeners.nbd_tcp.map(Listener::Tcp);
-        self.nbd_tcp
-            .replace(nbd.map(|nbd| self.accept(Door::Nbd, nbd)).transpose()?);
-        let metrics = listeners
-            .metrics
-            .map(|metrics| self.accept(Door::Metrics, metrics));
-        self.metrics.replace(metrics.transpose()?);
+        self.nbd_tcp.replace(self.accept_if(Door::Nbd, nbd)?);
+        let metrics = self.accept_if(Door::Metrics, listeners.metrics)?;
+        self.metrics.replace(metrics);
         runtime::spawn(Rc::clone(self).maintain(Directory { node, sockets }));
         Ok(())
     }
@@ -185,12 +182,6 @@ impl Sockets {
     /// Listens on the addresses that differ between the two configs, and closes those that they
     /// replace. After a failure the old listeners stay.
     pub(super) fn move_to(&self, before: &Node, now: &Node) -> Result<(), ListenError> {
-        let accept = |door, address, listener: Option<Listener>| {
-            let task = listener
-                .map(|listener| self.accept(door, listener))
-                .transpose();
-            task.map_err(|source| ListenError::Tcp { address, source })
-        };
         let mut moved = Vec::new();
         let mut added = Vec::new();
         for address in now
@@ -203,28 +194,15 @@ impl Sockets {
             ));
         }
         if before.nbd_listen != now.nbd_listen {
-            let (address, listener) =
-                (now.nbd_listen.unwrap_or(now.address), listen::nbd_tcp(now)?);
-            moved.push((
-                &self.nbd_tcp,
-                Door::Nbd,
-                address,
-                listener.map(Listener::Tcp),
-            ));
+            let address = now.nbd_listen.unwrap_or(now.address);
+            let task = self.accept_if(Door::Nbd, listen::nbd_tcp(now)?.map(Listener::Tcp));
+            moved.push((&self.nbd_tcp, task.map_err(unusable_at(address))?));
         }
         if before.metrics_listen != now.metrics_listen {
-            moved.push((
-                &self.metrics,
-                Door::Metrics,
-                now.address,
-                listen::metrics(now)?,
-            ));
+            let task = self.accept_if(Door::Metrics, listen::metrics(now)?);
+            moved.push((&self.metrics, task.map_err(unusable_at(now.address))?));
         }
-        let mut tasks = Vec::new();
-        for (slot, door, address, listener) in moved {
-            tasks.push((slot, accept(door, address, listener)?));
-        }
-        for (slot, task) in tasks {
+        for (slot, task) in moved {
             slot.replace(task);
         }
         let mut peers = self.peers.borrow_mut();
@@ -246,7 +224,11 @@ impl Sockets {
         listener: TcpListener,
     ) -> Result<Task, ListenError> {
         let task = self.accept(Door::Peer, Listener::Tcp(listener));
-        task.map_err(|source| ListenError::Tcp { address, source })
+        task.map_err(unusable_at(address))
+    }
+
+    fn accept_if(&self, door: Door, listener: Option<Listener>) -> io::Result<Option<Task>> {
+        listener.map(|it| self.accept(door, it)).transpose()
     }
 
     /// Listens at each of the node's addresses that has no listener yet. Returns the failures.
@@ -378,6 +360,10 @@ async fn accept(
             }
         }
     }
+}
+
+fn unusable_at(address: SocketAddr) -> impl FnOnce(io::Error) -> ListenError {
+    move |source| ListenError::Tcp { address, source }
 }
 
 fn unusable(path: &Path, setting: &'static str) -> impl FnOnce(io::Error) -> ListenError {

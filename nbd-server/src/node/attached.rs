@@ -346,9 +346,7 @@ impl UsedDevice {
         if self.holder != Holder::Absent {
             return self.holder == Holder::HasFailedDevice;
         }
-        // An empty export name refers to the only volume.
-        let mut volumes = status.volumes.iter();
-        let volume = volumes.find(|v| self.volume.is_empty() || v.name == self.volume);
+        let volume = status.export(&self.volume);
         volume.is_none_or(|volume| volume.nbd_clients == Some(0))
             || self.since_ms.is_some_and(|since| since < started_ms)
     }

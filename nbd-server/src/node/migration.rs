@@ -47,17 +47,21 @@ pub enum Step {
 }
 
 /// The part of the record that a status needs.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Progress {
     /// The name of the DRBD resource.
     pub resource: String,
     /// The step that this host has reached.
+    #[serde(skip)]
     pub step: Step,
     /// Whether Pacemaker runs the service.
+    #[serde(default)]
     pub under_pacemaker: bool,
     /// Whether another host made the switch, so that this host's disks lack the writes since then.
+    #[serde(default)]
     pub has_old_copy: bool,
     /// The sector size of each volume under DRBD, for which its file system was made.
+    #[serde(default)]
     pub sector_bytes: BTreeMap<String, u32>,
 }
 
@@ -95,15 +99,10 @@ impl Progress {
     pub fn load(node: &Node) -> io::Result<Option<Self>> {
         #[derive(Deserialize)]
         struct Stored {
-            resource: String,
             /// Version 0.2 recorded only the adoption.
             step: Option<Step>,
-            #[serde(default)]
-            under_pacemaker: bool,
-            #[serde(default)]
-            has_old_copy: bool,
-            #[serde(default)]
-            sector_bytes: BTreeMap<String, u32>,
+            #[serde(flatten)]
+            rest: Progress,
         }
         let stored: Stored = match std::fs::read(record_path(node)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -123,11 +122,8 @@ impl Progress {
             (None, false) => Step::Erasing,
         };
         Ok(Some(Self {
-            resource: stored.resource,
             step,
-            under_pacemaker: stored.under_pacemaker,
-            has_old_copy: stored.has_old_copy,
-            sector_bytes: stored.sector_bytes,
+            ..stored.rest
         }))
     }
 

@@ -16,7 +16,7 @@ use replicator::io::DiskError;
 use replicator::recover::{BlockRead, read_superblock};
 use replicator::types::BLOCK_BYTES;
 
-use crate::config::{Config, Node, Volume};
+use crate::config::{Config, Node};
 
 /// The largest single read, which bounds the aligned buffer.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -69,7 +69,7 @@ impl Files {
             NodeFile::Store(id) => {
                 let volumes = read_superblock(&mut Meta(self)).ok()?.superblock.volumes;
                 let volume = volumes.get(id)?;
-                (self.node).store_path(&Volume::named(&volume.name, volume.bytes))
+                (self.node).store_of(&volume.name)
             }
         };
         self.paths.push((file, path.clone()));

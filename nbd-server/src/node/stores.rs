@@ -16,7 +16,7 @@ use replicator::types::{BLOCK_BYTES, VolumeId};
 
 pub use devices::Devices;
 
-use crate::config::{Config, Node, Volume};
+use crate::config::{Config, Node};
 use crate::host::inspect::inspect;
 pub use crate::host::loops;
 
@@ -37,7 +37,7 @@ fn store_locations(recovered: &Recovered, node: &Node) -> Vec<StoreAt> {
     let store = |(volume, v): (VolumeId, &replicator::meta::volumes::VolumeRecord)| StoreAt {
         volume,
         name: v.name.to_string(),
-        path: node.store_path(&Volume::named(&v.name, v.bytes)),
+        path: node.store_of(&v.name),
     };
     volumes.map(store).collect()
 }
@@ -56,7 +56,7 @@ pub fn devices_of(recovered: &Recovered, node: &Node) -> Devices {
 #[must_use]
 pub fn is_store_unlocated(config: &Config, node: &Node, volume: &str) -> bool {
     let is_listed = config.volumes.iter().any(|v| v.name == volume);
-    !is_listed && !node.store_path(&Volume::named(volume, 0)).exists()
+    !is_listed && !node.store_of(volume).exists()
 }
 
 /// Returns advice for a journal device that does not hold this node's journal. Device names can
@@ -213,7 +213,7 @@ pub(crate) fn store_taken(
     volumes: &replicator::meta::volumes::Volumes,
 ) -> Option<String> {
     let real = crate::host::mounts::real(new);
-    let store = |name: &str| crate::host::mounts::real(&node.store_path(&Volume::named(name, 0)));
+    let store = |name: &str| crate::host::mounts::real(&node.store_of(name));
     let (_, owner) = volumes.iter().find(|(_, v)| store(&v.name) == real)?;
     Some(store_taken_advice(&node.name, new, &owner.name))
 }

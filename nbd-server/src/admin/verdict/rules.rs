@@ -133,13 +133,20 @@ impl Difference {
             Harm::Unknown => Severity::Notice,
             _ => Severity::Degraded,
         };
-        let finding = Finding::new(code, severity, text, remedy);
+        Self::of(host, Finding::new(code, severity, text, remedy), harm)
+    }
+
+    fn of(host: &str, finding: Finding, harm: Harm) -> Self {
         Self {
             host: host.to_owned(),
             finding,
             harm,
             keys: &[],
         }
+    }
+
+    fn not_compared(host: &str, text: String) -> Self {
+        Self::new(host, Code::NotCompared, Harm::Unknown, text, "")
     }
 
     fn explaining(self, keys: &'static [&'static str]) -> Self {
@@ -210,7 +217,7 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
     }
     found.extend(unknown.into_iter().map(|((host, why), topics)| {
         let text = format!("the {} of {host} are not compared: {why}", listed(topics));
-        Difference::new(&host, Code::NotCompared, Harm::Unknown, text, "")
+        Difference::not_compared(&host, text)
     }));
     found
 }

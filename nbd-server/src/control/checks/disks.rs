@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::admin::faults;
-use crate::config::{NodeRole, Volume};
+use crate::config::NodeRole;
 use crate::control::common::Context;
 use crate::host::disk_probe::{self, Fault, HANG_TIMEOUT};
 
@@ -14,9 +14,7 @@ pub(super) async fn watch(cx: Rc<Context>) {
         let mut paths = vec![node.data_dir.clone()];
         if node.role == NodeRole::Data {
             let volumes = cx.volumes().unwrap_or_default();
-            let stores = volumes
-                .iter()
-                .map(|(_, v)| node.store_path(&Volume::named(&v.name, v.bytes)));
+            let stores = volumes.iter().map(|(_, v)| node.store_of(&v.name));
             paths.extend(stores.chain([node.journal_path()]));
         }
         let timeout = Duration::from_millis(cx.config().policy.disk_timeout_ms.into());

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::admin::{Finding, Role, Severity, faults};
-use crate::config::{Config, ConfigError, Volume};
+use crate::config::{Config, ConfigError};
 use crate::control::common::{Probes, Subject};
 use crate::host::file_id::FileId;
 use crate::host::memo::Memo;
@@ -53,7 +53,7 @@ fn data_files(subject: &Subject) -> Vec<(PathBuf, u64)> {
     ];
     data.push((node.stage_path(), 0));
     let volumes = subject.status.volumes.iter();
-    data.extend(volumes.map(|v| (node.store_path(&Volume::named(&v.name, v.size)), v.size)));
+    data.extend(volumes.map(|v| (node.store_of(&v.name), v.size)));
     data
 }
 

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::admin::{Finding, faults};
-use crate::config::Volume;
 use crate::control::common::{Probes, Subject};
 use crate::host::loops::writable_loop;
 use crate::host::path_watch::PathWatch;
@@ -35,7 +34,7 @@ fn with_reminder(subject: &Subject, unverified: &mut Option<Option<String>>) -> 
 
 fn stores(subject: &Subject) -> impl Iterator<Item = PathBuf> {
     let volumes = subject.status.volumes.iter();
-    volumes.map(|v| subject.node.store_path(&Volume::named(&v.name, v.size)))
+    volumes.map(|v| subject.node.store_of(&v.name))
 }
 
 /// A program opens the store before it can put a loop device on top of it.

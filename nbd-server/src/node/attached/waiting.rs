@@ -64,9 +64,7 @@ pub(crate) fn held_devices(node: &Node) -> Vec<HeldDevice> {
 impl HeldDevice {
     /// Compares the device's connection with the Primary that `status`, of the same host, names.
     pub(crate) fn fault<'a>(&self, status: &'a Status) -> Option<Fault<'a>> {
-        // An empty export name refers to the only volume.
-        let mut volumes = status.volumes.iter();
-        let volume = volumes.find(|v| self.volume.is_empty() || v.name == self.volume);
+        let volume = status.export(&self.volume);
         let has_local_client = volume.is_some_and(|volume| volume.nbd_clients > Some(0));
         let Some(report) = &self.report else {
             let waits = !has_local_client;

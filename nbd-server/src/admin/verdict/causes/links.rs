@@ -130,7 +130,7 @@ fn away(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node, silence: 
         );
         return Cause::new(Code::NodeDown, Some(name), Urgency::Passing, text);
     }
-    let program = repairs::program(node);
+    let program = node.program();
     let (why, first) = match silence.kind {
         SilenceKind::NotListening => (
             format!("{program} is not running, or a firewall rejects it"),

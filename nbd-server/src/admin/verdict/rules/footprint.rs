@@ -14,15 +14,9 @@ fn rated(host: Host<'_>, findings: &[Finding]) -> Vec<Difference> {
             (_, Some(Code::UnusedEdit | Code::OldCopy)) => (Harm::Unattended, Severity::Degraded),
             _ => (Harm::Drift, Severity::Degraded),
         };
-        Difference {
-            host: host.node.name.clone(),
-            finding: Finding {
-                severity,
-                ..finding.bounded()
-            },
-            harm,
-            keys: Default::default(),
-        }
+        let mut finding = finding.bounded();
+        finding.severity = severity;
+        Difference::of(&host.node.name, finding, harm)
     };
     findings.iter().map(rate).collect()
 }

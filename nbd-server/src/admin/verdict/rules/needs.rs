@@ -1,7 +1,7 @@
 //! The rules for the software that a host needs to run the service.
 
 use super::{Difference, Found, Host, Pair};
-use crate::admin::Finding;
+use crate::admin::facts::needs::Need;
 use crate::admin::facts::topics::EQUIPMENT;
 use crate::admin::verdict::harm::Harm;
 use crate::config::Config;
@@ -22,11 +22,6 @@ fn unmet(model: Host<'_>, host: Host<'_>) -> Found {
     }
     let (needs, lacks) = (model.get(&EQUIPMENT)?.needs, host.get(&EQUIPMENT)?.lacks);
     let name = &host.node.name;
-    let found = needs.intersection(&lacks).map(|need| Difference {
-        host: name.clone(),
-        finding: Finding::from(&need.problem(name)),
-        harm: Harm::NoStart,
-        keys: &[],
-    });
-    Ok(found.collect())
+    let found = |need: &Need| Difference::of(name, (&need.problem(name)).into(), Harm::NoStart);
+    Ok(needs.intersection(&lacks).map(found).collect())
 }

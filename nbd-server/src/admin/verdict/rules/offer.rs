@@ -8,16 +8,14 @@ use crate::admin::{Code, Finding, Severity};
 use crate::config::Config;
 
 pub(super) fn of_host(_: &Config, host: Host<'_>) -> Found {
-    let rate = |finding: &Finding| Difference {
-        host: host.node.name.clone(),
-        finding: finding.bounded(),
-        harm: match (finding.severity, finding.code()) {
+    let rate = |finding: &Finding| {
+        let harm = match (finding.severity, finding.code()) {
             (Severity::Notice, _) => Harm::Unknown,
             (_, Some(Code::ServedCertificate)) => Harm::Unattended,
             (_, Some(Code::LastChoice)) => Harm::Drift,
             _ => Harm::Aside,
-        },
-        keys: &[],
+        };
+        Difference::of(&host.node.name, finding.bounded(), harm)
     };
     let findings = host.get(&OFFER).unwrap_or_default();
     Ok(findings.iter().map(rate).collect())

@@ -87,13 +87,7 @@ fn other_servers(
                         "the version and the settings of {name} on {peer} are not compared: \
                          {OTHER_VERSION}, or its config lacks the unit"
                     );
-                    found.push(Difference::new(
-                        peer,
-                        Code::NotCompared,
-                        Harm::Unknown,
-                        text,
-                        "",
-                    ));
+                    found.push(Difference::not_compared(peer, text));
                 }
             }
         }
