@@ -26,7 +26,7 @@ pub mod admin {
     pub mod facts {
         pub use crate::admin::facts::{Facts, containers, pacemaker};
         pub use crate::admin::verdict::rules::servers::compare_traits;
-        pub use crate::admin::verdict::rules::{Difference, Host, compare};
+        pub use crate::admin::verdict::rules::{Host, compare};
         pub use crate::node::observers::observe;
 
         pub mod needs {

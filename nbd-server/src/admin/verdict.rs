@@ -42,12 +42,12 @@ use serde::Serialize;
 
 use super::facts::pacemaker::View;
 use super::remount::Remount;
-use super::{AdminError, Advice, Code, Finding, Health, Report, Silence};
+use super::{AdminError, Advice, Code, Finding, Health, Report, Severity, Silence};
 use crate::config::Config;
 use cluster_view::{ClusterView, Service};
 use harm::{Answer, Harm};
 use redundancy::Redundancy;
-use rules::Difference;
+
 pub use stopping::Stopping;
 pub use unused::Unused;
 
@@ -77,6 +77,12 @@ pub struct Cause {
     /// For a cause that counts against the next host, a few words that follow "NODE is".
     #[serde(skip)]
     state: String,
+    /// The remedy as one text, if the cause comes from a finding or a rule.
+    #[serde(skip)]
+    remedy: String,
+    /// The config keys whose difference this cause explains.
+    #[serde(skip)]
+    keys: &'static [&'static str],
 }
 
 /// A text about a node that a cause includes, so that a screen need not repeat it.
@@ -127,20 +133,44 @@ impl Cause {
             quote: None,
             remount: None,
             state: String::new(),
+            remedy: String::new(),
+            keys: &[],
         }
     }
 
-    fn of_finding(node: &str, finding: &Finding, urgency: Urgency, harm: Harm) -> Self {
-        let in_words = finding.advice.is_empty() && !finding.remedy.is_empty();
-        let remedy = in_words.then(|| Advice::manual(node, &finding.remedy));
+    fn rated(node: &str, finding: &Finding, harm: Harm) -> Self {
+        let urgency = match finding.severity {
+            Severity::Notice => Urgency::Notice,
+            _ => Urgency::Fault,
+        };
         Self {
             code: finding.code.clone(),
-
-            advice: finding.advice.iter().cloned().chain(remedy).collect(),
+            advice: finding.advice.clone(),
             harm,
             remount: finding.remount.clone(),
+            remedy: finding.remedy.clone(),
             ..Self::new(Code::NodeFault, Some(node), urgency, &finding.text)
         }
+    }
+
+    /// Makes the remedy a step, if there is no other one.
+    fn with_steps(self) -> Self {
+        let in_words = self.advice.is_empty() && !self.remedy.is_empty();
+        let node = self.node.as_deref().filter(|_| in_words);
+        let step = node.map(|node| Advice::manual(node, &self.remedy));
+        self.with(step)
+    }
+
+    /// Converts the cause to the released form, which has the remedy in its sentence.
+    #[must_use]
+    pub fn finding(&self) -> Finding {
+        let severity = match self.urgency {
+            Urgency::Notice => Severity::Notice,
+            _ => Severity::Degraded,
+        };
+        let mut finding = Finding::new(Code::NodeFault, severity, &self.text, &self.remedy);
+        finding.code.clone_from(&self.code);
+        finding.with_advice(self.advice.clone())
     }
 
     /// Whether a drill fails if the host that runs the service has this cause.
@@ -209,7 +239,7 @@ pub struct Judgement {
     pub outlook: String,
     /// The results of comparing the hosts. Each is also a cause.
     #[serde(skip)]
-    pub differences: Vec<Difference>,
+    pub differences: Vec<Cause>,
     /// Whether a majority refuses the asking host, which therefore cannot tell who serves.
     #[serde(skip)]
     pub is_locked_out: bool,
@@ -334,15 +364,14 @@ impl Judgement {
     }
 
     /// The differences of which a move to `to` only warns.
-    pub fn warnings_of_move(&self, to: &str) -> impl Iterator<Item = &Finding> {
-        let warns =
-            move |d: &&Difference| d.host == to && d.harm.answers().moving != Answer::Accepts;
-        self.differences.iter().filter(warns).map(|d| &d.finding)
+    pub fn warnings_of_move(&self, to: &str) -> impl Iterator<Item = &Cause> {
+        let warns = move |d: &&Cause| d.is_of(to) && d.harm.answers().moving != Answer::Accepts;
+        self.differences.iter().filter(warns)
     }
 
     /// The place of a host among those with equal logs. `None` without the active host's facts.
     pub(crate) fn handicap_of(&self, node: &str) -> Option<u8> {
-        let own = self.differences.iter().filter(|d| d.host == node);
+        let own = self.differences.iter().filter(|d| d.is_of(node));
         let worst = own.map(|d| d.harm.answers().handicap).max();
         self.has_model.then_some(worst.unwrap_or(0))
     }

@@ -30,9 +30,9 @@ pub(super) fn differences(host: &Host<'_>) -> Vec<Problem> {
     } else {
         verdict.differences.clone()
     };
-    let findings = differences.iter().map(|difference| &difference.finding);
+    let findings = differences.iter().map(|difference| difference.finding());
     let new = findings.filter(|finding| !is_told(host, &finding.text));
-    Vec::from_iter(new.map(|finding| Problem::of(finding, Severity::Degraded)))
+    Vec::from_iter(new.map(|finding| Problem::of(&finding, Severity::Degraded)))
 }
 
 pub(super) fn causes(host: &Host<'_>) -> Vec<Problem> {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use nbd_server::config::{Config, Node};
+use nbd_server::internal::admin::Cause;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::admin::facts::{Difference, compare_traits};
+use nbd_server::internal::admin::facts::compare_traits;
 use nbd_server::internal::config::{Declared, Provider};
 use nbd_server::internal::protection::{Kind, Query};
 use repl_base::nodes::queries::{Reply, ask_all, ask_each, judge};
@@ -158,18 +159,14 @@ impl Local {
 }
 
 /// Words a difference for the terminal, with its command on a line of its own.
-pub(crate) fn warning(found: Difference) -> String {
-    let mut steps = found
-        .finding
-        .advice
-        .iter()
-        .filter(|step| step.loses.is_some());
+pub(crate) fn warning(found: Cause) -> String {
+    let mut steps = found.advice.iter().filter(|step| step.loses.is_some());
     match steps.find_map(|step| Some((step, shown_command(step)?))) {
         Some((step, command)) => format!(
             "{}. On {}, {}. That overwrites the other copy:\n  {command}",
-            found.finding.text, step.host, step.text
+            found.text, step.host, step.text
         ),
-        _ => format!("{}.", found.finding),
+        _ => format!("{}.", found.finding()),
     }
 }
 

@@ -83,18 +83,9 @@ fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> V
         causes.extend(unwell);
     }
     for found in &cluster.differences {
-        let urgency = match found.finding.severity {
-            Severity::Notice => Urgency::Notice,
-            _ => Urgency::Fault,
-        };
         // The Primary repeats some of these as its own findings.
-        if causes.iter().all(|cause| cause.text != found.finding.text) {
-            causes.push(Cause::of_finding(
-                &found.host,
-                &found.finding,
-                urgency,
-                found.harm,
-            ));
+        if causes.iter().all(|cause| cause.text != found.text) {
+            causes.push(found.clone().with_steps());
         }
     }
     for report in cluster.reports() {
@@ -192,7 +183,8 @@ fn of_findings(cluster: &ClusterView<'_>, report: &Report) -> Vec<Cause> {
             (_, Severity::Down) => Urgency::Absence,
             (_, Severity::Degraded) => Urgency::Fault,
         };
-        let mut cause = Cause::of_finding(name, finding, urgency, Harm::of(finding));
+        let mut cause = Cause::rated(name, finding, Harm::of(finding)).with_steps();
+        cause.urgency = urgency;
         older::add_actions(report, &mut cause.advice);
         Some(cause)
     };

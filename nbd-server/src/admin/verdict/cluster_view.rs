@@ -4,8 +4,8 @@ use quorum::{Presence, Quorum, Rules, Seat};
 use replicator::internal::Ailment;
 
 use super::pacemaker_view::Pacemaker;
-use super::rules::{self, Difference, Host};
-use super::{Reply, older};
+use super::rules::{self, Host};
+use super::{Cause, Reply, older};
 use crate::admin::facts::topics::PACEMAKER;
 use crate::admin::primary::{primary_among, serves};
 use crate::admin::{
@@ -46,7 +46,7 @@ impl<'a> Service<'a> {
 pub(super) struct ClusterView<'a> {
     pub(super) config: &'a Config,
     replies: Vec<(&'a Node, Reply<'a>)>,
-    pub(super) differences: Vec<Difference>,
+    pub(super) differences: Vec<Cause>,
     pub(super) pacemaker: Pacemaker,
 }
 

@@ -57,12 +57,12 @@ pub(super) fn flaws(
     const NOT_SET_UP: &str = "not set up for the service";
     let (name, mut flaws) = (&report.node, Vec::new());
     if let Some(primary) = primary {
-        for found in cluster.differences.iter().filter(|d| d.host == *name) {
+        for found in cluster.differences.iter().filter(|d| d.is_of(name)) {
             let state = match found.harm {
                 Harm::OneWay | Harm::NoData => "on another release of the database",
                 _ => NOT_SET_UP,
             };
-            flaws.push(flaw(name, found.harm, state, found.finding.to_string()));
+            flaws.push(flaw(name, found.harm, state, found.finding().to_string()));
         }
         // The Primary repeats this result for callers that lack the facts.
         if awaits_protect(primary, name) {

@@ -16,9 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 
+use super::Cause;
 use super::harm::Harm;
 use crate::admin::facts::{Facts, Topic};
-use crate::admin::{Advice, Code, Finding, Report, Severity};
+use crate::admin::{Code, Finding, Report, Severity};
 use crate::config::{Config, Node, NodeRole};
 
 /// The rules for each data host by itself.
@@ -52,7 +53,7 @@ const OF_SERVICE: [Rule; 8] = [
 ];
 
 type Rule = fn(Pair<'_>) -> Found;
-type Found = Result<Vec<Difference>, Unknown>;
+type Found = Result<Vec<Cause>, Unknown>;
 
 /// A data host with its facts.
 #[derive(Debug, Clone, Copy)]
@@ -109,20 +110,9 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// The result of a rule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Difference {
-    /// The host that differs.
-    pub host: String,
-    /// The words and the advice.
-    pub finding: Finding,
-    pub(crate) harm: Harm,
-    /// The config keys whose difference this finding explains.
-    keys: &'static [&'static str],
-}
-
-impl Difference {
-    fn new(
+impl Cause {
+    /// Returns the result of a rule. `host` is the host that differs.
+    fn difference(
         host: &str,
         code: Code,
         harm: Harm,
@@ -133,20 +123,11 @@ impl Difference {
             Harm::Unknown => Severity::Notice,
             _ => Severity::Degraded,
         };
-        Self::of(host, Finding::new(code, severity, text, remedy), harm)
-    }
-
-    fn of(host: &str, finding: Finding, harm: Harm) -> Self {
-        Self {
-            host: host.to_owned(),
-            finding,
-            harm,
-            keys: &[],
-        }
+        Self::rated(host, &Finding::new(code, severity, text, remedy), harm)
     }
 
     fn not_compared(host: &str, text: String) -> Self {
-        Self::new(host, Code::NotCompared, Harm::Unknown, text, "")
+        Self::difference(host, Code::NotCompared, Harm::Unknown, text, "")
     }
 
     fn explaining(self, keys: &'static [&'static str]) -> Self {
@@ -158,16 +139,11 @@ impl Difference {
     pub fn is_one_way(&self) -> bool {
         self.harm == Harm::OneWay
     }
-
-    fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
-        self.finding.advice.extend(advice);
-        self
-    }
 }
 
 /// Applies all rules. While no host is `active`, only the config files are compared.
 #[must_use]
-pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec<Difference> {
+pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec<Cause> {
     let active = hosts.iter().find(|host| Some(&*host.node.name) == active);
     let mut results = Vec::new();
     for &host in hosts {
@@ -203,11 +179,11 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
             results.extend(versions);
         }
     }
-    let (mut found, mut unknown) = (Vec::<Difference>::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let (mut found, mut unknown) = (Vec::<Cause>::new(), BTreeMap::<_, BTreeSet<_>>::new());
     for result in results {
         match result {
             Ok(mut more) => {
-                more.retain(|new| found.iter().all(|old| old.finding.text != new.finding.text));
+                more.retain(|new| found.iter().all(|old| old.text != new.text));
                 found.extend(more);
             }
             Err(Unknown { host, what, why }) => {
@@ -217,7 +193,7 @@ pub fn compare(config: &Config, hosts: &[Host<'_>], active: Option<&str>) -> Vec
     }
     found.extend(unknown.into_iter().map(|((host, why), topics)| {
         let text = format!("the {} of {host} are not compared: {why}", listed(topics));
-        Difference::not_compared(&host, text)
+        Cause::not_compared(&host, text)
     }));
     found
 }

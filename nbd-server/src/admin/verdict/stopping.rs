@@ -1,10 +1,10 @@
 //! Decides whether the service goes on if one host stops now.
 
+use super::Cause;
 use super::cluster_view::ClusterView;
 use super::harm::Answer;
 use super::outage;
 use super::redundancy::Redundancy;
-use super::rules::Difference;
 use super::words::list;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{Code, Report, Role};
@@ -122,17 +122,13 @@ fn with_primary(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, node: &s
             redundancy.faults(),
         )
     };
-    let warns =
-        |found: &&Difference| found.host != node && found.harm.answers().stop == Answer::Warns;
+    let warns = |found: &&Cause| !found.is_of(node) && found.harm.answers().stop == Answer::Warns;
     match (continues, list(&reasons).as_str()) {
         (true, "")
             if node == primary
                 && let Some(found) = cluster.differences.iter().find(warns) =>
         {
-            Stopping::Degrades(format!(
-                "another node takes over, but {}",
-                found.finding.text
-            ))
+            Stopping::Degrades(format!("another node takes over, but {}", found.text))
         }
         (true, "") => Stopping::Safe(format!("the other nodes continue without {node}")),
         (true, reasons) => Stopping::Degrades(format!(

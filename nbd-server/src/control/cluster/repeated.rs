@@ -34,7 +34,7 @@ fn not_joined(config: &Config, own: &Report, peer: &Report) -> Option<Finding> {
         standby,
     })
     .ok()??;
-    Some(found.finding.sparing())
+    Some(found.finding().sparing())
 }
 
 #[cfg(test)]

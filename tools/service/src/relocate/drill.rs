@@ -268,7 +268,7 @@ fn route(nodes: &Nodes<'_>) -> Result<Vec<String>, Failure> {
     match differences.iter().find(|found| found.is_one_way()) {
         Some(found) => refuse(&format!(
             "the service could not move back: {}",
-            found.finding
+            found.finding()
         )),
         None => Ok(hosts),
     }

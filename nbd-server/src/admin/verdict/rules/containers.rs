@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{Difference, Found, Pair, listed};
+use super::{Cause, Found, Pair, listed};
 use crate::admin::facts::containers::{Containers, Form, Image, Used, is_unit, repository};
 use crate::admin::facts::topics::{CONTAINERS, LOADED};
 use crate::admin::verdict::harm::Harm;
@@ -33,7 +33,7 @@ pub(super) fn containers(pair: Pair<'_>) -> Found {
     Ok(found)
 }
 
-fn difference(host: &str, harm: Harm, text: String, advice: Vec<Advice>) -> Difference {
+fn difference(host: &str, harm: Harm, text: String, advice: Vec<Advice>) -> Cause {
     let remedy = match advice.as_slice() {
         [
             Advice {
@@ -44,14 +44,14 @@ fn difference(host: &str, harm: Harm, text: String, advice: Vec<Advice>) -> Diff
         ] => format!("on {host}, run: {command}"),
         _ => "see replctl status --all".to_owned(),
     };
-    Difference::new(host, Code::OtherSettings, harm, text, remedy).with(advice)
+    Cause::difference(host, Code::OtherSettings, harm, text, remedy).with(advice)
 }
 
 fn words(paths: &[PathBuf]) -> Vec<String> {
     Vec::from_iter(paths.iter().map(|path| quoted(&path.to_string_lossy())))
 }
 
-fn unclassed(pair: Pair<'_>, paths: &[PathBuf], verb: &str) -> Option<Difference> {
+fn unclassed(pair: Pair<'_>, paths: &[PathBuf], verb: &str) -> Option<Cause> {
     let ((active, standby), paths) = (pair.names(), words(paths.chunks(PATHS_MAX).next()?));
     let text = format!(
         "the Compose project uses {}, which a failover does not carry to {standby}",
@@ -84,7 +84,7 @@ fn of_engine<'a>(used: &'a Used, host: &'a Containers) -> impl Iterator<Item = &
 }
 
 /// Reports an image that a start on the standby would find neither by its id nor by its tag.
-fn lacking(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Difference> {
+fn lacking(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Cause> {
     let ((active, standby), Used { tag, image, .. }) = (pair.names(), used);
     let with_id = |id: &String| of_engine(used, theirs).find(|other| other.id == *id);
     let by_id = match &used.form {
@@ -123,7 +123,7 @@ fn substitute(
     unit: &str,
     image_id: &str,
     theirs: &Containers,
-) -> Option<Difference> {
+) -> Option<Cause> {
     let ((active, _), tag) = (pair.names(), &used.tag);
     let right = of_engine(used, theirs)
         .find(|image| image.id == image_id && !image.is_like(&used.image))?;
@@ -140,7 +140,7 @@ fn substitute(
 }
 
 /// Compares two containers of one name. The standby reports a missing one itself.
-fn single(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Difference> {
+fn single(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Cause> {
     let ((active, standby), name) = (pair.names(), &used.name);
     let is_twin =
         |other: &&Used| other.name == *name && other.image.is_podman == used.image.is_podman;
@@ -168,7 +168,7 @@ fn single(pair: Pair<'_>, used: &Used, theirs: &Containers) -> Option<Difference
         None => ("other settings", Harm::Unknown),
     };
     let text = format!("the container {name} has {what} on {standby} than on {active}");
-    let mut advice = lacking(pair, used, theirs).map_or(Vec::new(), |found| found.finding.advice);
+    let mut advice = lacking(pair, used, theirs).map_or(Vec::new(), |found| found.advice);
     if !files.is_empty() {
         let target = pair.standby.node.copy_target();
         let command = format!("rsync -acbR {} {target}:/", words(files).join(" "));

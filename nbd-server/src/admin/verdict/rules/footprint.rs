@@ -1,13 +1,13 @@
 //! Rates what `auto-failover` has found in the service's files outside the volumes. A footprint is
 //! too large for a fact, so each standby compares itself, and reports the result.
 
-use super::{Difference, Found, Host, Pair};
+use super::{Cause, Found, Host, Pair};
 use crate::admin::facts::topics::FOOTPRINT;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Code, Finding, Severity};
 use crate::config::Config;
 
-fn rated(host: Host<'_>, findings: &[Finding]) -> Vec<Difference> {
+fn rated(host: Host<'_>, findings: &[Finding]) -> Vec<Cause> {
     let rate = |finding: &Finding| {
         let (harm, severity) = match (finding.severity, finding.code()) {
             (Severity::Notice, _) => (Harm::Unknown, Severity::Notice),
@@ -16,7 +16,7 @@ fn rated(host: Host<'_>, findings: &[Finding]) -> Vec<Difference> {
         };
         let mut finding = finding.bounded();
         finding.severity = severity;
-        Difference::of(&host.node.name, finding, harm)
+        Cause::rated(&host.node.name, &finding, harm)
     };
     findings.iter().map(rate).collect()
 }

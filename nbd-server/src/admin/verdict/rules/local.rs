@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Difference, Found, Pair, Unknown, differing, listed};
+use super::{Cause, Found, Pair, Unknown, differing, listed};
 use crate::admin::facts::Topic;
 use crate::admin::facts::topics::{Entries, FILES, HOST_FILES, LOADED, MEDIA, SHARES};
 use crate::admin::verdict::harm::Harm;
@@ -58,7 +58,7 @@ pub(super) fn other_files(
     active: (&Node, &Entries),
     standby: (&Node, &Entries),
     harm: Harm,
-) -> Option<Difference> {
+) -> Option<Cause> {
     let (paths, one, other) = (
         differing(active.1, standby.1),
         &active.0.name,
@@ -131,7 +131,7 @@ pub(super) fn other_files(
         Advice::run(one, text, format!("rsync --dry-run -rliR --size-only --delete {dirs} {target}:/"))
     });
     (!paths.is_empty()).then(|| {
-        Difference::new(other, Code::OtherSettings, harm, text, remedy)
+        Cause::difference(other, Code::OtherSettings, harm, text, remedy)
             .with(list)
             .with([choose])
             .with(copies)
@@ -152,7 +152,7 @@ pub(super) fn shares(pair: Pair<'_>) -> Found {
         );
         let remedy =
             format!("mount it on {without} too; if that path is meant to differ, {OPT_OUT}");
-        Difference::new(without, Code::OtherSettings, Harm::Drift, text, remedy)
+        Cause::difference(without, Code::OtherSettings, Harm::Drift, text, remedy)
     };
     let is_compared = compared(pair)?;
     Ok(ours

@@ -1,7 +1,7 @@
 //! Rates the findings of `auto-failover` about the service's offer. The active host compares itself
 //! with the record, and reports the result. A standby reports the faults of its last run.
 
-use super::{Difference, Found, Host, Pair};
+use super::{Cause, Found, Host, Pair};
 use crate::admin::facts::topics::OFFER;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Code, Finding, Severity};
@@ -15,7 +15,7 @@ pub(super) fn of_host(_: &Config, host: Host<'_>) -> Found {
             (_, Some(Code::LastChoice)) => Harm::Drift,
             _ => Harm::Aside,
         };
-        Difference::of(&host.node.name, finding.bounded(), harm)
+        Cause::rated(&host.node.name, &finding.bounded(), harm)
     };
     let findings = host.get(&OFFER).unwrap_or_default();
     Ok(findings.iter().map(rate).collect())

@@ -3,7 +3,7 @@
 
 use super::local::{compared, other_files};
 use super::versions::{other_versions, with_way_back};
-use super::{Difference, Found, Pair, Unknown};
+use super::{Cause, Found, Pair, Unknown};
 use crate::admin::facts::OTHER_VERSION;
 use crate::admin::facts::topics::{Entries, SERVERS};
 use crate::admin::inventory::{Servers, Traits};
@@ -54,7 +54,7 @@ fn common_files(own: &Servers, other: &Servers) -> impl Iterator<Item = (String,
 fn other_servers(
     (active, ours): (&str, &Servers),
     (standby, theirs): (&str, &Servers),
-) -> Vec<Difference> {
+) -> Vec<Cause> {
     let mut found = Vec::new();
     for (name, own) in ours {
         if let (Some(own), Some(Some(other))) = (own, theirs.get(name)) {
@@ -78,7 +78,7 @@ fn other_servers(
                     let remedy = format!("install the server of {active} on {standby}");
                     let step = Advice::manual(standby, &remedy);
                     found.push(
-                        Difference::new(standby, Code::OtherSettings, Harm::NoData, text, remedy)
+                        Cause::difference(standby, Code::OtherSettings, Harm::NoData, text, remedy)
                             .with([step]),
                     );
                 }
@@ -87,7 +87,7 @@ fn other_servers(
                         "the version and the settings of {name} on {peer} are not compared: \
                          {OTHER_VERSION}, or its config lacks the unit"
                     );
-                    found.push(Difference::not_compared(peer, text));
+                    found.push(Cause::not_compared(peer, text));
                 }
             }
         }
@@ -100,7 +100,7 @@ fn other_servers(
 pub fn compare_traits(
     (model, ours): (&Node, &Traits),
     (host, theirs): (&Node, &Traits),
-) -> Vec<Difference> {
+) -> Vec<Cause> {
     let (one, other) = (model.name.as_str(), host.name.as_str());
     let mut found = other_versions((one, &ours.versions), (other, &theirs.versions));
     found.extend(other_servers(

@@ -1,6 +1,6 @@
 //! The rules for the hosts' configs, and for the setup that `replctl protect` makes.
 
-use super::{Difference, Found, Host, Pair, Unknown, differing};
+use super::{Cause, Found, Host, Pair, Unknown, differing};
 use crate::admin::facts::topics::{CONFIG_FILE, ConfigFile, LOADED, NOT_ENABLED, SUPERVISOR};
 use crate::admin::inventory::Step;
 use crate::admin::verdict::harm::Harm;
@@ -30,14 +30,14 @@ fn unequal(
     (code, harm): (Code, Harm),
     text: String,
     better: Option<&str>,
-) -> Difference {
+) -> Cause {
     let source = missed_change(pair).map(|(_, newer)| newer).or(better);
     let remedy = format!(
         "run replctl adjust --all on {}",
         source.unwrap_or("the host with the right config")
     );
     let (found, (first, second)) = (
-        Difference::new(host, code, harm, text, remedy),
+        Cause::difference(host, code, harm, text, remedy),
         pair.names(),
     );
     let choice = |(from, to)| {
@@ -80,7 +80,7 @@ pub(super) fn not_loaded(config: &Config, host: Host<'_>) -> Found {
     let sections = Vec::from_iter(sections).join(", ");
     let text = format!("{name} has not loaded its changes to {sections}");
     let remedy = format!("run replctl adjust --all on {name}");
-    let found = Difference::new(name, Code::OtherSettings, Harm::Unknown, text, remedy);
+    let found = Cause::difference(name, Code::OtherSettings, Harm::Unknown, text, remedy);
     Ok(Vec::from_iter(
         (!sections.is_empty()).then(|| found.with([repairs::adjust_all(config, name)])),
     ))
@@ -95,7 +95,7 @@ pub(super) fn not_enabled(config: &Config, host: Host<'_>) -> Found {
     let found = |unit: String| {
         let text = format!("{unit} does not start at boot on {name}");
         let command = format!("systemctl enable {}", quoted(&unit));
-        Difference::new(
+        Cause::difference(
             name,
             Code::NoAutoFailover,
             Harm::Unattended,
@@ -220,7 +220,7 @@ pub(super) fn failover(pair: Pair<'_>) -> Found {
     let remedy =
         format!("run replctl adjust --all on {active}, and start auto-failover on {standby}");
     Ok(Vec::from_iter(is_missing.then(|| {
-        Difference::new(standby, Code::NoAutoFailover, Harm::NoStart, text, remedy)
+        Cause::difference(standby, Code::NoAutoFailover, Harm::NoStart, text, remedy)
             .explaining(&["failover"])
     })))
 }
@@ -253,13 +253,13 @@ pub(super) fn setup(pair: Pair<'_>) -> Found {
         return Ok(Vec::new());
     };
     Ok(vec![
-        Difference::new(standby, Code::OtherSettings, Harm::NoStart, text, remedy)
+        Cause::difference(standby, Code::OtherSettings, Harm::NoStart, text, remedy)
             .explaining(&STORAGE_KEYS),
     ])
 }
 
 /// Finds a standby on which `replctl protect` has yet to run.
-pub(crate) fn not_joined(pair: Pair<'_>) -> Result<Option<Difference>, Unknown> {
+pub(crate) fn not_joined(pair: Pair<'_>) -> Result<Option<Cause>, Unknown> {
     let ((ours, theirs), standby) = (pair.get(&CONFIG_FILE)?, pair.names().1);
     // An unfinished command may still change the active host's section.
     let service = pair.active.get(&LOADED)?.service;
@@ -287,7 +287,7 @@ pub(crate) fn not_joined(pair: Pair<'_>) -> Result<Option<Difference>, Unknown> 
         "protect --yes",
     );
     Ok(Some(
-        Difference::new(standby, Code::Unprotected, Harm::NoStart, text, remedy).with([step]),
+        Cause::difference(standby, Code::Unprotected, Harm::NoStart, text, remedy).with([step]),
     ))
 }
 

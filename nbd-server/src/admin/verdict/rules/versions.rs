@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use servers::{OtherRelease, VersionRule};
 
-use super::{Difference, Found, Pair};
+use super::{Cause, Found, Pair};
 use crate::admin::facts::topics::{Entries, NOT_INSTALLED, STILL_RUNNING, SUPERVISOR, VERSIONS};
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Advice, Code};
@@ -18,7 +18,7 @@ pub(super) fn versions(pair: Pair<'_>) -> Found {
 }
 
 /// Advises a move back if the active host's database has not started.
-pub(super) fn with_way_back(pair: Pair<'_>, mut all: Vec<Difference>) -> Vec<Difference> {
+pub(super) fn with_way_back(pair: Pair<'_>, mut all: Vec<Cause>) -> Vec<Cause> {
     let (active, standby) = pair.names();
     let has_database_fault =
         matches!(pair.active.get(&SUPERVISOR), Ok(Some(runs)) if runs.has_database_fault);
@@ -34,10 +34,10 @@ pub(super) fn with_way_back(pair: Pair<'_>, mut all: Vec<Difference>) -> Vec<Dif
             standby,
             format!(
                 "only if the database has run on {active} with its present release, {}",
-                found.finding.remedy
+                found.remedy
             ),
         );
-        found.finding.advice = vec![other, back.losing("the calls")];
+        found.advice = vec![other, back.losing("the calls")];
     }
     all
 }
@@ -46,7 +46,7 @@ pub(super) fn with_way_back(pair: Pair<'_>, mut all: Vec<Difference>) -> Vec<Dif
 pub(super) fn other_versions(
     (active, ours): (&str, &Entries),
     (standby, theirs): (&str, &Entries),
-) -> Vec<Difference> {
+) -> Vec<Cause> {
     let both_report = |name: &str| {
         let is_it = |key: &String| servers::program(key).is_some_and(|(_, own)| own.name == name);
         ours.keys().any(is_it) && theirs.keys().any(is_it)
@@ -106,7 +106,7 @@ pub(super) fn other_versions(
         let text =
             format!("{program} has version {runs} on {active}, but {other} on {standby}{effect}");
         let step = Advice::manual(host, &remedy);
-        Some(Difference::new(standby, Code::OtherSettings, harm, text, remedy).with([step]))
+        Some(Cause::difference(standby, Code::OtherSettings, harm, text, remedy).with([step]))
     };
     ours.iter()
         .filter(|(program, _)| is_compared(program))
