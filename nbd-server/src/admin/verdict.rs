@@ -13,11 +13,11 @@
 //! - [`pacemaker`] adds Pacemaker's view of a service that it runs.
 //! - [`unused`] tells a disk that nothing needs from an outage.
 //! - [`notices`] chooses the nodes' hints that are shown beside them.
-//! - [`older`] reads the reports of released nodes.
+//! - [`older`] reads the reports of released nodes, and the texts of the released status.
 
 mod causes;
 mod cluster_view;
-pub(crate) mod fitness;
+pub mod fitness;
 mod harm;
 mod interruption;
 mod moving;
@@ -36,16 +36,18 @@ pub(crate) mod tests;
 mod unused;
 mod words;
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use super::facts::pacemaker::View;
 use super::remount::Remount;
-use super::{AdminError, Advice, Code, Finding, Health, Report, Silence};
+use super::{AdminError, Advice, Code, Finding, Health, Report, Severity, Silence};
 use crate::config::Config;
 use cluster_view::{ClusterView, Service};
 use harm::{Answer, Harm};
 use redundancy::Redundancy;
-use rules::Difference;
+
 pub use stopping::Stopping;
 pub use unused::Unused;
 
@@ -72,6 +74,15 @@ pub struct Cause {
     quote: Option<Quote>,
     #[serde(skip)]
     remount: Option<Box<Remount>>,
+    /// For a cause that counts against the next host, a few words that follow "NODE is".
+    #[serde(skip)]
+    state: String,
+    /// The remedy as one text, if the cause comes from a finding or a rule.
+    #[serde(skip)]
+    remedy: String,
+    /// The config keys whose difference this cause explains.
+    #[serde(skip)]
+    keys: &'static [&'static str],
 }
 
 /// A text about a node that a cause includes, so that a screen need not repeat it.
@@ -121,22 +132,45 @@ impl Cause {
             harm: Harm::HostFault,
             quote: None,
             remount: None,
+            state: String::new(),
+            remedy: String::new(),
+            keys: &[],
         }
     }
 
-    fn of_finding(node: &str, finding: &Finding, urgency: Urgency, harm: Harm) -> Self {
-        let in_words = finding.advice.is_empty() && !finding.remedy.is_empty();
-        let remedy = in_words.then(|| Advice::manual(node, &finding.remedy));
+    fn rated(node: &str, finding: &Finding, harm: Harm) -> Self {
+        let urgency = match finding.severity {
+            Severity::Notice => Urgency::Notice,
+            _ => Urgency::Fault,
+        };
         Self {
             code: finding.code.clone(),
-            node: Some(node.to_owned()),
-            text: finding.text.clone(),
-            advice: finding.advice.iter().cloned().chain(remedy).collect(),
-            urgency,
+            advice: finding.advice.clone(),
             harm,
-            quote: None,
             remount: finding.remount.clone(),
+            remedy: finding.remedy.clone(),
+            ..Self::new(Code::NodeFault, Some(node), urgency, &finding.text)
         }
+    }
+
+    /// Makes the remedy a step, if there is no other one.
+    fn with_steps(self) -> Self {
+        let in_words = self.advice.is_empty() && !self.remedy.is_empty();
+        let node = self.node.as_deref().filter(|_| in_words);
+        let step = node.map(|node| Advice::manual(node, &self.remedy));
+        self.with(step)
+    }
+
+    /// Converts the cause to the released form, which has the remedy in its sentence.
+    #[must_use]
+    pub fn finding(&self) -> Finding {
+        let severity = match self.urgency {
+            Urgency::Notice => Severity::Notice,
+            _ => Severity::Degraded,
+        };
+        let mut finding = Finding::new(Code::NodeFault, severity, &self.text, &self.remedy);
+        finding.code.clone_from(&self.code);
+        finding.with_advice(self.advice.clone())
     }
 
     /// Whether a drill fails if the host that runs the service has this cause.
@@ -154,7 +188,7 @@ impl Cause {
     #[doc(hidden)]
     #[must_use]
     pub fn quotes_reason_of(&self, node: &str) -> bool {
-        self.quote == Some(Quote::Reason) && self.node.as_deref() == Some(node)
+        self.quote == Some(Quote::Reason) && self.is_of(node)
     }
 
     /// Whether the text includes the error of the query to `node`.
@@ -167,6 +201,10 @@ impl Cause {
     fn with(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
         self.advice.extend(advice);
         self
+    }
+
+    fn is_of(&self, node: &str) -> bool {
+        self.node.as_deref() == Some(node)
     }
 
     /// Whether the cause has this code.
@@ -201,7 +239,7 @@ pub struct Judgement {
     pub outlook: String,
     /// The results of comparing the hosts. Each is also a cause.
     #[serde(skip)]
-    pub differences: Vec<Difference>,
+    pub differences: Vec<Cause>,
     /// Whether a majority refuses the asking host, which therefore cannot tell who serves.
     #[serde(skip)]
     pub is_locked_out: bool,
@@ -221,14 +259,15 @@ pub struct Judgement {
     #[serde(skip)]
     has_model: bool,
     #[serde(skip)]
-    stops: Vec<(String, Stopping)>,
-    /// The stops without regard to Pacemaker.
-    #[serde(skip)]
-    stops_of_disk: Vec<(String, Stopping)>,
-    #[serde(skip)]
-    needed: Vec<String>,
-    #[serde(skip)]
-    moves: Vec<(String, Result<(), AdminError>)>,
+    effects: BTreeMap<String, Effects>,
+}
+
+/// The verdict on the verbs that name one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Effects {
+    stop: Stopping,
+    restart: Stopping,
+    move_there: Result<(), AdminError>,
 }
 
 impl Judgement {
@@ -241,23 +280,29 @@ impl Judgement {
             .primary()
             .map(|name| Redundancy::new(&cluster, name));
         let redundancy = redundancy.as_ref();
-        let causes = causes::find(&cluster, service, redundancy);
-        let (head, outlook) = summary::summary(&cluster, service, redundancy, &causes);
-        let summary = format!("{head}{outlook}");
+        let causes = causes::find(&cluster, redundancy);
+        let summary = summary::summary(&cluster, redundancy, &causes);
+        let (outlook, summary) = (summary.outlook(), summary.line());
         let serves = service.serving();
-        let stops = cluster.names().map(|name| {
-            let stop = stopping::judge(&cluster, service, redundancy, name);
-            (name.to_owned(), stop)
-        });
-        let stops_of_disk: Vec<_> = stops.collect();
-        let stops = Vec::from_iter(stops_of_disk.iter().cloned().map(|(name, on_disk)| {
-            let stop = pacemaker::stop(&cluster, redundancy, &name, on_disk);
-            (name, stop)
-        }));
+        let effects_on = |name: &str| {
+            let on_disk = stopping::judge(&cluster, redundancy, name);
+            let is_needed = on_disk.is_allowed() && redundancy.is_some_and(|q| q.needs(name));
+            Effects {
+                stop: pacemaker::stop(&cluster, redundancy, name, on_disk.clone()),
+                // A restart in place does not concern Pacemaker.
+                restart: match is_needed {
+                    true => Stopping::NotYet(outlook.clone()),
+                    false => on_disk,
+                },
+                move_there: moving::judge(&cluster, service.primary(), name),
+            }
+        };
+        let effects = BTreeMap::from_iter(cluster.names().map(|n| (n.to_owned(), effects_on(n))));
         // Only the Primary knows whether it relies on a node that does not answer here.
         let has_primary_answered = serves.is_some_and(|name| cluster.report(name).is_some());
-        let may_stop = stops.iter().filter(|(name, stop)| {
-            stop.is_allowed() && (has_primary_answered || cluster.report(name).is_some())
+        let may_stop = cluster.names().filter(|name| {
+            effects[*name].stop.is_allowed()
+                && (has_primary_answered || cluster.report(name).is_some())
         });
         let has_fault = causes.iter().any(|c| c.urgency != Urgency::Notice);
         Self {
@@ -275,12 +320,9 @@ impl Judgement {
             },
             text: summary::with_causes(&summary, &causes),
             summary,
-            may_stop: may_stop.map(|(name, _)| name.clone()).collect(),
+            may_stop: may_stop.map(str::to_owned).collect(),
             causes,
-            outlook: outlook
-                .trim_start_matches(", but")
-                .trim_start_matches([';', ':', ',', ' '])
-                .to_owned(),
+            outlook,
             differences: cluster.differences.clone(),
             is_locked_out: cluster.is_locked_out(),
             unused: Unused::of(&cluster),
@@ -293,40 +335,23 @@ impl Judgement {
                 .primary()
                 .and_then(|name| cluster.report(name))
                 .is_some_and(|report| report.facts.is_some()),
-            stops,
-            stops_of_disk,
-            needed: cluster
-                .names()
-                .filter(|name| redundancy.is_some_and(|q| q.needs(name)))
-                .map(str::to_owned)
-                .collect(),
-            moves: cluster
-                .names()
-                .map(|to| {
-                    (
-                        to.to_owned(),
-                        moving::judge(&cluster, service.primary(), to),
-                    )
-                })
-                .collect(),
+            effects,
         }
     }
 
     /// The effect of stopping the host of `node` now.
     #[must_use]
     pub fn stop_of(&self, node: &str) -> Stopping {
-        stopping::find(&self.stops, node)
+        let found = self.effects.get(node);
+        found.map_or_else(|| stopping::unused(node), |own| own.stop.clone())
     }
 
     /// The effect of restarting the `repld` of a Secondary or witness in place. Unlike a clean stop,
     /// that does not release the node from the membership first.
     #[must_use]
     pub fn restart_of(&self, node: &str) -> Stopping {
-        let stop = stopping::find(&self.stops_of_disk, node);
-        if stop.is_allowed() && self.needed.iter().any(|name| name == node) {
-            return Stopping::NotYet(self.outlook.clone());
-        }
-        stop
+        let found = self.effects.get(node);
+        found.map_or_else(|| stopping::unused(node), |own| own.restart.clone())
     }
 
     /// Checks that the service can move to the data node `to` now.
@@ -334,20 +359,19 @@ impl Judgement {
     /// # Errors
     /// The refusal, with its remedy.
     pub fn move_to(&self, to: &str) -> Result<(), AdminError> {
-        let found = self.moves.iter().find(|(name, _)| name == to);
-        found.map_or_else(|| moving::unknown(to), |(_, result)| result.clone())
+        let found = self.effects.get(to);
+        found.map_or_else(|| moving::unknown(to), |own| own.move_there.clone())
     }
 
     /// The differences of which a move to `to` only warns.
-    pub fn warnings_of_move(&self, to: &str) -> impl Iterator<Item = &Finding> {
-        let warns =
-            move |d: &&Difference| d.host == to && d.harm.answers().moving != Answer::Accepts;
-        self.differences.iter().filter(warns).map(|d| &d.finding)
+    pub fn warnings_of_move(&self, to: &str) -> impl Iterator<Item = &Cause> {
+        let warns = move |d: &&Cause| d.is_of(to) && d.harm.answers().moving != Answer::Accepts;
+        self.differences.iter().filter(warns)
     }
 
     /// The place of a host among those with equal logs. `None` without the active host's facts.
     pub(crate) fn handicap_of(&self, node: &str) -> Option<u8> {
-        let own = self.differences.iter().filter(|d| d.host == node);
+        let own = self.differences.iter().filter(|d| d.is_of(node));
         let worst = own.map(|d| d.harm.answers().handicap).max();
         self.has_model.then_some(worst.unwrap_or(0))
     }
@@ -374,8 +398,6 @@ impl Report {
         }
         let own = |node: &crate::config::Node| (node.name == self.node).then_some(Ok(self));
         let replies: Vec<_> = config.nodes.iter().map(own).collect();
-        let mut causes = Judgement::new(config, &replies).causes;
-        causes.retain(|cause| cause.urgency != Urgency::Notice);
-        causes
+        Judgement::new(config, &replies).faults().cloned().collect()
     }
 }

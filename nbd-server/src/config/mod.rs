@@ -355,6 +355,11 @@ impl Config {
         }
     }
 
+    /// Returns the nodes that store data, including those that a reload has removed.
+    pub(crate) fn data_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.role == NodeRole::Data)
+    }
+
     /// Returns the node that `repl-witness` runs. A config has at most one.
     pub fn repl_witness(&self) -> Option<&Node> {
         self.nodes
@@ -470,7 +475,7 @@ impl Config {
         format!(
             "nbd+unix:///{}?socket={}",
             volume.name,
-            uri_escape(&node.nbd_socket())
+            uri_escape(node.nbd_socket().as_os_str().as_encoded_bytes())
         )
     }
 }
@@ -511,6 +516,14 @@ impl Node {
     /// config file, and has no directories or sockets that other programs could use.
     pub fn runs_repl_witness(&self) -> bool {
         self.daemon == Daemon::ReplWitness
+    }
+
+    /// Returns the name of the node's daemon.
+    pub(crate) fn program(&self) -> &'static str {
+        match self.daemon {
+            Daemon::Repld => "repld",
+            Daemon::ReplWitness => limits::WITNESS_PROGRAM,
+        }
     }
 
     /// Returns the replication address as the config has it: with an IP address or a host name.
@@ -605,21 +618,22 @@ impl Node {
 
     /// Returns the path of the file or device that stores a volume.
     pub fn store_path(&self, volume: &Volume) -> PathBuf {
-        self.stores
-            .iter()
-            .find(|store| store.volume == volume.name)
-            .map_or_else(
-                || self.data_dir.join(format!("{}.img", volume.name)),
-                |s| s.path.clone(),
-            )
+        self.store_of(&volume.name)
+    }
+
+    /// Like [`Node::store_path`], for a volume that the config may lack.
+    pub(crate) fn store_of(&self, volume: &str) -> PathBuf {
+        match self.stores.iter().find(|store| store.volume == volume) {
+            Some(store) => store.path.clone(),
+            None => self.data_dir.join(format!("{volume}.img")),
+        }
     }
 }
 
-/// Percent-encodes a path for the query of a URI.
-fn uri_escape(path: &Path) -> String {
-    use std::os::unix::ffi::OsStrExt;
+/// Percent-encodes a path or a name for a URI.
+pub(crate) fn uri_escape(bytes: &[u8]) -> String {
     let mut out = String::new();
-    for &byte in path.as_os_str().as_bytes() {
+    for &byte in bytes {
         match byte {
             b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => {
                 out.push(char::from(byte));

@@ -7,7 +7,7 @@ mod register;
 mod served;
 
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::admin::feed::OBSERVERS_WAIT;
@@ -16,11 +16,12 @@ use crate::admin::offer::Task;
 use crate::admin::placement::Reach;
 use crate::admin::service::{Move, ServiceReport, ServiceRequest, ServiceView};
 use crate::admin::{
-    AdminError, Connection, ExitCode, Finding, Role, Severity, Status, faults, networks, provider,
+    AdminError, ExitCode, Finding, Role, Severity, Status, faults, networks, provider,
 };
 use crate::config::NodeRole;
 use crate::control::common::Context;
 use crate::control::runtime;
+use crate::host::threads::lock;
 use register::Register;
 use served::Served;
 
@@ -51,10 +52,6 @@ pub(super) struct Service {
     state: Arc<Mutex<State>>,
     register: Rc<Register>,
     served: Served,
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Default)]
@@ -356,8 +353,7 @@ impl Service {
         if status.role != Role::Primary || status.epoch != what.epoch {
             return Err("the Primary has just changed; try again".to_owned());
         }
-        let mut peers = status.peers.iter();
-        if !peers.any(|peer| peer.name == *to && peer.connection == Connection::Connected) {
+        if !status.reaches(to) {
             return Err(format!(
                 "{to} is not connected to the Primary; run replctl status --all"
             ));
@@ -402,6 +398,7 @@ fn severity(has_run: bool, serves: bool, absent_for: Duration) -> Severity {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::Connection;
 
     const LIFETIME: Duration = Duration::from_secs(100);
 

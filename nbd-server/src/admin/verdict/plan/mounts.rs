@@ -6,7 +6,7 @@ use super::is_managed;
 use crate::admin::advice::Action;
 use crate::admin::facts::topics::LAST_MOUNTS;
 use crate::admin::remount::LastMounts;
-use crate::admin::verdict::cluster_view::{ClusterView, Service};
+use crate::admin::verdict::cluster_view::ClusterView;
 use crate::admin::verdict::{Cause, Urgency};
 use crate::admin::{Advice, Code, Report, repairs};
 
@@ -20,8 +20,7 @@ pub(super) fn has_mount(report: &Report) -> bool {
 /// Returns the mounts of the last Primary, if they have been lost with its host or its `repld`.
 pub(super) fn lost(cluster: &ClusterView<'_>) -> Option<LastMounts> {
     let epoch = cluster.reports().map(|report| report.epoch).max()?;
-    let remembered = |report: &Report| report.facts.as_ref()?.get(&LAST_MOUNTS).ok()?;
-    let mut all = cluster.reports().filter_map(remembered);
+    let mut all = cluster.reports().filter_map(|r| r.fact(&LAST_MOUNTS)?);
     let last = all.find(|last| last.epoch == epoch && !last.devices.is_empty())?;
     // A `repld` that still runs would report a mount, so the operator has removed it.
     let is_gone = match cluster.report(&last.host) {
@@ -42,6 +41,28 @@ pub(super) fn mount_on(host: &str, commands: impl IntoIterator<Item = String>) -
     )
 }
 
+/// Makes a last resort that promotes a node also mount the volumes. A step that can lose data is
+/// the last of its cause, so the mounts are a part of that step.
+pub(super) fn follow_last_resort(cluster: &ClusterView<'_>, cause: &mut Cause) {
+    let promotes = |step: &&mut Advice| {
+        step.loses.is_some() && matches!(step.action, Action::Force | Action::Promote)
+    };
+    let has_dead = cluster.reports().any(|report| report.has(Code::DeadMount));
+    for step in cause.advice.iter_mut().filter(promotes) {
+        // The promotion begins another epoch, so no later verdict shows the lost mounts.
+        if let Some(last) = lost(cluster) {
+            let mounts = last.devices.into_iter().map(|device| device.elsewhere);
+            let line = Vec::from_iter(step.command.iter().cloned().chain(mounts)).join(" && ");
+            step.command = Advice::run(&step.host, "", line)
+                .command
+                .or(step.command.take());
+            step.text += "; then mount the volume here, and start the programs that use it";
+        } else if has_dead && !is_managed(cluster) {
+            step.text += "; replctl status --all then shows how to mount the volume again";
+        }
+    }
+}
+
 /// Whether the devices on the host of `user` would reconnect to a Primary on `host`.
 pub(super) fn can_follow(cluster: &ClusterView<'_>, user: &Report, host: &str) -> bool {
     let mut nodes = cluster.nodes();
@@ -56,12 +77,7 @@ fn is_idle(cluster: &ClusterView<'_>, host: &str, volume: &str) -> bool {
 
 /// Replaces the steps that the nodes have worded for their devices. `chosen` is the host that serves
 /// after the steps of the earlier causes.
-pub(super) fn restore(
-    cluster: &ClusterView<'_>,
-    service: Service<'_>,
-    chosen: Option<&str>,
-    causes: &mut [Cause],
-) {
+pub(super) fn restore(cluster: &ClusterView<'_>, chosen: Option<&str>, causes: &mut [Cause]) {
     // Each volume is mounted once. A device that the chosen host has had takes precedence.
     let own = causes.iter().filter(|c| c.node.as_deref() == chosen);
     let mut restored =
@@ -70,7 +86,7 @@ pub(super) fn restore(
     for cause in causes.iter_mut().filter(is_of_device) {
         let remount = cause.remount.take().filter(|_| !is_managed(cluster));
         let Some((remount, host)) = remount.zip(cause.node.clone()) else {
-            if service.serving().is_none() {
+            if cluster.service().serving().is_none() {
                 cause.advice.retain(|step| step.action != Action::Promote);
             }
             continue;

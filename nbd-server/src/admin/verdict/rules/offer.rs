@@ -1,23 +1,21 @@
 //! Rates the findings of `auto-failover` about the service's offer. The active host compares itself
 //! with the record, and reports the result. A standby reports the faults of its last run.
 
-use super::{Difference, Found, Host, Pair};
+use super::{Cause, Found, Host, Pair};
 use crate::admin::facts::topics::OFFER;
 use crate::admin::verdict::harm::Harm;
 use crate::admin::{Code, Finding, Severity};
 use crate::config::Config;
 
 pub(super) fn of_host(_: &Config, host: Host<'_>) -> Found {
-    let rate = |finding: &Finding| Difference {
-        host: host.node.name.clone(),
-        finding: finding.bounded(),
-        harm: match (finding.severity, finding.code()) {
+    let rate = |finding: &Finding| {
+        let harm = match (finding.severity, finding.code()) {
             (Severity::Notice, _) => Harm::Unknown,
             (_, Some(Code::ServedCertificate)) => Harm::Unattended,
             (_, Some(Code::LastChoice)) => Harm::Drift,
             _ => Harm::Aside,
-        },
-        keys: &[],
+        };
+        Cause::rated(&host.node.name, &finding.bounded(), harm)
     };
     let findings = host.get(&OFFER).unwrap_or_default();
     Ok(findings.iter().map(rate).collect())
