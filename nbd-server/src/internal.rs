@@ -103,6 +103,7 @@ pub mod host {
 
 pub mod mounts {
     pub use crate::node::attached::space::mount_points;
+    pub use crate::node::attached::stopped::is_stopped;
 }
 
 pub mod protection {

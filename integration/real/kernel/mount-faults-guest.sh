@@ -224,12 +224,13 @@ broken() {
             attach) does 0 pbx-a attach --timeout 120 files /dev/nbd0 ;;
             plain) must nbd-client -unix /run/pbx-a/nbd.sock -N files -b 4096 /dev/nbd0 >&2 ;;
         esac
-        for kind in ext4 xfs; do
+        for kind in ext4 ext4-aborted xfs; do
             case $kind in
                 ext4) must mkfs.ext4 -qF -e remount-ro -E nodiscard /dev/nbd0 32M ;;
+                ext4-aborted) must mkfs.ext4 -qF -E nodiscard /dev/nbd0 32M ;;
                 xfs) must mkfs.xfs -qfK /dev/nbd0 ;;
             esac
-            must mount -t $kind /dev/nbd0 /mnt/fs
+            must mount -t "${kind%-*}" /dev/nbd0 /mnt/fs
             echo $client | must dd of=/mnt/fs/file conv=fsync status=none
             must mount -o remount,ro /mnt/fs
             within 30 is_listed
@@ -238,6 +239,7 @@ broken() {
             must mount -o remount,rw /mnt/fs
             case $kind in
                 ext4) echo test > /sys/fs/ext4/nbd0/trigger_fs_error ;;
+                ext4-aborted) mount -o remount,abort /mnt/fs ;;
                 xfs) must xfs_io -x -c shutdown /mnt/fs ;;
             esac
             ! has_line || fail "$kind, $client: the file system still takes writes"

@@ -234,6 +234,10 @@ pub struct Judgement {
     pub may_stop: Vec<String>,
     /// The faults, the most urgent first.
     pub causes: Vec<Cause>,
+    /// The statement of who serves, with which the summary begins.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub head: String,
     /// The part of the summary that follows the statement of who serves.
     #[serde(skip)]
     pub outlook: String,
@@ -282,7 +286,7 @@ impl Judgement {
         let redundancy = redundancy.as_ref();
         let causes = causes::find(&cluster, redundancy);
         let summary = summary::summary(&cluster, redundancy, &causes);
-        let (outlook, summary) = (summary.outlook(), summary.line());
+        let (outlook, summary, head) = (summary.outlook(), summary.line(), summary.head);
         let serves = service.serving();
         let effects_on = |name: &str| {
             let on_disk = stopping::judge(&cluster, redundancy, name);
@@ -322,6 +326,7 @@ impl Judgement {
             summary,
             may_stop: may_stop.map(str::to_owned).collect(),
             causes,
+            head,
             outlook,
             differences: cluster.differences.clone(),
             is_locked_out: cluster.is_locked_out(),

@@ -9,6 +9,7 @@
 pub mod holder;
 pub(crate) mod plain;
 pub(crate) mod space;
+pub(crate) mod stopped;
 pub(crate) mod waiting;
 
 use std::iter::once;

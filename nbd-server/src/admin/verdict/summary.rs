@@ -9,7 +9,7 @@ use crate::admin::{Code, Role, Suspended};
 
 /// The verdict's line: who serves, and further clauses, each with the words that lead to it.
 pub(super) struct Summary {
-    head: String,
+    pub(super) head: String,
     clauses: Vec<(&'static str, String)>,
 }
 

@@ -1,21 +1,18 @@
-//! Measures the file systems that are mounted from a node's volumes, and finds those that an error
-//! has stopped.
+//! Measures the file systems that are mounted from a node's volumes.
 //!
 //! A mount is busy while a `statfs` on it runs, and a volume's I/O can wait indefinitely. So only
 //! file systems that answer from memory are asked, and no descriptor is kept open.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use nix::libc::EIO;
 use nix::sys::statvfs::statvfs;
 
-use super::{Origin, Recorded, mount_again, mounts_under, now_ms, read_trimmed, show, unmount};
+use super::{Origin, Recorded, mount_again, mounts_under, read_trimmed, show, unmount};
 use crate::admin::catalogue::mounts::Mounter;
 use crate::admin::file_system::FileSystem;
 use crate::config::{Config, Node};
-use crate::host::lossy;
 use crate::host::mount_table::Mount;
 use crate::host::path_watch::PathWatch;
 use crate::node::pacemaker;
@@ -28,8 +25,6 @@ const MOUNTS_MAX: usize = 24;
 const POINT_CHARS_MAX: usize = 128;
 /// How long the list of file systems is kept while the mount table does not change.
 const LIST_LIFETIME: Duration = Duration::from_secs(30);
-/// The unit of the times in `/proc/PID/stat`.
-const TICK_MS: u64 = 10;
 
 /// A file system on a volume.
 #[derive(Debug, Clone)]
@@ -58,26 +53,7 @@ impl Mounted {
     /// Whether the file system has met an error, and refuses writes since. The kernel has no event
     /// for that, so the kept list does not show it.
     pub(crate) fn is_broken(&self, root: &Path) -> io::Result<bool> {
-        let name = self.block.file_name().unwrap_or_default();
-        let look = || {
-            if self.mount.kind == "xfs" {
-                // After a shutdown, XFS fails even the calls that it answers from memory.
-                return fs::metadata(&self.mount.point).map(|_| false);
-            }
-            let options = lossy::read(root.join("proc/fs/ext4").join(name).join("options"))?;
-            let has = |option| options.lines().any(|line| line == option);
-            // Before Linux 6.15 the options show either nothing, or an `ro` like the operator's.
-            Ok(has("emergency_ro")
-                || has("shutdown")
-                || (has("ro") || has("errors=remount-ro"))
-                    && has_new_error(root, &root.join("sys/fs/ext4").join(name))?)
-        };
-        match look() {
-            Err(error) if error.raw_os_error() == Some(EIO) => Ok(true),
-            // The file system is of another kind, or has just been unmounted.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            result => result,
-        }
+        super::stopped::is_stopped(root, &self.block, &self.mount)
     }
 
     /// Returns the way to mount the file system again. `volume` is the name of its volume.
@@ -98,23 +74,6 @@ impl Mounted {
         commands.extend(mount_again(source, &self.mounts));
         Mounter::Operator(commands.join(" && "))
     }
-}
-
-/// Whether the ext4 with the directory `dir` in `/sys` has met an error since it was mounted. It also
-/// remembers older errors, until it is checked.
-fn has_new_error(root: &Path, dir: &Path) -> io::Result<bool> {
-    let number = |text: &str| text.trim().parse::<u64>().map_err(io::Error::other);
-    let error_seconds = number(&lossy::read(dir.join("last_error_time"))?)?;
-    if error_seconds == 0 {
-        return Ok(false);
-    }
-    // The journal's thread has started with the mount.
-    let thread = lossy::read(dir.join("journal_task"))?;
-    let stat = lossy::read(root.join("proc").join(thread.trim()).join("stat"))?;
-    let fields = stat.rsplit(") ").next().unwrap_or_default();
-    let start_ticks = number(fields.split(' ').nth(19).unwrap_or_default())?;
-    let age = Duration::from_millis(now_ms().saturating_sub(start_ticks * TICK_MS));
-    Ok(UNIX_EPOCH + Duration::from_secs(error_seconds + 1) + age > SystemTime::now())
 }
 
 /// Measures repeatedly. Finding the file systems costs far more than that, so their list is kept.

@@ -230,12 +230,19 @@ fn the_file_system_of_a_plain_device_is_measured_too() {
 
 #[test]
 fn only_an_error_that_has_stopped_the_writes_breaks_a_mount() {
-    let (never, before, since) = ("0", "1", "99999999999");
-    for (options, error_time, is_broken) in [
+    let (never, before) = ("0 - 0", "1 ext4_journal_check_start 2");
+    let since = "99999999999 ext4_lookup 5";
+    let refusals = ["ext4_journal_check_start 2", "__ext4_new_inode 8"];
+    let [aborted, refused] = refusals.map(|error| format!("99999999999 {error}"));
+    for (options, last_error, is_broken) in [
         ("rw\nerrors=remount-ro\n", never, false),
         ("rw\nerrors=remount-ro\n", before, false),
         ("rw\nerrors=remount-ro\n", since, true),
         ("rw\nerrors=continue\n", since, false),
+        ("rw\nerrors=continue\n", before, false),
+        ("rw\nerrors=continue\n", &aborted, true),
+        ("rw\nerrors=continue\n", &refused, true),
+        ("rw\nabort\nerrors=continue\n", since, true),
         ("ro\nerrors=remount-ro\n", never, false),
         ("ro\nerrors=remount-ro\n", before, false),
         ("ro\nerrors=continue\n", since, true),
@@ -244,7 +251,12 @@ fn only_an_error_that_has_stopped_the_writes_breaks_a_mount() {
     ] {
         let host = Host::new();
         host.write("proc/fs/ext4/nbd0/options", options);
-        host.write("sys/fs/ext4/nbd0/last_error_time", error_time);
+        for (name, value) in ["time", "func", "errcode"]
+            .iter()
+            .zip(last_error.split(' '))
+        {
+            host.write(&format!("sys/fs/ext4/nbd0/last_error_{name}"), value);
+        }
         host.write("sys/fs/ext4/nbd0/journal_task", "9\n");
         host.write(
             "proc/9/stat",
@@ -252,7 +264,7 @@ fn only_an_error_that_has_stopped_the_writes_breaks_a_mount() {
         );
         let mounted = space::mounted_under(host.0.path(), &host.1.nodes[0]).unwrap();
         let found = mounted[0].is_broken(host.0.path()).unwrap();
-        assert_eq!(found, is_broken, "{options} {error_time}");
+        assert_eq!(found, is_broken, "{options} {last_error}");
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Checks<'a> {
     record: &'a Record,
     exchange: &'a Exchange,
     syncer: Syncer,
-    mount_fault: storage::MountFault,
+    mounts: storage::VolumeMounts,
     databases: Databases,
     /// The units' states, if the last check has found nothing wrong.
     healthy: Option<(Stamp, Vec<units::Unit>)>,
@@ -46,7 +46,7 @@ impl<'a> Checks<'a> {
             record,
             exchange,
             syncer,
-            mount_fault: storage::MountFault::default(),
+            mounts: storage::VolumeMounts::default(),
             databases: Databases::among(&record.declared.units),
             healthy: None,
             unfinished: BTreeMap::new(),
@@ -77,7 +77,7 @@ impl<'a> Checks<'a> {
     fn attempt(&mut self) -> Result<Check, String> {
         let mut check = Check {
             at: Moment::now(),
-            storage_fault: storage::fault_with(self.record, &mut self.mount_fault)?
+            storage_fault: storage::fault_with(self.record, &mut self.mounts)?
                 .or_else(|| self.syncer.failure()),
             ..Check::default()
         };

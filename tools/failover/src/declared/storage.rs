@@ -8,6 +8,7 @@ use std::process::Command;
 use nbd_server::config::Node;
 use nbd_server::internal::config::VolumeMount;
 use nbd_server::internal::host::{Memo, mount_table};
+use nbd_server::internal::mounts::is_stopped;
 use repl_base::system::anchor::{Anchor, ForeignLink};
 use repl_base::system::mounts::{self, Mounted};
 use repl_base::system::programs::UNLIMITED;
@@ -185,35 +186,64 @@ fn mount_at<'a>(table: &'a [mount_table::Mount], point: &Point) -> Option<&'a mo
 /// Describes a device or mount of the record that no longer works. Does no I/O on the volumes.
 /// Fails if their state is unknown.
 pub(super) fn fault(record: &Record) -> Result<Option<String>, String> {
-    fault_with(record, &mut MountFault::default())
+    fault_with(record, &mut VolumeMounts::default())
 }
 
-/// The fault that a text of the mount table shows. The kernel has no event for a file system that an
-/// error has stopped, so the text is read each time.
-pub(super) type MountFault = Memo<String, Option<String>>;
+/// The mounts that a text of the mount table shows, or their fault. The kernel has no event for a file
+/// system that an error has stopped, so the text is read each time.
+pub(super) type VolumeMounts = Memo<String, Result<Vec<mount_table::Mount>, String>>;
 
 /// Like [`fault`], for a caller that checks the same record again and again.
-pub(super) fn fault_with(record: &Record, last: &mut MountFault) -> Result<Option<String>, String> {
+pub(super) fn fault_with(
+    record: &Record,
+    last: &mut VolumeMounts,
+) -> Result<Option<String>, String> {
     let table = mounts::read_text()?;
     if let Some(device) = record.devices.iter().find(|device| !attach::works(device)) {
         // Every device seems to be gone while this process cannot read the kernel's files.
         mounts::read()?;
         return Ok(Some(format!("the device {} has failed", device.display())));
     }
-    let judge = |table: &String| mount_fault(&mount_table::parse(table), &record.points);
-    Ok(last.get(table, judge).clone())
+    let judge = |table: &String| volume_mounts(&mount_table::parse(table), &record.points);
+    let mounts = match last.get(table, judge) {
+        Ok(mounts) => mounts,
+        Err(fault) => return Ok(Some(fault.clone())),
+    };
+    for mount in mounts {
+        let path = mount.point.display();
+        let is_stopped = is_stopped(Path::new("/"), &mount.source, mount);
+        if is_stopped.map_err(|error| format!("cannot check {path}: {error}"))? {
+            return Ok(Some(read_only(mount)));
+        }
+    }
+    Ok(None)
 }
 
-fn mount_fault(table: &[mount_table::Mount], points: &[Point]) -> Option<String> {
-    points.iter().find_map(|point| {
-        let path = point.path.display();
+/// Returns one mount of each volume, unless a point has a fault that the table shows.
+fn volume_mounts(
+    table: &[mount_table::Mount],
+    points: &[Point],
+) -> Result<Vec<mount_table::Mount>, String> {
+    let mut found = Vec::new();
+    for point in points {
         let Some(mount) = mount_at(table, point) else {
-            return Some(format!("{path} is not mounted from its volume"));
+            return Err(format!(
+                "{} is not mounted from its volume",
+                point.path.display()
+            ));
         };
         let is_stopped = |option| ["ro", "emergency_ro", "shutdown"].contains(&option);
-        let is_read_only = mount.options.split(',').any(is_stopped);
-        is_read_only.then(|| format!("{path} has become read-only; see dmesg"))
-    })
+        if mount.options.split(',').any(is_stopped) {
+            return Err(read_only(mount));
+        }
+        found.push(mount.clone());
+    }
+    found.dedup_by(|a, b| a.device == b.device);
+    Ok(found)
+}
+
+fn read_only(mount: &mount_table::Mount) -> String {
+    format!("{} has become read-only; see dmesg", mount.point.display())
 }
 
 /// Unmounts the file systems and writes their cache, until `cancel` holds.
@@ -272,7 +302,7 @@ mod tests {
             (own.replace("rw,", "rw,emergency_ro,"), false),
             (String::new(), false),
         ] {
-            let fault = mount_fault(&mount_table::parse(&table), &points);
+            let fault = volume_mounts(&mount_table::parse(&table), &points).err();
             assert_eq!(fault.is_none(), works, "{table}");
         }
     }

@@ -42,8 +42,7 @@ fn lines(found: &Judgement) -> (&str, &str) {
     } else if found.serves.is_none() && found.is_locked_out {
         ("This host is locked out", &found.outlook)
     } else {
-        let head = found.summary.split([':', ';', ',']).next();
-        (head.unwrap_or_default(), &found.outlook)
+        (&found.head, &found.outlook)
     }
 }
 
