@@ -28,6 +28,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub use fitness::obstacles;
+pub(crate) use fitness::unchecked;
 pub use obstacle_cache::ObstacleCache;
 pub use project::files::{project_files, skipped_hooks};
 pub use project::{Project, with_projects};
@@ -206,9 +207,26 @@ fn of_engines(units: &[String]) -> Result<Vec<Container>, String> {
     Ok(all)
 }
 
+/// Like [`of_engines`], for a command that can go on without the containers. A stopped engine is
+/// normal on a standby, and any other failure gets a warning.
+fn of_running_engines(units: &[String]) -> Vec<Container> {
+    let running = Engine::among(units).filter(|engine| engine.is_up());
+    answered(running.map(Engine::containers), crate::say)
+}
+
+fn answered(
+    lists: impl Iterator<Item = Result<Vec<Container>, String>>,
+    log: impl Fn(&str),
+) -> Vec<Container> {
+    let warn = |why: &String| log(&format!("warning: {}", unchecked(why)));
+    lists
+        .flat_map(|list| list.inspect_err(warn).unwrap_or_default())
+        .collect()
+}
+
 /// Returns the name and the image of each container that the service has on this host.
 pub fn images(service: &Declared) -> Vec<(String, String)> {
-    let all = of_engines(&service.units).unwrap_or_default().into_iter();
+    let all = of_running_engines(&service.units).into_iter();
     all.filter(|container| {
         container.unit_among(&service.units).is_some() && !container.is_one_off()
     })
@@ -572,5 +590,19 @@ mod tests {
             let command = || format!("podman start --all --filter {filter}");
             assert_eq!(podman_starts(policy, command), starts, "{policy} {filter}");
         }
+    }
+
+    #[test]
+    fn an_engine_that_fails_is_named_and_hides_no_other() {
+        let logged = std::cell::RefCell::new(Vec::new());
+        let lists = [Err("hung".to_owned()), Ok(vec![Container::default()])];
+        let found = answered(lists.into_iter(), |text| {
+            logged.borrow_mut().push(text.to_owned())
+        });
+        assert_eq!(found.len(), 1);
+        assert_eq!(
+            logged.take(),
+            ["warning: the containers are not checked, because hung"]
+        );
     }
 }

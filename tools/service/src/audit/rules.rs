@@ -8,7 +8,7 @@ use nbd_server::shell::quoted;
 use repl_base::text;
 
 use super::super::containers::project::BLUEPRINTS_DIR;
-use super::super::containers::{Container, DOCKER_UNIT, Engine};
+use super::super::containers::{Container, DOCKER_UNIT, Engine, unchecked};
 use super::asterisk::{self, Launch};
 use super::places::{Place, Side, is_scratch};
 use super::processes::{OpenFile, Process};
@@ -192,16 +192,13 @@ impl Scene {
                 .insert(process.container.clone().unwrap_or(process.name.clone()))
                 .then_some(finding)
         };
-        let unchecked = self.silent_engines.iter().map(|(engine, why)| Finding {
-            text: format!("the containers are not checked, because {why}"),
+        let silent = self.silent_engines.iter().map(|(engine, why)| Finding {
+            text: unchecked(why),
             remedy: format!("start or repair {engine}"),
             command: (*engine == Engine::Docker)
                 .then(|| "systemctl enable --now docker".to_owned()),
         });
-        self.candidates()
-            .filter_map(judge)
-            .chain(unchecked)
-            .collect()
+        self.candidates().filter_map(judge).chain(silent).collect()
     }
 
     /// Reports a process that runs on the local copy, or where it must not run.

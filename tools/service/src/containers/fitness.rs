@@ -46,26 +46,37 @@ impl Images {
 
 /// Describes each container of the units that this host could not start.
 pub fn obstacles(units: &[String]) -> Vec<String> {
-    // Other checks report an engine or a systemd that does not answer.
-    find_obstacles(units).unwrap_or_default()
+    // The check of the units reports a systemd that does not answer.
+    let found = own_wrappers(units).map_or(Ok(Vec::new()), |own| lacks(units, &own));
+    found.unwrap_or_else(|why| vec![unchecked(&why)])
+}
+
+pub(crate) fn unchecked(why: &str) -> String {
+    format!("the containers are not checked, because {why}")
 }
 
 pub(super) fn find_obstacles(units: &[String]) -> Result<Vec<String>, String> {
-    let has_engine = Engine::ALL.into_iter().any(Engine::is_installed);
-    let wrappers = if has_engine {
-        wrappers(units)?
-    } else {
-        Vec::new()
-    };
+    lacks(units, &own_wrappers(units)?)
+}
+
+fn own_wrappers(units: &[String]) -> Result<Vec<Wrapper>, String> {
+    match Engine::ALL.into_iter().any(Engine::is_installed) {
+        true => wrappers(units),
+        false => Ok(Vec::new()),
+    }
+}
+
+fn lacks(units: &[String], wrappers: &[Wrapper]) -> Result<Vec<String>, String> {
     let listed = Vec::from_iter(units.iter().filter_map(|unit| Name::of_unit(unit)));
-    let mut found = Vec::from_iter(wrappers.iter().filter_map(Wrapper::obstacle));
+    let of_wrappers = wrappers.iter().filter_map(|own| own.obstacle().transpose());
+    let mut found = of_wrappers.collect::<Result<Vec<_>, _>>()?;
     for engine in Engine::among(units) {
         let names = listed.iter().filter(|name| name.engine == engine);
         let names = Vec::from_iter(names.map(|name| name.name.as_str()));
         if !engine.is_installed() {
             found.push(format!("{engine} is not installed: install its package"));
         } else if !names.is_empty() && engine.is_up() {
-            found.extend(missing(engine, &names, &wrappers)?);
+            found.extend(missing(engine, &names, wrappers)?);
         }
     }
     Ok(found)

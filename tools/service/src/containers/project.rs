@@ -75,11 +75,9 @@ impl Project {
         Ok(all)
     }
 
+    /// Also true if Docker fails to answer. The caller's next question then reports that.
     pub fn is_running(&self) -> bool {
-        Engine::Docker.is_up()
-            && self
-                .containers()
-                .is_ok_and(|all| all.iter().any(Container::is_running))
+        Engine::Docker.is_up() && may_run(self.containers())
     }
 
     /// Records the project as it runs without its unit, before its first start on the volumes.
@@ -163,6 +161,10 @@ impl Project {
     }
 }
 
+fn may_run(found: Result<Vec<Container>, String>) -> bool {
+    found.map_or(true, |all| all.iter().any(Container::is_running))
+}
+
 /// Returns the containers that stop together, in the order of their stop. One by one, many slow
 /// containers would use up the time of a planned stop before their database has its turn.
 fn stop_groups(all: &[Container]) -> Vec<Vec<&Container>> {
@@ -220,10 +222,7 @@ fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
 /// Returns the service with one unit for each project whose blueprint it carries. Only `units` and
 /// `essential` change.
 pub fn with_projects(service: &Declared) -> Declared {
-    let (all, mut new) = (
-        super::of_engines(&service.units).unwrap_or_default(),
-        service.clone(),
-    );
+    let (all, mut new) = (super::of_running_engines(&service.units), service.clone());
     let mut projects = convertible(service, &all);
     projects.retain(|project| service.carry.contains(&project.blueprint_file()));
     for list in [&mut new.units, &mut new.essential] {
@@ -269,5 +268,11 @@ mod tests {
                 groups.map(|group| String::from_iter(group.iter().map(|one| one.id.as_str())));
             assert_eq!(Vec::from_iter(ids).join(" "), expected);
         }
+    }
+
+    #[test]
+    fn a_project_counts_as_stopped_only_after_an_answer() {
+        assert!(!may_run(Ok(vec![Container::default()])));
+        assert!(may_run(Err("hung".to_owned())));
     }
 }

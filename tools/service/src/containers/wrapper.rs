@@ -1,8 +1,10 @@
 //! Reads the operator's own units that run an engine's command. Such a unit may create its containers
 //! at each start, so a standby has only their images.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use repl_base::system::step;
 use repl_base::system::systemd::Properties;
@@ -64,37 +66,38 @@ impl Wrapper {
     }
 
     /// Describes an image that the command would have to fetch first.
-    pub(super) fn obstacle(&self) -> Option<String> {
-        let verb = self
-            .position(&["up", "run", "create"])
-            .filter(|_| self.engine.is_up())?;
-        let images = self.engine.images().ok()?;
+    pub(super) fn obstacle(&self) -> Result<Option<String>, String> {
+        let verb = self.position(&["up", "run", "create"]);
+        let Some(verb) = verb.filter(|_| self.engine.is_up()) else {
+            return Ok(None);
+        };
+        let images = self.engine.images()?;
         let lacking = if self.words[verb] == "up" {
-            // The project's file may be on the volume. Then a standby cannot tell.
-            let mut config = Command::new(&self.words[0]);
-            config
-                .args(&self.words[1..verb])
-                .arg("config")
-                .current_dir(&self.directory);
-            let config = step::run(&mut config, ANSWER_TIMEOUT, &|| false)
-                .result()
-                .ok()?;
+            let config = self.compose_config(verb, ANSWER_TIMEOUT)?;
             let mut wanted = config
                 .lines()
                 .filter_map(|line| line.strip_prefix("    image: "));
-            format!(
-                "the image {}",
-                wanted.find(|name| !images.has(name.trim_matches(['"', '\''])))?
-            )
+            let absent = wanted.find(|name| !images.has(name.trim_matches(['"', '\''])));
+            absent.map(|name| format!("the image {name}"))
         } else {
             // Only the engine knows which of its options take a value, and only systemd the variables.
             let may_be_image = |word: &String| word.contains('$') || images.has(word);
-            (!self.words[verb + 1..].iter().any(may_be_image)).then(|| "its image".to_owned())?
+            (!self.words[verb + 1..].iter().any(may_be_image)).then(|| "its image".to_owned())
         };
-        Some(format!(
-            "{} lacks {lacking}: run {1} pull, or {1} load",
-            self.unit, self.engine
-        ))
+        let Self { unit, engine, .. } = self;
+        Ok(lacking.map(|what| format!("{unit} lacks {what}: run {engine} pull, or {engine} load")))
+    }
+
+    /// Returns the project as Compose reads it. The text is empty if its file or directory is absent,
+    /// because those may be on the volume.
+    fn compose_config(&self, verb: usize, limit: Duration) -> Result<String, String> {
+        let mut config = Command::new(&self.words[0]);
+        config.args(&self.words[1..verb]).arg("config");
+        match step::attempt(config.current_dir(&self.directory), limit, &|| false) {
+            Ok(ended) => Ok(ended.result().unwrap_or_default()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+            Err(error) => Err(format!("{} config failed: {error}", self.words[0])),
+        }
     }
 }
 
@@ -122,5 +125,22 @@ mod tests {
                 "{command}"
             );
         }
+    }
+
+    #[test]
+    fn a_project_on_the_volume_is_no_failure_but_a_hung_compose_is_one() {
+        let config = |script: &str, directory: &str, limit| {
+            let wrapper = Wrapper {
+                unit: "a.service".to_owned(),
+                engine: Engine::Docker,
+                words: ["sh", "-c", script, "up"].map(str::to_owned).into(),
+                directory: directory.into(),
+            };
+            wrapper.compose_config(3, limit)
+        };
+        assert_eq!(config("echo a", "/", ANSWER_TIMEOUT).unwrap(), "a\n");
+        assert_eq!(config("echo a; exit 1", "/", ANSWER_TIMEOUT).unwrap(), "");
+        assert_eq!(config("echo a", "/no/volume", ANSWER_TIMEOUT).unwrap(), "");
+        config("sleep 600", "/", Duration::ZERO).unwrap_err();
     }
 }

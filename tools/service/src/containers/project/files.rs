@@ -11,7 +11,7 @@ use nbd_server::shell::quoted;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts;
 
-use super::super::{Container, is_program, of_engines};
+use super::super::{Container, is_program, of_engines, of_running_engines};
 use super::outline::Outline;
 use super::{Project, convertible};
 use crate::files::carry::proposal::with_renewal;
@@ -307,7 +307,7 @@ pub(in super::super) fn outside_volumes<'a>(
 
 /// Returns the paths that the service's projects need on the next host. A blueprint may not exist yet.
 pub fn project_files(service: &Declared) -> Vec<PathBuf> {
-    let all = of_engines(&service.units).unwrap_or_default();
+    let all = of_running_engines(&service.units);
     let listed = all
         .iter()
         .filter(|container| container.unit_among(&service.units).is_some());
