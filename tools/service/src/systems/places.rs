@@ -164,10 +164,11 @@ pub fn text_of(source: Source) -> Result<String, String> {
     }
 }
 
-pub fn file_text(file: &str) -> Result<String, String> {
-    match settings::read(file.as_ref(), FILE_BYTES_MAX) {
+pub fn file_text(file: impl AsRef<Path>) -> Result<String, String> {
+    let file = file.as_ref();
+    match settings::read(file, FILE_BYTES_MAX) {
         Err(error) if is_absent(error.kind()) => Ok(String::new()),
-        text => text.map_err(|error| format!("cannot read {file}: {error}")),
+        text => text.map_err(|error| format!("cannot read {}: {error}", file.display())),
     }
 }
 

@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use repl_base::system::paths::settings_text;
-
 use super::console::Console;
 use super::{side_settings, transports};
 use crate::offer::{Answers, Item, State};
 use crate::protocols::OfferConsole;
+use crate::systems::places::file_text;
 
 /// The default interval at which `chan_sip` and IAX test a peer.
 const PEER_PERIOD: Duration = Duration::from_secs(60);
@@ -25,13 +24,13 @@ pub(crate) struct Asker {
 impl OfferConsole for Asker {
     fn add_offer(&mut self, answers: &mut Answers) -> Result<(), String> {
         if let Some(dir) = self.settings_dir.map(Path::new) {
-            transports::add_configured(dir, answers);
-            module_settings(&settings_text(dir.join("modules.conf")), answers);
+            transports::add_configured(dir, answers)?;
+            module_settings(&file_text(dir.join("modules.conf"))?, answers);
         }
         ask_all(&mut |command| self.console.ask(command), answers)
             .ok_or_else(|| "Asterisk does not answer on its console".to_owned())?;
         if let Some(dir) = self.settings_dir {
-            side_settings::add(Path::new(dir), answers);
+            side_settings::add(Path::new(dir), answers)?;
         }
         Ok(())
     }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use repl_base::system::paths::{paths_in, real, settings_text};
+use repl_base::system::paths::{paths_in, real};
+
+use crate::systems::places::file_text;
 
 /// The most files that are read. This also ends a circle of `#include` lines.
 const FILES_MAX: usize = 1000;
@@ -21,15 +23,31 @@ pub(super) struct Section {
 pub(super) struct Reader {
     pub(super) sections: Vec<Section>,
     pub(super) files: Vec<PathBuf>,
+    /// The files that exist and cannot be read, each with the cause.
+    pub(super) unread: Vec<(PathBuf, String)>,
 }
 
 impl Reader {
-    pub(super) fn read(&mut self, dir: &Path, file: &Path) {
+    /// Reads the file `name` in `dir`.
+    pub(super) fn of(dir: &Path, name: &str) -> Self {
+        let mut reader = Self::default();
+        reader.read(dir, &dir.join(name));
+        reader
+    }
+
+    fn read(&mut self, dir: &Path, file: &Path) {
         if self.files.len() >= FILES_MAX {
             return;
         }
         self.files.push(file.to_owned());
-        let text = settings_text(file);
+        let text = match file_text(file) {
+            Ok(text) => text,
+            Err(why) => {
+                return self
+                    .unread
+                    .push((file.to_owned(), repl_base::text::line(why)));
+            }
+        };
         let mut is_comment = false;
         for line in text.trim_start_matches('\u{feff}').lines() {
             let (code, comment) = line.split_once(';').unwrap_or((line, ""));
@@ -102,19 +120,19 @@ fn matching(pattern: &Path) -> Vec<PathBuf> {
 
 /// Returns the sections of the file `name` in `dir`, without templates. An included file elsewhere
 /// does not count: its absence on another host must not look like a deleted setting.
-pub(super) fn replicated(dir: &Path, name: &str) -> Vec<Section> {
-    let (mut reader, real_dir) = (Reader::default(), real(dir));
-    reader.read(dir, &dir.join(name));
-    let Reader {
-        mut sections,
-        files: mut elsewhere,
-    } = reader;
-    elsewhere.retain(|file| !real(file).starts_with(&real_dir));
-    sections.retain(|section| !section.is_template && !elsewhere.contains(&section.file));
-    for section in &mut sections {
-        section
-            .registers
-            .retain(|(_, file)| !elsewhere.contains(file));
+pub(super) fn replicated(dir: &Path, name: &str) -> Result<Vec<Section>, String> {
+    let (mut reader, real_dir) = (Reader::of(dir, name), real(dir));
+    reader
+        .files
+        .retain(|file| !real(file).starts_with(&real_dir));
+    let counts = |file: &PathBuf| !reader.files.contains(file);
+    if let Some((_, why)) = reader.unread.into_iter().find(|(file, _)| counts(file)) {
+        return Err(why);
     }
-    sections
+    let mut sections = reader.sections;
+    sections.retain(|section| !section.is_template && counts(&section.file));
+    for section in &mut sections {
+        section.registers.retain(|(_, file)| counts(file));
+    }
+    Ok(sections)
 }

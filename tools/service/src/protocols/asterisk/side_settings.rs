@@ -38,13 +38,13 @@ impl General<'_> {
 }
 
 /// Needs the states of the modules in `answers`.
-pub(super) fn add(dir: &Path, answers: &mut Answers) {
+pub(super) fn add(dir: &Path, answers: &mut Answers) -> Result<(), String> {
     let side = &mut answers.side;
     for (file, key, plain, secure) in [
         ("manager.conf", "port", 5038, 5039),
         ("http.conf", "bindport", 8088, 8089),
     ] {
-        let sections = replicated(dir, file);
+        let sections = replicated(dir, file)?;
         let own = General(&sections);
         if own.is_on("enabled") {
             let plain = own.bind(&["bindaddr"], own.port(key, plain));
@@ -67,7 +67,7 @@ pub(super) fn add(dir: &Path, answers: &mut Answers) {
         {
             continue;
         }
-        let sections = replicated(dir, file);
+        let sections = replicated(dir, file)?;
         let own = General(&sections);
         side.ports.extend(
             own.bind(&["udpbindaddr", "bindaddr"], own.port("bindport", port))
@@ -85,6 +85,7 @@ pub(super) fn add(dir: &Path, answers: &mut Answers) {
         }
         add_trunks(&sections, driver, widths, side);
     }
+    Ok(())
 }
 
 fn add_trunks(
@@ -162,7 +163,7 @@ mod tests {
             let (dir, mut answers) = (tempfile::tempdir().unwrap(), Answers::default());
             std::fs::write(dir.path().join(file), format!("[general]\n{text}")).unwrap();
             answers.note(Item::Module("chan_sip.so".into()), State::Works);
-            add(dir.path(), &mut answers);
+            add(dir.path(), &mut answers).unwrap();
             assert_eq!(answers.side.names(item), is_named, "{file}: {text}");
         }
     }

@@ -9,12 +9,13 @@ use nbd_server::internal::admin::Problem;
 use super::sections::{Reader, Section, replicated};
 use crate::offer::{Answers, Item, tcp, udp};
 
+const FILE: &str = "pjsip.conf";
 const SIP_PORT: u16 = 5060;
 const SIP_TLS_PORT: u16 = 5061;
 const EXTERNAL_KEYS: [&str; 2] = ["external_signaling_address", "external_media_address"];
 
 /// The files for a site's own sections. FreePBX rewrites `pjsip.conf`, and includes the first one.
-pub const OWN_FILES: [&str; 2] = ["pjsip_custom.conf", "pjsip.conf"];
+pub const OWN_FILES: [&str; 2] = ["pjsip_custom.conf", FILE];
 
 struct Transport {
     /// The section and its file, for messages.
@@ -26,10 +27,12 @@ struct Transport {
     external: [Option<String>; 2],
 }
 
-fn read(dir: &Path) -> Vec<Transport> {
-    let mut reader = Reader::default();
-    reader.read(dir, &dir.join("pjsip.conf"));
-    transports(&reader.sections)
+fn read(dir: &Path) -> Result<Vec<Transport>, Problem> {
+    let reader = Reader::of(dir, FILE);
+    match reader.unread.first() {
+        Some((_, why)) => Err(Problem::unchecked("Asterisk's transports", why)),
+        None => Ok(transports(&reader.sections)),
+    }
 }
 
 fn transports(sections: &[Section]) -> Vec<Transport> {
@@ -64,8 +67,8 @@ fn transports(sections: &[Section]) -> Vec<Transport> {
 }
 
 /// Adds the ports, trunks and registrations that the files in `dir` name.
-pub(super) fn add_configured(dir: &Path, answers: &mut Answers) {
-    let sections = replicated(dir, "pjsip.conf");
+pub(super) fn add_configured(dir: &Path, answers: &mut Answers) -> Result<(), String> {
+    let sections = replicated(dir, FILE)?;
     for own in transports(&sections) {
         answers.ports.insert(if own.is_udp {
             udp(own.bind)
@@ -87,6 +90,7 @@ pub(super) fn add_configured(dir: &Path, answers: &mut Answers) {
                 _ => None,
             });
     }
+    Ok(())
 }
 
 pub const PROBE_ENDPOINT: &str = "replicator-probe";
@@ -101,20 +105,20 @@ permit = 127.0.0.1,::1
 ";
 
 /// Returns the file to which a section `name` should be added. Returns `None` if that section exists,
-/// or if PJSIP has no transport.
+/// or may exist in a file that cannot be read, or if PJSIP has no transport.
 pub fn file_for_section(dir: &Path, name: &str) -> Option<PathBuf> {
-    let mut reader = Reader::default();
-    reader.read(dir, &dir.join("pjsip.conf"));
+    let reader = Reader::of(dir, FILE);
     let is_missing = reader.sections.iter().all(|section| section.name != name);
     let mut files = OWN_FILES.into_iter().map(|name| dir.join(name));
     let file = files.find(|file| reader.files.contains(file))?;
-    (is_missing && file.is_file() && !read(dir).is_empty()).then_some(file)
+    (is_missing && file.is_file() && read(dir).is_ok_and(|all| !all.is_empty())).then_some(file)
 }
 
 /// Returns the probe for a transport that listens at `ip`.
 pub fn probe(dir: &Path, ip: IpAddr) -> Option<String> {
     let listens = |own: IpAddr| own == ip || own.is_unspecified() && own.is_ipv4() == ip.is_ipv4();
-    let listening = read(dir).into_iter().filter(|t| listens(t.bind.ip()));
+    let all = transports(&Reader::of(dir, FILE).sections);
+    let listening = all.into_iter().filter(|t| listens(t.bind.ip()));
     let best = listening.min_by_key(|transport| !transport.is_udp)?;
     let kind = if best.is_udp { "sip" } else { "tcp" };
     Some(format!("{kind}:{}", SocketAddr::new(ip, best.bind.port())))
@@ -122,14 +126,17 @@ pub fn probe(dir: &Path, ip: IpAddr) -> Option<String> {
 
 /// Returns a warning for each transport that would not answer from a virtual address.
 pub fn problems(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> Vec<Problem> {
-    let transports = read(dir);
+    let transports = match read(dir) {
+        Ok(transports) => transports,
+        Err(unchecked) => return vec![unchecked],
+    };
     if let (true, Some(ip)) = (
         transports.is_empty() && !sends_from_address,
         addresses.first(),
     ) {
         let seen = format!(
             "{} has no transport, so Asterisk may not answer from {ip}",
-            dir.join("pjsip.conf").display()
+            dir.join(FILE).display()
         );
         let remedy =
             format!("Add one with bind={ip}, or set udpbindaddr={ip} in sip.conf for chan_sip.");
@@ -162,13 +169,17 @@ pub fn problems(dir: &Path, addresses: &[IpAddr], sends_from_address: bool) -> V
 
 /// Returns a warning for each transport that would not work on every host behind `public`.
 pub(crate) fn nat_problems(dir: &Path, public: &str) -> Vec<Problem> {
+    let transports = match read(dir) {
+        Ok(transports) => transports,
+        Err(unchecked) => return vec![unchecked],
+    };
     let mut warnings = Vec::new();
     for Transport {
         place,
         bind,
         external,
         ..
-    } in read(dir)
+    } in transports
     {
         if !bind.is_ipv4() || bind.ip().is_loopback() {
             continue;
@@ -252,6 +263,25 @@ mod tests {
             assert!(
                 warning.map_or(found.is_empty(), |w| found.contains(w)),
                 "{text}: {found}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_unreadable_file_is_unknown_and_a_missing_one_is_empty() {
+        let (dir, mut answers) = (tempfile::tempdir().unwrap(), Answers::default());
+        assert_eq!(add_configured(dir.path(), &mut answers), Ok(()));
+        assert_eq!(nat_problems(dir.path(), "198.51.100.10"), []);
+        // Not even root can read a link to itself.
+        std::os::unix::fs::symlink(FILE, dir.path().join(FILE)).unwrap();
+        add_configured(dir.path(), &mut answers).unwrap_err();
+        for found in [
+            problems(dir.path(), &[[192, 0, 2, 10].into()], false),
+            nat_problems(dir.path(), "198.51.100.10"),
+        ] {
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|own| own.code)),
+                [Code::Unreadable]
             );
         }
     }
