@@ -28,7 +28,6 @@ use repl_base::system::systemd::Property;
 use rustix::process::Signal;
 
 use super::containers::{self, Container, DOCKER_UNIT, Engine, Name};
-use super::processes::Port;
 use super::record::Record;
 use crate::view::processes::Handle;
 use crate::view::{self, ServiceUnits};
@@ -185,8 +184,7 @@ impl Scene {
             declared,
             &subject.devices,
         );
-        let processes = processes::all(declared.probe.as_ref().and_then(Port::of).as_ref(), &pace)
-            .map_err(unread)?;
+        let processes = processes::all(declared.probe.as_ref(), &pace).map_err(unread)?;
         let mut scene = Self {
             layout,
             processes,
@@ -311,7 +309,7 @@ pub fn evict(strays: &[Stray], grace: Duration, is_late: Cancel<'_>) {
 
 /// Returns the ids of the containers that have the probe's port open.
 pub fn containers_at(probe: &Probe) -> Result<Vec<String>, String> {
-    containers_of(Port::of(probe).as_ref(), |process| process.has_port)
+    containers_of(Some(probe), |process| process.has_port)
 }
 
 /// Returns the ids of the containers that run inside the control group of one of the units.
@@ -320,10 +318,10 @@ pub fn containers_in(units: &[String]) -> Result<Vec<String>, String> {
 }
 
 fn containers_of(
-    port: Option<&Port>,
+    probe: Option<&Probe>,
     is_wanted: impl Fn(&Process) -> bool,
 ) -> Result<Vec<String>, String> {
-    let all = processes::all(port, &Pace::default());
+    let all = processes::all(probe, &Pace::default());
     let all = all.map_err(|error| format!("cannot read /proc: {error}"))?;
     let wanted = all.into_iter().filter(is_wanted);
     Ok(wanted.filter_map(|process| process.container).collect())

@@ -109,7 +109,18 @@ pub struct Holder {
 impl Port {
     /// Returns `None` if the probe has no port, or the kernel's tables cannot be read.
     pub fn of(probe: &Probe) -> Option<Self> {
-        Self::among(probe, &sockets::bound(destination(probe)?.0).ok()?)
+        Self::read(Some(probe), sockets::bound).ok()?
+    }
+
+    /// Like [`Self::of`], for an observer that must not take unreadable tables for a closed port.
+    pub(crate) fn read(
+        probe: Option<&Probe>,
+        bound: impl FnOnce(Transport) -> io::Result<Vec<Socket>>,
+    ) -> io::Result<Option<Self>> {
+        match probe.zip(probe.and_then(destination)) {
+            Some((probe, (transport, _))) => Ok(Self::among(probe, &bound(transport)?)),
+            None => Ok(None),
+        }
     }
 
     pub(crate) fn among(probe: &Probe, sockets: &[Socket]) -> Option<Self> {
@@ -225,5 +236,13 @@ mod tests {
             (found, is_open_elsewhere),
             ([Some(false), Some(true), None], false)
         );
+    }
+
+    #[test]
+    fn unreadable_tables_are_an_error_only_for_a_probe_with_a_port() {
+        let unreadable = |_| Err(io::Error::other("unreadable"));
+        let probe = Probe::Sip(([127, 0, 0, 1], 5060).into());
+        assert!(Port::read(Some(&probe), unreadable).is_err());
+        assert!(matches!(Port::read(None, unreadable), Ok(None)));
     }
 }

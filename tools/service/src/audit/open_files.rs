@@ -9,8 +9,8 @@ use repl_base::system::descriptors::{self, Target};
 
 use super::super::processes::Port;
 use super::pace::Pace;
-use crate::view::SYSTEMD_PID;
 use crate::view::processes::all_pids;
+use crate::view::{SYSTEMD_PID, sockets};
 
 /// The files in these directories hold no data.
 const KERNEL_DIRS: [&[u8]; 3] = [b"/dev/", b"/proc/", b"/sys/"];
@@ -43,7 +43,7 @@ impl OpenFiles {
         }
         Ok(Self {
             files,
-            port: declared.probe.as_ref().and_then(Port::of),
+            port: Port::read(declared.probe.as_ref(), sockets::bound)?,
         })
     }
 

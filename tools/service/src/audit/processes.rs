@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use nbd_server::internal::config::Probe;
 use procfs::process::{self as proc, Stat, StatFlags};
 use repl_base::system::processes;
 use repl_base::system::shortage::{self, or_gone};
@@ -55,7 +56,8 @@ fn is_program(stat: &Stat) -> bool {
     stat.pid != 1 && stat.state != 'Z' && stat.flags & StatFlags::PF_KTHREAD.bits() == 0
 }
 
-pub(super) fn all(port: Option<&Port>, pace: &Pace) -> io::Result<Vec<Process>> {
+pub(super) fn all(probe: Option<&Probe>, pace: &Pace) -> io::Result<Vec<Process>> {
+    let port = Port::read(probe, view::sockets::bound)?;
     let namespace = |process: &str| fs::read_link(processes::dir(process).join("ns/mnt")).ok();
     let mut tables = HashMap::from([(namespace("self"), Rc::new(Table::read("self")?))]);
     let mut read = |process: proc::Process, stat: Stat, seen: view::Process| {
@@ -68,7 +70,7 @@ pub(super) fn all(port: Option<&Port>, pace: &Pace) -> io::Result<Vec<Process>> 
             };
         }
         let mounts = Rc::clone(table);
-        let has_port = port.is_some_and(|port| port.is_held_by(&seen));
+        let has_port = port.as_ref().is_some_and(|port| port.is_held_by(&seen));
         let lasting = seen.files.into_iter().filter(|file| {
             !file.path.starts_with("/dev") && !file.path.to_string_lossy().ends_with(" (deleted)")
         });

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use nbd_server::internal::host::clock;
 use procfs::process::Stat;
-use procfs::{Current, Uptime};
 use repl_base::system::descriptors::{self, Target};
 use repl_base::system::processes;
 use repl_base::system::shortage::or_absent;
@@ -195,11 +195,10 @@ impl Handle {
     }
 }
 
-/// Returns the time since the boot.
+/// Returns the time since the boot, rounded down like [`started_at`]. Unlike a read of
+/// `/proc/uptime`, this cannot fail.
 pub fn uptime() -> Duration {
-    Uptime::current()
-        .map(|now| now.uptime_duration())
-        .unwrap_or_default()
+    Duration::from_millis(clock::now_ms() / 10 * 10)
 }
 
 /// Returns the [`uptime`] at which a process has started.
@@ -267,5 +266,14 @@ mod tests {
             });
             assert_eq!(are_unknown, [true; 4]);
         });
+    }
+
+    #[test]
+    fn the_uptime_has_the_same_origin_as_the_start_of_a_process() {
+        let before = uptime();
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let stat = processes::stat(child.id().cast_signed()).unwrap();
+        child.wait().unwrap();
+        assert!((before..=uptime()).contains(&started_at(&stat)));
     }
 }
