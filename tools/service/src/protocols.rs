@@ -6,14 +6,35 @@ pub mod freeswitch;
 mod mysql;
 pub(crate) mod postgresql;
 
-use std::io::{self, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
+use nbd_server::internal::host::settings;
 use servers::{Phone, PhoneProtocol, Question};
 
 use crate::offer::Answers;
+
+const FILE_BYTES_MAX: u64 = 32 << 20;
+
+/// Whether an error shows that a path is missing, or has another type.
+pub(crate) fn is_absent(kind: ErrorKind) -> bool {
+    matches!(
+        kind,
+        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::Other
+    )
+}
+
+/// Returns the text of a server's settings. It is empty if the file is absent.
+pub fn file_text(file: impl AsRef<Path>) -> Result<String, String> {
+    let file = file.as_ref();
+    match settings::read(file, FILE_BYTES_MAX) {
+        Err(error) if is_absent(error.kind()) => Ok(String::new()),
+        text => text.map_err(|error| format!("cannot read {}: {error}", file.display())),
+    }
+}
 
 /// Returns the value of `probe` that suits the server's settings.
 pub fn default_probe(phone: &Phone, ip: IpAddr) -> String {
@@ -50,10 +71,15 @@ pub trait OfferConsole {
     fn add_offer(&mut self, answers: &mut Answers) -> Result<(), String>;
 }
 
-/// Returns a console for each phone server among `units`.
-pub fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
+/// Returns the phone servers among `units`, each once.
+fn phones(units: &[String]) -> impl Iterator<Item = &'static Phone> {
     let mut phones = Vec::from_iter(servers::among(units).filter_map(|own| own.phone.as_ref()));
     phones.dedup();
+    phones.into_iter()
+}
+
+/// Returns a console for each phone server among `units`.
+pub fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
     let console = |phone: &Phone| -> Box<dyn OfferConsole> {
         match phone.protocol {
             PhoneProtocol::Asterisk => Box::new(asterisk::offer::Asker {
@@ -63,7 +89,7 @@ pub fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
             PhoneProtocol::Freeswitch => Box::<freeswitch::console::Console>::default(),
         }
     };
-    phones.into_iter().map(console).collect()
+    phones(units).map(console).collect()
 }
 
 /// Returns the steps that the service's phone servers need after an update. The kernel is known to
@@ -73,9 +99,6 @@ pub fn update_steps(
     is_active: bool,
     real_time_since_ms: Option<u64>,
 ) -> Vec<Problem> {
-    let mut phones =
-        Vec::from_iter(servers::among(&service.units).filter_map(|own| own.phone.as_ref()));
-    phones.dedup();
     let steps = |phone: &Phone| match (&phone.protocol, phone.pjsip_directory) {
         (PhoneProtocol::Asterisk, Some(dir)) if is_active => {
             asterisk::update::steps(service, dir.as_ref(), real_time_since_ms)
@@ -83,7 +106,7 @@ pub fn update_steps(
         (PhoneProtocol::Asterisk, _) => Vec::new(),
         (PhoneProtocol::Freeswitch, _) => freeswitch::update::steps(is_active),
     };
-    phones.into_iter().flat_map(steps).collect()
+    phones(&service.units).flat_map(steps).collect()
 }
 
 /// Returns the number at the start of the last line that has one and contains `noun`.

@@ -4,22 +4,21 @@ mod options;
 
 use std::collections::BTreeSet;
 use std::fs::Metadata;
-use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nbd_server::internal::host::account;
 use nbd_server::internal::host::units::find_program;
-use nbd_server::internal::host::{account, settings};
 use nix::unistd::{Uid, User};
 use repl_base::system::paths::paths_in;
 use repl_base::system::step;
 use servers::{Profile, Source};
 
-use crate::protocols::postgresql;
+pub use crate::protocols::file_text;
+use crate::protocols::{is_absent, postgresql};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-const FILE_BYTES_MAX: u64 = 32 << 20;
 /// The host needs these directories for itself, even if a program keeps data directly in one.
 const SHARED: [&str; 14] = [
     "/",
@@ -146,14 +145,6 @@ pub(crate) fn is_packaged(path: &Path) -> bool {
     is_below(path, &PACKAGED)
 }
 
-/// Whether an error shows that a path is missing, or has another type.
-fn is_absent(kind: ErrorKind) -> bool {
-    matches!(
-        kind,
-        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::Other
-    )
-}
-
 /// Returns the text of a source. It is empty if the file, the program or the running server is absent.
 pub fn text_of(source: Source) -> Result<String, String> {
     match source {
@@ -161,14 +152,6 @@ pub fn text_of(source: Source) -> Result<String, String> {
         Source::Options { command, reads } => options::printed_by(command, reads),
         Source::Running(command) => answer_if_running(command),
         Source::PostgresqlCluster => Ok(String::new()),
-    }
-}
-
-pub fn file_text(file: impl AsRef<Path>) -> Result<String, String> {
-    let file = file.as_ref();
-    match settings::read(file, FILE_BYTES_MAX) {
-        Err(error) if is_absent(error.kind()) => Ok(String::new()),
-        text => text.map_err(|error| format!("cannot read {}: {error}", file.display())),
     }
 }
 

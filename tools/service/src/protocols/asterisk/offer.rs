@@ -8,8 +8,7 @@ use std::time::Duration;
 use super::console::Console;
 use super::{side_settings, transports};
 use crate::offer::{Answers, Item, State};
-use crate::protocols::OfferConsole;
-use crate::systems::places::file_text;
+use crate::protocols::{OfferConsole, file_text};
 
 /// The default interval at which `chan_sip` and IAX test a peer.
 const PEER_PERIOD: Duration = Duration::from_secs(60);
@@ -66,6 +65,11 @@ fn value<T: std::str::FromStr>(text: &str, key: &str) -> Option<T> {
         .ok()
 }
 
+/// Whether a channel driver such as `iax2` is loaded.
+pub(super) fn has_driver(states: &BTreeMap<Item, State>, driver: &str) -> bool {
+    states.get(&Item::Module(format!("chan_{driver}.so"))) == Some(&State::Works)
+}
+
 fn works_if(works: bool) -> State {
     if works { State::Works } else { State::Fails }
 }
@@ -92,11 +96,7 @@ fn ask_all(ask: Ask<'_>, answers: &mut Answers) -> Option<()> {
         }
     }
     for driver in ["sip", "iax2"] {
-        if answers
-            .states
-            .get(&Item::Module(format!("chan_{driver}.so")))
-            == Some(&State::Works)
-        {
+        if has_driver(&answers.states, driver) {
             older_driver(ask, driver, answers)?;
         }
     }
@@ -156,23 +156,18 @@ fn older_driver(ask: Ask<'_>, driver: &str, answers: &mut Answers) -> Option<()>
             "UNKNOWN" => Some(State::Due(PEER_PERIOD)),
             _ => None,
         });
+        let peer = || format!("{driver}/{}", row[0]);
         match (&row[..], state) {
             ([_, _, "D" | "(D)", ..], _) => answers.note(Item::Phones, State::Works),
             // A change of `qualify` turns one kind of item into the other.
-            ([name, ..], Some(state)) => {
-                answers.note(Item::Trunk(format!("{driver}/{name}")), state);
-                answers.note(
-                    Item::UntestedTrunk(format!("{driver}/{name}")),
-                    State::Disabled,
-                );
+            (_, Some(state)) => {
+                answers.note(Item::Trunk(peer()), state);
+                answers.note(Item::UntestedTrunk(peer()), State::Disabled);
             }
-            ([name, host, rest @ ..], None) if rest.contains(&"Unmonitored") => {
+            ([_, host, rest @ ..], None) if rest.contains(&"Unmonitored") => {
                 let has_address = !matches!(*host, "(Unspecified)" | "(null)");
-                answers.note(
-                    Item::UntestedTrunk(format!("{driver}/{name}")),
-                    works_if(has_address),
-                );
-                answers.note(Item::Trunk(format!("{driver}/{name}")), State::Disabled);
+                answers.note(Item::UntestedTrunk(peer()), works_if(has_address));
+                answers.note(Item::Trunk(peer()), State::Disabled);
             }
             _ => {}
         }

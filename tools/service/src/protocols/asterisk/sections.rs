@@ -1,11 +1,12 @@
 //! Reads the sections of one of Asterisk's files, with its templates and included files.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use repl_base::system::paths::{paths_in, real};
 
-use crate::systems::places::file_text;
+use crate::protocols::file_text;
 
 /// The most files that are read. This also ends a circle of `#include` lines.
 const FILES_MAX: usize = 1000;
@@ -101,6 +102,12 @@ impl Reader {
             registers,
         });
     }
+}
+
+/// Reads an address to which a server binds. `port` applies if the text has none.
+pub(super) fn bind_address(text: &str, port: u16) -> Option<SocketAddr> {
+    let ip = text.trim_matches(['[', ']']).parse();
+    text.parse().or(ip.map(|ip| SocketAddr::new(ip, port))).ok()
 }
 
 /// Expands one `*` in the last part of a path.

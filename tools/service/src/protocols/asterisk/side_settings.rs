@@ -4,8 +4,9 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::sections::{Section, replicated};
-use crate::offer::{Answers, Item, SideSettings, State, tcp, udp};
+use super::offer::has_driver;
+use super::sections::{Section, bind_address, replicated};
+use crate::offer::{Answers, SideSettings, tcp, udp};
 
 /// The section `[general]` of one file.
 struct General<'a>(&'a [Section]);
@@ -32,8 +33,7 @@ impl General<'_> {
             .iter()
             .find_map(|key| self.get(key))
             .unwrap_or("0.0.0.0");
-        let ip = text.trim_matches(['[', ']']).parse();
-        text.parse().or(ip.map(|ip| SocketAddr::new(ip, port))).ok()
+        bind_address(text, port)
     }
 }
 
@@ -60,11 +60,7 @@ pub(super) fn add(dir: &Path, answers: &mut Answers) -> Result<(), String> {
         ("iax2", "iax.conf", 4569, (15, 10)),
     ] {
         // The file of a driver that is not loaded has no effect. A lost module is reported itself.
-        if answers
-            .states
-            .get(&Item::Module(format!("chan_{driver}.so")))
-            != Some(&State::Works)
-        {
+        if !has_driver(&answers.states, driver) {
             continue;
         }
         let sections = replicated(dir, file)?;
@@ -123,6 +119,7 @@ fn user_in(line: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::offer::{Item, State};
 
     #[test]
     fn an_item_is_named_only_while_its_setting_has_an_effect() {

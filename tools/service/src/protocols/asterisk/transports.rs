@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
 
-use super::sections::{Reader, Section, replicated};
+use super::sections::{Reader, Section, bind_address, replicated};
 use crate::offer::{Answers, Item, tcp, udp};
 
 const FILE: &str = "pjsip.conf";
@@ -46,8 +46,6 @@ fn transports(sections: &[Section]) -> Vec<Transport> {
             // WebSocket transports use the sockets of the HTTP server.
             _ => return None,
         };
-        let bind = key("bind")?;
-        let ip = bind.trim_matches(['[', ']']).parse();
         Some(Transport {
             place: format!(
                 "the transport [{}] in {}",
@@ -57,10 +55,7 @@ fn transports(sections: &[Section]) -> Vec<Transport> {
             is_udp,
             has_tls: port == SIP_TLS_PORT,
             external: EXTERNAL_KEYS.map(|name| key(name).map(str::to_owned)),
-            bind: bind
-                .parse()
-                .or(ip.map(|ip| SocketAddr::new(ip, port)))
-                .ok()?,
+            bind: bind_address(key("bind")?, port)?,
         })
     };
     sections.iter().filter_map(transport).collect()

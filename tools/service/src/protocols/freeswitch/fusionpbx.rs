@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::Declared;
-use repl_base::system::paths::{real, settings_text};
+use repl_base::system::paths::real;
 use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG, MUSIC_DIR};
 
 use super::console::Console;
 use super::loaded::{Loaded, is_true};
 use super::xml::{self, Tag};
+use crate::protocols::file_text;
 
 const STAY: &str =
     "set auto-restart to false in FusionPBX's Sofia Global Settings, and flush its cache";
@@ -43,11 +44,11 @@ pub fn problems(service: &Declared, replicated: &[&PathBuf]) -> Vec<Problem> {
     if !is_part_of(service) {
         return Vec::new();
     }
-    let (config, mut console) = (settings_text(FUSIONPBX_CONFIG), Console::default());
-    let mut found = Vec::from_iter(other_cache(&config));
+    let (config, mut console) = (file_text(FUSIONPBX_CONFIG), Console::default());
+    let mut found = Vec::from_iter(config_problem(&config));
     let music = real(MUSIC_DIR.as_ref());
     found.extend(local_music(service, replicated, &music).filter(|_| music.is_dir()));
-    found.extend(database::problems(&config, service));
+    found.extend(database::problems(&config.unwrap_or_default(), service));
     let mut ask = || Ok::<_, String>((console.sip_settings()?, console.ask("switchname")?));
     match ask() {
         Ok((loaded, name)) => {
@@ -123,6 +124,13 @@ fn follows_address(loaded: &Loaded) -> bool {
         && xml::elements(&tags, "profile").into_iter().any(is_on)
 }
 
+fn config_problem(config: &Result<String, String>) -> Option<Problem> {
+    match config {
+        Ok(text) => other_cache(text),
+        Err(why) => Some(Problem::unchecked("FusionPBX's cache and database", why)),
+    }
+}
+
 /// Describes a cache that no start empties. The web server's account may be able to change the
 /// config, so root deletes nothing at a place that it names.
 fn other_cache(config: &str) -> Option<Problem> {
@@ -176,5 +184,11 @@ mod tests {
                 format!("cache.method = {method}\r\ncache.location={place}\n#cache.method = x");
             assert_eq!(other_cache(&config).is_some(), is_named, "{config}");
         }
+    }
+
+    #[test]
+    fn an_unreadable_config_is_not_taken_for_a_wrong_one() {
+        let found = config_problem(&Err("denied".to_owned()));
+        assert_eq!(found.map(|problem| problem.code), Some(Code::Unreadable));
     }
 }
