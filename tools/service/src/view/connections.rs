@@ -3,15 +3,12 @@
 use std::collections::HashMap;
 use std::io;
 
-use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use repl_base::system::netlink;
+use netlink_packet_core::{NetlinkDeserializable, NetlinkHeader};
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::Socket;
+use super::sockets::{Socket, diagnose};
 
 /// The numbers of sock_diag(7).
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const UDIAG_SHOW_NAME: u32 = 1;
 const UDIAG_SHOW_PEER: u32 = 4;
 const UNIX_DIAG_NAME: u16 = 0;
@@ -23,25 +20,6 @@ pub struct Connection {
     pub server_inode: u64,
     /// The server's port or path.
     pub place: String,
-}
-
-/// Asks for all Unix sockets. `/proc` does not show their peers.
-struct UnixQuery;
-
-impl NetlinkSerializable for UnixQuery {
-    fn message_type(&self) -> u16 {
-        SOCK_DIAG_BY_FAMILY
-    }
-
-    fn buffer_len(&self) -> usize {
-        size_of::<[u32; 6]>()
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        let (states, shown) = (u32::MAX, UDIAG_SHOW_NAME | UDIAG_SHOW_PEER);
-        buffer.copy_from_slice([0, states, 0, shown, 0, 0].as_bytes());
-        buffer[0] = nix::libc::AF_UNIX as u8;
-    }
 }
 
 struct UnixSocket {
@@ -87,12 +65,12 @@ impl NetlinkDeserializable for UnixSocket {
     }
 }
 
+/// Asks for all Unix sockets. `/proc` does not show their peers.
 pub fn over_unix_sockets() -> io::Result<Vec<Connection>> {
-    let all: Vec<UnixSocket> = netlink::exchange(
-        netlink_sys::Socket::new(NETLINK_SOCK_DIAG)?,
-        UnixQuery,
-        NLM_F_DUMP,
-    )?;
+    let (states, shown) = (u32::MAX, UDIAG_SHOW_NAME | UDIAG_SHOW_PEER);
+    let mut query = [0, states, 0, shown, 0, 0];
+    query.as_mut_bytes()[0] = nix::libc::AF_UNIX as u8;
+    let all: Vec<UnixSocket> = diagnose(query.as_bytes())?;
     let names: HashMap<_, _> = all
         .iter()
         .filter_map(|socket| Some((socket.inode, socket.name.as_ref()?)))

@@ -8,10 +8,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use nbd_server::internal::admin::offer::Transport;
+use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkSerializable};
 use procfs::net::{TcpNetEntries, UnixNetEntries, UnixState};
 use procfs::{FromBufRead, FromBufReadSI};
-use repl_base::system::processes;
 use repl_base::system::shortage::or_absent;
+use repl_base::system::{netlink, processes};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Socket {
@@ -80,6 +81,30 @@ pub(super) fn parse(transport: Transport, table: &str) -> io::Result<Vec<Socket>
         });
     // No process has a socket without an inode, such as one in `TIME_WAIT`.
     Ok(all.filter(|socket| socket.inode != 0).collect())
+}
+
+/// A request of sock_diag(7), as the kernel's structure for its family.
+struct Request<'a>(&'a [u8]);
+
+impl NetlinkSerializable for Request<'_> {
+    fn message_type(&self) -> u16 {
+        const SOCK_DIAG_BY_FAMILY: u16 = 20;
+        SOCK_DIAG_BY_FAMILY
+    }
+
+    fn buffer_len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        buffer.copy_from_slice(self.0);
+    }
+}
+
+/// Returns the sockets that match a request of sock_diag(7).
+pub(super) fn diagnose<Row: NetlinkDeserializable>(request: &[u8]) -> io::Result<Vec<Row>> {
+    let socket = netlink_sys::Socket::new(netlink_sys::protocols::NETLINK_SOCK_DIAG)?;
+    netlink::exchange(socket, Request(request), NLM_F_DUMP)
 }
 
 /// The paths of the Unix sockets that have no peer, by inode.

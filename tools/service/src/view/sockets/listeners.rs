@@ -5,15 +5,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use nbd_server::internal::admin::offer::Transport;
-use netlink_packet_core::{NLM_F_DUMP, NetlinkDeserializable, NetlinkHeader, NetlinkSerializable};
-use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use repl_base::system::netlink;
+use netlink_packet_core::{NetlinkDeserializable, NetlinkHeader};
 use zerocopy::network_endian::U16;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
-use super::Socket;
+use super::{Socket, diagnose};
 
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
@@ -41,20 +38,6 @@ struct Row {
     address: [u8; 16],
     _peer_to_owner: [u8; 44],
     inode: u32,
-}
-
-impl NetlinkSerializable for Query {
-    fn message_type(&self) -> u16 {
-        SOCK_DIAG_BY_FAMILY
-    }
-
-    fn buffer_len(&self) -> usize {
-        size_of::<Self>()
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        buffer.copy_from_slice(self.as_bytes());
-    }
 }
 
 impl NetlinkDeserializable for Row {
@@ -90,11 +73,7 @@ pub(super) fn ask() -> io::Result<Vec<Socket>> {
             states: 1 << TCP_LISTEN,
             ..Query::new_zeroed()
         };
-        let rows = netlink::exchange(
-            netlink_sys::Socket::new(NETLINK_SOCK_DIAG)?,
-            query,
-            NLM_F_DUMP,
-        )?;
+        let rows = diagnose(query.as_bytes())?;
         all.extend(rows.iter().map(Row::socket).filter(|own| own.inode != 0));
     }
     Ok(all)
