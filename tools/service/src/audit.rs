@@ -171,6 +171,15 @@ impl Subject {
     }
 }
 
+/// Returns a finding that no single command repairs.
+fn finding(text: impl std::fmt::Display, remedy: impl Into<String>) -> Finding {
+    Finding {
+        text: repl_base::text::line(text),
+        remedy: remedy.into(),
+        command: None,
+    }
+}
+
 fn unaudited(why: impl std::fmt::Display) -> String {
     format!("the service's files are not audited: {why}")
 }
@@ -252,7 +261,7 @@ impl Scene {
     fn listed_containers(&self) -> impl Iterator<Item = &Container> {
         self.containers
             .iter()
-            .filter(|container| container.unit_among(self.units.all()).is_some())
+            .filter(|container| container.is_among(self.units.all()))
     }
 
     fn complete(&self) -> Result<&Self, String> {

@@ -20,7 +20,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use nbd_server::internal::config::Declared;
-use repl_base::system::programs::UNLIMITED;
+use repl_base::system::programs::{UNLIMITED, is_in_path};
 use repl_base::system::systemd;
 use repl_base::system::{paths, processes, step};
 use serde::Deserialize;
@@ -86,7 +86,7 @@ impl Engine {
     }
 
     fn is_installed(self) -> bool {
-        is_program(&self.to_string())
+        is_in_path(&self.to_string())
     }
 
     /// Whether the engine can be queried. A query would start a stopped Docker through its socket.
@@ -185,11 +185,6 @@ fn short_id(id: &str) -> &str {
     id.get(..SHORT_ID_BYTES).unwrap_or(id)
 }
 
-fn is_program(name: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|dir| dir.join(name).exists())
-}
-
 /// Whether one of the units stands for a container or a project.
 pub fn are_among(units: &[String]) -> bool {
     Engine::among(units).next().is_some()
@@ -227,11 +222,9 @@ fn answered(
 /// Returns the name and the image of each container that the service has on this host.
 pub fn images(service: &Declared) -> Vec<(String, String)> {
     let all = of_running_engines(&service.units).into_iter();
-    all.filter(|container| {
-        container.unit_among(&service.units).is_some() && !container.is_one_off()
-    })
-    .map(|container| (container.name().name, container.config.image))
-    .collect()
+    all.filter(|container| container.is_among(&service.units) && !container.is_one_off())
+        .map(|container| (container.name().name, container.config.image))
+        .collect()
 }
 
 /// Puts each container after those of its `depends_on`. Compose 1 does not record that, but creates
@@ -439,13 +432,8 @@ impl Container {
 
     /// Returns the time of the creation, since 1970.
     fn created_at(&self) -> Option<Duration> {
-        Some(
-            self.created
-                .parse::<jiff::Timestamp>()
-                .ok()?
-                .as_duration()
-                .unsigned_abs(),
-        )
+        let time: jiff::Timestamp = self.created.parse().ok()?;
+        Some(time.as_duration().unsigned_abs())
     }
 
     /// Whether nobody has tried to start the container.
@@ -494,6 +482,15 @@ impl Container {
             .into_iter()
             .chain([self.name().unit()])
             .find(|unit| units.contains(unit))
+    }
+
+    /// Whether one of these units is that of the container, or of its project.
+    pub(crate) fn is_among(&self, units: &[String]) -> bool {
+        self.has_project_among(units) || self.has_own_unit_among(units)
+    }
+
+    fn has_own_unit_among(&self, units: &[String]) -> bool {
+        units.contains(&self.name().unit())
     }
 
     /// Whether one of these units is that of the container's project.

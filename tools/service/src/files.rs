@@ -20,7 +20,7 @@ pub mod footprint;
 pub mod lists;
 mod packages;
 mod pem;
-mod state;
+pub(crate) mod state;
 pub mod store;
 pub mod summary;
 mod words;

@@ -17,6 +17,8 @@ use repl_base::nodes::queries::{ask_each, gather, other_hosts, show_service};
 use repl_base::system::tree::TreeStats;
 use repl_base::ui::output::print;
 
+use crate::systems::bound_directories;
+
 /// Another data host that has answered.
 pub struct Host<'a> {
     pub node: &'a Node,
@@ -135,7 +137,7 @@ impl<'a> Others<'a> {
         };
         let nodes = self.hosts.iter().map(|host| host.node).chain([self.me]);
         let hosts = self.inventories(nodes, &query)?;
-        let directories = Vec::from_iter(service.mounts.iter().flat_map(|m| m.directories.clone()));
+        let directories = Vec::from_iter(bound_directories(service).cloned());
         let remedy = Remedy::of(&query.accounts, &hosts, &directories, true);
         print(&remedy.text(&service.units)).map(|_| remedy.problems.join("; "))
     }
@@ -171,7 +173,7 @@ impl<'a> Others<'a> {
         }
         let hosts = self.inventories(nodes, &query)?;
         check_units(&hosts)?;
-        let directories = Vec::from_iter(service.mounts.iter().flat_map(|m| m.directories.clone()));
+        let directories = Vec::from_iter(bound_directories(service).cloned());
         let remedy = Remedy::of(&query.accounts, &hosts, &directories, model.is_some());
         if remedy.problems.is_empty() {
             return Ok(());

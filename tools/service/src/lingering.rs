@@ -3,6 +3,7 @@
 //! The stop of an init script may only send a signal, and systemd neither waits for such a unit's
 //! processes nor kills them. A phone server must still write its call records to its database.
 
+use std::io;
 use std::time::Duration;
 
 use repl_base::system::processes::stat;
@@ -10,6 +11,7 @@ use repl_base::system::programs::poll;
 use repl_base::system::step::Cancel;
 use rustix::process::Signal;
 
+use crate::processes::groups_of;
 use crate::view::processes::{Handle, pids_in};
 use crate::view::{Host, Process};
 
@@ -56,13 +58,12 @@ pub fn await_end(units: &[String], limit: Duration, cancel: Cancel<'_>, say: imp
     ends_within(KILL_WAIT);
 }
 
-fn read(units: &[String]) -> Result<Host, String> {
-    let host =
-        pids_in(&crate::processes::groups_of(units)?).and_then(|pids| match pids.is_empty() {
-            true => Ok(Host::default()),
-            false => Host::read(pids),
-        });
-    host.map_err(|error| error.to_string())
+fn read(units: &[String]) -> io::Result<Host> {
+    let pids = pids_in(&groups_of(units).map_err(io::Error::other)?)?;
+    match pids.is_empty() {
+        true => Ok(Host::default()),
+        false => Host::read(pids),
+    }
 }
 
 /// A server has a recognised name, or listens. A unit may leave other processes on purpose, as cron

@@ -13,14 +13,13 @@ use repl_base::system::tree::TreeStats;
 use repl_base::ui::advice::shown_command;
 
 use super::hosts::{Others, accounts_of};
+use crate::files::class::is_below;
 use crate::protocols::asterisk::{mentioned, transports};
 use crate::systems::{self, places};
 
 /// Whether a path is on a volume, or is carried on one.
 fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
-    systems::roots(service)
-        .chain(&service.carry)
-        .any(|root| path.as_ref().starts_with(root))
+    is_below(path.as_ref(), systems::roots(service).chain(&service.carry))
 }
 
 /// The local parts of a service.

@@ -13,6 +13,7 @@ use repl_base::system::anchor::{Anchor, Entry, ForeignLink};
 use repl_base::system::programs::UNLIMITED;
 use repl_base::system::step::{self, Cancel};
 
+use crate::files::class::{is_below, overlaps};
 use crate::say;
 use crate::uncopied::Uncopied;
 
@@ -76,10 +77,8 @@ pub fn complete(mount: &VolumeMount, all: &[VolumeMount]) -> Result<VolumeMount,
     for dir in text.lines().map(Path::new).filter(|dir| dir.is_absolute()) {
         if dir.components().all(|part| part != Component::ParentDir)
             && !has_host_identity(dir)
-            && !taken
-                .iter()
-                .any(|other| other.starts_with(dir) || dir.starts_with(other))
-            && !mount.directories.iter().any(|own| dir.starts_with(own))
+            && !overlaps(dir, &taken)
+            && !is_below(dir, &mount.directories)
             && mount.source_of(dir).is_dir()
         {
             say(&format!(

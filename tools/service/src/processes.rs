@@ -17,7 +17,7 @@ use repl_base::system::{step, systemd};
 
 use super::containers;
 use crate::groups;
-use crate::view::processes::{all_pids, pids_in, read_each};
+use crate::view::processes::{all_pids, pids_in, read_each, unit_in};
 use crate::view::{Host, Process, SYSTEMD_PID, ServiceUnits, Socket, sockets};
 
 /// The programs that run the scripts of packages, with names as the kernel shortens them.
@@ -39,9 +39,7 @@ pub fn groups_of(units: &[String]) -> Result<Vec<PathBuf>, String> {
     let mut groups = groups::all()?;
     groups.retain(|group| {
         let name = group.file_name().unwrap_or_default().to_string_lossy();
-        // systemd escapes a name that could be one of the kernel's files.
-        let name = name.strip_prefix('_').unwrap_or(&name);
-        units.iter().any(|unit| unit == name)
+        units.iter().any(|unit| unit == unit_in(&name))
     });
     groups.extend(containers::unit::read_groups(units)?);
     Ok(groups)

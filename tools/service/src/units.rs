@@ -155,12 +155,7 @@ fn stop_with_members(name: &String, grace: Duration, cancel: Cancel<'_>) -> bool
         systemd::show(names, units, limit, cancel)
     });
     // If systemd does not answer, the audit's sweep ends the members.
-    if let Some(members) = found
-        .as_ref()
-        .map(ServiceUnits::members)
-        .ok()
-        .filter(|all| !all.is_empty())
-    {
+    if let Ok(members @ [_, ..]) = found.as_ref().map(ServiceUnits::members) {
         // `systemctl stop` does not wait for the members' jobs.
         let jobs = systemd::run(
             &["list-jobs", "--no-legend", "--full"],

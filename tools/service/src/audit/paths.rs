@@ -9,7 +9,8 @@ use repl_base::system::{anchor, mounts};
 
 use super::pace::Pace;
 use super::places::{Place, Side, Table, is_scratch};
-use super::{Finding, Scene, Stance};
+use super::{Finding, Scene, Stance, finding};
+use crate::files::class::is_below;
 use crate::shares;
 use crate::systems::{bound_directories, configured_directories, own_file_directories, roots};
 
@@ -20,23 +21,9 @@ const FOLDER_ENTRIES_MAX: usize = 500;
 /// Packages install the same files in these directories on every host.
 const PACKAGE_DIRS: [&str; 3] = ["/usr/share", "/usr/lib", "/etc"];
 
-fn finding(text: String, remedy: String) -> Finding {
-    Finding {
-        text: repl_base::text::line(text),
-        remedy,
-        command: None,
-    }
-}
-
 /// Returns the target of a path, if that is on a local disk when the service runs on this host.
 pub(super) fn unreplicated(scene: &Scene, path: &Path) -> Option<PathBuf> {
-    let is_inside = |path: &Path| {
-        scene
-            .layout
-            .copies
-            .iter()
-            .any(|(dir, _)| path.starts_with(dir))
-    };
+    let is_inside = |path: &Path| is_below(path, scene.layout.copies.iter().map(|(dir, _)| dir));
     let is_active = scene.subject.stance == Stance::Active;
     // The volume will cover the links in a standby's own copy.
     if scene.is_local(path) || (!is_active && is_inside(path)) {
@@ -55,16 +42,11 @@ pub(super) fn unreplicated(scene: &Scene, path: &Path) -> Option<PathBuf> {
 /// Checks the links of `[service]`, and the settings of its containers. Each host has its own.
 pub(super) fn required(scene: &Scene) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for link in scene
-        .subject
-        .declared
-        .links
-        .iter()
-        .filter(|link| unreplicated(scene, link).is_some())
-    {
+    let links = scene.subject.declared.links.iter();
+    for link in links.filter(|link| unreplicated(scene, link).is_some()) {
         findings.push(finding(
             format!("{} does not lead to a replicated directory", link.display()),
-            "move it away, and create the same symbolic link as on the other hosts".to_owned(),
+            "move it away, and create the same symbolic link as on the other hosts",
         ));
     }
     for container in scene.listed_containers() {
@@ -99,7 +81,7 @@ pub(super) fn required(scene: &Scene) -> Vec<Finding> {
         );
         findings.extend(container.starts_at_boot().then(|| finding(
             format!("the restart policy of the container {name} starts it at boot, on this host's own files"),
-            "create it without --restart, or run systemctl disable podman-restart".to_owned(),
+            "create it without --restart, or run systemctl disable podman-restart",
         )));
     }
     findings.extend(without_mounts(scene));
@@ -120,7 +102,7 @@ fn without_mounts(scene: &Scene) -> Option<Finding> {
         .name;
     Some(finding(
         format!("the container {name} does not mount {}", dir.display()),
-        "create it with the same mounts on all hosts".to_owned(),
+        "create it with the same mounts on all hosts",
     ))
 }
 
@@ -183,7 +165,7 @@ pub(super) fn escaping(scene: &Scene) -> Vec<Finding> {
         };
         findings.extend(inner.iter().filter(is_on_disk).filter_map(|point| unreplicated(scene, point)).map(|point| finding(
             format!("a local file system is mounted on {}", point.display()),
-            "unmount it and copy its files there, or add that path to local under [service]".to_owned(),
+            "unmount it and copy its files there, or add that path to local under [service]",
         )));
         // An absolute link in a container's directory refers to the container's own tree.
         let mut of_containers = scene
@@ -196,9 +178,7 @@ pub(super) fn escaping(scene: &Scene) -> Vec<Finding> {
     }
     for path in ways {
         scene.pace.rest_if_due();
-        let is_data = |dir: &PathBuf| {
-            is_data_directory(dir) && !PACKAGE_DIRS.iter().any(|own| dir.starts_with(own))
-        };
+        let is_data = |dir: &PathBuf| is_data_directory(dir) && !is_below(dir, PACKAGE_DIRS);
         findings.extend(unreplicated(scene, &path).filter(is_data).map(|dir| {
             finding(
                 format!(
@@ -232,7 +212,7 @@ pub(super) fn covered(scene: &Scene) -> Vec<Finding> {
         };
         let point = mount.point.display();
         let text = format!("the volume {verb} the file system on {point}");
-        Some(finding(text, remedy.to_owned()))
+        Some(finding(text, remedy))
     };
     let inside = shares::inside(&table.0, declared);
     inside.into_iter().filter_map(judge).collect()
@@ -249,7 +229,7 @@ pub(super) fn obstructed(scene: &Scene) -> Vec<Finding> {
                 "{} is a link or a file that another account can change, so the next start renames it",
                 path.display()
             ),
-            "find out who has made it, and put a directory there".to_owned(),
+            "find out who has made it, and put a directory there",
         )
     };
     dirs.filter_map(|dir| anchor::obstacle(dir))

@@ -12,7 +12,8 @@ use super::super::containers::{Container, DOCKER_UNIT, Engine, unchecked};
 use super::asterisk::{self, Launch};
 use super::places::{Place, Side, is_scratch};
 use super::processes::{OpenFile, Process};
-use super::{Finding, Scene, Stance, Stray};
+use super::{Finding, Scene, Stance, Stray, finding};
+use crate::files::class::is_below;
 
 /// The starts of the names of programs that hold files or ports for others, and run on every host.
 const INFRASTRUCTURE: [&str; 7] = [
@@ -176,11 +177,7 @@ impl Scene {
     /// Whether the operator has declared the path local, or has it carried.
     pub(super) fn is_local(&self, path: &Path) -> bool {
         let declared = &self.subject.declared;
-        declared
-            .local
-            .iter()
-            .chain(&declared.carry)
-            .any(|listed| path.starts_with(listed))
+        is_below(path, declared.local.iter().chain(&declared.carry))
     }
 
     /// Returns one finding for each program or container that has any.
@@ -346,20 +343,17 @@ impl Scene {
             .parent()
             .filter(|dir| dir.parent().is_some())
             .unwrap_or(file);
-        Finding {
-            text: format!(
-                "{} {verb} to {}, which is not replicated",
-                self.label(process),
-                text::line(file.display())
+        let remedy = match process.container {
+            Some(_) => format!(
+                "mount a replicated directory there, or add {dir:?} to local under [service]"
             ),
-            remedy: match process.container {
-                Some(_) => format!(
-                    "mount a replicated directory there, or add {dir:?} to local under [service]"
-                ),
-                None => self.remedy_for(dir),
-            },
-            command: None,
-        }
+            None => self.remedy_for(dir),
+        };
+        let (label, file) = (self.label(process), file.display());
+        finding(
+            format!("{label} {verb} to {file}, which is not replicated"),
+            remedy,
+        )
     }
 
     /// Returns the two ways to deal with a directory that is not replicated.

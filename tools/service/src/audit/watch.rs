@@ -25,7 +25,7 @@ use super::super::record::Record;
 use super::open_files::OpenFiles;
 use super::pace::Pace;
 use super::places::is_standby;
-use super::{Finding, Scene, Scope, Stance, Subject, asterisk, evict, paths};
+use super::{Finding, Scene, Scope, Stance, Subject, asterisk, evict, finding, paths};
 use crate::say;
 
 /// The pause between two audits. After a change it is short, and then doubles.
@@ -85,7 +85,7 @@ impl Watch {
     /// The calling thread is unparked when the result changes.
     pub fn start(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
         let latest = Arc::default();
-        let watcher = || Watcher {
+        let auditor = Watcher {
             latest: Arc::downgrade(&latest),
             file: config.file.clone(),
             run_dir: node.run_dir.clone(),
@@ -93,16 +93,16 @@ impl Watch {
             leaks: BTreeMap::new(),
             main_loop: std::thread::current(),
         };
-        let (auditor, catcher) = (watcher(), watcher());
         let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
         let bell = Arc::new(bell.map_err(|error| format!("cannot start the audit: {error}"))?);
         let rung = Arc::clone(&bell);
         step::spawn("audits", move || auditor.run(&rung))?;
         if asterisk::is_declared(declared) {
+            let (declared, run_dir) = (declared.clone(), node.run_dir.clone());
+            let owner = Arc::downgrade(&latest);
+            let is_wanted = move || owner.strong_count() > 0;
             step::spawn("launches", move || {
-                asterisk::watch(&catcher.declared, &catcher.run_dir, &|| {
-                    catcher.latest.strong_count() > 0
-                })
+                asterisk::watch(&declared, &run_dir, &is_wanted)
             })?;
         }
         Ok(Self { latest, bell })
@@ -319,19 +319,12 @@ fn publish(latest: &Mutex<Latest>, outcome: Outcome) -> bool {
 }
 
 fn hung() -> Finding {
-    Finding {
-        text: "the audit of the service's files does not finish".to_owned(),
-        remedy: "repair the mount that hangs; dmesg may name it".to_owned(),
-        command: None,
-    }
+    let remedy = "repair the mount that hangs; dmesg may name it";
+    finding("the audit of the service's files does not finish", remedy)
 }
 
 fn failed(text: String) -> Finding {
-    Finding {
-        text,
-        remedy: "repair that, and repeat the audit with replctl check".to_owned(),
-        command: None,
-    }
+    finding(text, "repair that, and repeat the audit with replctl check")
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::restic::{Entry, Repository};
 use super::snapshot::Snapshot;
+use crate::files::state::{acl_entries, kind_of_tag};
 
 /// The directory of the description. No volume's name begins with a dot.
 pub const DIR: &str = ".replicator";
@@ -133,18 +134,9 @@ impl Contents {
     }
 }
 
-/// Reads an ACL: a version of 4 bytes, and entries with a tag, permissions and an id.
+/// Returns the users and groups in an ACL.
 fn named_in(acl: &[u8]) -> impl Iterator<Item = (Kind, u32)> {
-    const USER: u8 = 2;
-    const GROUP: u8 = 8;
-    acl.get(4..)
-        .unwrap_or_default()
-        .chunks(8)
-        .filter_map(|entry| match *entry {
-            [USER, _, _, _, a, b, c, d] => Some((Kind::User, u32::from_le_bytes([a, b, c, d]))),
-            [GROUP, _, _, _, a, b, c, d] => Some((Kind::Group, u32::from_le_bytes([a, b, c, d]))),
-            _ => None,
-        })
+    acl_entries(acl).filter_map(|(tag, _, id)| Some((kind_of_tag(tag)?, id)))
 }
 
 impl Description {

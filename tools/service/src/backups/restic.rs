@@ -308,16 +308,9 @@ impl Repository {
     ) -> Result<(), Failure> {
         let mut options = BTreeSet::from([format!("--add={CLUSTER}{}", owner.cluster)]);
         for snapshot in snapshots {
-            options.extend(
-                snapshot
-                    .cluster()
-                    .map(|id| format!("--remove={CLUSTER}{id}")),
-            );
-            options.extend(
-                snapshot
-                    .history()
-                    .map(|id| format!("--remove={HISTORY}{id}")),
-            );
+            for tag in [CLUSTER, HISTORY] {
+                options.extend(snapshot.tag(tag).map(|id| format!("--remove={tag}{id}")));
+            }
         }
         let words = ["tag"]
             .into_iter()

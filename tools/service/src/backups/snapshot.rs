@@ -87,7 +87,7 @@ impl Snapshot {
         self.day().rsplit_once('-').unwrap_or_default().0
     }
 
-    fn tag(&self, prefix: &str) -> Option<&str> {
+    pub(super) fn tag(&self, prefix: &str) -> Option<&str> {
         self.tags.iter().find_map(|tag| tag.strip_prefix(prefix))
     }
 

@@ -83,6 +83,12 @@ pub(super) fn stream(path: &str) -> Result<UnixStream, String> {
     accepted(exchange("GET", path, "", ANSWER_TIMEOUT).map_err(no_answer)?)
 }
 
+/// Returns the text under `key` in each item of a list.
+fn texts(list: &Value, key: &str) -> Vec<String> {
+    let items = list.as_array().into_iter().flatten();
+    Vec::from_iter(items.filter_map(|item| Some(item[key].as_str()?.to_owned())))
+}
+
 /// Returns a container, an image, a network or a volume, if it exists.
 pub(super) fn inspect<T: DeserializeOwned>(kind: &str, name: &str) -> Result<Option<T>, String> {
     let end = if matches!(kind, "container" | "image") {
@@ -100,22 +106,13 @@ pub(super) fn inspect<T: DeserializeOwned>(kind: &str, name: &str) -> Result<Opt
 /// Returns the ids in a list of containers or images, the newest first.
 pub(super) fn ids(path: &str) -> Result<Vec<String>, String> {
     let list: Vec<Value> = parse(stream(path)?)?;
-    Ok(list
-        .iter()
-        .filter_map(|item| Some(item["Id"].as_str()?.to_owned()))
-        .collect())
+    Ok(texts(&list.into(), "Id"))
 }
 
 /// Returns the digests of an image's manifests. Only the containerd store has any.
 pub(super) fn manifests(image: &str) -> Result<Vec<String>, String> {
-    let found: Value = parse(stream(&format!(
-        "/images/{}/json?manifests=1",
-        escaped(image)
-    ))?)?;
-    let list = found["Manifests"].as_array().into_iter().flatten();
-    Ok(list
-        .filter_map(|item| Some(item["ID"].as_str()?.to_owned()))
-        .collect())
+    let path = format!("/images/{}/json?manifests=1", escaped(image));
+    Ok(texts(&parse::<Value>(stream(&path)?)?["Manifests"], "ID"))
 }
 
 pub(super) fn post(path: &str, body: Option<&Value>) -> Result<(), String> {

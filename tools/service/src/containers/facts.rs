@@ -18,6 +18,7 @@ use super::project::blueprint::Blueprint;
 use super::project::files::{self, Sources};
 use super::{Container, Engine, Project, images, obstacle_cache, of_engines, short_id};
 use crate::files::carry;
+use crate::files::class::is_below;
 use crate::say;
 use crate::systems::roots;
 
@@ -99,17 +100,11 @@ impl Observer {
             .map_err(|error| error.to_string())?
             .filter(|run| run.is_running);
         let (mut found, mut used) = (Containers::default(), Vec::new());
-        for container in all
-            .iter()
-            .filter(|container| container.unit_among(&self.service.units).is_some())
-        {
+        for container in all.iter().filter(|own| own.is_among(&self.service.units)) {
             self.tags.insert(container.config.image.clone());
-            if self.service.units.contains(&container.name().unit()) {
-                used.push((
-                    container.clone(),
-                    container.config.image.clone(),
-                    self.single(container),
-                ));
+            if container.has_own_unit_among(&self.service.units) {
+                let tag = container.config.image.clone();
+                used.push((container.clone(), tag, self.single(container)));
             }
         }
         for project in Project::among(&self.service.units) {
@@ -127,12 +122,9 @@ impl Observer {
                 Err(_) if run.is_none() => continue,
                 loaded => loaded?,
             };
-            self.tags.extend(
-                blueprint
-                    .wanted()
-                    .iter()
-                    .map(|part| part.original().config.image),
-            );
+            let wanted = blueprint.wanted();
+            self.tags
+                .extend(wanted.iter().map(|part| part.original().config.image));
             if run.is_none() {
                 continue;
             }
@@ -142,8 +134,7 @@ impl Observer {
                     .cloned(),
             );
             let parts = Vec::from_iter(
-                blueprint
-                    .wanted()
+                wanted
                     .into_iter()
                     .filter_map(|part| Some((part, part.among(&own)?))),
             );
@@ -161,9 +152,7 @@ impl Observer {
             ));
         }
         let classed = || self.service.carry.iter().chain(&self.service.compare);
-        found
-            .uncarried
-            .retain(|path| !classed().any(|outer| path.starts_with(outer)));
+        found.uncarried.retain(|path| !is_below(path, classed()));
         (found.uncarried, found.uncompared) = found
             .uncarried
             .into_iter()
@@ -210,13 +199,11 @@ impl Observer {
                         sums.insert(details.id.clone(), sum);
                     }
                 }
+                let files_sum = sums.get(&details.id).cloned().flatten();
                 let image = Image {
                     is_podman: engine == Engine::Podman,
                     id: short_id(&details.id).to_owned(),
-                    sums: sums
-                        .get(&details.id)
-                        .cloned()
-                        .flatten()
+                    sums: files_sum
                         .into_iter()
                         .chain([details.layers_sum()])
                         .collect(),
@@ -251,11 +238,8 @@ impl Observer {
             config.cmd,
             config.entrypoint
         ]);
-        let is_apart = |path: &PathBuf| {
-            !roots(&self.service)
-                .chain(&self.service.local)
-                .any(|dir| path.starts_with(dir))
-        };
+        let is_apart =
+            |path: &PathBuf| !is_below(path, roots(&self.service).chain(&self.service.local));
         Form::Single {
             settings: (!sources.has_local(&self.service)).then(|| images::checksum(&settings)),
             create: files::create_command(container),

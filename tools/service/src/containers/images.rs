@@ -8,7 +8,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::{ANSWER_TIMEOUT, Engine, SHORT_ID_BYTES, api, id_in};
+use super::{ANSWER_TIMEOUT, Engine, api, id_in, short_id};
+use crate::files::state::Sum;
 
 /// The largest image whose files are read. Docker first writes a temporary copy.
 const READ_BYTES_MAX: u64 = 256 << 20;
@@ -53,12 +54,7 @@ pub(super) fn tagged(engine: Engine, name: &str) -> String {
 }
 
 pub(super) fn checksum(value: &Value) -> String {
-    let digest = Sha256::digest(value.to_string());
-    digest
-        .iter()
-        .take(SHORT_ID_BYTES / 2)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    short_id(&Sum::of(value.to_string()).0).to_owned()
 }
 
 impl Details {

@@ -82,15 +82,11 @@ impl Project {
 
     /// Records the project as it runs without its unit, before its first start on the volumes.
     pub fn record(&self) -> Result<(), String> {
-        self.record_with(|_| None)
+        self.record_units(&[])
     }
 
     /// Like [`Self::record`], while the containers still have these units of their own.
     pub(super) fn record_units(&self, units: &[String]) -> Result<(), String> {
-        self.record_with(|container| Some(units.contains(&container.name().unit())))
-    }
-
-    fn record_with(&self, is_listed: impl Fn(&Container) -> Option<bool>) -> Result<(), String> {
         let (all, mut blueprint) = (
             self.containers()?,
             Blueprint::load(self).unwrap_or_default(),
@@ -101,7 +97,10 @@ impl Project {
             .retain(|part| all.iter().any(|container| part.is_made_as(container)));
         blueprint.follow(&all)?;
         for part in &mut blueprint.parts {
-            if part.among(&all).and_then(&is_listed) == Some(true) {
+            if part
+                .among(&all)
+                .is_some_and(|own| own.has_own_unit_among(units))
+            {
                 part.is_wanted = true;
                 // The container's unit has removed the real one.
                 part.restart_policy
@@ -188,7 +187,7 @@ fn stop_groups(all: &[Container]) -> Vec<Vec<&Container>> {
 
 /// Returns the projects whose containers have their own units, and could have the project's unit.
 fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
-    let is_listed = |container: &Container| service.units.contains(&container.name().unit());
+    let is_listed = |container: &Container| container.has_own_unit_among(&service.units);
     let mut projects = Vec::from_iter(all.iter().filter(|c| is_listed(c)).filter_map(Project::of));
     projects.sort();
     projects.dedup();
@@ -202,8 +201,7 @@ fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
                 && !container.is_one_off()
         });
         // The project's unit would make all its containers essential.
-        let is_essential =
-            |container: &Container| service.essential.contains(&container.name().unit());
+        let is_essential = |own: &Container| own.has_own_unit_among(&service.essential);
         let has_essential = running.clone().any(is_essential);
         running.all(|container| {
             let sources = Sources::of(container);

@@ -88,8 +88,8 @@ impl Wrapper {
         Ok(lacking.map(|what| format!("{unit} lacks {what}: run {engine} pull, or {engine} load")))
     }
 
-    /// Returns the project as Compose reads it. The text is empty if its file or directory is absent,
-    /// because those may be on the volume.
+    /// Returns the project as Compose reads it. The text is empty if its file or directory is
+    /// absent, because those may be on the volume.
     fn compose_config(&self, verb: usize, limit: Duration) -> Result<String, String> {
         let mut config = Command::new(&self.words[0]);
         config.args(&self.words[1..verb]).arg("config");

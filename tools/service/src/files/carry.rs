@@ -27,10 +27,9 @@ use nbd_server::internal::host::path_watch::PathWatch;
 use serde::{Deserialize, Serialize};
 
 use super::class::{self, is_below};
-use super::state::{Access, Kind, Place, Tree, adopt, differing};
+use super::state::{Kind, Place, Tree, adopt, differing};
 use super::store::Store;
 use index::Index;
-use install::Installer;
 pub use install::require_replaceable;
 pub(super) use ledger::Ledger;
 use ledger::Role;
@@ -163,16 +162,6 @@ impl Pass {
         self.ledger.save(&self.store)
     }
 
-    /// Makes this host's files equal to `wanted`, as far as possible.
-    fn install(&mut self, wanted: &Tree, parents: &BTreeMap<PathBuf, Access>) {
-        Installer {
-            data_dir: &self.data_dir,
-            parents,
-            wanted,
-        }
-        .run(&mut self.scan);
-    }
-
     fn has_service_had(&self, path: &Path, index: &Index) -> bool {
         index.files.contains_key(path)
             || self.ledger.shared.contains(path)
@@ -290,7 +279,7 @@ impl Pass {
         if present != self.scan.files {
             self.ledger.coming = wanted.clone();
             self.save()?;
-            self.install(&present, &old.parents);
+            install::run(&self.data_dir, &mut self.scan, &present, &old.parents);
             self.ledger.coming.clear();
         }
         let mut whole = wanted.clone();
@@ -375,7 +364,7 @@ impl Pass {
         });
         self.ledger.parked.extend(jobs);
         self.save()?;
-        self.install(&wanted, &BTreeMap::new());
+        install::run(&self.data_dir, &mut self.scan, &wanted, &BTreeMap::new());
         Ok(())
     }
 

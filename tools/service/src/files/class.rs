@@ -132,7 +132,13 @@ pub fn is_below(path: &Path, dirs: impl IntoIterator<Item = impl AsRef<Path>>) -
     dirs.into_iter().any(|dir| path.starts_with(dir))
 }
 
-pub(super) fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+/// Whether the path is at, below or above one of the others.
+pub(crate) fn overlaps(path: &Path, others: impl IntoIterator<Item = impl AsRef<Path>>) -> bool {
+    let mut others = others.into_iter();
+    others.any(|other| path.starts_with(&other) || other.as_ref().starts_with(path))
+}
+
+pub(crate) fn has_extension(path: &Path, extensions: &[&str]) -> bool {
     path.extension()
         .is_some_and(|own| extensions.iter().any(|known| own == *known))
 }
@@ -164,10 +170,7 @@ pub(super) fn is_in_local_directory(service: &Declared, path: &Path) -> bool {
 /// Whether another host's copy could break this host's boot or network. Hosts may share their resolver.
 pub(super) fn is_of_one_host(path: &Path) -> bool {
     !is_below(path, ["/etc/hosts", "/etc/resolv.conf"])
-        && NAME_AND_NETWORK
-            .iter()
-            .chain(HOST_STATE)
-            .any(|own| path.starts_with(own) || Path::new(own).starts_with(path))
+        && overlaps(path, NAME_AND_NETWORK.iter().chain(HOST_STATE))
 }
 
 /// Whether a directory holds only the host's own state.

@@ -12,6 +12,7 @@ use nbd_server::lossy;
 use repl_base::system::paths::settings_text;
 use repl_base::system::{anchor, step};
 
+use super::class::{has_extension, is_below};
 use super::state::Sum;
 
 const DPKG_STATUS: &str = "/var/lib/dpkg/status";
@@ -156,7 +157,7 @@ impl Packages {
         );
         let mut names = BTreeMap::new();
         for &path in &new {
-            let owner = super::class::is_below(path, TRUST_FILES).then(|| Owner {
+            let owner = is_below(path, TRUST_FILES).then(|| Owner {
                 name: "ca-certificates".to_owned(),
                 list: None,
             });
@@ -186,7 +187,7 @@ impl Packages {
             for list in std::fs::read_dir(DPKG_LISTS)?
                 .flatten()
                 .map(|entry| entry.path())
-                .filter(|file| file.extension().is_some_and(|end| end == "list"))
+                .filter(|file| has_extension(file, &["list"]))
             {
                 let stem = list.file_stem().unwrap_or_default().to_string_lossy();
                 let name = stem.split(':').next().unwrap_or_default();

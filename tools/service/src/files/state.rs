@@ -28,10 +28,10 @@ const ACL_VERSION: [u8; 4] = 2_u32.to_le_bytes();
 /// The SHA-256 of a file's contents or a link's target, in hexadecimal. It lacks the kind, so
 /// two paths are compared by their [`Fingerprint`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Sum(pub(super) String);
+pub(crate) struct Sum(pub(crate) String);
 
 impl Sum {
-    pub(super) fn of(bytes: impl AsRef<[u8]>) -> Self {
+    pub(crate) fn of(bytes: impl AsRef<[u8]>) -> Self {
         Self(
             Sha256::digest(bytes)
                 .iter()
@@ -145,12 +145,21 @@ fn id(kind: IdKind, name: &str) -> io::Result<u32> {
 }
 
 /// Returns the kind of account that an entry of an ACL names.
-fn kind_of_tag(tag: u16) -> Option<IdKind> {
+pub(crate) fn kind_of_tag(tag: u16) -> Option<IdKind> {
     match tag {
         2 => Some(IdKind::User),
         8 => Some(IdKind::Group),
         _ => None,
     }
+}
+
+/// Returns the tag, the permissions and the id of each entry of an ACL.
+pub(crate) fn acl_entries(raw: &[u8]) -> impl Iterator<Item = (u16, u16, u32)> {
+    let (entries, _) = raw.get(ACL_VERSION.len()..).unwrap_or_default().as_chunks();
+    entries.iter().map(|&[t0, t1, p0, p1, id @ ..]: &[u8; 8]| {
+        let [tag, permissions] = [[t0, t1], [p0, p1]].map(u16::from_le_bytes);
+        (tag, permissions, u32::from_le_bytes(id))
+    })
 }
 
 /// A file that is open only as a place.
@@ -268,21 +277,11 @@ impl Place {
     pub(super) fn access(&self) -> Access {
         let mut raw = [0; 4096];
         let length = rustix::fs::getxattr(self.path(), ACL, &mut raw).unwrap_or(0);
-        let entries = raw
-            .get(ACL_VERSION.len()..length)
-            .unwrap_or_default()
-            .as_chunks()
-            .0;
-        let decode = |&[t0, t1, p0, p1, id @ ..]: &[u8; 8]| {
-            let tag = u16::from_le_bytes([t0, t1]);
-            let account = kind_of_tag(tag).map(|kind| name(kind, u32::from_le_bytes(id)));
-            (
-                tag,
-                u16::from_le_bytes([p0, p1]),
-                account.unwrap_or_default(),
-            )
+        let decode = |(tag, permissions, id)| {
+            let account = kind_of_tag(tag).map(|kind| name(kind, id));
+            (tag, permissions, account.unwrap_or_default())
         };
-        let mut acl = Vec::from_iter(entries.iter().map(decode));
+        let mut acl = Vec::from_iter(acl_entries(&raw[..length]).map(decode));
         acl.sort();
         Access {
             user: name(IdKind::User, self.facts.uid()),

@@ -88,6 +88,11 @@ fn listed(names: impl IntoIterator<Item = impl Display>) -> String {
     }
 }
 
+fn acceptance(config: &Config, host: &str) -> Advice {
+    let text = "or, if nobody needs that, accept the loss";
+    Advice::replctl(config, host, text, "service accept")
+}
+
 /// Returns a finding for each kind of item that has not returned on `host`.
 pub fn losses(config: &Config, record: &Record, host: &str) -> Vec<Finding> {
     let mut kinds = BTreeMap::<_, (&str, Vec<&Item>)>::new();
@@ -99,21 +104,15 @@ pub fn losses(config: &Config, record: &Record, host: &str) -> Vec<Finding> {
     }
     let finding = |(kind, (former, items)): (Kind, (&str, Vec<&Item>))| {
         let (text, repair) = kind.words(host, former, &listed(items));
-        let run = |text: &str, arguments: &str| Advice::replctl(config, host, text, arguments);
         let back = (former != host && config.node(former).is_ok()).then(|| {
-            run(
-                "or move the service back",
-                &format!("move {former} --when-idle"),
-            )
+            let arguments = format!("move {former} --when-idle");
+            Advice::replctl(config, host, "or move the service back", &arguments)
         });
         let back = back.filter(|_| config.service.iter().any(|own| own.calls.is_some()));
         Finding::new(Code::NotOffered, Severity::Degraded, text, repair)
             .with_advice([Advice::manual(host, repair)])
             .with_advice(back)
-            .with_advice([run(
-                "or, if nobody needs that, accept the loss",
-                "service accept",
-            )])
+            .with_advice([acceptance(config, host)])
     };
     kinds.into_iter().map(finding).collect()
 }
@@ -131,16 +130,12 @@ pub fn last_choice(
         names => format!("when the service last ran on {host}, it lacked {names}"),
     };
     let repair = "repair that before a failover needs this host";
-    let run = |text: &str, arguments: &str| Advice::replctl(config, host, text, arguments);
     let remedy = format!("{repair}, and run replctl drill");
     Some(
         Finding::new(Code::LastChoice, Severity::Degraded, text, remedy).with_advice([
             Advice::manual(host, repair),
-            run("test the repair", "drill"),
-            run(
-                "or, if nobody needs that, accept the loss",
-                "service accept",
-            ),
+            Advice::replctl(config, host, "test the repair", "drill"),
+            acceptance(config, host),
         ]),
     )
 }

@@ -166,20 +166,10 @@ impl Part {
                 .map(endpoint),
         );
         endpoints.retain(|network, _| !BUILT_IN_NETWORKS.contains(&network.as_str()));
-        let mut volumes = Vec::from_iter(
-            container
-                .mounts
-                .iter()
-                .filter_map(Mount::volume)
-                .map(str::to_owned),
-        );
-        let mut directories = Vec::from_iter(
-            container
-                .directories
-                .iter()
-                .filter(|dir| dir.is_dir())
-                .cloned(),
-        );
+        let names = container.mounts.iter().filter_map(Mount::volume);
+        let mut volumes = Vec::from_iter(names.map(str::to_owned));
+        let mut directories = container.directories.clone();
+        directories.retain(|dir| dir.is_dir());
         volumes.sort();
         directories.sort();
         Self {
@@ -262,6 +252,11 @@ impl Blueprint {
             durable::write_under_lock(&file, &serde_json::to_vec_pretty(self)?)
         };
         write().map_err(|error| format!("cannot write {}: {error}", file.display()))
+    }
+
+    /// Whether the container is the original of a part, or a copy of it.
+    pub(super) fn has(&self, container: &Container) -> bool {
+        self.parts.iter().any(|part| part.is_made_as(container))
     }
 
     /// Returns the parts that a start needs, in its order.

@@ -22,11 +22,9 @@ const IMAGE_LABEL: &str = "com.docker.compose.image";
 pub(super) fn all(project: &Project, blueprint: &Blueprint) -> Result<Vec<String>, String> {
     let (present, mut faults) = (project.containers()?, Vec::new());
     let mut note = |what: &str, name: &str, result: Result<(), String>| {
-        faults.extend(
-            result
-                .err()
-                .map(|why| format!("cannot {what} {name}: {why}")),
-        );
+        if let Err(why) = result {
+            faults.push(format!("cannot {what} {name}: {why}"));
+        }
     };
     for old in present
         .iter()

@@ -10,12 +10,14 @@ use nbd_server::internal::host::settings;
 use nbd_server::shell::quoted;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts;
+use repl_base::system::programs::is_in_path;
 
-use super::super::{Container, is_program, of_engines, of_running_engines};
+use super::super::{Container, of_engines, of_running_engines};
 use super::outline::Outline;
 use super::{Project, convertible};
 use crate::files::carry::proposal::with_renewal;
-use crate::files::footprint::named::way_to;
+use crate::files::class::{is_below, overlaps};
+use crate::files::footprint::named::{is_of_root, way_to};
 use crate::systems::roots;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -129,8 +131,7 @@ impl Sources {
                 continue;
             }
             // Another account must not choose which of root's files are carried.
-            let is_roots =
-                Anchor::open(&file).is_ok_and(|file| file.is_fixed() && file.is_closed());
+            let is_roots = is_of_root(&file);
             let (outline, base) = (Outline::parse(&text), file.parent().unwrap_or(dir));
             let named = |is_at: fn(&[&str]) -> bool| {
                 let paths = outline.words(is_at).map(|name| joined(base, name));
@@ -175,9 +176,7 @@ impl Sources {
 
     /// Whether the operator gives each host its own settings.
     pub(in super::super) fn has_local(&self, service: &Declared) -> bool {
-        self.paths
-            .iter()
-            .any(|path| service.local.iter().any(|local| path.starts_with(local)))
+        self.paths.iter().any(|path| is_below(path, &service.local))
     }
 
     /// Describes a setting that Compose carries out itself, so that Docker has no record of it.
@@ -220,7 +219,7 @@ pub fn skipped_hooks(service: &Declared) -> Result<Vec<Problem>, Problem> {
         of_engines(&service.units).map_err(|why| Problem::unchecked("the Compose files", why))?;
     let hooks: BTreeSet<_> = all
         .iter()
-        .filter(|container| container.unit_among(&service.units).is_some())
+        .filter(|container| container.is_among(&service.units))
         .filter_map(|container| Sources::of(container).skipped_hook())
         .collect();
     Ok(repl_check::warnings(Code::RiskyHost, hooks))
@@ -229,8 +228,7 @@ pub fn skipped_hooks(service: &Declared) -> Result<Vec<Problem>, Problem> {
 /// Returns the shell line that creates the containers of this one's project, without starting them.
 pub(in super::super) fn create_command(container: &Container) -> Option<String> {
     let word = |path: &Path| quoted(&path.to_string_lossy());
-    let is_separate = is_program("docker-compose");
-    let program = if is_separate {
+    let program = if is_in_path("docker-compose") {
         "docker-compose"
     } else {
         "docker compose"
@@ -299,7 +297,7 @@ pub(in super::super) fn outside_volumes<'a>(
     }
     all.retain(|path| !has_host_identity(path));
     let covered = || roots(service).chain(&service.links).chain(&service.local);
-    all.retain(|path| !covered().any(|dir| path.starts_with(dir) || dir.starts_with(path)));
+    all.retain(|path| !overlaps(path, covered()));
     let mut outer = Vec::from_iter(all);
     outer.dedup_by(|inner, dir| inner.starts_with(dir));
     outer
@@ -310,7 +308,7 @@ pub fn project_files(service: &Declared) -> Vec<PathBuf> {
     let all = of_running_engines(&service.units);
     let listed = all
         .iter()
-        .filter(|container| container.unit_among(&service.units).is_some());
+        .filter(|container| container.is_among(&service.units));
     outside_volumes(
         service,
         listed,

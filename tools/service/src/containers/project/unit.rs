@@ -149,11 +149,7 @@ impl Keeper<'_> {
         }
         for container in &all {
             let age = container.created_at().and_then(|at| now.checked_sub(at));
-            let is_recorded = self
-                .blueprint
-                .parts
-                .iter()
-                .any(|part| part.is_made_as(container));
+            let is_recorded = self.blueprint.has(container);
             if !is_recorded && age.zip(mounted_for).is_none_or(|(age, limit)| age > limit) {
                 self.outdated.insert(container.id.clone());
             }
@@ -166,12 +162,7 @@ impl Keeper<'_> {
         }
         // A stopped original may have lost its network, so only news changes the blueprint here.
         let is_news = |container: &Container| {
-            !self.outdated.contains(&container.id)
-                && !self
-                    .blueprint
-                    .parts
-                    .iter()
-                    .any(|part| part.is_made_as(container))
+            !self.outdated.contains(&container.id) && !self.blueprint.has(container)
         };
         if all.iter().any(is_news) {
             self.follow()?;

@@ -23,6 +23,9 @@ pub(super) const DRAFT_PREFIX: &str = ".carried-draft-";
 /// The most replaced versions of one path that are kept, beside the first.
 const VERSIONS_MAX: usize = 20;
 
+/// The directories above the originals.
+type Parents = BTreeMap<PathBuf, Access>;
+
 /// Keeps a version of a file as `replaced/PATH.~NUMBER~`, unless it is there already. The target
 /// of a link goes to `PATH.~link-NUMBER~`.
 pub(in super::super) fn keep(data_dir: &Path, path: &Path, body: Body) -> io::Result<()> {
@@ -201,112 +204,98 @@ pub(in super::super) fn replace(
     Draft::write(data_dir, path, access, body)?.publish()
 }
 
-pub(super) struct Installer<'a> {
-    pub(super) data_dir: &'a Path,
-    /// The directories above the originals.
-    pub(super) parents: &'a BTreeMap<PathBuf, Access>,
-    pub(super) wanted: &'a Tree,
+/// Makes this host's files equal to `wanted`, and records each result in `scan`. One path's failure
+/// stops only the other half of its pair.
+pub(super) fn run(data_dir: &Path, scan: &mut Scan, wanted: &Tree, parents: &Parents) {
+    let Scan {
+        files,
+        contents,
+        faults,
+        ..
+    } = scan;
+    let mut fail = |path: &Path, error: io::Error| {
+        faults.push(fault(format!("{path:?} cannot be replaced: {error}")))
+    };
+    let (before, paths) = (files.clone(), differing(files, wanted));
+    let is_dir =
+        |tree: &Tree, path: &Path| tree.get(path).map(|state| state.kind == Kind::Directory);
+    for path in paths.iter().rev().filter(|path| before.contains_key(*path)) {
+        if is_dir(&before, path) != is_dir(wanted, path) {
+            match remove(data_dir, path) {
+                Ok(()) => drop(files.remove(path)),
+                Err(error) => fail(path, error),
+            }
+        }
+    }
+    let (mut drafts, mut reachable) = (BTreeMap::new(), files.clone());
+    for (path, state) in paths.iter().filter_map(|path| wanted.get_key_value(path)) {
+        let prepared = make_parents(path, parents).and_then(|()| {
+            match (state.kind, state.body_in(contents)) {
+                (Kind::Directory, _) => {
+                    make_directory(path, &state.access).map(|()| adopt(files, wanted, path))
+                }
+                (_, None) => Err(io::Error::other("its stored copy is damaged")),
+                (_, Some(body)) => {
+                    refuse_exposure(path, state, wanted, parents)?;
+                    drafts.insert(path, Draft::write(data_dir, path, &state.access, &body)?);
+                    Ok(())
+                }
+            }
+        });
+        match prepared {
+            Ok(()) => adopt(&mut reachable, wanted, path),
+            Err(error) => fail(path, error),
+        }
+    }
+    if reachable != *wanted {
+        for path in pairs::split_by(&before, &reachable, contents) {
+            drafts.remove(&path);
+        }
+    }
+    for (path, draft) in drafts {
+        match draft.publish() {
+            Ok(()) => adopt(files, wanted, path),
+            Err(error) => fail(path, error),
+        }
+    }
 }
 
-impl Installer<'_> {
-    /// Records each result in `scan`. One path's failure stops only the other half of its pair.
-    pub(super) fn run(&self, scan: &mut Scan) {
-        let Scan {
-            files,
-            contents,
-            faults,
-            ..
-        } = scan;
-        let mut fail = |path: &Path, error: io::Error| {
-            faults.push(fault(format!("{path:?} cannot be replaced: {error}")))
-        };
-        let (before, paths) = (files.clone(), differing(files, self.wanted));
-        let is_dir =
-            |tree: &Tree, path: &Path| tree.get(path).map(|state| state.kind == Kind::Directory);
-        for path in paths.iter().rev().filter(|path| before.contains_key(*path)) {
-            if is_dir(&before, path) != is_dir(self.wanted, path) {
-                match remove(self.data_dir, path) {
-                    Ok(()) => drop(files.remove(path)),
-                    Err(error) => fail(path, error),
-                }
-            }
-        }
-        let (mut drafts, mut reachable) = (BTreeMap::new(), files.clone());
-        for (path, state) in paths
-            .iter()
-            .filter_map(|path| self.wanted.get_key_value(path))
-        {
-            let prepared = self.make_parents(path).and_then(|()| {
-                match (state.kind, state.body_in(contents)) {
-                    (Kind::Directory, _) => make_directory(path, &state.access)
-                        .map(|()| adopt(files, self.wanted, path)),
-                    (_, None) => Err(io::Error::other("its stored copy is damaged")),
-                    (_, Some(body)) => {
-                        self.refuse_exposure(path, state)?;
-                        drafts.insert(
-                            path,
-                            Draft::write(self.data_dir, path, &state.access, &body)?,
-                        );
-                        Ok(())
-                    }
-                }
-            });
-            match prepared {
-                Ok(()) => adopt(&mut reachable, self.wanted, path),
-                Err(error) => fail(path, error),
-            }
-        }
-        if reachable != *self.wanted {
-            for path in pairs::split_by(&before, &reachable, contents) {
-                drafts.remove(&path);
-            }
-        }
-        for (path, draft) in drafts {
-            match draft.publish() {
-                Ok(()) => adopt(files, self.wanted, path),
-                Err(error) => fail(path, error),
-            }
+/// Creates the missing directories above a path of `carry`. Existing ones are the host's own.
+fn make_parents(path: &Path, parents: &Parents) -> io::Result<()> {
+    for (dir, access) in parents
+        .iter()
+        .filter(|(dir, _)| path.starts_with(dir) && path != *dir)
+    {
+        if Place::open(dir)?.is_none() {
+            make_directory(dir, access)?;
         }
     }
+    Ok(())
+}
 
-    /// Creates the missing directories above a path of `carry`. Existing ones are the host's own.
-    fn make_parents(&self, path: &Path) -> io::Result<()> {
-        for (dir, access) in self
-            .parents
-            .iter()
-            .filter(|(dir, _)| path.starts_with(dir) && path != *dir)
+/// Refuses a file that a closed directory protects on the other host, but none on this one.
+fn refuse_exposure(path: &Path, state: &State, wanted: &Tree, parents: &Parents) -> io::Result<()> {
+    let is_closed = |access: &Access| access.mode & 0o001 == 0;
+    let was_closed = |dir: &&Path| {
+        wanted
+            .get(*dir)
+            .map(|dir| &dir.access)
+            .or(parents.get(*dir))
+            .is_some_and(is_closed)
+    };
+    let dirs = || path.ancestors().skip(1);
+    match dirs().find(was_closed) {
+        Some(dir)
+            if state.kind == Kind::File
+                && state.access.mode & 0o006 != 0
+                && !dirs()
+                    .flat_map(Place::directory)
+                    .any(|dir| is_closed(&dir.access())) =>
         {
-            if Place::open(dir)?.is_none() {
-                make_directory(dir, access)?;
-            }
+            Err(io::Error::other(format!(
+                "every account could read it here; run chmod o-rx on {dir:?}"
+            )))
         }
-        Ok(())
-    }
-
-    /// Refuses a file that a closed directory protects on the other host, but none on this one.
-    fn refuse_exposure(&self, path: &Path, state: &State) -> io::Result<()> {
-        let is_closed = |access: &Access| access.mode & 0o001 == 0;
-        let was_closed = |dir: &&Path| {
-            self.wanted
-                .get(*dir)
-                .map(|dir| &dir.access)
-                .or(self.parents.get(*dir))
-                .is_some_and(is_closed)
-        };
-        let dirs = || path.ancestors().skip(1);
-        match dirs().find(was_closed) {
-            Some(dir)
-                if state.kind == Kind::File
-                    && state.access.mode & 0o006 != 0
-                    && !dirs()
-                        .flat_map(Place::directory)
-                        .any(|dir| is_closed(&dir.access())) =>
-            {
-                Err(io::Error::other(format!(
-                    "every account could read it here; run chmod o-rx on {dir:?}"
-                )))
-            }
-            _ => Ok(()),
-        }
+        _ => Ok(()),
     }
 }

@@ -76,13 +76,9 @@ pub fn propose(site: Site<'_>, footprint: &Footprint, project_files: Vec<PathBuf
     }
     let service = site.service;
     found.retain(|path, _| {
-        let mut chosen = service
-            .carry
-            .iter()
-            .chain(&service.compare)
-            .chain(&service.local);
+        let lists = [&service.carry, &service.compare, &service.local];
         site.class_of(path) == Class::Compared
-            && !chosen.any(|other| other.starts_with(path) || path.starts_with(other))
+            && !class::overlaps(path, lists.into_iter().flatten())
             && super::obstacles(std::slice::from_ref(path)).is_empty()
     });
     let all = Vec::from_iter(found.keys().cloned());

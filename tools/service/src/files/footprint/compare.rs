@@ -109,8 +109,12 @@ impl Examiner {
     }
 }
 
-fn finding(severity: Severity, text: String, advice: Vec<Advice>) -> Finding {
-    Finding::new(Code::OtherSettings, severity, text, SEE_STATUS).with_advice(advice)
+fn finding(text: String, advice: Vec<Advice>) -> Finding {
+    Finding::new(Code::OtherSettings, Severity::Degraded, text, SEE_STATUS).with_advice(advice)
+}
+
+fn notice(text: String, remedy: &str) -> Finding {
+    Finding::new(Code::OtherSettings, Severity::Notice, text, remedy)
 }
 
 /// Whether a name from another host cannot pass for an option.
@@ -146,16 +150,13 @@ impl<'a> Comparison<'a> {
         };
         let describe = |(kind, name): &(Kind, String)| {
             let name = word(name);
-            let (noun, command) = match kind {
-                Kind::User => (
-                    "user",
-                    format!("id {name} || useradd --system --no-user-group {name}"),
-                ),
-                Kind::Group => ("group", format!("groupadd -f --system {name}")),
+            let noun = crate::hosts::noun(*kind);
+            let command = match kind {
+                Kind::User => format!("id {name} || useradd --system --no-user-group {name}"),
+                Kind::Group => format!("groupadd -f --system {name}"),
             };
             let text = format!("{me} lacks the {noun} {name}, so it cannot install a carried file");
             finding(
-                Severity::Degraded,
                 text,
                 vec![Advice::run(me, format!("create the {noun}"), command)],
             )
@@ -190,7 +191,6 @@ impl<'a> Comparison<'a> {
             let text =
                 format!("{host} lacks the package {list}, so the service may not work there");
             Some(finding(
-                Severity::Degraded,
                 text,
                 vec![Advice::run(host, "install the missing packages", command)],
             ))
@@ -205,12 +205,7 @@ impl<'a> Comparison<'a> {
                 "{active} and {me} have different versions of {}",
                 some_of(others)
             );
-            found.push(Finding::new(
-                Code::OtherSettings,
-                Severity::Notice,
-                text,
-                "update the host that is behind",
-            ));
+            found.push(notice(text, "update the host that is behind"));
         }
         found
     }
@@ -265,7 +260,7 @@ impl<'a> Comparison<'a> {
             let text = format!(
                 "unlike on {active}, the account {user} {fault} on {me}, so the service may not work there"
             );
-            Some(finding(Severity::Degraded, text, vec![step]))
+            Some(finding(text, vec![step]))
         };
         self.model
             .accounts
@@ -324,19 +319,13 @@ impl<'a> Comparison<'a> {
         let mut found = Vec::new();
         if !grave.is_empty() {
             found.push(finding(
-                Severity::Degraded,
                 format!("{}, {EFFECT}", self.text(&grave)),
                 self.advice(&grave),
             ));
         }
         if !slight.is_empty() {
             let remedy = "make them equal, or accept a difference with replctl files local PATH";
-            found.push(Finding::new(
-                Code::OtherSettings,
-                Severity::Notice,
-                self.text(&slight),
-                remedy,
-            ));
+            found.push(notice(self.text(&slight), remedy));
         }
         found.extend(
             tops.into_iter()
@@ -359,8 +348,7 @@ impl<'a> Comparison<'a> {
         let (me, names) = (&self.site.node.name, some_of(own.map(word)));
         let text = format!("only {me} has {names}, which the service may read there");
         let remedy = "remove it, unless another server needs it";
-        (!names.is_empty())
-            .then(|| Finding::new(Code::OtherSettings, Severity::Notice, text, remedy))
+        (!names.is_empty()).then(|| notice(text, remedy))
     }
 
     /// The footprint cannot list a drop-in that only the standby has.
@@ -386,8 +374,7 @@ impl<'a> Comparison<'a> {
             some_of(files.iter().map(word))
         );
         let remedy = "remove it, or accept it with replctl files local PATH";
-        (!files.is_empty())
-            .then(|| Finding::new(Code::OtherSettings, Severity::Notice, text, remedy))
+        (!files.is_empty()).then(|| notice(text, remedy))
     }
 
     fn text(&self, files: &[Mismatch<'a>]) -> String {

@@ -137,10 +137,9 @@ pub(super) fn findings(site: Site<'_>, model: &Footprint, watch: &PathWatch) -> 
         }
     }
     // A path of `local` never changes the verdict.
-    let (slight, grave): (Vec<_>, Vec<_>) = faulty.into_iter().partition(|(path, ..)| {
-        let mut local = site.service.local.iter();
-        local.any(|own| own.starts_with(path) || path.starts_with(own))
-    });
+    let (slight, grave): (Vec<_>, Vec<_>) = faulty
+        .into_iter()
+        .partition(|(path, ..)| class::overlaps(path, &site.service.local));
     let mut found = Vec::new();
     for (severity, dirs) in [(Severity::Degraded, grave), (Severity::Notice, slight)] {
         let shown = dirs

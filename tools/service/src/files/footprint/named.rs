@@ -165,7 +165,12 @@ pub(super) fn is_fixed(path: &Path) -> bool {
         .ancestors()
         .skip(1)
         .find(|dir| dir.symlink_metadata().is_ok());
-    nearest.is_some_and(|dir| Anchor::open(dir).is_ok_and(|dir| dir.is_fixed() && dir.is_closed()))
+    nearest.is_some_and(is_of_root)
+}
+
+/// Whether only root can change or replace the file or directory.
+pub(crate) fn is_of_root(path: &Path) -> bool {
+    Anchor::open(path).is_ok_and(|found| found.is_fixed() && found.is_closed())
 }
 
 /// Returns the files that add an extension to `path`. A dial plan names a sound without one.

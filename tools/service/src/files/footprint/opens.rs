@@ -14,13 +14,12 @@ use std::time::{Duration, Instant};
 use nbd_server::internal::config::Declared;
 use nbd_server::internal::host::mount_table::Mount;
 use nbd_server::internal::host::priority;
-use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::fanotify::{EventFFlags, Fanotify, FanotifyEvent, InitFlags, MarkFlags, MaskFlags};
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::below;
-use repl_base::system::{mounts, processes, step};
+use repl_base::system::{mounts, processes, shortage, step};
 
 use super::disks::Disks;
 use super::processes::Members;
@@ -230,7 +229,7 @@ impl Reader {
             }
             // Any other error concerns one file, which the kernel could not open for its event.
             let events = self.group.read_events().inspect_err(|error| {
-                if matches!(error, Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM) {
+                if shortage::explains(&(*error).into()) {
                     self.note_loss();
                 }
             });

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use repl_base::system::anchor::Anchor;
 use repl_base::system::mounts;
 
 use super::super::processes::native_units;
@@ -64,13 +63,11 @@ impl Builder<'_> {
                     .filter(has_settings)
                     .map(|(path, _)| path.clone()),
             );
-            let ways = Vec::from_iter(sources.drain(..).flat_map(|file| {
-                Vec::from_iter(
-                    self.named_in(&file)
-                        .into_iter()
-                        .map(|way| (file.clone(), way)),
-                )
-            }));
+            let mut ways = Vec::new();
+            for file in sources.drain(..) {
+                let named = self.named_in(&file).into_iter();
+                ways.extend(named.map(|way| (file.clone(), way)));
+            }
             self.examiner
                 .packages
                 .look_up(ways.iter().flat_map(|(_, way)| way));
@@ -90,15 +87,10 @@ impl Builder<'_> {
                     if self.found.get(&path) == Some(&Reason::Listed) {
                         self.found.remove(&path);
                     }
-                    let is_own_link = path == file;
-                    self.add(
-                        path,
-                        &if is_own_link {
-                            Reason::LinkTo(target.clone())
-                        } else {
-                            reason.clone()
-                        },
-                    );
+                    match path == file {
+                        true => self.add(path, &Reason::LinkTo(target.clone())),
+                        false => self.add(path, &reason),
+                    }
                 }
             }
         }
@@ -153,10 +145,7 @@ impl Builder<'_> {
                 None => {}
             }
         }
-        let is_of_root = || {
-            !place.facts.is_symlink()
-                && Anchor::open(file).is_ok_and(|file| file.is_fixed() && file.is_closed())
-        };
+        let is_of_root = || !place.facts.is_symlink() && named::is_of_root(file);
         ways.retain(|way| {
             way.iter().any(|path| self.may_list(path))
                 && (self.is_readable(&way[way.len() - 1]) || is_of_root())
