@@ -17,7 +17,7 @@ use repl_base::system::{step, systemd};
 
 use super::containers;
 use crate::groups;
-use crate::view::processes::{all_pids, pids_in, read_each};
+use crate::view::processes::{all_pids, pids_in, read_each, unit_in};
 use crate::view::{Host, Process, SYSTEMD_PID, ServiceUnits, Socket, sockets};
 
 /// The programs that run the scripts of packages, with names as the kernel shortens them.
@@ -39,9 +39,7 @@ pub fn groups_of(units: &[String]) -> Result<Vec<PathBuf>, String> {
     let mut groups = groups::all()?;
     groups.retain(|group| {
         let name = group.file_name().unwrap_or_default().to_string_lossy();
-        // systemd escapes a name that could be one of the kernel's files.
-        let name = name.strip_prefix('_').unwrap_or(&name);
-        units.iter().any(|unit| unit == name)
+        units.iter().any(|unit| unit == unit_in(&name))
     });
     groups.extend(containers::unit::read_groups(units)?);
     Ok(groups)
@@ -109,7 +107,18 @@ pub struct Holder {
 impl Port {
     /// Returns `None` if the probe has no port, or the kernel's tables cannot be read.
     pub fn of(probe: &Probe) -> Option<Self> {
-        Self::among(probe, &sockets::bound(destination(probe)?.0).ok()?)
+        Self::read(Some(probe), sockets::bound).ok()?
+    }
+
+    /// Like [`Self::of`], for an observer that must not take unreadable tables for a closed port.
+    pub(crate) fn read(
+        probe: Option<&Probe>,
+        bound: impl FnOnce(Transport) -> io::Result<Vec<Socket>>,
+    ) -> io::Result<Option<Self>> {
+        match probe.zip(probe.and_then(destination)) {
+            Some((probe, (transport, _))) => Ok(Self::among(probe, &bound(transport)?)),
+            None => Ok(None),
+        }
     }
 
     pub(crate) fn among(probe: &Probe, sockets: &[Socket]) -> Option<Self> {
@@ -225,5 +234,13 @@ mod tests {
             (found, is_open_elsewhere),
             ([Some(false), Some(true), None], false)
         );
+    }
+
+    #[test]
+    fn unreadable_tables_are_an_error_only_for_a_probe_with_a_port() {
+        let unreadable = |_| Err(io::Error::other("unreadable"));
+        let probe = Probe::Sip(([127, 0, 0, 1], 5060).into());
+        assert!(Port::read(Some(&probe), unreadable).is_err());
+        assert!(matches!(Port::read(None, unreadable), Ok(None)));
     }
 }

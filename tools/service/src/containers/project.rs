@@ -75,24 +75,18 @@ impl Project {
         Ok(all)
     }
 
+    /// Also true if Docker fails to answer. The caller's next question then reports that.
     pub fn is_running(&self) -> bool {
-        Engine::Docker.is_up()
-            && self
-                .containers()
-                .is_ok_and(|all| all.iter().any(Container::is_running))
+        Engine::Docker.is_up() && may_run(self.containers())
     }
 
     /// Records the project as it runs without its unit, before its first start on the volumes.
     pub fn record(&self) -> Result<(), String> {
-        self.record_with(|_| None)
+        self.record_units(&[])
     }
 
     /// Like [`Self::record`], while the containers still have these units of their own.
     pub(super) fn record_units(&self, units: &[String]) -> Result<(), String> {
-        self.record_with(|container| Some(units.contains(&container.name().unit())))
-    }
-
-    fn record_with(&self, is_listed: impl Fn(&Container) -> Option<bool>) -> Result<(), String> {
         let (all, mut blueprint) = (
             self.containers()?,
             Blueprint::load(self).unwrap_or_default(),
@@ -103,7 +97,10 @@ impl Project {
             .retain(|part| all.iter().any(|container| part.is_made_as(container)));
         blueprint.follow(&all)?;
         for part in &mut blueprint.parts {
-            if part.among(&all).and_then(&is_listed) == Some(true) {
+            if part
+                .among(&all)
+                .is_some_and(|own| own.has_own_unit_among(units))
+            {
                 part.is_wanted = true;
                 // The container's unit has removed the real one.
                 part.restart_policy
@@ -163,6 +160,10 @@ impl Project {
     }
 }
 
+fn may_run(found: Result<Vec<Container>, String>) -> bool {
+    found.map_or(true, |all| all.iter().any(Container::is_running))
+}
+
 /// Returns the containers that stop together, in the order of their stop. One by one, many slow
 /// containers would use up the time of a planned stop before their database has its turn.
 fn stop_groups(all: &[Container]) -> Vec<Vec<&Container>> {
@@ -186,7 +187,7 @@ fn stop_groups(all: &[Container]) -> Vec<Vec<&Container>> {
 
 /// Returns the projects whose containers have their own units, and could have the project's unit.
 fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
-    let is_listed = |container: &Container| service.units.contains(&container.name().unit());
+    let is_listed = |container: &Container| container.has_own_unit_among(&service.units);
     let mut projects = Vec::from_iter(all.iter().filter(|c| is_listed(c)).filter_map(Project::of));
     projects.sort();
     projects.dedup();
@@ -200,8 +201,7 @@ fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
                 && !container.is_one_off()
         });
         // The project's unit would make all its containers essential.
-        let is_essential =
-            |container: &Container| service.essential.contains(&container.name().unit());
+        let is_essential = |own: &Container| own.has_own_unit_among(&service.essential);
         let has_essential = running.clone().any(is_essential);
         running.all(|container| {
             let sources = Sources::of(container);
@@ -220,10 +220,7 @@ fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
 /// Returns the service with one unit for each project whose blueprint it carries. Only `units` and
 /// `essential` change.
 pub fn with_projects(service: &Declared) -> Declared {
-    let (all, mut new) = (
-        super::of_engines(&service.units).unwrap_or_default(),
-        service.clone(),
-    );
+    let (all, mut new) = (super::of_running_engines(&service.units), service.clone());
     let mut projects = convertible(service, &all);
     projects.retain(|project| service.carry.contains(&project.blueprint_file()));
     for list in [&mut new.units, &mut new.essential] {
@@ -269,5 +266,11 @@ mod tests {
                 groups.map(|group| String::from_iter(group.iter().map(|one| one.id.as_str())));
             assert_eq!(Vec::from_iter(ids).join(" "), expected);
         }
+    }
+
+    #[test]
+    fn a_project_counts_as_stopped_only_after_an_answer() {
+        assert!(!may_run(Ok(vec![Container::default()])));
+        assert!(may_run(Err("hung".to_owned())));
     }
 }

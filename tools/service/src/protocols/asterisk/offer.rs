@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use repl_base::system::paths::settings_text;
-
 use super::console::Console;
 use super::{side_settings, transports};
 use crate::offer::{Answers, Item, State};
-use crate::protocols::OfferConsole;
+use crate::protocols::{OfferConsole, file_text};
 
 /// The default interval at which `chan_sip` and IAX test a peer.
 const PEER_PERIOD: Duration = Duration::from_secs(60);
@@ -25,13 +23,13 @@ pub(crate) struct Asker {
 impl OfferConsole for Asker {
     fn add_offer(&mut self, answers: &mut Answers) -> Result<(), String> {
         if let Some(dir) = self.settings_dir.map(Path::new) {
-            transports::add_configured(dir, answers);
-            module_settings(&settings_text(dir.join("modules.conf")), answers);
+            transports::add_configured(dir, answers)?;
+            module_settings(&file_text(dir.join("modules.conf"))?, answers);
         }
         ask_all(&mut |command| self.console.ask(command), answers)
             .ok_or_else(|| "Asterisk does not answer on its console".to_owned())?;
         if let Some(dir) = self.settings_dir {
-            side_settings::add(Path::new(dir), answers);
+            side_settings::add(Path::new(dir), answers)?;
         }
         Ok(())
     }
@@ -67,6 +65,11 @@ fn value<T: std::str::FromStr>(text: &str, key: &str) -> Option<T> {
         .ok()
 }
 
+/// Whether a channel driver such as `iax2` is loaded.
+pub(super) fn has_driver(states: &BTreeMap<Item, State>, driver: &str) -> bool {
+    states.get(&Item::Module(format!("chan_{driver}.so"))) == Some(&State::Works)
+}
+
 fn works_if(works: bool) -> State {
     if works { State::Works } else { State::Fails }
 }
@@ -93,11 +96,7 @@ fn ask_all(ask: Ask<'_>, answers: &mut Answers) -> Option<()> {
         }
     }
     for driver in ["sip", "iax2"] {
-        if answers
-            .states
-            .get(&Item::Module(format!("chan_{driver}.so")))
-            == Some(&State::Works)
-        {
+        if has_driver(&answers.states, driver) {
             older_driver(ask, driver, answers)?;
         }
     }
@@ -157,23 +156,18 @@ fn older_driver(ask: Ask<'_>, driver: &str, answers: &mut Answers) -> Option<()>
             "UNKNOWN" => Some(State::Due(PEER_PERIOD)),
             _ => None,
         });
+        let peer = || format!("{driver}/{}", row[0]);
         match (&row[..], state) {
             ([_, _, "D" | "(D)", ..], _) => answers.note(Item::Phones, State::Works),
             // A change of `qualify` turns one kind of item into the other.
-            ([name, ..], Some(state)) => {
-                answers.note(Item::Trunk(format!("{driver}/{name}")), state);
-                answers.note(
-                    Item::UntestedTrunk(format!("{driver}/{name}")),
-                    State::Disabled,
-                );
+            (_, Some(state)) => {
+                answers.note(Item::Trunk(peer()), state);
+                answers.note(Item::UntestedTrunk(peer()), State::Disabled);
             }
-            ([name, host, rest @ ..], None) if rest.contains(&"Unmonitored") => {
+            ([_, host, rest @ ..], None) if rest.contains(&"Unmonitored") => {
                 let has_address = !matches!(*host, "(Unspecified)" | "(null)");
-                answers.note(
-                    Item::UntestedTrunk(format!("{driver}/{name}")),
-                    works_if(has_address),
-                );
-                answers.note(Item::Trunk(format!("{driver}/{name}")), State::Disabled);
+                answers.note(Item::UntestedTrunk(peer()), works_if(has_address));
+                answers.note(Item::Trunk(peer()), State::Disabled);
             }
             _ => {}
         }

@@ -4,8 +4,9 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::sections::{Section, replicated};
-use crate::offer::{Answers, Item, SideSettings, State, tcp, udp};
+use super::offer::has_driver;
+use super::sections::{Section, bind_address, replicated};
+use crate::offer::{Answers, SideSettings, tcp, udp};
 
 /// The section `[general]` of one file.
 struct General<'a>(&'a [Section]);
@@ -32,19 +33,18 @@ impl General<'_> {
             .iter()
             .find_map(|key| self.get(key))
             .unwrap_or("0.0.0.0");
-        let ip = text.trim_matches(['[', ']']).parse();
-        text.parse().or(ip.map(|ip| SocketAddr::new(ip, port))).ok()
+        bind_address(text, port)
     }
 }
 
 /// Needs the states of the modules in `answers`.
-pub(super) fn add(dir: &Path, answers: &mut Answers) {
+pub(super) fn add(dir: &Path, answers: &mut Answers) -> Result<(), String> {
     let side = &mut answers.side;
     for (file, key, plain, secure) in [
         ("manager.conf", "port", 5038, 5039),
         ("http.conf", "bindport", 8088, 8089),
     ] {
-        let sections = replicated(dir, file);
+        let sections = replicated(dir, file)?;
         let own = General(&sections);
         if own.is_on("enabled") {
             let plain = own.bind(&["bindaddr"], own.port(key, plain));
@@ -60,14 +60,10 @@ pub(super) fn add(dir: &Path, answers: &mut Answers) {
         ("iax2", "iax.conf", 4569, (15, 10)),
     ] {
         // The file of a driver that is not loaded has no effect. A lost module is reported itself.
-        if answers
-            .states
-            .get(&Item::Module(format!("chan_{driver}.so")))
-            != Some(&State::Works)
-        {
+        if !has_driver(&answers.states, driver) {
             continue;
         }
-        let sections = replicated(dir, file);
+        let sections = replicated(dir, file)?;
         let own = General(&sections);
         side.ports.extend(
             own.bind(&["udpbindaddr", "bindaddr"], own.port("bindport", port))
@@ -85,6 +81,7 @@ pub(super) fn add(dir: &Path, answers: &mut Answers) {
         }
         add_trunks(&sections, driver, widths, side);
     }
+    Ok(())
 }
 
 fn add_trunks(
@@ -122,6 +119,7 @@ fn user_in(line: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::offer::{Item, State};
 
     #[test]
     fn an_item_is_named_only_while_its_setting_has_an_effect() {
@@ -162,7 +160,7 @@ mod tests {
             let (dir, mut answers) = (tempfile::tempdir().unwrap(), Answers::default());
             std::fs::write(dir.path().join(file), format!("[general]\n{text}")).unwrap();
             answers.note(Item::Module("chan_sip.so".into()), State::Works);
-            add(dir.path(), &mut answers);
+            add(dir.path(), &mut answers).unwrap();
             assert_eq!(answers.side.names(item), is_named, "{file}: {text}");
         }
     }
