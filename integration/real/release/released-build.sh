@@ -26,7 +26,8 @@ compile_released() {
     git -C "$root" cat-file -e "$commit^{commit}" 2> /dev/null || skip "commit $commit is not here; git fetch --unshallow brings it"
     rm -rf "$released"
     mkdir -p "$source" "$released/ci/deps"
-    git -C "$root" archive "$commit" | tar x -C "$source" || die "no sources of $commit"
+    # With the commit's times, cargo would take the current crates of the same version for the released ones.
+    git -C "$root" archive "$commit" | tar xm -C "$source" || die "no sources of $commit"
     if ! grep -q '^\[profile\.ci\]' "$source/Cargo.toml"; then
         sed -i -e '/^serde = /s/"derive"/"derive", "alloc"/' \
             -e 's/^tracing = .*/tracing = { version = "0.1", default-features = false, features = ["std"] }/' \
