@@ -123,7 +123,7 @@ pub struct Config {
     pub failover: Option<Failover>,
     /// The `[service]` table, which implies `failover`. This field is no interface.
     #[doc(hidden)]
-    pub service: Option<service::Declared>,
+    pub service: Option<service::ServiceConfig>,
     /// The `provider` of `[failover]`. This field is no interface.
     #[doc(hidden)]
     pub failover_provider: Option<provider::Provider>,

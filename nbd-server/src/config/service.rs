@@ -45,7 +45,7 @@ const HOST_PATHS: [&str; 6] = [
 /// The settings of `[service]`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Declared {
+pub struct ServiceConfig {
     /// The addresses that move with the service.
     pub addresses: Vec<VirtualAddress>,
     /// The interface for all addresses. Without it, each address goes to the interface that is in
@@ -85,7 +85,7 @@ pub struct Declared {
     pub provider: Option<super::provider::Provider>,
 }
 
-impl Declared {
+impl ServiceConfig {
     /// Whether the service is down without this unit, whatever the probe shows.
     #[must_use]
     pub fn is_essential(&self, unit: &str) -> bool {
@@ -171,7 +171,7 @@ pub(super) fn service(
     file: &Path,
     nodes: &[Node],
     volumes: &[Volume],
-) -> Result<Option<Declared>> {
+) -> Result<Option<ServiceConfig>> {
     let Some(table) = root.section("service", "a table [service]")? else {
         return Ok(None);
     };
@@ -206,7 +206,7 @@ pub(super) fn service(
         carry.extend(table.checked("carry", &text, |text| places.carried(text, &carry, &local))?);
     }
     let units = table.units()?;
-    let mut declared = Declared {
+    let mut declared = ServiceConfig {
         addresses,
         interface,
         sends_from_address: table
@@ -275,7 +275,7 @@ impl<'t> Table<'t> {
         Ok(addresses)
     }
 
-    fn add_other_gateways(&self, declared: &mut Declared, nodes: &[Node]) -> Result<()> {
+    fn add_other_gateways(&self, declared: &mut ServiceConfig, nodes: &[Node]) -> Result<()> {
         const KEY: &str = "other_gateways";
         for text in self.list(KEY, self.get(KEY), "other_gateways = [\"198.51.100.1\"]")? {
             let ip = self.checked(KEY, &text, |text| {

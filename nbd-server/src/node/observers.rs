@@ -16,7 +16,7 @@ use crate::admin::facts::topics::{self, ConfigFile, Loaded, Supervisor};
 use crate::admin::facts::{self, Facts, Seen, Topic, encode};
 use crate::admin::service::ServiceReport;
 use crate::config::history::History;
-use crate::config::service::Declared;
+use crate::config::service::ServiceConfig;
 use crate::config::{Config, Node, compare};
 use crate::host::memo::Memo;
 use crate::host::mount_table;
@@ -102,7 +102,7 @@ fn of_software<T>(topic: &Topic<T>, list: List) -> Observer {
     }
 }
 
-fn service_of(config: &Config) -> Seen<&Declared> {
+fn service_of(config: &Config) -> Seen<&ServiceConfig> {
     Ok(config.service.as_ref().ok_or(NOT_YET)?)
 }
 
@@ -168,7 +168,7 @@ fn config_file(runs: &Config, node: &Node, parsed: &mut Memo<String, Parsed>) ->
         sections: sections.clone(),
         service_keys: service_keys.clone(),
         not_loaded: protection::not_loaded(file, &node.name),
-        storage_digest: file.service.as_ref().map(Declared::storage_digest),
+        storage_digest: file.service.as_ref().map(ServiceConfig::storage_digest),
         step: record.step,
         reverted_at: record.reverted_at,
         protected_in_epoch: record.protected_in_epoch,
@@ -197,12 +197,12 @@ fn not_enabled(dir: &Path, resource: &str) -> Seen<Vec<String>> {
     ))
 }
 
-fn shares(service: &Declared) -> Seen<BTreeSet<String>> {
+fn shares(service: &ServiceConfig) -> Seen<BTreeSet<String>> {
     let table = mount_table::read().map_err(|error| format!("cannot read the mounts: {error}"))?;
     Ok(shares_in(&table, service))
 }
 
-fn shares_in(table: &str, service: &Declared) -> BTreeSet<String> {
+fn shares_in(table: &str, service: &ServiceConfig) -> BTreeSet<String> {
     let is_compared = |point: &Path| {
         let mut dirs = service.mounts.iter().flat_map(|mount| &mount.directories);
         dirs.any(|dir| point.starts_with(dir) && point != dir)

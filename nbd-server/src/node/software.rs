@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use crate::admin::facts::topics::Entries;
 use crate::admin::facts::{Seen, encode};
 use crate::admin::inventory::{self, Query, ServerTraits, Servers, Traits};
-use crate::config::service::Declared;
+use crate::config::service::ServiceConfig;
 use crate::host::settings;
 use crate::host::threads::lock;
 use versions::{ServerVersions, Versions};
@@ -62,7 +62,7 @@ pub(super) enum List {
 }
 
 impl Question {
-    pub(super) fn about(service: &Declared, list: List) -> Self {
+    pub(super) fn about(service: &ServiceConfig, list: List) -> Self {
         Self::Fact {
             list,
             units: service.units.clone(),

@@ -148,7 +148,7 @@ fn originals(config: &Config, stacks: &Stacks) -> Vec<Place> {
 mod tests {
     use std::fs;
 
-    use nbd_server::internal::config::{Declared, VolumeMount};
+    use nbd_server::internal::config::{ServiceConfig, VolumeMount};
 
     use super::*;
     use repl_testing::Site;
@@ -215,13 +215,13 @@ mod tests {
     fn an_original_directory_counts_while_it_has_files_on_a_plain_disk() {
         let (mut site, mut stacks) = encrypted("a");
         let directories = ["spool", "a/safe", "missing"].map(|name| site.path(name));
-        site.config.service = Some(Declared {
+        site.config.service = Some(ServiceConfig {
             mounts: vec![VolumeMount {
                 volume: "db".into(),
                 point: site.path("srv"),
                 directories: directories.to_vec(),
             }],
-            ..Declared::default()
+            ..ServiceConfig::default()
         });
         fs::create_dir(site.path("spool")).unwrap();
         fs::create_dir_all(site.path("a/safe/voicemail")).unwrap();

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use nbd_server::admin::{Code, Report};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::running::Running;
 use repl_base::Failure;
 use repl_base::nodes::queries::Reply;
@@ -21,7 +21,7 @@ pub(crate) type Line = (&'static str, Outcome);
 /// The state that `protect` is about to create.
 #[derive(Clone, Copy)]
 pub struct Plan<'a> {
-    pub service: &'a Declared,
+    pub service: &'a ServiceConfig,
     /// The addresses that the config gets.
     pub spares: &'a [SocketAddr],
     /// Whether the service runs on this host's files. A standby's own are not used.
@@ -67,7 +67,7 @@ impl<'a> Host<'a> {
     }
 
     /// Returns the service that this host can get.
-    pub fn service(&self) -> Option<&'a Declared> {
+    pub fn service(&self) -> Option<&'a ServiceConfig> {
         let planned = self.plan.map(|plan| plan.service);
         planned.or(self.config.service.as_ref().filter(|_| self.is_data()))
     }

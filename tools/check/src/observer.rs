@@ -2,7 +2,7 @@
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 
 use crate::host::{Host, Outcome};
 
@@ -66,7 +66,7 @@ pub fn row<T: Found + 'static>(
 }
 
 /// Makes an observer for the hosts that have a service.
-pub fn of_service<T>(look: fn(&Host<'_>, &Declared) -> T) -> impl Fn(&Host<'_>) -> Option<T> {
+pub fn of_service<T>(look: fn(&Host<'_>, &ServiceConfig) -> T) -> impl Fn(&Host<'_>) -> Option<T> {
     move |host| host.service().map(|service| look(host, service))
 }
 

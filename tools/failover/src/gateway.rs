@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nbd_server::internal::admin::placement::{Attachments, Reach};
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::ticks;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
@@ -73,7 +73,7 @@ pub(super) struct Gateways {
 }
 
 impl Gateways {
-    pub(super) fn watch(service: &Declared) -> Result<Self, String> {
+    pub(super) fn watch(service: &ServiceConfig) -> Result<Self, String> {
         let mut gateways = Self::default();
         let watch =
             |gateway: &Gateway, ip| gateway.watch(ip, interface(service, ip).map(str::to_owned));
@@ -104,7 +104,7 @@ impl Gateways {
 }
 
 /// Returns the interface for the pings. `interface` does not apply to a network without an address.
-fn interface(service: &Declared, gateway: IpAddr) -> Option<&str> {
+fn interface(service: &ServiceConfig, gateway: IpAddr) -> Option<&str> {
     let is_near = service.addresses.iter().any(|own| own.contains(gateway));
     let applies = is_near || !service.other_gateways.contains(&gateway);
     service.interface.as_deref().filter(|_| applies)
@@ -197,7 +197,7 @@ impl Pinger {
 }
 
 /// Whether `address` answers one of a few pings. `None` if this host may not ping.
-pub fn answers(service: &Declared, address: IpAddr) -> Option<bool> {
+pub fn answers(service: &ServiceConfig, address: IpAddr) -> Option<bool> {
     let mut pinger = Pinger::new(address, interface(service, address).map(str::to_owned));
     for _ in 0..SILENT_PINGS {
         if pinger.ping(Instant::now() + PERIOD).ok()? {

@@ -9,7 +9,7 @@ use nbd_server::config::{Config, Failover, Node};
 use nbd_server::internal::admin::offer::Task;
 use nbd_server::internal::admin::placement::Attachments;
 use repl_service::Clock;
-use supervisor::{Action, End, Exposure, Moment, Run, ServiceView};
+use supervisor::{Action, End, Exposure, Moment, ObservedService, Run};
 
 use super::declared::{self, DeclaredService};
 use super::service::{Passed, Service};
@@ -63,7 +63,7 @@ impl Managed {
         Ok(with(Kind::Scripted(service.into())))
     }
 
-    pub(super) fn observe(&mut self) -> ServiceView {
+    pub(super) fn observe(&mut self) -> ObservedService {
         let mut view = match &mut self.kind {
             Kind::Scripted(service) => observe_scripted(service),
             Kind::Declared(service) => service.observe(),
@@ -144,7 +144,7 @@ impl Managed {
     }
 }
 
-fn observe_scripted(service: &mut Service) -> ServiceView {
+fn observe_scripted(service: &mut Service) -> ObservedService {
     let end = service.look(Moment::now()).map(|how| End {
         how,
         had_started: true,
@@ -158,10 +158,10 @@ fn observe_scripted(service: &mut Service) -> ServiceView {
     } else {
         Run::Stopping
     };
-    ServiceView {
+    ObservedService {
         run,
         end,
-        ..ServiceView::default()
+        ..ObservedService::default()
     }
 }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::hardware::HardwareAddress;
 use nbd_server::internal::admin::placement::Attachments;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
 use repl_service::filter::Filter;
@@ -91,7 +91,7 @@ fn not_added() -> Result<(), String> {
 /// What the main loop asks of the worker.
 #[derive(Clone)]
 struct Goal {
-    declared: Arc<Declared>,
+    declared: Arc<ServiceConfig>,
     exposure: Exposure,
     lease: Duration,
     is_guarded: bool,
@@ -148,7 +148,11 @@ pub(super) struct Network {
 impl Network {
     /// Changes nothing that an earlier process has left. The calling thread is unparked whenever
     /// [`Self::follow`] has a new result, or the guard needs an order.
-    pub(super) fn new(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
+    pub(super) fn new(
+        config: &Config,
+        node: &Node,
+        declared: &ServiceConfig,
+    ) -> Result<Self, String> {
         let changes =
             Changes::open().map_err(|error| format!("cannot watch the interfaces: {error}"))?;
         let shared = Arc::new(Mutex::new(Shared {
@@ -188,7 +192,7 @@ impl Network {
     /// often while the service runs. It never blocks.
     pub(super) fn follow(
         &mut self,
-        declared: &Declared,
+        declared: &ServiceConfig,
         exposure: Exposure,
         lease: Duration,
     ) -> Seen {

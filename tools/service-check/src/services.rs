@@ -4,7 +4,7 @@ use nbd_server::admin::Code;
 use nbd_server::admin::client::{report_of, status_of};
 use nbd_server::admin::service::Phase;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::nodes::queries::judge;
 use repl_base::system::systemd;
 use repl_check::{Host, Outcome, warnings};
@@ -51,7 +51,7 @@ pub(super) fn fuse(host: &Host<'_>) -> Option<Problem> {
 }
 
 /// Checks that a data node has the units and networks of `[service]`. `repld` runs without them.
-pub(super) fn fitness(service: &Declared) -> Vec<Outcome> {
+pub(super) fn fitness(service: &ServiceConfig) -> Vec<Outcome> {
     let mut found = warnings(Code::ServiceUnfit, failover::obstacles(service));
     found.extend(warnings(Code::NoNetwork, failover::missing_links(service)));
     passed_unless(found, "this host has the units and networks of [service]")
@@ -65,7 +65,7 @@ pub(super) fn passed_unless(problems: Vec<Problem>, text: &str) -> Vec<Outcome> 
 }
 
 /// Counts the calls once, if the service runs on this host.
-pub(super) fn calls(host: &Host<'_>, service: &Declared) -> Option<Outcome> {
+pub(super) fn calls(host: &Host<'_>, service: &ServiceConfig) -> Option<Outcome> {
     let counter = (service.calls.as_ref()).filter(|_| nix::unistd::geteuid().is_root())?;
     let phase = report_of(host.node).ok()?.service_state?.phase?;
     (phase == Phase::Running).then(|| match failover::count_calls(counter) {
@@ -82,7 +82,7 @@ pub(super) fn calls(host: &Host<'_>, service: &Declared) -> Option<Outcome> {
 }
 
 /// Audits the service, unless it is starting or stopping.
-pub(super) fn audit(host: &Host<'_>, service: &Declared) -> Result<Vec<Outcome>, Problem> {
+pub(super) fn audit(host: &Host<'_>, service: &ServiceConfig) -> Result<Vec<Outcome>, Problem> {
     let warn = |text: String| Problem::warning(Code::NotReplicated, text);
     if !nix::unistd::geteuid().is_root() {
         let seen = "the service is not audited, because only root sees all processes";
@@ -100,7 +100,10 @@ pub(super) fn audit(host: &Host<'_>, service: &Declared) -> Result<Vec<Outcome>,
 }
 
 /// Names the files of known kinds that are not carried.
-pub(super) fn not_carried(&Host { node, .. }: &Host<'_>, service: &Declared) -> Option<Problem> {
+pub(super) fn not_carried(
+    &Host { node, .. }: &Host<'_>,
+    service: &ServiceConfig,
+) -> Option<Problem> {
     let site = Site { node, service };
     // The `auto-failover` of 0.3.0 records no footprint.
     let footprint = Footprint::load(node).unwrap_or_else(|| build::at_present(site));
@@ -111,7 +114,7 @@ pub(super) fn not_carried(&Host { node, .. }: &Host<'_>, service: &Declared) -> 
 }
 
 /// Names the SIP settings that do not suit the virtual addresses.
-pub(super) fn transports(service: &Declared) -> Vec<Problem> {
+pub(super) fn transports(service: &ServiceConfig) -> Vec<Problem> {
     let addresses = Vec::from_iter(service.addresses.iter().map(|address| address.ip));
     let of_dir = |dir| transports::problems(dir, &addresses, service.sends_from_address);
     let found = systems::pjsip_directories(&service.units).flat_map(of_dir);

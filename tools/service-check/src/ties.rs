@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::systemd::{Properties, Property};
 use repl_base::system::{step, systemd};
 
@@ -28,14 +28,14 @@ fn ask(program: &str, arguments: &[&str]) -> step::Ended {
 }
 
 /// Names the limits that no remedy ends. Only a plan of `protect` shows them.
-pub(crate) fn limits(service: &Declared) -> Vec<Problem> {
+pub(crate) fn limits(service: &ServiceConfig) -> Vec<Problem> {
     let limits = licences::limits(service).into_iter();
     let texts = limits.chain(bundles::limits(service));
     repl_check::warnings(Code::RiskyHost, texts.map(|text| text + "."))
 }
 
 /// Names the units that sleep before each start.
-pub(crate) fn sleeps(service: &Declared) -> Vec<Problem> {
+pub(crate) fn sleeps(service: &ServiceConfig) -> Vec<Problem> {
     let names = [Property::Id, Property::ExecStartPre];
     match systemd::show(&names, &service.units, ANSWER_TIMEOUT, &|| false) {
         Ok(shown) => shown.iter().filter_map(sleep_in).collect(),

@@ -11,7 +11,7 @@ mod restarts;
 pub(super) mod section;
 
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_check::Host;
 use repl_failover::is_set_up;
 use repl_service::protocols;
@@ -32,7 +32,7 @@ pub(super) fn of_programs(host: &Host<'_>) -> Option<Vec<Problem>> {
     Some(restarts::steps(&facts))
 }
 
-pub(super) fn of_servers(host: &Host<'_>, service: &Declared) -> Vec<Problem> {
+pub(super) fn of_servers(host: &Host<'_>, service: &ServiceConfig) -> Vec<Problem> {
     let active = host.report.as_ref().filter(|_| is_active(host));
     let real_time_since_ms = active.and_then(|own| programs::real_time_since_ms(host.node, own));
     protocols::update_steps(service, active.is_some(), real_time_since_ms)

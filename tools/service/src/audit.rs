@@ -21,7 +21,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 pub(crate) use nbd_server::admin::service::AuditFinding as Finding;
-use nbd_server::internal::config::{Declared, Probe};
+use nbd_server::internal::config::{Probe, ServiceConfig};
 use repl_base::system::programs::poll;
 use repl_base::system::step::{self, Cancel};
 use repl_base::system::systemd::Property;
@@ -58,7 +58,7 @@ pub enum Stance {
 /// The service to audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    declared: Declared,
+    declared: ServiceConfig,
     stance: Stance,
     /// The devices of the mounted volumes.
     devices: Vec<PathBuf>,
@@ -99,7 +99,7 @@ pub struct Stray {
 
 impl Subject {
     /// Returns a service without mounted volumes.
-    pub fn new(declared: &Declared, stance: Stance) -> Self {
+    pub fn new(declared: &ServiceConfig, stance: Stance) -> Self {
         Self {
             declared: declared.clone(),
             stance,
@@ -120,7 +120,7 @@ impl Subject {
     }
 
     /// Returns the service as it is on this host, or `None` while it starts or stops.
-    pub fn current(declared: &Declared, run_dir: &Path) -> Result<Option<Self>, String> {
+    pub fn current(declared: &ServiceConfig, run_dir: &Path) -> Result<Option<Self>, String> {
         let Some(mut record) = Record::load(run_dir).map_err(unaudited)? else {
             return Ok(Some(Self::new(declared, Stance::Standby)));
         };

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::programs::{UNLIMITED, is_in_path};
 use repl_base::system::systemd;
 use repl_base::system::{paths, processes, step};
@@ -220,7 +220,7 @@ fn answered(
 }
 
 /// Returns the name and the image of each container that the service has on this host.
-pub fn images(service: &Declared) -> Vec<(String, String)> {
+pub fn images(service: &ServiceConfig) -> Vec<(String, String)> {
     let all = of_running_engines(&service.units).into_iter();
     all.filter(|container| container.is_among(&service.units) && !container.is_one_off())
         .map(|container| (container.name().name, container.config.image))

@@ -8,7 +8,7 @@ use nbd_server::admin::client::Client;
 use nbd_server::admin::service::{Phase, ServiceReport};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::LastHost;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::protection::{self, Account, Inventory, Kind, Query, Spares, Step};
 use nbd_server::shell::quoted;
 use nbd_server::tls::identity::replctl;
@@ -128,7 +128,7 @@ impl<'a> Others<'a> {
     /// Prints the commands that give all hosts the ids of `accounts`, and returns the differences.
     pub fn advise_ids(
         &self,
-        service: &Declared,
+        service: &ServiceConfig,
         accounts: Vec<Account>,
     ) -> Result<String, Failure> {
         let query = Query {
@@ -146,7 +146,7 @@ impl<'a> Others<'a> {
     /// for the owners in `stats`. With a `model`, only this host is compared, with that one.
     pub fn compare(
         &self,
-        service: &Declared,
+        service: &ServiceConfig,
         stats: &TreeStats,
         model: Option<&Node>,
     ) -> Result<(), Failure> {

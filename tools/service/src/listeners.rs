@@ -7,7 +7,7 @@ use std::fmt::Display;
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::offer::Transport;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 
 use super::processes::{Port, whole_host};
 use crate::view::connections::{self, Connection};
@@ -68,7 +68,7 @@ fn listed(places: BTreeSet<String>) -> String {
 }
 
 /// Returns one problem for each such program.
-pub fn problems(service: &Declared) -> Vec<Problem> {
+pub fn problems(service: &ServiceConfig) -> Vec<Problem> {
     let unknown = |what: &str, why: &dyn Display| {
         Problem::warning(Code::OtherServer, format!("{what} are unknown: {why}"))
     };
@@ -89,7 +89,7 @@ pub fn problems(service: &Declared) -> Vec<Problem> {
     failure.into_iter().chain(found).collect()
 }
 
-fn judge(service: &Declared, host: &Host, mut connections: Vec<Connection>) -> Vec<Problem> {
+fn judge(service: &ServiceConfig, host: &Host, mut connections: Vec<Connection>) -> Vec<Problem> {
     connections.extend(connections::over_ip(&host.sockets));
     // The audit deals with a server that has the probe's port outside its unit.
     let probed = service
@@ -154,7 +154,7 @@ fn connected<'a>(
     servers
 }
 
-fn answering<'a>(service: &Declared, host: &Host, staying: &[&'a Process]) -> Servers<'a> {
+fn answering<'a>(service: &ServiceConfig, host: &Host, staying: &[&'a Process]) -> Servers<'a> {
     let mut servers = Servers::new();
     for holder in staying.iter().filter(|holder| !is_among(holder, &OF_HOST)) {
         for socket in host.listeners_of(holder) {
@@ -180,9 +180,9 @@ mod tests {
 
     #[test]
     fn the_member_of_a_target_moves_with_the_service() {
-        let service = Declared {
+        let service = ServiceConfig {
             addresses: vec!["192.0.2.10/24".parse().unwrap()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let names = |listed| {
             let text = String::from_iter(

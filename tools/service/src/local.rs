@@ -7,7 +7,7 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Cause;
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::facts::compare_traits;
-use nbd_server::internal::config::{Declared, Provider};
+use nbd_server::internal::config::{Provider, ServiceConfig};
 use nbd_server::internal::protection::{Kind, Query};
 use repl_base::nodes::queries::{Reply, ask_all, ask_each, judge};
 use repl_base::system::tree::TreeStats;
@@ -19,7 +19,7 @@ use crate::protocols::asterisk::{mentioned, transports};
 use crate::systems::{self, places};
 
 /// Whether a path is on a volume, or is carried on one.
-fn is_replicated(service: &Declared, path: impl AsRef<Path>) -> bool {
+fn is_replicated(service: &ServiceConfig, path: impl AsRef<Path>) -> bool {
     is_below(path.as_ref(), systems::roots(service).chain(&service.carry))
 }
 
@@ -36,7 +36,7 @@ impl Local {
     /// settings, unless that is this one.
     pub fn of(
         others: &Others<'_>,
-        service: &Declared,
+        service: &ServiceConfig,
         stats: &TreeStats,
         model: Option<&str>,
     ) -> Self {
@@ -46,7 +46,7 @@ impl Local {
         local
     }
 
-    fn ask_programs(&mut self, service: &Declared, is_standby: bool) {
+    fn ask_programs(&mut self, service: &ServiceConfig, is_standby: bool) {
         let profiles = match systems::of_units(&service.units) {
             Ok(profiles) => profiles,
             Err(why) => return self.warnings.push(format!("{why}.")),
@@ -88,7 +88,7 @@ impl Local {
     fn compare(
         &mut self,
         others: &Others<'_>,
-        service: &Declared,
+        service: &ServiceConfig,
         stats: &TreeStats,
         model: Option<&str>,
     ) {
@@ -218,7 +218,7 @@ pub fn setting_warnings(config: &Config, is_active: bool) -> Vec<String> {
 }
 
 /// Returns the SIP settings that do not work behind the provider's NAT.
-pub fn nat_problems(service: &Declared) -> Vec<Problem> {
+pub fn nat_problems(service: &ServiceConfig) -> Vec<Problem> {
     let Some(public) = service
         .provider
         .as_ref()

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::settings;
 use servers::{Phone, PhoneProtocol, Question};
 
@@ -95,7 +95,7 @@ pub fn offer_consoles(units: &[String]) -> Vec<Box<dyn OfferConsole>> {
 /// Returns the steps that the service's phone servers need after an update. The kernel is known to
 /// grant real-time priority from `real_time_since_ms` after the boot.
 pub fn update_steps(
-    service: &Declared,
+    service: &ServiceConfig,
     is_active: bool,
     real_time_since_ms: Option<u64>,
 ) -> Vec<Problem> {

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::service_run;
 use repl_base::system::paths;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ use crate::say;
 #[serde(default)]
 pub struct Record {
     /// The service as it was started. The config file may have changed since.
-    pub declared: Declared,
+    pub declared: ServiceConfig,
     /// The epoch in which the run began.
     pub epoch: Option<u64>,
     /// The device of each mount in `declared`, as far as the start has come.
@@ -42,7 +42,7 @@ pub struct Point {
 }
 
 impl Record {
-    pub fn new(declared: &Declared, epoch: Option<u64>) -> Self {
+    pub fn new(declared: &ServiceConfig, epoch: Option<u64>) -> Self {
         Self {
             declared: declared.clone(),
             epoch,
@@ -77,7 +77,7 @@ impl Record {
     }
 
     /// Whether `new` has other units, addresses or mount points than this run.
-    pub fn needs_start_for(&self, new: &Declared) -> bool {
+    pub fn needs_start_for(&self, new: &ServiceConfig) -> bool {
         let old = &self.declared;
         let [before, after] = [old, new].map(|d| d.mounts.iter().map(|m| (&m.volume, &m.point)));
         before.ne(after)
@@ -88,7 +88,7 @@ impl Record {
 
     /// Applies a changed config to a running service, if that needs no restart. A new probe may
     /// depend on a new address or unit, so it waits for those.
-    pub fn adopt(&mut self, new: &Declared) {
+    pub fn adopt(&mut self, new: &ServiceConfig) {
         if self.declared.mounts == new.mounts && !self.needs_start_for(new) {
             self.declared = new.clone();
         } else {

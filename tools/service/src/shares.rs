@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::mount_table::Mount;
 use repl_base::system::mounts;
 use repl_base::system::paths::below;
 
 /// Returns the mounts inside the directories and the mount points, also the hidden ones. A mount
 /// inside another of them goes with that one, and is left out.
-pub fn inside<'a>(table: &'a [Mount], service: &Declared) -> Vec<&'a Mount> {
+pub fn inside<'a>(table: &'a [Mount], service: &ServiceConfig) -> Vec<&'a Mount> {
     let (mut roots, mut sources) = (Vec::new(), Vec::new());
     for volume in &service.mounts {
         let point = mounts::point_for(table, &volume.point);
@@ -40,7 +40,7 @@ fn is_network(mount: &Mount) -> bool {
 
 /// Whether a mount [`inside`] stays on top of the volume. A local disk would take data out of the
 /// replication, so it needs the operator's word. An automounter knows only its original mount.
-pub fn stays(mount: &Mount, service: &Declared) -> bool {
+pub fn stays(mount: &Mount, service: &ServiceConfig) -> bool {
     let is_local = service.local.iter().any(|dir| mount.point.starts_with(dir));
     !matches!(&*mount.kind, "autofs" | "overlay")
         && (is_network(mount) || mount.kind == "tmpfs" || is_local)
@@ -83,14 +83,14 @@ mod tests {
 
     #[test]
     fn shares_and_local_paths_stay_on_top_of_the_volume() {
-        let service = Declared {
+        let service = ServiceConfig {
             mounts: vec![VolumeMount {
                 volume: "data".into(),
                 point: "/srv".into(),
                 directories: vec!["/spool".into()],
             }],
             local: vec!["/spool/own".into()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let table = parse(TABLE);
         let found = inside(&table, &service).into_iter();

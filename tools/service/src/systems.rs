@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::units::server_of;
 use repl_base::system::mutex::lock;
 use servers::Profile;
@@ -16,12 +16,12 @@ use servers::Profile;
 const CHOICE_LIFETIME: Duration = Duration::from_secs(300);
 
 /// Returns the directories that the service binds from its volumes.
-pub fn bound_directories(service: &Declared) -> impl Iterator<Item = &PathBuf> {
+pub fn bound_directories(service: &ServiceConfig) -> impl Iterator<Item = &PathBuf> {
     service.mounts.iter().flat_map(|mount| &mount.directories)
 }
 
 /// Returns the bound directories and the mount points.
-pub fn roots(service: &Declared) -> impl Iterator<Item = &PathBuf> {
+pub fn roots(service: &ServiceConfig) -> impl Iterator<Item = &PathBuf> {
     let mounts = service.mounts.iter();
     mounts.flat_map(|mount| mount.directories.iter().chain([&mount.point]))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Claim, NodeView, Observation, ServiceView};
+use crate::{Claim, NodeView, Observation, ObservedService};
 
 /// How long a device may take to reconnect to a Primary that has a lease.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ pub(crate) fn is_superseded(seen: &Observation, me: &str, epoch: u64) -> bool {
 
 /// Whether this Primary has accepted the original claim of each device (W3). Without write leases,
 /// only an unbroken term shows that nobody else has written.
-pub(crate) fn are_accepted(service: &ServiceView, node: &NodeView) -> bool {
+pub(crate) fn are_accepted(service: &ObservedService, node: &NodeView) -> bool {
     service.claims.iter().all(|claim| match claim.number {
         _ if planted!(ClaimsUnchecked) => true,
         Some(number) => node.write_leases.iter().any(|lease| {
@@ -36,13 +36,13 @@ pub(crate) fn are_accepted(service: &ServiceView, node: &NodeView) -> bool {
 }
 
 /// Whether all devices survive the end of a term.
-pub(crate) fn can_reconnect(service: &ServiceView) -> bool {
+pub(crate) fn can_reconnect(service: &ObservedService) -> bool {
     let reconnects = |claim: &Claim| claim.reconnects && claim.number.is_some();
     service.claims.iter().all(reconnects)
 }
 
 /// Returns how long a Primary with a lease waits for the claims.
-pub(crate) fn patience(service: &ServiceView) -> Duration {
+pub(crate) fn patience(service: &ObservedService) -> Duration {
     if can_reconnect(service) {
         RECONNECT_TIMEOUT
     } else {

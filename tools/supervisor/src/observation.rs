@@ -43,7 +43,7 @@ pub struct Observation {
     /// How long a move to a host with more networks waits for the calls. `None` sets no limit.
     pub network_move_wait: Option<Duration>,
     /// The service on this host.
-    pub service: ServiceView,
+    pub service: ObservedService,
     /// Event: the open call of the provider's program has ended.
     pub reply: Option<Reply>,
     /// Whether the supervisor has been told to end.
@@ -242,7 +242,7 @@ impl Reach {
 
 /// The service on this host. A `unit` and a `command` have only the first three fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ServiceView {
+pub struct ObservedService {
     /// How far the driver has come.
     pub run: Run,
     /// Event: the service has ended without an order, or its start has failed.

@@ -19,7 +19,7 @@ use crate::admin::remount::{LastMounts, Remount};
 use crate::admin::service::ServiceReport;
 use crate::config::Config;
 use crate::config::history::History;
-use crate::config::service::Declared;
+use crate::config::service::ServiceConfig;
 
 /// A checksum or a version for each path or program.
 pub(crate) type Entries = BTreeMap<String, String>;
@@ -114,7 +114,7 @@ impl Loaded {
 }
 
 impl LoadedService {
-    pub(crate) fn of(service: &Declared) -> Self {
+    pub(crate) fn of(service: &ServiceConfig) -> Self {
         Self {
             addresses: service.addresses.iter().map(|address| address.ip).collect(),
             units: service.units.iter().cloned().collect(),

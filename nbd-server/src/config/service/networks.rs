@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::{Declared, VirtualAddress};
+use super::{ServiceConfig, VirtualAddress};
 
 /// A network of the service beside that of the phones, such as a carrier's.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl VirtualAddress {
     }
 }
 
-impl Declared {
+impl ServiceConfig {
     /// Whether the service is down without this address. The phones use the network of the first
     /// address, and that of `gateway`.
     #[must_use]

@@ -18,7 +18,7 @@ use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::files::{FilesReport, Stamp};
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::path_watch::PathWatch;
 use nbd_server::internal::service_run;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -107,7 +107,7 @@ impl Worker {
 pub(super) struct Files {
     config: Config,
     node: Node,
-    declared: Declared,
+    declared: ServiceConfig,
     main_loop: Thread,
     board: Mutex<Board>,
     inbox: Arc<Mutex<Inbox>>,
@@ -120,7 +120,7 @@ impl Files {
     pub(super) fn start(
         config: &Config,
         node: &Node,
-        declared: &Declared,
+        declared: &ServiceConfig,
     ) -> Result<Arc<Self>, String> {
         let files = Arc::new(Self {
             config: config.clone(),
@@ -310,7 +310,7 @@ fn processor_time() -> Duration {
 
 /// The mounted volumes of one run.
 struct Volumes {
-    declared: Declared,
+    declared: ServiceConfig,
     run: RunId,
 }
 

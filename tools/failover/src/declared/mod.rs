@@ -32,12 +32,12 @@ use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::impairment::Causes;
 use nbd_server::internal::admin::offer::Task as OfferTask;
 use nbd_server::internal::admin::placement::Attachments;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::step;
 use repl_service::audit::watch::Watch;
 use repl_service::record::Record;
 use repl_service::{Clock, containers, say, units};
-use supervisor::{Action, Cleanup, End, Exposure, Moment, ServiceView, Silence};
+use supervisor::{Action, Cleanup, End, Exposure, Moment, ObservedService, Silence};
 
 use super::service::Passed;
 use super::wake::Task;
@@ -58,7 +58,7 @@ use run::Run;
 pub(super) struct DeclaredService {
     config: Config,
     node: Node,
-    declared: Declared,
+    declared: ServiceConfig,
     storage_digest: u32,
     probe_digest: u32,
     readiness: Readiness,
@@ -78,7 +78,7 @@ pub(super) struct DeclaredService {
 /// A run that has not ended.
 struct Current {
     /// The service as it was started. The config file may have changed since.
-    declared: Declared,
+    declared: ServiceConfig,
     start_epoch: Option<u64>,
     thread: Task,
     exchange: Exchange,
@@ -87,7 +87,11 @@ struct Current {
 impl DeclaredService {
     /// Continues with a service that an earlier `auto-failover` has left. Without one, stops the
     /// units that run on this host's own files.
-    pub(super) fn new(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
+    pub(super) fn new(
+        config: &Config,
+        node: &Node,
+        declared: &ServiceConfig,
+    ) -> Result<Self, String> {
         if !nix::unistd::geteuid().is_root() {
             return Err("[service] needs root for its mounts: run this with sudo".to_owned());
         }
@@ -193,15 +197,15 @@ impl DeclaredService {
         Ok(())
     }
 
-    pub(super) fn observe(&mut self) -> ServiceView {
+    pub(super) fn observe(&mut self) -> ObservedService {
         if let Some(ended) = self.current.take_if(|current| current.thread.is_finished()) {
             self.last_faulty_units = ended.exchange.lock().faulty_units();
         }
-        let mut view = ServiceView {
+        let mut view = ObservedService {
             has_obstacle: self.readiness.first_obstacle().is_some(),
             can_count: self.declared.calls.is_some(),
             count: self.counting.as_ref().and_then(Counting::result),
-            ..ServiceView::default()
+            ..ObservedService::default()
         };
         if let Some((exposure, seen)) = &self.exposed {
             view.silence = match &seen.silence {
@@ -348,12 +352,12 @@ impl Current {
 }
 
 /// Whether the service runs on this host, and gets the section `new` only at its next start.
-pub fn awaits_next_start(node: &Node, new: &Declared) -> bool {
+pub fn awaits_next_start(node: &Node, new: &ServiceConfig) -> bool {
     matches!(Record::load(&node.run_dir), Ok(Some(run)) if run.needs_start_for(new))
 }
 
 /// Returns why the probe of `new` fails, if that section would apply to a service that runs here.
-pub fn probe_fault(node: &Node, new: &Declared) -> Option<String> {
+pub fn probe_fault(node: &Node, new: &ServiceConfig) -> Option<String> {
     // A service that may be running must not get an untested probe.
     if let Ok(run) = Record::load(&node.run_dir) {
         run.filter(|run| run.is_running && !run.needs_start_for(new))?;

@@ -18,7 +18,7 @@ use nbd_server::admin::service::{Phase, ServiceReport};
 use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::offer::{OfferReport, Standing, Task, Work};
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::ticks;
 use repl_base::system::mutex::lock;
 use repl_base::system::step;
@@ -46,7 +46,11 @@ pub(super) struct OfferWatch {
 
 impl OfferWatch {
     /// The calling thread is unparked when the report changes.
-    pub(super) fn start(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
+    pub(super) fn start(
+        config: &Config,
+        node: &Node,
+        declared: &ServiceConfig,
+    ) -> Result<Self, String> {
         let (board, copy) = (Arc::<Mutex<Board>>::default(), RecordCopy::load(node));
         let mark = FailureMark::load(node);
         // An update in place must not give a false `ok`.
@@ -144,7 +148,7 @@ fn faults(config: &Config, record: &Record, host: &str, mark: &FailureMark) -> V
 struct Worker {
     config: Config,
     node: Node,
-    declared: Declared,
+    declared: ServiceConfig,
     link: Link,
     copy: RecordCopy,
     mark: FailureMark,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::systemd::bus::Stamp;
 use repl_service::{containers, units};
 
@@ -19,7 +19,7 @@ const UNITS_FULL_LOOK: Duration = Duration::from_secs(60);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Returns why this host could not start the service, as far as that shows without the volumes.
-pub fn obstacles(declared: &Declared) -> Vec<String> {
+pub fn obstacles(declared: &ServiceConfig) -> Vec<String> {
     [
         unplaced(declared),
         units::unusable(&declared.units).unwrap_or_else(|why| vec![why]),
@@ -29,7 +29,7 @@ pub fn obstacles(declared: &Declared) -> Vec<String> {
 }
 
 /// Describes each network beside the phones' in which this host has no link. None is an obstacle.
-pub fn missing_links(declared: &Declared) -> Vec<String> {
+pub fn missing_links(declared: &ServiceConfig) -> Vec<String> {
     let links = interfaces::other_links(declared).into_iter();
     let faults = links.filter_map(|(name, own)| Some((name, own.link_fault?)));
     faults
@@ -38,7 +38,7 @@ pub fn missing_links(declared: &Declared) -> Vec<String> {
 }
 
 /// Describes each of the phones' addresses that has no interface.
-fn unplaced(declared: &Declared) -> Vec<String> {
+fn unplaced(declared: &ServiceConfig) -> Vec<String> {
     let named = declared.interface.as_deref();
     declared
         .phone_addresses()
@@ -77,7 +77,7 @@ impl Answer {
 pub(super) struct Readiness(Arc<Latest<Option<String>>>);
 
 impl Readiness {
-    pub(super) fn watch(declared: &Declared, run_dir: &Path) -> Result<Self, String> {
+    pub(super) fn watch(declared: &ServiceConfig, run_dir: &Path) -> Result<Self, String> {
         let first = Arc::new(Latest::default());
         let owner = Arc::downgrade(&first);
         containers::facts::watch(declared, run_dir, move || owner.strong_count() > 0)?;

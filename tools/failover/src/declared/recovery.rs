@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::internal::admin::placement::Switch;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
 use repl_base::system::paths;
 use repl_service::say;
@@ -58,7 +58,7 @@ impl Continuity {
         }
     }
 
-    fn brief(&self, declared: &Declared, is_leaving: bool) -> Brief {
+    fn brief(&self, declared: &ServiceConfig, is_leaving: bool) -> Brief {
         Brief {
             addresses: declared
                 .addresses
@@ -72,7 +72,7 @@ impl Continuity {
     }
 
     /// Informs the hooks. `is_leaving` is whether the run is about to stop its units.
-    pub(super) fn publish(&self, declared: &Declared, run_dir: &Path, is_leaving: bool) {
+    pub(super) fn publish(&self, declared: &ServiceConfig, run_dir: &Path, is_leaving: bool) {
         let file = Brief::path(run_dir);
         let write = || {
             paths::replace(
@@ -130,9 +130,9 @@ mod tests {
     #[test]
     fn calls_are_kept_only_soon_after_the_service_has_worked_without_a_stop() {
         let (seen, at) = (Continuity::default(), |s| Moment(Duration::from_secs(s)));
-        let declared = Declared {
+        let declared = ServiceConfig {
             recovers_calls: true,
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let keeps = |seconds| seen.brief(&declared, false).keeps_calls(at(seconds));
         let mut working = ServiceReport::default();
@@ -140,7 +140,11 @@ mod tests {
         assert!(!keeps(1), "a host that has just booted has seen no call");
         working.phase = Phase::Running;
         seen.note_report(&working, at(10));
-        assert!(!seen.brief(&Declared::default(), false).keeps_calls(at(10)));
+        assert!(
+            !seen
+                .brief(&ServiceConfig::default(), false)
+                .keeps_calls(at(10))
+        );
         let (mut silenced, mut down) = (working.clone(), working.clone());
         (silenced.is_silenced, down.trouble) = (true, Some("no answer".into()));
         seen.note_report(&silenced, at(50));

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::programs::wait_until;
 use repl_base::system::step::{self, Cancel};
 use repl_service::{say, units};
@@ -25,7 +25,7 @@ const ORDER_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts the units of a new run, each after `prepare`. Returns when the checks should begin.
 pub(super) fn start_all(
-    declared: &Declared,
+    declared: &ServiceConfig,
     exchange: &Exchange,
     prepare: impl Fn() -> Result<(), String>,
 ) -> Result<(), String> {
@@ -62,7 +62,7 @@ pub(super) fn start_all(
 }
 
 /// Repeats the probe until it passes, or the sender of `ended` is dropped.
-fn await_answer(declared: &Declared, exchange: &Exchange, ended: &Receiver<()>) {
+fn await_answer(declared: &ServiceConfig, exchange: &Exchange, ended: &Receiver<()>) {
     let has_ended = || ended.try_recv() != Err(TryRecvError::Empty);
     while let Some(configured) = &declared.probe
         && ended.recv_timeout(PROBE_PERIOD) == Err(RecvTimeoutError::Timeout)

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
 use repl_base::system::paths::real;
 use repl_base::system::step::{self, Cancel};
@@ -51,7 +51,7 @@ const DAEMONS: [(&str, &[&str]); 4] = [
 /// The parts of a refresh. Each is repeated by itself while it fails.
 const REFRESHES: [Refresh; 2] = [refresh_units, refresh_fail2ban];
 
-type Refresh = fn(&Declared) -> Result<(), String>;
+type Refresh = fn(&ServiceConfig) -> Result<(), String>;
 
 /// Keeps the steps for a stop and for the next start apart.
 static TURN: Mutex<()> = Mutex::new(());
@@ -75,7 +75,7 @@ fn state_of(unit: &str) -> Result<String, String> {
     Ok(shown.text(Property::ActiveState).to_owned())
 }
 
-fn is_affected(service: &Declared, path: &str) -> bool {
+fn is_affected(service: &ServiceConfig, path: &str) -> bool {
     let real = real(path.as_ref());
     roots(service).any(|root| real.starts_with(root))
 }
@@ -92,7 +92,7 @@ fn pattern_of(path: &Path) -> String {
 }
 
 /// Whether these files or directories of settings name a directory of the service.
-fn is_mentioned(service: &Declared, settings: &[&str]) -> Result<bool, String> {
+fn is_mentioned(service: &ServiceConfig, settings: &[&str]) -> Result<bool, String> {
     if !settings.iter().any(|path| Path::new(path).exists()) {
         return Ok(false);
     }
@@ -106,7 +106,7 @@ fn is_mentioned(service: &Declared, settings: &[&str]) -> Result<bool, String> {
 }
 
 /// Takes the steps that the units need before they start. Returns a warning for each failure.
-pub fn prepare(service: &Declared, cancel: Cancel<'_>) -> Vec<String> {
+pub fn prepare(service: &ServiceConfig, cancel: Cancel<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     for dir in servers::among(&service.units).flat_map(|profile| profile.ties.caches) {
         if let Err(why) = step::call(PREPARE_TIMEOUT, cancel, move || {
@@ -135,7 +135,7 @@ pub(super) struct Watchers(SyncSender<()>);
 
 impl Watchers {
     /// Refreshes the watchers. Repeats that while it fails, and reports the failure.
-    pub(super) fn follow_start(service: &Declared, exchange: &Exchange) -> Self {
+    pub(super) fn follow_start(service: &ServiceConfig, exchange: &Exchange) -> Self {
         let (service, exchange) = (service.clone(), exchange.clone());
         let (sender, failed_checks) = sync_channel(1);
         in_background(move || {
@@ -172,7 +172,7 @@ impl Watchers {
 }
 
 /// Refreshes the watchers after the directories were unmounted.
-pub(super) fn follow_stop(service: &Declared) {
+pub(super) fn follow_stop(service: &ServiceConfig) {
     let service = service.clone();
     in_background(move || {
         restart_units(&service, |_| true).unwrap_or_else(|why| say(&format!("warning: {why}")));
@@ -188,19 +188,22 @@ fn in_background(work: impl FnOnce() + Send + 'static) {
 }
 
 /// Refreshes the watchers of a running service. Fails if one of them may not see the service's files.
-pub fn refresh(service: &Declared) -> Result<(), String> {
+pub fn refresh(service: &ServiceConfig) -> Result<(), String> {
     let results = REFRESHES.map(|refresh| refresh(service));
     results.into_iter().collect()
 }
 
-fn refresh_units(service: &Declared) -> Result<(), String> {
+fn refresh_units(service: &ServiceConfig) -> Result<(), String> {
     restart_units(service, |unit| {
         unit != incron::UNIT || incron::gains_by_restart(service)
     })
 }
 
 /// Restarts the units that watch the service's files, or none if they are not all known.
-fn restart_units(service: &Declared, may_restart: impl Fn(&str) -> bool) -> Result<(), String> {
+fn restart_units(
+    service: &ServiceConfig,
+    may_restart: impl Fn(&str) -> bool,
+) -> Result<(), String> {
     let unknown = |why| {
         format!(
             "the units that watch the service's files are unknown ({why}): run systemctl status"
@@ -222,7 +225,7 @@ fn restart_units(service: &Declared, may_restart: impl Fn(&str) -> bool) -> Resu
 }
 
 /// Returns the path units that watch a directory of the service.
-fn path_units(service: &Declared, shown: &[Properties]) -> Vec<String> {
+fn path_units(service: &ServiceConfig, shown: &[Properties]) -> Vec<String> {
     let watching = shown.iter().filter(|unit| {
         let mut paths = unit
             .all(Property::Paths)
@@ -246,14 +249,14 @@ impl Jail {
 }
 
 /// Returns the configured jails that read a log of the service.
-fn jails(service: &Declared) -> Result<BTreeMap<String, Jail>, String> {
+fn jails(service: &ServiceConfig) -> Result<BTreeMap<String, Jail>, String> {
     // The whole dump has every filter, and exceeds the output that a step keeps.
     const DUMP: &str = "all=$(fail2ban-client -d) && printf '%s\n' \"$all\" | \
                         sed -nE \"/^.'set', '[^']*', '(addlogpath|ignoreself|addignoreip)'/p\"";
     Ok(parse(&run("sh", &["-c", DUMP])?, service))
 }
 
-fn parse(dump: &str, service: &Declared) -> BTreeMap<String, Jail> {
+fn parse(dump: &str, service: &ServiceConfig) -> BTreeMap<String, Jail> {
     let mut jails = BTreeMap::<String, Jail>::new();
     for line in dump.lines() {
         let words = Vec::from_iter(
@@ -281,7 +284,7 @@ fn has_fail2ban() -> bool {
     Path::new("/etc/fail2ban").exists()
 }
 
-fn refresh_fail2ban(service: &Declared) -> Result<(), String> {
+fn refresh_fail2ban(service: &ServiceConfig) -> Result<(), String> {
     if !has_fail2ban() {
         return Ok(());
     }
@@ -345,7 +348,7 @@ fn exempt_probe(name: &str) -> Result<(), String> {
 }
 
 /// Describes the programs of this host that need the operator once the directories are replicated.
-pub fn problems(service: &Declared) -> Vec<Problem> {
+pub fn problems(service: &ServiceConfig) -> Vec<Problem> {
     let mut found = [jail_problems(service), others::units(service)].concat();
     found.extend(others::cron_jobs(service));
     if run(SYSTEMCTL, &["is-enabled", FAIL2BAN]).is_ok()
@@ -364,7 +367,7 @@ fn risk(seen: impl Into<String>, remedy: impl AsRef<str>) -> Problem {
 }
 
 /// Names each jail that would ban the probe after a reload of fail2ban.
-fn jail_problems(service: &Declared) -> Vec<Problem> {
+fn jail_problems(service: &ServiceConfig) -> Vec<Problem> {
     let jails = match jails(service) {
         Ok(jails) => jails.into_iter(),
         Err(_) if !has_fail2ban() || !systemd::may_be_active(FAIL2BAN) => return Vec::new(),
@@ -393,9 +396,9 @@ mod tests {
             point: "/srv/a.b+(c)".into(),
             directories: vec!["/log/pbx".into()],
         }];
-        let service = Declared {
+        let service = ServiceConfig {
             mounts,
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let file = tempfile::NamedTempFile::new().unwrap();
         for (text, is_named) in [
@@ -429,9 +432,9 @@ mod tests {
                     ['set', 'b', 'addignoreip', '::1', '127.0.0.1/8']\n";
         let jails = parse(
             dump,
-            &Declared {
+            &ServiceConfig {
                 mounts,
-                ..Declared::default()
+                ..ServiceConfig::default()
             },
         );
         let found = Vec::from_iter(

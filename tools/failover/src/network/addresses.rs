@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 
 use super::announce::Announcer;
 use super::interfaces::Assignment;
@@ -145,7 +145,7 @@ fn is_in_place(
     at.is_some_and(|at| address.ip.is_ipv6() || first_own.is_none_or(|own| own < at))
 }
 
-pub(super) fn of(declared: &Declared) -> Vec<IpAddr> {
+pub(super) fn of(declared: &ServiceConfig) -> Vec<IpAddr> {
     Vec::from_iter(declared.addresses.iter().map(|address| address.ip))
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nbd_server::internal::admin::hardware::{ADDRESSES_MAX, HardwareAddress};
 use nbd_server::internal::admin::placement::{Attachment, Attachments};
-use nbd_server::internal::config::{Declared, Network, VirtualAddress};
+use nbd_server::internal::config::{Network, ServiceConfig, VirtualAddress};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelAddress, NewAddress};
@@ -72,7 +72,7 @@ pub fn listed() -> Result<Vec<(String, VirtualAddress)>, String> {
 /// Returns the addresses that are not the service's.
 pub(super) fn own(
     present: &[(String, VirtualAddress)],
-    declared: &Declared,
+    declared: &ServiceConfig,
 ) -> Vec<(String, VirtualAddress)> {
     let is_own = |ip| declared.addresses.iter().all(|address| address.ip != ip);
     Vec::from_iter(
@@ -86,7 +86,7 @@ pub(super) fn own(
 /// Returns the hardware addresses with which this host could answer for a virtual address. Linux
 /// answers on any interface of the same switch. The ports of containers come and go, and are left
 /// out because they have only link-local addresses.
-pub(super) fn hardware(declared: &Declared) -> Vec<HardwareAddress> {
+pub(super) fn hardware(declared: &ServiceConfig) -> Vec<HardwareAddress> {
     let mut present = present().unwrap_or_default();
     present.retain(|(_, own)| !matches!(own.ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
     let for_service = declared.addresses.iter().filter_map(|address| {
@@ -118,7 +118,10 @@ pub(super) fn has_carrier(interface: &Interface) -> bool {
 
 /// Succeeds if each address has an interface with a carrier. Unless the config names that
 /// interface, it also needs an address of the host's own.
-pub(super) fn check_links(addresses: &[VirtualAddress], declared: &Declared) -> Result<(), String> {
+pub(super) fn check_links(
+    addresses: &[VirtualAddress],
+    declared: &ServiceConfig,
+) -> Result<(), String> {
     addresses.iter().try_for_each(|address| {
         let present = listed()?;
         place(*address, declared, &own(&present, declared))?;
@@ -133,7 +136,7 @@ pub(super) fn check_links(addresses: &[VirtualAddress], declared: &Declared) -> 
 }
 
 /// Checks the link of each network beside that of the phones.
-pub(crate) fn other_links(declared: &Declared) -> Attachments {
+pub(crate) fn other_links(declared: &ServiceConfig) -> Attachments {
     let check = |network: Network| {
         let attachment = Attachment {
             link_fault: check_links(&network.addresses, declared).err(),
@@ -152,7 +155,7 @@ pub(super) fn loopback() -> Result<Interface, String> {
 /// unless another interface has an address of the host's own in a smaller network around it.
 pub(super) fn place(
     address: VirtualAddress,
-    declared: &Declared,
+    declared: &ServiceConfig,
     present: &[(String, VirtualAddress)],
 ) -> Result<Interface, String> {
     let holder = present.iter().find(|(_, other)| other.ip == address.ip);

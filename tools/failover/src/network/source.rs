@@ -13,7 +13,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use nix::net::if_::if_nametoindex;
 
 use super::interfaces;
@@ -30,7 +30,7 @@ const LINK_LOCAL: VirtualAddress = VirtualAddress {
 };
 
 /// Returns the mark for the service's sockets, which tells it from other services in its network.
-pub(super) fn mark(declared: &Declared) -> Option<u32> {
+pub(super) fn mark(declared: &ServiceConfig) -> Option<u32> {
     let first = declared
         .addresses
         .first()
@@ -62,7 +62,7 @@ impl Source {
 
     /// Follows the main table, and restores entries that a network manager has removed. Describes
     /// a repeated failure; a single one may come from an interface that is changing.
-    pub(super) fn hold(&mut self, declared: &Declared) -> Option<String> {
+    pub(super) fn hold(&mut self, declared: &ServiceConfig) -> Option<String> {
         let error = self.mirror(declared, mark(declared)?).err();
         let is_repeated = std::mem::replace(&mut self.has_failed, error.is_some());
         error.filter(|_| is_repeated).map(|error| {
@@ -77,7 +77,7 @@ impl Source {
         self.has_failed
     }
 
-    fn mirror(&self, declared: &Declared, mark: u32) -> io::Result<()> {
+    fn mirror(&self, declared: &ServiceConfig, mark: u32) -> io::Result<()> {
         let placed = placed(declared, interfaces::present()?);
         let mut result = Ok(());
         for family in Family::ALL {
@@ -111,7 +111,7 @@ impl Source {
 }
 
 /// Returns the addresses with their interfaces. The virtual ones are in the order of the config.
-fn placed(declared: &Declared, addresses: Vec<(String, VirtualAddress)>) -> Vec<Placed> {
+fn placed(declared: &ServiceConfig, addresses: Vec<(String, VirtualAddress)>) -> Vec<Placed> {
     let position = |ip| {
         declared
             .addresses
@@ -132,7 +132,7 @@ fn placed(declared: &Declared, addresses: Vec<(String, VirtualAddress)>) -> Vec<
 }
 
 /// Returns the routers through which the service would send from this host's own address.
-pub fn foreign_gateways(declared: &Declared) -> io::Result<BTreeSet<IpAddr>> {
+pub fn foreign_gateways(declared: &ServiceConfig) -> io::Result<BTreeSet<IpAddr>> {
     let mut addresses = interfaces::present()?;
     for &address in &declared.addresses {
         let interface = interfaces::find(address, declared.interface.as_deref());

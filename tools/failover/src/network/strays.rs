@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_service::Clock;
 use supervisor::Moment;
 
@@ -43,7 +43,7 @@ impl Strays {
     }
 
     /// Removes the addresses that this host can spare. Returns what the operator has to correct.
-    pub(super) fn remove(&mut self, declared: &Declared) -> Option<String> {
+    pub(super) fn remove(&mut self, declared: &ServiceConfig) -> Option<String> {
         let (present, now) = (interfaces::present().ok()?, Moment::now());
         let own = interfaces::own(&present, declared);
         let mut strays = addresses::of(declared);

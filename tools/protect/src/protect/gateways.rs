@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use nbd_server::admin::client::report_of;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::Failure;
 use repl_failover::{gateway, source};
 use repl_service::required_settings::{NETWORK_KEYS, keys_obstacle};
@@ -37,14 +37,14 @@ fn parse(given: &[String]) -> Result<Option<Vec<IpAddr>>, Failure> {
 }
 
 /// Whether an existing section has the `given` gateways.
-pub(super) fn agree(given: &[String], service: &Declared) -> Result<bool, Failure> {
+pub(super) fn agree(given: &[String], service: &ServiceConfig) -> Result<bool, Failure> {
     let own = Vec::from_iter(service.gateways());
     Ok(parse(given)?.map_or(own.is_empty(), |all| all.iter().all(|ip| own.contains(ip))))
 }
 
 /// Makes `ip` the gateway of its network, and returns the one that it replaces. An address outside
 /// the service's networks is the phones' gateway.
-fn assign(service: &mut Declared, ip: IpAddr) -> Option<IpAddr> {
+fn assign(service: &mut ServiceConfig, ip: IpAddr) -> Option<IpAddr> {
     let mut networks = service.other_networks().into_iter();
     let Some(network) = networks.find(|network| network.contains(ip)) else {
         return service.gateway.replace(ip);
@@ -57,11 +57,11 @@ fn assign(service: &mut Declared, ip: IpAddr) -> Option<IpAddr> {
 /// Returns the section with the `given` gateways. Each network that is left gets the first of the
 /// `routers` in it that `answers`.
 fn completed(
-    service: &Declared,
+    service: &ServiceConfig,
     given: &[IpAddr],
     routers: &[IpAddr],
     answers: impl Fn(IpAddr) -> bool,
-) -> Result<Declared, Failure> {
+) -> Result<ServiceConfig, Failure> {
     let mut service = service.clone();
     for (at, &ip) in given.iter().enumerate() {
         if let Some(other) = assign(&mut service, ip).filter(|old| given[..at].contains(old)) {
@@ -130,7 +130,7 @@ pub(super) fn choose(
     write(job, &service).map(|()| warning)
 }
 
-fn write(job: &mut Job<'_>, service: &Declared) -> Result<(), Failure> {
+fn write(job: &mut Job<'_>, service: &ServiceConfig) -> Result<(), Failure> {
     let mut document: DocumentMut = job
         .record
         .section
@@ -149,7 +149,7 @@ fn write(job: &mut Job<'_>, service: &Declared) -> Result<(), Failure> {
 }
 
 /// Returns the plan's paragraph on the networks and their gateways.
-pub(super) fn text(service: &Declared) -> String {
+pub(super) fn text(service: &ServiceConfig) -> String {
     let test = |gateway: Option<IpAddr>| match gateway {
         Some(ip) => format!("every host pings {ip}"),
         None => "only the link is watched".to_owned(),
@@ -170,7 +170,7 @@ pub(super) fn text(service: &Declared) -> String {
 }
 
 /// Warns of each gateway that does not answer.
-pub(super) fn warnings(service: &Declared) -> Vec<String> {
+pub(super) fn warnings(service: &ServiceConfig) -> Vec<String> {
     let is_silent = |ip: &IpAddr| gateway::answers(service, *ip) == Some(false);
     let warning = |ip| {
         let network = match service.gateway == Some(ip) {
@@ -193,11 +193,11 @@ mod tests {
         Vec::from_iter(text.split_whitespace().map(|ip| ip.parse().unwrap()))
     }
 
-    fn service() -> Declared {
+    fn service() -> ServiceConfig {
         let addresses = ["192.0.2.10/24", "198.51.100.10/24"];
-        Declared {
+        ServiceConfig {
             addresses: addresses.map(|text| text.parse().unwrap()).into(),
-            ..Declared::default()
+            ..ServiceConfig::default()
         }
     }
 

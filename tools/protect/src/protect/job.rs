@@ -9,7 +9,7 @@ use nbd_server::admin::client::{Client, report_of, status_of};
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, ConfigError, Node};
 use nbd_server::internal::admin::{Request, Response};
-use nbd_server::internal::config::{Declared, VolumeMount};
+use nbd_server::internal::config::{ServiceConfig, VolumeMount};
 use nbd_server::internal::host::durable;
 use nbd_server::internal::protection::{Step, awaits_protect, lock_path, read_parts};
 use nbd_server::tls::identity::replctl;
@@ -43,7 +43,7 @@ pub(super) struct Job<'a> {
     pub(super) node: &'a Node,
     pub(super) record: Record,
     /// The parsed section of the record.
-    pub(super) service: Declared,
+    pub(super) service: ServiceConfig,
     /// The unit of `auto-failover`.
     pub(super) failover_unit: String,
     /// The mounts, each with only the directories that this run copies.
@@ -73,7 +73,7 @@ impl<'a> Job<'a> {
             config,
             node,
             record: Record::load(node)?,
-            service: Declared::default(),
+            service: ServiceConfig::default(),
             failover_unit: unit.replace("repld@", "replicator-failover@"),
             pending: Vec::new(),
             copied_seconds: None,

@@ -1,13 +1,13 @@
 //! Checks the virtual addresses against this host's interfaces.
 
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use repl_base::Failure;
 use repl_base::system::programs::{ask, change};
 use repl_failover::{announce, interfaces, source};
 
 /// Returns the virtual addresses that this host has now, each with its interface. Refuses an
 /// address for which `auto-failover` would find no interface.
-pub(super) fn check(service: &Declared) -> Result<Vec<(VirtualAddress, String)>, Failure> {
+pub(super) fn check(service: &ServiceConfig) -> Result<Vec<(VirtualAddress, String)>, Failure> {
     let present = interfaces::listed().map_err(Failure::Failed)?;
     let is_virtual = |own: &VirtualAddress| service.addresses.iter().any(|a| a.ip == own.ip);
     // `auto-failover` first removes the virtual addresses, so only the others lead to an interface.
@@ -60,7 +60,7 @@ fn without_source(table: &str, ip: &str) -> Vec<String> {
 }
 
 /// Refuses a virtual address that another machine has. Call this only while no host has the service.
-pub(super) fn check_free(service: &Declared) -> Result<(), Failure> {
+pub(super) fn check_free(service: &ServiceConfig) -> Result<(), Failure> {
     // A cloud's network answers for every address.
     for address in service
         .addresses
@@ -79,7 +79,7 @@ pub(super) fn check_free(service: &Declared) -> Result<(), Failure> {
 }
 
 /// Returns the plan's paragraph on the source of the service's traffic.
-pub(super) fn source_text(service: &Declared) -> &'static str {
+pub(super) fn source_text(service: &ServiceConfig) -> &'static str {
     if !service.sends_from_address {
         return "";
     }
@@ -88,12 +88,12 @@ pub(super) fn source_text(service: &Declared) -> &'static str {
 }
 
 /// Warns of a gateway that does not answer, and of unsuitable routers.
-pub(super) fn warnings(service: &Declared) -> Vec<String> {
+pub(super) fn warnings(service: &ServiceConfig) -> Vec<String> {
     [super::gateways::warnings(service), router_warnings(service)].concat()
 }
 
 /// Warns of each router that does not lead back to a virtual address.
-fn router_warnings(service: &Declared) -> Vec<String> {
+fn router_warnings(service: &ServiceConfig) -> Vec<String> {
     let warning = |gateway| {
         format!(
             "the router {gateway} is in no network of a virtual address, so traffic through it keeps \

@@ -1,6 +1,6 @@
 //! The option `--provider`, and the checks for an address that a provider routes.
 
-use nbd_server::internal::config::{Declared, Provider};
+use nbd_server::internal::config::{Provider, ServiceConfig};
 use repl_base::Failure;
 use repl_failover::provider::run;
 use supervisor::{Call, Reply};
@@ -41,7 +41,7 @@ fn test(provider: &Provider) -> Reply {
 }
 
 /// Refuses unless this host could take the address.
-pub(super) fn check_access(service: &Declared) -> Result<(), Failure> {
+pub(super) fn check_access(service: &ServiceConfig) -> Result<(), Failure> {
     match service.provider.as_ref().map(test) {
         Some(Reply::Failed(why)) => Err(failed!(
             "this host cannot take the provider's address: {why}; correct that, and repeat this \

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::Config;
-use nbd_server::internal::config::{Declared, VirtualAddress, full_unit_name};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress, full_unit_name};
 use repl_base::Failure;
 use repl_base::system::anchor::{self, Anchor};
 use repl_base::system::paths::real;
@@ -280,7 +280,7 @@ pub(super) fn compose(
 /// Refuses options that contradict an existing section. Those of a repeated command agree with it.
 pub(super) fn check_agrees(
     options: &Options,
-    service: &Declared,
+    service: &ServiceConfig,
     host: &str,
 ) -> Result<(), Failure> {
     let mounts = || service.mounts.iter();

@@ -6,14 +6,14 @@ use std::{fs, io};
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::step;
 use repl_service::containers::{self, Engine};
 use repl_service::systems::bound_directories;
 use servers::Bundle;
 
 /// A new standby has neither the containers nor their files, so the config decides.
-fn among(service: &Declared) -> impl Iterator<Item = &'static Bundle> {
+fn among(service: &ServiceConfig) -> impl Iterator<Item = &'static Bundle> {
     let is_marked = |mark: &&str| {
         let mut paths = bound_directories(service).chain(&service.carry);
         paths.any(|path| path.to_string_lossy().contains(mark))
@@ -23,7 +23,7 @@ fn among(service: &Declared) -> impl Iterator<Item = &'static Bundle> {
     servers::bundles().filter(move |bundle| has_containers && bundle.marks.iter().any(is_marked))
 }
 
-pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
+pub(crate) fn problems(service: &ServiceConfig) -> Vec<Problem> {
     let mut found = Vec::new();
     for bundle in among(service) {
         let (name, ports) = (bundle.name, bundle.firewalld_service);
@@ -66,7 +66,7 @@ fn lacks_ports(name: &str) -> io::Result<bool> {
 }
 
 /// Returns the limits of the profile, and names the maker's containers that stay behind.
-pub(super) fn limits(service: &Declared) -> Vec<String> {
+pub(super) fn limits(service: &ServiceConfig) -> Vec<String> {
     let mut found = Vec::new();
     for bundle in among(service).filter(|_| Engine::Docker.is_up()) {
         found.push(bundle.limits.to_owned());

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_service::systems::{self, places};
 use servers::{Durability, Profile, key_and_value};
 
 /// The levels of included files that are read.
 const DEPTH_MAX: u32 = 3;
 
-pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
+pub(crate) fn problems(service: &ServiceConfig) -> Vec<Problem> {
     let units = repl_service::view::units::find(&service.units);
     let servers = match units.and_then(|units| systems::of_units(units.all())) {
         Ok(servers) => servers,

@@ -8,14 +8,14 @@ use std::path::Path;
 use nbd_server::admin::Code;
 use nbd_server::config::Config;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use servers::Firewall;
 
 /// `spares` are the addresses that the config is about to get.
 pub(crate) fn problem(
     config: &Config,
     spares: &[SocketAddr],
-    service: &Declared,
+    service: &ServiceConfig,
 ) -> Option<Problem> {
     let firewall = servers::among(&service.units)
         .filter_map(|profile| profile.ties.firewall.as_ref())

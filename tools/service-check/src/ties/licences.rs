@@ -5,14 +5,14 @@ use std::path::Path;
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::paths::{entries_in, real};
 use repl_service::files::class::is_below;
 use repl_service::systems::roots;
 use servers::Licences;
 
-fn places(service: &Declared) -> impl Iterator<Item = &'static Licences> {
+fn places(service: &ServiceConfig) -> impl Iterator<Item = &'static Licences> {
     servers::among(&service.units).flat_map(|profile| profile.ties.licences)
 }
 
@@ -21,7 +21,7 @@ fn has_files(dir: &Path) -> bool {
 }
 
 /// Describes the licences that would replace or hide those of another host.
-pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
+pub(crate) fn problems(service: &ServiceConfig) -> Vec<Problem> {
     let mut found = Vec::new();
     for Licences { directory, local } in places(service) {
         for path in service.carry.iter().filter(|path| path.starts_with(local)) {
@@ -53,7 +53,7 @@ pub(crate) fn problems(service: &Declared) -> Vec<Problem> {
 }
 
 /// Names the licences that stay on this host.
-pub(super) fn limits(service: &Declared) -> Option<String> {
+pub(super) fn limits(service: &ServiceConfig) -> Option<String> {
     let mut dirs = BTreeSet::from_iter(places(service).map(|licences| licences.local));
     dirs.retain(|dir| has_files(Path::new(dir)));
     (!dirs.is_empty()).then(|| {
@@ -70,10 +70,10 @@ mod tests {
 
     #[test]
     fn a_carried_licence_is_named() {
-        let service = Declared {
+        let service = ServiceConfig {
             units: vec!["freepbx.service".into()],
             carry: vec!["/etc/sangoma/license.txt".into(), "/etc/odbc.ini".into()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let [fault] = &problems(&service)[..] else {
             panic!("one path is a licence")

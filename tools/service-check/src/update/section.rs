@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use nbd_server::internal::protection::record_path;
 use nbd_server::tls::identity::replctl;
 use repl_base::system::systemd;
@@ -23,7 +23,7 @@ const KEY_SINCE_0_5: &str = "can_start";
 
 pub(crate) fn steps(
     &Host { config, node, .. }: &Host<'_>,
-    service: &Declared,
+    service: &ServiceConfig,
 ) -> Result<Vec<Problem>, Problem> {
     let unknown = |why: &dyn Display| Problem::unchecked("the settings of an older protect", why);
     let record: serde_json::Value = match std::fs::read(record_path(node)) {
@@ -84,7 +84,10 @@ pub(super) fn add_spare(config: &Config, node: &Node, address: SocketAddr) -> St
 }
 
 /// `running` is the output of `systemctl list-units`.
-fn databases_outside<'a>(service: &Declared, running: &'a str) -> impl Iterator<Item = &'a str> {
+fn databases_outside<'a>(
+    service: &ServiceConfig,
+    running: &'a str,
+) -> impl Iterator<Item = &'a str> {
     let units = running
         .lines()
         .filter_map(|line| line.split_whitespace().next());
@@ -98,7 +101,11 @@ fn databases_outside<'a>(service: &Declared, running: &'a str) -> impl Iterator<
 }
 
 /// Returns this host's address in the phones' network, unless replication uses that interface.
-fn spare(service: &Declared, used: IpAddr, present: &[(String, VirtualAddress)]) -> Option<IpAddr> {
+fn spare(
+    service: &ServiceConfig,
+    used: IpAddr,
+    present: &[(String, VirtualAddress)],
+) -> Option<IpAddr> {
     let phones = service.addresses.first().filter(|_| !used.is_loopback())?;
     let is_virtual = |ip| service.addresses.iter().any(|address| address.ip == ip);
     let (interface, own) = present
@@ -111,7 +118,7 @@ fn spare(service: &Declared, used: IpAddr, present: &[(String, VirtualAddress)])
 }
 
 /// Returns the edit that makes a router the gateway of its network, if that has none.
-fn gateway_edit(service: &Declared, ip: IpAddr) -> Option<String> {
+fn gateway_edit(service: &ServiceConfig, ip: IpAddr) -> Option<String> {
     let network = service
         .addresses
         .iter()
@@ -139,13 +146,13 @@ fn gateway_edit(service: &Declared, ip: IpAddr) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn service() -> Declared {
-        Declared {
+    fn service() -> ServiceConfig {
+        ServiceConfig {
             addresses: ["192.0.2.10/24", "198.51.100.10/24"]
                 .map(|text| text.parse().unwrap())
                 .into(),
             units: vec!["mysql.service".into()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         }
     }
 

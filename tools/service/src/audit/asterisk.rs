@@ -13,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::account;
 use nbd_server::internal::host::path_watch::PathWatch;
 use nbd_server::internal::service_run;
@@ -106,16 +106,21 @@ fn is_helper(process: &Process, stat: &Stat) -> bool {
     is_daemon(process, stat) || (is_script && is_child())
 }
 
-fn has_unit(declared: &Declared, unit: &str) -> bool {
+fn has_unit(declared: &ServiceConfig, unit: &str) -> bool {
     declared.units.iter().any(|listed| listed == unit)
 }
 
-pub(super) fn is_declared(declared: &Declared) -> bool {
+pub(super) fn is_declared(declared: &ServiceConfig) -> bool {
     has_unit(declared, FREEPBX_UNIT) || has_unit(declared, UNIT)
 }
 
 /// Whether a [`Launch`] with these mounts reads the service's config, unlike one in a container.
-pub(super) fn is_ours(declared: &Declared, launch: Launch, mounts: &Table, host: &Table) -> bool {
+pub(super) fn is_ours(
+    declared: &ServiceConfig,
+    launch: Launch,
+    mounts: &Table,
+    host: &Table,
+) -> bool {
     let place = mounts.resolve(CONFIG.as_ref());
     let has_starter = match launch {
         // Asterisk's own unit would not start pm2 again.
@@ -125,7 +130,7 @@ pub(super) fn is_ours(declared: &Declared, launch: Launch, mounts: &Table, host:
     has_starter && place.is_some() && place == host.resolve(CONFIG.as_ref())
 }
 
-fn launches(declared: &Declared) -> impl Iterator<Item = (Launch, Process, Stat)> {
+fn launches(declared: &ServiceConfig) -> impl Iterator<Item = (Launch, Process, Stat)> {
     let all = processes::running()
         .filter_map(|(process, stat)| Some((Launch::of(&process, &stat)?, process, stat)));
     // A process whose mounts are unknown is left alone. The next search finds it again.
@@ -138,7 +143,7 @@ fn launches(declared: &Declared) -> impl Iterator<Item = (Launch, Process, Stat)
 }
 
 /// Returns the unit whose `fwconsole` is starting or restarting Asterisk. It stays active meanwhile.
-pub fn restarting_unit(declared: &Declared) -> Option<&'static str> {
+pub fn restarting_unit(declared: &ServiceConfig) -> Option<&'static str> {
     // A copy of the script can stay as the parent of the server.
     let is_recent = |stat: &Stat| {
         stat.flags & StatFlags::PF_FORKNOEXEC.bits() == 0
@@ -157,7 +162,7 @@ pub fn restarting_unit(declared: &Declared) -> Option<&'static str> {
 }
 
 /// Catches each start while `is_wanted` holds.
-pub(super) fn watch(declared: &Declared, run_dir: &Path, is_wanted: &dyn Fn() -> bool) {
+pub(super) fn watch(declared: &ServiceConfig, run_dir: &Path, is_wanted: &dyn Fn() -> bool) {
     let (starts, mut forks) = (PathWatch::default(), Forks::default());
     let mut pauses_ms = SEARCH_PAUSES_MS.iter();
     while is_wanted() {
@@ -210,7 +215,7 @@ fn awaits_start(starts: &PathWatch, forks: &mut Forks) -> bool {
     true
 }
 
-fn catch(declared: &Declared, run_dir: &Path) {
+fn catch(declared: &ServiceConfig, run_dir: &Path) {
     let Ok(root) = groups::root() else { return };
     // A child of pm2 is known by its parent, so the search must end before the first kill.
     let found = Vec::from_iter(launches(declared));

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::descriptors::{self, Target};
 
 use super::super::processes::Port;
@@ -22,7 +22,7 @@ pub(super) struct OpenFiles {
 }
 
 impl OpenFiles {
-    pub(super) fn list(declared: &Declared, pace: &Pace) -> io::Result<Self> {
+    pub(super) fn list(declared: &ServiceConfig, pace: &Pace) -> io::Result<Self> {
         let (own, mut files) = (std::process::id().cast_signed(), HashSet::new());
         let has_data = |path: &[u8]| !KERNEL_DIRS.iter().any(|dir| path.starts_with(dir));
         for pid in all_pids()?

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::mount_table::{self, Mount};
 use repl_base::system::{mounts, processes};
 
@@ -83,7 +83,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) fn new(table: Table, declared: &Declared, devices: &[PathBuf]) -> Self {
+    pub(super) fn new(table: Table, declared: &ServiceConfig, devices: &[PathBuf]) -> Self {
         // An operator or `protect` may also have mounted a volume.
         let is_volume = |mount: &&Mount| {
             devices.contains(&mount.source)
@@ -131,7 +131,7 @@ impl Layout {
 
 /// Whether the service is known to have no place on this host, so that its servers may be killed. A
 /// volume can be mounted without a record, as for a repair or after `run_dir` was emptied.
-pub(super) fn is_standby(declared: &Declared, run_dir: &Path) -> bool {
+pub(super) fn is_standby(declared: &ServiceConfig, run_dir: &Path) -> bool {
     let is_volume = |mount: &Mount| declared.mounts.iter().any(|own| own.point == mount.point);
     matches!(Record::load(run_dir), Ok(None))
         && mounts::read().is_ok_and(|table| !table.iter().any(is_volume))

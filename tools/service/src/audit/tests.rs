@@ -43,14 +43,14 @@ fn writer(name: &str, unit: &str, mounts: &str, path: &str) -> Process {
 /// Asserts a part of the finding, or that there is none, and whether a start would end the process.
 #[track_caller]
 fn expect(stance: Stance, process: Process, part: Option<&str>, is_stopped: bool) {
-    let declared = Declared {
+    let declared = ServiceConfig {
         mounts: vec![VolumeMount {
             volume: "data".into(),
             point: "/volume".into(),
             directories: vec!["/pbx".into()],
         }],
         local: vec!["/own".into()],
-        ..Declared::default()
+        ..ServiceConfig::default()
     };
     let mounts = if stance == Stance::Active {
         active()
@@ -273,7 +273,7 @@ fn links_are_followed_up_to_a_file_system_that_may_hang() {
 #[test]
 fn a_host_that_cannot_be_read_is_neither_clean_nor_a_standby() {
     repl_testing::alone(|| {
-        let (declared, dir) = (Declared::default(), tempfile::tempdir().unwrap());
+        let (declared, dir) = (ServiceConfig::default(), tempfile::tempdir().unwrap());
         let is_standby = || places::is_standby(&declared, dir.path());
         let subject = Subject::current(&declared, dir.path()).unwrap().unwrap();
         assert_eq!((subject.audit(), is_standby()), (Ok(Vec::new()), true));

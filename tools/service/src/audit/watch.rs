@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use nbd_server::admin::service::ServiceReport;
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::path_watch::PathWatch;
 use nbd_server::internal::service_run;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -83,7 +83,7 @@ pub struct Watch {
 
 impl Watch {
     /// The calling thread is unparked when the result changes.
-    pub fn start(config: &Config, node: &Node, declared: &Declared) -> Result<Self, String> {
+    pub fn start(config: &Config, node: &Node, declared: &ServiceConfig) -> Result<Self, String> {
         let latest = Arc::default();
         let auditor = Watcher {
             latest: Arc::downgrade(&latest),
@@ -148,7 +148,7 @@ struct Watcher {
     latest: Weak<Mutex<Latest>>,
     file: PathBuf,
     run_dir: PathBuf,
-    declared: Declared,
+    declared: ServiceConfig,
     /// One file that the service has written in each local directory, by its remedy. A recording is
     /// open only during its call, but its finding must stay.
     leaks: BTreeMap<String, (PathBuf, Finding)>,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nbd_server::internal::admin::facts::containers::{self as fact, Containers, Form, Image, Used};
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::path_watch::PathWatch;
 use nbd_server::internal::service_run;
 use repl_base::system::{paths, step};
@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 const OWN_VARIABLES: [&str; 3] = ["HOSTNAME=", "HOME=", "affinity:"];
 
 struct Observer {
-    service: Declared,
+    service: ServiceConfig,
     run_dir: PathBuf,
     /// The results of [`images::Details::files_sum`], by the image's id.
     file_sums: BTreeMap<String, Option<String>>,
@@ -41,7 +41,7 @@ struct Observer {
 
 /// Keeps the fact up to date while `is_wanted` holds, if the service has containers.
 pub fn watch(
-    service: &Declared,
+    service: &ServiceConfig,
     run_dir: &Path,
     is_wanted: impl Fn() -> bool + Send + 'static,
 ) -> Result<(), String> {

@@ -15,7 +15,7 @@ mod upkeep;
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::step;
 use serde_json::json;
 
@@ -186,7 +186,7 @@ fn stop_groups(all: &[Container]) -> Vec<Vec<&Container>> {
 }
 
 /// Returns the projects whose containers have their own units, and could have the project's unit.
-fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
+fn convertible(service: &ServiceConfig, all: &[Container]) -> Vec<Project> {
     let is_listed = |container: &Container| container.has_own_unit_among(&service.units);
     let mut projects = Vec::from_iter(all.iter().filter(|c| is_listed(c)).filter_map(Project::of));
     projects.sort();
@@ -219,7 +219,7 @@ fn convertible(service: &Declared, all: &[Container]) -> Vec<Project> {
 
 /// Returns the service with one unit for each project whose blueprint it carries. Only `units` and
 /// `essential` change.
-pub fn with_projects(service: &Declared) -> Declared {
+pub fn with_projects(service: &ServiceConfig) -> ServiceConfig {
     let (all, mut new) = (super::of_running_engines(&service.units), service.clone());
     let mut projects = convertible(service, &all);
     projects.retain(|project| service.carry.contains(&project.blueprint_file()));

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::Node;
-use nbd_server::internal::config::{Declared, is_host_identity};
+use nbd_server::internal::config::{ServiceConfig, is_host_identity};
 
 use crate::systems::roots;
 
@@ -162,7 +162,7 @@ pub(super) fn is_mailer(name: &str) -> bool {
 }
 
 /// Whether the path is inside a directory of `local`, whose files can be countless.
-pub(super) fn is_in_local_directory(service: &Declared, path: &Path) -> bool {
+pub(super) fn is_in_local_directory(service: &ServiceConfig, path: &Path) -> bool {
     path.parent()
         .is_some_and(|dir| is_below(dir, &service.local))
 }
@@ -240,7 +240,7 @@ pub enum Class {
 #[derive(Clone, Copy)]
 pub struct Site<'a> {
     pub node: &'a Node,
-    pub service: &'a Declared,
+    pub service: &'a ServiceConfig,
 }
 
 impl<'a> Site<'a> {

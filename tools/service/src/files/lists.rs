@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::Report;
-use nbd_server::internal::config::{Declared, has_host_identity};
+use nbd_server::internal::config::{ServiceConfig, has_host_identity};
 use repl_base::Failure;
 use repl_base::system::mounts;
 use toml_edit::{Array, DocumentMut};
@@ -94,7 +94,11 @@ pub fn refuse_unreadable(paths: &[PathBuf]) -> Result<(), Failure> {
 }
 
 /// Returns the service with these paths in one list, and in no other.
-pub fn moved(service: &Declared, paths: &[PathBuf], target: List) -> Result<Declared, Failure> {
+pub fn moved(
+    service: &ServiceConfig,
+    paths: &[PathBuf],
+    target: List,
+) -> Result<ServiceConfig, Failure> {
     let mut service = service.clone();
     for path in paths {
         for (list, entries) in [
@@ -122,8 +126,8 @@ pub fn moved(service: &Declared, paths: &[PathBuf], target: List) -> Result<Decl
 }
 
 /// Writes the lists that differ between `old` and `new` into the text of a config. All else stays.
-pub fn rewritten(text: &str, old: &Declared, new: &Declared) -> Result<String, Failure> {
-    let lists = |service: &Declared| {
+pub fn rewritten(text: &str, old: &ServiceConfig, new: &ServiceConfig) -> Result<String, Failure> {
+    let lists = |service: &ServiceConfig| {
         let texts =
             |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
         [
@@ -187,9 +191,9 @@ mod tests {
     #[test]
     fn a_path_changes_its_list_and_all_other_text_stays() {
         let text = "# ours\r\n[service]\r\nunits = ['a'] # why\r\nlocal = [\"/opt/a/x\"]\r\n\r\n[failover]\r\n";
-        let old = Declared {
+        let old = ServiceConfig {
             local: vec!["/opt/a/x".into()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let new = moved(&old, &["/opt/a".into(), "/opt/a/y".into()], List::Carry).unwrap();
         let expected = text.replace(

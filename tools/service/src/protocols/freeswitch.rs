@@ -15,12 +15,12 @@ pub mod store;
 pub(super) mod update;
 mod xml;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 pub use servers::freeswitch::{DATABASE_DIR, SETTINGS_DIR, UNIT};
 
 use super::{CallConsole, total};
 
-pub fn is_part_of(service: &Declared) -> bool {
+pub fn is_part_of(service: &ServiceConfig) -> bool {
     service.units.iter().any(|unit| unit == UNIT)
 }
 

@@ -4,7 +4,7 @@
 use maud::{Markup, html};
 use nbd_server::admin::service::Phase;
 use nbd_server::config::{Node, NodeRole, Service};
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::ui::status::drill_line;
 
 use super::text::status_line;
@@ -91,7 +91,7 @@ fn state(board: &Board, infos: &[NodeInfo]) -> Markup {
     }
 }
 
-fn parts(declared: &Declared) -> Markup {
+fn parts(declared: &ServiceConfig) -> Markup {
     let mounts = declared.mounts.iter();
     html! {
         dl {

@@ -1,6 +1,6 @@
 //! One run of the service on a host, from its start to the end of its stop.
 
-use supervisor::{Action, Check, End, Kind, Probe, Run, ServiceView, UnitState};
+use supervisor::{Action, Check, End, Kind, ObservedService, Probe, Run, UnitState};
 
 use super::Context;
 use super::device::Device;
@@ -216,7 +216,7 @@ impl Instance {
         cx: &Context,
         network: &Network,
         rng: &mut Rng,
-    ) -> ServiceView {
+    ) -> ObservedService {
         let run = match self.stage {
             Stage::Failed if cx.setup.kind == Kind::Command => {
                 self.stage = Stage::Ended;
@@ -227,10 +227,10 @@ impl Instance {
             Stage::Abandoned => Run::Abandoned,
             _ => Run::Starting,
         };
-        let mut view = ServiceView {
+        let mut view = ObservedService {
             run,
             end: self.end.take(),
-            ..ServiceView::default()
+            ..ObservedService::default()
         };
         if cx.setup.is_declared() {
             (view.start_epoch, view.can_count) = (Some(self.epoch), true);

@@ -2,7 +2,7 @@
 
 use std::mem::discriminant;
 
-use supervisor::{Exposure, ServiceView, Silence};
+use supervisor::{Exposure, ObservedService, Silence};
 
 use super::{Context, Troubles};
 use crate::world::{Cluster, SECOND};
@@ -130,7 +130,7 @@ impl Network {
         }
     }
 
-    pub(super) fn describe(&self, now: u64, troubles: &Troubles, view: &mut ServiceView) {
+    pub(super) fn describe(&self, now: u64, troubles: &Troubles, view: &mut ObservedService) {
         view.silence = match self.goal {
             _ if !self.is_applied => Silence::Unconfirmed,
             None | Some((Exposure::Open(_), _)) => Silence::Unconfirmed,

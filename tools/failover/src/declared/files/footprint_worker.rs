@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::internal::admin::files::{FilesReport, Stamp};
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::path_watch::PathWatch;
 use repl_base::system::mutex::lock;
 use repl_service::files::class::Site;
@@ -58,7 +58,7 @@ impl FootprintWorker {
         let model = active.and_then(|name| self.peers.get(&name)?.1.footprint.clone());
         match (record, model) {
             (Ok(Some(record)), _) if record.is_running => {
-                let service = Declared {
+                let service = ServiceConfig {
                     mounts: record.declared.mounts,
                     units: record.declared.units,
                     ..files.declared.clone()

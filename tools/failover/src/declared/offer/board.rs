@@ -10,7 +10,7 @@ use nbd_server::admin::service::{Phase, ServiceReport};
 use nbd_server::admin::{Code, Finding, Severity};
 use nbd_server::internal::admin::offer::{OfferReport, Task};
 use nbd_server::internal::admin::placement::Route;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mutex::lock;
 
 /// The parts of a host's report that concern the offer.
@@ -48,7 +48,7 @@ impl Host {
 
     /// Whether `ip` is a virtual address in a network that the host reaches. A lost network has a
     /// finding of its own, and must not look like a firewall.
-    pub(super) fn is_attached(&self, declared: &Declared, ip: IpAddr) -> bool {
+    pub(super) fn is_attached(&self, declared: &ServiceConfig, ip: IpAddr) -> bool {
         let mut others = declared.other_networks().into_iter();
         declared.addresses.iter().any(|address| address.ip == ip)
             && !self.is_cut_off
@@ -68,7 +68,7 @@ pub(super) struct Situation {
 
 impl Situation {
     /// Whether another host can send a knock to this virtual address.
-    pub(super) fn can_knock(&self, declared: &Declared, ip: IpAddr) -> bool {
+    pub(super) fn can_knock(&self, declared: &ServiceConfig, ip: IpAddr) -> bool {
         let can_send = |peer: &Host| peer.offer.is_some() && peer.is_attached(declared, ip);
         self.own.is_attached(declared, ip) && self.peers.values().any(can_send)
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nbd_server::admin::Finding;
 use nbd_server::config::Node;
 use nbd_server::internal::admin::offer::{Outcome, Port};
-use nbd_server::internal::config::{Declared, Probe};
+use nbd_server::internal::config::{Probe, ServiceConfig};
 use repl_base::system::processes;
 use repl_service::offer::compare::{Comparison, ENTRIES_MAX, PATIENCE};
 use repl_service::offer::{Answers, Item, Look, Record, State, findings, tcp, udp};
@@ -168,7 +168,7 @@ impl Survey {
     }
 
     /// Returns the service as it was started, unless its stop has begun.
-    fn running(&self) -> Result<Option<Declared>, String> {
+    fn running(&self) -> Result<Option<ServiceConfig>, String> {
         let run = RunRecord::load(&self.node.run_dir).map_err(|error| error.to_string())?;
         Ok(run.filter(|run| run.is_running).map(|run| run.declared))
     }

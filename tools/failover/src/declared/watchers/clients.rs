@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::mounts;
 use repl_base::system::systemd::Property::{
     ActiveState, Environment, EnvironmentFiles, ExecStart, FragmentPath, Id, Requires, Requisite,
@@ -129,7 +129,7 @@ struct Host {
 }
 
 impl Host {
-    fn observe(service: &Declared) -> Result<Self, String> {
+    fn observe(service: &ServiceConfig) -> Result<Self, String> {
         let units = view::units::find(&service.units)?;
         let host = whole_host(&units).map_err(|error| error.to_string())?;
         let mut connections =
@@ -155,7 +155,7 @@ impl Host {
     }
 
     /// Describes the part of the service that an outside unit uses.
-    fn used_by(&self, unit: &Unit, service: &Declared) -> Option<String> {
+    fn used_by(&self, unit: &Unit, service: &ServiceConfig) -> Option<String> {
         let name = unit.name.as_str();
         if self.own.contains(&unit.name)
             || IGNORED.iter().any(|start| name.starts_with(start))
@@ -178,7 +178,7 @@ impl Host {
         }
     }
 
-    fn problems(&self, service: &Declared) -> Vec<Problem> {
+    fn problems(&self, service: &ServiceConfig) -> Vec<Problem> {
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for unit in &self.units {
             if let Some(part) = self.used_by(unit, service) {
@@ -211,7 +211,7 @@ impl Host {
 }
 
 /// Returns one problem for the database, and one for each carried path, if outside units use it.
-pub fn problems(service: &Declared) -> Vec<Problem> {
+pub fn problems(service: &ServiceConfig) -> Vec<Problem> {
     match Host::observe(service) {
         Ok(host) => host.problems(service),
         // Another check names a host without systemd.
@@ -230,10 +230,10 @@ mod tests {
 
     #[test]
     fn each_sign_names_an_outside_unit_that_is_in_use() {
-        let service = Declared {
+        let service = ServiceConfig {
             carry: vec!["/etc/pbx.conf".into()],
             local: vec!["/units/accepted".into()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let runs = |words| format!("ExecStart={{ path=x ; argv[]={words} ; ignore_errors=no }}");
         let contents =

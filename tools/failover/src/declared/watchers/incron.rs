@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::paths::{paths_in, settings_text};
 use repl_base::system::processes;
 use repl_base::system::programs::wait_until;
@@ -23,7 +23,7 @@ pub(super) const TABLES: &[&str] = &["/etc/incron.d", "/var/spool/incron"];
 const WATCH_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns the existing files of the service that the tables name.
-fn wanted(service: &Declared) -> Vec<FileId> {
+fn wanted(service: &ServiceConfig) -> Vec<FileId> {
     let tables = Vec::from_iter(TABLES.iter().flat_map(paths_in).map(settings_text));
     let lines = tables.iter().flat_map(|table| table.lines());
     lines
@@ -53,7 +53,7 @@ fn watches(members: &[PathBuf], wanted: &[FileId]) -> bool {
 }
 
 /// Restarts incron unless it has its watches, and waits for them.
-pub(super) fn prepare(service: &Declared) -> Result<(), String> {
+pub(super) fn prepare(service: &ServiceConfig) -> Result<(), String> {
     let wanted = wanted(service);
     let is_due = match wanted.is_empty() {
         // A path with a wildcard or a space is not among the wanted ones.
@@ -72,7 +72,7 @@ pub(super) fn prepare(service: &Declared) -> Result<(), String> {
 }
 
 /// Whether a restart would add a watch, as for a file that a unit has just created, and end no job.
-pub(super) fn gains_by_restart(service: &Declared) -> bool {
+pub(super) fn gains_by_restart(service: &ServiceConfig) -> bool {
     let members = members();
     members.len() == 1 && !watches(&members, &wanted(service))
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::shell::quoted;
 use nix::sys::stat::makedev;
 use repl_base::system::paths::{paths_in, settings_text};
@@ -48,7 +48,7 @@ impl FileId {
     }
 }
 
-fn files(service: &Declared) -> BTreeMap<FileId, PathBuf> {
+fn files(service: &ServiceConfig) -> BTreeMap<FileId, PathBuf> {
     let mut open = VecDeque::from_iter(roots(service).cloned());
     let mut found = BTreeMap::new();
     while let Some(path) = open.pop_front() {
@@ -76,7 +76,7 @@ pub(super) fn watched(line: &str) -> Option<FileId> {
 }
 
 /// Returns a warning for each other unit that watches a file of the service, or has one open.
-pub(super) fn units(service: &Declared) -> Vec<Problem> {
+pub(super) fn units(service: &ServiceConfig) -> Vec<Problem> {
     let read = |units| whole_host(&units).map_err(|error| error.to_string());
     let host = match view::units::find(&service.units).and_then(read) {
         Ok(host) => host,
@@ -129,7 +129,7 @@ pub(super) fn units(service: &Declared) -> Vec<Problem> {
 }
 
 /// Whether the script or crontab names a directory of the service without a test for the volume.
-fn has_unguarded_job(text: &str, service: &Declared) -> bool {
+fn has_unguarded_job(text: &str, service: &ServiceConfig) -> bool {
     let is_guard = |line: &&str| line.contains("mountpoint ");
     let lines = text
         .lines()
@@ -145,7 +145,7 @@ fn has_unguarded_job(text: &str, service: &Declared) -> bool {
 }
 
 /// Warns of cron jobs that would work on a standby's old files.
-pub(super) fn cron_jobs(service: &Declared) -> Option<Problem> {
+pub(super) fn cron_jobs(service: &ServiceConfig) -> Option<Problem> {
     let mut tables = Vec::from_iter(
         CRON_DIRECTORIES
             .iter()
@@ -184,9 +184,9 @@ mod tests {
             point: "/srv/x".into(),
             directories: vec!["/spool".into()],
         }];
-        let service = Declared {
+        let service = ServiceConfig {
             mounts,
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         for (text, is_named) in [
             ("@daily rsync /spool/ far:", true),

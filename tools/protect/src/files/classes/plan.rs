@@ -39,20 +39,20 @@ pub(super) fn edit(site: Site<'_>, list: List, found: Paths) -> Result<ClassChan
 
 #[cfg(test)]
 mod tests {
-    use nbd_server::internal::config::{Declared, VolumeMount};
+    use nbd_server::internal::config::{ServiceConfig, VolumeMount};
 
     use super::*;
 
     /// Returns the paths and the seeds, or the refusal.
     fn result(list: List, kind: fn(Proposal) -> Paths, paths: &[&str]) -> String {
-        let service = Declared {
+        let service = ServiceConfig {
             carry: vec!["/old".into()],
             mounts: vec![VolumeMount {
                 volume: "db".into(),
                 point: "/srv/pbx".into(),
                 directories: Vec::new(),
             }],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let host = repl_testing::Site::new("a");
         let site = Site {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use nbd_server::config::Config;
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use repl_base::Failure;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::tree::{self, cannot};
@@ -27,7 +27,7 @@ fn addresses(service: &Table) -> Vec<IpAddr> {
 }
 
 /// Pairs the addresses that only the `old` config has with those that only `service` has.
-pub(super) fn moves_to(old: &Table, service: &Declared) -> Moves {
+pub(super) fn moves_to(old: &Table, service: &ServiceConfig) -> Moves {
     let before = old.get("service").and_then(Value::as_table);
     let before = before.map(addresses).unwrap_or_default();
     let after = Vec::from_iter(service.addresses.iter().map(|address| address.ip));
@@ -171,9 +171,9 @@ mod tests {
     fn an_existing_service_moves_only_the_addresses_that_it_has_replaced() {
         let old = "[service]\naddress = ['10.0.0.1/8', '10.0.0.2/8', '10.0.0.3/8']";
         let now = ["fd00::1/64", "10.0.0.7/8", "10.0.0.1/8"];
-        let service = Declared {
+        let service = ServiceConfig {
             addresses: now.map(|text| text.parse().unwrap()).into(),
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let expected = [(IpAddr::from([10, 0, 0, 2]), IpAddr::from([10, 0, 0, 7]))];
         assert_eq!(moves_to(&old.parse().unwrap(), &service), expected);

@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{Declared, has_host_identity};
+use nbd_server::internal::config::{ServiceConfig, has_host_identity};
 use nbd_server::internal::host::settings;
 use nbd_server::shell::quoted;
 use repl_base::system::anchor::Anchor;
@@ -175,7 +175,7 @@ impl Sources {
     }
 
     /// Whether the operator gives each host its own settings.
-    pub(in super::super) fn has_local(&self, service: &Declared) -> bool {
+    pub(in super::super) fn has_local(&self, service: &ServiceConfig) -> bool {
         self.paths.iter().any(|path| is_below(path, &service.local))
     }
 
@@ -214,7 +214,7 @@ impl Sources {
 }
 
 /// Describes the hooks in the Compose files of the service's containers. No unit runs them.
-pub fn skipped_hooks(service: &Declared) -> Result<Vec<Problem>, Problem> {
+pub fn skipped_hooks(service: &ServiceConfig) -> Result<Vec<Problem>, Problem> {
     let all =
         of_engines(&service.units).map_err(|why| Problem::unchecked("the Compose files", why))?;
     let hooks: BTreeSet<_> = all
@@ -278,7 +278,7 @@ fn mounted(container: &Container) -> impl Iterator<Item = PathBuf> {
 
 /// Returns the files of these containers and projects that are neither on a volume nor local.
 pub(in super::super) fn outside_volumes<'a>(
-    service: &Declared,
+    service: &ServiceConfig,
     containers: impl Iterator<Item = &'a Container>,
     projects: impl Iterator<Item = Project>,
 ) -> Vec<PathBuf> {
@@ -304,7 +304,7 @@ pub(in super::super) fn outside_volumes<'a>(
 }
 
 /// Returns the paths that the service's projects need on the next host. A blueprint may not exist yet.
-pub fn project_files(service: &Declared) -> Vec<PathBuf> {
+pub fn project_files(service: &ServiceConfig) -> Vec<PathBuf> {
     let all = of_running_engines(&service.units);
     let listed = all
         .iter()

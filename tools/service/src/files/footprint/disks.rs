@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::mount_table::{Mount, unescape};
 use repl_base::system::mounts;
 use repl_base::system::paths::settings_text;
@@ -35,11 +35,11 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    pub(super) fn read(service: &Declared) -> Self {
+    pub(super) fn read(service: &ServiceConfig) -> Self {
         Self::new(mounts::last_known(), &settings_text("/etc/fstab"), service)
     }
 
-    fn new(table: Vec<Mount>, fstab: &str, service: &Declared) -> Self {
+    fn new(table: Vec<Mount>, fstab: &str, service: &ServiceConfig) -> Self {
         let point = |line: &str| {
             let mut fields = line.split_whitespace();
             let point = unescape(fields.nth(1)?);
@@ -77,9 +77,9 @@ mod tests {
     #[test]
     fn only_a_disk_of_the_system_of_fstab_or_of_the_config_is_permanent() {
         let fstab = "a /data ext4 nofail\nb /usb ext4 ro,noauto\nc /mnt/x ext4 rw\n#d /old ext4 rw";
-        let service = Declared {
+        let service = ServiceConfig {
             compare: vec!["/mnt/listed/file".into()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         let disks = Disks::new(Vec::new(), fstab, &service);
         let is_temporary =

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::mount_table::Mount;
 use nbd_server::internal::host::priority;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -72,7 +72,7 @@ impl Drop for Opens {
 impl Opens {
     /// Sees all opens after its return, or puts the reason into the inbox. Rings `bell` at each news.
     pub fn start(
-        service: &Declared,
+        service: &ServiceConfig,
         inbox: &Arc<Mutex<Inbox>>,
         bell: &Arc<EventFd>,
     ) -> Option<Self> {
@@ -141,7 +141,7 @@ fn await_events(sources: &mut [PollFd<'_>], raised_at: &mut Option<Instant>) {
 }
 
 struct Reader {
-    service: Declared,
+    service: ServiceConfig,
     /// The mounts whose events are switched off. Doing that again would keep them busy for a moment.
     ignored: Vec<(u64, PathBuf)>,
     group: Fanotify,

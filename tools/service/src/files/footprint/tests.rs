@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use nbd_server::admin::Severity;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use nbd_server::internal::host::path_watch::PathWatch;
 
 use super::*;
@@ -47,9 +47,9 @@ fn only_a_difference_with_an_effect_counts() {
 #[test]
 fn the_accounts_and_keys_of_a_host_are_local_whatever_the_config_or_a_peer_says() {
     let cluster = repl_testing::Site::new("ab");
-    let service = Declared {
+    let service = ServiceConfig {
         compare: vec!["/etc".into(), "/opt".into()],
-        ..Declared::default()
+        ..ServiceConfig::default()
     };
     let (site, mut model) = (
         Site {
@@ -93,9 +93,9 @@ fn a_file_stays_needed_on_a_host_that_lacks_it_but_not_after_its_removal() {
     let (cluster, dir) = (repl_testing::Site::new("ab"), tempfile::tempdir().unwrap());
     let (file, service) = (
         dir.path().join("odd"),
-        Declared {
+        ServiceConfig {
             compare: vec![dir.path().into()],
-            ..Declared::default()
+            ..ServiceConfig::default()
         },
     );
     let [a, b] = [0, 1].map(|index| Site {
@@ -150,10 +150,10 @@ fn a_file_stays_needed_on_a_host_that_lacks_it_but_not_after_its_removal() {
 fn the_target_of_a_carried_link_stays_needed_on_a_host_that_lacks_it() {
     let (cluster, dir) = (repl_testing::Site::new("ab"), tempfile::tempdir().unwrap());
     let [link, target] = ["link", "target"].map(|name| dir.path().join(name));
-    let service = Declared {
+    let service = ServiceConfig {
         carry: vec![link.clone()],
         compare: vec![dir.path().into()],
-        ..Declared::default()
+        ..ServiceConfig::default()
     };
     let [a, b] = [0, 1].map(|index| Site {
         node: &cluster.config.nodes[index],

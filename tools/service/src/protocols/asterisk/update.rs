@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{Declared, Probe};
+use nbd_server::internal::config::{Probe, ServiceConfig};
 use nbd_server::shell::quoted;
 use repl_base::system::anchor::Anchor;
 use repl_base::system::processes;
@@ -14,7 +14,7 @@ use crate::update_step;
 
 /// Call this on the active host. `dir` has the settings.
 pub(crate) fn steps(
-    service: &Declared,
+    service: &ServiceConfig,
     dir: &Path,
     real_time_since_ms: Option<u64>,
 ) -> Vec<Problem> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::Declared;
+use nbd_server::internal::config::ServiceConfig;
 use repl_base::system::paths::real;
 use servers::freeswitch::{FUSIONPBX_CACHE, FUSIONPBX_CONFIG, MUSIC_DIR};
 
@@ -23,7 +23,7 @@ pub fn is_installed() -> bool {
     Path::new(FUSIONPBX_CONFIG).exists()
 }
 
-fn is_part_of(service: &Declared) -> bool {
+fn is_part_of(service: &ServiceConfig) -> bool {
     super::is_part_of(service) && is_installed()
 }
 
@@ -40,7 +40,7 @@ fn value<'a>(config: &'a str, key: &str) -> Option<&'a str> {
 }
 
 /// `replicated` has the directories that are on the disk.
-pub fn problems(service: &Declared, replicated: &[&PathBuf]) -> Vec<Problem> {
+pub fn problems(service: &ServiceConfig, replicated: &[&PathBuf]) -> Vec<Problem> {
     if !is_part_of(service) {
         return Vec::new();
     }
@@ -79,7 +79,7 @@ fn other_name(name: &str, host: &str) -> Option<Problem> {
     })
 }
 
-fn local_music(service: &Declared, replicated: &[&PathBuf], dir: &Path) -> Option<Problem> {
+fn local_music(service: &ServiceConfig, replicated: &[&PathBuf], dir: &Path) -> Option<Problem> {
     let mut decided = replicated
         .iter()
         .copied()
@@ -96,7 +96,7 @@ fn local_music(service: &Declared, replicated: &[&PathBuf], dir: &Path) -> Optio
 }
 
 /// Describes why the server would store no calls.
-pub fn recovery_obstacle(service: &Declared) -> Option<String> {
+pub fn recovery_obstacle(service: &ServiceConfig) -> Option<String> {
     let loaded = is_part_of(service).then(|| Console::default().sip_settings());
     Some(untracked(&loaded?.ok()?)?.to_string())
 }

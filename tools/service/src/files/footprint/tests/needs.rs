@@ -10,18 +10,18 @@ use super::*;
 struct World {
     cluster: repl_testing::Site,
     dir: tempfile::TempDir,
-    service: Declared,
+    service: ServiceConfig,
     last: Footprint,
 }
 
 impl World {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let service = Declared {
+        let service = ServiceConfig {
             units: vec!["no-such.service".into()],
             compare: vec![dir.path().into()],
             carry: vec![dir.path().join("tls")],
-            ..Declared::default()
+            ..ServiceConfig::default()
         };
         Self {
             cluster: repl_testing::Site::new("ab"),

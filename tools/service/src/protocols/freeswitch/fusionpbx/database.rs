@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nbd_server::admin::Code;
 use nbd_server::internal::admin::Problem;
-use nbd_server::internal::config::{Declared, VirtualAddress};
+use nbd_server::internal::config::{ServiceConfig, VirtualAddress};
 use nbd_server::internal::host::account;
 use repl_base::system::step;
 use repl_base::text::line;
@@ -32,7 +32,7 @@ const LOGIN: [(&str, &str); 5] = [
 ];
 
 /// `config` is the text of FusionPBX's config.
-pub(super) fn problems(config: &str, service: &Declared) -> Vec<Problem> {
+pub(super) fn problems(config: &str, service: &ServiceConfig) -> Vec<Problem> {
     let setting = |key| value(config, &format!("database.0.{key}"));
     // A database on another host can serve several phone systems, and this host has no account for it.
     let is_here = matches!(setting("host"), Some("127.0.0.1" | "::1" | "localhost"));
