@@ -21,7 +21,7 @@ use repl_service::pidfd::Process;
 use repl_service::{Clock, say};
 use supervisor::{Moment, NodeView};
 
-use super::observe;
+use super::observe::{self, Answer};
 use super::peers::Reports;
 use super::wake::Task;
 
@@ -33,16 +33,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(995);
 const HEARTBEAT_MAX: Duration = Duration::from_millis(500);
 /// The pause before reconnecting.
 const ABSENT: Duration = Duration::from_millis(100);
-
-/// A status received from `repld`.
-#[derive(Debug, Clone)]
-pub(super) struct Answer {
-    /// A time just before the status was built.
-    pub(super) at: Moment,
-    pub(super) status: Arc<Report>,
-    /// The `repld` process that answered, if it could be identified.
-    pub(super) process: Option<Arc<Process>>,
-}
 
 #[derive(Default)]
 struct Inbox {

@@ -1,24 +1,37 @@
 //! Converts the answers of `repld` to the observations of the state machine.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nbd_server::admin::service::{self, ServiceView};
-use nbd_server::admin::{Connection, DiskState, Membership, PeerStatus, Role, Status, Suspended};
+use nbd_server::admin::{
+    Connection, DiskState, Membership, PeerStatus, Report, Role, Status, Suspended,
+};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{fitness, offer, placement};
 use repl_base::nodes::queries::{has_current_disks, is_data_node};
 use repl_service::Clock;
+use repl_service::pidfd::Process;
 use supervisor::{
     EarlyPhase, Moment, Move, Network, Networks, NodeView, Orders, Peer, PeerReport, Phase, Reach,
     Reservation, Standing, Switch, WriteLease,
 };
 
-use super::news::Answer;
 use super::peers::{Received, Reports};
 use super::reporter::millis;
 
 /// A node whose data thread has made no progress for this long is not promoted.
 const SLOW_MS: u64 = 2_000;
+
+/// A status received from `repld`.
+#[derive(Debug, Clone)]
+pub(super) struct Answer {
+    /// A time just before the status was built.
+    pub(super) at: Moment,
+    pub(super) status: Arc<Report>,
+    /// The `repld` process that answered, if it could be identified.
+    pub(super) process: Option<Arc<Process>>,
+}
 
 pub(super) fn node(config: &Config, answer: &Answer, reports: &Reports) -> NodeView {
     let status = &*answer.status;

@@ -8,7 +8,7 @@ use nbd_server::config::{Config, Node};
 use repl_service::pidfd::Process;
 use repl_service::say;
 
-use super::news::Answer;
+use super::observe::Answer;
 
 pub(super) struct Term {
     epoch: u64,

@@ -48,7 +48,7 @@ fn lost() -> Status {
 fn observed(config: &Config, change: impl FnOnce(&mut Status)) -> NodeView {
     let mut status = lost();
     change(&mut status);
-    let answer = news::Answer {
+    let answer = observe::Answer {
         at: Moment::now(),
         status: Arc::new(status.into()),
         process: None,

@@ -13,6 +13,7 @@ mod revival;
 pub(crate) mod scene;
 mod silent_primary;
 mod unused;
+mod uses;
 mod votes;
 
 use replicator::internal::Ailment;

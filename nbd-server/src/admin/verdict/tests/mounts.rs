@@ -1,24 +1,20 @@
-//! The faults of a mount in each use, and the plans that end with the volume mounted.
+//! The plans that end with the volume mounted.
 
 use super::*;
 use crate::admin::advice::Action;
-use crate::admin::catalogue::mounts::{Mounter, broken};
 use crate::admin::facts::topics::LAST_MOUNTS;
 use crate::admin::file_system::FileSystem;
-use crate::admin::load::volume_full;
 use crate::admin::remount::{LastMounts, Remount};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Use {
+pub(super) enum Use {
     NbdClient,
     Attach,
     Pacemaker,
     Protect,
 }
 
-const USES: [Use; 4] = [Use::NbdClient, Use::Attach, Use::Pacemaker, Use::Protect];
-
-fn used(bytes: u64, inodes: u64) -> FileSystem {
+pub(super) fn used(bytes: u64, inodes: u64) -> FileSystem {
     FileSystem {
         volume: "db".into(),
         mount_point: "/srv/pbx".into(),
@@ -29,7 +25,7 @@ fn used(bytes: u64, inodes: u64) -> FileSystem {
     }
 }
 
-fn find(scene: &mut Scene, host: &str, finding: Finding) {
+pub(super) fn find(scene: &mut Scene, host: &str, finding: Finding) {
     // A client applies the limits to each finding that it receives.
     scene.report(host).findings.push(finding.bounded());
     if scene.of(host).health == Health::Ok {
@@ -38,7 +34,7 @@ fn find(scene: &mut Scene, host: &str, finding: Finding) {
 }
 
 /// Returns a cluster in which `a` has the mount.
-fn mounted(of: Use) -> Scene {
+pub(super) fn mounted(of: Use) -> Scene {
     let mut scene = match of {
         Use::Protect => Scene::with("abc", "[service]\nmount = { db = '/srv/pbx' }\n"),
         _ => Scene::new("abc"),
@@ -55,7 +51,7 @@ fn mounted(of: Use) -> Scene {
 }
 
 /// Returns the finding of `host` for a dead mount, while that host knows no Primary.
-fn dead(host: &str, of: Use) -> Finding {
+pub(super) fn dead(host: &str, of: Use) -> Finding {
     let own = ["remove && replctl promote && restore".to_owned()];
     let mut finding = faults::dead_mount(host, "it", "/dev/nbd0", "db", &own, Action::Promote);
     finding.remount = Some(Box::new(Remount {
@@ -81,71 +77,6 @@ fn fail_disk(scene: &mut Scene) {
     let finding = faults::node_failed(&scene.config.nodes[0], "failed", "no space", "free space");
     find(scene, "a", finding);
     scene.ails("a", Health::Down, Ailment::Failed, "failed");
-}
-
-#[test]
-fn each_fault_of_a_mount_has_the_same_verdict_in_every_use() {
-    type Row = (fn(&Config, Use) -> Finding, Code, [&'static str; 4]);
-    let rows: [Row; 4] = [
-        (
-            |config, _| volume_full(config, "a", &used(95, 1), Severity::Degraded, None),
-            Code::VolumeFull,
-            ["du -x -h"; 4],
-        ),
-        (
-            |config, _| volume_full(config, "a", &used(1, 100), Severity::Degraded, None),
-            Code::VolumeFull,
-            ["du -x --inodes"; 4],
-        ),
-        (
-            |config, of| {
-                let mounter = match of {
-                    Use::NbdClient | Use::Attach => Mounter::Operator("umount".into()),
-                    Use::Pacemaker => Mounter::Pacemaker,
-                    Use::Protect => Mounter::AutoFailover,
-                };
-                broken(config, "a", &used(1, 1), mounter)
-            },
-            Code::BrokenMount,
-            [
-                "umount",
-                "umount",
-                "crm_standby -v on",
-                "replctl service stop",
-            ],
-        ),
-        (
-            |_, of| match of {
-                Use::NbdClient | Use::Attach => dead("a", of),
-                // A cluster manager's host keeps the steps that it has worded.
-                _ => Finding {
-                    advice: vec![Advice::run("a", "recover it", "own step")],
-                    ..dead("a", of)
-                },
-            },
-            Code::DeadMount,
-            ["disconnect", "remove && restore", "own step", "own step"],
-        ),
-    ];
-    for (finding, code, commands) in rows {
-        for (of, command) in USES.into_iter().zip(commands) {
-            let mut scene = mounted(of);
-            assert_eq!(scene.verdict().health, Health::Ok, "{of:?}");
-            let finding = finding(&scene.config, of);
-            find(&mut scene, "a", finding);
-            let verdict = scene.verdict();
-            assert_eq!(verdict.health, Health::Degraded, "{code:?} {of:?}");
-            assert_eq!(
-                Vec::from_iter(verdict.faults().map(|c| &*c.code)),
-                [code.name()]
-            );
-            let first = scene.commands().remove(0);
-            assert!(
-                first.starts_with(&format!("a# {command}")),
-                "{of:?}: {first}"
-            );
-        }
-    }
 }
 
 #[test]

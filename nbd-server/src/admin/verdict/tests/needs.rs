@@ -5,7 +5,7 @@ use crate::admin::Health;
 use crate::admin::facts::needs::{Equipment, Need};
 use crate::admin::facts::topics::EQUIPMENT;
 
-fn equip(scene: &mut Scene, host: &str, needs: &[&Need], lacks: &[&Need]) {
+pub(super) fn equip(scene: &mut Scene, host: &str, needs: &[&Need], lacks: &[&Need]) {
     let [needs, lacks] = [needs, lacks].map(|all| all.iter().copied().cloned().collect());
     let facts = scene.report(host).facts.get_or_insert_default();
     facts.set(&EQUIPMENT, Ok(Equipment { needs, lacks }));

@@ -7,7 +7,7 @@ use crate::admin::{Advice, Code, Finding, Health, Severity, Stopping};
 const LATE: &str = "Pacemaker does not answer in time";
 
 /// Returns the view while `a` serves. Each obstacle is a host, or "" for all, with its kind.
-fn view(heir: Option<&str>, obstacles: &[(&str, Kind)]) -> View {
+pub(super) fn view(heir: Option<&str>, obstacles: &[(&str, Kind)]) -> View {
     let after = |host: Option<&str>| host.map_or(AfterStop::Ends, |h| AfterStop::RunsOn(h.into()));
     let obstacle = |&(host, kind): &(&str, Kind)| Obstacle {
         host: Some(host.to_owned()).filter(|host| !host.is_empty()),
@@ -25,7 +25,7 @@ fn view(heir: Option<&str>, obstacles: &[(&str, Kind)]) -> View {
     }
 }
 
-fn tell(scene: &mut Scene, host: &str, view: Result<View, NoView>) {
+pub(super) fn tell(scene: &mut Scene, host: &str, view: Result<View, NoView>) {
     scene
         .report(host)
         .facts
