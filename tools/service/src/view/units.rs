@@ -26,7 +26,7 @@ pub fn show(properties: &[Property], units: &[impl AsRef<str>]) -> Result<Vec<Pr
 }
 
 pub fn find(listed: &[String]) -> Result<ServiceUnits, String> {
-    ServiceUnits::find(listed, |names, units| show(names, units))
+    ServiceUnits::find(listed, show)
 }
 
 /// The thread of a search ends after its last [`Watch`].
