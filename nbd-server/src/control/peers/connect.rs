@@ -98,6 +98,8 @@ pub(super) async fn attempt(
     let link = &peers.links[peer];
     let opening = deadline(peers, async {
         let socket = peers.connect(node, route, pause).await?;
+        // The node may have failed while it waited for the connection.
+        peers.refuse_if_failed()?;
         let hello = peers.hello(&me.name, &node.name);
         let answer = peers.greet(&socket, node, hello).await?;
         answer.check(&peers.expected(&node.name, &me.name))?;
