@@ -177,7 +177,7 @@ fn rows() -> Vec<Row> {
         Row {
             cause: misplace_part,
             health: Health::Down,
-            code: Code::PacemakerBlocks,
+            code: Code::ServiceDown,
             bars_stop: false,
             cells: [
                 NO_UNITS,
