@@ -61,6 +61,11 @@ pub fn is_commit_log(path: &str) -> bool {
     })
 }
 
+/// Returns the names of files that show a database in their directory.
+pub fn database_marks() -> impl Iterator<Item = &'static str> {
+    all().flat_map(|profile| profile.database_marks).copied()
+}
+
 /// Returns the profiles of the phone servers.
 pub fn phones() -> impl Iterator<Item = &'static Phone> {
     all().filter_map(|profile| profile.phone.as_ref())

@@ -34,6 +34,8 @@ pub struct Profile {
     /// The logs that a database overwrites in place for each commit. Each entry is the start of
     /// a file's name, after its directory's name if that is fixed.
     pub(crate) commit_logs: Names,
+    /// A directory that has a file with one of these names holds a database.
+    pub(crate) database_marks: Names,
     /// The settings on which a commit's survival depends.
     pub durability: Durability,
     /// Directories whose files the server can lose.
@@ -71,6 +73,7 @@ impl Profile {
         directories: &[],
         places: Places::NONE,
         commit_logs: &[],
+        database_marks: &[],
         durability: Durability::NONE,
         scratch: &[],
         settings: &[],

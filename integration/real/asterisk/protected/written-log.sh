@@ -1,4 +1,4 @@
 # shellcheck shell=bash disable=SC2154
-# The database's log has neither holes nor reserved space on the volume, and other files stay sparse.
+# The database's log has neither holes nor reserved space on the volume, and its tables have no holes.
 log_is_written_out "$active"
-run "$active" "find $mariadb_data -type f -size +64k -printf '%S\n' | grep '^0\.' > /dev/null"
+run "$active" "find $mariadb_data '(' -name 'ibdata*' -o -name '*.ibd' ')' -printf '%S %p\n' > tables && test -s tables && ! grep '^0' tables"

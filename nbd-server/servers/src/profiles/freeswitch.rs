@@ -63,6 +63,7 @@ pub(super) const FREESWITCH: Profile = Profile {
             },
         ],
     }),
+    database_marks: &["core.db"],
     directories: &[
         SETTINGS_DIR,
         STATE_DIR,

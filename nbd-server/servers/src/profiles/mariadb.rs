@@ -85,6 +85,7 @@ pub(super) const MARIADB: Profile = Profile {
         ],
     },
     commit_logs: &["ib_logfile"],
+    database_marks: &["ibdata1", "aria_log_control"],
     settings: &[
         "/etc/mysql/my.cnf",
         "/etc/mysql/conf.d",

@@ -55,6 +55,7 @@ const POSTGRESQL: Profile = Profile {
     },
     // The name of a segment begins with its timeline, in eight digits.
     commit_logs: &["pg_wal/0000"],
+    database_marks: &["PG_VERSION"],
     programs: &[
         Program {
             releases: Some(Releases {

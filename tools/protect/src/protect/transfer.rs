@@ -22,9 +22,13 @@ use repl_service::manifest::{self, PROTECT_DRAFTS as DRAFTS};
 use repl_volume::create::pools;
 
 use super::args::Keep;
+use super::database_files::{
+    self,
+    Kind::{Logs, Tables},
+};
 use super::job::{Job, say};
 use super::local_dirs::Return;
-use super::{commit_logs, volume};
+use super::volume;
 
 /// File times come from a coarse clock, and some file systems round them.
 const CLOCK_SLACK_SECONDS: i64 = 2;
@@ -243,9 +247,7 @@ pub(super) fn pass(job: &mut Job<'_>, is_live: bool) -> Result<(), Failure> {
         let paths = [&mount.directories[..], std::slice::from_ref(&drafts)].concat();
         tree::copy(&mut rsync, &paths, job.lock.file(), is_live)?;
         // A database changes its log when it stops, so the last pass copies that again.
-        if !is_live {
-            commit_logs::write_out(&drafts)?;
-        }
+        database_files::write_out(&drafts, if is_live { &[Tables] } else { &[Logs, Tables] })?;
         tree::sync(&mount.point)?;
     }
     job.copied_seconds = Some(began - CLOCK_SLACK_SECONDS);

@@ -31,8 +31,12 @@ use super::facts::{Mounted, User};
 use super::observe::Work;
 use super::plan::checks;
 use super::{obstacles, site};
+use crate::protect::database_files::{
+    self,
+    Kind::{Logs, Tables},
+};
 use crate::protect::job::{Job, say};
-use crate::protect::{commit_logs, volume};
+use crate::protect::volume;
 
 /// Covers the signatures of file systems, LUKS and partition tables.
 const HEADER_BYTES: u64 = 1 << 20;
@@ -304,7 +308,7 @@ impl Target {
         {
             site::rebind_asterisk(&below(&draft, dir), dir, &work.moves)?;
         }
-        commit_logs::write_out(&draft)?;
+        database_files::write_out(&draft, &[Logs, Tables])?;
         self.sync()
     }
 

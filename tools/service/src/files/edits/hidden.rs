@@ -33,8 +33,6 @@ const FOLDER_ENTRIES_MAX: usize = 1000;
 const WATCHES_MAX: usize = 300;
 /// The most settings of each directory whose text is kept, to show a later change.
 const TEXTS_MAX: usize = 300;
-/// A package's scripts upgrade the database that it finds. A folder with such an entry holds one.
-const DATABASE_MARKS: [&str; 4] = ["ibdata1", "aria_log_control", "PG_VERSION", "core.db"];
 
 /// A file's size, and the time of its last write. `chown` changes neither.
 type Stamp = (u64, i64, i64);
@@ -119,10 +117,9 @@ impl OwnCopy {
         let (mut queue, mut files) = (VecDeque::from([self.path.clone()]), Vec::new());
         let (mut entries_left, mut watches) = (ENTRIES_MAX, 0..WATCHES_MAX);
         while let Some(dir) = queue.pop_front().filter(|_| entries_left > 0) {
+            // A package's scripts upgrade the database that they find, which is no person's edit.
             let is_database = |dir: &Place| {
-                DATABASE_MARKS
-                    .iter()
-                    .any(|mark| matches!(dir.entry(mark), Ok(Some(_))))
+                servers::database_marks().any(|mark| matches!(dir.entry(mark), Ok(Some(_))))
             };
             let Some(place) = self
                 .place(&dir)
