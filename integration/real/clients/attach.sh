@@ -214,6 +214,8 @@ say "one whose server is gone, or was restarted, is not, whatever is cached"
 
 does 0 pbx-a detach --force "$T/disk"
 [ "$(realpath "$(findmnt -n -o SOURCE "$T/files")")" = "$(realpath "$T/disk")" ] || die "the mounted device has lost its name"
+reports_dead_mount() { { ctl pbx-a status || :; } | grep "the mount at $T/files .* gets I/O errors" > /dev/null; }
+wait_for 10 "the status names the mount of the detached device" reports_dead_mount
 does 1 pbx-a attach --check data "$T/disk"
 does 1 pbx-a attach --timeout 0 data "$T/disk"
 expect_text "detached by force, but is still held by the file system at $T/files"

@@ -43,6 +43,10 @@ pub const HOLDER_FILE: &str = "holder";
 /// The file that a record has once the holder has failed the device for good.
 pub const FAILED_FILE: &str = "failed";
 
+/// The file that keeps the volume and the socket of a device that was detached by force.
+#[doc(hidden)]
+pub const FORMER_FILE: &str = "was";
+
 /// Decodes the name of a record's directory into the device's path.
 #[must_use]
 pub fn device_of(name: &str) -> PathBuf {
@@ -92,7 +96,7 @@ enum Holder {
 
 impl Holder {
     fn of(record: &Path) -> Self {
-        if record.join(FAILED_FILE).exists() {
+        if record.join(FAILED_FILE).exists() || is_detached(record) {
             Self::HasFailedDevice
         } else if record.join(HOLDER_FILE).exists() {
             Self::Reconnects
@@ -139,6 +143,7 @@ pub(crate) fn watch_records(watch: &PathWatch) {
         for file in [
             HOLDER_FILE,
             FAILED_FILE,
+            FORMER_FILE,
             holder::LOCK_FILE,
             holder::REPORT_FILE,
         ] {
@@ -171,6 +176,11 @@ fn records(root: &Path) -> impl Iterator<Item = PathBuf> {
         .flatten()
         .flatten()
         .map(|entry| entry.path())
+}
+
+/// Whether the record's device was detached by force. Otherwise the file `what` has two lines.
+fn is_detached(record: &Path) -> bool {
+    read_trimmed(&record.join("what")).is_some_and(|what| !what.contains('\n'))
 }
 
 fn read_trimmed(file: &Path) -> Option<String> {
@@ -211,8 +221,8 @@ impl Recorded {
     }
 
     fn read(root: &Path, record: &Path, node: &Node) -> Option<Self> {
-        let what = lossy::read(record.join("what")).ok()?;
-        let (volume, socket) = what.trim_end().split_once('\n')?;
+        let texts = ["what", FORMER_FILE].map(|file| read_trimmed(&record.join(file)));
+        let (volume, socket) = texts.iter().flatten().find_map(|t| t.split_once('\n'))?;
         let real = |path: &Path| fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         if real(Path::new(socket)) != real(&node.nbd_socket()) {
             return None;
@@ -285,6 +295,8 @@ impl UsedDevice {
             options += " --read-only";
         }
         let (since_ms, holder, plain) = match device.origin {
+            // A lazy unmount or a container may hold such a device for long, and serves nobody.
+            Origin::Attach(record) if mounts.is_empty() && is_detached(&record) => return None,
             Origin::Attach(record) => {
                 let since = read_trimmed(&record.join(SINCE_FILE));
                 (

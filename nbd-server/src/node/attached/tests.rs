@@ -80,6 +80,20 @@ fn a_device_with_a_holder_is_dead_only_once_the_holder_has_failed_it() {
 }
 
 #[test]
+fn a_device_that_was_detached_by_force_is_dead_until_its_mount_is_gone() {
+    let (host, mut status) = (Host::new(), example());
+    status.volumes[0].name = "db".into();
+    status.volumes[0].nbd_clients = Some(1);
+    host.write("run/replicator-attached/dev-nbd0/was", "db\n/r/nbd.sock\n");
+    assert!(!host.used()[0].is_dead(&status, 4000));
+    host.write("run/replicator-attached/dev-nbd0/what", "taken away\n");
+    assert!(host.used()[0].is_dead(&status, 4000));
+    host.write("proc/self/mountinfo", "");
+    host.write("sys/fs/ext4/nbd0/journal_task", "9");
+    assert_eq!(host.used(), []);
+}
+
+#[test]
 fn only_the_nodes_own_devices_in_use_are_listed() {
     for (file, text) in [
         ("proc/self/mountinfo", ""),

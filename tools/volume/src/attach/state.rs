@@ -8,7 +8,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use nbd_server::admin::lease::KnownRecord;
-use nbd_server::attached::{FAILED_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms};
+use nbd_server::attached::{
+    FAILED_FILE, FORMER_FILE, HOLDER_FILE, ROOT, SINCE_FILE, device_of, now_ms,
+};
 use nbd_server::internal::holder::{LOCK_FILE, REPORT_FILE, Report};
 use repl_base::Failure;
 use repl_base::system::paths::{create_private_dirs, entries_in, real};
@@ -186,6 +188,10 @@ impl State {
 
     /// Records that the device was detached by force, but is still in use.
     pub(super) fn record_forced_detach(&self) -> Result<(), Failure> {
+        // `repld` reports the dead mount, and needs to know whose it is.
+        if let Some(what) = self.recorded().filter(|what| what != FORCE_DETACHED) {
+            self.write(FORMER_FILE, &what)?;
+        }
         self.write("what", FORCE_DETACHED)
     }
 
