@@ -156,6 +156,7 @@ pub(super) fn arrange(cluster: &ClusterView<'_>, choice: Option<Choice<'_>>, cau
             mounts::follow_last_resort(cluster, cause);
         }
     }
+    mounts::follow_promotion(cluster, causes);
     mounts::restore(cluster, choice.map(|choice| choice.host), causes);
     routing::advise_move(cluster, causes);
     revival::put_first(cluster, causes);

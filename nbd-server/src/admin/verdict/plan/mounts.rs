@@ -41,6 +41,25 @@ pub(super) fn mount_on(host: &str, commands: impl IntoIterator<Item = String>) -
     )
 }
 
+/// Keeps the lost mounts in the plan after the promotion, while their host is away.
+pub(super) fn follow_promotion(cluster: &ClusterView<'_>, causes: &mut [Cause]) -> Option<()> {
+    let primary = cluster.service().serving()?;
+    let last = cluster.report(primary)?.fact(&LAST_MOUNTS)??;
+    if is_managed(cluster) || !cluster.is_away(&last.host) || cluster.reports().any(has_mount) {
+        return None;
+    }
+    let mut devices = last.devices;
+    devices.retain(|device| is_idle(cluster, primary, &device.volume));
+    let is_of_host = |cause: &&mut Cause| cause.is(Code::NodeDown) && cause.is_of(&last.host);
+    let cause = causes
+        .iter_mut()
+        .find(is_of_host)
+        .filter(|_| !devices.is_empty())?;
+    let steps = mount_on(primary, devices.into_iter().map(|device| device.elsewhere));
+    cause.advice.splice(..0, steps);
+    Some(())
+}
+
 /// Makes a last resort that promotes a node also mount the volumes. A step that can lose data is
 /// the last of its cause, so the mounts are a part of that step.
 pub(super) fn follow_last_resort(cluster: &ClusterView<'_>, cause: &mut Cause) {
@@ -49,7 +68,7 @@ pub(super) fn follow_last_resort(cluster: &ClusterView<'_>, cause: &mut Cause) {
     };
     let has_dead = cluster.reports().any(|report| report.has(Code::DeadMount));
     for step in cause.advice.iter_mut().filter(promotes) {
-        // The promotion begins another epoch, so no later verdict shows the lost mounts.
+        // A later verdict shows the lost mounts only while their host is away.
         if let Some(last) = lost(cluster) {
             let mounts = last.devices.into_iter().map(|device| device.elsewhere);
             let line = Vec::from_iter(step.command.iter().cloned().chain(mounts)).join(" && ");

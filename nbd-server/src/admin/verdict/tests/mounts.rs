@@ -183,6 +183,25 @@ fn a_mount_that_was_lost_with_its_host_returns_unless_the_operator_has_removed_i
 }
 
 #[test]
+fn a_lost_mount_stays_in_the_plan_after_the_promotion_until_the_volume_is_used() {
+    let mut scene = Scene::new("abc");
+    let last = LastMounts {
+        host: "c".into(),
+        epoch: scene.of("a").epoch - 1,
+        started_ms: None,
+        devices: vec![*dead("c", Use::Attach).remount.unwrap()],
+    };
+    let facts = scene.report("a").facts.get_or_insert_default();
+    facts.set(&LAST_MOUNTS, Ok(Some(last)));
+    let mounts = |scene: &Scene| scene.commands().iter().position(|line| line == "a# mount");
+    assert_eq!(mounts(&scene), None);
+    scene.kill("c");
+    assert_eq!(mounts(&scene), Some(0));
+    scene.of("a").volumes[0].nbd_clients = Some(1);
+    assert_eq!(mounts(&scene), None);
+}
+
+#[test]
 fn the_primary_mounts_a_volume_once_and_only_if_nothing_uses_it() {
     let mut scene = Scene::new("abc");
     for host in ["b", "c"] {
