@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use super::attached::{self, UsedDevice};
-use super::sandbox::unit;
+use super::sandbox::unit::{self, Unit};
 use crate::admin::facts::Seen;
 use crate::admin::facts::needs::{Client, Equipment, Need};
 use crate::config::{Config, Node};
@@ -53,6 +54,25 @@ impl Places {
         if self.root.join("sys/module").join(name).exists() {
             return false;
         }
+        // Hardened hosts disable modules with such a line. `blacklist` only stops the automatic load.
+        let settings = std::fs::read_dir(self.root.join("etc/modprobe.d"));
+        let files = settings
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path());
+        let mut texts = files
+            .filter(|file| file.extension().is_some_and(|end| end == "conf"))
+            .flat_map(lossy::read);
+        let disables = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+            ["install", module, command] if module == name => ["true", "false"]
+                .iter()
+                .any(|end| Path::new(command).ends_with(end)),
+            _ => false,
+        };
+        if texts.any(|text| text.lines().any(disables)) {
+            return true;
+        }
         let release = read("proc/sys/kernel/osrelease").unwrap_or_default();
         let list = |kind| read(&format!("lib/modules/{}/modules.{kind}", release.trim()));
         if let Some(loadable) = list("dep") {
@@ -66,13 +86,18 @@ impl Places {
     fn has(&self, need: &Need) -> Seen<bool> {
         let found = match need {
             Need::Module(name) => return Ok(!self.lacks_module(name)),
+            Need::MountPoint(path) => return Ok(!path.is_file()),
             Need::Agent(path) => first([path.clone()]),
-            Need::Program(name) => first(self.programs.iter().map(|dir| dir.join(name))),
+            Need::Program(name) => {
+                let found = first(self.programs.iter().map(|dir| dir.join(name)))?;
+                let may_run = |file: std::fs::Metadata| file.permissions().mode() & 0o111 != 0;
+                return Ok(found.is_some_and(|file| file.symlink_metadata().is_ok_and(may_run)));
+            }
             Need::Unit(name) => {
-                let template = name.split_once('@').zip(name.rsplit_once('.'));
-                let template = template.map(|((stem, _), (_, kind))| format!("{stem}@.{kind}"));
-                let names = std::iter::once(name).chain(&template);
-                let files = names.flat_map(|name| self.units.iter().map(move |dir| dir.join(name)));
+                let names = unit::file_names(name);
+                let files = names
+                    .iter()
+                    .flat_map(|name| self.units.iter().map(move |dir| dir.join(name)));
                 // systemd makes a unit of an init script.
                 let script = name.strip_suffix(".service");
                 first(files.chain(script.map(|stem| self.init_scripts.join(stem))))
@@ -83,6 +108,23 @@ impl Places {
                 .is_ok_and(|to| to == Path::new("/dev/null"))
         };
         Ok(found?.is_some_and(|file| !is_masked(&file)))
+    }
+
+    /// Adds the programs that the units start. A program outside `PATH` may lie on the volume.
+    fn with_programs(&self, mut needs: BTreeSet<Need>) -> BTreeSet<Need> {
+        let program = |need: &Need| {
+            let Need::Unit(name) = need else { return None };
+            let command = Unit::load(&self.units, name)?.list("ExecStart");
+            let path = Path::new(command.first()?);
+            let name = path.file_name()?.to_str()?.to_owned();
+            let is_in_path = self
+                .programs
+                .iter()
+                .any(|dir| Some(&**dir) == path.parent());
+            is_in_path.then_some(Need::Program(name))
+        };
+        needs.extend(Vec::from_iter(needs.iter().filter_map(program)));
+        needs
     }
 
     fn lacking(&self, needs: BTreeSet<Need>) -> Seen<BTreeSet<Need>> {
@@ -97,6 +139,7 @@ impl Places {
 
     /// With `takes_any_client`, one complete client is enough.
     fn equipment(&self, needs: BTreeSet<Need>, takes_any_client: bool) -> Seen<Equipment> {
+        let needs = self.with_programs(needs);
         let clients = BTreeSet::from_iter(Client::ALL.into_iter().flat_map(Client::needs));
         let mut lacks = self.lacking(&clients | &needs)?;
         let is_complete = |client: Client| client.needs().all(|need| !lacks.contains(&need));
@@ -112,7 +155,8 @@ impl Places {
 /// # Errors
 /// The reason why a directory cannot be searched.
 pub fn lacking(needs: BTreeSet<Need>) -> Result<BTreeSet<Need>, String> {
-    Places::of_this_host().lacking(needs)
+    let places = Places::of_this_host();
+    places.lacking(places.with_programs(needs))
 }
 
 /// `needs` are those of Pacemaker's resources, if it has any.
@@ -145,9 +189,48 @@ mod tests {
             root: top.path().to_owned(),
         };
         for file in files {
-            std::fs::write(top.path().join(file), "").unwrap();
+            write(&top.path().join(file), "");
         }
         (top, places)
+    }
+
+    fn write(path: &Path, text: &str) {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+        std::fs::set_permissions(path, PermissionsExt::from_mode(0o755)).unwrap();
+    }
+
+    #[test]
+    fn a_unit_needs_its_program_unless_that_may_lie_on_the_volume() {
+        let (top, places) = host(&["bin/good", "bin/closed"]);
+        let dir = top.path();
+        std::fs::set_permissions(dir.join("bin/closed"), PermissionsExt::from_mode(0o644)).unwrap();
+        for (program, is_lacking) in [
+            ("bin/good", false),
+            ("bin/closed", true),
+            ("bin/none", true),
+            ("srv/none", false),
+        ] {
+            let text = format!("[Service]\nExecStart={} -f", dir.join(program).display());
+            write(&dir.join("lib/pbx@.service"), &text);
+            let needs = places.with_programs([Need::Unit("pbx@1.service".into())].into());
+            assert_eq!(
+                places.lacking(needs).unwrap().len(),
+                usize::from(is_lacking),
+                "{program}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_file_is_in_the_way_of_a_mount() {
+        let (top, places) = host(&["file"]);
+        let has = |name| {
+            places
+                .has(&Need::MountPoint(top.path().join(name)))
+                .unwrap()
+        };
+        assert_eq!(["bin", "none", "file"].map(has), [true, true, false]);
     }
 
     #[test]
@@ -199,15 +282,22 @@ mod tests {
             (&[other, (builtin, "kernel/drivers/block/nbd.ko")], false),
             (&[other, unset, ("sys/module/nbd/refcnt", "0")], false),
             (&[("boot/config-6.1", "CONFIG_BLK_DEV_NBD=m")], false),
+            (
+                &[(
+                    "etc/modprobe.d/a.conf",
+                    "blacklist nbd\n# install nbd /bin/true",
+                )],
+                false,
+            ),
+            (
+                &[("etc/modprobe.d/a.conf", "install nbd /bin/false\r\n")],
+                true,
+            ),
             (&[other], true),
             (&[unset], true),
         ] {
             let (top, places) = host(&["bin/nbd-client"]);
-            let write = |(file, text): &(&str, &str)| {
-                let path = top.path().join(file);
-                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-                std::fs::write(path, text).unwrap();
-            };
+            let write = |(file, text): &(&str, &str)| write(&top.path().join(file), text);
             write(&("proc/sys/kernel/osrelease", "6.1\n"));
             files.iter().for_each(write);
             let lacks = |takes_any_client| {

@@ -65,7 +65,7 @@ impl Sandbox {
         let file = real(&std::path::absolute(&config.file).ok()?);
         let stem = config.file.file_stem()?.to_str()?;
         [stem, &config.resource].into_iter().find_map(|instance| {
-            let unit = Unit::load(dirs, instance)?;
+            let unit = Unit::load(dirs, &format!("repld@{instance}.service"))?;
             let names_file = |word: &String| {
                 let path = Path::new(word.trim_start_matches("--config="));
                 path.is_absolute() && real(path) == file

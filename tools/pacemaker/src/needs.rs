@@ -29,6 +29,13 @@ pub(crate) fn of(graph: &Graph<'_>, agents: &Path) -> BTreeSet<Need> {
             needs.insert(Need::Program("fuser".to_owned()));
         }
     }
+    for device in &graph.devices {
+        let mounts = graph.users(device, &device_of(device)).into_iter();
+        let points = mounts
+            .filter(|user| is_agent(user, "heartbeat", "Filesystem"))
+            .filter_map(|mount| cib::parameter(mount, "directory"));
+        needs.extend(points.map(|point| Need::MountPoint(point.into())));
+    }
     let clients = graph.devices.iter().filter_map(|device| client(device));
     needs.extend(clients.flat_map(Client::needs));
     needs

@@ -17,6 +17,7 @@ lack() {
 }
 undisturbed lack /usr/bin/nbdfuse "the program nbdfuse"
 undisturbed lack /etc/systemd/system/asterisk.service "the unit asterisk.service"
+undisturbed lack /usr/local/bin/writer "the program writer"
 undisturbed lack /usr/lib/ocf/resource.d/replicator/nbd "the agent .*/replicator/nbd"
 
 say "too few instances of the clone are no reason to wait"

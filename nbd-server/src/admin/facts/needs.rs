@@ -10,7 +10,7 @@ use crate::admin::problem::Problem;
 use crate::admin::{Advice, Code};
 use crate::host::packages::how_to_install;
 
-/// One piece of software. Older versions cannot read a fact with a further variant.
+/// One piece of software, or a place for it. Older versions cannot read a fact with a further variant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Need {
     /// A program in `PATH`.
@@ -21,6 +21,8 @@ pub enum Need {
     Agent(PathBuf),
     /// A module of the running kernel.
     Module(String),
+    /// The directory on which a volume is mounted. The agent creates it, unless a file is in the way.
+    MountPoint(PathBuf),
 }
 
 impl Need {
@@ -37,8 +39,13 @@ impl Need {
             Self::Module(name) => (
                 format!("the kernel module {name}"),
                 Some(format!(
-                    "install it or a kernel that has it, and run modprobe {name}"
+                    "install it or a kernel that has it, let no line in /etc/modprobe.d disable it, \
+                     and run modprobe {name}"
                 )),
+            ),
+            Self::MountPoint(path) => (
+                format!("the directory {}", path.display()),
+                Some("move away the file that has its name".to_owned()),
             ),
         };
         let step = step.unwrap_or_else(|| "install it as on the other hosts".to_owned());

@@ -31,22 +31,31 @@ pub(crate) fn search_path() -> Vec<PathBuf> {
     dirs
 }
 
-/// The assignments of one instance of `repld@.service`, in the order in which they apply.
+/// Returns the names that the file of a unit can have: its own, and then that of its template.
+pub(crate) fn file_names(unit: &str) -> Vec<String> {
+    let template = unit.split_once('@').zip(unit.rsplit_once('.'));
+    let template = template.map(|((stem, _), (_, kind))| format!("{stem}@.{kind}"));
+    Vec::from_iter(std::iter::once(unit.to_owned()).chain(template))
+}
+
+/// The assignments of one service, in the order in which they apply.
 #[derive(Debug)]
-pub(super) struct Unit {
+pub(crate) struct Unit {
     settings: Vec<(String, String)>,
 }
 
 impl Unit {
     /// Loads the unit and its drop-ins. Returns `None` if the unit is not installed.
-    pub(super) fn load(dirs: &[PathBuf], instance: &str) -> Option<Self> {
-        let names = [&format!("repld@{instance}.service"), "repld@.service"];
+    pub(crate) fn load(dirs: &[PathBuf], unit: &str) -> Option<Self> {
+        let names = file_names(unit);
+        let stem = unit.strip_suffix(".service")?;
+        let instance = stem.split_once('@').map_or("", |(_, instance)| instance);
         let places = |name| dirs.iter().map(move |dir| dir.join(name));
-        let main = names.into_iter().flat_map(places).find(|f| f.exists())?;
+        let main = names.iter().flat_map(places).find(|f| f.exists())?;
         // Drop-ins apply in the order of their file names. The first file with a name hides others.
         let mut drop_ins = BTreeMap::new();
         for dir in dirs {
-            for name in names.into_iter().chain(["service"]) {
+            for name in names.iter().map(String::as_str).chain(["service"]) {
                 let files = std::fs::read_dir(dir.join(format!("{name}.d")));
                 for file in files.into_iter().flatten().flatten() {
                     if file.path().extension().is_some_and(|end| end == "conf") {
@@ -77,7 +86,7 @@ impl Unit {
 
     /// Returns the words of a list setting. Assignments accumulate, and an empty one resets the
     /// list.
-    pub(super) fn list(&self, key: &str) -> Vec<String> {
+    pub(crate) fn list(&self, key: &str) -> Vec<String> {
         let mut list = Vec::new();
         for (_, value) in self.settings.iter().filter(|(name, _)| name == key) {
             if value.is_empty() {
@@ -170,7 +179,11 @@ mod tests {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, text).unwrap();
         }
-        let unit = Unit::load(&["etc", "lib"].map(|dir| root.path().join(dir)), "pbx").unwrap();
+        let unit = Unit::load(
+            &["etc", "lib"].map(|dir| root.path().join(dir)),
+            "repld@pbx.service",
+        )
+        .unwrap();
         assert_eq!(unit.list("A"), ["own", "earlier", "etc", "continued"]);
     }
 }

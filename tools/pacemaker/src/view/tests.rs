@@ -295,6 +295,7 @@ fn the_resources_name_their_agents_units_and_programs() {
             "\"asterisk.service",
             "/ocf/replicator/volume",
             "/IPaddr2",
+            "MountPoint(\"/srv/pbx\")",
         ],
     );
     assert!(
