@@ -432,7 +432,7 @@ pub(crate) fn service_failed(config: &Config, node: &str, how: &str) -> Finding 
     let remedy = format!("on {node} run journalctl -u {units}");
     degraded(Code::ServiceFailed, text, remedy).with_advice([
         repairs::log_of(node, "read the cause", &units),
-        Advice::manual(node, "correct it; the service then starts by itself"),
+        Advice::manual(node, "correct it, or if the file is on the volume, do that on the Primary; the service then starts by itself"),
     ])
 }
 

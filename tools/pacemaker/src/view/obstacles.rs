@@ -337,7 +337,9 @@ impl<'a> Finder<'a> {
                     "{id} {state} on {host}{}",
                     String::from_iter(reason.take(1))
                 ),
-                "once the cause is repaired, clear the failure",
+                &format!(
+                    "once the cause in the log of {host} is repaired there, clear the failure"
+                ),
                 format!(
                     "crm_resource --cleanup --resource {} --node {}",
                     quoted(id),

@@ -47,7 +47,7 @@ fn check_return(job: &Job<'_>, survey: &mut Survey) -> Result<(), Failure> {
     warnings.extend(job.service.addresses.iter().map(|address| {
         format!(
             "nothing manages {address} afterwards. If the phones use it, add it to the network \
-             settings of {me}."
+             settings of {me}, and then restart each server that binds it."
         )
     }));
     warnings.extend(job.node.backup().map(|_| {

@@ -117,7 +117,7 @@ pub(super) fn other_files(
     let choose = Advice::manual(
         other,
         format!(
-            "find out which host has the right version of each file, and copy it from there. If a file should move with the service, run replctl files carry PATH instead; if it is meant to differ, {OPT_OUT}"
+            "find out which host has the right version of each file, and copy it from there, or delete a stray one. If a file should move with the service, run replctl files carry PATH instead; if it is meant to differ, {OPT_OUT}"
         ),
     );
     // The checksum of a directory does not show which file differs.
