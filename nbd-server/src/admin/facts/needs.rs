@@ -48,7 +48,9 @@ impl Need {
                 Some("move away the file that has its name".to_owned()),
             ),
         };
-        let step = step.unwrap_or_else(|| "install it as on the other hosts".to_owned());
+        let step = step.unwrap_or_else(|| {
+            "install it as on the other hosts, or make it executable".to_owned()
+        });
         let seen = format!("{host} lacks {what}, so it could not start the service");
         let problem = Problem::warning(Code::ServiceUnfit, seen).on(host);
         problem.with([Advice::manual(host, step)])

@@ -55,7 +55,8 @@ pub(super) fn follow_promotion(cluster: &ClusterView<'_>, causes: &mut [Cause]) 
         .iter_mut()
         .find(is_of_host)
         .filter(|_| !devices.is_empty())?;
-    let steps = mount_on(primary, devices.into_iter().map(|device| device.elsewhere));
+    let mut steps = mount_on(primary, devices.into_iter().map(|device| device.elsewhere));
+    steps[0].text += ", because no host has it mounted now";
     cause.advice.splice(..0, steps);
     Some(())
 }
