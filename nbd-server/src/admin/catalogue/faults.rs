@@ -466,7 +466,7 @@ pub(crate) fn no_auto_failover(
 pub(crate) fn service_retried(config: &Config, node: &str, how: &str, pause_s: u64) -> Finding {
     let failed = service_failed(config, node, how);
     let text = format!(
-        "no other host can run the service, so {node} retries it after a pause of {pause_s} s: {}",
+        "the other hosts cannot run the service or have failed lately, so {node} retries it after a pause of {pause_s} s: {}",
         failed.text
     );
     let retry = Advice::replctl(config, node, "retry at once", "service start");
