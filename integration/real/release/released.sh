@@ -172,13 +172,6 @@ too_old() { ctl "$primary" status --json | grep -q "$1.* runs an older version";
 
 systemctl() { [ "$*" = "restart repld@pbx" ] && install new "$checked"; }
 
-# names_older PATTERN: check compares version numbers, and the current build keeps that of the last
-# release until the next one is prepared
-names_older() {
-    if [ "$(version_of "$released/ci")" = "$(version_of "$bin")" ]; then lacks_step "$1"; else has_step "$1"; fi
-}
-version_of() { "$1/repld" --version 2> /dev/null; }
-
 install_programs "$released/ci"
 bin=$T/sbin cluster 16MiB db=24MiB
 by old promote pbx-a

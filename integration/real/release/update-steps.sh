@@ -11,6 +11,13 @@ has_step() { grep -q -- "$1" "$T/steps" || die "$checked has no step '$1': $(cat
 lacks_step() { ! grep -- "$1" "$T/steps" || die "$checked still has these steps"; }
 has_no_steps() { list_steps "$1" && lacks_step .; }
 
+# names_older PATTERN: check compares version numbers, and the current build keeps that of the last
+# release until the next one is prepared
+names_older() {
+    if [ "$(version_of "$released/ci")" = "$(version_of "$bin")" ]; then lacks_step "$1"; else has_step "$1"; fi
+}
+version_of() { "$1/repld" --version 2> /dev/null; }
+
 # take_step PATTERN: runs the command of that step, as it was printed
 take_step() {
     local command
