@@ -188,9 +188,9 @@ impl State {
 
     /// Records that the device was detached by force, but is still in use.
     pub(super) fn record_forced_detach(&self) -> Result<(), Failure> {
-        // `repld` reports the dead mount, and needs to know whose it is.
+        // `repld` needs the volume to report the dead mount. A full `/run` must not fail the detach.
         if let Some(what) = self.recorded().filter(|what| what != FORCE_DETACHED) {
-            self.write(FORMER_FILE, &what)?;
+            let _ = self.write(FORMER_FILE, &what);
         }
         self.write("what", FORCE_DETACHED)
     }
