@@ -13,6 +13,7 @@ pub mod admin {
     pub use crate::admin::diagnosis::Diagnosis;
     pub use crate::admin::file_system::FileSystem;
     pub use crate::admin::last_host::LastHost;
+    pub use crate::admin::partner::{Partner, REMEDIES as PAIR_REMEDIES};
     pub use crate::admin::primary::primary_among;
     pub use crate::admin::problem::Problem;
     pub use crate::admin::protocol::{Request, Response};

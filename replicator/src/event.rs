@@ -72,6 +72,8 @@ pub enum Event<'a, B> {
     /// If the Primary needs this node for every commit, the node first asks to be dropped, so that
     /// no write waits for it (M7).
     ShutDown(AdminId),
+    /// Lets the following [`Self::ShutDown`] hand the vote to the other of two data nodes (F4).
+    HandOverVote,
     /// The time of day, which labels batches and points. It is the first event of each turn.
     TimeOfDay(UnixMs),
     /// The undo file was opened, changed or closed.

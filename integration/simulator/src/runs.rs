@@ -49,6 +49,7 @@ fn options(rng: &mut Rng) -> Options {
         without_room: WithoutRoom::Wait,
         early: false,
         continues_alone: false,
+        hands_over_vote: false,
         drift_ppm: 4000,
         loose_clocks: rng.chance(6),
         journal_bytes: Options::default().journal_bytes,
@@ -87,7 +88,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 10;
+const VARIATIONS: usize = 11;
 
 /// Returns whether the run of a seed has owners of write leases.
 pub(crate) fn has_owners(seed: u64) -> bool {
@@ -135,6 +136,7 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
     if variations >= 8 && !options.continues_alone {
         options.undo = undo_files(seed, options.nodes);
     }
+    options.hands_over_vote = variations >= 11 && Rng::stream(seed, "hand-over").chance(70);
     let mut c = Cluster::new(seed, options);
     // The resource then stays at level 1, without write leases and reservations.
     if variations < 5 || !c.options.owners && owners.chance(20) {

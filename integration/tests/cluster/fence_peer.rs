@@ -142,6 +142,28 @@ fn one_of_two_nodes_continues_after_the_handler_kills_the_other() {
 }
 
 #[test]
+fn a_clean_stop_of_either_node_hands_over_its_vote_and_needs_no_handler() {
+    let temp = TempDir::new().expect("a directory");
+    let dir = temp.path();
+    let mut scene = Scene::serving(two_nodes(dir));
+    set_handler_exit_code(&scene, dir, 5);
+    let load = scene.start_load(A, scene.calm_streams());
+    scene.await_writes(&load, 100);
+    scene.cluster.terminate(B).expect("it stops");
+    scene.await_writes(&load, 100);
+    scene.cluster.start(B).expect("it starts again");
+    scene.await_membership(A, B, "member");
+    scene.await_writes(&load, 200);
+    scene.await_caught_up(B, A);
+
+    scene.cluster.terminate(A).expect("it stops");
+    scene.promote(B);
+    assert_eq!(calls(dir), [""; 0]);
+    let streams = scene.kill_under_load(A, load);
+    scene.rejoin_and_compare(B, A, streams);
+}
+
+#[test]
 fn an_unconfirmed_fence_leaves_io_suspended_until_the_peer_returns() {
     let temp = TempDir::new().expect("a directory");
     let dir = temp.path();

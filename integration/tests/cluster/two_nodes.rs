@@ -3,6 +3,10 @@
 //! (acknowledged writes are durable) holds at every step.
 
 use integration::{BOUND, Scene, roomy};
+use nbd_server::admin::client::{Client, report_of};
+use nbd_server::admin::{Connection, Status};
+use nbd_server::config::Config;
+use nbd_server::internal::admin::{Partner, Request, Response};
 use tools::cluster::{Spec, exit};
 
 const A: usize = 0;
@@ -39,6 +43,39 @@ fn a_silent_peer_can_be_confirmed_before_its_connection_has_ended() {
     scene.cluster.freeze(A).expect("it is frozen");
     assert_confirmed(&scene, B, A);
     scene.promote(B);
+}
+
+#[test]
+fn a_fence_counts_only_for_the_connection_that_it_names() {
+    let mut scene = Scene::serving(two_nodes());
+    let config = Config::load(scene.cluster.config()).expect("a config");
+    let connection = || {
+        let report = report_of(&config.nodes[A]).expect("a report");
+        Partner::of(&report).expect("a partner").connection
+    };
+    let is_accepted = |connection| {
+        let peer = "pbx-b".to_owned();
+        let mut client = Client::connect_to(&config.nodes[A]).expect("it listens");
+        let answer = client.request(&Request::ConfirmFenced { peer, connection });
+        matches!(answer, Ok(Response::Done { .. }))
+    };
+    let first = connection();
+    scene.cluster.kill(B).expect("it is killed");
+    let await_link = |scene: &mut Scene, wanted| {
+        let has_state = |status: &Status| status.peers[0].connection == wanted;
+        let waited = scene
+            .cluster
+            .wait_status(A, "the link changes", BOUND, has_state);
+        waited.expect("it changes");
+    };
+    await_link(&mut scene, Connection::Connecting);
+    scene.cluster.start(B).expect("it starts again");
+    await_link(&mut scene, Connection::Connected);
+    scene.cluster.kill(B).expect("it is killed");
+    await_link(&mut scene, Connection::Connecting);
+    assert!(!is_accepted(first));
+    assert!(is_accepted(connection()));
+    scene.await_membership(A, B, "dropped");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! may change it.
 //!
 //! Every verdict, guard and warning counts votes and copies here. The rules are those of
-//! `docs/internals/protocol.md`. The crate depends only on the core, so that the simulator's
+//! `docs/internals/protocol.md`. The crate needs no part of `repld`, so that the simulator's
 //! `scenarios/predictions.rs` can compare the two.
 //!
 //! The input is the [`Membership`] that a status shows, because nodes of all versions send it. That
@@ -11,6 +11,8 @@
 //! pending change counts as complete.
 
 #![forbid(unsafe_code)]
+
+pub mod power_fence;
 
 use replicator::internal::Share;
 use replicator::meta::config::majority;
@@ -124,6 +126,8 @@ pub struct Quorum<N> {
     seats: Vec<Seat<N>>,
     primary: Option<N>,
     rules: Rules,
+    /// Whether one of two voters hands over its vote when it stops cleanly (F4).
+    hands_over: bool,
 }
 
 impl Quorum<NodeId> {
@@ -153,8 +157,8 @@ impl<N: Copy + PartialEq> Quorum<N> {
     /// `seats` has one entry for each node, including the Primary.
     pub fn new(seats: impl IntoIterator<Item = Seat<N>>, primary: Option<N>, rules: Rules) -> Self {
         let mut seats = Vec::from_iter(seats);
-        // One of two voters is dropped only after `confirm-stopped`, which also removes its vote
-        // (F2). This guess is wrong if an operator has added or removed the third voter since.
+        // One of two voters is dropped only together with its vote
+        // (F2, F4). This guess is wrong if an operator has added or removed the third voter since.
         if seats.iter().filter(|seat| seat.votes).count() == 2 {
             for seat in &mut seats {
                 seat.votes &= !seat.is_dropped;
@@ -164,7 +168,14 @@ impl<N: Copy + PartialEq> Quorum<N> {
             seats,
             primary,
             rules,
+            hands_over: false,
         }
+    }
+
+    /// Sets whether one of two voters hands over its vote when it stops cleanly (F4).
+    #[must_use]
+    pub fn handing_over(self, hands_over: bool) -> Self {
+        Self { hands_over, ..self }
     }
 
     /// Replaces the guesses from the memberships with the core's list of the nodes that count. An
@@ -341,13 +352,24 @@ impl<N: Copy + PartialEq> Quorum<N> {
     }
 
     /// Whether a member that stops cleanly can commit its own drop, after which the Primary needs
-    /// no votes (M7, O1). That does not hold for a failure, or for a restart in place.
+    /// no votes (M7, O1, F4). That does not hold for a failure, or for a restart in place.
     pub fn can_release(&self, node: N) -> bool {
-        self.rules.may_continue_alone
+        let leaves_last_host = self.rules.may_continue_alone
             && self.copies().all == 2
             && self.has_copy(node)
             && self.has_both_majorities()
-            && self.drop_suffices()
+            && self.drop_suffices();
+        leaves_last_host || self.can_hand_over(node)
+    }
+
+    /// Whether a node that stops cleanly gives its vote to the only other voter (F4).
+    pub fn can_hand_over(&self, node: N) -> bool {
+        self.hands_over
+            && self.rules.may_drop
+            && self.votes().is_majority()
+            && self
+                .partner_of(node)
+                .is_some_and(|other| self.has_copy(other))
     }
 
     /// Whether the Primary can commit an operator's `drop` of a voter (M3).

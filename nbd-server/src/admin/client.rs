@@ -475,6 +475,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::HasPoint { .. }
         | Request::ClosestPoint { .. }
         | Request::ConfirmStopped { .. }
+        | Request::ConfirmFenced { .. }
         | Request::ResumeIo
         | Request::EndHold { .. }
         | Request::Verify { .. }

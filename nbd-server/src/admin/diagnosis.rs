@@ -38,6 +38,10 @@ pub struct Diagnosis {
     /// Whether the steps of the node's findings have their actions.
     pub(super) has_actions: bool,
     pub(crate) last_host: Option<LastHost>,
+    /// The number of connections that this process has had to the other of two voters. `None` with
+    /// other voters, and up to 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) partner_connections: Option<u64>,
     /// On `repl-witness`, the name by which its commands know the cluster.
     pub(crate) witness_cluster: Option<String>,
     /// Who has answered instead of a peer, if this node's config has a wrong address.
@@ -65,6 +69,7 @@ impl Diagnosis {
             outsiders: core.outsiders.iter().filter_map(named).collect(),
             can_succeed_alone: core.can_succeed_alone,
             last_host: Some(LastHost::new(core.last_host)),
+            partner_connections: None,
             can_push: false,
             can_omit_repeats: false,
             has_actions: true,

@@ -40,6 +40,7 @@ mod line;
 #[doc(hidden)]
 pub mod lookup;
 pub(crate) mod offer;
+pub(crate) mod partner;
 pub(crate) mod paths;
 pub(crate) mod placement;
 #[doc(hidden)]

@@ -141,6 +141,14 @@ pub enum Request {
         /// The name of the node.
         peer: String,
     },
+    /// Like [`Request::ConfirmStopped`], for a fence that has ended the process behind one
+    /// connection. It is refused if there has been a later connection (F5).
+    ConfirmFenced {
+        /// The name of the node.
+        peer: String,
+        /// The `connection` of a [`Partner`](super::partner::Partner).
+        connection: String,
+    },
     /// Changes the size of a volume; answers when this node's clients can use the new size.
     Resize {
         /// The name of the volume.

@@ -345,6 +345,9 @@ impl Daemon {
         };
 
         self.cx.begin_stop();
+        if !restarts {
+            self.fencing.hand_over_vote().await;
+        }
         // The data thread reports its end with a message, so the answer is not needed.
         drop(if restarts {
             self.cx.data.command(Command::DrainForRestart)

@@ -22,11 +22,15 @@ use replicator::meta::volumes::Volumes;
 use replicator::types::{NodeId, VolumeId};
 use replicator::view::{ConnectionState, DiskState, Membership, Role, Suspended, View};
 
+use crate::channel::ToData;
 use crate::config::{Config, FencePeer};
 use crate::control::common::{Context, LinkState, programs};
+use crate::node::pacemaker;
 
 /// How often to check whether a peer without a connection is lost.
 const TICK: Duration = Duration::from_millis(200);
+/// How long a stop waits for Pacemaker's files, whose disk may hang.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
 /// A node that is being promoted waits this many lease times for the peer before it runs the
 /// handler.
 const GRACE_LEASES: u32 = 2;
@@ -84,6 +88,21 @@ impl Fencing {
             return Some(format!("the fence-peer handler is running for {name}"));
         }
         self.last_failure.borrow().clone()
+    }
+
+    /// Lets the coming stop hand this node's vote to its partner, which would otherwise have this
+    /// host fenced (F4).
+    pub(super) async fn hand_over_vote(&self) {
+        let (config, node) = (self.cx.config(), self.cx.node());
+        let quorum = self.cx.quorum(&self.cx.snapshot());
+        if quorum.partner_of(self.cx.own_id()).is_none() {
+            return;
+        }
+        let look = self.cx.worker.run(move || pacemaker::manages(&node));
+        let is_managed = tokio::time::timeout(LOOK_TIMEOUT, look);
+        if config.fence_peer.is_some() || matches!(is_managed.await, Ok(Ok(true))) {
+            self.cx.data.send(ToData::HandOverVote);
+        }
     }
 
     /// Runs the handler whenever the peer is lost. `link` returns the state of a connection.

@@ -150,6 +150,8 @@ struct Lifecycle {
     has_conflict: bool,
     /// The operator who waits for the node to drain its journal and stop.
     stop_request: Option<AdminId>,
+    /// Whether one of two data nodes hands over its vote when it stops (F4).
+    hands_over_vote: bool,
     /// The node talks to no peer until this superblock version, which changes its history or
     /// incarnation, is durable.
     isolated_until: Version,
@@ -215,6 +217,7 @@ impl<M: Memory> Replica<M> {
             }
             Event::RestoreVote(id) => self.restore_vote(id),
             Event::OverruleWitness(id) => self.overrule_witness(id),
+            Event::HandOverVote => self.lifecycle.hands_over_vote = true,
             Event::ShutDown(id) => self.shut_down(id),
             Event::TimeOfDay(time) => self.disk.set_time_of_day(time),
             Event::Undo(change) => self.disk.change_undo(&mut self.env, change),

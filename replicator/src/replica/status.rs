@@ -30,6 +30,8 @@ pub(crate) struct Status<'a, M: Memory> {
     pub(crate) role: RoleView,
     pub(crate) conditions: Conditions,
     pub(crate) has_lease: bool,
+    /// Whether a confirmation stands in for the vote of the other of two nodes (F3).
+    pub(crate) has_confirmed_vote: bool,
     pub(crate) disks_hang: bool,
     /// The progress of this node's own resync.
     pub(crate) resync: Option<SyncView>,
@@ -53,12 +55,13 @@ impl<M: Memory> Status<'_, M> {
         }
     }
 
-    /// Whether a majority of the voters is reachable.
+    /// Whether a majority of the voters is reachable, or a confirmation makes up for that.
     pub(crate) fn has_quorum(&self) -> bool {
         if self.role.may_have_clients() {
             return self.has_lease;
         }
         let has_votes = match self.configs().newest() {
+            Some(_) if self.has_confirmed_vote => true,
             Some(newest) => self.configs().reaches_voters(self.peers, &newest.config),
             None => self.peers.conns().len() + 1 >= majority(self.env.nodes().count()),
         };

@@ -41,6 +41,7 @@ pub(crate) enum NodeEvent {
     Admin(AdminId, AdminCommand),
     /// The node stops cleanly, and may first ask to be dropped.
     ShutDown(AdminId),
+    HandOverVote,
     /// The operator has changed [`Node::config`].
     Config,
     /// A reload changes `continue_alone`.

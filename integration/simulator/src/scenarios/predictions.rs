@@ -35,6 +35,7 @@ fn prediction(c: &Cluster, node: usize) -> Quorum<NodeId> {
         &diagnosis,
         c.options.drop_after_ms > 0,
     )
+    .handing_over(c.options.hands_over_vote)
 }
 
 fn running(c: &Cluster) -> Vec<usize> {
@@ -243,6 +244,18 @@ fn a_node_whose_stop_was_confirmed_has_no_vote() {
             }
             assert_membership(c, B, Membership::Dropped);
         });
+    }
+}
+
+#[test]
+fn one_of_two_nodes_that_hands_over_its_vote() {
+    for (nodes, witnesses, drop_after_ms) in [(2, 0, DROP_AFTER_MS), (2, 0, 0), (2, 1, 0)] {
+        let options = Options {
+            hands_over_vote: true,
+            drop_after_ms,
+            ..options(nodes, witnesses)
+        };
+        compare(&options, |_| ());
     }
 }
 

@@ -47,6 +47,9 @@ impl Cluster {
         let id = self.next_id();
         self.nodes[node].drained = true;
         self.checks.drains.on_command(id, AdminCommand::Drain);
+        if self.options.hands_over_vote {
+            self.post(node, NodeEvent::HandOverVote);
+        }
         self.post(node, NodeEvent::ShutDown(AdminId(id)));
         id
     }

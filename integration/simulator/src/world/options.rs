@@ -29,6 +29,8 @@ pub(crate) struct Options {
     pub(crate) early: bool,
     /// Whether the only member continues without votes.
     pub(crate) continues_alone: bool,
+    /// Whether one of two data nodes hands over its vote when it stops, as under Pacemaker.
+    pub(crate) hands_over_vote: bool,
     /// The memory shares for clients, core, peers and applies, in blocks.
     pub(crate) shares: [u32; 4],
     /// The size of each volume, in blocks.
@@ -68,6 +70,7 @@ impl Default for Options {
             without_room: WithoutRoom::Wait,
             early: false,
             continues_alone: false,
+            hands_over_vote: false,
             shares: [2048, 2048, 2048, 1024],
             volumes: vec![600, 64],
             disk_ns: 300 * US,

@@ -151,6 +151,7 @@ impl Cluster {
                 self.trace(|| format!("{node} shuts down"));
                 replica.on_event(now, Event::ShutDown(id));
             }
+            NodeEvent::HandOverVote => replica.on_event(now, Event::HandOverVote),
             NodeEvent::Config => {
                 let config = Box::new(self.nodes[node].core_config());
                 let gone = Vec::new();

@@ -140,6 +140,8 @@ pub enum ToData {
     ServiceRunFile(PathBuf),
     /// A reload has changed `continue_alone`.
     ContinueAlone(bool),
+    /// The following stop hands this node's vote to the other of two data nodes.
+    HandOverVote,
     /// The undo file of a reloaded config. A file that was given up is created again.
     Undo(Option<UndoParams>),
 }

@@ -130,6 +130,7 @@ impl Commands {
             | Request::Restart { .. }
             | Request::AwaitRestart
             | Request::Decide { .. }
+            | Request::ConfirmFenced { .. }
             | Request::LimitedHold { .. }
             | Request::EndHold { .. } => {
                 let text = "this request is not a command for the data thread";

@@ -11,9 +11,10 @@ use crate::admin::facts::Facts;
 use crate::admin::facts::topics::LAST_MOUNTS;
 use crate::admin::files::{summary_path, text_part};
 use crate::admin::offer::record_path;
+use crate::admin::partner::Partner;
 use crate::admin::protocol::{Request, Response};
 use crate::admin::service::{ServiceRequest, ServiceView};
-use crate::admin::{AdminError, Report};
+use crate::admin::{AdminError, ExitCode, Report};
 use crate::channel::Stream;
 use crate::config::{Config, Node};
 use crate::control::ListenError;
@@ -234,6 +235,15 @@ impl Daemon {
             }
             Request::EndHold { id } => self.holds.end_hold(id).await.map(done),
             Request::Decide { decision } => self.commands.decide(decision).await.map(done),
+            Request::ConfirmFenced { peer, connection } => {
+                let partner = Partner::of(&self.report());
+                if partner.is_none_or(|p| (&p.name, &p.connection) != (&peer, &connection)) {
+                    let text = format!("{peer} has connected since its fence began");
+                    return Err(AdminError::new(ExitCode::Failed, text));
+                }
+                let command = self.commands.resolve(Request::ConfirmStopped { peer })?;
+                self.run_command(command, false).await.map(noted)
+            }
             request => {
                 let force = request == Request::Demote { force: true };
                 self.run_command(self.commands.resolve(request)?, force)

@@ -89,6 +89,9 @@ impl StatusBuilder {
         codes.addresses = config.nodes[self.cx.me].addresses().collect();
         codes.wrong_address =
             dialled.find_map(|(index, _)| facts.links[index].wrong_address.clone());
+        let partner = self.cx.quorum(snapshot).partner_of(self.cx.own_id());
+        let link = partner.and_then(|node| facts.links.get(usize::from(node.0)));
+        codes.partner_connections = link.map(|link| link.connection_count);
         // Before its first turn and while it hangs, the data thread's diagnosis says nothing.
         if report
             .last_progress_ms

@@ -69,6 +69,11 @@ impl<'a> Configs<'a> {
         self.newest().filter(|c| c.at.seq <= self.durably_committed)
     }
 
+    /// The record of [`Self::settled`], or `NONE`.
+    pub(crate) fn settled_record(self) -> RecordId {
+        self.settled().map_or(RecordId::NONE, |c| c.at)
+    }
+
     /// The newest config of this node and its connected peers. A peer may hold a config that
     /// dropped this node while it was down.
     pub(crate) fn newest_among(self, peers: &'a Peers) -> Option<&'a ConfigAt> {
@@ -121,10 +126,13 @@ impl<'a> Configs<'a> {
         report.fresh && self.standing(report.incarnation).is_some_and(|s| s.joining)
     }
 
-    /// Whether the resource consists of this node and one other data node, without a witness.
+    /// The other node, if the resource consists of two data nodes without a witness.
+    pub(crate) fn partner(self) -> Option<&'a Standing> {
+        other_of_two(&self.newest()?.config, self.own)
+    }
+
     pub(crate) fn is_one_of_two(self) -> bool {
-        self.newest()
-            .is_some_and(|c| other_of_two(&c.config, self.own).is_some())
+        self.partner().is_some()
     }
 
     /// Whether an incarnation is this node or a connected peer.

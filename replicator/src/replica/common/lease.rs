@@ -81,10 +81,9 @@ fn expiry_under(config: &ClusterConfig, configs: Configs<'_>, peers: &Peers) -> 
         let mut supports = peers.iter().filter_map(Peer::support);
         supported_until.push(match voter.incarnation {
             own if own == configs.own() => Time(u64::MAX),
-            other => match supports.find(|support| support.incarnation == other) {
-                Some(support) if !configs.lists_as_stopped(other) => support.until,
-                _ => Time(0),
-            },
+            other => supports
+                .find(|support| support.incarnation == other)
+                .map_or(Time(0), |support| support.until),
         });
     }
     reached_by(majority(supported_until.len()), &mut supported_until).unwrap_or(Time(0))

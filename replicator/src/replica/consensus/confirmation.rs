@@ -1,23 +1,32 @@
-//! An operator's confirmation that a node is off (F0). In a cluster of two data nodes, it stands in
-//! for that node's vote (F2, F3).
+//! The confirmation that a node is off (F0), or its own word that it stops (F4). In a cluster of two
+//! data nodes, either stands in for that node's vote (F2, F3).
 
 use crate::disk::Disk;
 use crate::env::Env;
 use crate::io::{AdminError, AdminResult};
 use crate::memory::Memory;
-use crate::meta::config::{ClusterConfig, ConfigAt, Standing};
+use crate::meta::config::{ClusterConfig, Standing};
 use crate::quorum::other_of_two;
 use crate::replica::common::configs::Configs;
+use crate::replica::common::peer::Peer;
 use crate::replica::common::peers::Peers;
 use crate::types::*;
 
 /// The current confirmation. It is kept in memory only, so a restart cancels it.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmation {
-    stopped: Option<(NodeId, Incarnation)>,
-    /// The last Primary, and the config that it last announced as settled. The record id is `NONE`
-    /// if a change was pending (F3).
-    announced: Option<(NodeId, RecordId)>,
+    stopped: Option<Stopped>,
+    /// The config that the last Primary had settled, which may have been this node. It is `NONE` if
+    /// a change was pending (F3).
+    announced: Option<RecordId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Stopped {
+    node: NodeId,
+    incarnation: Incarnation,
+    /// False if the node has handed over its vote. Its process and its host may then still run.
+    is_off: bool,
 }
 
 impl Confirmation {
@@ -42,10 +51,14 @@ impl Confirmation {
                 format!("{name} does not count towards the quorum: no confirmation is needed")
             }
             (_, Some(entry)) => {
-                self.stopped = Some((node, entry.incarnation));
+                self.stopped = Some(Stopped {
+                    node,
+                    incarnation: entry.incarnation,
+                    is_off: true,
+                });
                 env.warn(format!(
-                    "an operator confirmed that {name} is off: not waiting for it until it \
-                     reconnects"
+                    "an operator or a power fence confirmed that {name} is off: not waiting for it \
+                     until it reconnects"
                 ));
                 return Ok(());
             }
@@ -53,10 +66,43 @@ impl Confirmation {
         Err(AdminError::Failed(text))
     }
 
-    /// Cancels the confirmation for `node`, because there was contact with it.
-    pub(crate) fn on_contact<M: Memory>(&mut self, env: &mut Env<M>, node: NodeId) {
+    /// Takes the vote of a peer that has announced its stop, if it is the other of two nodes (F4).
+    /// Returns whether it has.
+    pub(crate) fn take_vote<M: Memory>(
+        &mut self,
+        env: &mut Env<M>,
+        configs: Configs<'_>,
+        peer: &Peer,
+    ) -> bool {
+        let partner = configs.partner().map(|partner| partner.incarnation);
+        let may_drop = env.config().drop_after_ns().is_some();
+        let stops =
+            |partner: &Incarnation| peer.incarnation() == Some(*partner) && peer.is_stopping();
+        let Some(incarnation) = partner.filter(stops).filter(|_| may_drop) else {
+            return false;
+        };
+        let (node, is_off) = (peer.node(), false);
+        self.stopped = Some(Stopped {
+            node,
+            incarnation,
+            is_off,
+        });
+        let name = env.name(node);
+        env.info(format!("{name} stops, and has handed over its vote"));
+        true
+    }
+
+    /// Cancels the confirmation that `node` is off, because a frame has come from it.
+    pub(crate) fn on_frame<M: Memory>(&mut self, env: &mut Env<M>, node: NodeId) {
         if self.covers(node) {
-            self.stopped = None;
+            self.cancel(env, node);
+        }
+    }
+
+    /// Gives `node` its vote back, because it has a new connection or has left the config.
+    pub(crate) fn cancel<M: Memory>(&mut self, env: &mut Env<M>, node: NodeId) {
+        let stopped = self.stopped.take_if(|stopped| stopped.node == node);
+        if stopped.is_some_and(|stopped| stopped.is_off) {
             let name = env.name(node);
             env.warn(format!(
                 "{name} is reachable again: the confirmation that it is off is cancelled"
@@ -68,20 +114,22 @@ impl Confirmation {
     /// only.
     pub(crate) fn expire_if_used(&mut self, configs: Configs<'_>) {
         self.stopped
-            .take_if(|(_, incarnation)| configs.lists_as_stopped(*incarnation));
+            .take_if(|stopped| configs.lists_as_stopped(stopped.incarnation));
     }
 
+    /// Whether `node` is confirmed to be off, so that it holds no lease.
     pub(crate) fn covers(&self, node: NodeId) -> bool {
-        self.stopped.is_some_and(|(stopped, _)| stopped == node)
+        self.stopped
+            .is_some_and(|stopped| stopped.node == node && stopped.is_off)
     }
 
     pub(crate) fn stopped_incarnation(&self) -> Option<Incarnation> {
-        self.stopped.map(|(_, incarnation)| incarnation)
+        self.stopped.map(|stopped| stopped.incarnation)
     }
 
-    /// Notes the settled config that a heartbeat of `primary` announces.
-    pub(crate) fn on_announcement(&mut self, primary: NodeId, settled: RecordId) {
-        self.announced = Some((primary, settled));
+    /// Notes the settled config of a heartbeat, or of this node at the end of its own term.
+    pub(crate) fn on_announcement(&mut self, settled: RecordId) {
+        self.announced = Some(settled);
     }
 
     pub(crate) fn forget_announcement(&mut self) {
@@ -98,23 +146,19 @@ impl Confirmation {
         other_of_two(config, own).filter(|other| other.incarnation == stopped)
     }
 
-    /// Whether a confirmed stop of the last Primary would meet F3.
+    /// Whether a confirmed stop of the other node would meet F3.
     pub(crate) fn could_replace_vote<M: Memory>(&self, disk: &Disk<M>) -> bool {
         let both = disk.log().config().zip(self.announced);
-        both.is_some_and(|(own, (_, at))| own.at == at && at.seq <= disk.committed())
+        both.is_some_and(|(own, at)| own.at == at && at.seq <= disk.committed())
     }
 
     /// Whether the confirmation stands in for the other node's vote in this node's promotion under
     /// `config` (F3).
     pub(crate) fn replaces_vote<M: Memory>(&self, disk: &Disk<M>, config: &ClusterConfig) -> bool {
-        let Some(ConfigAt { at, config: newest }) = disk.log().config() else {
-            return false;
-        };
         self.stopped_partner(config, disk.superblock().incarnation)
             .is_some()
-            && newest == config
-            && at.seq <= disk.committed()
-            && self.announced == self.stopped.map(|(node, _)| (node, *at))
+            && disk.log().config().is_some_and(|own| own.config == *config)
+            && self.could_replace_vote(disk)
     }
 }
 
@@ -130,16 +174,19 @@ mod tests {
         two.config.nodes.truncate(2);
         let mut disk = Rig::new(1).disk;
         disk.adopt_config(two.clone());
-        let partner = NodeId(1);
         let mut confirmation = Confirmation {
-            stopped: Some((partner, Incarnation(2))),
+            stopped: Some(Stopped {
+                node: NodeId(1),
+                incarnation: Incarnation(2),
+                is_off: true,
+            }),
             announced: None,
         };
         assert!(!confirmation.replaces_vote(&disk, &two.config));
         // The partner announced a pending change, so it may have continued alone.
-        confirmation.on_announcement(partner, RecordId::NONE);
+        confirmation.on_announcement(RecordId::NONE);
         assert!(!confirmation.replaces_vote(&disk, &two.config));
-        confirmation.on_announcement(partner, two.at);
+        confirmation.on_announcement(two.at);
         assert!(confirmation.replaces_vote(&disk, &two.config));
     }
 }

@@ -1,4 +1,5 @@
-//! The request of a Secondary that stops cleanly to be dropped from the members first (M7).
+//! The request of a Secondary that stops cleanly to be dropped from the members first (M7). One
+//! of two data nodes sends the same request to the other one, in any role (F4).
 //!
 //! The node keeps acknowledging records until the Primary answers, so no write waits for it. The
 //! request is a [`Frame::Renew`] that names the node's current incarnation. It is only a hint: if
@@ -25,10 +26,7 @@ pub(crate) fn may_be_needed<M: Memory>(env: &Env<M>, configs: Configs<'_>) -> bo
     let has_use = configs.newest().is_some_and(|c| {
         c.config.members().is_multiple_of(2) || !c.config.is_member(configs.own())
     });
-    has_use
-        && env.config().drop_after_ns().is_some()
-        && !env.is_witness()
-        && !configs.is_one_of_two()
+    has_use && !env.is_witness()
 }
 
 #[derive(Debug)]
@@ -85,7 +83,7 @@ impl Departure {
             wait.conn = None;
         }
         if code == leave::GRANTED {
-            env.info("the Primary continues without this node, which keeps its vote".into());
+            env.info("the Primary continues without this node, which returns automatically".into());
         }
     }
 

@@ -16,7 +16,7 @@ use crate::wire::frame::{Frame, Report, Told};
 
 impl<M: Memory> Replica<M> {
     pub(super) fn on_connected(&mut self, conn: ConnId, node: NodeId) {
-        self.confirmation.on_contact(&mut self.env, node);
+        self.confirmation.cancel(&mut self.env, node);
         let refusal = match (
             self.conditions().obstacle_to(Action::Connect),
             self.peers.get(node),
@@ -134,7 +134,7 @@ impl<M: Memory> Replica<M> {
                 // restored the node.
                 self.disconnect(conn, DropReason::Operator);
             }
-            self.confirmation.on_contact(&mut self.env, node);
+            self.confirmation.cancel(&mut self.env, node);
             self.peers.remove(node);
         }
         self.env.set_config(config, gone);

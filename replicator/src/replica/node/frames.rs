@@ -27,7 +27,7 @@ impl<M: Memory> Replica<M> {
         peer.on_receive(self.env.now());
         let node = peer.node();
         frame.renumber(node, peer.numbers());
-        self.confirmation.on_contact(&mut self.env, node);
+        self.confirmation.on_frame(&mut self.env, node);
         if peer.any_report().is_none() && !matches!(frame, Frame::Report(_)) {
             return Err(Fault::protocol(conn, "its first frame was not a report"));
         }
@@ -125,7 +125,7 @@ impl<M: Memory> Replica<M> {
             ) => {
                 if self.follow(Upstream { conn, node, epoch }) {
                     self.tracker.on_heartbeat(self.env.now());
-                    self.confirmation.on_announcement(node, settled);
+                    self.confirmation.on_announcement(settled);
                     if let Some(follower) = self.role.follower_mut() {
                         follower.on_heartbeat(committed, tail);
                     }
@@ -287,6 +287,7 @@ impl<M: Memory> Replica<M> {
             (Frame::Renew { token, incarnation }, None) => {
                 let (membership, mut cx) = self.lend_membership();
                 membership.on_leave_request(&mut cx, conn, token, incarnation);
+                self.take_vote_of(node);
             }
             (Frame::Renewed { token, refused }, None) if self.departure.has_sent(token) => {
                 self.departure.on_answer(&mut self.env, refused);

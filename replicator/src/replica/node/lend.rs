@@ -219,6 +219,8 @@ impl<M: Memory> Replica<M> {
             role: self.role(),
             conditions: self.conditions(),
             has_lease: self.has_lease(),
+            has_confirmed_vote: (self.disk.log().config())
+                .is_some_and(|own| self.confirmation.replaces_vote(&self.disk, &own.config)),
             disks_hang: self.lifecycle.disks_hang,
             resync: self.resync.view(&self.disk),
             env: &self.env,

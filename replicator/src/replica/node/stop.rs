@@ -1,4 +1,5 @@
-//! A clean stop: the node first has the Primary drop it (M7), and then drains its journal.
+//! A clean stop: the node first has the Primary drop it (M7) or hands over its vote (F4), and then
+//! drains its journal.
 
 use super::Replica;
 use crate::io::AdminError;
@@ -16,16 +17,37 @@ impl<M: Memory> Replica<M> {
         let may_wait = [Condition::Failed, Condition::Departing, Condition::Stopping]
             .into_iter()
             .all(|condition| !conditions.has(condition));
-        let primary = self.present_or_next_primary().filter(|_| may_wait);
+        let Some(peer) = self.peer_to_ask().filter(|_| may_wait) else {
+            return self.drain(id);
+        };
+        self.ballots
+            .cancel_all(&mut self.env, Condition::Departing.reason());
+        self.demote(None);
+        let own = self.disk.superblock().incarnation;
+        self.departure
+            .start(&mut self.env, &mut self.peers, peer, own, id);
+    }
+
+    /// The peer that can continue without this node only if it learns of the stop.
+    fn peer_to_ask(&self) -> Option<NodeId> {
         let configs = Configs::of(&self.disk);
-        match primary.filter(|_| departure::may_be_needed(&self.env, configs)) {
-            Some(primary) => {
-                self.ballots
-                    .cancel_all(&mut self.env, Condition::Departing.reason());
-                self.departure
-                    .start(&mut self.env, &mut self.peers, primary, configs.own(), id);
-            }
-            None => self.drain(id),
+        self.env.config().drop_after_ns()?;
+        match configs.partner() {
+            Some(partner) if self.lifecycle.hands_over_vote => self.env.node_named(&partner.name),
+            Some(_) => None,
+            None => self
+                .present_or_next_primary()
+                .filter(|_| departure::may_be_needed(&self.env, configs)),
+        }
+    }
+
+    /// Lets the announced stop of `node` stand in for its vote, if it is the other of two (F4).
+    pub(super) fn take_vote_of(&mut self, node: NodeId) {
+        let configs = Configs::of(&self.disk);
+        if let Some(peer) = self.peers.get(node)
+            && self.confirmation.take_vote(&mut self.env, configs, peer)
+        {
+            self.ballots.retry_now(self.env.now());
         }
     }
 

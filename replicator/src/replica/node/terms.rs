@@ -222,6 +222,10 @@ impl<M: Memory> Replica<M> {
             "this node is Secondary: it is no longer Primary of epoch {}",
             leader.view().epoch
         ));
+        if leader.view().is_established {
+            let settled = Configs::of(&self.disk).settled_record();
+            self.confirmation.on_announcement(settled);
+        }
         self.clients.on_term_ended(&mut self.env);
         self.exemption.on_term_ended();
         self.hold.on_term_ended(&mut self.env);

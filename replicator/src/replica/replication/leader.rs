@@ -71,10 +71,6 @@ pub(crate) struct Leader {
     demotion: Option<Demotion>,
 }
 
-fn settled_record<M: Memory>(disk: &Disk<M>) -> RecordId {
-    Configs::of(disk).settled().map_or(RecordId::NONE, |c| c.at)
-}
-
 fn ring_index(heartbeat: u64) -> usize {
     usize::try_from(heartbeat % HEARTBEATS as u64).expect("below HEARTBEATS")
 }
@@ -151,7 +147,8 @@ impl Leader {
     ) {
         let frame = self.heartbeat_frame(env, disk);
         peers.broadcast(env, &frame);
-        (self.announced_commit, self.announced_config) = (disk.committed(), settled_record(disk));
+        (self.announced_commit, self.announced_config) =
+            (disk.committed(), Configs::of(disk).settled_record());
         self.announce_commit_at = None;
     }
 
@@ -163,7 +160,7 @@ impl Leader {
             committed: disk.committed(),
             tail: disk.log().tail().id.seq,
             lease_ms: env.config().lease_ms,
-            settled: settled_record(disk),
+            settled: Configs::of(disk).settled_record(),
         }
     }
 
@@ -297,7 +294,7 @@ impl Leader {
         // With two data nodes, the other one may take over only if it has received the settled
         // config (F3).
         let has_news = is_commit_due && self.announced_commit < disk.committed()
-            || self.announced_config != settled_record(disk);
+            || self.announced_config != Configs::of(disk).settled_record();
         if has_news {
             // A new heartbeat would push an older one out of the ring before a slow peer has
             // answered it.

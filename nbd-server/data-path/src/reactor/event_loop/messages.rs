@@ -126,6 +126,9 @@ impl<C: Core> Server<C> {
             ToData::ContinueAlone(is_wanted) => {
                 self.engine.deliver(CoreEvent::ContinueAlone(is_wanted));
             }
+            ToData::HandOverVote => {
+                self.engine.deliver(CoreEvent::HandOverVote);
+            }
             ToData::Undo(file) => self.adjust_undo(file),
             ToData::EndReservation => {
                 self.engine.deliver(CoreEvent::ReleaseReservation);

@@ -172,7 +172,7 @@ impl<'a, M: Memory> Planner<'a, M> {
         config.map(|c| &c.config)
     }
 
-    /// Drops the other node of a two-node cluster after an operator confirmed that it is off (F2).
+    /// Drops the other node of a two-node cluster once it is off or has handed over its vote (F2).
     pub(super) fn drop_confirmed(&self, confirmation: &Confirmation) -> Option<Change> {
         let (config, own) = (self.droppable()?, self.configs.own());
         let partner = confirmation.stopped_partner(config, own)?;
@@ -180,12 +180,13 @@ impl<'a, M: Memory> Planner<'a, M> {
         for earlier in self.configs.in_force() {
             confirmation.stopped_partner(&earlier.config, own)?;
         }
+        let state = match self.is_stopping(partner) {
+            true => "stops",
+            false => "is confirmed to be off",
+        };
         Some(Change {
             config: without_stopped(config, partner)?,
-            reason: format!(
-                "{} is confirmed to be off: this node continues alone",
-                partner.name
-            ),
+            reason: format!("{} {state}: this node continues alone", partner.name),
         })
     }
 
