@@ -26,6 +26,7 @@ mod older;
 mod outage;
 mod pacemaker;
 mod pacemaker_view;
+mod pair;
 mod plan;
 mod redundancy;
 pub(crate) mod rules;

@@ -149,12 +149,17 @@ pub(crate) fn node_names(cib: &Element) -> impl Iterator<Item = &str> {
     nodes.map(|node| node.get("uname"))
 }
 
+/// Whether two names differ only in their case or their domain.
+pub(crate) fn is_same_host(one: &str, other: &str) -> bool {
+    let short = |name: &str| name.split('.').next().unwrap_or(name).to_ascii_lowercase();
+    short(one) == short(other)
+}
+
 /// Returns Pacemaker's name for a host. It may have a domain that the host name lacks.
 pub fn node_named(cib: &Element, host: &str) -> Option<String> {
-    let short = |name: &str| name.split('.').next().unwrap_or(name).to_ascii_lowercase();
     let found = node_names(cib).find(|name| *name == host);
     found
-        .or_else(|| node_names(cib).find(|name| short(name) == short(host)))
+        .or_else(|| node_names(cib).find(|name| is_same_host(name, host)))
         .map(str::to_owned)
 }
 

@@ -18,7 +18,7 @@ use crate::graph::Graph;
 use crate::rules::routes::{self, Network};
 use crate::rules::{self, Site};
 use crate::table::Names;
-use crate::votes::Votes;
+use crate::votes::{self, Votes};
 use crate::xml::Element;
 use crate::{build, cib, needs};
 
@@ -133,13 +133,17 @@ pub fn check(config: &Config, node: &Node) -> Result<Option<Vec<Problem>>, Failu
     }
     let votes = Votes::if_running(TIME_LIMIT);
     let unchecked = (votes.as_ref().err()).map(|why| Problem::unchecked("Corosync's votes", why));
+    let votes = votes.ok().flatten();
+    let file = Path::new(votes::CONFIG_FILE);
+    let corosync = text_or_empty(file).map_err(cannot("read", file))?;
     let site = Site {
         config_file: config_file(config),
         names: Names::of(version("cibadmin")?),
         renamed: renamed(config, &cib),
         hosts: data_hosts(config, &cib),
         voters: config.nodes.len(),
-        corosync_votes: votes.ok().flatten().map(|votes| votes.expected),
+        corosync_votes: votes.as_ref().map(|votes| votes.expected),
+        corosync_flags: (votes.map(|votes| votes.flags).unwrap_or_default()).after_start(&corosync),
         reset_unit: reset.filter(|unit| !enabled.contains(unit)),
         enabled,
         disconnects_clients: config.policy.disconnect_clients_after_ms != 0,

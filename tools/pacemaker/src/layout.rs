@@ -7,7 +7,7 @@ use nbd_server::internal::config::VirtualAddress;
 use crate::build::{self, primitive, set, settings};
 use crate::cib::{self, META};
 use crate::fences;
-use crate::table::{self, Names, Place, REQUIRES};
+use crate::table::{self, Names, PRIORITY, Place, REQUIRES};
 use crate::xml::Element;
 
 /// The resource whose ids have no suffix.
@@ -26,6 +26,8 @@ pub(crate) struct Layout {
     pub(crate) units: Vec<String>,
     /// Pacemaker's names for the hosts that have the data.
     pub(crate) hosts: Vec<String>,
+    /// Whether there are two hosts, and no witness.
+    pub(crate) is_pair: bool,
     /// Pacemaker's nodes that have no data.
     pub(crate) other_nodes: Vec<String>,
     /// Those of the other nodes that are no witnesses either.
@@ -150,6 +152,9 @@ impl Layout {
         let (id, mut meta) = (ids.of("ms_repl"), settings(Place::Clone));
         if !self.other_nodes.is_empty() {
             meta.push(("clone-max", self.hosts.len().to_string()));
+        }
+        if self.needs_race_delay() {
+            meta.push((PRIORITY.names[0], PRIORITY.value.to_owned()));
         }
         Element::new("clone", &[("id", &id)])
             .with([volume])

@@ -8,7 +8,8 @@
 //! - [`needs`] lists the software that its resources need.
 //! - [`view`] turns the answers of Pacemaker's tools into a fact for the verdict.
 //!
-//! These modules do no I/O. [`cibadmin`], [`votes`], [`host`], [`reporter`] and [`verb`] do.
+//! These modules do no I/O. [`cibadmin`], [`votes`], [`host`], [`partner`], [`reporter`] and
+//! [`verb`] do.
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 
@@ -26,6 +27,7 @@ mod graph;
 pub mod host;
 mod layout;
 mod needs;
+pub mod partner;
 pub mod reporter;
 pub mod rules;
 mod shells;

@@ -5,6 +5,7 @@
 pub(crate) mod commands;
 mod fencing;
 pub(crate) mod operations;
+pub(crate) mod pair;
 pub(crate) mod routes;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use nbd_server::shell::quoted;
 use crate::cib;
 use crate::graph::Graph;
 use crate::table::{Names, Place, SETTINGS, Setting};
+use crate::votes::Flags;
 
 /// A problem that one shell line for this host repairs.
 fn problem(seen: impl Into<String>, command: String) -> Problem {
@@ -43,6 +45,7 @@ pub(crate) struct Site {
     /// The number of nodes in our config.
     pub(crate) voters: usize,
     pub(crate) corosync_votes: Option<u32>,
+    pub(crate) corosync_flags: Flags,
     /// Those of [`units`] that systemd starts at boot.
     pub(crate) enabled: Vec<String>,
     /// The unit that resets a fenced host, if this host could run it and has not enabled it.
@@ -56,7 +59,10 @@ pub(crate) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
         return vec![fault];
     }
     let mut faults = ties::judge(graph);
-    faults.extend(fencing::judge(graph, site));
+    faults.extend(match site.voters {
+        2 => pair::judge(graph, site),
+        _ => fencing::judge(graph, site),
+    });
     faults.extend(SETTINGS.iter().filter_map(|one| setting(graph, site, one)));
     faults.extend(operations::judge(graph));
     faults.extend(host(graph, site));

@@ -228,6 +228,17 @@ pub(crate) const FAILURE_TIMEOUT: Setting = setting(Place::Default, "failure-tim
 /// A change of the fence device restarts every resource that requires unfencing, which is the
 /// default. The service needs no such order, because a fenced node gets no promotion score.
 pub(crate) const REQUIRES: Setting = setting(Place::Default, "requires", "fencing");
+pub(crate) const NO_QUORUM: Setting = setting(Place::Property, "no-quorum-policy", "freeze").tested(
+    Scope::OnlyOurFence,
+    |value| ["freeze", "suicide", "fence"].contains(&value),
+    "a host without a majority tries to stop or start resources whose I/O waits, and gets fenced",
+);
+pub(crate) const FENCE_ACTION: Setting =
+    setting(Place::Property, "stonith-action", "reboot").renamed("fencing-action");
+/// With these two, the standby of two hosts waits before it fences the host that serves. The delay
+/// must outlast a power-off by the other side.
+pub(crate) const RACE_DELAY: Setting = setting(Place::Property, "priority-fencing-delay", "10s");
+pub(crate) const PRIORITY: Setting = setting(Place::Clone, "priority", "1");
 
 pub(crate) const SETTINGS: [Setting; 12] = [
     setting(Place::Fence, "provides", "unfencing").tested(
@@ -246,16 +257,14 @@ pub(crate) const SETTINGS: [Setting; 12] = [
     setting(Place::Clone, "interleave", "true"),
     setting(Place::Group, "multiple-active", "stop_unexpected"),
     FENCE_TIMEOUT,
-    setting(Place::Property, "no-quorum-policy", "freeze").tested(
-        Scope::OnlyOurFence,
-        |value| ["freeze", "suicide", "fence"].contains(&value),
-        "a host without a majority tries to stop or start resources whose I/O waits, and gets fenced",
-    ),
-    setting(Place::Property, "fence-reaction", "panic").renamed("fencing-reaction").tested(
-        Scope::OnlyOurFence,
-        |value| value == "panic",
-        "Pacemaker exits on a fenced host, and leaves its address up",
-    ),
+    NO_QUORUM,
+    setting(Place::Property, "fence-reaction", "panic")
+        .renamed("fencing-reaction")
+        .tested(
+            Scope::OnlyOurFence,
+            |value| value == "panic",
+            "Pacemaker exits on a fenced host, and leaves its address up",
+        ),
     setting(Place::Property, "dc-deadtime", "2s"),
     setting(Place::Property, "cluster-recheck-interval", "60s"),
 ];

@@ -18,6 +18,7 @@ use repl_volume::attach;
 use crate::cibadmin::Cib;
 use crate::graph::device_of;
 use crate::layout::{Layout, Mount};
+use crate::rules::pair;
 use crate::table::Names;
 use crate::xml::Element;
 use crate::{build, cib, host, shells};
@@ -147,10 +148,8 @@ fn check_request(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(
         refuse("this node is a witness: run the command on a host that has the data")
     } else if config.service.is_some() {
         refuse("auto-failover runs the service of [service]: run replctl protect --revert first")
-    } else if config.nodes.len() < 3 {
-        refuse(
-            "two hosts cannot fence each other safely: add a witness first, see guides/witness.md",
-        )
+    } else if hosts.clone().count() < 2 {
+        refuse("only one host has the data, so none could take over: add a second one first")
     } else if hosts.any(|host| host.nbd_socket() != node.nbd_socket()) {
         refuse("the agents need the same run_dir on every host: set that in the config")
     } else {
@@ -324,6 +323,10 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
         );
     }
     let live = cib::resolved(&live.unwrap_or_default());
+    let (hosts, is_pair) = (host::data_hosts(config, &live), config.nodes.len() == 2);
+    if let Some(lack) = pair::lack_of_power_fence(&live, &hosts).filter(|_| is_pair) {
+        return refuse(format!("{}; see guides/pacemaker.md", lack.words()));
+    }
     let plain = |path: String| word(&path).or_else(|why| refuse(format!("{path}: {why}")));
     let routes =
         procfs::net::route().or_else(|e| refuse(format!("cannot read the routes: {e}")))?;
@@ -345,7 +348,8 @@ pub fn run(config: &Config, node: &Node, args: &PacemakerArgs) -> Result<(), Fai
         fs_type: args.fs_type.clone(),
         addresses: args.address.clone(),
         units: args.unit.clone(),
-        hosts: all_plain(host::data_hosts(config, &live))?,
+        hosts: all_plain(hosts)?,
+        is_pair,
         strangers: other_nodes.iter().filter(is_stranger).cloned().collect(),
         other_nodes,
         renamed: all_plain(host::renamed(config, &live))?,

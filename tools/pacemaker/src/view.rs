@@ -4,15 +4,15 @@ mod obstacles;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nbd_server::config::Config;
 use nbd_server::internal::admin::facts::pacemaker::{AfterStop, View};
 
-use crate::cib;
 use crate::graph::Graph;
-use crate::votes::Votes;
+use crate::votes::{self, Votes};
 use crate::xml::Element;
+use crate::{cib, fences};
 
 /// The shutdown of a node, by its name in Pacemaker.
 #[derive(Clone, Copy)]
@@ -73,6 +73,14 @@ impl Scene<'_> {
         names
             .find(|name| cib::node_named(self.graph.cib, name).as_deref() == Some(node))
             .cloned()
+    }
+
+    fn power_fences(&self) -> BTreeMap<String, String> {
+        let (cib, names) = (self.graph.cib, cib::node_names(self.graph.cib));
+        let covered = names.filter(|node| fences::always_cuts_power(cib, node));
+        covered
+            .filter_map(|node| Some((self.our_name(node)?, node.to_owned())))
+            .collect()
     }
 
     fn controller(&self) -> Option<&Element> {
@@ -144,6 +152,8 @@ impl Scene<'_> {
                 .collect(),
             is_starting: soon.len() == ids.len(),
             elsewhere: strays.iter().map(|id| (*id).to_owned()).collect(),
+            power_fences: self.power_fences(),
+            end_of_wait: (self.votes.waits_for_absent()).then(|| votes::END_WAIT.join(" ")),
             ..View::default()
         };
         strays.extend(self.elsewhere(&ids, &settled));

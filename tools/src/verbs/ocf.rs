@@ -12,20 +12,22 @@
 //! that change the role wait for its end.
 
 use std::path::{Path, PathBuf};
-use std::thread::sleep;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use nbd_server::admin::client::{Client, ClientError, as_it_runs};
-use nbd_server::admin::{Connection, DiskState, ExitCode, Health, Role, Status};
+use nbd_server::admin::{Connection, DiskState, ExitCode, Health, Report, Role, Status};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::{Request, Response};
+use nbd_server::internal::admin::{Request, Response, plain_quorum_of};
 use nbd_server::restart::{self, Restart};
 use repl_base::Failure;
 use repl_base::nodes::in_use::{self, Renamed};
 use repl_base::nodes::queries::{has_current_disks, is_new_cluster};
 use repl_base::system::host::host_name;
 use repl_base::ui::output::print;
+use repl_pacemaker::partner::{self, Pair};
 use repl_volume::attach;
 
 /// The OCF exit codes that this agent uses.
@@ -114,6 +116,12 @@ impl Outcome {
         outcome
     }
 
+    /// Adds a problem for Pacemaker's log.
+    fn warn(&mut self, more: Option<String>) {
+        let all = [self.warning.take(), more].into_iter().flatten();
+        self.warning = all.reduce(|first, second| format!("{first}; {second}"));
+    }
+
     fn text(&self) -> String {
         let score = match self.score {
             Score::Keep => "keep".to_owned(),
@@ -150,6 +158,9 @@ enum Action {
     Notify,
     ValidateAll,
     ReloadAgent,
+    /// No OCF action: the background part of a probe.
+    #[value(hide = true)]
+    EndWait,
 }
 
 /// One action of the resource agent ocf:replicator:volume.
@@ -227,12 +238,17 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
             let socket = node.admin_socket();
             let mut call = Call::new(socket.clone(), args);
             call.node = Some(node.clone());
+            call.config = in_use::choose(config, &node.name, Renamed::Follow)
+                .ok()
+                .map(|(config, _)| config);
             let mut outcome = call.act(action);
             // No node of a new disk is up to date. The promotion itself checks all nodes again (D3).
             if action == Action::Monitor
                 && (outcome.code, outcome.score) == (Code::Success, Score::None)
                 && !outcome.starting
-                && Config::load(config).is_ok_and(|config| is_new_cluster(&config, &node))
+                && call
+                    .config
+                    .is_some_and(|config| is_new_cluster(&config, &node))
             {
                 outcome.score = Score::GOOD;
             }
@@ -240,14 +256,9 @@ pub(crate) fn run(config: &Path, node: Option<String>, args: &OcfArgs) -> u8 {
             outcome
         }
     };
-    if let Some(fault) = fault {
-        let warning =
-            format!("the config file cannot be used, so repld will not start again: {fault}");
-        outcome.warning = Some(match outcome.warning.take() {
-            Some(other) => format!("{other}; {warning}"),
-            None => warning,
-        });
-    }
+    outcome.warn(fault.map(|fault| {
+        format!("the config file cannot be used, so repld will not start again: {fault}")
+    }));
     // If stdout cannot be written, the exit code still reports the result.
     print(&outcome.text()).ok();
     outcome.code as u8
@@ -290,6 +301,7 @@ struct Call {
     socket: PathBuf,
     /// The node that must answer on `socket`, if the config could be read.
     node: Option<Node>,
+    config: Option<Config>,
     deadline: Instant,
     began: Instant,
     look: Duration,
@@ -309,6 +321,7 @@ impl Call {
         Self {
             socket,
             node: None,
+            config: None,
             deadline: began + timeout.max(MARGIN),
             began,
             look,
@@ -336,7 +349,7 @@ impl Call {
     }
 
     /// Returns the status, but none that shows a step of a restart.
-    fn status(&self) -> Result<Box<Status>, Silent> {
+    fn status(&self) -> Result<Box<Report>, Silent> {
         let no_restart = || restart::current(self.run_dir()).map_or(Ok(()), Err);
         let look = || {
             no_restart().map_err(Silent::Restarts)?;
@@ -355,7 +368,7 @@ impl Call {
     }
 
     /// Like [`Self::status`], but first waits for a restart to end, as long as the action may.
-    fn status_after_restart(&self) -> Result<Box<Status>, Silent> {
+    fn status_after_restart(&self) -> Result<Box<Report>, Silent> {
         loop {
             match self.status() {
                 Err(Silent::Restarts(_)) if self.left() > PAUSE => sleep(PAUSE),
@@ -364,9 +377,9 @@ impl Call {
         }
     }
 
-    fn any_status(&self) -> Result<Box<Status>, Silent> {
+    fn any_status(&self) -> Result<Box<Report>, Silent> {
         match self.ask(&Request::Status, self.look) {
-            Ok(Response::Status(report)) => Ok(Box::new(report.status)),
+            Ok(Response::Status(report)) => Ok(report),
             Err(ClientError::Absent { .. } | ClientError::Closed) => Err(Silent::Dead),
             Ok(_) => Err(Silent::Hangs("unexpected answer from repld".into())),
             Err(error) => Err(Silent::Hangs(error.to_string())),
@@ -378,7 +391,7 @@ impl Call {
             Action::Start => self.start(),
             Action::Stop => self.stop(),
             Action::Monitor => self.monitor(),
-            Action::Promote => self.promote(),
+            Action::Promote => self.promote_beside_partner(),
             Action::Demote => self.demote(),
             // Other nodes wait for this action, so skip the status request. The next `monitor`
             // updates the score.
@@ -386,6 +399,10 @@ impl Call {
             // `notify` always succeeds. The status is used only for the score.
             Action::Notify => Outcome::new(Code::Success, self.monitor().score),
             Action::ValidateAll => Outcome::new(Code::Success, Score::Keep),
+            Action::EndWait => match self.site().map(|(c, node)| partner::end_wait(c, node)) {
+                Some(Err(failure)) => Outcome::failed(failure.line()),
+                _ => Outcome::new(Code::Success, Score::Keep),
+            },
             Action::ReloadAgent => match self.monitor() {
                 outcome if outcome.code == Code::RunningPromoted => {
                     Outcome::new(Code::Success, outcome.score)
@@ -409,7 +426,10 @@ impl Call {
         }
         match status {
             Err(Silent::Restarts(restart)) => self.restarting(&restart),
-            Ok(status) => with_health(judge(&status, self.started), &status),
+            Ok(report) => {
+                let outcome = with_health(judge(&report, self.started), &report);
+                self.with_partner(outcome, &report)
+            }
             Err(Silent::Dead) => Outcome::new(Code::NotRunning, Score::Keep),
             // The node may still be Primary without serving any client.
             Err(Silent::Hangs(why)) if self.promoted => {
@@ -418,6 +438,58 @@ impl Call {
             Err(Silent::Hangs(_)) if self.starting => Outcome::starting(),
             Err(Silent::Hangs(why)) => Outcome::failed(why),
         }
+    }
+
+    fn site(&self) -> Option<(&Config, &Node)> {
+        self.config.as_ref().zip(self.node.as_ref())
+    }
+
+    /// Applies the rules for two voters to the result of a monitor.
+    fn with_partner(&self, mut outcome: Outcome, report: &Report) -> Outcome {
+        // The agent has a Primary with this score fenced, and then neither of two could serve.
+        if outcome.score == Score::SERVES_NOBODY && plain_quorum_of(report).votes().all <= 2 {
+            outcome.score = Score::Keep;
+        }
+        let Some((config, node)) = self.site() else {
+            return outcome;
+        };
+        let said = match (outcome.code, Pair::of(config, node, report)) {
+            (Code::Success | Code::RunningPromoted, Some(mut pair)) => {
+                if outcome.score == Score::None && pair.can_take_over() {
+                    outcome.score = Score::GOOD;
+                }
+                pair.attend(false)
+            }
+            (Code::NotRunning, _) => partner::on_probe(config, node, report).map(|()| None),
+            _ => Ok(None),
+        };
+        outcome.warn(log_line(said));
+        outcome
+    }
+
+    /// Promotes the node. Meanwhile, one of two voters waits for its partner's fence.
+    fn promote_beside_partner(&self) -> Outcome {
+        let (end, ended) = mpsc::channel::<()>();
+        let attend = move || {
+            let ((config, node), mut last) = (self.site()?, None);
+            loop {
+                let report = self.any_status().ok();
+                let pair = report.as_ref().and_then(|r| Pair::of(config, node, r));
+                last = pair
+                    .and_then(|mut pair| log_line(pair.attend(true)))
+                    .or(last);
+                if ended.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
+                    return last;
+                }
+            }
+        };
+        thread::scope(|scope| {
+            let attendant = scope.spawn(attend);
+            let mut outcome = self.promote();
+            drop(end);
+            outcome.warn(attendant.join().expect("it does not panic"));
+            outcome
+        })
     }
 
     /// Returns the state from before a restart, and leaves the score as it is.
@@ -570,6 +642,16 @@ impl Call {
         sleep(fail_at.saturating_duration_since(Instant::now()));
         Outcome::failed(why)
     }
+}
+
+/// Words what the rules for two voters have done, or why they could not be applied.
+fn log_line(said: Result<Option<String>, Failure>) -> Option<String> {
+    said.unwrap_or_else(|failure| {
+        let why = failure.line();
+        Some(format!(
+            "cannot use Pacemaker's fence of the other host: {why}"
+        ))
+    })
 }
 
 /// Derives the resource's exit code and score from a status.

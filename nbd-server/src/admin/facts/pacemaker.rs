@@ -82,6 +82,12 @@ pub struct View {
     /// The software that the disk and the service need on each data host.
     #[serde(default)]
     pub needs: BTreeSet<Need>,
+    /// The hosts whose fence always cuts the power, each with Pacemaker's name for it.
+    #[serde(default)]
+    pub power_fences: BTreeMap<String, String>,
+    /// The command that ends the wait, while Corosync waits for the second of two hosts to start.
+    #[serde(default)]
+    pub end_of_wait: Option<String>,
 }
 
 /// The state of the service after a host has shut down.

@@ -5,7 +5,7 @@ use replicator::internal::Ailment;
 use super::cluster_view::{ClusterView, Service, ailment, is_connected};
 use super::fitness::flaws;
 use super::words::{after, are, list};
-use super::{Cause, Urgency, older};
+use super::{Cause, Urgency, older, pair};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
 use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
@@ -135,7 +135,11 @@ pub(super) fn why(cluster: &ClusterView<'_>, causes: &[Cause]) -> String {
     } else if cluster.reports().any(|report| report.quorum == Some(true)) {
         "no node is Primary, and no reachable node can be promoted".to_owned()
     } else {
-        format!("no node has quorum{down}")
+        let wait = pair::wait_for_partner(cluster);
+        format!(
+            "no node has quorum{}",
+            wait.map_or(down, |why| after(": ", &why))
+        )
     }
 }
 
@@ -166,7 +170,8 @@ pub(super) fn cause(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Cause>
         }
     };
     let cause = Cause::new(code, None, Urgency::LastResort, text);
-    Some(cause.with(last_resort(cluster, known)))
+    let fence = pair::await_fence(cluster).filter(|_| code == Code::NoQuorum);
+    Some(cause.with(fence).with(last_resort(cluster, known)))
 }
 
 /// The cause while a witness votes for the history from before a forced promotion, as after
@@ -225,7 +230,7 @@ fn confirmation(cluster: &ClusterView<'_>, report: &Report) -> Option<Advice> {
         diagnosis.can_succeed_alone || is_primary && diagnosis.voters.is_empty()
     });
     (suffices && cluster.is_away(partner))
-        .then(|| repairs::confirm_stopped(config, host, partner, is_primary))
+        .then(|| pair::confirmation(cluster, host, partner, is_primary))
 }
 
 /// Returns the step that continues without the nodes that are gone, if there are any.

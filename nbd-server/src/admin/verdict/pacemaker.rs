@@ -236,6 +236,10 @@ pub(super) fn no_primary(cluster: &ClusterView<'_>, host: &str) -> Cause {
         Pacemaker::Answers(view) if !view.is_starting => {
             let look = |[text, command]: [&str; 2]| Advice::run(host, text, command);
             let step = match view.has_quorum {
+                false if let Some(command) = &view.end_of_wait => look([
+                    "start the other host; if it stays away, let Pacemaker fence it and go on",
+                    command,
+                ]),
                 false => look(FIND_VOTE),
                 true if view.obstacles.iter().any(|found| view.passes(found)) => wait,
                 true if view.obstacles.is_empty() => look(FIND_SCORE),

@@ -6,7 +6,7 @@ use replicator::internal::Ailment;
 
 use super::cluster_view::{ClusterView, ailment, is_connected, peer};
 use super::fitness::{flaws, grave_findings};
-use super::older;
+use super::{older, pair};
 use crate::admin::quorums::{rules, shares, unlisted_seat};
 use crate::admin::{
     Code, Connection, DiskState, Health, Membership, PeerStatus, Replication, Report, UnlistedNode,
@@ -191,7 +191,8 @@ impl<'a> Redundancy<'a> {
             cluster,
             primary,
             quorum: Quorum::new(seats, Some(primary), rules(cluster.config, own))
-                .with_shares(&shares),
+                .with_shares(&shares)
+                .handing_over(pair::hands_over(cluster)),
             others,
             own_disk_hangs,
         }
@@ -246,7 +247,29 @@ impl<'a> Redundancy<'a> {
     pub(super) fn has_successor_among(&self, which: impl Fn(&str) -> bool) -> bool {
         let rest = self.quorum.without(|name| !which(name));
         let is_ready = |n: &Standing<'a>| rest.has_copy(n.name) && self.obstacle(n).is_none();
-        rest.can_fail_over() && self.others.iter().any(is_ready)
+        let is_fenced =
+            || self.has_ready_partner() && pair::has_power_fence(self.cluster, self.primary);
+        (rest.can_fail_over() || is_fenced()) && self.others.iter().any(is_ready)
+    }
+
+    /// Whether another node takes over when the Primary's host shuts down.
+    pub(super) fn has_successor_after_stop(&self) -> bool {
+        match self.quorum.partner_of(self.primary) {
+            Some(_) => self.quorum.can_hand_over(self.primary) && self.has_ready_partner(),
+            None => self.has_successor(),
+        }
+    }
+
+    /// Whether the other of two voters would serve if it had the Primary's vote.
+    fn has_ready_partner(&self) -> bool {
+        let partner = self.quorum.partner_of(self.primary);
+        partner
+            .and_then(|name| self.standing(name))
+            .is_some_and(|node| {
+                node.has_copy
+                    && self.obstacle(node).is_none()
+                    && pair::can_succeed(self.cluster, node.name)
+            })
     }
 
     /// Whether I/O stops without this one of the other nodes.

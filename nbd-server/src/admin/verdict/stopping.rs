@@ -111,7 +111,11 @@ fn with_primary(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, node: &s
     }
     let (continues, effect, reasons) = if node == primary {
         let effect = format!("no other node can take over from {node}");
-        (redundancy.has_successor(), effect, redundancy.weaknesses())
+        (
+            redundancy.has_successor_after_stop(),
+            effect,
+            redundancy.weaknesses(),
+        )
     } else if cluster.is_away(node) {
         return unused(node);
     } else {

@@ -4,7 +4,7 @@ use super::cluster_view::{ClusterView, Service};
 use super::interruption::Interruption;
 use super::redundancy::Redundancy;
 use super::words::{after, are, list};
-use super::{Cause, Unused, outage};
+use super::{Cause, Unused, outage, pair};
 use crate::admin::{Code, Role, Suspended};
 
 /// The verdict's line: who serves, and further clauses, each with the words that lead to it.
@@ -105,10 +105,6 @@ fn served(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, causes: &[Caus
     }
     let next = match view.heir(primary) {
         _ if !redundancy.has_successor() => String::new(),
-        // One of only two nodes loses its quorum with the Primary, and then its promotion score.
-        Ok(heir) if redundancy.quorum.partner_of(primary).is_some() => {
-            format!("without a witness, Pacemaker may not promote {heir}")
-        }
         Ok(heir) => format!("Pacemaker would move the service to {heir}"),
         Err(why) => return serves.and(", but ", why).and("; ", disk),
     };
@@ -123,22 +119,29 @@ fn outlook(cluster: &ClusterView<'_>, redundancy: &Redundancy<'_>, subject: &str
     let (faults, weaknesses) = (list(&redundancy.faults()), list(&redundancy.weaknesses()));
     let primary = (!redundancy.has_successor()).then_some(redundancy.primary);
     let names = [primary.as_slice(), &needed].concat().join(" or ");
-    let is_pair = redundancy.quorum.partner_of(redundancy.primary).is_some();
+    let partner = redundancy.quorum.partner_of(redundancy.primary);
     if redundancy.own_disk_hangs && !redundancy.can_commit_with(|_| true) {
         format!("writes wait, because the other copies are not a majority: {faults}")
     } else if redundancy.others.is_empty() {
         "it is the only node".to_owned()
-    } else if is_pair && faults.is_empty() {
-        match (&cluster.config.fence_peer, weaknesses.as_str()) {
-            (None, _) => {
-                "if either node fails, I/O stops until it is confirmed to be off".to_owned()
+    } else if let Some(partner) = partner.filter(|_| faults.is_empty()) {
+        let both = [redundancy.primary, partner];
+        let has_fence = cluster.config.fence_peer.is_some()
+            || both.iter().all(|name| pair::has_power_fence(cluster, name));
+        match (has_fence, weaknesses.as_str()) {
+            (false, _) => format!(
+                "if either node fails, I/O stops until it is confirmed to be off{}",
+                after(": ", pair::remedy(cluster, both))
+            ),
+            (true, "") if !pair::can_succeed(cluster, partner) => {
+                format!("no other node can take over now: {partner} has only just joined")
             }
             // `auto-failover` promotes only with a quorum, which one of two nodes lacks.
-            (Some(_), "") => format!(
+            (true, "") => format!(
                 "{subject} survives the loss of either node if the power fence works{}",
                 outside_failover(cluster)
             ),
-            (Some(_), _) => format!("no other node can take over now: {weaknesses}"),
+            (true, _) => format!("no other node can take over now: {weaknesses}"),
         }
     } else if !needed.is_empty() && faults.is_empty() {
         format!("if {names} fails, I/O stops: there is no majority without it")

@@ -8,6 +8,7 @@ mod memberships;
 mod mounts;
 mod needs;
 mod pacemaker;
+mod pair;
 mod placement;
 mod revival;
 pub(crate) mod scene;
@@ -74,7 +75,8 @@ fn two_data_nodes_and_a_witness_tolerate_any_one_failure() {
 #[test]
 fn two_data_nodes_alone_need_each_other() {
     let mut scene = Scene::new("ab");
-    let text = "a serves; if either node fails, I/O stops until it is confirmed to be off";
+    let text = "a serves; if either node fails, I/O stops until it is confirmed to be off: add a \
+                witness, or a power fence under Pacemaker";
     scene.is(Health::Ok, 0, text);
     // An operator has confirmed that b is off.
     scene.kill("b");

@@ -6,7 +6,7 @@ use super::Layout;
 use crate::build::{self, Values, duration};
 use crate::cib::{self, META, is_agent, parameter, primitives};
 use crate::fences;
-use crate::rules::commands;
+use crate::rules::{commands, pair};
 use crate::table::{self, FAILURE_TIMEOUT, FENCING, Place, REQUIRES, SETTINGS, STICKINESS, Scope};
 use crate::xml::Element;
 
@@ -46,6 +46,10 @@ impl Layout {
         self.has_own_fence() || !self.hosts.iter().all(can_stop)
     }
 
+    pub(super) fn needs_race_delay(&self) -> bool {
+        self.is_pair && !fences::has_delayed_device(&self.cluster)
+    }
+
     pub(super) fn sets_default(&self) -> bool {
         self.needs_fence() && fences::may_set_default(&self.cluster)
     }
@@ -83,7 +87,10 @@ impl Layout {
             }
         });
         let fencing = (!table::is_fencing_on(cluster)).then_some(&FENCING);
-        let all = fencing.into_iter().chain(wanted);
+        let quorum = (self.is_pair && pair::ignores_quorum(cluster)).then_some(&table::NO_QUORUM);
+        let lacks_delay = self.needs_race_delay() && !fences::has_priority_delay(cluster);
+        let delay = lacks_delay.then_some(&table::RACE_DELAY);
+        let all = fencing.into_iter().chain(wanted).chain(quorum).chain(delay);
         all.map(|s| (s.name_in(cluster, self.names), s.value.to_owned()))
             .collect()
     }

@@ -7,15 +7,9 @@ use crate::table::{self, FENCING, REQUIRES, Scope};
 use crate::xml::Element;
 use crate::{build, fences};
 
-/// Says which third vote is missing. Without it, `fence_repl` cannot replace a power fence.
-fn missing_vote(site: &Site) -> Option<&'static str> {
-    if site.voters < 3 {
-        Some("a witness for the disk")
-    } else {
-        site.corosync_votes
-            .filter(|votes| *votes < 3)
-            .map(|_| "a QDevice for Corosync")
-    }
+/// Without a third vote, `fence_repl` cannot replace a power fence.
+fn lacks_vote(site: &Site) -> bool {
+    site.voters < 3 || site.corosync_votes.is_some_and(|votes| votes < 3)
 }
 
 pub(super) fn applies(graph: &Graph<'_>, site: &Site, scope: Scope) -> bool {
@@ -23,9 +17,7 @@ pub(super) fn applies(graph: &Graph<'_>, site: &Site, scope: Scope) -> bool {
     match scope {
         Scope::All => true,
         Scope::OurFence => has_ours,
-        Scope::OnlyOurFence => {
-            has_ours && !fences::has_other_means(graph.cib) && missing_vote(site).is_none()
-        }
+        Scope::OnlyOurFence => has_ours && !fences::has_other_means(graph.cib) && !lacks_vote(site),
     }
 }
 
@@ -90,17 +82,19 @@ fn levels(graph: &Graph<'_>, site: &Site, fence: &Element) -> Option<Problem> {
 fn no_fencing(graph: &Graph<'_>, site: &Site) -> Option<Problem> {
     let has_other = fences::has_other_means(graph.cib);
     let has_device = graph.fence.is_some() || has_other;
-    let vote = missing_vote(site).filter(|_| !has_other);
+    let needs_vote = lacks_vote(site) && !has_other;
     let text = match (table::is_fencing_on(graph.cib), has_device) {
-        (true, true) => vote.map(|_| "fence_repl cannot settle which of two hosts goes on")?,
+        (true, true) if !needs_vote => return None,
+        (true, true) => "fence_repl cannot settle which of two hosts goes on",
         (true, false) => "there is no fence device, so Pacemaker never replaces a dead host",
         (false, _) => {
             "fencing is off, so a failed stop blocks the service, and a host that is cut \
                        off can keep the address"
         }
     };
-    if let Some(vote) = vote {
-        return Some(manual(text, format!("add a power fence, or first {vote}")));
+    if needs_vote {
+        let remedy = "add a power fence, or first a QDevice for Corosync";
+        return Some(manual(text, remedy));
     }
     let mut repair = Repair::default();
     if !has_device {

@@ -285,7 +285,7 @@ fn the_host_and_the_votes_count_too() {
                 voters: 2,
                 ..site()
             },
-            "first a witness",
+            "add a witness, or a power fence",
         ),
         (
             Site {
@@ -537,4 +537,126 @@ fn a_unit_that_starts_the_database_s_instances_counts_as_the_database() {
         &faults(&cib, &site),
         &["systemctl disable postgresql.service"],
     );
+}
+
+/// Returns the printed configuration for two hosts, in a cluster with these devices and levels.
+fn pair(devices: &[(&str, &str)], levels: &[(&str, &str)]) -> Element {
+    let device = |(id, rest): &(&str, &str)| {
+        let (agent, setting) = rest.split_once(' ').unwrap_or((rest, "ip=1"));
+        let (name, value) = setting.split_once('=').unwrap();
+        format!(
+            "<primitive id='{id}' class='stonith' type='{agent}'><instance_attributes>\
+             <nvpair name='{name}' value='{value}'/></instance_attributes></primitive>"
+        )
+    };
+    let level =
+        |(target, devices): &(&str, &str)| format!("<fencing-level {target} devices='{devices}'/>");
+    let cluster = format!(
+        "<cib><resources>{}</resources><fencing-topology>{}</fencing-topology></cib>",
+        String::from_iter(devices.iter().map(device)),
+        String::from_iter(levels.iter().map(level))
+    );
+    let mut layout = example();
+    layout.hosts = pair_site().hosts;
+    (layout.is_pair, layout.cluster) = (true, Element::parse(&cluster).unwrap());
+    let new = layout.configuration();
+    let mut cib = layout.loaded(&new);
+    for set in new.section("crm_config") {
+        cib.append("crm_config", set);
+    }
+    cib
+}
+
+fn pair_site() -> Site {
+    Site {
+        hosts: vec!["a".into(), "b".into()],
+        voters: 2,
+        corosync_votes: Some(2),
+        corosync_flags: Flags {
+            is_two_node: true,
+            waits_for_all: true,
+            is_quorate: true,
+        },
+        ..Site::default()
+    }
+}
+
+#[test]
+fn two_hosts_need_a_fence_that_always_cuts_the_power() {
+    type Pairs<'a> = &'a [(&'a str, &'a str)];
+    let (power, dump) = (("p", "fence_any"), ("k", "fence_kdump"));
+    let (on_a, on_b, on_all) = ("target='a'", "target='b'", "target-pattern='x.*'");
+    let lack = "do not fail over: add a witness, or a power fence under Pacemaker";
+    let cases: [(Pairs<'_>, Pairs<'_>, &[&str]); 9] = [
+        (&[power], &[], &[]),
+        (&[], &[], &[lack]),
+        (&[dump], &[], &[lack]),
+        (&[("s", "fence_scsi")], &[], &[lack]),
+        (&[("p", "fence_any pcmk_host_list=a")], &[], &["of b, so"]),
+        (&[power, dump], &[], &["fence a with k,"]),
+        (&[power, dump], &[(on_a, "k,p"), (on_b, "k,p")], &[]),
+        (
+            &[power, dump],
+            &[(on_a, "p"), (on_b, "k"), (on_b, "p")],
+            &["fence b with k,"],
+        ),
+        (&[power, dump], &[(on_all, "k,p")], &["fence a with k,"]),
+    ];
+    for (devices, levels, wanted) in cases {
+        let cib = pair(devices, levels);
+        let mut found = faults(&cib, &pair_site());
+        // Without a power fence, the verb refuses before it prints `fence_repl`.
+        found.truncate(wanted.len().max(1));
+        assert_faults(&found, wanted);
+        let counts = |host| crate::fences::always_cuts_power(&cib, host);
+        assert_eq!(counts("a") && counts("b"), wanted.is_empty(), "{devices:?}");
+    }
+}
+
+#[test]
+fn two_hosts_need_a_delay_and_a_quorum_that_waits_for_both() {
+    let printed = pair(&[("p", "fence_any")], &[]);
+    let without = |names: &[&str]| {
+        let mut cib = printed.clone();
+        cib.remove(&|e| names.contains(&e.get("name")));
+        cib
+    };
+    let site = |votes, is_two_node, waits_for_all| Site {
+        corosync_votes: Some(votes),
+        corosync_flags: Flags {
+            is_two_node,
+            waits_for_all,
+            is_quorate: true,
+        },
+        ..pair_site()
+    };
+    let (delay, priority) = ("priority-fencing-delay", "priority");
+    let usual = pair_site();
+    assert_faults(
+        &faults(&without(&[delay]), &usual),
+        &["-delay --update 10s"],
+    );
+    assert_faults(
+        &faults(&without(&[priority]), &usual),
+        &["off: crm_resource"],
+    );
+    assert_faults(&faults(&without(&[delay]), &site(3, false, false)), &[]);
+    assert_faults(
+        &faults(&printed, &site(2, true, false)),
+        &["remove that line"],
+    );
+
+    let own_delay = pair(&[("p", "fence_any pcmk_delay_max=15")], &[]);
+    assert!(own_delay.all().all(|e| !e.get("name").contains(priority)));
+    assert_faults(&faults(&own_delay, &usual), &[]);
+
+    let mut ignores = printed.clone();
+    ignores.change_all(&mut |e| {
+        if e.get("name") == "no-quorum-policy" {
+            e.set("value", "ignore");
+        }
+    });
+    assert_faults(&faults(&ignores, &usual), &["--update freeze"]);
+    // That command would end the failover of a cluster without two_node.
+    assert_faults(&faults(&ignores, &site(2, false, false)), &["two_node: 1"]);
 }

@@ -186,8 +186,8 @@ pub(crate) fn init(
     }
     if config.nodes.len() == 2 {
         eprintln!(
-            "replctl: with only two hosts, I/O stops when one fails: add a --repl-witness or \
-             a third --node"
+            "replctl: with only two hosts, I/O stops when one fails: {}",
+            nbd_server::internal::admin::PAIR_REMEDIES
         );
     }
     if let Some(drbd) = &drbd {

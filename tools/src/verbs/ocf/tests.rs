@@ -174,6 +174,18 @@ fn a_run_dir_that_counts_from_the_next_start_on_ends_nothing() {
     assert_eq!(monitor(), Code::NotRunning as u8);
 }
 
+/// The agent has a host with the score 5 fenced.
+#[test]
+fn a_primary_asks_for_its_own_fence_only_if_two_other_voters_could_continue() {
+    for (peers, score) in [(1, Score::Keep), (2, Score::SERVES_NOBODY)] {
+        let mut status = status("Primary", false, "UpToDate", "Connecting", false);
+        status.peers.resize(peers, status.peers[0].clone());
+        let call = call(Path::new("/none"), Action::Monitor, false);
+        let outcome = call.with_partner(judge(&status, true), &Report::from(status));
+        assert_eq!(outcome.score, score);
+    }
+}
+
 #[test]
 fn the_shell_gets_one_line_each() {
     let outcome = Outcome::because(Code::Generic, Score::BEST, "a\nb  c");

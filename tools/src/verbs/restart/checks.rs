@@ -53,7 +53,8 @@ fn check_majority(config: &Config, node: &Node, status: &Report) -> Result<(), F
         return Ok(());
     };
     let deadline = Instant::now() + REJOIN_LAG;
-    let why = loop {
+    let missing = "Start the missing nodes first (see replctl status --all), or add";
+    let (why, remedy) = loop {
         let replies = ask_all(config, node);
         let verdict = judge(config, &replies);
         let seen = replies
@@ -63,19 +64,19 @@ fn check_majority(config: &Config, node: &Node, status: &Report) -> Result<(), F
         let is_judged = seen.is_some() && verdict.serves.is_some();
         match is_judged.then(|| verdict.restart_of(&node.name)) {
             Some(Stopping::NotYet(_)) if Instant::now() < deadline => std::thread::sleep(POLL),
-            Some(Stopping::NotYet(why) | Stopping::Never(why)) => break format!(" ({why})"),
+            Some(Stopping::NotYet(why)) => break (format!(" ({why})"), missing),
+            Some(Stopping::Never(why)) => break (format!(" ({why})"), "Add"),
             Some(_) => return Ok(()),
             // Without a Primary that serves and answers, the connections are the only evidence.
             None if keeps_majority(seen.unwrap_or(status), &[&node.name]) => {
                 return Ok(());
             }
-            None => break String::new(),
+            None => break (String::new(), missing),
         }
     };
     let text = format!(
         "the Primary, {primary}, has no majority without {}, so I/O would wait and the service \
-         could be stopped{why}. Start the missing nodes first (see replctl status --all), or add \
-         --force to accept that",
+         could be stopped{why}. {remedy} --force to accept that",
         node.name
     );
     Err(refusal(ExitCode::NoQuorum, &text))
