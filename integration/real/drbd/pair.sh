@@ -3,10 +3,13 @@
 # Runs two hosts under Pacemaker, in namespaces. The stand-in for VitalPBX leaves DRBD with "replctl
 # drbd switch", and gets the manual's QDevice and fencing. The cluster then loses the link between
 # its hosts, its witness, and its active host.
+#
+#   POWER_FENCE=1  the cluster has a power fence instead of a third machine, and loses each host
 . "$(dirname "$0")/../lib.sh"
 . "$here/cluster-page.sh"
 . "$here/cluster-hosts.sh"
 . "$here/cluster-install.sh"
+. "$here/pacemaker/cluster-compare.sh"
 . "$here/drbd/stand-ins.sh"
 . "$here/drbd/steps.sh"
 need_root
@@ -25,7 +28,8 @@ start_witness() {
     exec_outside unshare -m sh -c 'mount -t tmpfs tmpfs /run && mkdir /run/corosync-qnetd && exec corosync-qnetd -f -s off' >> "$T/qnetd.log" 2>&1 &
     node_pid[qnetd]=$!
 }
-start_witness
+has_witness() { [ -z "${POWER_FENCE:-}" ]; }
+! has_witness || start_witness
 
 touch "$config"
 lay_out
@@ -58,7 +62,10 @@ configure_corosync
 unset 'names[2]'
 # Replace the third node with the guide's QDevice. The QDevice has no
 # certificates here.
-/usr/bin/python3 - "$T/corosync.conf" "$(< "$here/cluster-qdevice.conf")" << 'END'
+quorum=$(< "$here/cluster-qdevice.conf")
+has_witness || quorum=$'quorum {\n  provider: corosync_votequorum\n  two_node: 1\n}'
+has_witness || make_power_fence
+/usr/bin/python3 - "$T/corosync.conf" "$quorum" << 'END'
 import pathlib, re, sys
 path = pathlib.Path(sys.argv[1])
 text = re.sub(r"  node \{\n    name: pbx-c[^}]*\}\n", "", path.read_text())
@@ -71,7 +78,12 @@ for n in "${names[@]}"; do
 done
 {
     # There is no /dev/drbd0 here, so the file system is on the disk itself.
-    resources_of vitalpbx "${disks[0]}" /srv/pbx
+    if has_witness; then
+        resources_of vitalpbx "${disks[0]}" /srv/pbx
+    else
+        resources_of vitalpbx "${disks[0]}" /srv/pbx | sed 's/stonith-enabled=false //'
+        echo 'primitive power stonith:fence_power'
+    fi
     echo 'location starts_here ClusterIP 100: pbx-a'
     echo 'location is_primary_here DrbdData-clone role=Promoted 1000: pbx-a'
 } > "$T/cluster.crm"
@@ -98,11 +110,13 @@ calls pbx-a
 say "the stand-in serves on pbx-a"
 
 steps=$T/steps.log
-enter pbx-a env PATH="$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 --repl-witness pbx-w=10.0.0.3 \
+third=()
+! has_witness || third=(--repl-witness pbx-w=10.0.0.3)
+enter pbx-a env PATH="$T/drbd:$PATH" replctl --config "$config" init --from-drbd r0 "${third[@]}" \
     --data-dir "$T/%n/data" --journal 64MiB > "$steps" 2>&1 || die "init"
 typed pbx-b "$(step "$steps" "On every other host:") --force"
 printf '\n[policy]\nmemory = "64MiB"\ndisk_timeout_ms = 30000\n' >> "$config"
-enter pbx-a replctl certs witness | "$bin/repl-witness" --dir "$T/witness" add > /dev/null || die "the enrolment"
+! has_witness || enter pbx-a replctl certs witness | "$bin/repl-witness" --dir "$T/witness" add > /dev/null || die "the enrolment"
 began=$SECONDS
 # This kernel has no NBD client.
 typed pbx-a "$(step "$steps" "The switch") --device /run/host/disk"
@@ -123,6 +137,24 @@ wait_for 60 "the service has moved" runs_on pbx-b
 calls pbx-b
 wait_for 60 "both hosts are in the cluster" is_healthy pbx-b
 say "pbx-b has joined, and serves"
+
+if ! has_witness; then
+    # The agent succeeds only for a host with that file, so any earlier fence would have blocked the test.
+    for lost in pbx-a pbx-b; do
+        survivor=pbx-a
+        [ $lost != pbx-a ] || survivor=pbx-b
+        enter $survivor replctl status --all | grep '^pbx is ok.*if the power fence works' > /dev/null || die "the verdict promises no failover"
+        power_off $lost
+        touch "$T/power/$lost"
+        wait_for 60 "$survivor serves" runs_on $survivor
+        calls $survivor
+        say "$lost lost its power: $survivor serves every record"
+        [ $lost = pbx-a ] || exit 0
+        rm "$T/power/$lost"
+        power_on $lost
+        wait_for 60 "both hosts are in the cluster" is_healthy $survivor
+    done
+fi
 
 # Without the heuristics, the QDevice would prefer the host with the lower node id.
 for ip in 10.0.0.1 192.168.1.1; do enter pbx-b ip route add blackhole $ip; done

@@ -17,6 +17,7 @@ case $layout in
     three | kernel) ;;
     witness) data_hosts=(pbx-a pbx-b) ;;
     qdevice) machines=(pbx-a pbx-b pbx-w) hosts=(pbx-a pbx-b) data_hosts=(pbx-a pbx-b) ;;
+    pair) machines=(pbx-a pbx-b) hosts=(pbx-a pbx-b) data_hosts=(pbx-a pbx-b) ;;
     *) die "there is no layout $layout" ;;
 esac
 
@@ -26,6 +27,7 @@ adapted() {
     case $layout in
         witness) edits+=(-e 's/--node pbx-c/--witness pbx-c/') ;;
         qdevice) edits+=(-e 's/--node pbx-c=[^ ]*/--repl-witness pbx-w=203.0.113.5/; s/ pbx-c\( addr=[^ ]*\)*//') ;;
+        pair) edits+=(-e 's/--node pbx-c=[^ ]* //; s/ pbx-c\( addr=[^ ]*\)*//; s/fence_ipmilan/fence_plug/') ;;
     esac
     # One emulated processor can pause for seconds.
     if [ "$layout" = kernel ]; then edits+=(-e 's/\(token[=:] *\)1000/\110000/'); else edits+=(-e 's|/dev/nbd0|/dev/pbx-data|g'); fi
@@ -98,7 +100,11 @@ corosync_by_pcs() {
 }
 corosync_by_file() {
     local n
-    adapted < "$here/cluster-corosync.conf" > "$T/corosync.conf"
+    if [ "$layout" = pair ]; then
+        sed -z 's/  node {\n    name: pbx-c[^}]*}\n//; s/corosync_votequorum/&\n  two_node: 1/'
+    else
+        cat
+    fi < "$here/cluster-corosync.conf" | adapted > "$T/corosync.conf"
     head -c 256 /dev/urandom > "$T/authkey"
     for n in "${hosts[@]}"; do put "$n" /etc/corosync "$T"/{corosync.conf,authkey}; done
     each "systemctl enable --now corosync pacemaker"

@@ -1,0 +1,48 @@
+# shellcheck shell=bash disable=SC2154
+# A power switch for the hosts of managed-site.sh, and its fence agent, which takes the parameters of
+# fence_ipmilan. The two talk through files in the hosts' shared directory.
+
+start_switch() {
+    local n
+    switch=$T/storage/switch
+    mkdir "$switch"
+    : > "$switch/log"
+    set_switch works
+    for n in "${hosts[@]}"; do put "$n" /usr/sbin "$here/pacemaker/fence_plug"; done
+    (trap - EXIT; while :; do for n in "${hosts[@]}"; do serve_requests "$n"; done; sleep 0.2; done) >> "$T/switch.log" 2>&1 &
+    node_pid[switch]=$!
+    at_end "kill $!"
+}
+
+# set_switch works|fails|late: a late switch resets its host at once, and answers after the next change
+set_switch() { echo "$1" > "$switch/mode"; }
+# fences [HOST]: prints the number of hosts that the switch has reset
+fences() { grep -c "^${1:-}" "$switch/log" || :; }
+has_fenced() { [ "$(fences "$1")" -gt "$2" ]; }
+
+# with_power COMMAND...: the switch and the test take turns. A host must not inherit the lock.
+with_power() { (flock 8 && "$@" 8>&-) 8> "$T/power.lock"; }
+# A dead host stays off after a reset, as one with a broken mainboard does.
+kill_host() { touch "$switch/dead-$1" && with_power power_off "$1"; }
+repair_host() { rm -f "$switch/dead-$1" && with_power boot_if_off "$1"; }
+boot_if_off() {
+    ! has_power "$1" || ! is_empty "$1" || power_off "$1"
+    has_power "$1" || [ -e "$switch/dead-$1" ] || power_on "$1"
+    [ ! -e "$switch/cut-$1" ] || ! has_power "$1" || cut_links "$1"
+}
+
+serve_requests() {
+    local request
+    for request in "$switch/ask-$1".*; do
+        [ -e "$request" ] || continue
+        if [ "$(< "$switch/mode")" = fails ]; then
+            mv "$request" "${request/ask-/failed-}"
+            continue
+        fi
+        echo "$1 $(date +%T)" >> "$switch/log"
+        with_power power_off "$1"
+        mv "$request" "${request/ask-/done-}"
+        # The firmware needs a while, so Pacemaker learns the result before the host is back.
+        (sleep 5 && with_power boot_if_off "$1") &
+    done
+}
