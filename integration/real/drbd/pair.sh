@@ -128,7 +128,7 @@ enter pbx-a findmnt -n -o SOURCE /srv/pbx | grep -qvx "${disks[0]}" || die "the 
 typed pbx-b "echo r0 | $(step "$steps" "New writes have one copy")"
 typed pbx-a "$(step "$steps" "Finally")"
 # The first round adds the fence, and the second one its settings.
-for _ in 1 2; do typed pbx-a "$(enter pbx-a replctl check | pacemaker_repairs); crm_resource --wait"; done
+for _ in 1 2; do typed pbx-a "$(enter pbx-a replctl check | pacemaker_repairs; echo crm_resource --wait)"; done
 enter pbx-a replctl check | tee "$T/check.log" | grep '^ok  *pacemaker' > /dev/null || die "check warns of the converted configuration"
 wait_for 60 "both hosts are in the cluster" is_healthy pbx-a
 [ "$(enter pbx-a pcs status resources | awk '$2 == "ClusterIP" { print $5 }')" = pbx-a ] || die "the address has moved"
