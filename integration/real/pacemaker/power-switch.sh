@@ -18,6 +18,7 @@ start_switch() {
 set_switch() { echo "$1" > "$switch/mode"; }
 # fences [HOST]: prints the number of hosts that the switch has reset
 fences() { grep -c "^${1:-}" "$switch/log" || :; }
+has_failed() { compgen -G "$switch/failed-$1*" > /dev/null; }
 has_fenced() { [ "$(fences "$1")" -gt "$2" ]; }
 
 # with_power COMMAND...: the switch and the test take turns. A host must not inherit the lock.
@@ -28,7 +29,6 @@ repair_host() { rm -f "$switch/dead-$1" && with_power boot_if_off "$1"; }
 boot_if_off() {
     ! has_power "$1" || ! is_empty "$1" || power_off "$1"
     has_power "$1" || [ -e "$switch/dead-$1" ] || power_on "$1"
-    [ ! -e "$switch/cut-$1" ] || ! has_power "$1" || cut_links "$1"
 }
 
 serve_requests() {

@@ -5,7 +5,7 @@ for role in standby active; do
     survivor=$(printf '%s\n' "${hosts[@]}" | grep -vx "$lost")
     set_switch fails
     kill_host "$lost"
-    wait_for 20 "the fence fails" compgen -G "$switch/failed-$lost.*"
+    wait_for 20 "the fence fails" has_failed "$lost"
     wait_for 10 "the verdict asks for a confirmation" gives "$survivor" 0 "replctl status --all" "^pbx is down" "stonith_admin --confirm $lost"
     ! serves || die "$survivor serves without a fence"
     run "$survivor" "echo $lost | $(grep -o "replctl confirm-stopped .*" "$T/said.log")"

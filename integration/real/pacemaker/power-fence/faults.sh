@@ -15,21 +15,19 @@ cut_all() {
 returns_behind_cut() {
     local before
     before=$(fences "$standby")
-    touch "$switch/cut-$standby"
-    cut_links "$standby"
+    cut_links "$active"
     wait_for 20 "$standby is fenced" has_fenced "$standby" "$before"
     before=$(fences)
     wait_for 40 "$standby has probed the disk" gives "$standby" 0 "cibadmin -Q -o status" 'id="repl_last_0"'
     is_idle "$active"
     wait_for 20 "$active serves alone" serves_alone "$active"
     [ "$(fences)" = "$before" ] || die "the reset host has fenced"
-    rm "$switch/cut-$standby"
-    mend_links "$standby"
+    mend_links "$active"
 }
 failing_fence() {
     set_switch fails
     cut_links "$1"
-    for n in "${hosts[@]}"; do wait_for 20 "the fence of $n fails" compgen -G "$switch/failed-$n.*"; done
+    for n in "${hosts[@]}"; do wait_for 20 "the fence of $n fails" has_failed "$n"; done
     ! serves || die "a host serves without a fence"
     before=$(fences)
     set_switch works

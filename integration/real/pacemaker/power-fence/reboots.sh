@@ -14,4 +14,4 @@ for _ in 1 2; do
     reboots "$active" "$standby"
 done
 set_switch works
-[ "$(fences)" = "$before" ] && ! compgen -G "$switch/failed-*" || die "a fence was requested"
+[ "$(fences)" = "$before" ] && ! has_failed '' || die "a fence was requested"

@@ -12,7 +12,7 @@ loses_replication() {
     before=$(fences "$active")
     set_switch fails
     block_replication add "$standby"
-    wait_for 20 "the fence fails" compgen -G "$switch/failed-$standby.*"
+    wait_for 20 "the fence fails" has_failed "$standby"
     expect "$active" 0 "replctl status --all" "^pbx is down" "stonith_admin --history $standby"
     rm "$switch"/failed-*
     set_switch works
