@@ -16,11 +16,9 @@ clean_env=(env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin LANG=C.
 # in_group GROUP COMMAND...: replaces this subshell with the command, in that control group
 in_group() { echo "$BASHPID" > "$T/cgroup/$1/cgroup.procs" && exec "${@:2}"; }
 is_empty() { grep -qx 'populated 0' "$T/cgroup/$1/cgroup.events"; }
-# A command for that host can enter its group after a kill, so each look kills again.
-is_killed() { echo 1 > "$T/cgroup/$1/cgroup.kill" && is_empty "$1"; }
-end_group() {
-    (wait_for 30 "the processes of $1 end" is_killed "$1") && find "$T/cgroup/$1" -depth -type d -delete
-}
+# A command for that host can enter its group until the group is gone, so each attempt kills again.
+removes_group() { echo 1 > "$T/cgroup/$1/cgroup.kill" && is_empty "$1" && find "$T/cgroup/$1" -depth -type d -delete 2> /dev/null; }
+end_group() { (wait_for 30 "the processes of $1 end" removes_group "$1"); }
 
 # Creates the switch. The end of the test removes it, with all hosts.
 make_switch() {

@@ -10,7 +10,6 @@ start_switch() {
     set_switch works
     for n in "${hosts[@]}"; do put "$n" /usr/sbin "$here/pacemaker/fence_plug"; done
     (trap - EXIT; while :; do for n in "${hosts[@]}"; do serve_requests "$n"; done; sleep 0.2; done) >> "$T/switch.log" 2>&1 &
-    node_pid[switch]=$!
     at_end "kill $!"
 }
 
@@ -39,8 +38,8 @@ serve_requests() {
             mv "$request" "${request/ask-/failed-}"
             continue
         fi
-        echo "$1 $(date +%T)" >> "$switch/log"
         with_power power_off "$1"
+        echo "$1 $(date +%T)" >> "$switch/log"
         mv "$request" "${request/ask-/done-}"
         # The firmware needs a while, so Pacemaker learns the result before the host is back.
         (sleep 5 && with_power boot_if_off "$1") &
