@@ -4,10 +4,9 @@
 
 use integration::{BOUND, Scene, roomy};
 use nbd_server::admin::client::{Client, report_of};
-use nbd_server::admin::{Connection, Status};
 use nbd_server::config::Config;
 use nbd_server::internal::admin::{Partner, Request, Response};
-use tools::cluster::{Spec, exit};
+use tools::cluster::{Spec, Status, exit};
 
 const A: usize = 0;
 const B: usize = 1;
@@ -61,18 +60,18 @@ fn a_fence_counts_only_for_the_connection_that_it_names() {
     };
     let first = connection();
     scene.cluster.kill(B).expect("it is killed");
-    let await_link = |scene: &mut Scene, wanted| {
-        let has_state = |status: &Status| status.peers[0].connection == wanted;
+    let await_link = |scene: &mut Scene, wanted: &str| {
+        let has_state = |status: &Status| status.peers[0].connection.as_deref() == Some(wanted);
         let waited = scene
             .cluster
             .wait_status(A, "the link changes", BOUND, has_state);
         waited.expect("it changes");
     };
-    await_link(&mut scene, Connection::Connecting);
+    await_link(&mut scene, "Connecting");
     scene.cluster.start(B).expect("it starts again");
-    await_link(&mut scene, Connection::Connected);
+    await_link(&mut scene, "Connected");
     scene.cluster.kill(B).expect("it is killed");
-    await_link(&mut scene, Connection::Connecting);
+    await_link(&mut scene, "Connecting");
     assert!(!is_accepted(first));
     assert!(is_accepted(connection()));
     scene.await_membership(A, B, "dropped");

@@ -80,8 +80,50 @@ fn can_fence(cib: &Element, device: &Element, node: &str) -> bool {
 
 /// Returns the devices among which Pacemaker chooses for a node without fencing levels.
 pub(crate) fn devices_for<'a>(cib: &'a Element, node: &str) -> Vec<&'a Element> {
-    let usable = |e: &&Element| is_fence(e) && is_enabled(cib, e) && can_fence(cib, e, node);
-    primitives(cib).filter(usable).collect()
+    let usable = |e: &&Element| is_enabled(cib, e) && has_executor(cib, e, node);
+    meant_for(cib, node).filter(usable).collect()
+}
+
+/// Returns the devices that list this node, whether Pacemaker may use them or not.
+pub(crate) fn meant_for<'a>(cib: &'a Element, node: &str) -> impl Iterator<Item = &'a Element> {
+    primitives(cib).filter(move |e| is_fence(e) && can_fence(cib, e, node))
+}
+
+/// Returns the location constraints of a device for a node, each with its score. Of rules, only
+/// those that compare nothing but the node's name are understood.
+fn locations<'a>(cib: &'a Element, device: &Element, node: &str) -> Vec<(&'a Element, i64)> {
+    let holds = |test: &Element| match [test.get("attribute"), test.get("operation")] {
+        ["#uname", "eq"] => test.get("value").eq_ignore_ascii_case(node),
+        ["#uname", "ne"] => !test.get("value").eq_ignore_ascii_case(node),
+        _ => false,
+    };
+    let score = |location: &Element| {
+        let mut rules = location.children.iter();
+        let rule = rules.find(|rule| !rule.children.is_empty() && rule.children.iter().all(holds));
+        let source = rule.or(Some(location).filter(|e| e.get("node") == node))?;
+        cib::score(source.get("score"))
+    };
+    let line = cib::lineage(cib, device);
+    let all = cib.section("constraints").iter();
+    let own =
+        all.filter(|e| e.tag == "rsc_location" && line.iter().any(|r| r.id() == e.get("rsc")));
+    own.filter_map(|e| Some((e, score(e)?))).collect()
+}
+
+/// Returns a constraint that keeps `executor` from using the device.
+pub(crate) fn ban<'a>(cib: &'a Element, device: &Element, executor: &str) -> Option<&'a Element> {
+    let all = locations(cib, device, executor);
+    let (lowest, score) = *all.iter().min_by_key(|(_, score)| *score)?;
+    let is_total = Some(score) == cib::score("-INFINITY");
+    (is_total || all.iter().map(|(_, score)| score).sum::<i64>() < 0).then_some(lowest)
+}
+
+/// Whether a node other than the target may use the device. A dead host fences nothing.
+fn has_executor(cib: &Element, device: &Element, target: &str) -> bool {
+    let mut others = cib::node_names(cib)
+        .filter(|node| *node != target)
+        .peekable();
+    others.peek().is_none() || others.any(|node| ban(cib, device, node).is_none())
 }
 
 /// Whether a power fence or a watchdog can stop this node.
@@ -90,7 +132,7 @@ pub(crate) fn can_stop(cib: &Element, node: &str) -> bool {
     table::has_watchdog(cib) || devices.any(|device| cuts_power(cib, device))
 }
 
-fn cuts_power(cib: &Element, device: &Element) -> bool {
+pub(crate) fn cuts_power(cib: &Element, device: &Element) -> bool {
     !is_fabric(cib, device) && !POWERLESS_AGENTS.contains(&device.get("type"))
 }
 

@@ -3,7 +3,7 @@
 //! The repairs use Pacemaker's own tools, which work beside both crmsh and pcs.
 
 pub(crate) mod commands;
-mod fencing;
+pub(crate) mod fencing;
 pub(crate) mod operations;
 pub(crate) mod pair;
 pub(crate) mod routes;

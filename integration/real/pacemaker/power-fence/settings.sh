@@ -19,3 +19,8 @@ run "$active" "cibadmin -C -o resources -X '<primitive id=\"dump\" class=\"stoni
 expect "$active" 0 "replctl check" "with dump, which leaves the power on"
 expect "$active" 0 "replctl status --all" "$remedies"
 run "$active" "crm_resource --delete -r dump -t primitive && crm_resource --cleanup"
+
+# The usual ban keeps a device from its own target. This one has the wrong host.
+run "$active" "pcs constraint location power_${active#pbx-} avoids $standby"
+expect "$active" 0 "replctl status --all" "^pbx is degraded" "is banned from $standby"
+follow_check "$standby"

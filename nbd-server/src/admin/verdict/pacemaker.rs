@@ -16,7 +16,7 @@ const FIND_VOTE: [&str; 2] = ["find the missing vote", "corosync-quorumtool -s"]
 const FIND_SCORE: [&str; 2] = ["look for a negative score", "crm_simulate -Ls"];
 
 impl View {
-    fn has(&self, kind: Kind) -> bool {
+    pub(super) fn has(&self, kind: Kind) -> bool {
         self.obstacles.iter().any(|found| found.kind == kind)
     }
 
@@ -43,8 +43,11 @@ impl View {
 
     /// Returns the host that gets the service when `primary` is lost, or why none does.
     pub(super) fn heir(&self, primary: &str) -> Result<&str, String> {
+        let lacks_fence = |found: &Obstacle| {
+            found.kind == Kind::NoFence && found.host.as_ref().is_none_or(|host| host == primary)
+        };
         match self.stops.get(primary) {
-            Some(AfterStop::RunsOn(_)) if self.has(Kind::NoFence) => {
+            Some(AfterStop::RunsOn(_)) if self.obstacles.iter().any(lacks_fence) => {
                 Err(format!("Pacemaker could not fence {primary} if it failed"))
             }
             Some(AfterStop::RunsOn(heir)) => Ok(heir),

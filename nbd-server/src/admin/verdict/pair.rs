@@ -1,9 +1,10 @@
 //! Judges two voters, whose failover needs a power fence, and whose planned stop a handed vote.
 
 use super::cluster_view::ClusterView;
+use crate::admin::facts::pacemaker::{Kind, Obstacle};
 use crate::admin::partner::{Partner, REMEDIES};
 use crate::admin::quorums::quorum_of;
-use crate::admin::{Advice, Report, Role, repairs};
+use crate::admin::{Advice, Connection, PeerStatus, Report, Role, repairs};
 use crate::shell::quoted;
 
 /// Whether the nodes of a pair have the rules F4 and F5, as far as they answer.
@@ -33,6 +34,8 @@ pub(super) fn has_power_fence(cluster: &ClusterView<'_>, host: &str) -> bool {
 pub(super) fn remedy(cluster: &ClusterView<'_>, hosts: [&str; 2]) -> &'static str {
     match cluster.pacemaker.view() {
         None if cluster.has_pacemaker() == Some(true) => "",
+        // That obstacle has its own step.
+        Some(view) if view.has(Kind::NoFence) => "",
         Some(view) if hosts.iter().all(|h| view.power_fences.contains_key(*h)) => {
             "to use the power fence, install this version on both hosts"
         }
@@ -67,12 +70,17 @@ pub(super) fn await_fence(cluster: &ClusterView<'_>) -> Option<Advice> {
         let target = quoted(power_fence(cluster, &partner.name)?);
         // While both answer, a Secondary's missing quorum is the Primary's business.
         let waits = report.role == Role::Primary || cluster.is_away(&partner.name);
+        // A `disconnect` on this host prevents the request, and so does Pacemaker's maintenance.
+        let is_apart = |peer: &PeerStatus| peer.connection == Connection::StandAlone;
+        let is_order = |found: &Obstacle| found.kind == Kind::Order;
+        let is_held = report.peers.iter().any(is_apart)
+            || cluster.pacemaker.view()?.obstacles.iter().any(is_order);
         let text = format!(
             "wait for Pacemaker's fence of {}; if that lasts, see why it fails",
             partner.name
         );
         let command = format!("stonith_admin --history {target} --verbose");
-        waits.then(|| Advice::run(&report.node, text, command))
+        (waits && !is_held).then(|| Advice::run(&report.node, text, command))
     })
 }
 

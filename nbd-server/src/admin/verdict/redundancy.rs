@@ -272,6 +272,12 @@ impl<'a> Redundancy<'a> {
             })
     }
 
+    /// Whether `name` is the other of two voters, and has no connection to the Primary.
+    pub(super) fn waits_for_partner(&self, name: &str) -> bool {
+        self.quorum.partner_of(self.primary) == Some(name)
+            && self.standing(name).is_some_and(|node| !node.is_connected)
+    }
+
     /// Whether I/O stops without this one of the other nodes.
     pub(super) fn needs(&self, name: &str) -> bool {
         let takes_part = self

@@ -82,6 +82,13 @@ fn judge_alone(
     node: &str,
 ) -> Stopping {
     match redundancy {
+        // Without a connection, the node cannot hand over its vote.
+        Some(redundancy) if redundancy.waits_for_partner(node) && !cluster.is_away(node) => {
+            Stopping::NotYet(format!(
+                "I/O on {} waits for {node}, which is not connected to it",
+                redundancy.primary
+            ))
+        }
         Some(redundancy) if cluster.service().serving().is_some() => {
             with_primary(cluster, redundancy, node)
         }

@@ -24,6 +24,11 @@ pub(super) fn replace(element: &Element) -> String {
     cibadmin("replace", "resources", element)
 }
 
+pub(crate) fn delete_location(id: &str) -> String {
+    let xml = quoted(&format!("<rsc_location id=\"{id}\"/>"));
+    format!("cibadmin --delete --xml-text {xml}")
+}
+
 /// Adds fencing levels, and changes those whose ids exist.
 pub(super) fn levels(levels: Vec<Element>) -> String {
     let topology = Element::new("fencing-topology", &[]).with(levels);

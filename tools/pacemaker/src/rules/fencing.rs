@@ -26,7 +26,8 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
         return vec![fault];
     }
     let Some(fence) = graph.fence else {
-        return Vec::new();
+        let unused = |host: &String| unused_power_fence(graph.cib, host);
+        return Vec::from_iter(site.hosts.iter().find_map(unused));
     };
     let mut faults = Vec::from_iter(
         unfencing(graph)
@@ -53,6 +54,27 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
         ));
     }
     faults
+}
+
+/// Names a power fence for `host` that Pacemaker may not use, if that host has no other.
+pub(crate) fn unused_power_fence(cib: &Element, host: &str) -> Option<Problem> {
+    let mut devices = fences::meant_for(cib, host).filter(|e| fences::cuts_power(cib, e));
+    let device = devices.next().filter(|_| !fences::can_stop(cib, host))?;
+    let (id, mut others) = (
+        device.id(),
+        cib::node_names(cib).filter(|node| *node != host),
+    );
+    let (state, command) = if fences::is_enabled(cib, device) {
+        let (node, ban) = others.find_map(|node| Some((node, fences::ban(cib, device, node)?)))?;
+        let state = format!("is banned from {node} ({})", ban.id());
+        (state, commands::delete_location(ban.id()))
+    } else {
+        let owner = cib::meta(cib, device, "target-role").and_then(|(_, owner)| owner);
+        let command = commands::meta(owner.or(Some(device)), "target-role", "Started");
+        ("is disabled".to_owned(), command)
+    };
+    let text = format!("{id} {state}, so Pacemaker cannot cut the power of {host}");
+    Some(problem(text, command))
 }
 
 fn levels(graph: &Graph<'_>, site: &Site, fence: &Element) -> Option<Problem> {

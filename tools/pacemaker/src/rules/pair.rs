@@ -2,6 +2,7 @@
 
 use nbd_server::internal::admin::PAIR_REMEDIES;
 
+use super::fencing::unused_power_fence;
 use super::{Problem, Site, commands, manual, problem};
 use crate::cib;
 use crate::fences;
@@ -13,6 +14,12 @@ use crate::xml::Element;
 /// Returns why the disk could not rely on a fence of one of `hosts`, once fencing is on.
 pub(crate) fn lack_of_power_fence(cib: &Element, hosts: &[String]) -> Option<Problem> {
     let without = Vec::from_iter(hosts.iter().filter(|host| !fences::can_stop(cib, host)));
+    if let Some(unused) = without
+        .iter()
+        .find_map(|host| unused_power_fence(cib, host))
+    {
+        return Some(unused);
+    }
     if !without.is_empty() {
         let names = Vec::from_iter(without.iter().map(|host| host.as_str())).join(" or ");
         let text = format!("no device cuts the power of {names}, so two hosts do not fail over");

@@ -660,3 +660,42 @@ fn two_hosts_need_a_delay_and_a_quorum_that_waits_for_both() {
     // That command would end the failover of a cluster without two_node.
     assert_faults(&faults(&ignores, &site(2, false, false)), &["two_node: 1"]);
 }
+
+#[test]
+fn a_device_counts_only_if_the_other_host_may_use_it() {
+    let ban = |rest| format!("<rsc_location id='l' rsc='p' {rest}</rsc_location>");
+    let rule =
+        "><rule score='-INFINITY'><expression attribute='#uname' operation='ne' value='a'/></rule>";
+    let banned =
+        "p is banned from b (l), so Pacemaker cannot cut the power of a: cibadmin --delete";
+    let stop = "<meta_attributes><nvpair name='target-role' value='Stopped'/></meta_attributes>";
+    for (place, xml, wanted) in [
+        ("constraints", ban("node='a' score='-INFINITY'>"), &[][..]),
+        ("constraints", ban("node='b' score='100'>"), &[]),
+        ("constraints", ban("node='b' score='-1'>"), &[banned]),
+        ("constraints", ban(rule), &[banned]),
+        ("primitive", stop.to_owned(), &["p is disabled"]),
+    ] {
+        let devices = [
+            ("p", "fence_any pcmk_host_list=a"),
+            ("q", "fence_any pcmk_host_list=b"),
+        ];
+        let mut cib = pair(&devices, &[]);
+        for node in ["a", "b"] {
+            cib.append(
+                "nodes",
+                &Element::new("node", &[("id", node), ("uname", node)]),
+            );
+        }
+        cib.change_all(&mut |e| {
+            if e.tag == place && ["", "p"].contains(&e.id()) {
+                e.children.push(Element::parse(&xml).unwrap());
+            }
+        });
+        assert_faults(&faults(&cib, &pair_site()), wanted);
+        assert_eq!(
+            crate::fences::always_cuts_power(&cib, "a"),
+            wanted.is_empty()
+        );
+    }
+}

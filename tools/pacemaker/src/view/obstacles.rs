@@ -9,7 +9,7 @@ use nbd_server::shell::quoted;
 
 use super::{Scene, base, running};
 use crate::cib::{self, is_true};
-use crate::rules::{self, commands, operations, ties};
+use crate::rules::{self, commands, fencing, operations, ties};
 use crate::xml::Element;
 use crate::{build, fences, table};
 
@@ -219,6 +219,23 @@ impl<'a> Finder<'a> {
                 });
             let text = "no fence device is enabled, so Pacemaker would not replace a dead host";
             self.add(None, Kind::NoFence, text.to_owned(), "enable one", command);
+        } else if is_needed {
+            for host in crate::host::data_hosts(self.scene.config, cib) {
+                let unused = fencing::unused_power_fence(cib, &host);
+                let has_none = fences::devices_for(cib, &host).is_empty();
+                let Some(problem) = unused.filter(|_| has_none) else {
+                    continue;
+                };
+                let command = String::from_iter(problem.commands());
+                let host = self.scene.our_name(&host);
+                self.add(
+                    host.as_deref(),
+                    Kind::NoFence,
+                    problem.seen,
+                    "correct that",
+                    command,
+                );
+            }
         }
     }
 
@@ -284,9 +301,8 @@ impl<'a> Finder<'a> {
                 let id = all
                     .find(|c| c.all().any(|e| e.id() == id))
                     .map_or(id, Element::id);
-                let xml = quoted(&format!("<rsc_location id=\"{id}\"/>"));
                 let step = "only if that constraint has no purpose any more, delete it";
-                (step, format!("cibadmin --delete --xml-text {xml}"))
+                (step, commands::delete_location(id))
             };
             let text = format!("{resource} is banned from {host} ({id})");
             self.add(Some(host), Kind::Order, text, step, command);
@@ -386,9 +402,8 @@ impl<'a> Finder<'a> {
 
     fn readiness(&mut self, host: &str, node: &Element, has_data: bool) {
         let (graph, is) = (self.scene.graph, |key| is_true(node.get(key)));
-        let explains = |found: &Obstacle| match &found.host {
-            Some(other) => other == host,
-            None => found.kind != Kind::NoFence,
+        let explains = |found: &Obstacle| {
+            found.kind != Kind::NoFence && found.host.as_ref().is_none_or(|other| other == host)
         };
         if !is("online") || is("shutdown") || is("pending") {
             let text = format!("{host} is offline in Pacemaker");

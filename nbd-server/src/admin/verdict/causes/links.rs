@@ -2,6 +2,7 @@
 
 use replicator::internal::Ailment;
 
+use crate::admin::quorums::quorum_of;
 use crate::admin::verdict::cluster_view::{ClusterView, ailment, is_connected, outsider, peer};
 use crate::admin::verdict::words::after;
 use crate::admin::verdict::{Cause, Quote, Urgency};
@@ -55,13 +56,16 @@ fn isolated(cluster: &ClusterView<'_>, report: &Report) -> Option<Cause> {
     let is_lost = |name| cluster.is_silent(name, SilenceKind::NoAnswer);
     let mut peers = report.peers.iter();
     let (name, has_peers) = (report.node.as_str(), !report.peers.is_empty());
-    (has_peers && peers.all(|p| !is_connected(p) && is_lost(&p.name))).then(|| {
-        let text = format!("{name} reaches no other host, so these may be running without it");
-        Cause::new(Code::NotConnected, Some(name), Urgency::Absence, text).with([Advice::manual(
-            name,
-            "check this host's network and firewall",
-        )])
-    })
+    let quorum = quorum_of(cluster.config, report);
+    let is_only_voter = quorum.votes().all == 1 && quorum.is_voter(name);
+    (has_peers && !is_only_voter && peers.all(|p| !is_connected(p) && is_lost(&p.name))).then(
+        || {
+            let text = format!("{name} reaches no other host, so these may be running without it");
+            Cause::new(Code::NotConnected, Some(name), Urgency::Absence, text).with([
+                Advice::manual(name, "check this host's network and firewall"),
+            ])
+        },
+    )
 }
 
 /// A node that no other node reaches.

@@ -98,3 +98,26 @@ fn a_host_that_has_booted_alone_is_told_to_wait_for_the_other() {
     );
     assert!(!scene.commands().concat().contains("stonith_admin"));
 }
+
+#[test]
+fn a_disconnected_standby_is_needed_and_no_fence_is_awaited() {
+    let mut scene = scene("ab");
+    scene.cut("a", "b");
+    scene.peer("a", "b").connection = Connection::StandAlone;
+    // The lease outlasts the connection for a moment.
+    assert!(!may_stop(&scene)[1]);
+    for host in ["a", "b"] {
+        scene.ails(host, Health::Down, Ailment::NoMajority, "no majority");
+    }
+    assert!(!may_stop(&scene)[1]);
+    assert!(!scene.commands().concat().contains("stonith_admin"));
+}
+
+#[test]
+fn the_only_voter_is_not_told_that_others_may_run_without_it() {
+    let mut scene = scene("ab");
+    scene.kill("b");
+    scene.silence("b", SilenceKind::NoAnswer);
+    scene.peer("a", "b").membership = Some(Membership::Dropped);
+    assert_eq!(scene.codes(), ["node-down"]);
+}
