@@ -5,7 +5,7 @@ use crate::admin::facts::pacemaker::{Kind, Obstacle};
 use crate::admin::partner::{Partner, REMEDIES};
 use crate::admin::quorums::quorum_of;
 use crate::admin::{Advice, Connection, PeerStatus, Report, Role, repairs};
-use crate::shell::quoted;
+use crate::host::shell::quoted;
 
 /// Whether the nodes of a pair have the rules F4 and F5, as far as they answer.
 fn knows_rules(cluster: &ClusterView<'_>) -> bool {

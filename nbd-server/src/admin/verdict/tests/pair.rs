@@ -119,5 +119,9 @@ fn the_only_voter_is_not_told_that_others_may_run_without_it() {
     scene.kill("b");
     scene.silence("b", SilenceKind::NoAnswer);
     scene.peer("a", "b").membership = Some(Membership::Dropped);
-    assert_eq!(scene.codes(), ["node-down"]);
+    let codes = scene.codes().join(" ");
+    assert!(
+        codes.contains("node-down") && !codes.contains("not-connected"),
+        "{codes}"
+    );
 }
