@@ -8,7 +8,14 @@ mkdir -p /run/{lock,bin,modules/lib/modules} /srv/{pbx,spool} /var/lib/{drbd,rep
 
 ln -s "/usr/lib/uml/modules/$(uname -r)" /run/modules/lib/modules/
 export MODPROBE_OPTIONS="-d /run/modules"
-must modprobe -a drbd xfs
+if [ -e $share/drbd.ko ]; then
+    [ ! -d $share/utils ] || ln -s $share/utils/* /run/bin/
+    must modprobe -a lru_cache libcrc32c tls ipv6
+    must insmod $share/drbd.ko "usermode_helper=$(command -v drbdadm)"
+    for module in handshake drbd_transport_tcp; do must insmod $share/$module.ko; done
+else
+    must modprobe -a drbd xfs
+fi
 must hostname "$NODE"
 must ip addr add "$ADDRESS/24" dev vec0
 must ip link set vec0 up
@@ -55,8 +62,8 @@ case $* in
         ;;
     "stop -- calls") touch /run/stop && flock /run/calls.lock rm /run/stop ;;
     "show --all --property=ControlGroup -- calls") echo ControlGroup=/calls ;;
-    "enable drbd.service") touch "$enabled" ;;
-    "disable drbd.service") rm -f "$enabled" ;;
+    "enable drbd"*) cd "${enabled%/*}" && touch "${@:2}" && sync -f . ;;
+    "disable drbd"*) cd "${enabled%/*}" && rm -f "${@:2}" && sync -f . ;;
     is-enabled*) test -e "$enabled" ;;
     *) exit 1 ;;
 esac

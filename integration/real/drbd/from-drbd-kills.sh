@@ -3,7 +3,7 @@
 # kill, and a power cut followed by a boot that starts DRBD. Then follows the guide's "If a host is
 # lost". INTERRUPTIONS selects among "kill power lost".
 . "$(dirname "$0")/../lib.sh"
-. "$here/drbd/drbd-guests.sh"
+. "$here/drbd/eight-site.sh"
 
 run pbx-a "mount /dev/drbd0 /srv/pbx && systemctl start -- calls"
 prepare

@@ -4,7 +4,7 @@
 # target-role. Each command is killed at several steps, and loses power once.
 . "$(dirname "$0")/../lib.sh"
 need corosync pacemakerd cibadmin crm
-. "$here/drbd/drbd-guests.sh"
+. "$here/drbd/eight-site.sh"
 
 cat > "$T/pacemaker" << 'END'
 grep -E '^(root|hacluster):' $share/passwd > /etc/passwd

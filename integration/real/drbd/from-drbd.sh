@@ -4,7 +4,7 @@
 # killed after each step, and resumed. from-drbd-kills.sh adds a power cut at each step.
 . "$(dirname "$0")/../lib.sh"
 need udevadm
-. "$here/drbd/drbd-guests.sh"
+. "$here/drbd/eight-site.sh"
 
 run pbx-a "mount /dev/drbd0 /srv/pbx && mkdir /srv/pbx/spool && mount --bind /srv/pbx/spool /srv/spool && systemctl start -- calls"
 prepare
