@@ -169,6 +169,75 @@ fn finish_changes_nothing_on_a_host_that_has_not_completed_the_switch() {
     }
 }
 
+/// Returns a host on its way back, with this record and a `drbdmeta` that runs `script`.
+fn going_back(mut record: Value, script: &str) -> Host {
+    let host = Host::at("reverting");
+    let path = |name| host.dir.path().join(name);
+    (record["resource"], record["step"]) = ("r0".into(), "reverting".into());
+    record["volume_bytes"] = json!({ "db": 1 << 20 });
+    let root = host.dir.path().display();
+    let drbdadm = fs::read_to_string(path("drbdadm")).expect("the stand-in")
+        + &format!(
+            "case $* in\n--dry-run*) echo drbdmeta 999 v09 {root}/a/db.img internal create-md 2 ;;\n\
+             dump-md*) echo No valid meta data found >&2; exit 1 ;;\nget-gi*) exit 1 ;;\nesac\n"
+        );
+    for (name, text) in [
+        ("a/drbd.json", record.to_string()),
+        ("drbdadm", drbdadm),
+        ("drbdsetup", "#!/bin/sh\n".to_owned()),
+        (
+            "drbdmeta",
+            format!("#!/bin/sh\necho \"$*\" >> {root}/calls\n{script}\n"),
+        ),
+    ] {
+        fs::write(path(name), text).expect("the file is written");
+        fs::set_permissions(path(name), fs::Permissions::from_mode(0o700)).expect("it exists");
+    }
+    host
+}
+
+#[test]
+fn the_way_back_is_refused_first_if_the_metadata_would_cut_the_volume_or_drbdmeta_objects() {
+    let geometry = json!({ "peers": 7, "bitmap_block_bytes": 32768, "log_stripes": 2, "log_stripe_blocks": 8 });
+    let recorded = "create-md 7 --al-stripes=2 --al-stripe-size-kB=32 --bitmap-block-size=32768";
+    for (record, script, words, call) in [
+        (
+            json!({}),
+            "echo '# bm_offset 1044480'",
+            "would leave room for 1044480 bytes",
+            "create-md 2 ",
+        ),
+        (
+            json!({ "geometries": { "db": geometry } }),
+            "echo Operation refused.; exit 40",
+            "Operation refused",
+            recorded,
+        ),
+    ] {
+        let host = going_back(record, script);
+        for verb in ["drbd revert r0", "drbd switch-back r0"] {
+            let text = host.run(verb, 1);
+            assert!(
+                text.contains("nothing was changed") && text.contains(words),
+                "{text}"
+            );
+        }
+        let calls = fs::read_to_string(host.dir.path().join("calls")).expect("drbdmeta has run");
+        assert!(calls.contains(call) && !calls.contains("db.img"), "{calls}");
+    }
+}
+
+#[test]
+fn the_way_back_is_refused_first_without_the_module_of_drbd() {
+    let host = going_back(json!({}), "echo '# bm_offset 1048576'");
+    fs::write(host.dir.path().join("drbdsetup"), "#!/bin/sh\nexit 20\n").expect("a stand-in");
+    let text = host.run("drbd switch-back r0", 1);
+    assert!(
+        text.contains("nothing was changed") && text.contains("modprobe drbd"),
+        "{text}"
+    );
+}
+
 #[test]
 fn finish_needs_a_primary_that_answers() {
     let host = Host::at("switched");

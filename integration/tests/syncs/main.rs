@@ -215,14 +215,14 @@ fn the_way_back_to_drbd_records_each_step_and_retires_the_node_before_drbd_start
          <address port=\"1\">127.0.0.1</address></host></resource>' ;;\n\
          get-gi*) exit 1 ;;\n\
          dump-md*) echo No valid meta data found >&2; exit 1 ;;\n\
-         --dry-run*) echo drbdmeta 999 v08 disk internal create-md ;;\nesac"
+         --dry-run*) echo drbdmeta 999 v08 {root}/disks/db.img internal create-md ;;\nesac"
     );
     let bin = host.root.join("bin");
     fs::create_dir(&bin).expect("a directory");
     for (name, script) in [
         ("drbdadm", drbdadm.as_str()),
         ("drbdsetup", "echo exists resource name:r0 role:Secondary"),
-        ("drbdmeta", ""),
+        ("drbdmeta", "echo '# bm_offset 1048576'"),
         ("findmnt", "echo '{\"filesystems\": []}'"),
     ] {
         fs::write(bin.join(name), format!("#!/bin/sh\n{script}\n")).expect("a stand-in");

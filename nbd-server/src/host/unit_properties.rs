@@ -35,6 +35,7 @@ pub enum Property {
     TriggeredBy,
     Triggers,
     UnitFileState,
+    WantedBy,
     Wants,
     WorkingDirectory,
 }

@@ -9,9 +9,12 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{Advice, Code, Connection, Finding, Membership, Role, Severity, Status};
+use crate::admin::{
+    Advice, Code, Connection, DiskState, Finding, Membership, PeerStatus, Role, Severity, Status,
+};
 use crate::config::{Config, Node, NodeRole};
 use crate::host::shell::quoted;
+use crate::tls::identity::replctl;
 
 /// The step that a host has reached. A step is recorded before its first change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +92,47 @@ pub fn retired_meta_path(node: &Node) -> PathBuf {
 #[must_use]
 pub fn is_admitted(membership: Option<Membership>) -> bool {
     matches!(membership, Some(Membership::Member | Membership::Dropped))
+}
+
+/// Returns a clause with the number of copies.
+#[must_use]
+pub fn copies(count: usize) -> String {
+    match count {
+        0 => "there is no current copy".to_owned(),
+        1 => "there is one copy".to_owned(),
+        _ => format!("there are {count} copies"),
+    }
+}
+
+/// Returns the steps that start a new witness.
+#[must_use]
+pub fn witness_start(config: &Config, witness: &Node) -> String {
+    match witness.runs_repl_witness() {
+        true => "start repl-witness, and enrol this cluster".to_owned(),
+        false => format!("run `{} create`, and start repld", replctl(config)),
+    }
+}
+
+/// Returns the data nodes that have all new writes, as far as `status` knows.
+fn current_copies<'a>(config: &'a Config, status: &'a Status) -> impl Iterator<Item = &'a str> {
+    // A node that is not admitted has no list of the members, but sees their disks.
+    let is_current = |peer: &&PeerStatus| match peer.membership {
+        Some(membership) => membership == Membership::Member,
+        None => peer.disk_state == DiskState::UpToDate,
+    };
+    let own = (status.membership == Some(Membership::Member)).then_some(&status.node);
+    let members = status
+        .peers
+        .iter()
+        .filter(is_current)
+        .map(|peer| &peer.name)
+        .chain(own);
+    let is_data = |name: &&str| {
+        config
+            .node(name)
+            .is_ok_and(|(_, node)| node.role == NodeRole::Data)
+    };
+    members.map(String::as_str).filter(is_data)
 }
 
 impl Progress {
@@ -196,13 +240,20 @@ impl Progress {
             ),
             Step::Switched => self.switched(config, me, status),
             Step::Joining => (
-                format!("{me} is giving up its DRBD copy; there is one copy, on the Primary"),
+                format!("{me} is giving up its DRBD copy, and lacks the new writes"),
                 vec![self.join(config, me)],
             ),
-            Step::Joined => (
-                format!("{me} has joined and is not admitted yet; there is one copy"),
-                self.after_join(config, me, status),
-            ),
+            Step::Joined => {
+                let count = status.map_or(0, |status| current_copies(config, status).count());
+                let known = (count > 0).then(|| format!("; {}", copies(count)));
+                (
+                    format!(
+                        "{me} has joined and is not admitted yet{}",
+                        known.unwrap_or_default()
+                    ),
+                    self.after_join(config, me, status),
+                )
+            }
             Step::Leaving => (
                 format!("the way back is stopping the service; {one_copy}"),
                 back(),
@@ -229,7 +280,17 @@ impl Progress {
             return vec![self.join(config, me)];
         };
         if let Some(primary) = &status.primary {
-            return vec![self.advice(config, primary, "admit the nodes", "finish")];
+            return self.admission(config, status, primary);
+        }
+        let is_here = |name: &&str| {
+            status
+                .peers
+                .iter()
+                .any(|p| p.name == *name && p.connection == Connection::Connected)
+        };
+        if let Some(admitted) = current_copies(config, status).find(is_here) {
+            let text = "this host has the new writes, and no Primary is connected: follow replctl status here";
+            return vec![Advice::manual(admitted, text)];
         }
         let ask = "no Primary is connected: follow replctl status on the host of the switch";
         let risky = |text, verb, loss: &str| {
@@ -239,16 +300,34 @@ impl Progress {
         vec![
             Advice::manual(me, ask),
             risky(
-                "only if that host has gone back to DRBD, let DRBD copy its data",
+                "only if a host has gone back to DRBD, let DRBD copy its data",
                 "discard",
                 "this host's old copy",
             ),
             risky(
-                "only if that host is lost, serve this host's old copy from DRBD",
+                "only if the host of the switch is lost, and on one host only, serve its old copy from DRBD",
                 "switch-back --without-new-writes",
                 "all writes since the switch",
             ),
         ]
+    }
+
+    /// Returns the steps that connect each node that is not admitted, and then admit them all.
+    fn admission(&self, config: &Config, status: &Status, primary: &str) -> Vec<Advice> {
+        let is_ready = |node: &Node| {
+            let peer = status.peers.iter().find(|peer| peer.name == node.name);
+            node.name == status.node
+                || peer.is_some_and(|p| {
+                    is_admitted(p.membership) || p.connection == Connection::Connected
+                })
+        };
+        let connect = |node: &Node| match node.role {
+            NodeRole::Data => self.join(config, &node.name),
+            _ => Advice::manual(&node.name, witness_start(config, node)),
+        };
+        let absent = config.nodes.iter().filter(|node| !is_ready(node));
+        let finish = self.advice(config, primary, "admit the other nodes", "finish");
+        absent.map(connect).chain([finish]).collect()
     }
 
     fn switched(
@@ -257,25 +336,25 @@ impl Progress {
         me: &str,
         status: Option<&Status>,
     ) -> (String, Vec<Advice>) {
-        let peer = |name: &str| status?.peers.iter().find(|peer| peer.name == name);
-        let is_data = |node: &&Node| node.name != me && node.role == NodeRole::Data;
-        let others = || config.nodes.iter().filter(is_data).map(|n| n.name.as_str());
-        let has_copy = |name| peer(name).is_some_and(|p| is_admitted(p.membership));
-        let has_joined = |name| peer(name).is_some_and(|p| p.connection == Connection::Connected);
-        let finish = self.advice(config, me, "admit the other nodes", "finish");
-        if others().any(has_copy) {
-            let state = "switched, with a second copy, but not finished";
-            return (state.to_owned(), vec![finish]);
-        }
-        let mut advice = Vec::new();
-        if !self.under_pacemaker && status.is_none_or(|status| status.role != Role::Primary) {
-            let text = "start the service, unless another host has served from DRBD meanwhile";
-            advice.push(self.advice(config, me, text, "switch"));
-        }
-        let absent = others().filter(|name| !has_joined(name));
-        advice.extend(absent.map(|name| self.join(config, name)));
-        advice.push(finish);
-        let state = format!("switched; only {me} has the new writes, so there is one copy");
+        let text = "start the service, unless another host has served from DRBD meanwhile";
+        let start = self.advice(config, me, text, "switch");
+        let Some(status) = status else {
+            let state = format!(
+                "switched; there is one copy, on {me}, unless `finish` has admitted another host"
+            );
+            return (state, vec![start]);
+        };
+        let count = current_copies(config, status).count();
+        let state = match count {
+            1 if status.membership == Some(Membership::Member) => {
+                format!("switched; only {me} has the new writes, so there is one copy")
+            }
+            _ => format!("switched, but not finished; {}", copies(count)),
+        };
+        let other_primary = status.primary.as_deref().filter(|name| *name != me);
+        let is_served = status.role == Role::Primary || other_primary.is_some();
+        let mut advice = Vec::from_iter((!self.under_pacemaker && !is_served).then_some(start));
+        advice.extend(self.admission(config, status, other_primary.unwrap_or(me)));
         (state, advice)
     }
 }
@@ -350,8 +429,10 @@ mod tests {
     fn a_joined_host_without_a_primary_is_told_to_ask_before_any_step_that_loses_data() {
         let config = crate::config::testing::Site::new("ab").config;
         let mut status = crate::admin::tests::example();
+        (status.node, status.membership) = ("b".into(), None);
         let mut steps = |primary: Option<&str>| {
             status.primary = primary.map(str::to_owned);
+            status.peers[0].name = if primary.is_some() { "a" } else { "absent" }.into();
             let advice = progress(Step::Joined, false)
                 .finding(&config, "b", Some(&status))
                 .unwrap()
@@ -373,10 +454,85 @@ mod tests {
     fn an_admitted_witness_is_no_second_copy() {
         let config = crate::config::testing::Site::new("abw").config;
         let mut status = crate::admin::tests::example();
-        for (admitted, words) in [("w", "there is one copy"), ("b", "with a second copy")] {
+        status.node = "a".into();
+        for (admitted, words) in [("w", "there is one copy"), ("b", "there are 2 copies")] {
             status.peers[0].name = admitted.into();
             let finding = progress(Step::Switched, false).finding(&config, "a", Some(&status));
             assert!(finding.unwrap().text.contains(words), "{admitted}");
+        }
+    }
+
+    /// Returns the text and the hosts of the steps on host `a`. `peers` has a letter for each further
+    /// node: `m` for a member, `j` if it has joined, and `-` if it is absent.
+    fn shown(hosts: &str, step: Step, primary: Option<&str>, peers: &str) -> (String, String) {
+        let config = crate::config::testing::Site::new(hosts).config;
+        let mut status = crate::admin::tests::example();
+        let example = status.peers.remove(0);
+        let peer = |(node, letter): (&Node, char)| {
+            let mut peer = example.clone();
+            peer.name.clone_from(&node.name);
+            peer.membership = Some(if letter == 'm' {
+                Membership::Member
+            } else {
+                Membership::Out
+            });
+            if letter != 'm' {
+                peer.disk_state = DiskState::Inconsistent;
+            }
+            peer.membership = peer.membership.filter(|_| step != Step::Joined);
+            peer.connection = if letter == '-' {
+                Connection::Connecting
+            } else {
+                Connection::Connected
+            };
+            peer
+        };
+        status.peers = config.nodes[1..]
+            .iter()
+            .zip(peers.chars())
+            .map(peer)
+            .collect();
+        (status.node, status.primary) = ("a".into(), primary.map(str::to_owned));
+        status.role = if primary == Some("a") {
+            Role::Primary
+        } else {
+            Role::Secondary
+        };
+        status.membership = Some(if step == Step::Joined {
+            Membership::Out
+        } else {
+            Membership::Member
+        });
+        let finding = progress(step, false)
+            .finding(&config, "a", Some(&status))
+            .unwrap();
+        (
+            finding.text,
+            finding.advice.into_iter().map(|step| step.host).collect(),
+        )
+    }
+
+    #[test]
+    fn each_copy_counts_and_each_absent_node_connects_before_finish() {
+        use Step::{Joined, Switched};
+        for (hosts, step, primary, peers, words, steps) in [
+            ("abc", Switched, Some("a"), "j-", "one copy", "ca"),
+            ("abc", Switched, Some("a"), "m-", "2 copies", "ca"),
+            ("abc", Switched, Some("a"), "mj", "2 copies", "a"),
+            ("abc", Switched, Some("b"), "m-", "2 copies", "cb"),
+            ("abw", Switched, Some("a"), "m-", "2 copies", "wa"),
+            ("abcde", Switched, Some("a"), "mm--", "3 copies", "dea"),
+            ("abc", Joined, Some("b"), "m-", "one copy", "cb"),
+            ("abc", Joined, Some("b"), "mm", "2 copies", "b"),
+            ("abcde", Joined, Some("c"), "mmm-", "3 copies", "ec"),
+            // No step may lose the writes that an admitted host has.
+            ("abc", Joined, None, "-m", "not admitted", "c"),
+        ] {
+            let (text, found) = shown(hosts, step, primary, peers);
+            assert!(
+                text.contains(words) && found == steps,
+                "{hosts} {peers}: {text}: {found}"
+            );
         }
     }
 
@@ -405,10 +561,11 @@ mod tests {
         config.file = crate::config::DEFAULT_FILE.into();
         let mut status = crate::admin::tests::example();
         (status.peers[0].name, status.peers[0].membership) = ("b".into(), Some(Membership::Out));
+        (status.node, status.primary) = ("a".into(), None);
         for (role, under_pacemaker, hosts) in [
-            (Role::Primary, false, "ca"),
-            (Role::Secondary, false, "aca"),
-            (Role::Secondary, true, "ca"),
+            (Role::Primary, false, "cwa"),
+            (Role::Secondary, false, "acwa"),
+            (Role::Secondary, true, "cwa"),
         ] {
             status.role = role;
             let (_, steps) =

@@ -14,10 +14,9 @@ use repl_base::ui::output::print;
 use repl_volume::create::{self, Contents, CreateError};
 
 use super::migration::Migration;
+use super::peers::{self, CONNECT_LIMIT};
+use super::service::{self, Side};
 use super::{State, Takeover, daemon, metadata, pacemaker, revert};
-
-/// How long DRBD may take to connect after an interrupted run has stopped it.
-pub(super) const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) fn adopt(migration: &mut Migration<'_>, args: &Takeover) -> Result<(), Failure> {
     refuse_other_move(migration).map_err(refused)?;
@@ -27,6 +26,7 @@ pub(super) fn adopt(migration: &mut Migration<'_>, args: &Takeover) -> Result<()
         if migration.step() != Step::Erasing {
             let limit = reconnect(migration)?;
             within(limit, || check_drbd(migration, false)).map_err(refused)?;
+            check_way_back(migration).map_err(refused)?;
             begin(migration)?;
         }
         take_disks(migration).map_err(|failure| undo(migration, &failure))?;
@@ -132,11 +132,20 @@ pub(super) fn check_drbd(migration: &Migration<'_>, may_be_primary: bool) -> Res
     Ok(())
 }
 
+/// Checks that the disks could go back to DRBD, while it still has them.
+pub(super) fn check_way_back(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    note_disks(migration)?;
+    revert::check_tools(migration).map(drop)
+}
+
 /// Starts DRBD again if an interrupted run or a reboot has stopped it. Returns how long the checks
 /// of its state may wait.
 fn reconnect(migration: &Migration<'_>) -> Result<Duration, Failure> {
     if !matches!(migration.step(), Step::Stopping | Step::Erasing) {
         return Ok(Duration::ZERO);
+    }
+    if migration.record.is_outdating {
+        migration.stop_drbd()?;
     }
     if migration.state()?.is_none_or(|state| !state.has_disks()) {
         migration.drbdadm(&["adjust"])?;
@@ -148,6 +157,9 @@ fn reconnect(migration: &Migration<'_>) -> Result<Duration, Failure> {
 pub(super) fn begin(migration: &mut Migration<'_>) -> Result<(), Failure> {
     migration.record.has_old_copy = false;
     migration.record.returned_uuid = None;
+    migration.record.stayed_primary = None;
+    migration.record.is_outdating = false;
+    migration.record.is_discarding = false;
     migration.reach(Step::Stopping)
 }
 
@@ -162,7 +174,10 @@ pub(super) fn is_drbd_intact(migration: &Migration<'_>) -> bool {
 
 /// Whether DRBD has a Primary again, after a switch that had erased nothing.
 pub(super) fn serves_again(migration: &Migration<'_>) -> Result<bool, Failure> {
-    Ok(migration.state()?.is_some_and(|state| state.serves()) && is_drbd_intact(migration))
+    let is_own_promotion =
+        migration.record.is_outdating && service::mounts(migration, Side::Drbd)?.is_empty();
+    let serves = |state: State| state.has_primary_peer() || state.is_primary() && !is_own_promotion;
+    Ok(migration.state()?.is_some_and(serves) && is_drbd_intact(migration))
 }
 
 /// Refuses to go on with half-erased disks if DRBD has served meanwhile.
@@ -187,7 +202,9 @@ pub(super) fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
     if is_drbd_intact(migration) {
         let limit = reconnect(migration)?;
         within(limit, || check_drbd(migration, false))?;
+        peers::outdate(migration)?;
         migration.stop_drbd()?;
+        migration.record.is_outdating = false;
         // DRBD may have marked the disk since its state was read.
         create::refuse_stale(migration.config, migration.node)?;
         note_disks(migration)?;
@@ -200,7 +217,7 @@ pub(super) fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
     migration.reach(Step::Adopted)
 }
 
-/// Puts the sizes and UUIDs that the way back needs into the record. Does not save it.
+/// Puts the sizes, geometries and UUIDs that the way back needs into the record. Does not save it.
 pub(super) fn note_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
     let found = std::iter::zip(&migration.config.volumes, metadata::all(migration)?);
     for (volume, generations) in found {
@@ -213,7 +230,7 @@ pub(super) fn note_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
         let bytes = sector_bytes(&disk.path);
         migration.record.sector_bytes.insert(volume.clone(), bytes);
     }
-    Ok(())
+    metadata::note_geometries(migration)
 }
 
 /// Creates the node, and erases DRBD's metadata just before the node becomes usable.

@@ -4,17 +4,20 @@
 use nbd_server::admin::client::status_of;
 use nbd_server::admin::{Membership, Role};
 use nbd_server::internal::admin::Request;
-use nbd_server::internal::migration::Step;
+use nbd_server::internal::migration::{Step, copies};
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::{refused, unchanged};
-use repl_base::system::programs::within;
 use repl_base::ui::output::print;
 use repl_volume::attach;
 
 use super::migration::{Actions, Migration, other_reports};
 use super::service::{self, Side};
-use super::{BackArgs, Confirm, Loss, RunArgs, State, adopt, daemon, metadata, pacemaker, revert};
+use super::starters::boot;
+use super::{
+    BackArgs, Confirm, Loss, RunArgs, adopt, daemon, metadata, other_hosts, pacemaker, peers,
+    revert, role,
+};
 
 pub(super) fn switch_back(
     migration: &mut Migration<'_>,
@@ -44,6 +47,7 @@ pub(super) fn switch_back(
     if has_old_copy {
         confirm(Loss::NewWrites, migration.name())?;
         migration.record.has_old_copy = true;
+        migration.record.stayed_primary = None;
     }
     let is_fresh = matches!(step, Step::Switched | Step::Finished) && !has_old_copy;
     migration.reach(match step {
@@ -78,22 +82,21 @@ pub(super) fn switch_back(
         (false, true) => " Start the service.",
         (false, false) => "",
     };
-    done(
-        migration,
-        &format!("DRBD is Primary on this host, {data}.{next}"),
-    )
+    let role = match migration.state()?.is_some_and(|state| state.is_primary()) {
+        true => "is Primary on this host",
+        false => "runs on this host, and a mount promotes it",
+    };
+    done(migration, &format!("DRBD {role}, {data}.{next}"))
 }
 
 fn done(migration: &Migration<'_>, text: &str) -> Result<(), Failure> {
     let state = migration.state()?;
-    let next = match state.filter(|state| state.is_connected(&migration.resource)) {
-        Some(_) => format!(
-            "There is one copy until `drbdadm status {}` shows UpToDate everywhere.\n",
-            migration.name()
-        ),
-        None => revert::next_steps(migration),
-    };
-    print(&format!("{text}\n\n{next}")).map(drop)
+    let is_connected = state
+        .as_ref()
+        .is_some_and(|state| state.is_connected(&migration.resource));
+    let count = copies(state.map_or(1, |state| state.copies()));
+    let next = other_hosts::after_way_back(migration, is_connected);
+    print(&format!("{text}\n\nSo far {count}. {next}")).map(drop)
 }
 
 /// Checks that this host's old copy is the best data that is left.
@@ -106,6 +109,9 @@ fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
             migration.command("switch-back")
         );
     }
+    if migration.record.is_discarding {
+        bail!("this host has discarded its copy: run this on another host");
+    }
     if migration.step() == Step::Finished {
         bail!("this node has been admitted, and has the new writes: see recovery.md");
     }
@@ -115,13 +121,15 @@ fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
     if let Some(why) = migration.refusal_of_other_node() {
         bail!("another node runs, and may have the new writes: {why}");
     }
-    migration.waiting_drbd_host().map_or(Ok(()), |host| {
+    let hosts = migration.waiting_drbd_hosts().join(", ");
+    if !hosts.is_empty() {
         let (name, discard) = (migration.name(), migration.command("discard"));
-        Err(failed!(
-            "DRBD runs on {host}. If that host has gone back with the new writes, run `{discard}` \
-             here instead. If it has an old copy too, run `drbdadm down {name}` there first"
-        ))
-    })
+        bail!(
+            "DRBD runs on {hosts}. If the host of the switch has gone back with the new writes, run \
+             `{discard}` here instead. Otherwise first run `drbdadm down {name}` on {hosts}"
+        );
+    }
+    Ok(())
 }
 
 /// Refuses to continue the way back to an old copy once the host of the switch serves again.
@@ -183,7 +191,12 @@ fn plan(
         Step::Prepared | Step::Back | Step::Reverted => {}
         _ => adopt::refuse_other_move(migration)?,
     }
-    revert::check_tools(migration)?;
+    if has_node || matches!(step, Step::Erasing | Step::Joining | Step::Reverting) {
+        revert::check_tools(migration)?;
+    }
+    if has_node && !has_old_copy {
+        peers::refuse_other_server(migration)?;
+    }
     if let Some(cib) = &cib {
         pacemaker::prepare_way_back(&mut actions, migration, cib)?;
     } else if has_node && !has_old_copy {
@@ -215,12 +228,14 @@ fn plan(
             revert::give_back(m)
         });
     }
-    actions.add("start DRBD, and promote it", |m| revert::start_drbd(m));
+    actions.add("start DRBD, and promote it", |m| {
+        role::start_as_primary(m).and_then(|()| role::leave_to_mount(m))
+    });
     match cib {
         Some(_) => pacemaker::end_way_back(&mut actions),
         None => service::start(&mut actions, migration, Side::Drbd),
     }
-    restore_drbd_unit(&mut actions, migration);
+    restore_boot_units(&mut actions, migration);
     Ok(actions)
 }
 
@@ -233,13 +248,12 @@ fn check_node(migration: &Migration<'_>) -> Result<(), Failure> {
         }
         let counts = |m| matches!(m, Some(Membership::Member | Membership::Joining));
         let is_data = |name: &str| revert::is_data_node(migration, name);
-        let mut peers = status
+        let peers = status
             .peers
             .iter()
             .filter(|_| !migration.record.has_old_copy);
-        if let Some(peer) = peers.find(|peer| counts(peer.membership) && is_data(&peer.name)) {
-            return Err(revert::has_joined(&peer.name));
-        }
+        let joined = peers.filter(|peer| counts(peer.membership) && is_data(&peer.name));
+        revert::refuse_joined(&Vec::from_iter(joined.map(|peer| peer.name.clone())))?;
     }
     revert::check_node(migration)
 }
@@ -259,9 +273,10 @@ fn stop_node(migration: &mut Migration<'_>) -> Result<(), Failure> {
     revert::retire_node(migration)
 }
 
-fn restore_drbd_unit(actions: &mut Actions, migration: &Migration<'_>) {
-    if migration.record.had_drbd_unit {
-        actions.add("enable drbd.service again", daemon::restore_drbd_unit);
+fn restore_boot_units(actions: &mut Actions, migration: &Migration<'_>) {
+    let units = Vec::from_iter(migration.record.boot_units.iter().map(String::as_str));
+    if !units.is_empty() {
+        actions.add(format!("enable {} again", units.join(", ")), boot::restore);
     }
 }
 
@@ -277,32 +292,16 @@ fn undo_actions(migration: &Migration<'_>) -> Actions {
     if migration.record.under_pacemaker {
         pacemaker::release(&mut actions);
     } else if !matches!(migration.state(), Ok(Some(state)) if state.has_primary_peer()) {
-        actions.add("promote DRBD", promote_connected);
+        actions.add("promote DRBD", role::promote_connected);
         service::start(&mut actions, migration, Side::Drbd);
     }
-    restore_drbd_unit(&mut actions, migration);
+    restore_boot_units(&mut actions, migration);
     actions
 }
 
 pub(super) fn undo_switch(migration: &mut Migration<'_>) -> Result<(), Failure> {
     undo_actions(migration).run(migration)?;
     migration.reach(Step::Prepared)
-}
-
-/// Promotes DRBD once it has connected, because another host may have served meanwhile.
-fn promote_connected(migration: &mut Migration<'_>) -> Result<(), Failure> {
-    let name = migration.name();
-    within(adopt::CONNECT_LIMIT, || {
-        let state = State::of_running(name)?;
-        if state.is_primary() || state.is_connected(&migration.resource) {
-            return Ok(());
-        }
-        Err(failed!(
-            "DRBD is not connected, so another host may have newer data: run `drbdadm adjust \
-             {name}` on each. If they are lost, run `drbdadm primary {name}` here"
-        ))
-    })?;
-    migration.drbdadm(&["primary"])
 }
 
 /// Starts the service on this node again if this run stopped it, and the node still has the disks.
@@ -384,7 +383,10 @@ mod tests {
         let mut migration = migration(&site);
         migration.record.under_pacemaker = true;
         for had_unit in [false, true] {
-            migration.record.had_drbd_unit = had_unit;
+            migration
+                .record
+                .boot_units
+                .extend(had_unit.then(|| "drbd.service".into()));
             let texts = texts(|actions| *actions = undo_actions(&migration));
             assert!(texts[0] == "start DRBD" && texts[1].contains("maintenance mode off"));
             assert_eq!(

@@ -1,4 +1,4 @@
-//! Starts and stops this host's `repld`, and keeps `drbd.service` from delaying the boot.
+//! Starts and stops this host's `repld`.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -14,11 +14,8 @@ use nix::unistd::Pid;
 use repl_base::Failure;
 use repl_base::nodes::on_disk::is_running;
 use repl_base::nodes::send::send;
-use repl_base::system::drbd::{DRBD_UNIT, drbdadm, has_drbd_unit};
 use repl_base::system::programs::{ANSWER, output, within};
 use repl_base::system::systemd::{self, unit_is};
-use repl_pacemaker::cibadmin::Cib;
-use repl_pacemaker::from_drbd::has_drbd;
 
 use super::migration::Migration;
 use super::service;
@@ -114,38 +111,4 @@ pub(super) fn stop(migration: &Migration<'_>) -> Result<(), Failure> {
         true => Err(failed!("repld does not stop: see its log")),
         false => Ok(()),
     })
-}
-
-/// Whether `drbd.service` is enabled, and can be disabled. Warns if another resource needs it.
-pub(super) fn can_disable_drbd_unit(migration: &Migration<'_>) -> bool {
-    if !has_drbd_unit() {
-        return false;
-    }
-    let (name, cib) = (migration.name(), Cib::LIVE.query().ok());
-    let is_managed = |other: &str| cib.as_ref().is_some_and(|cib| has_drbd(cib, other));
-    let all = drbdadm(&[], "sh-resources").unwrap_or_default();
-    let mut others = all.split_whitespace();
-    let Some(other) = others.find(|other| *other != name && !is_managed(other)) else {
-        return true;
-    };
-    eprintln!(
-        "replctl: warning: {DRBD_UNIT} stays enabled, because DRBD's resource {other} needs it. \
-         Until the file of {name} is removed, the boot waits for its peer: set `startup {{ \
-         wfc-timeout 1; degr-wfc-timeout 1; }}` in that file"
-    );
-    false
-}
-
-/// By default `drbd.service` waits without limit for the other hosts, and Pacemaker waits for it.
-pub(super) fn disable_drbd_unit(migration: &mut Migration<'_>) -> Result<(), Failure> {
-    migration.record.had_drbd_unit = true;
-    migration.reach(migration.step())?;
-    systemd::order(&["disable"], &[DRBD_UNIT])
-}
-
-pub(super) fn restore_drbd_unit(migration: &mut Migration<'_>) -> Result<(), Failure> {
-    if std::mem::take(&mut migration.record.had_drbd_unit) {
-        systemd::order(&["enable"], &[DRBD_UNIT])?;
-    }
-    Ok(())
 }

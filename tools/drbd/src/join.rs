@@ -1,4 +1,4 @@
-//! The verbs that give up this host's copy: `join` for this cluster, and `discard` for DRBD.
+//! `replctl drbd join`: gives up this host's DRBD copy for this cluster.
 
 use nbd_server::internal::migration::Step;
 use repl_base::Failure;
@@ -10,7 +10,8 @@ use repl_volume::create::Contents;
 
 use super::metadata::Generations;
 use super::migration::Migration;
-use super::{Confirm, JoinArgs, Loss, adopt, daemon, revert, service};
+use super::starters::boot::{self, BootUnits};
+use super::{Confirm, JoinArgs, Loss, adopt, daemon, starters};
 
 pub(super) fn join(
     migration: &mut Migration<'_>,
@@ -20,7 +21,7 @@ pub(super) fn join(
     let primary = migration.other_primary().map(|report| report.node.clone());
     if !migration.has_node() {
         adopt::check_node(migration, args.takeover.wipe).map_err(refused)?;
-        service::refuse_other_starters(migration).map_err(refused)?;
+        starters::refuse(migration, &[]).map_err(refused)?;
         check_join(migration, primary.as_deref(), args.discard_writes).map_err(refused)?;
         confirm(Loss::DrbdCopy, migration.name())?;
         take_disks(migration).map_err(|failure| {
@@ -35,7 +36,11 @@ pub(super) fn join(
     };
     let primary = primary.as_deref().unwrap_or("the Primary");
     let finish = migration.command("finish");
-    print(&format!("{next} on {primary}: {finish}\n")).map(drop)
+    let when = match migration.other_disk_hosts().count() {
+        0 | 1 => "",
+        _ => ", once each other host has joined",
+    };
+    print(&format!("{next} on {primary}{when}: {finish}\n")).map(drop)
 }
 
 fn check_join(
@@ -68,7 +73,7 @@ fn check_join(
     }
     for (_, disk) in &migration.volumes {
         let path = disk.path.display();
-        let why = match Generations::read(migration, disk, Some(primary))? {
+        let why = match Generations::read(migration, disk)? {
             Some(found) if found.is_ahead_of_peer() => format!(
                 "DRBD has served from {path} since the switch, and {primary} lacks those writes"
             ),
@@ -90,90 +95,11 @@ fn take_disks(migration: &mut Migration<'_>) -> Result<(), Failure> {
     adopt::note_disks(migration)?;
     migration.record.has_old_copy = true;
     migration.record.returned_uuid = None;
+    migration.record.is_discarding = false;
     migration.reach(Step::Joining)?;
-    if daemon::can_disable_drbd_unit(migration) {
-        daemon::disable_drbd_unit(migration)?;
-    }
+    boot::disable(migration, &BootUnits::to_disable(migration.name())?)?;
     adopt::create_node(migration, Contents::Seed)?;
     migration.reach(Step::Joined)
-}
-
-pub(super) fn discard(
-    migration: &mut Migration<'_>,
-    discards_writes: bool,
-    confirm: Confirm<'_>,
-) -> Result<(), Failure> {
-    check_discard(migration, discards_writes).map_err(refused)?;
-    confirm(Loss::OwnCopy, migration.name())?;
-    if migration.has_node() {
-        daemon::stop(migration)?;
-    }
-    // From here on no verb may present these disks as the newest data.
-    migration.reach(Step::Prepared)?;
-    revert::remove_node_files(migration)?;
-    migration.stop_drbd()?;
-    migration.drbdadm(&["create-md", "--force"])?;
-    repl_volume::hiding::end(migration.config);
-    migration.drbdadm(&["adjust"])?;
-    daemon::restore_drbd_unit(migration)?;
-    migration.reach(Step::Prepared)?;
-    let (me, name) = (&migration.node.name, migration.name());
-    print(&format!(
-        "{me} has discarded its copy. DRBD copies the data from its Primary once it connects: run \
-         `drbdadm adjust {name}` there, and under Pacemaker also `{}`.\n",
-        migration.command("switch-back")
-    ))
-    .map(drop)
-}
-
-fn check_discard(migration: &Migration<'_>, discards_writes: bool) -> Result<(), Failure> {
-    let me = &migration.node.name;
-    if migration.state()?.is_some_and(|state| state.is_primary()) {
-        bail!("DRBD is Primary on {me}: run this on the host whose copy is to be replaced");
-    }
-    service::refuse_attached(migration)?;
-    if let Some(primary) = migration.other_primary() {
-        bail!(
-            "{} has not gone back to DRBD: run `{}` there first",
-            primary.node,
-            migration.command("switch-back")
-        );
-    }
-    let state = migration.state()?;
-    if state
-        .as_ref()
-        .is_some_and(|s| s.is_synced(&migration.resource))
-    {
-        bail!("all copies of DRBD are UpToDate, so there is nothing to replace");
-    }
-    let has_served = match migration.step() {
-        Step::Stopping | Step::Erasing | Step::Joining | Step::Joined => false,
-        Step::Prepared | Step::Back => migration.has_node(),
-        _ => true,
-    };
-    let is_ahead = || {
-        let mut found = super::metadata::all(migration)?.into_iter().flatten();
-        Ok::<_, Failure>(found.any(Generations::is_ahead_of_peer))
-    };
-    if !discards_writes && (has_served || is_ahead()?) {
-        bail!(
-            "{me} may have writes that no other host has. Copy the files that you need from it. \
-             To lose those writes, add --discard-writes"
-        );
-    }
-    let has_source = || {
-        state.is_some_and(|state| state.has_primary_peer())
-            || migration.waiting_drbd_host().is_some()
-    };
-    if !discards_writes && !has_source() {
-        bail!(
-            "no other host offers its data through DRBD, so this may be the only way back: run \
-             `drbdadm adjust {}` on the host that has gone back. To discard this copy anyway, add \
-             --discard-writes",
-            migration.name()
-        );
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -16,13 +16,18 @@ extern crate repl_base;
 mod adopt;
 mod back;
 mod daemon;
+mod discard;
 mod join;
 mod metadata;
 mod migration;
+mod other_hosts;
 mod pacemaker;
+mod peers;
 mod record;
 mod revert;
+mod role;
 mod service;
+mod starters;
 mod status;
 mod switch;
 #[cfg(test)]
@@ -37,6 +42,7 @@ use repl_base::system::drbd::{Disk, Resource, State};
 
 use self::migration::Migration;
 use self::record::Record;
+use self::starters::boot::BootUnits;
 pub use self::status::{or_progress, refuse_early_witness, warn_of_growth};
 
 /// The arguments of `replctl drbd`.
@@ -52,7 +58,7 @@ enum Verb {
     ///
     /// Run it on DRBD's Primary. It checks everything while the service runs. Then it stops the
     /// service, adopts the disks, starts repld, and starts the service again. Under Pacemaker it
-    /// also converts the configuration. The disks of the other hosts are not touched.
+    /// also converts the configuration. The other hosts keep their data, which DRBD 9 marks Outdated.
     ///
     /// If it is interrupted, run it again to continue, or run switch-back to undo it. New writes
     /// have only one copy until another host has joined.
@@ -88,6 +94,9 @@ enum Verb {
     ///
     /// After the way back, run it on a host that has joined, or that has other writes than DRBD's
     /// Primary. It removes the node. Confirm with the DRBD resource's name as one line on stdin.
+    ///
+    /// If more than two hosts have a disk, it copies only from the Primary, and waits for that copy.
+    /// If it is interrupted, run it again to continue.
     Discard {
         /// Name of the DRBD resource
         resource: String,
@@ -99,7 +108,7 @@ enum Verb {
     ///
     /// Unmount the file system and demote DRBD first. The command is refused unless all DRBD hosts
     /// are connected, Secondary and UpToDate. It stops DRBD on this host, and erases its metadata
-    /// here. The disks of the other hosts are not touched.
+    /// here. The other hosts keep their data, which DRBD 9 marks Outdated.
     ///
     /// New writes have only one copy until another host has joined.
     Adopt(Takeover),
@@ -212,19 +221,26 @@ pub fn run(
         Verb::Discard {
             resource,
             discard_writes,
-        } => join::discard(&mut open(resource)?, *discard_writes, confirm),
+        } => discard::discard(&mut open(resource)?, *discard_writes, confirm),
         Verb::Adopt(args) => adopt::adopt(&mut open(&args.resource)?, args),
         Verb::Revert { resource } => revert::revert(&mut open(resource)?),
     }
 }
 
 /// Records that this host is prepared for a move of `resource`, unless a move has begun. Returns
-/// whether Pacemaker runs the resource.
-pub fn prepare(node: &Node, resource: &str) -> Result<bool, Failure> {
+/// whether Pacemaker runs the resource, and the commands that stop DRBD on the other hosts.
+pub fn prepare(node: &Node, resource: &str) -> Result<(bool, Vec<String>), Failure> {
     let mut record = Record::load(node, resource)?;
     if record.is_on_drbd() {
         record.under_pacemaker = pacemaker::save_configuration(node, resource)?;
+        record.boot_units = BootUnits::read(resource)?.own.into_iter().collect();
         record.save(node, record.step)?;
+        // The switch sees only the starters of its own host, and refuses if it cannot look.
+        let found =
+            Resource::read(resource).and_then(|resource| starters::on_host(&resource, node));
+        for obstacle in found.unwrap_or_else(|failure| vec![failure.line()]) {
+            eprintln!("replctl: warning: to do before the switch: {obstacle}");
+        }
     }
-    Ok(record.under_pacemaker)
+    Ok((record.under_pacemaker, other_hosts::stop_commands(&record)))
 }

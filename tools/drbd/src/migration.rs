@@ -3,8 +3,6 @@
 mod actions;
 
 use std::fs::File;
-use std::net::TcpStream;
-use std::time::Duration;
 
 use nbd_server::admin::Report;
 use nbd_server::admin::client::Client;
@@ -18,15 +16,13 @@ use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts, reports_of};
 use repl_base::procedure::unchanged;
-use repl_base::system::drbd::drbdadm;
+use repl_base::system::drbd::{Host, drbdadm};
 use repl_base::system::programs::change;
 
 pub(super) use self::actions::Actions;
+use super::metadata::Place;
 use super::record::Record;
-use super::{Disk, Resource, State};
-
-/// How long another host may take to accept a connection to DRBD's port.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+use super::{Disk, Resource, State, peers};
 
 /// One DRBD resource on this host, on its way to this cluster or back.
 pub(super) struct Migration<'a> {
@@ -109,14 +105,20 @@ impl<'a> Migration<'a> {
         self.state()?.map_or(Ok(()), |_| self.drbdadm(&["down"]))
     }
 
-    /// Returns another host with a disk whose DRBD waits for a connection.
-    pub(super) fn waiting_drbd_host(&self) -> Option<String> {
-        let own = self.resource.host(self.node).ok();
-        let answers = |address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok();
-        let hosts = self.resource.hosts.iter();
-        let mut others = hosts.filter(|host| Some(*host) != own && !host.disks.is_empty());
-        let found = others.find(|host| host.addresses.iter().any(answers))?;
-        Some(found.label())
+    /// Returns DRBD's other hosts that have disks.
+    pub(super) fn other_disk_hosts(&self) -> impl Iterator<Item = &Host> {
+        peers::with_disks(&self.resource, self.node)
+    }
+
+    /// Returns the other hosts with a disk whose DRBD waits for a connection.
+    pub(super) fn waiting_drbd_hosts(&self) -> Vec<String> {
+        peers::waiting(&self.resource, self.node)
+    }
+
+    /// Whether this host has DRBD 9, and not 8.4.
+    pub(super) fn has_drbd_nine(&self) -> Result<bool, Failure> {
+        let first = self.volumes.first();
+        first.map_or(Ok(false), |(_, disk)| Ok(Place::of(self, disk)?.is_nine()))
     }
 
     /// Returns why another data node runs but does not answer, such as another secret.
@@ -267,7 +269,12 @@ pub(super) mod tests {
             path: "disk".into(),
         };
         let mut migration = migration(&site);
-        for (name, disks, waits) in [("pbx-a", 1, false), ("pbx-w", 0, false), ("pbx-b", 1, true)] {
+        for (name, disks, waiting) in [
+            ("pbx-a", 1, ""),
+            ("pbx-w", 0, ""),
+            ("pbx-b", 1, "pbx-b"),
+            ("pbx-c", 1, "pbx-b pbx-c"),
+        ] {
             migration
                 .resource
                 .hosts
@@ -276,10 +283,7 @@ pub(super) mod tests {
                     addresses: vec![listener.local_addr().unwrap()],
                     disks: vec![disk.clone(); disks],
                 });
-            assert_eq!(
-                migration.waiting_drbd_host().as_deref(),
-                waits.then_some(name)
-            );
+            assert_eq!(migration.waiting_drbd_hosts().join(" "), waiting);
         }
         let others = other_hosts(&site.config, site.node()).map(|node| &node.name);
         assert_eq!(Vec::from_iter(others), ["pbx-b"]);

@@ -9,9 +9,13 @@ use nbd_server::internal::migration::{Progress, Step, finished_path, record_path
 use repl_base::Failure;
 use serde::{Deserialize, Serialize};
 
+use super::metadata::Geometry;
+use super::starters::boot::DRBD_UNIT;
+
 /// The contents of `DATA_DIR/drbd.json`. Version 0.2 wrote only `resource` and `volume_bytes`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "the stored keys are fixed")]
 pub(super) struct Record {
     pub(super) resource: String,
     pub(super) step: Step,
@@ -26,8 +30,18 @@ pub(super) struct Record {
     pub(super) has_old_copy: bool,
     /// The current UUID with which the way back gives the disks to DRBD.
     pub(super) returned_uuid: Option<u64>,
-    /// Whether `drbd.service` was enabled before the move.
-    pub(super) had_drbd_unit: bool,
+    /// The geometry of each volume's metadata under DRBD.
+    pub(super) geometries: BTreeMap<String, Geometry>,
+    /// The units that started DRBD at boot before the move.
+    pub(super) boot_units: BTreeSet<String>,
+    /// Whether `drbd.service` is one of them. Versions up to 0.6 have only this field.
+    had_drbd_unit: bool,
+    /// Whether DRBD stayed Primary when the switch had unmounted it. `None` if nobody has looked.
+    pub(super) stayed_primary: Option<bool>,
+    /// Whether the switch has promoted and disconnected DRBD only to mark the other hosts' disks.
+    pub(super) is_outdating: bool,
+    /// Whether `discard` has yet to fill this host's disks.
+    pub(super) is_discarding: bool,
     pub(super) service: Service,
 }
 
@@ -38,7 +52,10 @@ impl Record {
             let Some(Progress { step, .. }) = Progress::load(node)? else {
                 return Ok(None);
             };
-            let stored = serde_json::from_slice(&std::fs::read(record_path(node))?)?;
+            let mut stored: Self = serde_json::from_slice(&std::fs::read(record_path(node))?)?;
+            stored
+                .boot_units
+                .extend(stored.had_drbd_unit.then(|| DRBD_UNIT.to_owned()));
             Ok(Some(Self { step, ..stored }))
         };
         let path = record_path(node).display().to_string();
@@ -71,6 +88,7 @@ impl Record {
         let path = record_path(node);
         let next = Self {
             step,
+            had_drbd_unit: self.boot_units.contains(DRBD_UNIT),
             ..self.clone()
         };
         let write = || {
@@ -121,7 +139,7 @@ mod tests {
     fn the_record_of_another_resource_counts_only_while_its_move_is_open() {
         let site = Site::new("a");
         let mut record = Record::load(site.node(), "r0").unwrap();
-        record.had_drbd_unit = true;
+        record.boot_units.insert(DRBD_UNIT.into());
         for (step, is_open) in [
             (Step::Prepared, false),
             (Step::Switched, true),
@@ -161,6 +179,25 @@ mod tests {
         std::fs::remove_dir(record_path(site.node())).unwrap();
         std::fs::write(record_path(site.node()), "{").unwrap();
         assert!(Record::load(site.node(), "r0").is_err());
+    }
+
+    #[test]
+    fn a_record_of_version_0_6_names_its_boot_unit_and_no_geometry() {
+        let site = Site::new("a");
+        let text = r#"{"resource": "r0", "step": "switched", "had_drbd_unit": true}"#;
+        std::fs::write(record_path(site.node()), text).unwrap();
+        let mut record = Record::load(site.node(), "r0").unwrap();
+        assert_eq!(Vec::from_iter(&record.boot_units), [DRBD_UNIT]);
+        assert!(record.geometries.is_empty() && record.stayed_primary.is_none());
+
+        record.boot_units.clear();
+        record.save(site.node(), Step::Back).unwrap();
+        assert!(
+            Record::load(site.node(), "r0")
+                .unwrap()
+                .boot_units
+                .is_empty()
+        );
     }
 
     #[test]

@@ -10,13 +10,15 @@ use nbd_server::startup::superblock;
 use repl_base::Failure;
 use repl_base::nodes::on_disk::Disk;
 use repl_base::procedure::{refused, unchanged};
+use repl_base::system::programs::ask;
 use repl_base::ui::output::print;
 use replicator::journal::scan::scan;
 use replicator::meta::superblock::Superblock;
 
-use super::metadata::{self, Generations, Newest};
+use super::metadata::{self, Checked, Generations, Newest, Place};
 use super::migration::Migration;
-use super::{State, pacemaker, service};
+use super::starters::boot;
+use super::{other_hosts, pacemaker, role, service};
 
 pub(super) fn revert(migration: &mut Migration<'_>) -> Result<(), Failure> {
     let has_disks = match migration.step() {
@@ -27,12 +29,15 @@ pub(super) fn revert(migration: &mut Migration<'_>) -> Result<(), Failure> {
         return Err(unchanged(not_adopted(migration)));
     }
     pacemaker::refuse_managed(migration, "switch-back").map_err(refused)?;
+    check_tools(migration).map_err(refused)?;
     if migration.has_node() {
         retire_node(migration).map_err(refused)?;
     } else if migration.step() == Step::Reverting {
         check_metadata(migration).map_err(refused)?;
     }
-    let started = give_back(migration).and_then(|()| start_drbd(migration));
+    let started = give_back(migration)
+        .and_then(|()| role::start_as_primary(migration))
+        .and_then(|()| boot::restore(migration));
     started.map_err(|failure| {
         failed!("{failure}. The data is intact: fix that, and run this again")
     })?;
@@ -41,8 +46,10 @@ pub(super) fn revert(migration: &mut Migration<'_>) -> Result<(), Failure> {
         migration.reach(Step::Back)?;
     }
     print(&format!(
-        "DRBD is Primary on this host, with all writes. Mount it, and start the service.\n\n{}",
-        next_steps(migration)
+        "DRBD is Primary on this host, with all writes. Mount it, and start the service. It \
+         stays Primary until you run `drbdadm secondary {}`.\n\nSo far there is one copy. {}",
+        migration.name(),
+        other_hosts::after_way_back(migration, false)
     ))
     .map(drop)
 }
@@ -51,32 +58,6 @@ pub(super) fn not_adopted(migration: &Migration<'_>) -> String {
     format!(
         "this host does not have adopted disks of {}; run this on the host that ran the switch",
         migration.name()
-    )
-}
-
-/// Returns the commands with which DRBD gets its other copies back.
-pub(super) fn next_steps(migration: &Migration<'_>) -> String {
-    let (name, discard) = (migration.name(), migration.command("discard"));
-    if migration.record.has_old_copy {
-        return format!(
-            "There is one copy. If the lost host returns, start no service there, and run there:\n  \
-             {discard} --discard-writes\n\nThen on this host:\n  {}\n",
-            match migration.record.under_pacemaker {
-                true => migration.command("switch-back"),
-                false => format!("drbdadm adjust {name}"),
-            }
-        );
-    }
-    let other = match migration.record.taken_uuids.is_empty() {
-        true => discard.clone(),
-        false => format!("drbdadm adjust {name}"),
-    };
-    format!(
-        "There is one copy until `drbdadm status {name}` shows UpToDate everywhere.\n\n\
-         On every other host, so that DRBD replaces its older copy:\n  {other}\n\n\
-         Instead, on a host that has run `replctl drbd join`, or has served since the switch:\n  \
-         {discard}\n\n\
-         Then on this host:\n  drbdadm adjust {name}\n"
     )
 }
 
@@ -90,12 +71,14 @@ pub(super) fn is_data_node(migration: &Migration<'_>, name: &str) -> bool {
     node.map_or(true, |(_, node)| node.role == NodeRole::Data)
 }
 
-/// Returns another data node that the node's metadata lists as having a copy.
-pub(super) fn other_copy(migration: &Migration<'_>) -> Result<Option<String>, Failure> {
+/// Returns the other data nodes that the node's metadata lists as having a copy.
+pub(super) fn other_copies(migration: &Migration<'_>) -> Result<Vec<String>, Failure> {
     let superblock = read_superblock(migration)?;
     let nodes = superblock.config.iter().flat_map(|at| &at.config.nodes);
-    let mut names = nodes.filter(|n| n.is_fed()).map(|n| n.name.to_string());
-    Ok(names.find(|name| *name != migration.node.name && is_data_node(migration, name)))
+    let names = nodes.filter(|n| n.is_fed()).map(|n| n.name.to_string());
+    Ok(names
+        .filter(|name| *name != migration.node.name && is_data_node(migration, name))
+        .collect())
 }
 
 /// Checks that the stores hold usable data, that no other node has newer data, and that the
@@ -109,24 +92,31 @@ pub(super) fn check_node(migration: &Migration<'_>) -> Result<(), Failure> {
              bring the Primary back, or restore a backup"
         );
     }
-    match other_copy(migration)? {
-        Some(_) if migration.record.has_old_copy => {
-            bail!("this node has received the new writes: see recovery.md to serve from it");
-        }
-        Some(other) => return Err(has_joined(&other)),
-        None => {}
+    let others = other_copies(migration)?;
+    if !others.is_empty() && migration.record.has_old_copy {
+        bail!("this node has received the new writes: see recovery.md to serve from it");
     }
+    refuse_joined(&others)?;
     for (_, volume) in superblock.volumes.iter() {
         check_size(migration, &volume.name, volume.bytes)?;
     }
     check_metadata(migration)
 }
 
-pub(super) fn has_joined(other: &str) -> Failure {
-    failed!(
-        "{other} has joined, and may have newer data: to go back all the same, promote this node, \
-         run `replctl drop {other}`, and stop and disable repld on {other}"
-    )
+/// Refuses the way back if any of these other nodes has a copy.
+pub(super) fn refuse_joined(others: &[String]) -> Result<(), Failure> {
+    let has = match others {
+        [] => return Ok(()),
+        [_] => "has",
+        _ => "have",
+    };
+    let names = others.join(", ");
+    let drops = Vec::from_iter(others.iter().map(|other| format!("`replctl drop {other}`")));
+    Err(failed!(
+        "{names} {has} joined, and may have newer data: to go back all the same, promote this \
+         node, run {}, and stop and disable repld on {names}",
+        drops.join(" and ")
+    ))
 }
 
 pub(super) fn check_size(migration: &Migration<'_>, name: &str, bytes: u64) -> Result<(), Failure> {
@@ -162,11 +152,19 @@ pub(super) fn check_metadata(migration: &Migration<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks that DRBD's tools will accept the metadata of the way back.
-pub(super) fn check_tools(migration: &Migration<'_>) -> Result<(), Failure> {
-    let uuid = metadata::new_uuid()?;
-    let mut volumes = migration.volumes.iter();
-    volumes.try_for_each(|(volume, disk)| newest(migration, volume, uuid).check(migration, disk))
+/// Checks that DRBD is loaded, and that its metadata fits beside each volume. Returns that metadata.
+pub(super) fn check_tools(migration: &Migration<'_>) -> Result<Vec<(Place, Checked)>, Failure> {
+    ask("drbdsetup", &["events2", "--now", "all"]).map_err(|failure| {
+        failed!("{failure}. Install DRBD's module for the running kernel, and run `modprobe drbd`")
+    })?;
+    let uuid = migration.record.returned_uuid;
+    let uuid = uuid.map_or_else(metadata::new_uuid, Ok)?;
+    let check = |(volume, disk): &(String, _)| {
+        let place = Place::of(migration, disk)?;
+        let checked = newest(migration, volume, uuid).check(&place, &migration.node.data_dir)?;
+        Ok((place, checked))
+    };
+    migration.volumes.iter().map(check).collect()
 }
 
 fn newest(migration: &Migration<'_>, volume: &str, uuid: u64) -> Newest {
@@ -175,6 +173,7 @@ fn newest(migration: &Migration<'_>, volume: &str, uuid: u64) -> Newest {
         uuid,
         older_uuid: record.taken_uuids.get(volume).copied(),
         bytes: record.volume_bytes.get(volume).copied().unwrap_or(0),
+        geometry: record.geometries.get(volume).copied(),
     }
 }
 
@@ -242,34 +241,17 @@ pub(super) fn give_back(migration: &mut Migration<'_>) -> Result<(), Failure> {
             migration.stop_drbd()?;
             check_metadata(migration)?;
         }
-        for ((volume, disk), found) in std::iter::zip(&migration.volumes, metadata::all(migration)?)
+        for ((place, checked), found) in
+            std::iter::zip(check_tools(migration)?, metadata::all(migration)?)
         {
             if !is_done(&found) {
-                newest(migration, volume, uuid).write(migration, disk)?;
+                checked.write(&place)?;
             }
         }
         migration.reach(Step::Reverted)?;
     }
     repl_volume::hiding::end(migration.config);
     remove_node_files(migration)
-}
-
-/// Starts DRBD on disks that have the newest data, and promotes it.
-pub(super) fn start_drbd(migration: &Migration<'_>) -> Result<(), Failure> {
-    migration.drbdadm(&["adjust"])?;
-    let state = State::of_running(migration.name())?;
-    if state.has_primary_peer() {
-        bail!(
-            "DRBD is Primary on another host: there, stop the service, unmount, and run `drbdadm \
-             secondary {}`",
-            migration.name()
-        );
-    }
-    // Quorum or fencing may keep a host without peers from being promoted.
-    match migration.drbdadm(&["primary"]) {
-        Err(_) if state.is_consistent() => migration.drbdadm(&["primary", "--force"]),
-        result => result,
-    }
 }
 
 #[cfg(test)]
@@ -303,6 +285,7 @@ mod tests {
             uuid,
             older_uuid,
             bytes,
+            ..
         } = newest(&migration, "rec", 8);
         assert_eq!((uuid, older_uuid, bytes), (8, Some(6), 8192));
     }
@@ -330,6 +313,18 @@ mod tests {
     }
 
     #[test]
+    fn each_host_that_has_joined_must_be_dropped() {
+        let why = refuse_joined(&["b", "c", "d"].map(String::from))
+            .unwrap_err()
+            .to_string();
+        repl_testing::assert_contains(
+            &why,
+            &["b, c, d have joined", "drop b`", "drop c`", "drop d`"],
+        );
+        refuse_joined(&[]).unwrap();
+    }
+
+    #[test]
     fn a_seed_that_has_received_nothing_can_go_back() {
         let site = Site::new("a");
         repl_volume::create::create(
@@ -342,23 +337,5 @@ mod tests {
         let mut migration = migration(&site);
         migration.record.volume_bytes.insert("db".into(), 4 << 20);
         check_node(&migration).unwrap();
-    }
-
-    #[test]
-    fn other_hosts_discard_their_copies_unless_drbd_knows_that_they_are_older() {
-        let site = Site::new("a");
-        let mut migration = migration(&site);
-        let discard = format!("older copy:\n  {}\n", migration.command("discard"));
-        assert!(next_steps(&migration).contains(&discard));
-        migration.record.taken_uuids.insert("db".into(), 2);
-        assert!(next_steps(&migration).contains("older copy:\n  drbdadm adjust r0\n"));
-        assert!(!next_steps(&migration).contains("--discard-writes"));
-        migration.record.has_old_copy = true;
-        assert!(
-            next_steps(&migration)
-                .ends_with("--discard-writes\n\nThen on this host:\n  drbdadm adjust r0\n")
-        );
-        migration.record.under_pacemaker = true;
-        assert!(next_steps(&migration).ends_with("drbd switch-back r0\n"));
     }
 }

@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use nbd_server::mounts::unescape;
 use repl_base::Failure;
 use repl_base::system::drbd::{drbdadm, sector_bytes};
-use repl_base::system::paths::{entries_in, real, text_or_empty};
+use repl_base::system::paths::{entries_in, real};
 use repl_base::system::programs::{ANSWER, ask, ended};
 use repl_base::system::systemd::{self, Property};
-use repl_base::system::tree::cannot;
 use repl_base::system::{blkid, processes};
 use repl_volume::{attach, mount};
 use serde::Deserialize;
 
+use super::Disk;
 use super::migration::{Actions, Migration};
 use super::record::{Mount, Service};
 
@@ -95,6 +94,13 @@ pub(super) fn note(
     }
     if !units.is_empty() {
         service.units = units.to_vec();
+        if service.mounts.is_empty() {
+            eprintln!(
+                "replctl: warning: no volume is mounted, so {} would be started without a mount. \
+                 If the service needs one, mount it first",
+                units.join(", ")
+            );
+        }
     }
     Ok(())
 }
@@ -163,15 +169,23 @@ pub(super) fn choose_devices(
 
 /// The texts by which a line of fstab or a Pacemaker resource can name one of the volumes.
 pub(super) struct Sources<'a> {
-    migration: &'a Migration<'a>,
+    resource: &'a str,
+    disks: Vec<&'a Disk>,
     /// The UUIDs and labels of the file systems, in each of their spellings.
     tags: Vec<String>,
 }
 
 impl<'a> Sources<'a> {
     pub(super) fn of(migration: &'a Migration<'a>) -> Self {
-        let mut tags = Vec::new();
-        for (_, disk) in &migration.volumes {
+        Self::new(
+            migration.name(),
+            migration.volumes.iter().map(|(_, disk)| disk),
+        )
+    }
+
+    pub(super) fn new(resource: &'a str, disks: impl IntoIterator<Item = &'a Disk>) -> Self {
+        let (disks, mut tags) = (Vec::from_iter(disks), Vec::new());
+        for disk in &disks {
             for (tag, dir) in [("UUID", "by-uuid"), ("LABEL", "by-label")] {
                 // Without `--usages`, `blkid` reports DRBD's metadata instead.
                 let options = ["--probe", "--usages", "filesystem"];
@@ -180,43 +194,19 @@ impl<'a> Sources<'a> {
                 }
             }
         }
-        Self { migration, tags }
+        Self {
+            resource,
+            disks,
+            tags,
+        }
     }
 
     pub(super) fn contains(&self, text: &str) -> bool {
-        let mut disks = self.migration.volumes.iter().map(|(_, disk)| disk);
-        disks.any(|disk| disk.is_named_by(text, self.migration.name()))
+        self.disks
+            .iter()
+            .any(|disk| disk.is_named_by(text, self.resource))
             || self.tags.contains(&text.replace('"', ""))
     }
-}
-
-/// Refuses whatever would use DRBD's device, or the adopted disk itself, after a reboot.
-pub(super) fn refuse_other_starters(migration: &Migration<'_>) -> Result<(), Failure> {
-    let name = migration.name();
-    if systemd::may_be_active(&format!("drbd-services@{name}.target")) {
-        bail!(
-            "drbd-reactor runs the service of {name}: disable its promoter on every host with \
-             `drbd-reactorctl disable`, and restart drbd-reactor"
-        );
-    }
-    let (sources, targets) = (Sources::of(migration), mounts(migration, Side::Drbd)?);
-    let fstab = text_or_empty("/etc/fstab").map_err(cannot("read", "/etc/fstab".as_ref()))?;
-    for line in fstab.lines().filter(|l| !l.trim_start().starts_with('#')) {
-        let [source, dir, _, options, ..] = Vec::from_iter(line.split_whitespace())[..] else {
-            continue;
-        };
-        let is_ours = sources.contains(&unescape(source).to_string_lossy())
-            || targets
-                .iter()
-                .any(|m| Path::new(&m.target) == unescape(dir));
-        if is_ours && !options.split(',').any(|option| option == "noauto") {
-            bail!(
-                "/etc/fstab mounts {dir} at boot, which would bypass repld or stop the boot: add \
-                 the option noauto to that line, on every host"
-            );
-        }
-    }
-    Ok(())
 }
 
 /// Returns what would keep the devices of `side` busy after the recorded units have stopped.

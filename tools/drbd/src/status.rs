@@ -1,19 +1,19 @@
 //! The part of a move in other verbs: `status` on a host where `repld` does not run, and `replace`.
 
+mod on_drbd;
+
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Membership, Report, Severity};
+use nbd_server::admin::{AdminError, ExitCode, Finding, Membership};
 use nbd_server::config::{Config, Node};
-use nbd_server::internal::admin::Advice;
 use nbd_server::internal::migration::{Progress, Step};
-use nbd_server::shell::quoted;
 use repl_base::Failure;
 use repl_base::nodes::queries::is_data_node;
 use repl_base::procedure::unchanged;
 use repl_base::ui::advice::shown_command;
 use repl_base::ui::output::print;
 
-use super::migration::other_reports;
-use super::{Resource, State};
+use self::on_drbd::Facts;
+use super::{Resource, peers};
 
 /// Refuses to admit a witness while a move has only one copy: every write would then need it.
 pub fn refuse_early_witness(config: &Config, node: &Node, peer: &str) -> Result<(), Failure> {
@@ -53,6 +53,9 @@ pub fn or_progress(
     node: &Node,
     json: bool,
 ) -> Result<(), Failure> {
+    if !json {
+        warn_of_old_copies(node);
+    }
     let is_absent = |failure: &Failure| failure.exit_code() == ExitCode::Unreachable;
     if !shown.as_ref().is_err_and(is_absent)
         || repl_base::nodes::on_disk::is_running(&node.data_dir)
@@ -81,82 +84,32 @@ pub fn or_progress(
     Err(AdminError::new(ExitCode::Unreachable, text).into())
 }
 
+/// Warns while DRBD runs on another host after the switch. `repld` cannot see that.
+fn warn_of_old_copies(node: &Node) {
+    let progress = Progress::load(node).ok().flatten();
+    let Some(progress) = progress.filter(|progress| progress.step == Step::Switched) else {
+        return;
+    };
+    let name = &progress.resource;
+    let hosts = Resource::read(name).map(|resource| peers::waiting(&resource, node));
+    if let Some(hosts) = hosts.ok().filter(|hosts| !hosts.is_empty()) {
+        eprintln!(
+            "replctl: warning: DRBD still runs on {}, with the data from before the switch: \
+             replctl status there names the steps that stop it",
+            hosts.join(", ")
+        );
+    }
+}
+
 /// Returns the step of the move on this host, if there is a move.
 fn finding(config: &Config, node: &Node) -> Option<Finding> {
     let progress = Progress::load(node).ok()??;
-    let me = node.name.as_str();
-    if !matches!(progress.step, Step::Prepared | Step::Back) {
-        return progress.finding(config, me, None);
+    match progress.step {
+        Step::Prepared | Step::Back | Step::Resyncing => {
+            Facts::observe(config, node, progress).finding()
+        }
+        _ => progress.finding(config, &node.name, None),
     }
-    let name = &progress.resource;
-    let drbdadm = |text, verb| Advice::run(me, text, format!("drbdadm {verb} {}", quoted(name)));
-    let state = State::read(name).ok().flatten();
-    let mut reports = other_reports(config, node);
-    let theirs = |f: &&Finding| f.code() == Some(Code::DrbdMove);
-    let with_finding = |r: Report| Some((r.findings.iter().find(theirs).cloned()?, r));
-    if let Some((mut finding, other)) = reports.find_map(with_finding) {
-        let has_served = other.membership == Some(Membership::Member);
-        if progress.step == Step::Back && !progress.has_old_copy && !has_served {
-            let (host, step) = (&other.node, "give the disks back to DRBD");
-            let text = format!("{me} is back on DRBD, but {host} has joined; there is one copy");
-            let discard = progress
-                .advice(config, host, step, "discard")
-                .confirmed(name);
-            return Some(progress.report(Severity::Degraded, &text, vec![discard]));
-        } else if state.as_ref().is_some_and(State::is_primary) {
-            finding.text += &format!("; but DRBD is Primary on {me}, so the two copies differ");
-            let text = "choose one copy: see \"If a host is lost\" in from-drbd.md";
-            finding.advice = vec![Advice::manual(me, text)];
-        } else if state.is_some() {
-            let down = drbdadm("stop DRBD, so that the old copy is not served", "down");
-            finding.advice.insert(0, down);
-        }
-        return Some(finding);
-    }
-    let resource = Resource::read(name).ok()?;
-    let (severity, text, advice) = match state {
-        Some(state) if state.is_synced(&resource) => {
-            let text = "DRBD has the disks, with all copies UpToDate; the switch has not begun";
-            let mut others = config.nodes.iter().filter(|n| n.name != me);
-            let peer = state
-                .primary_peer()
-                .filter(|name| others.any(|n| n.name == *name));
-            let pair = config
-                .nodes
-                .iter()
-                .find(|n| n.name != me && resource.host(n).is_ok());
-            let host = match state.has_primary_peer() {
-                true => peer.or(pair.map(|node| node.name.as_str())).unwrap_or(me),
-                false => me,
-            };
-            let check = progress.advice(config, host, "check the switch", "switch --dry-run");
-            (Severity::Notice, text.to_owned(), check)
-        }
-        Some(state) if state.is_connected(&resource) && state.reaches_all_disks(&resource) => {
-            let text = "DRBD has the disks and is copying; there is one copy until it has ended";
-            (
-                Severity::Degraded,
-                text.to_owned(),
-                drbdadm("watch the copy", "status"),
-            )
-        }
-        Some(state) if state.is_primary() || progress.step == Step::Back => {
-            let text = "DRBD has the disks but is not connected, so there is one copy. If another \
-                        host has served too, see \"If a host is lost\" in from-drbd.md";
-            let connect = drbdadm("connect DRBD; do the same on every other host", "adjust");
-            (Severity::Degraded, text.to_owned(), connect)
-        }
-        _ => {
-            let text = format!(
-                "{me} has its DRBD copy, which may be old: DRBD is not connected, and no other \
-                 node answers. Another host may be in the middle of the switch or the way back, \
-                 and then has the one copy with the new writes"
-            );
-            let look = "run replctl status on the host that was DRBD's Primary, and follow it";
-            (Severity::Degraded, text, Advice::manual(me, look))
-        }
-    };
-    Some(progress.report(severity, &text, vec![advice]))
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{Connection, PeerStatus, Role};
+use nbd_server::admin::{Connection, Membership, PeerStatus, Role};
 use nbd_server::config::{Node, NodeRole};
 use nbd_server::internal::admin::Request;
-use nbd_server::internal::migration::{Step, is_admitted};
+use nbd_server::internal::migration::{Step, copies, is_admitted, witness_start};
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
@@ -18,7 +18,10 @@ use repl_base::ui::output::print;
 
 use super::migration::{Actions, Migration};
 use super::service::{self, Side};
-use super::{SwitchArgs, adopt, back, daemon, pacemaker, revert};
+use super::starters::boot::{self, BootUnits};
+use super::{
+    State, SwitchArgs, adopt, back, daemon, other_hosts, pacemaker, peers, revert, role, starters,
+};
 
 /// The time-out of the first copy to a node.
 const ADMISSION_MS: u64 = 86_400_000;
@@ -34,7 +37,7 @@ pub(super) fn switch(migration: &mut Migration<'_>, args: &SwitchArgs) -> Result
     );
     // DRBD may serve again after an interruption. Nothing is lost by checking it anew.
     let is_fresh = !migration.has_node() && (!is_repeated || adopt::serves_again(migration)?);
-    let has_second_copy = migration.has_node() && revert::other_copy(migration)?.is_some();
+    let has_second_copy = migration.has_node() && !revert::other_copies(migration)?.is_empty();
     let has_moved_on = has_second_copy && migration.other_primary().is_some();
     if migration.step() == Step::Finished || has_moved_on {
         // The operator has done the last steps by hand.
@@ -64,7 +67,9 @@ pub(super) fn switch(migration: &mut Migration<'_>, args: &SwitchArgs) -> Result
     let (me, name) = (&migration.node.name, migration.name());
     if has_second_copy {
         let finish = migration.command("finish");
-        return print(&format!("{me} is Primary. Next: {finish}\n")).map(drop);
+        let replctl = replctl(migration.config);
+        let text = format!("{me} is Primary. `{replctl} status` shows the steps up to: {finish}\n");
+        return print(&text).map(drop);
     }
     let service = &migration.record.service;
     let start = match migration.record.under_pacemaker || !service.units.is_empty() {
@@ -73,9 +78,8 @@ pub(super) fn switch(migration: &mut Migration<'_>, args: &SwitchArgs) -> Result
     };
     print(&format!(
         "{me} is Primary with the disks of {name}.{start} New writes have only one copy until \
-         another host has joined.\n\n\
-         Now on every other host, so that its old copy is not served:\n  drbdadm down {name}\n\n\
-         `{} status` shows the next steps.\n",
+         another host has joined.\n{}\n`{} status` shows the next steps.\n",
+        other_hosts::after_switch(migration),
         replctl(migration.config)
     ))
     .map(drop)
@@ -103,9 +107,13 @@ fn plan(
             let units = std::mem::take(&mut migration.record.service.units);
             migration.record.service = Default::default();
             migration.record.service.units = units;
+            migration.record.boot_units.clear();
         }
-        service::refuse_other_starters(migration)?;
-        revert::check_tools(migration)?;
+        let units = [&args.run.service, &migration.record.service.units];
+        starters::refuse(migration, units[usize::from(units[0].is_empty())])?;
+        adopt::check_way_back(migration)?;
+    } else {
+        peers::refuse_other_server(migration)?;
     }
     let cib = pacemaker::find(migration, &args.run.service, is_repeated)?;
     if cib.is_none() && !has_node {
@@ -115,9 +123,13 @@ fn plan(
     service::choose_devices(migration, &args.device, &is_taken)?;
 
     let mut actions = Actions::default();
-    if daemon::can_disable_drbd_unit(migration) {
-        let text = "disable drbd.service, which would make the boot wait for the other hosts";
-        actions.add(text, daemon::disable_drbd_unit);
+    let units = BootUnits::to_disable(migration.name())?;
+    if !units.is_empty() {
+        let text = format!(
+            "disable {}, which would start DRBD at boot",
+            units.join(", ")
+        );
+        actions.add(text, move |m| boot::disable(m, &units));
     }
     match &cib {
         Some(cib) => {
@@ -128,10 +140,8 @@ fn plan(
             service::note(migration, Side::Drbd, &args.run.service, is_repeated)?;
             back::check_idle(migration, Side::Drbd, &args.run)?;
             service::stop(&mut actions, migration, Side::Drbd);
-            actions.add("demote DRBD", |m| match m.state()? {
-                Some(state) if state.is_primary() => m.drbdadm(&["secondary"]),
-                _ => Ok(()),
-            });
+            actions.add("demote DRBD", role::demote);
+            starters::stop_promotion(&mut actions, migration.name())?;
         }
     }
     if !has_node {
@@ -156,7 +166,19 @@ fn after_failure(migration: &mut Migration<'_>, failure: &Failure, is_fresh: boo
     if is_fresh && !migration.has_node() && adopt::is_drbd_intact(migration) {
         let _ = print("That step failed. Returning to DRBD:\n");
         match back::undo_switch(migration) {
-            Ok(()) => return failed!("{text}. DRBD is as it was before"),
+            Ok(()) => {
+                let state = migration.state().ok().flatten();
+                return match state.filter(State::has_primary_peer) {
+                    Some(_) => failed!(
+                        "{text}. Another host has promoted DRBD as soon as this one was demoted, and \
+                         has all writes: `drbdadm status {}` names it. On every host, disable the \
+                         program that did this, such as drbd-reactor. Then run the switch on DRBD's \
+                         Primary",
+                        migration.name()
+                    ),
+                    None => failed!("{text}. DRBD is as it was before"),
+                };
+            }
             Err(second) => text += &format!(". Returning to DRBD failed too: {second}"),
         }
     }
@@ -197,10 +219,13 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
         .into_iter()
         .partition(|(_, peer)| peer.connection == Connection::Connected);
     let is_data = |(node, _): &&(&Node, &PeerStatus)| node.role == NodeRole::Data;
-    let missing = absent.iter().find(is_data).or(absent.first());
-    let missing = missing.map(|(node, _)| how_to_connect(migration, node));
+    let missing = how_to_connect(migration, absent.iter().map(|(node, _)| *node));
     // A witness as the only other voter would be needed for every write.
     let has_second_copy = admitted.iter().chain(&ready).any(|node| is_data(&node));
+    let current = admitted
+        .iter()
+        .filter(|(_, peer)| peer.membership == Some(Membership::Member));
+    let count = 1 + current.chain(&ready).filter(is_data).count();
     if let Some(missing) = missing.as_ref().filter(|_| !has_second_copy) {
         return Err(unchanged(missing));
     }
@@ -221,7 +246,11 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
     }
     actions.run(migration)?;
     if let Some(missing) = missing {
-        bail!("there is a second copy, but {missing}. Then run this again");
+        let copies = match count {
+            2 => "there is a second copy".to_owned(),
+            _ => copies(count),
+        };
+        bail!("{copies}, but {missing}. Then run this again");
     }
     migration.reach(Step::Finished)?;
     print(&format!(
@@ -254,18 +283,22 @@ fn admit(actions: &mut Actions, node: &Node) {
     });
 }
 
-fn how_to_connect(migration: &Migration<'_>, node: &Node) -> String {
+/// Returns the step for each of the nodes that are not connected, unless there is none.
+fn how_to_connect<'a>(
+    migration: &Migration<'_>,
+    nodes: impl IntoIterator<Item = &'a Node>,
+) -> Option<String> {
     let replctl = replctl(migration.config);
-    let what = match node.role {
-        NodeRole::Data => format!("run `{} --start`", migration.command("join")),
-        _ if node.runs_repl_witness() => "start repl-witness, and enrol this cluster".to_owned(),
-        _ => format!("run `{replctl} create`, and start repld"),
+    let step = |node: &Node| {
+        let what = match node.role {
+            NodeRole::Data => format!("run `{} --start`", migration.command("join")),
+            _ => witness_start(migration.config, node),
+        };
+        format!("{} is not connected: on its host, {what}. ", node.name)
     };
-    format!(
-        "{} is not connected: on its host, {what}. If that is done, `{replctl} check` shows the \
-         cause",
-        node.name
-    )
+    let steps = String::from_iter(nodes.into_iter().map(step));
+    (!steps.is_empty())
+        .then(|| format!("{steps}If that is done, `{replctl} check` shows the cause"))
 }
 
 #[cfg(test)]
@@ -289,9 +322,13 @@ mod tests {
 
     #[test]
     fn a_data_node_joins_and_a_witness_is_created() {
-        let site = Site::new("abw");
-        let advice = |node: usize| how_to_connect(&migration(&site), &site.config.nodes[node]);
-        assert!(advice(1).contains("drbd join r0 --start"));
-        assert!(advice(2).contains(" create`, and start repld"));
+        let site = Site::new("abcw");
+        let advice = how_to_connect(&migration(&site), &site.config.nodes[1..]).unwrap();
+        let steps = Vec::from_iter(advice.split(". "));
+        for (step, host) in steps.iter().zip(["pbx-b", "pbx-c"]) {
+            repl_testing::assert_contains(step, &[host, "drbd join r0 --start"]);
+        }
+        repl_testing::assert_contains(steps[2], &["pbx-w", " create`, and start repld"]);
+        assert_eq!(how_to_connect(&migration(&site), []), None);
     }
 }

@@ -6,6 +6,51 @@ use repl_base::system::drbd::Host;
 use super::metadata::Generations;
 use super::*;
 
+/// Returns a resource with the hosts `pbx-a` and so on for these letters. `pbx-w` is diskless.
+pub(crate) fn resource_of(letters: &str) -> Resource {
+    let one = |(number, letter)| {
+        let disk = if letter == 'w' { "none" } else { "/dev/sdb" };
+        host(
+            &format!("name=\"pbx-{letter}\""),
+            disk,
+            &format!("127.0.0.{number}"),
+        )
+    };
+    parse(&Vec::from_iter((1..).zip(letters.chars()).map(one))).unwrap()
+}
+
+/// Returns a state in the form of DRBD 9.3. The first word is this host's `ROLE:DISK`. Each further
+/// word is a peer: `LETTER:ROLE:DISK` if it is connected, or else `LETTER:CONNECTION`.
+pub(crate) fn state_of(words: &str) -> State {
+    let line = |(id, word): (u32, &str)| {
+        let peer = |letter, connection, role, disk| {
+            let peer = format!("name:r0 peer-node-id:{id} conn-name:pbx-{letter}");
+            let replication = match disk {
+                "UpToDate" | "Diskless" => "Established",
+                "Inconsistent" => "SyncSource",
+                _ => "Off",
+            };
+            format!(
+                "exists connection {peer} connection:{connection} role:{role}\n\
+                 exists peer-device {peer} volume:0 replication:{replication} peer-disk:{disk}\n"
+            )
+        };
+        match Vec::from_iter(word.split(':'))[..] {
+            [role, disk] if id == 0 => format!(
+                "exists resource name:r0 role:{role}\nexists device name:r0 volume:0 disk:{disk}\n"
+            ),
+            [letter, connection] => peer(letter, connection, "Unknown", "DUnknown"),
+            [letter, role, disk] => peer(letter, "Connected", role, disk),
+            _ => panic!("{word}"),
+        }
+    };
+    State::parse(
+        "r0",
+        &String::from_iter((0..).zip(words.split(' ')).map(line)),
+    )
+    .unwrap()
+}
+
 /// A host as `drbdadm dump-xml` 9.22 prints it. `name` is the whole attribute.
 fn host(name: &str, disk: &str, ip: &str) -> String {
     let address = match ip {

@@ -1,7 +1,6 @@
 use repl_testing::Site;
 
 use super::*;
-use crate::Disk;
 use crate::migration::tests::{migration, texts};
 
 fn mounted(volume: &str, fsroot: &str, fstype: &str) -> Mount {
@@ -104,9 +103,10 @@ fn each_volume_needs_one_absolute_device_of_its_own() {
 #[test]
 fn a_source_is_a_path_or_a_tag_with_or_without_quotes() {
     let site = Site::new("a");
+    let migration = with_disk(&site);
     let sources = Sources {
-        migration: &with_disk(&site),
         tags: vec!["LABEL=pbx".to_owned()],
+        ..Sources::of(&migration)
     };
     let texts = ["/dev/drbd900", "LABEL=pbx", "LABEL=\"pbx\"", "LABEL=pbx2"];
     assert_eq!(

@@ -222,7 +222,7 @@ impl Source {
     ) -> Result<String, Failure> {
         let (file, name) = (config.file.display(), &self.resource.name);
         let is_data = me.role == NodeRole::Data;
-        let under_pacemaker = prepare(me, name)?;
+        let (under_pacemaker, stop_drbd) = prepare(me, name)?;
         if self.state.has_primary_peer() || !is_data {
             return Ok(format!(
                 "Wrote {file}. Run this on DRBD's Primary too, which prints the next steps:\n  \
@@ -242,7 +242,7 @@ impl Source {
         );
         let heading = match under_pacemaker {
             true => {
-                "The switch, on this host. It disables drbd.service, and converts Pacemaker's \
+                "The switch, on this host. It disables DRBD's units, and converts Pacemaker's \
                  configuration; nothing is left to do with pcs or crm. The service stops, and \
                  starts again:"
             }
@@ -252,10 +252,9 @@ impl Source {
             }
         };
         steps.add(heading, [verb("switch")]);
-        let disable = drbd::has_drbd_unit().then(|| "systemctl disable drbd.service".to_owned());
         steps.add(
             "Then on every other host, so that its old copy is not served:",
-            [format!("drbdadm down {name}")].into_iter().chain(disable),
+            stop_drbd,
         );
         steps.add(
             "Only to go back to DRBD with all new writes, before a host has joined, on this host:",

@@ -94,8 +94,8 @@ pub(crate) struct InitArgs {
 }
 
 /// Records that a node is prepared for the move of a DRBD resource. Returns whether Pacemaker runs
-/// that resource.
-type Prepare = fn(&Node, &str) -> Result<bool, Failure>;
+/// that resource, and the commands that stop it on the other hosts.
+type Prepare = fn(&Node, &str) -> Result<(bool, Vec<String>), Failure>;
 
 /// Runs `replctl init`. If `is_interactive`, prompts for missing arguments.
 pub(crate) fn init(

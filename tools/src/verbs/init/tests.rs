@@ -441,7 +441,9 @@ fn an_existing_config_is_overwritten_only_by_force() {
     write(&file, "first", false).unwrap();
     for refused in [
         write(&file, "second", false),
-        init(&file, InitArgs::default(), false, |_, _| Ok(false)),
+        init(&file, InitArgs::default(), false, |_, _| {
+            Ok((false, Vec::new()))
+        }),
     ] {
         assert!(refused.unwrap_err().to_string().contains("already exists"));
     }

@@ -8,11 +8,8 @@ use std::process::Command;
 
 use crate::Failure;
 use crate::system::programs::{CHANGE, ask, output};
-use crate::system::systemd::unit_is;
 pub use resource::{Disk, Host, Resource};
-pub use state::State;
-
-pub const DRBD_UNIT: &str = "drbd.service";
+pub use state::{Peer, State};
 
 /// Runs `drbdadm WORDS... RESOURCE`.
 pub fn drbdadm(words: &[&str], resource: &str) -> Result<String, Failure> {
@@ -25,9 +22,4 @@ pub fn sector_bytes(disk: &Path) -> u32 {
     text.ok()
         .and_then(|text| text.trim().parse().ok())
         .unwrap_or(512)
-}
-
-/// Whether `drbd.service` is enabled on this host, or may be.
-pub fn has_drbd_unit() -> bool {
-    unit_is("is-enabled", DRBD_UNIT).unwrap_or(true)
 }

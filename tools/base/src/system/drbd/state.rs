@@ -18,6 +18,18 @@ fn field<'a>(fields: &'a Fields, key: &str) -> &'a str {
     fields.get(key).map_or("unknown", String::as_str)
 }
 
+/// The connection to another host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Peer {
+    /// DRBD 8.4 reports 0, and the name `peer`.
+    pub id: Option<u32>,
+    pub name: String,
+    pub is_connected: bool,
+    /// Whether DRBD has stopped trying to connect, as it does after a split brain.
+    pub is_given_up: bool,
+    pub is_primary: bool,
+}
+
 impl State {
     /// Returns `None` if the resource is not up on this host.
     pub fn read(resource: &str) -> Result<Option<Self>, Failure> {
@@ -80,6 +92,44 @@ impl State {
         primary.map(|peer| field(peer, "conn-name"))
     }
 
+    pub fn peers(&self) -> impl Iterator<Item = Peer> {
+        self.all("connection").map(|peer| Peer {
+            id: field(peer, "peer-node-id").parse().ok(),
+            name: field(peer, "conn-name").to_owned(),
+            is_connected: field(peer, "connection") == "Connected",
+            is_given_up: field(peer, "connection") == "StandAlone",
+            is_primary: field(peer, "role") == "Primary",
+        })
+    }
+
+    /// Returns the number of hosts whose disks are all UpToDate, as far as this host can see.
+    pub fn copies(&self) -> usize {
+        let has_copy = |peer: &Peer| {
+            let devices = self
+                .all("peer-device")
+                .filter(|d| field(d, "conn-name") == peer.name);
+            let mut disks = devices.map(|device| field(device, "peer-disk")).peekable();
+            disks.peek().is_some() && disks.all(|disk| disk == "UpToDate")
+        };
+        usize::from(self.is_up_to_date()) + self.peers().filter(has_copy).count()
+    }
+
+    /// Whether no disk of this host is attached.
+    pub fn is_diskless(&self) -> bool {
+        self.own_disks().all(|disk| disk == "Diskless")
+    }
+
+    /// Whether all disks of this host are UpToDate.
+    pub fn is_up_to_date(&self) -> bool {
+        self.has_disks() && self.own_disks().all(|disk| disk == "UpToDate")
+    }
+
+    /// Whether no disk of this host is missing or half copied. The data may be old.
+    pub fn is_whole(&self) -> bool {
+        self.own_disks()
+            .all(|disk| matches!(disk, "Outdated" | "Consistent" | "UpToDate"))
+    }
+
     fn own_disks(&self) -> impl Iterator<Item = &str> {
         self.all("device").map(|device| field(device, "disk"))
     }
@@ -97,9 +147,7 @@ impl State {
 
     /// Whether DRBD has compared its data with that of all other hosts.
     pub fn is_connected(&self, resource: &Resource) -> bool {
-        let connections = self.all("connection");
-        let connected = connections.filter(|c| field(c, "connection") == "Connected");
-        connected.count() + 1 >= resource.hosts.len()
+        self.peers().filter(|peer| peer.is_connected).count() + 1 >= resource.hosts.len()
     }
 
     /// Returns the number of UpToDate disks on all connected hosts, this one included.
