@@ -51,7 +51,10 @@ END
 
 # fake_drbd DIRECTORY VERSION DISK...: writes drbdadm and drbdsetup for a resource r0 that has one
 # 320 MiB disk on each of ${names[@]}. The file DIRECTORY/HOST.primary makes a host Primary. Each
-# disk gets real metadata.
+# disk gets real metadata, with the options in the variable CREATE and room for PEERS peers.
+#
+# As the real DRBD 9.3 does, version 9 reports node ids and promotes on a mount. Its Primary marks the
+# peers that it disconnects as Outdated, if it has a quorum setting. Only --force promotes those.
 fake_drbd() {
     local dir=$1 version=$2 i=0 disk
     shift 2
@@ -67,32 +70,59 @@ fake_drbd() {
     } > "$dir/drbd.conf"
     for disk in "$@"; do
         drbdmeta --force - "v0${version%%.*}" "$disk" internal wipe-md &&
-            drbdmeta --force - "v0${version%%.*}" "$disk" internal create-md $(($# - 1)) &&
+            drbdmeta --force - "v0${version%%.*}" "$disk" internal create-md "${PEERS:-$(($# - 1))}" ${CREATE:-} &&
             drbdmeta --force - "v0${version%%.*}" "$disk" internal set-gi --node-id=0 AA00:0:0:0:1:1 || die "DRBD's metadata"
     done > "$dir/metadata.log" 2>&1
-    cat > "$dir/drbdadm" << END
-#!/bin/sh
-own='$dir'/\$(hostname)
-case \$1 in
-    down) touch "\$own.down" ;;
-    adjust) rm -f "\$own.down" ;;
-    primary) touch "\$own.primary" ;;
-    *) DRBD_DRIVER_VERSION_OVERRIDE=$version DRBD_DONT_WARN_ON_VERSION_MISMATCH=1 exec /usr/sbin/drbdadm -c '$dir/drbd.conf' "\$@" ;;
+    {
+        echo '#!/bin/bash'
+        declare -p dir version names
+        cat << 'END'
+own=$dir/$(hostname)
+case $1 in
+    down) touch "$own.down" && rm -f "$own".{primary,quorum,alone} ;;
+    adjust) rm -f "$own".{down,quorum,alone} ;;
+    primary)
+        [ ! -e "$own.outdated" ] || [ "$2" = --force ] || { echo "State change failed: (-2) Need access to UpToDate data" >&2; exit 17; }
+        rm -f "$own.outdated"
+        touch "$own.primary"
+        ;;
+    secondary) rm -f "$own.primary" ;;
+    disconnect)
+        touch "$own.alone"
+        [ -e "$own.primary" ] && [ -e "$own.quorum" ] || exit 0
+        for peer in "${names[@]}"; do [ "$dir/$peer" = "$own" ] || touch "$dir/$peer.outdated"; done
+        ;;
+    *) DRBD_DRIVER_VERSION_OVERRIDE=$version DRBD_DONT_WARN_ON_VERSION_MISMATCH=1 exec /usr/sbin/drbdadm -c "$dir/drbd.conf" "$@" ;;
 esac
 END
-    cat > "$dir/drbdsetup" << END
-#!/bin/sh
-[ "\$1" = events2 ] || exit 10
-[ ! -e '$dir'/\$(hostname).down ] || exit 0
-role() { [ -e '$dir'/\$1.primary ] && echo Primary || echo Secondary; }
-echo "exists resource name:r0 role:\$(role "\$(hostname)")"
-echo "exists device name:r0 volume:0 minor:0 disk:UpToDate size:$((320 << 10))"
-for peer in ${names[*]}; do
-    [ \$peer != "\$(hostname)" ] || continue
-    echo "exists connection name:r0 conn-name:\$peer connection:Connected role:\$(role \$peer)"
-    echo "exists peer-device name:r0 conn-name:\$peer volume:0 replication:Established peer-disk:UpToDate"
+    } > "$dir/drbdadm"
+    {
+        echo '#!/bin/bash'
+        declare -p dir version names
+        cat << 'END'
+me=$(hostname)
+case $1:$version in
+    events2:*) [ ! -e "$dir/$me.down" ] || exit 0 ;;
+    resource-options:9*) exec touch "$dir/$me.quorum" ;;
+    show:9*) exec printf '        auto-promote    \tyes; # default\n' ;;
+    *) exit 10 ;;
+esac
+role() { [ -e "$dir/$1.primary" ] && echo Primary || echo Secondary; }
+disk() { [ -e "$dir/$1.outdated" ] && echo Outdated || echo UpToDate; }
+echo "exists resource name:r0 role:$(role "$me")"
+echo "exists device name:r0 volume:0 minor:0 disk:$(disk "$me") size:$((320 << 10))"
+for id in "${!names[@]}"; do
+    peer=${names[id]}
+    [ "$peer" != "$me" ] || continue
+    [[ $version == 8* ]] && name="peer-node-id:0 conn-name:peer" || name="peer-node-id:$id conn-name:$peer"
+    link="Connected role:$(role "$peer")" copy="Established peer-disk:$(disk "$peer")"
+    [ ! -e "$dir/$peer.down" ] || link="Connecting role:Unknown" copy="Off peer-disk:DUnknown"
+    [ ! -e "$dir/$me.alone" ] || link="StandAlone role:Unknown" copy="Off peer-disk:DUnknown"
+    echo "exists connection name:r0 $name connection:$link"
+    echo "exists peer-device name:r0 $name volume:0 replication:$copy"
 done
 END
+    } > "$dir/drbdsetup"
     chmod 755 "$dir"/drbd{adm,setup}
 }
 

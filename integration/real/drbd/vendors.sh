@@ -46,6 +46,8 @@ convert() {
     for n in "${names[@]}"; do disks+=("$loop") nodes+="<node id=\"${#disks[@]}\" uname=\"$n$4\"/>"; done
     fake_drbd "$dir/bin" "$2" "${disks[@]}"
     touch "$dir/bin/pbx-a.primary"
+    geometry() { drbdmeta --force - "v0${1%%.*}" "$loop" internal dump-md 2> /dev/null | grep -E '^(max-peers|# .._offset|al-stripe)'; }
+    geometry "$2" > "$dir/geometry" || die "the metadata of $1"
     # Imitate a cluster that applies its configuration at once.
     cat > "$dir/bin/crm_resource" << END
 #!/bin/sh
@@ -75,6 +77,7 @@ END
     typed "$(step "$steps" "On this host, to check") --device $dir/disk"
     cmp "$dir/before.xml" "$dir/cib.xml" || die "the dry run has changed the configuration of $1"
     typed "$(step "$steps" "The switch") --device $dir/disk"
+    [[ $2 == 8* ]] || ls "$dir"/bin/pbx-{b,c}.outdated > /dev/null || die "the old copies of $1 can be promoted"
     crm_verify -x "$dir/cib.xml" -V || die "the configuration of $1 is not valid"
     [ "$(ids "$dir/cib.xml")" = "$5" ] || die "$1 has the resources $(ids "$dir/cib.xml")"
     ! grep -E 'linbit|/dev/drbd|drbd-promotion|maintenance' "$dir/cib.xml" || die "$1 still uses DRBD, or is in maintenance mode"
@@ -83,7 +86,20 @@ END
     starts "$dir/cib.xml" "$4" "$6"
     pcs -f "$T/running.xml" status resources > "$dir-status.log" || die "pcs status"
 
+    # Without the geometry, as in a record of 0.6, the default metadata must not cut the volume.
+    cp "$dir/data/drbd.json" "$dir/record"
+    /usr/bin/python3 -c 'import json, sys
+record = json.load(sys.stdin)
+del record["geometries"]
+record["volume_bytes"]["data"] = (321 << 20) - 8192
+print(json.dumps(record))' < "$dir/record" > "$dir/data/drbd.json"
+    typed "! $(step "$steps" "Only to go back") 2> $dir-room.log"
+    grep -q 'nothing was changed.*would leave room for' "$dir-room.log" || die "the way back of $1 does not check the room first"
+    cp "$dir/record" "$dir/data/drbd.json"
+    # The connection of the real DRBD makes the other copies current again.
+    rm -f "$dir"/bin/*.outdated
     typed "$(step "$steps" "Only to go back")"
+    geometry "$2" | diff "$dir/geometry" - || die "the metadata of $1 has another geometry"
     /usr/bin/python3 "$here/cluster-config.py" same "$dir/before.xml" "$dir/cib.xml" && [ "$(ids "$dir/cib.xml")" = "$(ids "$dir/before.xml")" ] ||
         die "the way back does not restore the configuration of $1"
     starts "$dir/cib.xml" "$4" "$(sed -E 's/[^ ]*_nbd0:start //' <<< "$6")"
@@ -96,10 +112,10 @@ END
 
 # The switch starts repld, and only a failure leaves it running.
 at_end "for lock in '$T'/*/data/lock; do kill \$(awk -v inode=\":\$(stat -c %i \$lock)\$\" '\$6 ~ inode { print \$5 }' /proc/locks); done"
-convert portsip 9.2.0 "" "" "drbd_devpath-clone vip src_pkt_ip datapath_fs pbx drbd_devpath_nbd0" \
+PEERS=7 CREATE=--al-stripes=2 convert portsip 9.2.0 "" "" "drbd_devpath-clone vip src_pkt_ip datapath_fs pbx drbd_devpath_nbd0" \
     "drbd_devpath:start drbd_devpath:promote drbd_devpath_nbd0:start datapath_fs:start pbx:start"
 names=(pbx-a pbx-b)
-convert vitalpbx 8.4.11 "--repl-witness pbx-w=10.0.0.3" .example.org "ClusterIP DrbdData-clone DrbdFS mysql asterisk DrbdData_nbd0" \
+CREATE=--al-stripes=3 convert vitalpbx 8.4.11 "--repl-witness pbx-w=10.0.0.3" .example.org "ClusterIP DrbdData-clone DrbdFS mysql asterisk DrbdData_nbd0" \
     "DrbdData:start DrbdData:promote DrbdData_nbd0:start DrbdFS:start mysql:start asterisk:start"
 [ "$(awk 'NR == 1 { print $5 }' "$T/vitalpbx-status.log")" = pbx-a.example.org ] || die "the first line of the status does not name the active host"
 
