@@ -83,7 +83,11 @@ fn the_switch_is_offered_on_the_primary_and_only_with_all_hosts() {
 
 #[test]
 fn after_the_switch_a_host_is_told_to_stop_each_starter_of_its_old_copy() {
-    for (hosts, me) in [("abc", "pbx-b"), ("abcde", "pbx-e"), ("abw", "pbx-w")] {
+    for (hosts, me, other) in [
+        ("abc", "pbx-b", 'c'),
+        ("abcde", "pbx-e", 'c'),
+        ("abw", "pbx-w", 'b'),
+    ] {
         let walk = Walk::new(hosts);
         let mut facts = walk.on(me, Step::Prepared, "Secondary:Outdated a:Connecting");
         let finish = facts.progress.advice(facts.config, "pbx-a", "", "finish");
@@ -103,12 +107,12 @@ fn after_the_switch_a_host_is_told_to_stop_each_starter_of_its_old_copy() {
         );
         (facts.state, facts.boot_units, facts.starters) = Default::default();
         assert_shows(&facts, &["switched"], &["a: finish r0"]);
-        facts.state = Some(state_of(
-            "Secondary:UpToDate a:Connecting c:Primary:UpToDate",
-        ));
+        facts.state = Some(state_of(&format!(
+            "Secondary:UpToDate a:Connecting {other}:Primary:UpToDate"
+        )));
         assert_shows(
             &facts,
-            &["Primary on pbx-c, so the copies differ"],
+            &[&format!("Primary on pbx-{other}, so the copies differ")],
             &[&own[0]],
         );
     }
