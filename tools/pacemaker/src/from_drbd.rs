@@ -97,6 +97,21 @@ fn names(constraint: &Element, id: &str) -> bool {
     })
 }
 
+fn is_attribute(element: &Element) -> bool {
+    is_agent(element, "linbit", "drbd-attr")
+}
+
+/// Returns the top-level resources that only run `ocf:linbit:drbd-attr`, if one DRBD resource is
+/// their only user. A clone or group counts with its only primitive.
+fn attribute_resources(cib: &Element) -> Vec<&Element> {
+    let is_last = cib.all().filter(|e| is_agent(e, "linbit", "drbd")).count() == 1;
+    let has_only_those = |top: &&Element| {
+        let mut primitives = top.all().filter(|e| e.tag == "primitive");
+        is_last && top.all().any(is_attribute) && primitives.all(is_attribute)
+    };
+    Vec::from_iter(cib.section("resources").iter().filter(has_only_those))
+}
+
 impl Managed {
     /// Finds the resource of `ocf:linbit:drbd` for `resource`, or else that of
     /// `ocf:replicator:volume` whose parameter `config` passes `is_config`.
@@ -159,7 +174,16 @@ impl Managed {
 
     /// Lets the clone run, and be promoted, on the other hosts.
     pub fn allow_other_hosts(&self, cib: &mut Element) {
-        cib.remove(&|element| element.id() == self.ban_id("other_hosts"));
+        cib.remove(&|e| e.id() == self.ban_id("other_hosts") || self.is_pin(e));
+    }
+
+    /// Returns the id of the constraint that keeps `resource` on the host of the way back.
+    fn pin_id(&self, resource: &str) -> String {
+        self.ban_id(&format!("other_hosts_{resource}"))
+    }
+
+    fn is_pin(&self, element: &Element) -> bool {
+        element.tag == "rsc_location" && element.id() == self.pin_id(element.get("rsc"))
     }
 
     /// Removes every constraint that a move has put on the clone.
@@ -172,22 +196,15 @@ impl Managed {
         let prefix = self.ban_id("");
         cib.remove(&|e| {
             e.tag == "rsc_location" && e.id().strip_prefix(&prefix).is_some_and(is_ours)
+                || self.is_pin(e)
         });
     }
 
     /// Returns the ids of the resources and constraints that only DRBD's `resource` needs.
     fn obsolete(&self, cib: &Element, resource: &str) -> Vec<String> {
-        let is_attribute = |element: &&Element| is_agent(element, "linbit", "drbd-attr");
-        let is_last = cib.all().filter(|e| is_agent(e, "linbit", "drbd")).count() == 1;
-        let mut resources = Vec::new();
-        for top in cib.section("resources").iter().filter(|_| is_last) {
-            // A clone or group goes with its only primitive.
-            let mut primitives = top.all().filter(|e| e.tag == "primitive");
-            if top.all().any(|e| is_attribute(&e)) && primitives.all(|e| is_attribute(&e)) {
-                resources.extend(top.all().filter(|e| !e.id().is_empty()).map(Element::id));
-            }
-        }
-        let mut values = Vec::from_iter(cib.all().filter(is_attribute).map(|primitive| {
+        let elements = attribute_resources(cib).into_iter().flat_map(Element::all);
+        let resources = Vec::from_iter(elements.map(Element::id).filter(|id| !id.is_empty()));
+        let mut values = Vec::from_iter(cib.all().filter(|e| is_attribute(e)).map(|primitive| {
             let prefix = parameter(primitive, "attr_name_prefix");
             format!("{}-{resource}", prefix.unwrap_or("drbd-promotion-score"))
         }));
@@ -357,6 +374,15 @@ impl Managed {
             Some(me),
         );
         cib.append("constraints", &ban);
+        // `drbd-attr` sets its attribute only on its own node, and the service may require it.
+        let single = attribute_resources(cib).into_iter();
+        let single = single.filter(|top| top.tag != "clone");
+        for id in Vec::from_iter(single.map(|top| top.id().to_owned())) {
+            let mut pin = Element::new("rsc_location", &[("id", &self.pin_id(&id)), ("rsc", &id)]);
+            pin.set("node", me);
+            pin.set("score", "INFINITY");
+            cib.append("constraints", &pin);
+        }
     }
 }
 

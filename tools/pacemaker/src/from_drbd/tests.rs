@@ -202,6 +202,24 @@ fn on_the_way_back_drbd_runs_everywhere_but_is_promoted_only_here() {
 }
 
 #[test]
+fn on_the_way_back_a_single_drbd_attr_starts_here_until_the_others_are_allowed() {
+    let single = r#"<primitive id="one" provider="linbit" type="drbd-attr"/>"#;
+    let before = cib_with("resources", single);
+    let lifts = [Managed::allow_other_hosts, Managed::remove_bans];
+    for lift in lifts {
+        let mut cib = before.clone();
+        // An interrupted way back is repeated.
+        managed().promote_only_on(&mut cib, "b");
+        managed().promote_only_on(&mut cib, "b");
+        let added = &cib.section("constraints")[before.section("constraints").len()..];
+        let added = Vec::from_iter(added.iter().map(|c| values(&cib, c.id(), "rsc node score")));
+        assert_eq!(added, ["ms  ", "one b INFINITY"]);
+        lift(&managed(), &mut cib);
+        assert_eq!(cib, before);
+    }
+}
+
+#[test]
 fn a_device_follows_the_promotion_and_its_user_follows_the_device() {
     let cib = converted(cib_with("resources", ""));
     let with = "rsc with-rsc score with-rsc-role";
