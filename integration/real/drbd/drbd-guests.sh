@@ -23,7 +23,7 @@ power_on() {
     local own=$T/$1
     rm -rf "$own"/share/{up,cut,command-*,code-*,output-*} "$own/uml"
     first_cleanup[$1]=${#cleanups[@]}
-    T=$own PROCESSOR=$((number[$1] % $(nproc))) boot "$1" "${guest_memory:-768M}" "$here/drbd/from-drbd-guest.sh" "${disk[$1]}=$own/disk" "ubdc=$own/rest" \
+    T=$own PROCESSOR=$((number[$1] % $(nproc))) boot "$1" "${guest_memory:-768M}" "${guest_init:-$here/drbd/from-drbd-guest.sh}" "${disk[$1]}=$own/disk" "ubdc=$own/rest" \
         "vec0:transport=tap,ifname=$1,depth=128,gro=1" "NODE=$1" "ADDRESS=10.77.0.${number[$1]}"
     guests[$1]=$guest
 }
