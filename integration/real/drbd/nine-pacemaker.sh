@@ -100,8 +100,11 @@ say "switched again and finished"
 
 started() { on pbx-b "systemctl show --property=InvocationID calls"; }
 before=$(started)
-wait_for 60 "check judges Pacemaker" shows pbx-b "replctl check" "^WARN +pacemaker +fencing is off"
-run pbx-b "set -e; $(pacemaker_repairs < "$T/said.log"); crm_resource --wait"
+# The fence comes first, and the settings that it needs follow in the next round.
+for warning in "fencing is off" "no clone requires unfencing"; do
+    wait_for 60 "check warns: $warning" shows pbx-b "replctl check" "^WARN +pacemaker +$warning"
+    run pbx-b "set -e; $(pacemaker_repairs < "$T/said.log"); crm_resource --wait"
+done
 wait_for 60 "check is content with Pacemaker" shows pbx-b "replctl check" '^ok +pacemaker'
 [ "$(started)" = "$before" ] || die "the commands of check have restarted the service"
 say "check has added the fence"
