@@ -96,7 +96,8 @@ enabled > "$T/enabled"
 # nothing_started WHEN: checks that the package has enabled and started no unit
 nothing_started() {
     enabled | cmp -s - "$T/enabled" || die "$1 enabled something: $(enabled | diff - "$T/enabled")"
-    [ "$(sort -u "$root/run/told")" = daemon-reload ] || die "$1 told systemd: $(cat "$root/run/told")"
+    # The removal asks whether repld still runs, which changes nothing.
+    [ "$(grep -vxF -- '-q is-active repld@*' "$root/run/told" | sort -u)" = daemon-reload ] || die "$1 told systemd: $(cat "$root/run/told")"
 }
 # dpkg ARGUMENT...: runs dpkg inside the test's Debian
 dpkg() { "${inside[@]}" dpkg "$@" > "$T/dpkg.log" 2>&1 || die "dpkg $*: $(cat "$T/dpkg.log")"; }
