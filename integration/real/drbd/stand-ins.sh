@@ -78,6 +78,8 @@ fake_drbd() {
         declare -p dir version names
         cat << 'END'
 own=$dir/$(hostname)
+# A running DRBD answers this from the kernel. Here the disk is read, although it may be mounted.
+[ "$1" != get-gi ] || [ -e "$own.down" ] || set -- -- --force "$@"
 case $1 in
     down) touch "$own.down" && rm -f "$own".{primary,quorum,alone} ;;
     adjust) rm -f "$own".{down,quorum,alone} ;;
