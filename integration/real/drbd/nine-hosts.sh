@@ -74,6 +74,8 @@ END
 }
 drbd_version() { on pbx-a "cat /sys/module/drbd/version"; }
 is_connected() { on "$1" "[ \$(drbdadm cstate $resource | grep -cx Connected) = 2 ]"; }
+# "finish" admits only the hosts that are connected at that moment.
+has_both_peers() { on "$1" "[ \$(replctl status --json | grep -o '\"Connected\"' | wc -l) = 2 ]"; }
 is_synced() { on "$1" "[ \$(drbdsetup status $resource | grep -c 'disk:UpToDate') = 3 ]"; }
 await_drbd() {
     local n

@@ -93,6 +93,7 @@ for n in "${others[@]}"; do
     run "$n" "$(step "$steps" "Then on every other host")"
     run "$n" "echo r0 | $(step "$steps" "New writes have one copy")"
 done
+wait_for 30 "the joined hosts are connected" has_both_peers pbx-b
 run pbx-b "$(step "$steps" "Finally")"
 for n in "${names[@]}"; do run "$n" "rm /etc/drbd.d/r0.res"; done
 wait_for 60 "Pacemaker runs all nodes" monitor pbx-b 'Promoted: \[ pbx-b \]' 'Unpromoted: \[ pbx-a pbx-c \]'

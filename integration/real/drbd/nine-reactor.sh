@@ -102,6 +102,7 @@ for n in "${others[@]}"; do
     run "$n" "$(step "$steps" "Then on every other host")"
     run "$n" "echo pbx-data | $(step "$steps" "New writes have one copy")"
 done
+wait_for 30 "the joined hosts are connected" has_both_peers "$active"
 run "$active" "$(step "$steps" "Finally")"
 writes_on "$active" /dev/nbd0
 say "switched again and finished"
