@@ -159,7 +159,7 @@ fn a_clean_stop_of_either_node_hands_over_its_vote_and_needs_no_handler() {
     scene.cluster.terminate(A).expect("it stops");
     scene.promote(B);
     assert_eq!(calls(dir), [""; 0]);
-    let streams = scene.kill_under_load(A, load);
+    let streams = await_disconnect(load);
     scene.rejoin_and_compare(B, A, streams);
 }
 
