@@ -12,7 +12,7 @@ use replicator::types::*;
 use crate::cluster::{VOLUMES, config};
 use crate::media::Reader;
 use crate::truth::Truth;
-use crate::walk::{RING_BLOCKS, Walk, ring};
+use crate::walk::{BatchName, RING_BLOCKS, Walk, ring};
 
 /// The log that a node recovers after a power cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -111,13 +111,14 @@ fn check_log(walk: &Walk, truth: &Truth, found: &Recovered) -> Result<Seq, Strin
         },
     )?;
     let applied = superblock.applied;
+    let applied_name = BatchName(applied.id, applied.checksum);
     ensure(
-        applied.id == RecordId::NONE || truth.in_log(applied.checksum) == Some(applied.id.seq),
+        applied.id == RecordId::NONE || truth.in_log(applied_name) == Some(applied.id.seq),
         || format!("applied {}, which is not in the log", applied.id),
     )?;
     let mut before = parts.start;
     for entry in &parts.entries {
-        let Some((header, place)) = walk.submitted.get(&entry.checksum) else {
+        let Some((header, place)) = walk.submitted.get(&BatchName::of_entry(entry)) else {
             return Err(format!("batch {} was never written", entry.id()));
         };
         ensure(*place == entry.position % RING_BLOCKS, || {
@@ -137,8 +138,8 @@ fn check_log(walk: &Walk, truth: &Truth, found: &Recovered) -> Result<Seq, Strin
     // The log is a chain. If it has the last durable batch, it has every acknowledged one.
     if let Some(last) = walk.chain.last().map(|link| link.header) {
         let mut entries = parts.entries.iter();
-        let there = entries.any(|entry| entry.checksum == last.checksum)
-            || applied.checksum == last.checksum;
+        let there = entries.any(|entry| BatchName::of_entry(entry) == BatchName::of(&last))
+            || applied_name == BatchName::of(&last);
         ensure(there, || {
             format!(
                 "{} was durable, the log ends with {} (row {}, applied {})",
@@ -152,7 +153,7 @@ fn check_log(walk: &Walk, truth: &Truth, found: &Recovered) -> Result<Seq, Strin
     ensure(superblock.promised >= before.id.epoch, || {
         format!("promised {}, has {} (S2)", superblock.promised, before.id)
     })?;
-    let names = parts.entries.iter().rev().map(|entry| entry.checksum);
+    let names = parts.entries.iter().rev().map(BatchName::of_entry);
     let through = names.filter_map(|name| truth.in_log(name)).next();
     Ok(through.unwrap_or(applied.id.seq))
 }
@@ -185,7 +186,7 @@ fn replay(truth: &Truth, found: &Recovered, nanos: u64) -> Replay {
     let mut records = parts.descriptors.iter();
     let mut blocks = HashMap::new();
     for entry in &parts.entries[parts.applied_entries..] {
-        let in_log = truth.in_log(entry.checksum).is_some();
+        let in_log = truth.in_log(BatchName::of_entry(entry)).is_some();
         for (seq, record) in (entry.first.0..=entry.last.0).map(Seq).zip(&mut records) {
             if !in_log || seq > most {
                 continue;

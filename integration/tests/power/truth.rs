@@ -11,7 +11,7 @@ use replicator::types::*;
 
 use crate::cluster::NODES;
 use crate::trace::{Done, Moment, Trace};
-use crate::walk::{Link, Walk};
+use crate::walk::{BatchName, Link, Walk};
 
 /// A batch that became durable on at least one node.
 #[derive(Debug)]
@@ -24,8 +24,8 @@ struct Batch {
 #[derive(Clone, Copy, Debug)]
 struct Version {
     seq: Seq,
-    /// The batch's checksum and the block's index in that batch. `None` means zeroes.
-    from: Option<(u32, u32)>,
+    /// The batch, and the block's index in it. `None` means zeroes.
+    from: Option<(BatchName, u32)>,
     /// The expected entry in the checksum table.
     sum: BlockSum,
 }
@@ -33,9 +33,9 @@ struct Version {
 /// The cluster's final log, and its progress over time.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
-    batches: HashMap<u32, Batch>,
-    /// The last record of each batch in the log, by the batch's checksum.
-    log: HashMap<u32, Seq>,
+    batches: HashMap<BatchName, Batch>,
+    /// The last record of each batch in the log.
+    log: HashMap<BatchName, Seq>,
     pub(crate) tail: RecordId,
     /// All versions of a block, oldest first.
     blocks: HashMap<(VolumeId, u64), Vec<Version>>,
@@ -65,7 +65,7 @@ impl Truth {
                 walk.step(step, |link, bytes| added.push((*link, bytes.to_vec())))
                     .map_err(|error| format!("node {node}: {error}"))?;
                 for (Link { header, .. }, bytes) in added {
-                    let (id, name) = (header.last_id(), header.checksum);
+                    let (id, name) = (header.last_id(), BatchName::of(&header));
                     if *names.entry(id).or_insert(name) != name {
                         return Err(format!("two batches are called {id} (N1)"));
                     }
@@ -74,7 +74,7 @@ impl Truth {
                 if walk.tail() != before
                     && let Some(link) = walk.chain.last()
                 {
-                    tails.push((*nanos, node, link.header.checksum));
+                    tails.push((*nanos, node, BatchName::of(&link.header)));
                 }
             }
             ends.extend(walk.chain.last().map(|link| link.header));
@@ -82,7 +82,7 @@ impl Truth {
         let end = ends.iter().max_by_key(|header| header.last_id());
         truth.follow(end.ok_or("no log")?)?;
         for end in &ends {
-            if !truth.log.contains_key(&end.checksum) {
+            if !truth.log.contains_key(&BatchName::of(end)) {
                 return Err(format!("a log ends with {}, which was cut", end.last_id()));
             }
         }
@@ -103,12 +103,12 @@ impl Truth {
     /// Builds the final log by following the chain back from the batch `end`.
     fn follow(&mut self, end: &Header) -> Result<(), String> {
         self.tail = end.last_id();
-        let mut chain = vec![end.checksum];
+        let mut chain = vec![BatchName::of(end)];
         let mut at = *end;
         while at.prev_id() != RecordId::NONE {
-            let prev = self.batches.get(&at.prev_checksum);
+            let prev = self.batches.get(&BatchName::before(&at));
             at = prev.ok_or("the log has a gap")?.header;
-            chain.push(at.checksum);
+            chain.push(BatchName::of(&at));
         }
         for name in chain.into_iter().rev() {
             let batch = &self.batches[&name];
@@ -137,7 +137,7 @@ impl Truth {
     }
 
     /// Computes `majority` from `tails`, which has the time, node and batch of each new log end.
-    fn time(&mut self, mut tails: Vec<(u64, usize, u32)>) {
+    fn time(&mut self, mut tails: Vec<(u64, usize, BatchName)>) {
         tails.sort_unstable();
         let mut durable = [Seq(0); NODES];
         for (nanos, node, name) in tails {
@@ -149,7 +149,7 @@ impl Truth {
     }
 
     /// Returns the last record of the final log in the chain that ends with batch `name`.
-    fn part_of_log(&self, mut name: u32) -> Seq {
+    fn part_of_log(&self, mut name: BatchName) -> Seq {
         loop {
             if let Some(seq) = self.log.get(&name) {
                 return *seq;
@@ -157,7 +157,7 @@ impl Truth {
             let Some(batch) = self.batches.get(&name) else {
                 return Seq(0);
             };
-            name = batch.header.prev_checksum;
+            name = BatchName::before(&batch.header);
         }
     }
 
@@ -234,7 +234,7 @@ impl Truth {
     }
 
     /// Returns the last record of a batch, if the batch is in the final log.
-    pub(crate) fn in_log(&self, name: u32) -> Option<Seq> {
+    pub(crate) fn in_log(&self, name: BatchName) -> Option<Seq> {
         self.log.get(&name).copied()
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use nbd_server::reactor::record::io_trace::Part;
 use replicator::journal::batch::{self, Header};
+use replicator::journal::log::Entry;
 use replicator::meta::superblock::{COPIES, COPIES_QUORUM, COPY_STRIDE_BYTES, Superblock};
 use replicator::types::*;
 
@@ -16,6 +17,25 @@ use crate::trace::{Op, OpId, Step, Work};
 
 /// The number of blocks in the journal's ring.
 pub(crate) const RING_BLOCKS: u64 = JOURNAL_BYTES / BLOCK_BYTES_U64 - 1;
+
+/// Identifies a batch by its last record and its checksum. The checksum alone would not do: among
+/// the batches of a run, two have the same one about once in some thousand runs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) struct BatchName(pub(crate) RecordId, pub(crate) u32);
+
+impl BatchName {
+    pub(crate) fn of(header: &Header) -> Self {
+        Self(header.last_id(), header.checksum)
+    }
+
+    pub(crate) fn before(header: &Header) -> Self {
+        Self(header.prev_id(), header.prev_checksum)
+    }
+
+    pub(crate) fn of_entry<B>(entry: &Entry<B>) -> Self {
+        Self(entry.id(), entry.checksum)
+    }
+}
 
 /// A batch of the log and its position in the ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,9 +63,9 @@ pub(crate) struct Walk {
     unflushed: Vec<(Arc<Op>, Vec<OpId>)>,
     /// The durable batches, in log order.
     pub(crate) chain: Vec<Link>,
-    places: HashMap<u32, usize>,
-    /// The header and ring block of every submitted batch, by checksum.
-    pub(crate) submitted: HashMap<u32, (Header, u64)>,
+    places: HashMap<BatchName, usize>,
+    /// The header and ring block of every submitted batch.
+    pub(crate) submitted: HashMap<BatchName, (Header, u64)>,
     /// Every submitted superblock, by version.
     pub(crate) versions: BTreeMap<u64, Superblock>,
     copies: [u64; COPIES],
@@ -205,7 +225,8 @@ impl Walk {
             && let Ok(header) = batch::read_header(block)
         {
             let place = (offset + at as u64) / BLOCK_BYTES_U64 - 1;
-            self.submitted.insert(header.checksum, (header, place));
+            self.submitted
+                .insert(BatchName::of(&header), (header, place));
             self.diverge(&header)?;
             at += header.blocks() as usize * BLOCK_BYTES;
         }
@@ -217,7 +238,7 @@ impl Walk {
     /// Truncates the chain if `header` follows an earlier batch than the last. The disk may now
     /// hold either the old batches or the new one.
     fn diverge(&mut self, header: &Header) -> Result<(), String> {
-        let Some(place) = self.places.get(&header.prev_checksum).copied() else {
+        let Some(place) = self.places.get(&BatchName::before(header)).copied() else {
             return Ok(());
         };
         if place + 1 < self.chain.len() {
@@ -230,7 +251,7 @@ impl Walk {
                 ));
             }
             for link in self.chain.drain(place + 1..) {
-                self.places.remove(&link.header.checksum);
+                self.places.remove(&BatchName::of(&link.header));
             }
         }
         Ok(())
@@ -254,7 +275,7 @@ impl Walk {
             }
             let link = Link { header, position };
             fresh(&link, &batch);
-            self.places.insert(header.checksum, self.chain.len());
+            self.places.insert(BatchName::of(&header), self.chain.len());
             self.chain.push(link);
         }
     }
