@@ -156,7 +156,7 @@ impl Verifier {
         self.end_run(cx, false);
     }
 
-    fn verifying_peer(&self, now: Time) -> Option<NodeId> {
+    pub(crate) fn verifying_peer(&self, now: Time) -> Option<NodeId> {
         let (node, at) = self.last_asker?;
         (now.since(at) < PEER_RUN_NS).then_some(node)
     }

@@ -143,5 +143,7 @@ impl<M: Memory> Replica<M> {
             && self.invalidation.deadline().is_none()
             && self.block_server.is_idle()
             && self.verifier.is_idle(&self.disk)
+            // No timer ends that part of the view.
+            && self.verifier.verifying_peer(self.env.now()).is_none()
     }
 }
