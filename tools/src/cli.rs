@@ -307,15 +307,16 @@ fn run(cli: Cli) -> Result<(), Failure> {
             json,
             watch,
         } => {
-            let shown = all::show_all(config, node, json, watch);
-            repl_drbd::or_progress(shown, config, node, json)
+            let show = || all::show_all(config, node, json, watch);
+            repl_drbd::with_progress(show, config, node, json, watch)
         }
         Verb::Status { json, watch, .. } => {
-            let shown = match is_brief() && !json && !watch && access::may_ask_peers(config, node) {
+            let show = || match is_brief() && !json && !watch && access::may_ask_peers(config, node)
+            {
                 true => all::show_brief(config, node, named),
                 false => show_status(config, node, named, json, watch),
             };
-            repl_drbd::or_progress(shown, config, node, json)
+            repl_drbd::with_progress(show, config, node, json, watch)
         }
         Verb::Top(args) => top::run(config, node, &args),
         Verb::Mark(args) => repl_volume::undo::mark::run(config, node, &args),

@@ -275,6 +275,22 @@ fn finish_admits_the_witness_only_after_a_second_copy_and_ends_only_with_all_nod
 }
 
 #[test]
+fn finish_on_a_standby_reports_success_only_if_it_sees_all_nodes_admitted() {
+    assert!(
+        Host::at("finished")
+            .run("drbd finish r0", 1)
+            .contains("unknown")
+    );
+    for (w, code) in [(JOINED, 1), (MEMBER, 0)] {
+        let (host, mut status) = (Host::at("finished"), status(MEMBER, w));
+        (status["role"], status["primary"]) = ("Secondary".into(), Value::Null);
+        host.serve(status, "");
+        let text = host.run("drbd finish r0", code);
+        assert_eq!(text.contains("not all nodes are admitted"), code == 1);
+    }
+}
+
+#[test]
 fn replace_refuses_the_witness_while_there_is_one_copy() {
     for (b, peer, is_refused) in [
         (JOINED, "w", true),

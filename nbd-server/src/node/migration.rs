@@ -33,7 +33,7 @@ pub enum Step {
     Switched,
     /// This host gives up its DRBD copy.
     Joining,
-    /// The node has the disks of its DRBD copy, and waits to be admitted.
+    /// The node has the disks of its DRBD copy. It or another node waits to be admitted.
     Joined,
     /// All nodes have been admitted.
     Finished,
@@ -94,6 +94,20 @@ pub fn is_admitted(membership: Option<Membership>) -> bool {
     matches!(membership, Some(Membership::Member | Membership::Dropped))
 }
 
+/// Whether `status` shows that its own node and all others have been admitted.
+#[must_use]
+pub fn are_all_admitted(status: &Status) -> bool {
+    is_admitted(status.membership) && status.peers.iter().all(|p| is_admitted(p.membership))
+}
+
+/// Whether `status` shows that another data node has been admitted.
+#[must_use]
+pub fn has_second_copy(config: &Config, status: &Status) -> bool {
+    let is_data = |name: &str| matches!(config.node(name), Ok((_, n)) if n.role == NodeRole::Data);
+    let mut peers = status.peers.iter();
+    peers.any(|peer| is_admitted(peer.membership) && is_data(&peer.name))
+}
+
 /// Returns a clause with the number of copies.
 #[must_use]
 pub fn copies(count: usize) -> String {
@@ -109,7 +123,10 @@ pub fn copies(count: usize) -> String {
 pub fn witness_start(config: &Config, witness: &Node) -> String {
     match witness.runs_repl_witness() {
         true => "start repl-witness, and enrol this cluster".to_owned(),
-        false => format!("run `{} create`, and start repld", replctl(config)),
+        false => format!(
+            "run `{} create`, and start repld (add --wipe if an earlier move has left its files)",
+            replctl(config)
+        ),
     }
 }
 
@@ -176,10 +193,8 @@ impl Progress {
     pub fn has_ended(&self, status: &Status) -> bool {
         match self.step {
             // Under Pacemaker, `drbd finish` also has to lift the ban on the other hosts.
-            Step::Switched => {
-                !self.under_pacemaker && status.peers.iter().all(|p| is_admitted(p.membership))
-            }
-            Step::Joined => is_admitted(status.membership),
+            Step::Switched => !self.under_pacemaker && are_all_admitted(status),
+            Step::Joined => are_all_admitted(status),
             _ => false,
         }
     }
@@ -246,11 +261,13 @@ impl Progress {
             Step::Joined => {
                 let count = status.map_or(0, |status| current_copies(config, status).count());
                 let known = (count > 0).then(|| format!("; {}", copies(count)));
+                let state = match status.map(|status| is_admitted(status.membership)) {
+                    Some(true) => "is admitted, but another node is not",
+                    Some(false) => "has joined and is not admitted yet",
+                    None => "has joined, and its repld does not run",
+                };
                 (
-                    format!(
-                        "{me} has joined and is not admitted yet{}",
-                        known.unwrap_or_default()
-                    ),
+                    format!("{me} {state}{}", known.unwrap_or_default()),
                     self.after_join(config, me, status),
                 )
             }
@@ -274,13 +291,18 @@ impl Progress {
         Some(self.report(Severity::Degraded, &state, advice))
     }
 
-    /// Returns the steps for a host that waits to be admitted.
+    /// Returns the steps for a host that has joined.
     fn after_join(&self, config: &Config, me: &str, status: Option<&Status>) -> Vec<Advice> {
         let Some(status) = status else {
             return vec![self.join(config, me)];
         };
         if let Some(primary) = &status.primary {
             return self.admission(config, status, primary);
+        }
+        if is_admitted(status.membership) {
+            let text = "no Primary is connected: get one as replctl status --all advises, or see \
+                        recovery.md; replctl status then names the rest of the move";
+            return vec![Advice::manual(me, text)];
         }
         let is_here = |name: &&str| {
             status
@@ -300,12 +322,12 @@ impl Progress {
         vec![
             Advice::manual(me, ask),
             risky(
-                "only if a host has gone back to DRBD, let DRBD copy its data",
+                "only if a host has gone back to DRBD, and has mounted or promoted it, copy its data",
                 "discard",
                 "this host's old copy",
             ),
             risky(
-                "only if the host of the switch is lost, and on one host only, serve its old copy from DRBD",
+                "only if the host of the switch is lost, and no other host has gone back, serve this old copy from DRBD",
                 "switch-back --without-new-writes",
                 "all writes since the switch",
             ),
@@ -326,8 +348,32 @@ impl Progress {
             _ => Advice::manual(&node.name, witness_start(config, node)),
         };
         let absent = config.nodes.iter().filter(|node| !is_ready(node));
-        let finish = self.advice(config, primary, "admit the other nodes", "finish");
+        let finish = match are_all_admitted(status) {
+            true => self.advice(config, &status.node, "end the move", "finish"),
+            false => self.advice(config, primary, "admit the other nodes", "finish"),
+        };
         absent.map(connect).chain([finish]).collect()
+    }
+
+    /// Returns the state and the steps while the only copy does not serve. This host may have been
+    /// lost, and cannot see whether another one has served its old copy meanwhile.
+    fn idle(&self, config: &Config, me: &str, state: &str) -> (String, Vec<Advice>) {
+        let state = format!(
+            "{state}. {me} cannot see whether DRBD has served on another host since the switch; if \
+             so, both sides have writes"
+        );
+        let look = "run replctl status on each other host with a disk: it shows whether DRBD has \
+                    served there. If so, see \"If a host is lost\" in from-drbd.md";
+        let start = "only if DRBD has not served, start the service";
+        let discard = "only if DRBD has served, and to keep its writes instead";
+        let advice = vec![
+            Advice::manual(me, look),
+            self.advice(config, me, start, "switch"),
+            self.advice(config, me, discard, "discard --discard-writes")
+                .confirmed(&self.resource)
+                .losing(format!("the writes on {me} since the switch")),
+        ];
+        (state, advice)
     }
 
     fn switched(
@@ -336,23 +382,26 @@ impl Progress {
         me: &str,
         status: Option<&Status>,
     ) -> (String, Vec<Advice>) {
-        let text = "start the service, unless another host has served from DRBD meanwhile";
-        let start = self.advice(config, me, text, "switch");
         let Some(status) = status else {
             let state = format!(
                 "switched; there is one copy, on {me}, unless `finish` has admitted another host"
             );
-            return (state, vec![start]);
-        };
-        let count = current_copies(config, status).count();
-        let state = match count {
-            1 if status.membership == Some(Membership::Member) => {
-                format!("switched; only {me} has the new writes, so there is one copy")
-            }
-            _ => format!("switched, but not finished; {}", copies(count)),
+            return self.idle(config, me, &state);
         };
         let other_primary = status.primary.as_deref().filter(|name| *name != me);
         let is_served = status.role == Role::Primary || other_primary.is_some();
+        if !is_served && !has_second_copy(config, status) {
+            let state = format!("switched, but {me} does not serve; its writes have one copy");
+            return self.idle(config, me, &state);
+        }
+        let count = current_copies(config, status).count();
+        let state = match count {
+            1 if status.membership == Some(Membership::Member) => {
+                format!("switched; the writes on {me} have one copy")
+            }
+            _ => format!("switched, but not finished; {}", copies(count)),
+        };
+        let start = self.advice(config, me, "start the service", "switch");
         let mut advice = Vec::from_iter((!self.under_pacemaker && !is_served).then_some(start));
         advice.extend(self.admission(config, status, other_primary.unwrap_or(me)));
         (state, advice)
@@ -455,7 +504,7 @@ mod tests {
         let config = crate::config::testing::Site::new("abw").config;
         let mut status = crate::admin::tests::example();
         status.node = "a".into();
-        for (admitted, words) in [("w", "there is one copy"), ("b", "there are 2 copies")] {
+        for (admitted, words) in [("w", "one copy"), ("b", "there are 2 copies")] {
             status.peers[0].name = admitted.into();
             let finding = progress(Step::Switched, false).finding(&config, "a", Some(&status));
             assert!(finding.unwrap().text.contains(words), "{admitted}");
@@ -556,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn after_the_switch_only_absent_hosts_join_and_only_a_stopped_service_is_started() {
+    fn after_the_switch_only_absent_hosts_join_and_only_while_the_service_runs() {
         let mut config = crate::config::testing::Site::new("abcw").config;
         config.file = crate::config::DEFAULT_FILE.into();
         let mut status = crate::admin::tests::example();
@@ -564,8 +613,8 @@ mod tests {
         (status.node, status.primary) = ("a".into(), None);
         for (role, under_pacemaker, hosts) in [
             (Role::Primary, false, "cwa"),
-            (Role::Secondary, false, "acwa"),
-            (Role::Secondary, true, "cwa"),
+            (Role::Secondary, false, "aaa"),
+            (Role::Secondary, true, "aaa"),
         ] {
             status.role = role;
             let (_, steps) =
@@ -583,5 +632,37 @@ mod tests {
         for step in [Step::Prepared, Step::Finished, Step::Back] {
             assert_eq!(progress(step, false).finding(&config, "a", None), None);
         }
+    }
+
+    #[test]
+    fn a_returned_host_names_both_cases_and_the_loss_last() {
+        let config = crate::config::testing::Site::new("ab").config;
+        let mut status = crate::admin::tests::example();
+        (status.node, status.primary, status.role) = ("a".into(), None, Role::Secondary);
+        status.peers[0].membership = Some(Membership::Out);
+        for status in [None, Some(&status)] {
+            let (text, steps) = progress(Step::Switched, false).switched(&config, "a", status);
+            assert!(text.contains("both sides have writes"), "{text}");
+            let command = |at: usize| steps[at].command.as_deref().unwrap_or_default();
+            assert!(command(0).is_empty() && command(1).contains("switch r0"));
+            assert!(command(2).contains("discard r0") && steps[2].loses.is_some());
+        }
+    }
+
+    #[test]
+    fn an_admitted_host_reports_the_move_until_all_are_admitted_and_offers_no_loss() {
+        let config = crate::config::testing::Site::new("ab").config;
+        let mut status = crate::admin::tests::example();
+        (status.membership, status.primary) = (Some(Membership::Member), None);
+        status.peers[0].membership = Some(Membership::Out);
+        let joined = progress(Step::Joined, false);
+        assert!(!joined.has_ended(&status));
+        let finding = joined.finding(&config, "a", Some(&status)).unwrap();
+        assert!(
+            finding
+                .text
+                .contains("a is admitted, but another node is not")
+        );
+        assert!(finding.advice.iter().all(|step| step.loses.is_none()));
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use nbd_server::admin::{Code, Report};
 use nbd_server::config::size;
 use nbd_server::internal::migration::Step;
 use nbd_server::tls::identity::{Identity, replctl};
@@ -102,10 +103,17 @@ pub(super) fn check_node(migration: &Migration<'_>, wipe: bool) -> Result<(), Fa
 /// Runs the checks of an adoption that do not depend on DRBD's state.
 pub(super) fn check(migration: &Migration<'_>, wipe: bool) -> Result<(), Failure> {
     check_node(migration, wipe)?;
-    if let Some(primary) = migration.other_primary() {
+    refuse_other_switch(migration)
+}
+
+/// Refuses to act on this host's DRBD copy once another host has made the switch.
+pub(super) fn refuse_other_switch(migration: &Migration<'_>) -> Result<(), Failure> {
+    let is_moving = |other: &Report| other.has(Code::DrbdMove);
+    let member = || migration.other_member().filter(is_moving);
+    if let Some(other) = migration.other_primary().or_else(member) {
         bail!(
             "{} has already adopted its disks, and has newer data; `{} status` shows the next step",
-            primary.node,
+            other.node,
             replctl(migration.config)
         );
     }

@@ -4,14 +4,15 @@
 use nbd_server::admin::client::status_of;
 use nbd_server::admin::{Membership, Role};
 use nbd_server::internal::admin::Request;
-use nbd_server::internal::migration::{Step, copies};
+use nbd_server::internal::migration::{Step, copies, has_second_copy};
+use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
 use repl_base::procedure::{refused, unchanged};
 use repl_base::ui::output::print;
 use repl_volume::attach;
 
-use super::migration::{Actions, Migration, other_reports};
+use super::migration::{Actions, Migration};
 use super::service::{self, Side};
 use super::starters::boot;
 use super::{
@@ -27,9 +28,16 @@ pub(super) fn switch_back(
     let (step, record) = (migration.step(), &migration.record);
     let is_under_way = matches!(step, Step::Reverting | Step::Reverted | Step::Resyncing);
     let has_old_copy = !is_under_way && (record.is_on_drbd() || record.has_old_copy);
+    if migration.has_received_writes() {
+        return Err(unchanged(past_return(migration, &migration.node.name)));
+    }
     match (has_old_copy, args.without_new_writes) {
-        (true, false) if step == Step::Back => return done(migration, "DRBD has the disks again."),
+        (true, false) if step == Step::Back => {
+            adopt::refuse_other_switch(migration).map_err(refused)?;
+            return done(migration, "DRBD has the disks again.");
+        }
         (true, false) => {
+            check_no_member(migration).map_err(refused)?;
             return Err(unchanged(format!(
                 "{}. If that host is lost, add --without-new-writes",
                 revert::not_adopted(migration)
@@ -37,6 +45,9 @@ pub(super) fn switch_back(
         }
         (true, true) => check_lost(migration).map_err(refused)?,
         (false, _) if record.has_old_copy => check_still_lost(migration).map_err(refused)?,
+        (false, _) if matches!(step, Step::Stopping | Step::Erasing) => {
+            adopt::refuse_other_switch(migration).map_err(refused)?;
+        }
         (false, _) => {}
     }
     let is_undo = adopt::is_drbd_intact(migration);
@@ -45,6 +56,12 @@ pub(super) fn switch_back(
         return actions.show();
     }
     if has_old_copy {
+        if migration.other_disk_hosts().count() > 1 {
+            eprintln!(
+                "replctl: warning: only one host may go back to its old copy, and this host cannot \
+                 see one whose DRBD is down. If another has gone back already, continue there"
+            );
+        }
         confirm(Loss::NewWrites, migration.name())?;
         migration.record.has_old_copy = true;
         migration.record.stayed_primary = None;
@@ -99,21 +116,51 @@ fn done(migration: &Migration<'_>, text: &str) -> Result<(), Failure> {
     print(&format!("{text}\n\nSo far {count}. {next}")).map(drop)
 }
 
-/// Checks that this host's old copy is the best data that is left.
-fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
-    let mut others = other_reports(migration.config, migration.node);
-    if let Some(other) = others.find(|other| other.membership == Some(Membership::Member)) {
-        bail!(
-            "{} is not lost, and has the new writes: run `{}` there",
+/// Returns the refusal for a move that has copied the new writes to a second host.
+fn past_return(migration: &Migration<'_>, host: &str) -> String {
+    format!(
+        "`finish` has copied the new writes to a second host, so the old copies are no way back. \
+         If a host is lost, run `{} status --all` on {host}, and see recovery.md",
+        replctl(migration.config)
+    )
+}
+
+/// Refuses an old copy while a node with the new writes answers.
+fn check_no_member(migration: &Migration<'_>) -> Result<(), Failure> {
+    match migration.other_member() {
+        None => Ok(()),
+        Some(other) if has_second_copy(migration.config, &other) => {
+            Err(Failure::Failed(past_return(migration, &other.node)))
+        }
+        Some(other) => Err(failed!(
+            "this host does not have adopted disks. {} is not lost, and has the new writes: run \
+             `{}` there",
             other.node,
             migration.command("switch-back")
-        );
+        )),
     }
+}
+
+/// Returns the refusal while DRBD runs on `hosts`. Only a connection would tell their role.
+fn drbd_runs_on(migration: &Migration<'_>, hosts: &str) -> String {
+    let name = migration.name();
+    let follow = match migration.has_node() {
+        true => migration.command("discard"),
+        false => format!("drbdadm adjust {name}"),
+    };
+    format!(
+        "DRBD runs on {hosts}, and this host cannot see whether it serves there. Only one host may \
+         go back: a second one causes a split brain. If any host has run switch-back or has \
+         mounted DRBD since the switch, leave DRBD running there, and run `{follow}` here instead. \
+         Only if no host has, run `drbdadm down {name}` on {hosts}, and then this again"
+    )
+}
+
+/// Checks that this host's old copy is the best data that is left.
+fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
+    check_no_member(migration)?;
     if migration.record.is_discarding {
         bail!("this host has discarded its copy: run this on another host");
-    }
-    if migration.step() == Step::Finished {
-        bail!("this node has been admitted, and has the new writes: see recovery.md");
     }
     if migration.state()?.is_some_and(|s| s.has_primary_peer()) {
         bail!("DRBD is Primary on another host, so there is nothing to go back from");
@@ -123,11 +170,7 @@ fn check_lost(migration: &Migration<'_>) -> Result<(), Failure> {
     }
     let hosts = migration.waiting_drbd_hosts().join(", ");
     if !hosts.is_empty() {
-        let (name, discard) = (migration.name(), migration.command("discard"));
-        bail!(
-            "DRBD runs on {hosts}. If the host of the switch has gone back with the new writes, run \
-             `{discard}` here instead. Otherwise first run `drbdadm down {name}` on {hosts}"
-        );
+        return Err(Failure::Failed(drbd_runs_on(migration, &hosts)));
     }
     Ok(())
 }
@@ -352,7 +395,6 @@ mod tests {
             (Step::Prepared, false),
             (Step::Joining, true),
             (Step::Joined, true),
-            (Step::Finished, true),
         ] {
             let mut migration = migration(&site);
             (migration.record.step, migration.record.has_old_copy) = (step, has_old_copy);
@@ -368,13 +410,32 @@ mod tests {
     fn an_admitted_node_has_no_old_copy_to_go_back_to() {
         let site = Site::new("a");
         let mut migration = migration(&site);
-        migration.record.step = Step::Finished;
-        assert!(
-            check_lost(&migration)
-                .unwrap_err()
-                .to_string()
-                .contains("has been admitted")
-        );
+        (migration.record.step, migration.record.has_old_copy) = (Step::Finished, true);
+        for without_new_writes in [false, true] {
+            let run = RunArgs {
+                resource: "r0".into(),
+                service: Vec::new(),
+                dry_run: true,
+            };
+            let args = BackArgs {
+                run,
+                without_new_writes,
+            };
+            let why = switch_back(&mut migration, &args, &|_, _| Ok(())).unwrap_err();
+            assert!(why.to_string().ends_with("see recovery.md"), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_second_host_is_told_to_follow_any_host_that_has_gone_back() {
+        let site = Site::new("a");
+        for follow in ["drbdadm adjust r0", "drbd discard r0"] {
+            let why = drbd_runs_on(&migration(&site), "pbx-b");
+            let (safe, risky) = why.split_once("Only if no host has").unwrap();
+            repl_testing::assert_contains(safe, &["If any host has run switch-back", follow]);
+            assert!(!safe.contains("down") && risky.contains("drbdadm down r0"));
+            std::fs::write(site.node().meta_path(), "").unwrap();
+        }
     }
 
     #[test]

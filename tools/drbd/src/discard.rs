@@ -103,7 +103,8 @@ fn check(
         );
     }
     let has_served = match migration.step() {
-        Step::Stopping | Step::Erasing | Step::Joining | Step::Joined => false,
+        Step::Stopping | Step::Erasing | Step::Joining => false,
+        Step::Joined => migration.has_received_writes(),
         Step::Prepared | Step::Back => migration.has_node(),
         _ => true,
     };

@@ -43,7 +43,7 @@ use repl_base::system::drbd::{Disk, Resource, State};
 use self::migration::Migration;
 use self::record::Record;
 use self::starters::boot::BootUnits;
-pub use self::status::{or_progress, refuse_early_witness, warn_of_growth};
+pub use self::status::{refuse_early_witness, warn_of_growth, with_progress};
 
 /// The arguments of `replctl drbd`.
 #[derive(Debug, clap::Args)]
@@ -208,7 +208,8 @@ pub fn run(
 ) -> Result<(), Failure> {
     if node.role != NodeRole::Data {
         return Err(usage!(
-            "{} is a witness and has no disks: run replctl create for it",
+            "{} is a witness and has no disks, so no drbd command is needed here: replctl status \
+             names its next step",
             node.name
         ));
     }

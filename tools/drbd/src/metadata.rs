@@ -5,14 +5,15 @@ mod newest;
 mod place;
 
 use nbd_server::admin::client::status_of;
+use nbd_server::config::Node;
 use repl_base::Failure;
 use repl_base::system::drbd::drbdadm;
 
 pub(super) use self::geometry::Geometry;
 pub(super) use self::newest::{Checked, Newest, create_blank, new_uuid};
 pub(super) use self::place::Place;
-use super::Disk;
 use super::migration::Migration;
+use super::{Disk, Resource};
 
 /// The current UUID that `drbdadm create-md` writes.
 const JUST_CREATED: u64 = 4;
@@ -27,12 +28,19 @@ pub(super) struct Generations([u64; 4]);
 impl Generations {
     /// Returns `None` if the disk has no metadata, and fails if that is unknown.
     pub(super) fn read(migration: &Migration<'_>, disk: &Disk) -> Result<Option<Self>, Failure> {
-        let (name, hosts) = (migration.name(), &migration.resource.hosts);
+        Self::on_host(&migration.resource, migration.node, disk)
+    }
+
+    /// Like [`Self::read`], outside a command of the move.
+    pub(super) fn on_host(
+        resource: &Resource,
+        me: &Node,
+        disk: &Disk,
+    ) -> Result<Option<Self>, Failure> {
+        let (name, hosts) = (&resource.name, &resource.hosts);
         let object = format!("{name}/{}", disk.number);
         // DRBD 9 has a bitmap UUID for each peer. That of a diskless peer has another meaning.
-        let peers = migration
-            .other_disk_hosts()
-            .map(|host| host.name.as_deref());
+        let peers = super::peers::with_disks(resource, me).map(|host| host.name.as_deref());
         let objects = match peers
             .collect::<Option<Vec<_>>>()
             .filter(|_| hosts.len() > 2)

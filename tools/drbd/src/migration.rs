@@ -4,8 +4,8 @@ mod actions;
 
 use std::fs::File;
 
-use nbd_server::admin::Report;
 use nbd_server::admin::client::Client;
+use nbd_server::admin::{Membership, Report};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::{SilenceKind, primary_among};
 use nbd_server::internal::host::durable;
@@ -129,6 +129,19 @@ impl<'a> Migration<'a> {
             (silence.kind == SilenceKind::Refused).then_some(silence.why)
         });
         refusals.into_iter().flatten().next()
+    }
+
+    /// Whether this host has joined, and has then received writes from after the switch.
+    pub(super) fn has_received_writes(&self) -> bool {
+        let has_others = || super::revert::other_copies(self).is_ok_and(|all| !all.is_empty());
+        self.record.has_old_copy
+            && (self.step() == Step::Finished || self.step() == Step::Joined && has_others())
+    }
+
+    /// Returns the report of another data node that has the writes since a switch.
+    pub(super) fn other_member(&self) -> Option<Report> {
+        other_reports(self.config, self.node)
+            .find(|other| other.membership == Some(Membership::Member))
     }
 
     /// Returns the report of another node that is Primary.

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
+use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::shell::quoted;
+use repl_base::system::systemd;
 
 use super::migration::Migration;
 use super::record::Record;
@@ -15,6 +17,17 @@ pub(super) fn stop_commands(record: &Record) -> Vec<String> {
         .into_iter()
         .chain(boot::command("disable", &record.boot_units))
         .collect()
+}
+
+/// Returns the witnesses that run `repld`. The way back leaves them without a cluster.
+pub(super) fn witnesses(config: &Config) -> impl Iterator<Item = &Node> {
+    let nodes = config.nodes.iter();
+    nodes.filter(|node| node.role != NodeRole::Data && !node.runs_repl_witness())
+}
+
+/// Returns the command that stops a witness for good, if a unit runs it.
+pub(super) fn stop_witness(config: &Config) -> Option<String> {
+    systemd::repld_unit(config).map(|unit| format!("systemctl disable --now {unit}"))
 }
 
 fn step(heading: &str, commands: impl IntoIterator<Item = String>) -> String {
@@ -94,6 +107,13 @@ pub(super) fn after_way_back(migration: &Migration<'_>, is_connected: bool) -> S
         text += &step(heading, [discard]);
         text += &step("Then on this host", [adjust]);
     }
+    for witness in witnesses(migration.config) {
+        let stop = stop_witness(migration.config).unwrap_or_else(|| "# stop repld".to_owned());
+        text += &step(
+            &format!("If the witness runs on {}, there", witness.name),
+            [stop],
+        );
+    }
     let snippet = reactor::disabled_snippet(Path::new("/"), migration.name());
     let heading = format!(
         "To hand the service to drbd-reactor again, stop it, unmount, and run `drbdadm secondary \
@@ -165,5 +185,15 @@ mod tests {
         assert!(!steps(&migration).contains("not lost"));
         migration.record.under_pacemaker = true;
         assert!(steps(&migration).contains("drbd switch-back r0\n"));
+    }
+
+    #[test]
+    fn the_way_back_stops_the_witness() {
+        let mut site = Site::new("abw");
+        site.config.file = "/etc/replicator/pbx.toml".into();
+        assert_contains(
+            &after_way_back(&migration(&site), false),
+            &["witness runs on pbx-w, there:\n  systemctl disable --now repld@pbx\n"],
+        );
     }
 }

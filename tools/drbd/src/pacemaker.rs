@@ -521,5 +521,12 @@ pub(super) fn finish(migration: &mut Migration<'_>) -> Result<(), Failure> {
     edit(migration, Managed::allow_other_hosts)
 }
 
+/// Clears the failed starts on hosts that had not joined when the ban was lifted. Pacemaker would
+/// never try those hosts again.
+pub(super) fn retry_hosts(migration: &mut Migration<'_>) -> Result<(), Failure> {
+    let primitive = managed(migration, &Cib::LIVE.query()?)?.primitive;
+    change("crm_resource", &["--cleanup", "--resource", &primitive])
+}
+
 #[cfg(test)]
 mod tests;

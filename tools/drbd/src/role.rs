@@ -54,8 +54,9 @@ pub(super) fn promote_connected(migration: &mut Migration<'_>) -> Result<(), Fai
             return Ok(state.is_primary());
         }
         Err(failed!(
-            "DRBD is not connected, so another host may have newer data: run `drbdadm adjust \
-             {name}` on each. If they are lost, run `drbdadm primary {name}` here"
+            "DRBD is not connected, so another host may have newer data, or have made the switch. \
+             Run `replctl status` on each. If none has made the switch, run `drbdadm adjust \
+             {name}` there. Only if all are lost for good, run `drbdadm primary {name}` here"
         ))
     })?;
     match is_primary {

@@ -3,9 +3,9 @@
 mod on_drbd;
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{AdminError, ExitCode, Finding, Membership};
-use nbd_server::config::{Config, Node};
-use nbd_server::internal::migration::{Progress, Step};
+use nbd_server::admin::{AdminError, Code, ExitCode, Finding, Membership};
+use nbd_server::config::{Config, Node, NodeRole};
+use nbd_server::internal::migration::{Progress, Step, is_admitted};
 use repl_base::Failure;
 use repl_base::nodes::queries::is_data_node;
 use repl_base::procedure::unchanged;
@@ -13,6 +13,7 @@ use repl_base::ui::advice::shown_command;
 use repl_base::ui::output::print;
 
 use self::on_drbd::Facts;
+use super::migration::other_reports;
 use super::{Resource, peers};
 
 /// Refuses to admit a witness while a move has only one copy: every write would then need it.
@@ -45,9 +46,45 @@ pub fn warn_of_growth(node: &Node) {
     }
 }
 
+/// Runs `show`, which prints the usual status, and adds the step of a move.
+pub fn with_progress(
+    show: impl FnOnce() -> Result<(), Failure>,
+    config: &Config,
+    node: &Node,
+    json: bool,
+    watch: bool,
+) -> Result<(), Failure> {
+    let finding = (!json && !watch).then(|| of_waiting_witness(config, node));
+    match finding.flatten() {
+        Some(finding) => print(&screen(config, node, &finding)).map(drop),
+        None => or_progress(show(), config, node, json),
+    }
+}
+
+/// Returns the move as the status of a witness that runs and is not admitted. Its `repld` sees
+/// neither DRBD nor the move, so it would report an outage, and advise steps that are refused.
+fn of_waiting_witness(config: &Config, node: &Node) -> Option<Finding> {
+    let is_waiting = node.role != NodeRole::Data
+        && Progress::load(node).is_ok_and(|progress| progress.is_some())
+        && status_of(node).is_ok_and(|status| !is_admitted(status.membership))
+        && other_reports(config, node).all(|report| report.has(Code::DrbdMove));
+    is_waiting.then(|| finding(config, node))?
+}
+
+fn screen(config: &Config, node: &Node, finding: &Finding) -> String {
+    let mut screen = format!("{} on {}: {}\n", config.resource, node.name, finding.text);
+    for step in &finding.advice {
+        screen += &format!("  on {}: {}\n", step.host, step.text);
+        let losses = step.loses.iter();
+        screen.extend(losses.map(|loss| format!("  THIS CAN LOSE {loss}\n")));
+        screen.extend(shown_command(step).map(|line| format!("    {line}\n")));
+    }
+    screen
+}
+
 /// Passes the result of `status` on. If no `repld` answered in the middle of a move, prints the
 /// step, and drops the advice to start `repld`.
-pub fn or_progress(
+fn or_progress(
     shown: Result<(), Failure>,
     config: &Config,
     node: &Node,
@@ -69,17 +106,7 @@ pub fn or_progress(
     if json {
         text += &format!("; {finding}");
     } else {
-        let mut screen = format!("{} on {}: {}\n", config.resource, node.name, finding.text);
-        for step in &finding.advice {
-            screen += &format!("  on {}: {}\n", step.host, step.text);
-            screen.extend(
-                step.loses
-                    .iter()
-                    .map(|loss| format!("  THIS CAN LOSE {loss}\n")),
-            );
-            screen.extend(shown_command(step).map(|line| format!("    {line}\n")));
-        }
-        print(&screen)?;
+        print(&screen(config, node, &finding))?;
     }
     Err(AdminError::new(ExitCode::Unreachable, text).into())
 }
@@ -94,8 +121,8 @@ fn warn_of_old_copies(node: &Node) {
     let hosts = Resource::read(name).map(|resource| peers::waiting(&resource, node));
     if let Some(hosts) = hosts.ok().filter(|hosts| !hosts.is_empty()) {
         eprintln!(
-            "replctl: warning: DRBD still runs on {}, with the data from before the switch: \
-             replctl status there names the steps that stop it",
+            "replctl: warning: DRBD still runs on {}. This host cannot see whether it has served \
+             there since the switch: replctl status there shows that, and names the next step",
             hosts.join(", ")
         );
     }
@@ -108,6 +135,10 @@ fn finding(config: &Config, node: &Node) -> Option<Finding> {
         Step::Prepared | Step::Back | Step::Resyncing => {
             Facts::observe(config, node, progress).finding()
         }
+        // Another host may have made the switch while this one's was interrupted.
+        Step::Stopping | Step::Erasing => Facts::observe(config, node, progress.clone())
+            .beside_switch()
+            .or_else(|| progress.finding(config, &node.name, None)),
         _ => progress.finding(config, &node.name, None),
     }
 }

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use nbd_server::admin::client::status_of;
-use nbd_server::admin::{Connection, Membership, PeerStatus, Role};
+use nbd_server::admin::{Connection, Membership, PeerStatus, Role, Status};
 use nbd_server::config::{Node, NodeRole};
 use nbd_server::internal::admin::Request;
-use nbd_server::internal::migration::{Step, copies, is_admitted, witness_start};
+use nbd_server::internal::migration::{Step, are_all_admitted, copies, is_admitted, witness_start};
 use nbd_server::tls::identity::replctl;
 use repl_base::Failure;
 use repl_base::nodes::send::send;
@@ -137,6 +137,18 @@ fn plan(
         }
         None if has_node => service::note(migration, Side::Replicator, &args.run.service, true)?,
         None => {
+            // Without a Primary, another host may be in the middle of its own switch.
+            let has_units =
+                !args.run.service.is_empty() || !migration.record.service.units.is_empty();
+            if has_units && !is_repeated && !migration.state()?.is_some_and(|s| s.is_primary()) {
+                bail!(
+                    "DRBD is not Primary on this host, so the service does not run here. Run \
+                     `{} status` on the other hosts, and continue a switch that has begun there. \
+                     If none has, mount the volume or run `drbdadm primary {}` here first",
+                    replctl(migration.config),
+                    migration.name()
+                );
+            }
             service::note(migration, Side::Drbd, &args.run.service, is_repeated)?;
             back::check_idle(migration, Side::Drbd, &args.run)?;
             service::stop(&mut actions, migration, Side::Drbd);
@@ -191,9 +203,9 @@ fn after_failure(migration: &mut Migration<'_>, failure: &Failure, is_fresh: boo
 /// Admits the nodes that are connected. Any admitted host can finish, because the host of the
 /// switch may be lost by then.
 pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(), Failure> {
-    let (name, replctl) = (migration.name().to_owned(), replctl(migration.config));
-    let was_finished = migration.step() == Step::Finished;
-    if !was_finished && migration.step() != Step::Switched {
+    let replctl = replctl(migration.config);
+    let was_admitted = migration.step() == Step::Finished || migration.has_received_writes();
+    if !was_admitted && migration.step() != Step::Switched {
         return Err(unchanged(format!(
             "run this on the host that has completed the switch; `{replctl} status` shows the \
              next step"
@@ -203,15 +215,22 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
         await_connections(migration.node);
     }
     let status = match status_of(migration.node) {
-        Err(_) if was_finished => None,
-        status => Some(status?).filter(|status| status.role == Role::Primary),
+        Err(_) if was_admitted => None,
+        status => Some(status?),
     };
-    if status.is_none() && !was_finished {
-        return Err(unchanged(format!(
-            "this node is not Primary: run `{replctl} promote`"
-        )));
+    // Only a Primary can admit a node.
+    let primary = status
+        .as_ref()
+        .filter(|status| status.role == Role::Primary);
+    let unseen = match (primary, &status) {
+        (Some(_), _) => None,
+        (None, Some(status)) if are_all_admitted(status) => None,
+        (None, status) => Some(why_unfinished(migration, status.as_ref())),
+    };
+    if let Some(why) = unseen.as_ref().filter(|_| !was_admitted) {
+        return Err(unchanged(why));
     }
-    let peers = status.as_ref().map_or(&[][..], |status| &status.peers);
+    let peers = primary.map_or(&[][..], |status| &status.peers);
     let nodes = migration.config.nodes.iter();
     let nodes = nodes.filter_map(|n| Some((n, peers.iter().find(|peer| peer.name == n.name)?)));
     let (admitted, others): (Vec<_>, Vec<_>) = nodes.partition(|(_, p)| is_admitted(p.membership));
@@ -236,12 +255,19 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
     }
     if pacemaker::bans_other_hosts(migration).map_err(refused)? {
         actions.add("let Pacemaker use the other hosts", pacemaker::finish);
+    } else if migration.record.under_pacemaker && ready.iter().any(|node| is_data(&node)) {
+        actions.add(
+            "let Pacemaker try those hosts again",
+            pacemaker::retry_hosts,
+        );
     }
     for (node, _) in ready.iter().filter(|node| !is_data(node)) {
         admit(&mut actions, node);
     }
     if dry_run {
-        missing.inspect(|missing| eprintln!("replctl: warning: {missing}"));
+        missing
+            .or(unseen)
+            .inspect(|why| eprintln!("replctl: warning: {why}"));
         return actions.show();
     }
     actions.run(migration)?;
@@ -252,11 +278,30 @@ pub(super) fn finish(migration: &mut Migration<'_>, dry_run: bool) -> Result<(),
         };
         bail!("{copies}, but {missing}. Then run this again");
     }
+    if let Some(why) = unseen {
+        return Err(Failure::Failed(why));
+    }
     migration.reach(Step::Finished)?;
     print(&format!(
-        "The move of {name} is finished. Remove its resource file on every host.\n"
+        "The move of {} is finished. Remove its resource file on every host.\n",
+        migration.name()
     ))
     .map(drop)
+}
+
+/// Returns why a node that is not Primary cannot end the move, and the next step.
+fn why_unfinished(migration: &Migration<'_>, status: Option<&Status>) -> String {
+    let (replctl, finish) = (replctl(migration.config), migration.command("finish"));
+    let Some(status) = status else {
+        return "repld does not answer, so it is unknown whether all nodes are admitted. Once it \
+                runs, run this again"
+            .to_owned();
+    };
+    let next = match &status.primary {
+        Some(primary) => format!("run `{finish}` on {primary}"),
+        None => format!("follow `{replctl} status --all`, then run `{finish}` on the Primary"),
+    };
+    format!("not all nodes are admitted, and this node is not Primary: {next}")
 }
 
 /// Gives the nodes that are not admitted yet a moment to connect to the Primary.

@@ -18,6 +18,7 @@ use crate::admin::{
     Advice, Code, Finding, Health, Membership, PeerStatus, Report, Role, Severity, repairs,
 };
 use crate::config::{Node, NodeRole};
+use crate::node::migration::has_second_copy;
 
 /// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
 pub(super) fn find(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Cause> {
@@ -70,8 +71,10 @@ fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> V
     if causes.iter().any(|c| c.is(Code::DrbdMove)) {
         causes.retain(|cause| !is_part_of_move(cluster, cause));
     }
-    let choice = plan::choose(cluster, &causes);
+    let is_left_to_move = primary.is_none() && is_started_by_move(cluster);
+    let choice = plan::choose(cluster, &causes).filter(|_| !is_left_to_move);
     causes.extend(match choice {
+        _ if is_left_to_move => None,
         Some(choice) => plan::promotion(cluster, choice),
         None => outage::cause(cluster, &causes),
     });
@@ -97,6 +100,16 @@ fn of_nodes(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> V
     }
     plan::arrange(cluster, choice, &mut causes);
     causes
+}
+
+/// Whether a move from DRBD has its only copy on a node that answers. Its own steps then start the
+/// service, because a plain promotion does not check whether DRBD serves on another host.
+fn is_started_by_move(cluster: &ClusterView<'_>) -> bool {
+    cluster.reports().any(|report| {
+        report.has(Code::DrbdMove)
+            && report.membership == Some(Membership::Member)
+            && !has_second_copy(cluster.config, report)
+    })
 }
 
 /// Whether a move from DRBD explains the cause. Its own steps start and admit the other nodes; the

@@ -5,13 +5,18 @@ use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::Advice;
 use nbd_server::internal::migration::{Progress, Step, copies};
 use nbd_server::shell::quoted;
+use repl_base::nodes::queries::reports_of;
 
+use crate::metadata::Generations;
 use crate::migration::other_reports;
 use crate::record::Record;
 use crate::starters::boot::{self, BootUnits};
-use crate::{Resource, State, starters};
+use crate::{Resource, State, other_hosts, starters};
 
 const LOST: &str = "see \"If a host is lost\" in from-drbd.md";
+const LOOK: &str = "run replctl status on the other hosts, first on the one that was DRBD's Primary, and follow it";
+const NO_SWITCH: &str = "only if no host has begun a switch, mount or promote DRBD on the host of \
+                         the service; replctl status then names the next step";
 
 /// All that the finding depends on.
 pub(super) struct Facts<'a> {
@@ -24,6 +29,12 @@ pub(super) struct Facts<'a> {
     state: Option<State>,
     /// The move as an admitted node reports it. That node has the writes since the switch.
     switched: Option<Finding>,
+    /// The admitted nodes that answer.
+    members: Vec<String>,
+    /// Whether this host's copy has writes that DRBD accepted after that switch.
+    has_served: bool,
+    /// The witnesses whose `repld` runs.
+    witnesses: Vec<String>,
     /// The hosts that have joined, and are not admitted.
     joined: Vec<String>,
     is_discarding: bool,
@@ -59,11 +70,23 @@ impl<'a> Facts<'a> {
             .filter(|_| switched.is_some())
             .map(|resource| starters::on_host(resource, node));
         let before = Vec::from_iter(record.boot_units);
+        // `join` refuses by the same mark.
+        let is_ahead = |resource: &Resource| {
+            let mut disks = resource.host(node).into_iter().flat_map(|host| &host.disks);
+            disks.any(|disk| {
+                let found = Generations::on_host(resource, node, disk);
+                found.is_ok_and(|found| found.is_some_and(Generations::is_ahead_of_peer))
+            })
+        };
+        let witnesses = reports_of(config, node, other_hosts::witnesses(config));
         Self {
             config,
             me: &node.name,
             state: State::read(name).ok().flatten(),
             joined: Vec::from_iter(joined.iter().map(|report| report.node.clone())),
+            members: Vec::from_iter(members.iter().map(|report| report.node.clone())),
+            has_served: switched.is_some() && resource.as_ref().is_some_and(is_ahead),
+            witnesses: Vec::from_iter(witnesses.iter().map(|report| report.node.clone())),
             is_discarding: record.is_discarding,
             boot_units: [
                 BootUnits::read(name).map_or_else(|_| before.clone(), |units| units.own),
@@ -78,9 +101,14 @@ impl<'a> Facts<'a> {
         }
     }
 
+    /// Returns the finding if another host has made the switch.
+    pub(super) fn beside_switch(&self) -> Option<Finding> {
+        Some(self.beside_switched_host(self.switched.clone()?))
+    }
+
     pub(super) fn finding(&self) -> Option<Finding> {
-        if let Some(finding) = &self.switched {
-            return Some(self.beside_switched_host(finding.clone()));
+        if let Some(finding) = self.beside_switch() {
+            return Some(finding);
         }
         let (resource, me, step) = (self.resource.as_ref()?, self.me, self.progress.step);
         let has_gone_back = step != Step::Prepared;
@@ -99,10 +127,16 @@ impl<'a> Facts<'a> {
                 );
                 match step {
                     Step::Resyncing => (Severity::Notice, text, Vec::new()),
+                    _ if state.serves() => (
+                        Severity::Notice,
+                        text + "; the switch has not begun on this host",
+                        vec![self.check_switch(resource, state)],
+                    ),
                     _ => (
                         Severity::Notice,
-                        text + "; the switch has not begun",
-                        vec![self.check_switch(resource, state)],
+                        text + ", but no Primary. This host cannot see whether a switch has \
+                                stopped the service on another host",
+                        vec![Advice::manual(me, LOOK), Advice::manual(me, NO_SWITCH)],
                     ),
                 }
             }
@@ -119,19 +153,32 @@ impl<'a> Facts<'a> {
                 (Severity::Degraded, text, advice)
             }
             _ => {
+                let has_disk = self
+                    .config
+                    .node(me)
+                    .is_ok_and(|(_, n)| n.role == NodeRole::Data);
+                let own = match has_disk {
+                    true => "has its DRBD copy, which may be old",
+                    false => "has no disk, and cannot see whether a host serves",
+                };
                 let text = format!(
-                    "{me} has its DRBD copy, which may be old: DRBD is not connected to all hosts, \
+                    "{me} {own}: DRBD is not connected to all hosts, \
                      and no node with the new writes answers. Another host may be in the middle of \
                      the switch or the way back, and then has the one copy with the new writes"
                 );
-                let look = "run replctl status on the other hosts, first on the one that was DRBD's Primary, and follow it";
                 return Some(self.progress.report(
                     Severity::Degraded,
                     &text,
-                    vec![Advice::manual(me, look)],
+                    vec![Advice::manual(me, LOOK)],
                 ));
             }
         };
+        // Before a switch, only the witness itself mentions that it runs early.
+        let needless = self
+            .witnesses
+            .iter()
+            .filter(|name| has_gone_back || *name == me);
+        advice.splice(..0, needless.map(|name| self.stop_witness(name)));
         let [now, before] = &self.boot_units;
         let lost = before
             .iter()
@@ -165,6 +212,14 @@ impl<'a> Facts<'a> {
         )
     }
 
+    fn stop_witness(&self, host: &str) -> Advice {
+        let text = "stop the witness's repld, which is not needed while DRBD has the disks";
+        match other_hosts::stop_witness(self.config) {
+            Some(command) => Advice::run(host, text, command),
+            None => Advice::manual(host, text),
+        }
+    }
+
     fn discard(&self, host: &str, text: &str, options: &str) -> Advice {
         let step = self
             .progress
@@ -181,15 +236,32 @@ impl<'a> Facts<'a> {
     /// Puts the steps for this host's old copy before those of the move.
     fn beside_switched_host(&self, mut finding: Finding) -> Finding {
         let me = self.me;
-        if let Some(state) = self.state.as_ref().filter(|state| state.serves()) {
-            let primary = match state.peers().find(|peer| peer.is_primary) {
+        let serving = self.state.as_ref().filter(|state| state.serves());
+        if serving.is_some() || self.has_served {
+            let primary = match serving.and_then(|state| state.peers().find(|p| p.is_primary)) {
                 // DRBD 8.4 does not name its one peer.
                 Some(peer) if self.config.node(&peer.name).is_err() => "another host".to_owned(),
                 Some(peer) => peer.name,
                 None => me.to_owned(),
             };
-            finding.text += &format!("; but DRBD is Primary on {primary}, so the copies differ");
-            finding.advice = vec![Advice::manual(me, format!("choose one copy: {LOST}"))];
+            let drbd = match serving {
+                Some(_) => format!("DRBD is Primary on {primary}"),
+                None => format!("the DRBD copy on {me} has served since the switch"),
+            };
+            let members = self.members.join(", ");
+            let text = format!(
+                "both sides have writes that the other lacks: {drbd}, and the writes of the switch \
+                 are on {members}"
+            );
+            let choose = format!("copy the files that you need, and choose one side: {LOST}");
+            let mut advice = vec![Advice::manual(me, choose)];
+            if let [host] = &self.members[..] {
+                let text =
+                    "only to keep the writes made on DRBD: stop the service, unmount, and run";
+                let step = self.discard(host, text, " --discard-writes");
+                advice.push(step.losing(format!("the writes on {host} since the switch")));
+            }
+            finding = self.progress.report(Severity::Degraded, &text, advice);
         } else {
             let mut own = Vec::from_iter(self.starters.iter().map(|text| Advice::manual(me, text)));
             let down = self.drbdadm(me, "stop DRBD, so that the old copy is not served", "down");
@@ -246,14 +318,22 @@ impl<'a> Facts<'a> {
                 .first()
                 .map(|_| self.drbdadm(self.me, "let DRBD connect again", "adjust")),
         );
-        advice.extend(absent.iter().map(|node| match has_joined(node) {
-            true => self.discard(&node.name, "give the disks back to DRBD", ""),
-            false => self.drbdadm(
-                &node.name,
-                "start DRBD, unless this host has made the switch",
-                "adjust",
-            ),
-        }));
+        let (joined, stopped): (Vec<&Node>, Vec<&Node>) =
+            absent.iter().copied().partition(|node| has_joined(node));
+        let start = "start DRBD, unless this host has made the switch";
+        advice.extend(
+            stopped
+                .iter()
+                .map(|node| self.drbdadm(&node.name, start, "adjust")),
+        );
+        let disk_hosts = resource.hosts.iter().filter(|host| !host.disks.is_empty());
+        if !joined.is_empty() && !state.serves() && disk_hosts.count() > 2 {
+            let text =
+                "mount the volume or promote DRBD, because discard copies only from a Primary";
+            advice.push(Advice::manual(self.me, text));
+        }
+        let give_back = |node: &&Node| self.discard(&node.name, "give the disks back to DRBD", "");
+        advice.extend(joined.iter().map(give_back));
         let may_differ = refused
             .iter()
             .filter(|node| state.is_primary() && node.role == NodeRole::Data);

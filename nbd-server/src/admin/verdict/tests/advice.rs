@@ -174,6 +174,11 @@ fn a_witness_is_admitted_only_after_a_second_copy() {
     scene.kill("b");
     scene.finds("a", fault(Code::DrbdMove));
     assert_eq!(scene.codes(), ["drbd-move"]);
+
+    // DRBD may have served on that host, so only the move may promote the only copy.
+    (scene.of("a").role, scene.of("a").primary) = (crate::admin::Role::Secondary, None);
+    let commands = scene.commands();
+    assert!(!commands.concat().contains("promote"), "{commands:?}");
 }
 
 #[test]

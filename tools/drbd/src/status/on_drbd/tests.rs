@@ -25,6 +25,9 @@ impl Walk {
             resource: Some(resource_of(self.1)),
             state: (!state.is_empty()).then(|| state_of(state)),
             switched: None,
+            members: Vec::new(),
+            has_served: false,
+            witnesses: Vec::new(),
             joined: Vec::new(),
             is_discarding: false,
             boot_units: Default::default(),
@@ -112,7 +115,7 @@ fn after_the_switch_a_host_is_told_to_stop_each_starter_of_its_old_copy() {
         )));
         assert_shows(
             &facts,
-            &[&format!("Primary on pbx-{other}, so the copies differ")],
+            &["both sides have writes", &format!("Primary on pbx-{other}")],
             &[&own[0]],
         );
     }
@@ -132,10 +135,10 @@ fn after_the_way_back_each_absent_host_gets_its_step_and_each_copy_counts() {
         ),
         &["one copy"],
         &[
-            "b: discard r0",
             "c: drbdadm adjust r0",
-            "d: discard r0",
             "e: drbdadm adjust r0",
+            "b: discard r0",
+            "d: discard r0",
         ],
     );
     let three = "b:Secondary:UpToDate c:Secondary:UpToDate";
@@ -222,4 +225,65 @@ fn old_copies_without_a_primary_are_never_called_current() {
             &["b: -"],
         );
     }
+}
+
+#[test]
+fn a_copy_that_has_served_is_never_told_to_join_even_without_a_primary() {
+    let walk = Walk::new("abc");
+    for state in ["", "Secondary:UpToDate a:Connecting c:Secondary:UpToDate"] {
+        let mut facts = walk.on("pbx-b", Step::Back, state);
+        let join = facts.progress.advice(facts.config, "pbx-b", "", "join");
+        facts.switched = Some(facts.progress.report(Severity::Degraded, "", vec![join]));
+        (facts.members, facts.has_served) = (vec!["pbx-a".into()], true);
+        let steps = ["b: -", "a: discard r0 --discard-writes"];
+        assert_shows(&facts, &["both sides have writes"], &steps);
+    }
+}
+
+#[test]
+fn without_a_primary_no_host_is_offered_the_switch() {
+    let walk = Walk::new("abc");
+    let state = "Secondary:UpToDate a:Secondary:UpToDate c:Secondary:UpToDate";
+    let facts = walk.on("pbx-b", Step::Prepared, state);
+    assert_shows(&facts, &["no Primary", "cannot see"], &["b: -", "b: -"]);
+}
+
+#[test]
+fn a_witness_is_stopped_after_the_way_back() {
+    let mut walk = Walk::new("abw");
+    walk.0.config.file = "/etc/replicator/pbx.toml".into();
+    for (me, step, state) in [
+        (
+            "pbx-a",
+            Step::Back,
+            "Primary:UpToDate b:Secondary:UpToDate w:Secondary:Diskless",
+        ),
+        (
+            "pbx-w",
+            Step::Prepared,
+            "Secondary:Diskless a:Primary:UpToDate b:Secondary:UpToDate",
+        ),
+    ] {
+        let mut facts = walk.on(me, step, state);
+        facts.witnesses = vec!["pbx-w".into()];
+        let first = facts.finding().unwrap().advice.remove(0);
+        assert_eq!(first.host, "pbx-w");
+        assert_eq!(first.command.unwrap(), "systemctl disable --now repld@pbx");
+    }
+}
+
+#[test]
+fn with_three_disks_a_discard_comes_after_the_promotion() {
+    let walk = Walk::new("abc");
+    let mut facts = walk.on(
+        "pbx-a",
+        Step::Back,
+        "Secondary:UpToDate b:Connecting c:Connecting",
+    );
+    facts.joined = vec!["pbx-b".into()];
+    assert_shows(
+        &facts,
+        &[],
+        &["c: drbdadm adjust r0", "a: -", "b: discard r0"],
+    );
 }
