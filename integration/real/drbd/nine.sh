@@ -75,6 +75,8 @@ serve_old_copy() {
     accepted pbx-b "echo r0 | $back --without-new-writes"
     cp "$T/said.log" "$T/lost.log"
     run pbx-b "mount /dev/drbd0 /srv/pbx && touch /srv/pbx/$1 && sync"
+    ((${#with_disk[@]} == 2)) ||
+        refused pbx-c "If any host has run switch-back or has mounted DRBD since the switch, leave DRBD running" "echo r0 | $back --without-new-writes"
     on_each "${names[*]:2}" "$(step "$T/lost.log" "On every other host")"
     wait_for 30 "the hosts that are left have the data" status_has pbx-b "" "not connected to pbx-a, so there (is one|are $((${#with_disk[@]} - 1))) cop"
     ((${#with_disk[@]} == 2)) || wait_for 30 "all copies are current" status_has pbx-b "" "there are $((${#with_disk[@]} - 1)) copies"
@@ -83,12 +85,17 @@ serve_old_copy() {
 keep_new_writes() {
     local n
     power_on pbx-a
+    wait_for 20 "the returned host names both cases" status_has pbx-a --all "both sides have writes" "drbd switch r0.*drbd discard r0 --discard-writes"
+    ! grep -q 'replctl promote' "$T/status.log" || die "the status of the returned host advises a promotion"
     refused pbx-a "If a host is lost" "replctl drbd switch r0 --dry-run"
     refused pbx-a "DRBD runs on pbx-b" "drbdadm down r0 && replctl drbd switch r0 --dry-run"
     refused pbx-a "DRBD runs on pbx-b" "$back"
     ((${#with_disk[@]} == 2)) || refused pbx-c "same data as DRBD's Primary pbx-b" "echo r0 | replctl drbd discard r0 --discard-writes"
     run pbx-b "umount /srv/pbx"
     on_each "$others" "drbdadm down r0"
+    for n in "${with_disk[@]:1}"; do
+        status_has "$n" "" "both sides have writes" && ! grep -q 'drbd join' "$T/status.log" || die "the status on $n, whose copy has served"
+    done
     go_back
     on_each "$others" "$(step "$T/back.log" "On every other host")"
     wait_for 30 "DRBD has refused the copies" status_has pbx-a "" "there is one copy" "drbd discard r0 --discard-writes"
@@ -131,6 +138,18 @@ walk_three() {
         check_as_before pbx-a
     done
     say "a failed or interrupted switch is undone"
+    interrupt kill "before drbdadm primary" "replctl drbd switch r0 --service calls"
+    status_has pbx-b "" "no Primary" && ! grep -q 'drbd switch' "$T/status.log" || die "the status offers a second switch"
+    refused pbx-b "DRBD is not Primary on this host" "replctl drbd switch r0 --service calls"
+    run pbx-b "replctl drbd switch r0"
+    wait_for 10 "the first host follows the second switch" status_has pbx-a "" "on pbx-a.*drbd join r0"
+    refused pbx-a "pbx-b has already adopted" "$back"
+    run pbx-b "$back"
+    on_each "${names[*]}" "drbdadm adjust r0"
+    await_copies
+    run pbx-a "$back"
+    check_as_before pbx-a
+    say "an interrupted switch gives way to that of another host"
     interrupt kill "after drbdadm disconnect" "replctl drbd switch r0 --service calls"
     switch_over
     way_back
@@ -138,7 +157,7 @@ walk_three() {
     switch_over
     join_on pbx-b
     go_back
-    wait_for 10 "the status names each host's step" status_has pbx-a "" "one copy" "on pbx-b.*drbd discard r0.*on pbx-c.*drbdadm adjust r0"
+    wait_for 10 "the status names each host's step" status_has pbx-a "" "one copy" "on pbx-c.*drbdadm adjust r0.*on pbx-b.*drbd discard r0"
     run pbx-c "$(step "$T/back.log" "On every other host")"
     wait_for 30 "the status counts the second copy" status_has pbx-c "" "2 copies" "on pbx-b.*drbd discard r0"
     run pbx-b "echo r0 | $(step "$T/back.log" "Instead, on a host")"
@@ -192,7 +211,14 @@ walk_lost() {
 walk_tiebreaker() {
     start_site 2 1 drbd.service
     switch_over
+    run pbx-c "$(step "$steps" "On pbx-c:")"
+    status_has pbx-c "" "drbd join r0.*drbd finish r0" && ! grep -q 'replctl replace' "$T/status.log" || die "the status of the early witness"
     way_back
+    for n in pbx-a pbx-c; do
+        status_has $n "" "DRBD has the disks" "on pbx-c.*systemctl disable --now repld@pbx" || die "the status on $n forgets the witness"
+    done
+    status_has pbx-c --all "DRBD has the disks" && ! grep -q 'nobody serves' "$T/status.log" || die "the witness reports an outage"
+    run pbx-c "$(step "$T/back.log" "If the witness runs on pbx-c")"
     switch_over
     power_off pbx-a
     serve_old_copy unwanted
@@ -204,7 +230,10 @@ walk_tiebreaker() {
     switch_over
     join_on pbx-b
     refused pbx-a "there is a second copy, but pbx-c is not connected" "replctl drbd finish r0"
-    run pbx-c "$(step "$steps" "On pbx-c:")"
+    wait_for 10 "the admitted host reports the move" status_has pbx-b "" "pbx-b is admitted, but another node is not"
+    refused pbx-b "not all nodes are admitted" "replctl drbd finish r0"
+    refused pbx-b "see recovery.md" "$back"
+    run pbx-c "replctl create --wipe && systemctl enable --now repld@pbx"
     finish_move
 }
 
