@@ -6,6 +6,7 @@ use nbd_server::attached::{UsedDevice, used_devices};
 use nbd_server::config::{Config, Node};
 use nbd_server::internal::admin::Problem;
 use repl_base::system::processes;
+use repl_base::system::systemd::{self, Property};
 use repl_base::ui::explain::Code;
 
 use crate::host::{Host, Outcome};
@@ -39,6 +40,18 @@ fn is_stopped(pid: i32) -> bool {
     processes::stat(pid).is_some_and(|stat| stat.state == 'T')
 }
 
+fn masked_unit(config: &Config) -> Option<Problem> {
+    let unit = systemd::repld_unit(config).filter(|_| systemd::is_present())?;
+    let state = systemd::value(Property::LoadState, &unit).ok()?;
+    (state == "masked").then(|| {
+        Problem::warning(
+            Code::NodeDown,
+            format!("{unit} is masked, so it cannot start"),
+        )
+        .fix(format!("run systemctl unmask {unit}"))
+    })
+}
+
 /// Returns the findings of the running `repld`. Without one, returns only the faults that follow
 /// from its absence.
 pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
@@ -52,7 +65,8 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
         Ok(report) => problems(config, &report),
         Err(ClientError::Absent { .. }) => {
             let devices = used_devices(node);
-            Vec::from_iter(devices.iter().filter(|d| !d.reconnects()).map(dead))
+            let dead = devices.iter().filter(|d| !d.reconnects()).map(dead);
+            Vec::from_iter(dead.chain(masked_unit(config)))
         }
         Err(error @ ClientError::SocketGone(_)) => {
             vec![Problem::failure(Code::SocketLost, error.to_string())]

@@ -3,6 +3,8 @@
 //! As soon as one device provides unfencing, Pacemaker lets every resource require it by default.
 //! Each change of such a device then restarts those resources.
 
+use jiff::Timestamp;
+
 use crate::build;
 use crate::cib::{self, is_agent, is_fence, parameter, primitives};
 use crate::table::{self, REQUIRES};
@@ -90,11 +92,12 @@ pub(crate) fn meant_for<'a>(cib: &'a Element, node: &str) -> impl Iterator<Item 
 }
 
 /// Returns the location constraints of a device for a node, each with its score. Of rules, only
-/// those that compare nothing but the node's name are understood.
+/// those are understood that compare the node's name, and may have an end.
 fn locations<'a>(cib: &'a Element, device: &Element, node: &str) -> Vec<(&'a Element, i64)> {
     let holds = |test: &Element| match [test.get("attribute"), test.get("operation")] {
         ["#uname", "eq"] => test.get("value").eq_ignore_ascii_case(node),
         ["#uname", "ne"] => !test.get("value").eq_ignore_ascii_case(node),
+        ["", "lt"] if test.tag == "date_expression" => !has_passed(test.get("end")),
         _ => false,
     };
     let score = |location: &Element| {
@@ -108,6 +111,13 @@ fn locations<'a>(cib: &'a Element, device: &Element, node: &str) -> Vec<(&'a Ele
     let own =
         all.filter(|e| e.tag == "rsc_location" && line.iter().any(|r| r.id() == e.get("rsc")));
     own.filter_map(|e| Some((e, score(e)?))).collect()
+}
+
+/// Whether a date of Pacemaker, such as `2030-01-31 12:00:00 +01:00`, is known to lie in the past.
+fn has_passed(date: &str) -> bool {
+    let date = date.replace(" +", "+").replace(" -", "-");
+    date.parse()
+        .is_ok_and(|end: Timestamp| end <= Timestamp::now())
 }
 
 /// Returns a constraint that keeps `executor` from using the device.

@@ -1,11 +1,13 @@
 //! Looks at the Pacemaker of this host.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::admin::facts::needs::lacking;
 use nbd_server::internal::admin::facts::pacemaker::TIME_LIMIT;
+use nbd_server::internal::config::VirtualAddress;
 use repl_base::Failure;
 use repl_base::nodes::queries::service_view;
 use repl_base::system::paths::{absolute, real, text_or_empty};
@@ -14,7 +16,7 @@ use repl_base::system::systemd;
 use repl_base::system::tree::cannot;
 
 use crate::cibadmin::Cib;
-use crate::graph::Graph;
+use crate::graph::{Graph, Part};
 use crate::rules::routes::{self, Network};
 use crate::rules::{self, Site};
 use crate::table::Names;
@@ -43,6 +45,33 @@ pub fn service_id(config: &Config) -> Option<String> {
     let cib = cib::resolved(&Cib::stored()?);
     let graph = graph(config, &cib)?;
     Some(graph.top(graph.devices.first()?).id().to_owned())
+}
+
+/// Returns the addresses that Pacemaker gives the service, each with its interface if it names one.
+/// A cloud's network answers for every address, so a service with a cloud's agent has none.
+pub fn addresses(config: &Config) -> Vec<(VirtualAddress, Option<String>)> {
+    let Some(cib) = Cib::stored().as_ref().map(cib::resolved) else {
+        return Vec::new();
+    };
+    graph(config, &cib).map_or_else(Vec::new, |graph| addresses_of(&graph))
+}
+
+fn addresses_of(graph: &Graph<'_>) -> Vec<(VirtualAddress, Option<String>)> {
+    let of = |resource: &Element| {
+        let value = |name| cib::parameter(resource, name);
+        let ip: IpAddr = match resource.get("type") {
+            "IPaddr" | "IPaddr2" => value("ip")?.parse().ok()?,
+            "IPv6addr" => value("ipv6addr")?.parse().ok()?,
+            _ => return None,
+        };
+        let bits = value("cidr_netmask").and_then(|bits| bits.parse().ok());
+        let prefix_bits = bits.unwrap_or(if ip.is_ipv4() { 32 } else { 128 });
+        let interface = value("nic").map(str::to_owned);
+        Some((VirtualAddress { ip, prefix_bits }, interface))
+    };
+    let all = graph.service().into_iter();
+    let addresses = all.filter(|resource| Part::of(resource) == Part::Address);
+    addresses.map(of).collect::<Option<_>>().unwrap_or_default()
 }
 
 /// Returns the commands that move the service. Without the wait, the service would stop and return.

@@ -8,8 +8,8 @@
 //! - [`needs`] lists the software that its resources need.
 //! - [`view`] turns the answers of Pacemaker's tools into a fact for the verdict.
 //!
-//! These modules do no I/O. [`cibadmin`], [`votes`], [`host`], [`partner`], [`reporter`] and
-//! [`verb`] do.
+//! These modules do no I/O, except that [`fences`] reads the clock for a ban with an end.
+//! [`cibadmin`], [`votes`], [`host`], [`partner`], [`reporter`] and [`verb`] do I/O.
 //!
 //! Only this workspace uses this crate. Nothing here is an interface.
 

@@ -65,12 +65,17 @@ pub(super) fn check(config: &Config, node: &Node, is_allowed: bool) -> Result<()
 
 /// Returns the other machines that answer for each virtual address.
 fn ask(config: &Config) -> Vec<(IpAddr, Result<BTreeSet<HardwareAddress>, String>)> {
-    // A cloud's network answers for every address, also for that of a host that is off.
-    let Some(service) = config.service.as_ref().filter(|s| s.provider.is_none()) else {
-        return Vec::new();
+    let addresses = match &config.service {
+        // A cloud's network answers for every address, also for that of a host that is off.
+        Some(service) if service.provider.is_some() => Vec::new(),
+        Some(service) => {
+            let all = service.addresses.iter();
+            Vec::from_iter(all.map(|address| (*address, service.interface.clone())))
+        }
+        None => repl_pacemaker::host::addresses(config),
     };
-    ask_each(&service.addresses, |address| {
-        let interface = interfaces::find(*address, service.interface.as_deref());
+    ask_each(&addresses, |(address, interface)| {
+        let interface = interfaces::find(*address, interface.as_deref());
         let ask = |interface| announce::holders(address.ip, &interface).map_err(|e| e.to_string());
         (address.ip, interface.and_then(ask))
     })

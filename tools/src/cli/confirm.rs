@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::io::{BufRead, IsTerminal, Read};
 
-use nbd_server::admin::Report;
+use nbd_server::admin::{Report, Role};
 use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::admin::quorum_of;
 use repl_base::Failure;
@@ -157,9 +157,13 @@ pub(super) fn disconnect(config: &Config, report: &Report, peer: &str) -> Result
     if !costs_quorum(config, report, peer) {
         return Ok(());
     }
+    let fence = match report.role {
+        Role::Primary => "",
+        _ => " If two hosts have a power fence, the Primary has this one switched off.",
+    };
     let what = format!(
         "Without {peer} this node loses quorum, and cannot serve I/O until you run replctl \
-         connect {peer}.\nType the name of the node to continue: "
+         connect {peer}.{fence}\nType the name of the node to continue: "
     );
     let refusal = format!(
         "not disconnected: to confirm the loss of quorum, type the name of the node, {peer}"

@@ -24,3 +24,6 @@ run "$active" "crm_resource --delete -r dump -t primitive && crm_resource --clea
 run "$active" "pcs constraint location power_${active#pbx-} avoids $standby"
 expect "$active" 0 "replctl status --all" "^pbx is degraded" "is banned from $standby"
 follow_check "$standby"
+run "$active" "crm_resource --ban -r power_${active#pbx-} --node $standby --lifetime PT10M"
+expect "$active" 0 "replctl status --all" "^pbx is degraded" "is banned from $standby"
+follow_check "$standby"

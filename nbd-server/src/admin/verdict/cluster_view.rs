@@ -143,6 +143,11 @@ impl<'a> ClusterView<'a> {
         self.silence(name).is_some_and(|why| why.kind == kind)
     }
 
+    /// Whether a node has accepted the query, and has not answered it.
+    pub(super) fn hangs(&self, name: &str) -> bool {
+        self.is_silent(name, SilenceKind::NoAnswer) && self.asker(name).is_none()
+    }
+
     /// Whether a node's service waits for a lease.
     pub(super) fn is_silenced(&self, name: &str) -> bool {
         self.report(name)

@@ -8,7 +8,9 @@ use super::words::{after, are, list};
 use super::{Cause, Urgency, older, pair};
 use crate::admin::last_host::LastHost;
 use crate::admin::quorums::quorum_of;
-use crate::admin::{Advice, Code, DiskState, Health, Membership, Report, Role, repairs};
+use crate::admin::{
+    Advice, Code, DiskState, Health, Membership, Report, Role, SilenceKind, repairs,
+};
 
 fn has_disks(report: &Report, is_good: impl Fn(DiskState) -> bool) -> bool {
     !report.volumes.is_empty() && report.volumes.iter().all(|v| is_good(v.disk_state))
@@ -108,6 +110,13 @@ pub(super) fn unseen_last_host<'a>(cluster: &ClusterView<'a>) -> Option<&'a str>
     unseen
         .into_iter()
         .find(|name| (are_dropped || is_cut_off) && cluster.is_away(name))
+}
+
+/// Returns an unreachable node on whose host Pacemaker runs the service. Corosync still reaches
+/// that host, so only the connections of `repld` may be cut.
+pub(super) fn unseen_promoted<'a>(cluster: &'a ClusterView<'_>) -> Option<&'a str> {
+    let name = cluster.pacemaker.view()?.promoted.as_deref()?;
+    (cluster.is_away(name) && cluster.is_silent(name, SilenceKind::NoAnswer)).then_some(name)
 }
 
 /// Returns the reason why nobody serves, in a few words.
@@ -246,6 +255,7 @@ fn last_resort(cluster: &ClusterView<'_>, known: &[Cause]) -> Option<Advice> {
         || cluster.reports().any(is_disputed)
         || known.iter().any(is_link)
         || cluster.has_refusing_host()
+        || unseen_promoted(cluster).is_some()
     {
         return None;
     }

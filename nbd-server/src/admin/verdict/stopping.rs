@@ -82,12 +82,13 @@ fn judge_alone(
     node: &str,
 ) -> Stopping {
     match redundancy {
-        // Without a connection, the node cannot hand over its vote.
-        Some(redundancy) if redundancy.waits_for_partner(node) && !cluster.is_away(node) => {
-            Stopping::NotYet(format!(
-                "I/O on {} waits for {node}, which is not connected to it",
-                redundancy.primary
-            ))
+        Some(redundancy) if redundancy.waits_for_partner(node) => {
+            let waits = format!("I/O on {} waits for {node}", redundancy.primary);
+            match cluster.is_away(node) {
+                true => Stopping::Degrades(format!("{waits} already, because it does not answer")),
+                // Without a connection, the node cannot hand over its vote.
+                false => Stopping::NotYet(format!("{waits}, which is not connected to it")),
+            }
         }
         Some(redundancy) if cluster.service().serving().is_some() => {
             with_primary(cluster, redundancy, node)
@@ -100,6 +101,9 @@ fn judge_alone(
         }
         _ if cluster.is_silenced(node) => Stopping::NotYet(format!(
             "the silenced service on {node} can still continue with its calls"
+        )),
+        _ if cluster.hangs(node) => Stopping::Degrades(format!(
+            "{node} does not answer in time, so it is unknown whether the service needs it"
         )),
         _ if cluster.is_away(node) => unused(node),
         _ if cluster.is_locked_out() => Stopping::Degrades(format!(
@@ -166,7 +170,8 @@ fn without_primary(cluster: &ClusterView<'_>, node: &str) -> Stopping {
     {
         return Stopping::NotYet(format!("a failover is under way, and needs {node}"));
     }
-    if cluster.has_unseen_majority() || outage::unseen_last_host(cluster).is_some() {
+    let unseen = outage::unseen_last_host(cluster).or(outage::unseen_promoted(cluster));
+    if cluster.has_unseen_majority() || unseen.is_some() {
         return Stopping::Degrades(format!(
             "{node} serves nothing, and cannot tell whether an unreachable node does; if none does, the service may not start without {node}"
         ));

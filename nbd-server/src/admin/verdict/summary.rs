@@ -64,6 +64,12 @@ pub(super) fn summary(
                 )
                 .and("; ", "run replctl status there")
         }
+        (Service::Absent, _) if let Some(host) = outage::unseen_promoted(cluster) => {
+            Summary::new("no reachable node serves").and(
+                ": ",
+                format!("Pacemaker shows the service on {host}, whose node does not answer here"),
+            )
+        }
         _ if cluster.has_refusing_host() || cluster.has_unseen_majority() => {
             Summary::new("no reachable node serves").and(": ", outage::why(cluster, causes))
         }

@@ -663,9 +663,13 @@ fn two_hosts_need_a_delay_and_a_quorum_that_waits_for_both() {
 
 #[test]
 fn a_device_counts_only_if_the_other_host_may_use_it() {
-    let ban = |rest| format!("<rsc_location id='l' rsc='p' {rest}</rsc_location>");
+    let ban = |rest: &str| format!("<rsc_location id='l' rsc='p' {rest}</rsc_location>");
     let rule =
         "><rule score='-INFINITY'><expression attribute='#uname' operation='ne' value='a'/></rule>";
+    let until = |end| {
+        let date = format!("<date_expression operation='lt' end='{end}'/></rule>");
+        ban(&rule.replace("</rule>", &date))
+    };
     let banned =
         "p is banned from b (l), so Pacemaker cannot cut the power of a: cibadmin --delete";
     let stop = "<meta_attributes><nvpair name='target-role' value='Stopped'/></meta_attributes>";
@@ -674,6 +678,9 @@ fn a_device_counts_only_if_the_other_host_may_use_it() {
         ("constraints", ban("node='b' score='100'>"), &[]),
         ("constraints", ban("node='b' score='-1'>"), &[banned]),
         ("constraints", ban(rule), &[banned]),
+        ("constraints", until("2999-01-31 12:00:00Z"), &[banned]),
+        ("constraints", until("2020-01-31 12:00:00Z"), &[]),
+        ("constraints", until("2020-01-31 12:00:00 -05:00"), &[]),
         ("primitive", stop.to_owned(), &["p is disabled"]),
     ] {
         let devices = [

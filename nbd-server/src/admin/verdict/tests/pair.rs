@@ -2,6 +2,7 @@
 
 use super::pacemaker::{tell, view};
 use super::*;
+use crate::admin::Stopping;
 use crate::admin::facts::pacemaker::View;
 
 /// Returns two hosts under Pacemaker, of which those in `fenced` have a power fence.
@@ -124,4 +125,31 @@ fn the_only_voter_is_not_told_that_others_may_run_without_it() {
         codes.contains("node-down") && !codes.contains("not-connected"),
         "{codes}"
     );
+}
+
+#[test]
+fn no_force_is_offered_while_pacemaker_shows_the_service_on_the_unreachable_host() {
+    let mut scene = scene("ab");
+    scene.kill("a");
+    scene.hide("a", "b");
+    scene.ails("b", Health::Down, Ailment::NoMajority, "no majority");
+    scene.diagnosis("b").can_succeed_alone = false;
+    scene.nobody(
+        "no reachable node serves: Pacemaker shows the service on a, whose node does not answer \
+         here",
+    );
+    let commands = scene.commands();
+    assert!(!commands.concat().contains("--force"), "{commands:?}");
+}
+
+#[test]
+fn the_stop_of_a_host_whose_node_hangs_is_not_called_harmless() {
+    for (hung, other) in [("a", "b"), ("b", "a")] {
+        let mut scene = scene("ab");
+        scene.kill(hung);
+        scene.silence(hung, SilenceKind::NoAnswer);
+        scene.ails(other, Health::Down, Ailment::NoMajority, "no majority");
+        let stop = scene.verdict().stop_of(hung);
+        assert!(matches!(stop, Stopping::Degrades(_)), "{hung}: {stop:?}");
+    }
 }
