@@ -6,7 +6,7 @@ mod tickets;
 
 use std::collections::VecDeque;
 
-pub(crate) use self::disk_time::{Background, Work};
+pub(crate) use self::disk_time::{Background, DataFile, Target, Work};
 pub(crate) use self::tickets::For;
 
 use self::disk_time::DiskTime;
@@ -196,13 +196,15 @@ impl<M: Memory> Env<M> {
             !self.leaves_stores_alone || !op.changes_stores(),
             "a store that this node did not write is left as it is"
         );
-        let ticket = self.ticket(what, Work::of(&op));
+        let ticket = self.ticket(what, Target::of(&op), Work::of(&op));
         self.put(Output::Disk { ticket, op });
     }
 
     /// Returns the ticket for a new disk operation.
-    pub(crate) fn ticket(&mut self, what: For, work: Work) -> Ticket {
-        let started = self.disk_time.start(what.background(), work, self.now);
+    pub(crate) fn ticket(&mut self, what: For, target: Target, work: Work) -> Ticket {
+        let started = self
+            .disk_time
+            .start(what.background(), target, work, self.now);
         self.tickets.add(what, started)
     }
 

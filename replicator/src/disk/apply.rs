@@ -8,7 +8,7 @@ use super::job::Next;
 use super::undo::SHRUNK;
 use super::writeback::{BLOCKS_MAX, Backlog, PAUSE_NS, RECORDS_MAX, Writeback};
 use super::{Disk, LoadFor};
-use crate::env::{Background, Env, For};
+use crate::env::{Background, DataFile, Env, For};
 use crate::io::{DiskOp, PARTS_MAX, Parts};
 use crate::journal::batch::{self, Kind};
 use crate::journal::log::Log;
@@ -170,14 +170,20 @@ impl Applier {
         self.written += 1;
     }
 
-    /// Builds one store write from `first` and the extents that directly follow it.
+    /// Builds one store write of at most `blocks_max` from `first` and the extents that directly
+    /// follow it.
     fn gather<B: Buffer>(&mut self, log: &Log<B>, first: Extent, blocks_max: u64) -> DiskOp<B> {
         let mut parts: Parts<B> = Parts::new();
         let mut next = first;
         let mut blocks = 0;
         while let Source::Batch { entry, block } = next.source {
-            let count = u32::try_from(next.blocks).expect("a batch has at most 384 blocks");
+            let count = next.blocks.min(blocks_max);
+            let count = u32::try_from(count).expect("a batch has at most 384 blocks");
             parts.push(loaded(log, entry).slice(block, count));
+            if next.blocks > blocks_max {
+                self.cursor = Some(next.within(next.start + blocks_max, next.end()));
+                break;
+            }
             blocks += next.blocks;
             self.pass(next);
             if parts.len() == PARTS_MAX {
@@ -485,7 +491,9 @@ impl<M: Memory> Disk<M> {
                 }
                 return false;
             }
-            let has_room = *in_flight < writes_max && env.disk_time().has_room(Background::Job);
+            let file = DataFile::Store(first.volume);
+            let has_room =
+                *in_flight < writes_max && env.disk_time().has_room(Background::Job, file);
             if !has_room && !planted!(UnboundedApply) {
                 return false;
             }

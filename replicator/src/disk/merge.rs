@@ -2,7 +2,7 @@
 //! can restart at any time, and it needs no peer.
 
 use super::pages::Pages;
-use crate::env::{Background, Env, For};
+use crate::env::{Background, DataFile, Env, For};
 use crate::io::{DiskOp, Parts, SideFile};
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_BLOCKS, SumTable};
@@ -189,7 +189,7 @@ impl<B: Buffer> Merge<B> {
             let blocks_max = if (volume, first) < self.single_reads_before {
                 1
             } else {
-                PIECE_BLOCKS_MAX.min(env.disk_time().piece_blocks())
+                PIECE_BLOCKS_MAX.min(env.disk_time().step_blocks(DataFile::Store(volume)))
             };
             let last = (first..end.min(first + blocks_max)).rfind(is_staged);
             let end = last.unwrap_or(first) + 1;
@@ -244,11 +244,14 @@ impl<B: Buffer> Merge<B> {
         let (volume, mut started) = (piece.volume, 0);
         while piece.next < piece.end
             && started < WRITES_MAX
-            && env.disk_time().has_room(Background::Job)
+            && env
+                .disk_time()
+                .has_room(Background::Job, DataFile::Store(volume))
         {
             let (from, action) = (piece.next, piece.action(staged, piece.next));
             let mut others = (from..piece.end).skip_while(|b| piece.action(staged, *b) == action);
             let to = others.next().unwrap_or(piece.end);
+            let to = to.min(from + env.disk_time().piece_blocks());
             piece.next = to;
             let offset = from * BLOCK_BYTES_U64;
             let op = match (action, &piece.buffer) {

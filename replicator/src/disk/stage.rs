@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 
 use super::{Area, Disk, Job, Version};
-use crate::env::{Background, Env, For};
+use crate::env::{Background, DataFile, Env, For};
 use crate::io::{DiskError, DiskOp, SideFile};
 use crate::memory::Memory;
 use crate::store::sums::{self, Table};
@@ -45,9 +45,12 @@ impl<B> StageWrites<B> {
     }
 
     fn start<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>) {
+        let has_room = |env: &Env<M>, op: &DiskOp<B>| {
+            let file = DataFile::of(op).expect("a resync writes the stage or a store");
+            env.disk_time().has_room(Background::Stage, file)
+        };
         while self.in_flight < WRITES_MAX
-            && env.disk_time().has_room(Background::Stage)
-            && let Some((serial, op)) = self.waiting.pop_front()
+            && let Some((serial, op)) = self.waiting.pop_front_if(|(_, op)| has_room(env, op))
         {
             self.in_flight += 1;
             env.issue(For::Stage { serial }, op);

@@ -6,8 +6,12 @@
 //!
 //! The rate includes the disks' idle time. A cloud's disk is fast for a short burst, and a rate from
 //! its busy time alone would promise too much. The limit still rises within a few periods.
+//!
+//! A store or the stage may be on another device than the journal, such as network storage. That is
+//! busy only while it has the work of its own latency. So each of those files also has a limit from
+//! its own latency and rate, and the higher limit applies.
 
-use crate::io::{DiskOp, Parts};
+use crate::io::{DiskOp, Parts, SideFile};
 use crate::memory::Buffer;
 use crate::types::*;
 use crate::undo::driver::UndoOp;
@@ -21,6 +25,14 @@ const LATENCIES: u64 = 2;
 
 /// The rate is measured over a period that is this many times as long as the limit.
 const LIMITS_PER_PERIOD: u64 = 8;
+
+/// The same for the limit of one file. Its rate can double in each period, so a short one lets a
+/// copy reach its speed soon.
+const FILE_LIMITS_PER_PERIOD: u64 = 2;
+
+/// A file's latency rises only by a transfer that takes this many times as long as the journal's
+/// writes. Otherwise the two may share a device, and have waited in the same queue.
+const DISTANT_FACTOR: u64 = 2;
 
 /// The smallest limit (512 KiB).
 const LIMIT_BLOCKS_MIN: u64 = 128;
@@ -41,6 +53,54 @@ pub(crate) enum Background {
     Stage,
     /// The reads for a peer or for a verification.
     Scan,
+}
+
+/// A file that has a limit of its own.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DataFile {
+    Store(VolumeId),
+    Stage,
+}
+
+impl DataFile {
+    #[inline]
+    pub(crate) fn of<B>(op: &DiskOp<B>) -> Option<Self> {
+        match op {
+            DiskOp::StoreRead { volume, .. }
+            | DiskOp::StoreWrite { volume, .. }
+            | DiskOp::StoreZero { volume, .. } => Some(Self::Store(*volume)),
+            DiskOp::SideRead { file, .. }
+            | DiskOp::SideWrite { file, .. }
+            | DiskOp::SideDiscard { file, .. } => (*file == SideFile::Stage).then_some(Self::Stage),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    fn index(self) -> usize {
+        match self {
+            Self::Store(volume) => usize::from(volume.0),
+            Self::Stage => VOLUMES_MAX,
+        }
+    }
+}
+
+/// The file of an operation, as far as the measurements tell files apart.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Target {
+    JournalWrite,
+    Data(DataFile),
+    Other,
+}
+
+impl Target {
+    #[inline]
+    pub(super) fn of<B>(op: &DiskOp<B>) -> Self {
+        match op {
+            DiskOp::JournalWrite { .. } => Self::JournalWrite,
+            _ => DataFile::of(op).map_or(Self::Other, Self::Data),
+        }
+    }
 }
 
 /// The work of one operation, in blocks.
@@ -101,9 +161,65 @@ impl Work {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Started {
     kind: Option<Background>,
+    target: Target,
     work: Work,
-    /// The start of a small transfer on idle disks, whose duration is their latency.
-    timed_from: Option<Time>,
+    began: Time,
+    /// Whether it is a small transfer with nothing ahead of it, so that its duration is a latency.
+    is_probe: bool,
+}
+
+/// The work that has ended in the current period, and in the one before it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Done {
+    period_began: Time,
+    blocks: u64,
+    blocks_before: u64,
+}
+
+impl Done {
+    fn blocks_per_period(&self) -> u64 {
+        self.blocks.max(self.blocks_before)
+    }
+
+    #[inline]
+    fn end_period_if_due(&mut self, period_ns: u64, now: Time) {
+        let elapsed_ns = now.since(self.period_began);
+        if elapsed_ns >= period_ns {
+            self.blocks_before = self.blocks.saturating_mul(period_ns) / elapsed_ns;
+            (self.blocks, self.period_began) = (0, now);
+        }
+    }
+}
+
+/// The measurements of one [`DataFile`].
+#[derive(Clone, Copy, Debug, Default)]
+struct FileTime {
+    operations: u32,
+    /// The shorter of the last two probes, because one stall says little about the next operation.
+    latency_ns: u64,
+    last_probe_ns: Option<u64>,
+    done: Done,
+}
+
+impl FileTime {
+    fn limit_blocks(&self) -> u64 {
+        self.done.blocks_per_period() / FILE_LIMITS_PER_PERIOD
+    }
+
+    #[inline]
+    fn end_period_if_due(&mut self, now: Time) {
+        let period_ns = FILE_LIMITS_PER_PERIOD * LATENCIES * self.latency_ns.max(LATENCY_NS_MIN);
+        self.done.end_period_if_due(period_ns, now);
+    }
+
+    fn note_probe(&mut self, ns: u64, journal_ns: u64) {
+        if ns < self.latency_ns || ns >= DISTANT_FACTOR * journal_ns {
+            self.latency_ns = self
+                .last_probe_ns
+                .replace(ns)
+                .map_or(ns, |last| last.min(ns));
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -112,41 +228,70 @@ pub(crate) struct DiskTime {
     operations: u32,
     /// The work in flight for each kind of [`Background`].
     blocks: [u64; 4],
+    /// The latency of the journal and of the other small files.
     latency_ns: u64,
-    period_began: Time,
-    /// All work that has ended in the current period, and in the one before it.
-    done_blocks: u64,
-    done_blocks_before: u64,
+    /// The longest of the journal's recent writes.
+    journal_ns: u64,
+    /// The work of all files.
+    done: Done,
+    files: [FileTime; VOLUMES_MAX + 1],
 }
 
 impl DiskTime {
-    /// Whether another operation may start. That is always so if the kind has none in flight.
-    pub(crate) fn has_room(&self, kind: Background) -> bool {
-        self.blocks[kind as usize] < self.limit_blocks()
+    /// Whether another operation on `file` may start. That is always so if the kind has none in
+    /// flight.
+    pub(crate) fn has_room(&self, kind: Background, file: DataFile) -> bool {
+        // The file's latency includes the transfer of a piece, so its limit has one too many.
+        let own_blocks = self.files[file.index()].limit_blocks();
+        let own_blocks = own_blocks.saturating_sub(self.piece_blocks());
+        self.blocks[kind as usize] < self.limit_blocks().max(own_blocks)
     }
 
-    /// The most blocks that one background operation should move. Two such pieces fill the limit,
-    /// so the disk works on one while the other is replaced.
+    /// The most blocks that one background operation should move. Two such pieces fill the shared
+    /// limit, so the disk works on one while the other is replaced.
     pub(crate) fn piece_blocks(&self) -> u64 {
         self.limit_blocks() / 2
     }
 
+    /// The most blocks of `file` for one step of a job that ends each step before the next.
+    pub(crate) fn step_blocks(&self, file: DataFile) -> u64 {
+        let own_blocks = self.files[file.index()].limit_blocks();
+        self.piece_blocks().max(own_blocks)
+    }
+
     fn limit_blocks(&self) -> u64 {
-        (self.done_blocks.max(self.done_blocks_before) / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
+        (self.done.blocks_per_period() / LIMITS_PER_PERIOD).max(LIMIT_BLOCKS_MIN)
     }
 
     #[inline]
-    pub(super) fn start(&mut self, kind: Option<Background>, work: Work, now: Time) -> Started {
+    pub(super) fn start(
+        &mut self,
+        kind: Option<Background>,
+        target: Target,
+        work: Work,
+        now: Time,
+    ) -> Started {
         if let Some(kind) = kind {
             self.end_period_if_due(now);
             self.blocks[kind as usize] += work.blocks_max();
         }
-        let is_timed = self.operations == 0 && matches!(work, Work::Transfer(1..=OPERATION_BLOCKS));
+        let (ahead, probe_blocks_max) = match target {
+            Target::Data(file) => {
+                let file = &mut self.files[file.index()];
+                file.end_period_if_due(now);
+                file.operations += 1;
+                (file.operations - 1, self.piece_blocks())
+            }
+            Target::JournalWrite | Target::Other => (self.operations, OPERATION_BLOCKS),
+        };
         self.operations += 1;
+        let is_small = matches!(work, Work::Transfer(blocks @ 1..) if blocks <= probe_blocks_max);
         Started {
             kind,
+            target,
             work,
-            timed_from: is_timed.then_some(now),
+            began: now,
+            is_probe: ahead == 0 && is_small,
         }
     }
 
@@ -156,105 +301,33 @@ impl DiskTime {
         if let Some(kind) = started.kind {
             self.blocks[kind as usize] -= started.work.blocks_max();
         }
-        if let Some(began) = started.timed_from {
+        let (ns, blocks) = (now.since(started.began), started.work.blocks_min());
+        if let Target::Data(file) = started.target {
+            let file = &mut self.files[file.index()];
+            file.operations -= 1;
+            if started.is_probe {
+                file.note_probe(ns, self.journal_ns);
+            }
+            file.end_period_if_due(now);
+            file.done.blocks += blocks;
+        } else if started.is_probe {
             // The latency rises slowly, because one stall says little about the next operation.
             let old_ns = self.latency_ns.max(LATENCY_NS_MIN);
-            self.latency_ns = old_ns.midpoint(now.since(began)).min(old_ns + old_ns / 4);
+            self.latency_ns = old_ns.midpoint(ns).min(old_ns + old_ns / 4);
+        }
+        if matches!(started.target, Target::JournalWrite) {
+            self.journal_ns = ns.max(self.journal_ns - self.journal_ns / 8);
         }
         self.end_period_if_due(now);
-        self.done_blocks += started.work.blocks_min();
+        self.done.blocks += blocks;
     }
 
     #[inline]
     fn end_period_if_due(&mut self, now: Time) {
         let period_ns = LIMITS_PER_PERIOD * (DELAY_NS + LATENCIES * self.latency_ns);
-        let elapsed_ns = now.since(self.period_began);
-        if elapsed_ns >= period_ns {
-            self.done_blocks_before = self.done_blocks.saturating_mul(period_ns) / elapsed_ns;
-            (self.done_blocks, self.period_began) = (0, now);
-        }
+        self.done.end_period_if_due(period_ns, now);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::VecDeque;
-
-    use super::*;
-
-    const MS: u64 = 1_000_000;
-
-    /// A disk that transfers one block at a time, and answers `latency_ns` later.
-    struct Model {
-        time: DiskTime,
-        now: Time,
-        latency_ns: u64,
-    }
-
-    impl Model {
-        fn new(latency_ns: u64) -> Self {
-            let (mut time, mut now) = (DiskTime::default(), Time(0));
-            for _ in 0..50 {
-                let commit = time.start(None, Work::Transfer(2), now);
-                now = now.after(latency_ns);
-                time.end(commit, now);
-            }
-            Self {
-                time,
-                now,
-                latency_ns,
-            }
-        }
-
-        /// Runs a write-back for 10 s. Returns the disk's busy time in percent, and the longest
-        /// queue after the first second, in milliseconds.
-        fn write_back(&mut self, mb_per_second: u64) -> (u64, u64) {
-            let (began, mut idle_at, mut queue) = (self.now, self.now, VecDeque::new());
-            let (mut busy_ns, mut longest_ns) = (0, 0);
-            loop {
-                while self.time.has_room(Background::Job) && self.now.since(began) < 10_000 * MS {
-                    let blocks = self.time.piece_blocks();
-                    let ns = blocks * BLOCK_BYTES_U64 * 1000 / mb_per_second;
-                    (idle_at, busy_ns) = (idle_at.max(self.now).after(ns), busy_ns + ns);
-                    let work = Work::Transfer(blocks);
-                    let started = self.time.start(Some(Background::Job), work, self.now);
-                    queue.push_back((started, idle_at.after(self.latency_ns)));
-                }
-                if self.now.since(began) > 1000 * MS {
-                    longest_ns = longest_ns.max(idle_at.since(self.now));
-                }
-                let Some((started, at)) = queue.pop_front() else {
-                    return (busy_ns * 100 / self.now.since(began), longest_ns / MS);
-                };
-                self.now = at;
-                self.time.end(started, at);
-            }
-        }
-    }
-
-    #[test]
-    fn the_queue_stays_short_and_the_disk_busy_while_its_speed_changes() {
-        let mut model = Model::new(MS);
-        for mb_per_second in [125, 2000, 40, 500] {
-            let (busy_percent, longest_ms) = model.write_back(mb_per_second);
-            assert!(busy_percent >= 95, "{mb_per_second}: {busy_percent} %");
-            assert!(longest_ms <= 20, "{mb_per_second}: {longest_ms} ms");
-        }
-    }
-
-    #[test]
-    fn a_distant_disk_is_kept_busy() {
-        let (busy_percent, _) = Model::new(15 * MS).write_back(250);
-        assert!(busy_percent >= 85, "{busy_percent} %");
-    }
-
-    #[test]
-    fn a_hung_kind_takes_no_room_from_the_others_and_zeroing_raises_no_limit() {
-        let mut time = DiskTime::default();
-        let erase = time.start(Some(Background::Undo), Work::Zeroing(1 << 20), Time(0));
-        assert!(!time.has_room(Background::Undo) && time.has_room(Background::Job));
-        time.end(erase, Time(MS));
-        assert!(time.has_room(Background::Undo));
-        assert_eq!(time.limit_blocks(), LIMIT_BLOCKS_MIN);
-    }
-}
+mod tests;

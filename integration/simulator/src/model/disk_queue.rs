@@ -10,6 +10,7 @@ use replicator::types::*;
 
 use super::block::{Block, Shared};
 use super::clock::SECOND;
+use super::device::Device;
 use super::disk::{Disk, ENOSPC, Fate, block_at};
 use super::disks::Disks;
 use super::memory::SimBuffer;
@@ -328,13 +329,10 @@ pub(crate) struct DiskQueue {
     pub(crate) flights: BTreeMap<u64, Flight>,
     /// The factor by which each kind of disk is slower than normal.
     pub(crate) slow: [u64; KINDS],
-    /// A fixed time that every operation takes in addition, in nanoseconds.
-    pub(crate) latency_ns: u64,
-    /// The bandwidth that all reads and writes share, in MB/s. They take turns in the order of their
-    /// starts.
-    pub(crate) mb_per_second: Option<u64>,
-    /// The time at which the started transfers have used up that bandwidth.
-    pub(crate) busy_until: u64,
+    /// The device of all files.
+    pub(crate) device: Device,
+    /// If set, the stores are on this device instead.
+    pub(crate) store_device: Option<Device>,
     /// The fault that the next write suffers.
     pub(crate) next_fate: [Option<Fate>; KINDS],
     /// The error with which the next flush fails.
@@ -355,9 +353,8 @@ impl DiskQueue {
         Self {
             flights: BTreeMap::new(),
             slow: [1; KINDS],
-            latency_ns: 0,
-            mb_per_second: None,
-            busy_until: 0,
+            device: Device::default(),
+            store_device: None,
             next_fate: [None; KINDS],
             next_flush: [None; KINDS],
             hung_until: [0; KINDS],
@@ -419,7 +416,7 @@ impl DiskQueue {
             planned = self.next_fate[kind].take();
             *fate = planned.unwrap_or(*fate);
         }
-        let transfer_ns = self.queue_transfer(&flight);
+        let device_ns = self.start_on_device(&flight);
         self.flights.insert(id, flight);
         let mean = mean_ns * self.slow[kind];
         let duration = if rng.chance(2) {
@@ -427,22 +424,25 @@ impl DiskQueue {
         } else {
             rng.between(mean / 4, mean * 2)
         };
-        (transfer_ns + self.latency_ns + duration, planned)
+        (device_ns + duration, planned)
     }
 
-    /// Returns the time until the operation's data and all earlier data is transferred.
-    fn queue_transfer(&mut self, flight: &Flight) -> u64 {
-        let Some(mb_per_second) = self.mb_per_second else {
-            return 0;
-        };
+    /// Returns the time that the operation's device adds to it.
+    fn start_on_device(&mut self, flight: &Flight) -> u64 {
         let blocks = match &flight.operation {
             Operation::Write { buffers, .. } => buffers.iter().map(Buffer::blocks).sum(),
             Operation::Read { buffer, .. } => buffer.blocks(),
             _ => 0,
         };
-        let own_ns = u64::from(blocks) * BLOCK_BYTES_U64 * 1000 / mb_per_second;
-        self.busy_until = self.busy_until.max(flight.began) + own_ns;
-        self.busy_until - flight.began
+        let own = self
+            .store_device
+            .as_mut()
+            .filter(|_| flight.kind() == STORE);
+        let is_durable = flight.writes_to(JOURNAL)
+            || flight.writes_to(META)
+            || matches!(flight.operation, Operation::Flush { .. });
+        own.unwrap_or(&mut self.device)
+            .start(blocks, is_durable, flight.began)
     }
 
     /// Returns the time at which an operation can complete, if its disk hangs at `now`.

@@ -4,6 +4,7 @@ pub(crate) mod block;
 pub(crate) mod client;
 pub(crate) mod clock;
 pub(crate) mod content;
+pub(crate) mod device;
 pub(crate) mod disk;
 pub(crate) mod disk_queue;
 pub(crate) mod disks;

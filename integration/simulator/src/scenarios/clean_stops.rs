@@ -35,7 +35,7 @@ fn no_write_waits_for_a_secondary_that_stops_cleanly() {
     for (distance, sync) in [(0, 0), (150 * MS, 2 * SECOND)] {
         let mut c = serving(1, pair());
         c.net.far.insert(W, distance);
-        c.nodes[W].io.latency_ns = sync;
+        c.nodes[W].io.device.latency_ns = sync;
         let stop = c.shut_down(B);
         write_until_answered(&mut c, A, stop);
         c.crash(B, KILL);

@@ -18,7 +18,7 @@ const WITNESSES: [(u32, u64, u64); 6] = [
 fn far_pair((lease_ms, round_trip, sync): (u32, u64, u64)) -> (Cluster, u64) {
     let mut c = Cluster::new(1, Options { lease_ms, ..pair() });
     c.net.far.insert(W, round_trip / 2);
-    c.nodes[W].io.latency_ns = sync;
+    c.nodes[W].io.device.latency_ns = sync;
     c.run_for(SECOND + round_trip);
     // A promise and a config take two syncs each. There is no time to store a second promise.
     let time = 2 * u64::from(lease_ms) * MS + 5 * round_trip + 5 * sync + SECOND;
@@ -86,7 +86,7 @@ fn a_primary_moves_to_a_higher_epoch_with_the_vote_of_a_slow_witness() {
     c.crash(B, POWER);
     c.must_write(A, 0, 0, 1);
     // A promotion without a lease takes an epoch, and times out before the witness has stored it.
-    c.nodes[W].io.latency_ns = 3 * SECOND;
+    c.nodes[W].io.device.latency_ns = 3 * SECOND;
     c.isolate(A);
     c.run_for(SECOND);
     let short = c.begin_promote(A, SECOND);
@@ -100,7 +100,7 @@ fn a_primary_moves_to_a_higher_epoch_with_the_vote_of_a_slow_witness() {
 #[test]
 fn each_operator_of_a_promotion_is_answered_at_their_own_deadline() {
     let mut c = serving(5, pair());
-    c.nodes[W].io.latency_ns = 2 * SECOND;
+    c.nodes[W].io.device.latency_ns = 2 * SECOND;
     c.crash(A, KILL);
     let patient = c.begin_promote(B, 60 * SECOND);
     let short = c.begin_promote(B, 2 * SECOND);

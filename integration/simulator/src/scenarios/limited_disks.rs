@@ -5,6 +5,7 @@ use replicator::view::Membership;
 
 use super::verify::VERIFY;
 use super::*;
+use crate::model::device::Device;
 use crate::model::disk_queue::STORE;
 use crate::model::undo::UndoConfig;
 
@@ -38,7 +39,7 @@ fn site(mb_per_second: [u64; 2]) -> Cluster {
     };
     let mut c = serving(1, options);
     for (node, rate) in c.nodes.iter_mut().zip(mb_per_second) {
-        node.io.mb_per_second = Some(rate);
+        node.io.device.mb_per_second = Some(rate);
     }
     c
 }
@@ -133,6 +134,34 @@ fn the_slowest_disk_sets_the_rate_of_a_copy_and_its_node_stays() {
     }
 }
 
+/// Returns a site with fast journals, whose stores answer after 20 ms and take 200 MB/s.
+fn site_with_distant_stores() -> Cluster {
+    let mut c = site([1000; 2]);
+    for node in &mut c.nodes {
+        node.io.store_device = Some(Device {
+            latency_ns: 20 * MS,
+            mb_per_second: Some(200),
+            ..Device::default()
+        });
+    }
+    c
+}
+
+#[test]
+fn distant_stores_are_judged_by_their_own_speed() {
+    let mut c = site_with_distant_stores();
+    let (fresh, over_old_data) = (copy(&mut c), copy(&mut c));
+    let began = c.now;
+    assert_eq!(c.command(A, VERIFY), Ok(()));
+    assert!(c.run_until(60 * SECOND, |c| c.nodes[A].view.verify.last.is_some()));
+    let verified = COPY_MIB * SECOND / (c.now - began);
+    let rates = [fresh, over_old_data, verified];
+    assert!(
+        fresh >= 95 && over_old_data >= 20 && verified >= 32,
+        "{rates:?} MiB/s"
+    );
+}
+
 #[test]
 fn a_resync_and_a_verification_keep_the_queues_of_the_disks_short() {
     let mut c = site([40; 2]);
@@ -144,7 +173,7 @@ fn a_resync_and_a_verification_keep_the_queues_of_the_disks_short() {
         while !has_ended(c) {
             database.step(c);
             for node in &c.nodes {
-                let queue_ms = node.io.busy_until.saturating_sub(c.now) / MS;
+                let queue_ms = node.io.device.busy_until.saturating_sub(c.now) / MS;
                 assert!(queue_ms <= 60, "node {}: {queue_ms} ms", node.index);
             }
             assert!(c.now < began + 200 * SECOND, "the work does not end");

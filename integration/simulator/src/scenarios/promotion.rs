@@ -424,8 +424,8 @@ fn two_candidates_do_not_make_each_other_wait_for_a_lease() {
         let epoch = c.nodes[A].view.epoch;
         c.crash(A, KILL);
         report_exit_of_a(&mut c, epoch);
-        c.nodes[B].io.latency_ns = (5 + seed % 5 * 10) * MS;
-        c.nodes[C].io.latency_ns = (5 + seed / 5 * 10) * MS;
+        c.nodes[B].io.device.latency_ns = (5 + seed % 5 * 10) * MS;
+        c.nodes[C].io.device.latency_ns = (5 + seed / 5 * 10) * MS;
         for node in [B, C] {
             c.begin_promote(node, 200 * SECOND);
         }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::clock::MS_NS;
-use crate::env::{Env, For, Work};
+use crate::env::{Env, For, Target, Work};
 use crate::memory::{Buffer, Memory};
 use crate::types::*;
 use crate::undo::driver::UndoOp;
@@ -44,7 +44,7 @@ impl<B: Buffer> Queue<B> {
             self.note_progress(env.now());
         }
         self.in_flight += 1;
-        let ticket = env.ticket(For::Undo, Work::of_undo(&op));
+        let ticket = env.ticket(For::Undo, Target::Other, Work::of_undo(&op));
         self.out.push_back((ticket, op));
     }
 

@@ -19,7 +19,7 @@ use super::queue::Queue;
 use super::rings::Rings;
 use crate::disk::pages::Pages;
 use crate::disk::writeback::{PAUSE_NS, SavePace};
-use crate::env::{Background, Env, For};
+use crate::env::{Background, DataFile, Env, For};
 use crate::io::{DiskError, DiskOp};
 use crate::journal::batch::BATCH_BLOCKS_MAX;
 use crate::memory::{Buffer, Memory, Purpose};
@@ -172,9 +172,10 @@ impl<B: Buffer> Saver<B> {
             .memory()
             .total_blocks(Purpose::Apply)
             .saturating_sub(BATCH_BLOCKS_MAX);
+        let volume = self.change.as_ref().map_or(VolumeId(0), |c| c.volume);
         let slots_max = u64::from((spare / (CHUNKS_MAX + 2)).max(PIECE_BLOCKS_MIN))
             .min(cx.rings.ring(RingId::Recent).blocks() / 4)
-            .min(cx.env.disk_time().piece_blocks());
+            .min(cx.env.disk_time().step_blocks(DataFile::Store(volume)));
         let slots_max = cx
             .pace
             .map_or(slots_max, |_| slots_max.min(PACED_PIECE_BLOCKS));
@@ -262,8 +263,12 @@ impl<B: Buffer> Saver<B> {
     fn read<M: Memory<Buffer = B>>(&mut self, cx: &mut Context<'_, M>) -> bool {
         let reads_max = cx.pace.map_or(READS_MAX, |pace| pace.reads_max);
         while cx.queue.store_reads < reads_max
-            && cx.env.disk_time().has_room(Background::Undo)
             && let Some(first) = self.unread.iter().next()
+            && let (volume, block) = self.slots[first as usize]
+            && cx
+                .env
+                .disk_time()
+                .has_room(Background::Undo, DataFile::Store(volume))
         {
             if self.buffer.is_none() {
                 self.buffer = cx.env.alloc(Purpose::Apply, 1 + self.slots.len() as u32);
@@ -272,9 +277,10 @@ impl<B: Buffer> Saver<B> {
                 cx.queue.resume_soon(cx.env.now());
                 return false;
             };
-            let (volume, block) = self.slots[first as usize];
+            let blocks_max = cx.env.disk_time().piece_blocks();
             let continues = |slot: &u32| {
-                self.unread.has(*slot)
+                u64::from(slot - first) < blocks_max
+                    && self.unread.has(*slot)
                     && !self.failed.has(first)
                     && self.slots[*slot as usize] == (volume, block + u64::from(slot - first))
             };

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use crate::disk::Disk;
-use crate::env::{Background, Env, For};
+use crate::env::{Background, DataFile, Env, For};
 use crate::io::{DiskError, DiskOp};
 use crate::memory::{Buffer, Memory};
 use crate::store::block_set::BlockSet;
@@ -265,7 +265,8 @@ impl<B: Buffer> Read<B> {
     /// Starts the pieces that the disk has room for. One is always in flight, because only its
     /// completion continues this read.
     fn continue_scan<M: Memory<Buffer = B>>(&mut self, env: &mut Env<M>, slot: usize) {
-        while self.ops_in_flight == 0 || env.disk_time().has_room(Background::Scan) {
+        let file = DataFile::Store(self.blocks.volume);
+        while self.ops_in_flight == 0 || env.disk_time().has_room(Background::Scan, file) {
             let Some(mut piece) = self.unread.runs().next() else {
                 return;
             };

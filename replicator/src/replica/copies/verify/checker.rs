@@ -26,7 +26,7 @@ use crate::wire::frame::{BAD_NAMED_MAX, CHECKED_BLOCKS_MAX, CheckAsk, Checked, M
 /// The most requests of one peer. A run has one, and sends another if that takes too long.
 const REQUESTS_MAX: usize = 4;
 /// The number of blocks in one read.
-const READ_BLOCKS: u64 = 128;
+const READ_BLOCKS: u64 = 256;
 /// How long a check waits for a record to be applied.
 const APPLY_WAIT_NS: u64 = 2_000_000_000;
 /// A read that found no memory is retried after this long.
@@ -325,7 +325,7 @@ impl Check {
             };
         }
         let count = u32::try_from(READ_BLOCKS.min(blocks.end - self.next_block))
-            .expect("at most 128 blocks");
+            .expect("at most 256 blocks");
         let Some(buffer) = cx.env.alloc(Purpose::Core, count) else {
             return Step::WaitUntil(now.after(RETRY_NS));
         };
@@ -375,7 +375,7 @@ impl Check {
             (self.state, self.to_repair) = (State::Repairing, repairable);
             return;
         }
-        self.left += u16::try_from(bad.len()).expect("at most 128 blocks");
+        self.left += u16::try_from(bad.len()).expect("at most 256 blocks");
         self.unrepairable.clear();
         (self.reread_after, self.next_block) = (None, range.end);
         for block in bad.into_iter().filter(|_| ask.read && !ask.repair) {
