@@ -5,6 +5,7 @@ use replicator::io::AdminCommand;
 use replicator::{AckPolicy, OnNoQuorum, WithoutRoom};
 
 use crate::faults::{choose_victims, garble_frames, inject, leave_primary_alone};
+use crate::model::device::Device;
 use crate::model::undo::UndoConfig;
 use crate::rng::Rng;
 use crate::world::{Cluster, MS, Options, SECOND, Tally, US};
@@ -79,6 +80,27 @@ fn undo_files(seed: u64, nodes: usize) -> Vec<Option<UndoConfig>> {
     (0..nodes).map(file).collect()
 }
 
+/// Gives some runs a database on disks with a slow flush, so that the Primary holds batches, and
+/// some runs stores on network storage.
+fn vary_devices(c: &mut Cluster, seed: u64) {
+    let mut rng = Rng::stream(seed, "devices");
+    if rng.chance(12) {
+        let flush_ns = rng.between(1, 4) * MS;
+        for node in &mut c.nodes {
+            node.io.device.flush_ns = flush_ns;
+        }
+        c.start_database(3 + rng.index(4));
+    }
+    if rng.chance(8) {
+        for node in &mut c.nodes {
+            node.io.store_device = Some(Device {
+                latency_ns: rng.between(2, 10) * MS,
+                ..Device::default()
+            });
+        }
+    }
+}
+
 /// Runs one seed and returns its statistics.
 ///
 /// # Panics
@@ -88,7 +110,7 @@ pub(crate) fn run(seed: u64, trace: bool) -> Tally {
 }
 
 /// The number of variations that were added to the runs over time. `run_with` has them in order.
-const VARIATIONS: usize = 11;
+const VARIATIONS: usize = 12;
 
 /// Returns whether the run of a seed has owners of write leases.
 pub(crate) fn has_owners(seed: u64) -> bool {
@@ -172,6 +194,9 @@ fn run_with(seed: u64, trace: bool, variations: usize) -> Tally {
         clients = clients.min(2);
     }
     c.start_clients(clients, depth, pause);
+    if variations >= 12 {
+        vary_devices(&mut c, seed);
+    }
     c.run_for(200 * MS);
     let first = rng.index(c.nodes.len() - usize::from(c.options.continues_alone));
     let deadline = c.deadline(first, 5 * SECOND);

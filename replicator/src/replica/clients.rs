@@ -1,6 +1,7 @@
 //! Client requests, from their arrival to their answer.
 //!
-//! `admission` gives writes their place in the log, and `batch` packs them. Writes wait in `parked`
+//! `admission` gives writes their place in the log, and `batch` packs them. On a slow disk,
+//! `gathering` lets a batch wait for more writers. Writes wait in `parked`
 //! while the log has no room, or while their stream has used up its part of it (`shares`). `reads`
 //! assembles the newest committed contents of blocks. `early` serves clients before a promotion,
 //! and `hold` pauses writes for a backup. `write_leases` decides which host may reconnect, and
@@ -11,6 +12,7 @@ mod admission;
 mod batch;
 pub(super) mod bookmarks;
 pub(super) mod early;
+mod gathering;
 pub(super) mod hold;
 mod parked;
 mod reads;
@@ -23,6 +25,7 @@ use std::collections::VecDeque;
 
 use self::batch::OpenBatch;
 use self::early::{BUFFERED, EarlyStart};
+use self::gathering::Gathering;
 use self::parked::Parked;
 pub(crate) use self::request::Origin;
 use self::request::{Payload, Read, Requests, Span, Work, Write};
@@ -79,6 +82,7 @@ pub(crate) struct Clients<B> {
     /// Finished requests, which are answered as soon as the lease allows.
     finished: VecDeque<(u32, Answer<B>)>,
     batch: OpenBatch<B>,
+    gathering: Gathering,
     early: EarlyStart<B>,
     leases: Leases,
 }
@@ -94,6 +98,7 @@ impl<B: Buffer> Clients<B> {
             uncommitted: VecDeque::with_capacity(n),
             finished: VecDeque::with_capacity(n),
             batch: OpenBatch::new(),
+            gathering: Gathering::default(),
             early: EarlyStart::new(),
             leases: Leases::new(n),
         }
@@ -139,6 +144,11 @@ impl<B: Buffer> Clients<B> {
             self.shares.on_arrival(span.share(), cx.env.now());
         }
         if matches!(op, ClientOp::Write { .. } | ClientOp::Zero { .. }) {
+            let commit_ns = self.shares.round_trip_ns();
+            let is_small = span.share().is_small() || matches!(op, ClientOp::Zero { .. });
+            if is_small && self.gathering.on_arrival(commit_ns, cx.env.now()) {
+                self.batch.expect_many();
+            }
             self.check_origin(cx, origin, span.volume);
             self.drop_writes_of_closed_writers();
         }
@@ -193,6 +203,10 @@ impl<B: Buffer> Clients<B> {
         while let Some((_, slot, share)) = self.uncommitted.pop_front_if(|(last, ..)| *last <= seq)
         {
             self.shares.on_committed(share, cx.env.now());
+            if share.is_small() {
+                let commit_ns = self.shares.round_trip_ns();
+                self.gathering.on_answered(commit_ns, cx.env.now());
+            }
             self.finish(cx, slot, Answer::Done);
         }
     }
@@ -265,6 +279,7 @@ impl<B: Buffer> Clients<B> {
         self.requests.clear();
         self.parked.clear();
         self.shares.clear();
+        self.gathering.forget_writers();
         self.waiting_reads.clear();
         self.uncommitted.clear();
         self.finished.clear();
@@ -276,9 +291,18 @@ impl<B: Buffer> Clients<B> {
         self.batch.close(disk);
     }
 
-    /// Closes the batch at the end of a turn.
-    pub(crate) fn end_batch<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>) {
-        self.batch.end_turn(disk);
+    /// Closes the batch at the end of a turn, unless it waits for more writers.
+    pub(crate) fn end_batch<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>, now: Time) {
+        if !(self.gathering.holds(now) && self.batch.has_all_new_records()) {
+            self.batch.release(disk);
+            self.gathering.on_released();
+        }
+    }
+
+    /// When the open batch stops waiting for more writers.
+    #[inline]
+    pub(crate) fn batch_deadline(&self) -> Option<Time> {
+        self.gathering.deadline()
     }
 
     /// Discards the open batch, which no disk or peer has seen, and disconnects the clients.

@@ -1,11 +1,14 @@
 //! Checks that requests, queues, disk operations and memory stay within their bounds (P8).
 
-use replicator::OnNoQuorum;
 use replicator::internal::undo::RESERVED_BLOCKS;
 use replicator::memory::{Memory, Purpose};
 use replicator::replica::{INCOMING_MAX, UNAPPLIED_MAX};
+use replicator::types::Time;
+use replicator::{OnNoQuorum, Replica};
 
+use crate::model::clock::MS;
 use crate::model::disk_queue::{JOURNAL, META, STORE};
+use crate::model::memory::SimMemory;
 use crate::model::net::Net;
 use crate::model::node::Node;
 
@@ -15,6 +18,9 @@ const JOURNAL_READS_MAX: usize = 64;
 const META_WRITES_MAX: usize = 2;
 /// The writes of an apply or of an in-place resync, plus one that prepares a larger volume.
 const STORE_WRITES_MAX: usize = 32 + 1;
+
+/// The longest that a batch may wait for more writers.
+const HOLD_NS_MAX: u64 = 20 * MS;
 
 /// The number of blocks that a node keeps for writing checksum pages.
 const PAGES_MAX: u32 = 16;
@@ -46,6 +52,16 @@ pub(crate) fn check_queues(node: &Node) {
     assert!(
         more == 0 || free >= SMALL_WRITE_BLOCKS,
         "P8: node {node} takes {more} more requests and has memory for {free} blocks"
+    );
+}
+
+/// Checks that a batch which waits for more writers has a timer that ends the wait soon.
+pub(crate) fn check_hold(replica: &Replica<SimMemory>, now: Time) {
+    let ends_soon = |at: Time| at.since(now) <= HOLD_NS_MAX;
+    assert!(
+        replica.held_records() == 0 || replica.poll_timeout().is_some_and(ends_soon),
+        "P7: records are held until {:?}, at {now:?}",
+        replica.poll_timeout()
     );
 }
 

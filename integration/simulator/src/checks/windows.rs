@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use replicator::Replica;
 use replicator::journal::batch::Header;
 use replicator::view::{Membership, PeerView, ReplicationState};
 use replicator::wire::frame::Frame;
@@ -139,6 +140,7 @@ impl Windows {
         if is_reading || primary.has_pending_completion() || view.changing {
             return;
         }
+        let held = primary.replica.as_deref().map_or(0, Replica::held_records);
         // The stream to a resync target pauses while blocks are read for it. The window of a peer
         // that the ring has passed is counted more narrowly.
         let is_streaming = |p: &PeerView| {
@@ -159,7 +161,7 @@ impl Windows {
                 && net.conns[conn].closed == [false; 2]
                 && primary.peer(peer).is_some_and(is_streaming);
             assert!(
-                !is_open || window.last >= view.admitted.0,
+                !is_open || window.last + held >= view.admitted.0,
                 "P7: node {} has records up to {}, but has sent node {peer} only {}",
                 primary.index,
                 view.admitted,

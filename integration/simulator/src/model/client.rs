@@ -97,6 +97,8 @@ struct Client {
     cursor: u64,
     stopped: bool,
     has_claim: bool,
+    /// Whether it sends only small writes, each right after the answer to the last.
+    is_database: bool,
 }
 
 /// All clients, and all open requests of clients and scripts.
@@ -139,6 +141,7 @@ impl Clients {
             cursor: 0,
             stopped: false,
             has_claim: false,
+            is_database: false,
         });
         self.clients.len() - 1
     }
@@ -148,6 +151,18 @@ impl Clients {
         let index = self.add(volume, depth, pause);
         self.clients[index].has_claim = true;
         index
+    }
+
+    /// Adds a database with this many writers, and returns its index.
+    pub(crate) fn add_database(&mut self, volume: usize, writers: usize, pause: u64) -> usize {
+        let index = self.add(volume, writers, pause);
+        self.clients[index].is_database = true;
+        index
+    }
+
+    /// Whether the client sends its next request as soon as one is answered.
+    pub(crate) fn returns_at_once(&self, client: usize) -> bool {
+        self.clients[client].is_database && !self.clients[client].stopped
     }
 
     pub(crate) fn stop_all(&mut self) {
@@ -194,6 +209,9 @@ impl Clients {
                 Kind::Read,
                 start * UNITS_PER_BLOCK..client.cursor * UNITS_PER_BLOCK,
             )
+        } else if client.is_database {
+            let start = rng.below(blocks) * UNITS_PER_BLOCK;
+            (Kind::Write { owned: false }, start..start + UNITS_PER_BLOCK)
         } else {
             draw(rng, blocks, self.big_percent)
         };

@@ -33,6 +33,8 @@ pub(crate) enum Event {
     Hangup(u64),
     /// The restart of this node under a reservation may take its next step.
     RestartStep(usize),
+    /// A writer of this database has got its answer, and sends its next write.
+    Return(usize),
 }
 
 /// Pending events, ordered by time and then by insertion.

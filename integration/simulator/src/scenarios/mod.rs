@@ -55,6 +55,7 @@ mod resync_sources;
 mod rewinds;
 mod rules;
 pub(crate) mod shard;
+mod shared_flush;
 mod status;
 mod sync_direction;
 mod undo;

@@ -226,6 +226,7 @@ impl Cluster {
             Event::Closed(conn, side) => self.connection_closed(conn, side),
             Event::Dial(a, b) => self.dial(a, b),
             Event::Tick(client) => self.tick(client),
+            Event::Return(client) => self.send_next_request(client),
             Event::Owner(owner) => self.tick_owner(owner),
             Event::Arrival(request) => self.request_arrives(request),
             Event::Hangup(connection) => self.close_connection(connection),

@@ -12,7 +12,7 @@ use super::cluster::Cluster;
 use crate::checks::{blocks, limits, write_order};
 use crate::model::block::Block;
 use crate::model::client::{Kind, Mapped, Outcome, Request};
-use crate::model::clock::{MS, SECOND};
+use crate::model::clock::{MS, SECOND, US};
 use crate::model::content::UNITS_PER_BLOCK;
 use crate::model::disks::STORES;
 use crate::model::events::Event;
@@ -32,6 +32,12 @@ impl Cluster {
         }
     }
 
+    /// Starts a database. Its writers begin one by one, and after a failure they begin again.
+    pub(crate) fn start_database(&mut self, writers: usize) {
+        let client = self.clients.add_database(0, writers, 10 * MS);
+        self.after(MS, Event::Tick(client));
+    }
+
     pub(crate) fn stop_clients(&mut self) {
         self.clients.stop_all();
         self.stop_owners();
@@ -43,6 +49,10 @@ impl Cluster {
             return;
         };
         self.after(pause, Event::Tick(client));
+        self.send_next_request(client);
+    }
+
+    pub(super) fn send_next_request(&mut self, client: usize) {
         let open = self.nodes.iter().filter(|n| n.is_up() && n.accepting);
         let open: Vec<usize> = open.map(|n| n.index).collect();
         let blocks_at = |node: usize, volume| self.nodes[node].blocks(volume);
@@ -125,6 +135,15 @@ impl Cluster {
         self.operations += 1;
         self.hash.number(self.now);
         self.hash.number(id << 1 | u64::from(result.is_ok()));
+        // An early answer takes no time, so a database would send thousands of writes meanwhile.
+        if let Some(client) = request.client.filter(|c| self.clients.returns_at_once(*c))
+            && request.is_write()
+            && result.is_ok()
+            && !self.checks.early[node].is_early()
+        {
+            let pause = self.rng.clients.between(10 * US, 120 * US);
+            self.after(pause, Event::Return(client));
+        }
         let early = &mut self.checks.early[node];
         match result {
             Ok(answer) if early.is_early() => {

@@ -62,6 +62,7 @@ impl Cluster {
             n.summaries.advance(&mut replica, self.now);
         }
         replica.end_turn(now);
+        limits::check_hold(&replica, now);
         self.learn_known_records(&replica);
         let n = &mut self.nodes[node];
         let writer_events: Vec<_> = std::iter::from_fn(|| replica.poll_writers()).collect();

@@ -176,6 +176,9 @@ impl<B: Buffer> Clients<B> {
         let now = cx.env.now();
         cx.disk.pause_after_write(share.volume, share.blocks, now);
         self.shares.on_admitted(share, now);
+        if share.is_small() {
+            self.gathering.on_admitted();
+        }
         self.uncommitted.push_back((last, slot, share));
     }
 

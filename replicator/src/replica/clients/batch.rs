@@ -1,5 +1,5 @@
-//! Packs admitted writes into batches. The small writes of one turn are copied into one batch; a
-//! large write becomes a batch in the buffer that it arrived in.
+//! Packs admitted writes into batches. The small writes of one turn, or of one hold, are copied
+//! into one batch. A large write becomes a batch in the buffer that it arrived in.
 
 use std::ops::Range;
 
@@ -16,16 +16,19 @@ use crate::types::*;
 /// The most payload blocks that are reserved for a batch of small writes (512 KiB).
 const OPEN_BLOCKS_MAX: u32 = 128;
 
-/// The batch that is being filled in this turn. Its records have sequence numbers and are in the
+/// The batch that is being filled. Its records have sequence numbers and are in the
 /// overlay, but not yet in the log.
 #[derive(Debug)]
 pub(super) struct OpenBatch<B> {
     /// The buffer, and the epoch in which it was opened.
     open: Option<(B, Epoch)>,
     draft: Draft,
-    /// The size for the next buffer, estimated from the last turn.
+    /// The size for the next buffer, estimated from the last release.
     expected_blocks: u32,
-    turn_blocks: u32,
+    /// The blocks of the small writes since that release.
+    new_blocks: u32,
+    /// Whether a batch was appended to the log since that release.
+    has_appended: bool,
 }
 
 impl<B: Buffer> OpenBatch<B> {
@@ -34,7 +37,8 @@ impl<B: Buffer> OpenBatch<B> {
             open: None,
             draft: Draft::default(),
             expected_blocks: 8,
-            turn_blocks: 0,
+            new_blocks: 0,
+            has_appended: false,
         }
     }
 
@@ -104,7 +108,7 @@ impl<B: Buffer> OpenBatch<B> {
         let at = (1 + self.draft.payload_blocks()) as usize * BLOCK_BYTES;
         buffer.bytes_mut()[at..at + bytes.len()].copy_from_slice(bytes);
         let blocks = u32::try_from(bytes.len() / BLOCK_BYTES).expect("at most 384 blocks");
-        self.turn_blocks += blocks;
+        self.new_blocks += blocks;
         self.draft.push(Kind::Write, volume, block, blocks, bytes);
         self.publish_last(disk)
     }
@@ -148,8 +152,7 @@ impl<B: Buffer> OpenBatch<B> {
             &buffer.bytes()[BLOCK_BYTES..],
         );
         let seq = self.publish_last(disk);
-        append_draft(disk, epoch, &self.draft, buffer);
-        self.draft.clear();
+        self.append(disk, epoch, buffer);
         seq
     }
 
@@ -170,15 +173,33 @@ impl<B: Buffer> OpenBatch<B> {
             && !self.draft.is_empty()
         {
             buffer.shrink(1 + self.draft.payload_blocks());
-            append_draft(disk, epoch, &self.draft, buffer);
-            self.draft.clear();
+            self.append(disk, epoch, buffer);
         }
     }
 
-    pub(super) fn end_turn<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>) {
+    fn append<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>, epoch: Epoch, buffer: B) {
+        append_draft(disk, epoch, &self.draft, buffer);
+        self.draft.clear();
+        self.has_appended = true;
+    }
+
+    /// Gives the next buffer its full size, because it may collect the writes of many turns.
+    pub(super) fn expect_many(&mut self) {
+        self.expected_blocks = OPEN_BLOCKS_MAX;
+    }
+
+    /// Whether there are records since the last release, and none of them is in the log. Otherwise
+    /// a journal write starts anyway, and the open batch can share it.
+    pub(super) fn has_all_new_records(&self) -> bool {
+        !self.draft.is_empty() && !self.has_appended
+    }
+
+    /// Closes the batch, so that the journal and the peers get all records.
+    pub(super) fn release<M: Memory<Buffer = B>>(&mut self, disk: &mut Disk<M>) {
         self.close(disk);
-        if self.turn_blocks > 0 {
-            self.expected_blocks = std::mem::take(&mut self.turn_blocks).next_power_of_two();
+        self.has_appended = false;
+        if self.new_blocks > 0 {
+            self.expected_blocks = std::mem::take(&mut self.new_blocks).next_power_of_two();
         }
     }
 

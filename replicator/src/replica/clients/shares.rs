@@ -40,8 +40,12 @@ pub(super) struct Share {
 }
 
 impl Share {
+    pub(super) fn is_small(self) -> bool {
+        self.blocks < LARGE_BLOCKS
+    }
+
     fn stream(self) -> Stream {
-        Stream(2 * usize::from(self.volume.0) + usize::from(self.blocks >= LARGE_BLOCKS))
+        Stream(2 * usize::from(self.volume.0) + usize::from(!self.is_small()))
     }
 }
 
@@ -89,6 +93,11 @@ impl Shares {
     pub(super) fn has_data_lately(&self, now: Time) -> bool {
         self.newest
             .is_some_and(|(_, at)| now.since(at) < WRITTEN_NS)
+    }
+
+    /// The measured time from the admission of a small write to its commit.
+    pub(super) fn round_trip_ns(&self) -> u64 {
+        self.round_trip_ns
     }
 
     fn delay_ns(&self) -> u64 {

@@ -45,6 +45,14 @@ impl<M: Memory> Replica<M> {
         self.routine.has_lasted
     }
 
+    /// The number of admitted records that wait for more writers, and are not in the log yet. This
+    /// method is no interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn held_records(&self) -> u64 {
+        self.clients.last_admitted(&self.disk).0 - self.disk.log().tail().id.seq.0
+    }
+
     #[inline]
     pub(super) fn is_routine_event(&self, event: &Event<'_, M::Buffer>) -> bool {
         match event {
@@ -87,7 +95,7 @@ impl<M: Memory> Replica<M> {
             None if self.has_only_requests() && self.is_settled() => {
                 // A commit starts one other timer, which must not come before the routine's end.
                 let limit = now.after(ANNOUNCE_COMMIT_NS);
-                let until = self.poll_timeout().map_or(limit, |at| at.min(limit));
+                let until = self.earliest_timer().map_or(limit, |at| at.min(limit));
                 (self.role.leader().is_none() || self.is_membership_idle(until)).then_some(until)
             }
             None => None,

@@ -3,7 +3,7 @@
 
 use super::Replica;
 use crate::memory::Memory;
-use crate::types::Time;
+use crate::types::{Time, earliest};
 
 impl<M: Memory> Replica<M> {
     /// When the next turn is due, even without an event.
@@ -12,10 +12,12 @@ impl<M: Memory> Replica<M> {
         if self.lifecycle.failure.is_some() {
             return None;
         }
-        self.routine.until().or_else(|| self.earliest_timer())
+        let others = self.routine.until().or_else(|| self.earliest_timer());
+        // A routine turn can end the hold of a batch, so that timer does not end the routine.
+        earliest([others, self.clients.batch_deadline()])
     }
 
-    fn earliest_timer(&self) -> Option<Time> {
+    pub(super) fn earliest_timer(&self) -> Option<Time> {
         let now = self.env.now();
         let mut earliest = Time(u64::MAX);
         let mut timer = |deadline: Option<Time>| {

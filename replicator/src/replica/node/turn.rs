@@ -120,7 +120,7 @@ impl<M: Memory> Replica<M> {
             clients.admit_parked(&mut cx);
         }
         self.advance_early_start();
-        self.clients.end_batch(&mut self.disk);
+        self.clients.end_batch(&mut self.disk, self.env.now());
         self.disk.write_journal(&mut self.env);
         self.feed_peers();
     }

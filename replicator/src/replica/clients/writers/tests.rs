@@ -87,7 +87,7 @@ impl Node {
             if clients.is_committing_early_writes() {
                 clients.poll_early(cx, false, false);
             }
-            clients.end_batch(cx.disk);
+            clients.end_batch(cx.disk, cx.env.now());
         });
     }
 
