@@ -20,6 +20,18 @@ make_root() {
     depmod -b "$root" "$version" 2> /dev/null
 }
 
+# add_modules FILE...: adds modules that were built outside the kernel's tree
+add_modules() {
+    local modules=("$root"/lib/modules/*) module built_for
+    local version=${modules[0]##*/}
+    for module; do
+        read -r built_for _ < <(modinfo -F vermagic "$module")
+        [ "$built_for" = "$version" ] || die "$module is for Linux $built_for, but the guest runs $version; build it with the package linux-headers-$version"
+        objcopy --strip-debug -R .BTF "$module" "${modules[0]}/kernel/${module##*/}" || die "cannot copy $module"
+    done
+    depmod -b "$root" "$version" 2> /dev/null
+}
+
 # add_programs FILE...: copies the programs to the guest's /bin, and their libraries
 add_programs() {
     local library

@@ -4,7 +4,8 @@
 #
 #   benches/real/fair-race.sh [OPTION...] [ROW...]
 #
-#   ROW             nvme sata cloud writers flush three copy limit recordings silent resync write read mib call
+#   ROW             nvme sata cloud writers depth gp3 three three_nvme three_cloud flush copy limit
+#                   recordings gp3_recordings silent resync write read mib call
 #                   The default is all of them. Only "call" needs root.
 #   --side SIDE     floor, drbd, raw or repld; can be repeated. The default is all of them.
 #                   "raw" is repld on raw devices, without TLS and undo.
@@ -12,11 +13,15 @@
 #   --rounds N      The rounds of a row that depends on chance. The default is 3.
 #   --results FILE  Appends the results to FILE, for race/report.py.
 #   --profile       Prints where the instructions of each row go, in place of the table.
+#
+#   DRBD9_MODULES=DIR   drbd.ko and drbd_transport_tcp.ko of DRBD 9, built for the guest's kernel.
+#                       Without it, the race runs that kernel's DRBD 8.4.
+#   DRBD9_UTILS=DIR     drbdsetup and drbdmeta, to replace the installed ones
 . "$(dirname "$0")/../../integration/real/lib.sh"
 benches=$(realpath "$(dirname "$0")")
 . "$benches/emulator.sh"
 . "$here/guest-kernel.sh"
-all_rows='nvme sata cloud writers flush three copy limit recordings silent resync write read mib call'
+all_rows='nvme sata cloud writers depth gp3 three three_nvme three_cloud flush copy limit recordings gp3_recordings silent resync write read mib call'
 all_sides='floor drbd raw repld'
 instructions_per_ns=4
 rows='' sides='' repld=$bin/repld rounds=3 results=/dev/null report=table
@@ -34,10 +39,23 @@ while [ $# -gt 0 ]; do
 done
 : "${rows:=$all_rows}" "${sides:=$all_sides}"
 : >> "$results" || die "cannot write $results"
-programs=(/lib/drbd/drbdsetup-84 addpart drbdmeta mkfs.ext4 nbd-client tc)
+programs=(addpart mkfs.ext4 nbd-client tc)
 modules=(arch/x86/crypto/crc32c-intel crypto/crc32c_generic lib/{crc16,libcrc32c,lru_cache} net/sched/{cls_u32,sch_netem,sch_prio}
-    drivers/block/{drbd/drbd,nbd,null_blk/null_blk} fs/{configfs/configfs,ext4/ext4,jbd2/jbd2,mbcache})
+    drivers/block/{nbd,null_blk/null_blk} fs/{configfs/configfs,ext4/ext4,jbd2/jbd2,mbcache})
 shares=()
+[[ $sides == *drbd* ]] || DRBD9_MODULES=''
+if [ -n "${DRBD9_MODULES:-}" ]; then
+    drbd9_modules=("$DRBD9_MODULES"/drbd{,_transport_tcp}.ko)
+    need modinfo
+    drbd_version=$(modinfo -F version "${drbd9_modules[@]}" | sort -u)
+    [[ $drbd_version == 9.* && -e ${drbd9_modules[0]} && -e ${drbd9_modules[1]} ]] || die "DRBD9_MODULES names no folder with the modules of DRBD 9"
+    programs+=("${DRBD9_UTILS:+$DRBD9_UTILS/}"drbd{setup,meta})
+else
+    drbd_version=8.4
+    [[ $sides != *drbd* ]] || say "DRBD9_MODULES is not set, so the race runs DRBD 8.4, which has no rows with three hosts" >&2
+    programs+=(/lib/drbd/drbdsetup-84 drbdmeta)
+    modules+=(drivers/block/drbd/drbd)
+fi
 [ $report = table ] || programs+=(perf)
 scratch
 if [[ $rows == *call* ]]; then
@@ -52,6 +70,7 @@ need cc python3 strip zstd "${programs[@]}"
 
 fetch_kernel trixie trixie-amd64 '?name(^linux-image-[0-9])?reverse-depends(?exact-name(linux-image-amd64))'
 make_root "$kernel_root"/usr/lib/modules/* "${modules[@]/%/.ko.xz}"
+[ -z "${DRBD9_MODULES:-}" ] || add_modules "${drbd9_modules[@]}"
 for program in load mirror; do
     cc -O2 -Wall -Wextra -Werror -DINSTRUCTIONS_PER_NS=$instructions_per_ns -o "$T/$program" "$benches/race/$program.c" || die "cc"
 done
@@ -60,7 +79,7 @@ strip --strip-debug -o "$T/repld" "$repld" && strip -o "$T/replctl" "$bin/replct
 add_programs "$T"/{load,mirror,repld,replctl} $(command -v "${programs[@]}")
 mkdir "$root/race"
 cp -r "$benches"/race/*.sh "$here"/asterisk/{etc,call.xml,cdr.sql,odbc.ini} "$root/race"
-echo "rows='$rows' rounds=$rounds report=$report instructions_per_ns=$instructions_per_ns" > "$root/race/choice"
+echo "rows='$rows' rounds=$rounds report=$report drbd_version=$drbd_version instructions_per_ns=$instructions_per_ns" > "$root/race/choice"
 pack_root "$benches/race/init.sh"
 kernel=$(unpacked_kernel "$kernel_root"/boot/vmlinuz-*)
 speed_up "$kernel" $instructions_per_ns

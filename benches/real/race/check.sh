@@ -30,10 +30,12 @@ expect_rate() {
 check_hardware() {
     quietly load check
     expect processor per_us $((instructions_per_ns * 990)) $((instructions_per_ns * 1010)) load spin
-    for kind in nvme sata cloud slow crawling; do
+    for kind in nvme sata cloud gp3 slow crawling; do
         add_disk a $kind
         expect_time "disk $kind" "$command_us" load read /dev/disk-a 1 21
         expect_rate "disk $kind" "$disk_mib_per_s" load scan /dev/disk-a
+        expect "disk $kind" kib 256 256 sed 's/^/kib /' /sys/block/disk-a/queue/max_sectors_kb
+        [ $kind != gp3 ] || expect "disk $kind" count_per_s 2970 3030 load crowd /dev/disk-a 600
         remove_hardware
     done
     for kind in 10gbit 1gbit cloud; do

@@ -15,19 +15,24 @@ set_up_kernel() {
 # add_disk HOST KIND: creates /dev/disk-HOST. Each command takes the same time. A disk with a cache
 # needs two for a durable write: the write, and a flush. Reads and writes share the bandwidth, which
 # the kernel grants in steps of 20 ms. An instant disk serves only to count instructions.
+#
+# gp3 is Amazon's ordinary volume, with 3,000 operations a second. null_blk has no such limit, so
+# that disk takes only two commands at once. No command has more than 256 KiB.
 add_disk() {
+    queue_depth=64
     case $2 in
         instant) command_us=0 cache_mib=0 disk_mib_per_s=0 ;;
         nvme) command_us=30 cache_mib=0 disk_mib_per_s=1500 ;;
         sata) command_us=150 cache_mib=64 disk_mib_per_s=500 ;;
         cloud) command_us=700 cache_mib=0 disk_mib_per_s=125 ;;
+        gp3) command_us=665 cache_mib=0 disk_mib_per_s=125 queue_depth=2 ;;
         slow) command_us=2000 cache_mib=64 disk_mib_per_s=150 ;;
         crawling) command_us=10000 cache_mib=64 disk_mib_per_s=55 ;;
         *) fail "no disk $2" ;;
     esac
     mkdir "$disks/disk-$1"
     for setting in size=1024 blocksize=4096 memory_backed=1 discard=1 fua=0 cache_size=$cache_mib mbps=$disk_mib_per_s max_sectors=512 \
-        irqmode=$((command_us > 0 ? 2 : 1)) completion_nsec=$((command_us * 1000)) power=1; do
+        hw_queue_depth=$queue_depth irqmode=$((command_us > 0 ? 2 : 1)) completion_nsec=$((command_us * 1000)) power=1; do
         echo "${setting#*=}" > "$disks/disk-$1/${setting%=*}" || fail "$setting"
     done
     echo none > "/sys/block/disk-$1/queue/scheduler"

@@ -31,6 +31,7 @@ for file in choice hardware.sh check.sh sides.sh measure.sh rows.sh call.sh; do 
 set_up_kernel
 check_hardware
 printf '\n-> %s\n' "$side has booted, and its hardware has the stated speeds"
+[ "$side:$report" != drbd:table ] || echo "=> drbd version $drbd_version"
 for row in $rows; do
     takes_part "$row" || continue
     "row_$row"

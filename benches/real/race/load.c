@@ -4,10 +4,11 @@
  *   load fill FILE MIB                         direct writes of 1 MiB, and a sync
  *   load copy FILE MIB                         the same through the page cache
  *   load scan FILE MIB                         direct reads of 1 MiB
+ *   load crowd FILE COUNT                      direct reads and writes of 4 KiB, from 16 processes
  *   load ping PORT COUNT                       round trips of one byte over TCP
  *   load send PORT MIB                         a stream over TCP
  *   load spin                                  the instructions in a microsecond
- *   load commit PAUSE_MS COUNT FILE...         one writer for each file, which must have 1 MiB
+ *   load commit PAUSE_MS COUNT FILE...         COUNT commits in all, from one writer for each file of 1 MiB
  *   load beside PAUSE_MS FILE COMMAND...       commits for as long as the command runs
  *   load record DIRECTORY SECONDS              the recordings of calls of that length, at full speed
  *   load syncs DIRECTORY                       syncs that file system each second
@@ -42,7 +43,7 @@ static _Alignas(BLOCK_BYTES) char data[MIB];
 static uint64_t noise;
 
 /* The writers of one run share their latencies. */
-static struct { _Atomic long count; long sync_max_ns, ns[SAMPLES_MAX]; } *samples;
+static struct { _Atomic long begun, count; long sync_max_ns, ns[SAMPLES_MAX]; } *samples;
 
 static long now_ns(void) {
     struct timespec now;
@@ -154,6 +155,27 @@ static void scan(const char *path, long mib) {
     print_rate(mib, start_ns);
 }
 
+static void print_samples_per_s(long start_ns) {
+    printf("count_per_s %ld\n", samples->count * SECOND_NS / (now_ns() - start_ns));
+}
+
+/* Half of the processes write. The blocks lie apart, so that the kernel merges no requests. */
+static void crowd(const char *path, long count) {
+    enum { PROCESSES = 16 };
+    int fd = open_file(path, O_DIRECT);
+    long start_ns = now_ns();
+    for (int process = 0; process < PROCESSES; process++) {
+        if (fork() != 0)
+            continue;
+        for (off_t at = process * MIB; samples->begun++ < count; samples->count++)
+            MUST((process % 2 ? pwrite(fd, data, BLOCK_BYTES, at) : pread(fd, data, BLOCK_BYTES, at)) == BLOCK_BYTES);
+        exit(0);
+    }
+    for (int process = 0; process < PROCESSES; process++)
+        has_ended(-1, 0);
+    print_samples_per_s(start_ns);
+}
+
 /* Connects to a child, which discards all data and answers each message of that size with one byte. */
 static int connect_to_sink(int port, long message_bytes) {
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(INADDR_LOOPBACK)}};
@@ -233,21 +255,23 @@ static long instructions(void) {
     return (now_ns() - slept_ns) * INSTRUCTIONS_PER_NS;
 }
 
+/* The writers share the count, so that all of them write until the end. */
 static void commit_to_each(long pause_ms, long count, char **paths) {
-    long before = instructions();
+    long before = instructions(), start_ns = now_ns();
     for (char **path = paths; *path; path++) {
         pid_t child = fork();
         MUST(child >= 0);
         if (child == 0) {
             int fd = open_file(*path, 0);
             noise = now_ns();
-            for (long n = 0; n < count; n++)
+            for (long n = 0; samples->begun++ < count; n++)
                 commit(fd, n, pause_ms);
             exit(0);
         }
     }
     for (char **path = paths; *path; path++)
         has_ended(-1, 0);
+    print_samples_per_s(start_ns);
     printf("instructions %ld\n", (instructions() - before) / samples->count);
     print_samples();
 }
@@ -359,6 +383,8 @@ int main(int count, char **words) {
         stream(words[2], O_CREAT, atol(words[3]));
     else if (IS("scan", 2))
         scan(words[2], atol(words[3]));
+    else if (IS("crowd", 2))
+        crowd(words[2], atol(words[3]));
     else if (IS("ping", 2))
         ping(atoi(words[2]), atol(words[3]));
     else if (IS("send", 2))

@@ -53,3 +53,33 @@ count() {
     awk -v prefix="=> $side $name" -v units="$units" '{ sum[$1] += NR == FNR ? -$2 : $2 }
         END { for (key in sum) printf "%s.%s %.2f\n", prefix, key, sum[key] / units }' /tmp/cost-0 "/tmp/cost-$units"
 }
+
+# Prints the finished reads, writes and discards of the disks of the active host and the standby.
+operations() {
+    awk '{ print "centiseconds", int($1 * 100 + 0.5) }' /proc/uptime
+    awk '{ print "operations", $1 + $5 + $12; print "reads", $1 }' /sys/block/disk-a/stat
+    awk '{ print "standby_operations", $1 + $5 + $12 }' /sys/block/disk-b/stat
+}
+
+# count_operations NAME UNITS COMMAND...: the disks' operations for one unit of the command's work,
+# with its deferred writes. The rate of ten idle seconds before it is subtracted. Call it after "settle".
+count_operations() {
+    counted=$1 units=$2
+    shift 2
+    sync
+    operations > /tmp/idle
+    sleep 10
+    operations > /tmp/before
+    "$@"
+    sync
+    sleep 10
+    sync
+    operations > /tmp/after
+    [ "$report" = profile ] || awk -v prefix="=> $side $counted" -v units="$units" '
+        FILENAME ~ /idle/ { idle[$1] -= $2 }
+        FILENAME ~ /before/ { idle[$1] += $2; busy[$1] -= $2 }
+        FILENAME ~ /after/ { busy[$1] += $2 }
+        END { for (key in busy) if (key != "centiseconds")
+            printf "%s.%s %.3f\n", prefix, key, (busy[key] - idle[key] * busy["centiseconds"] / idle["centiseconds"]) / units }
+    ' /tmp/idle /tmp/before /tmp/after
+}

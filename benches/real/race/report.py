@@ -2,7 +2,7 @@
 """Prints tables, comparisons and profiles from the results of fair-race.sh.
 
 report.py table FILE...    the Markdown table; a later file replaces the figures of an earlier one
-report.py publish FILE...  rewrites the tables of the README and of the figures page
+report.py publish FILE...  rewrites the tables of the README and of the figures page; needs DRBD 9
 report.py compare OLD NEW  exits 1 if a figure differs by more than 3 %, beyond its rounds' range
 report.py profile FILE     the profiles of a run with --profile
 """
@@ -14,14 +14,22 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-# The values of all rounds, by side and key.
-Results = dict[tuple[str, str], list[float]]
-
 ROOT = Path(__file__).resolve().parents[3]
 TOLERANCE = 0.03
 SIDES = {"floor": "NBD floor", "drbd": "DRBD", "raw": "`repld`, like for like", "repld": "`repld`, as protected"}
 RIVALS = ("drbd", "raw", "repld")
 US, MS, SECOND, MILLION, MIB = 1e3, 1e6, 1e9, 1e6, 1 << 20
+
+
+class Results(dict[tuple[str, str], list[float]]):
+    """The values of all rounds, by side and key."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.drbd_versions: set[str] = set()
+
+    def title(self, side: str) -> str:
+        return " ".join([SIDES[side], *self.drbd_versions]) if side == "drbd" else SIDES[side]
 
 
 @dataclass(frozen=True)
@@ -38,17 +46,21 @@ class Figure:
         return re.split(r"[-.]", self.key)[0]
 
 
-def copy_figures(row: str, place: str) -> list[Figure]:
+def copy_figures(row: str, rate_headline: str = "", mean_headline: str = "") -> list[Figure]:
     """Too few commits finish beside a copy for a percentile."""
     return [
-        Figure(f"{row}-alone.mib_per_s", 1, "a copy to fresh blocks, MiB/s", f"A copy {place}, MiB/s"),
-        Figure(f"{row}.mib_per_s", 1, "over old data, MiB/s", "... over old data, beside commits"),
+        Figure(f"{row}-alone.mib_per_s", 1, "a copy to fresh blocks, MiB/s"),
+        Figure(f"{row}.mib_per_s", 1, "over old data, MiB/s", rate_headline),
         Figure(f"{row}.count", 1, "commits beside it"),
-        Figure(f"{row}.mean_ns", MS, "their mean, ms", "... those commits: the mean, ms"),
-        Figure(f"{row}.max_ns", MS, "the longest, ms", "... the longest, ms"),
+        Figure(f"{row}.mean_ns", MS, "their mean, ms", mean_headline),
+        Figure(f"{row}.max_ns", MS, "the longest, ms"),
         Figure(f"{row}.sync_max_ns", MS, "the longest `fdatasync`, ms"),
     ]
 
+
+# Where the sides promise different things, the label says so.
+MAJORITY = "DRBD waits for all three, `repld` for two"
+FLUSH = "only `repld` waits for the standby's flush"
 
 FIGURES = [
     Figure("nvme.median_ns", US, "a commit, µs", "One commit on NVMe, µs"),
@@ -56,17 +68,35 @@ FIGURES = [
     Figure("nvme.max_ns", US, "the longest, µs"),
     Figure("nvme.instructions", 1, "instructions, with the pause and the write-back"),
     Figure("nvme-read.median_ns", US, "a read, µs", "One uncached read on NVMe, µs"),
-    Figure("sata.median_ns", US, "a commit, µs"),
-    Figure("cloud.median_ns", US, "a commit, µs", "One commit in a cloud, µs"),
+    Figure("sata.median_ns", US, f"a commit, µs ({FLUSH})"),
+    Figure("cloud.median_ns", US, "a commit, µs"),
     Figure("cloud.p99_ns", US, "p99, µs"),
-    Figure("writers-one.mean_ns", MS, "a commit on slow disks, ms"),
-    Figure("writers.mean_ns", MS, "with 4 writers, ms", "A commit of 4 writers on slow disks, ms"),
-    Figure("three.median_ns", US, "a commit on three hosts, one with a slow disk, µs"),
-    Figure("flush.median_ns", MS, "a commit, ms"),
+    Figure("writers-1.mean_ns", MS, f"a commit on slow disks, ms ({FLUSH})"),
+    Figure("writers-2.mean_ns", MS, "with 2 writers, ms"),
+    Figure("writers.mean_ns", MS, "with 4 writers, ms", f"A commit of 4 writers on slow disks, ms ({FLUSH})"),
+    Figure("writers-16.mean_ns", MS, "with 16 writers, ms"),
+    Figure("writers-32.mean_ns", MS, "with 32 writers, ms"),
+    Figure("depth-4.mean_ns", US, "a commit of 4 writers on NVMe, µs"),
+    Figure("depth.mean_ns", US, "of 8 writers, µs"),
+    Figure("gp3.count_per_s", 1, "commits a second of 16 writers", "Commits a second of 16 writers, on disks with 3,000 operations a second"),
+    Figure("gp3.operations", 1, "disk operations for each"),
+    Figure("gp3-1.median_ns", US, "a commit of one writer, µs"),
+    Figure("gp3-1.operations", 1, "disk operations for it"),
+    Figure("gp3_recordings.call_seconds_per_s", 1, "calls that can be recorded at once", "Calls that those disks can record at once"),
+    Figure("gp3_recordings.operations", 1, "disk operations for a second of a call"),
+    Figure(
+        "three.median_ns",
+        US,
+        f"a commit on three hosts, one with a slow disk, µs ({MAJORITY})",
+        f"One commit on three hosts, one with a slow disk, µs ({MAJORITY})",
+    ),
+    Figure("three_nvme.median_ns", US, f"a commit, µs ({MAJORITY})"),
+    Figure("three_cloud.median_ns", US, f"a commit, µs ({MAJORITY})"),
+    Figure("flush.median_ns", MS, f"a commit, ms ({FLUSH})"),
     Figure("flush-direct.median_ns", MS, "a direct `O_DSYNC` write, ms"),
-    *copy_figures("copy", "over 1 Gbit/s"),
-    *copy_figures("limit", "on disks at their limit (125 MiB/s)"),
-    Figure("recordings.call_seconds_per_s", 1, "calls that can be recorded at once", "Calls that those disks can record at once"),
+    *copy_figures("copy", mean_headline="The mean commit beside a copy over 1 Gbit/s, ms"),
+    *copy_figures("limit", rate_headline="A copy over old data, on disks at their limit of 125 MiB/s, MiB/s"),
+    Figure("recordings.call_seconds_per_s", 1, "calls that can be recorded at once"),
     Figure("silent.max_ns", SECOND, "the pause for a silent standby, which is each side's default time-out, s"),
     Figure("resync.total_ns", SECOND, "a resync of 24 MiB, s"),
     Figure("resync.count", 1, "commits beside it"),
@@ -78,18 +108,28 @@ FIGURES = [
     Figure("mib-fresh.instructions", MILLION, "million instructions for a fresh MiB"),
     Figure("mib.instructions", MILLION, "for a MiB over old data"),
     Figure("mib.disk_written_bytes", MIB, "MiB that the standby writes for it"),
-    Figure("call.instructions", MILLION, "million instructions for a recorded call", "Million instructions for a recorded call"),
+    Figure("call.instructions", MILLION, "million instructions for a recorded call"),
 ]
 
 
 def read(paths: list[str]) -> Results:
-    results: Results = {}
+    """Reads each file only once, because it may be a pipe."""
+    results = Results()
     for path in paths:
-        rounds: Results = defaultdict(list)
+        rounds: dict[tuple[str, str], list[float]] = defaultdict(list)
+        # The race named no version while it had only 8.4.
+        version = "8.4"
         for line in Path(path).read_text().splitlines():
             side, key, value = line.split()
+            if key == "version":
+                version = value
+                continue
             rounds[side, key].append(float(value))
-        results |= rounds
+            if side == "drbd":
+                results.drbd_versions.add(version)
+        results.update(rounds)
+    if len(results.drbd_versions) > 1:
+        sys.exit(f"the results mix DRBD {' and '.join(sorted(results.drbd_versions))}; give those of one version")
     return results
 
 
@@ -124,7 +164,7 @@ def table(results: Results) -> str:
         if any(cells):
             lines.append(["" if figure.row == row else f"`{figure.row}`", figure.label, *cells])
             row = figure.row
-    return markdown(["row", "", *(SIDES[side] for side in sides)], ["---"] * 2 + ["--:"] * len(sides), lines)
+    return markdown(["row", "", *map(results.title, sides)], ["---"] * 2 + ["--:"] * len(sides), lines)
 
 
 def headlines(results: Results) -> str:
@@ -135,21 +175,19 @@ def headlines(results: Results) -> str:
         best = sorted(sides, key=median, reverse=figure.key.endswith("_per_s"))[0]
         texts = [(cell(figure, [median(rounds)]), agree(rounds, best)) for rounds in sides]
         lines.append([figure.headline, *(f"**{text}**" if is_best else text for text, is_best in texts)])
-    return markdown(["", *(SIDES[side] for side in RIVALS)], ["---"] + ["--:"] * len(RIVALS), lines)
+    return markdown(["", *map(results.title, RIVALS)], ["---"] + ["--:"] * len(RIVALS), lines)
 
 
 def publish(results: Results) -> None:
-    missing = {
-        f"--side {side} {figure.row}"
-        for figure in FIGURES
-        for side in RIVALS
-        if (side, figure.key) not in results and (side, figure.row) != ("drbd", "three")
-    }
+    if "8.4" in results.drbd_versions:
+        sys.exit("these results are of DRBD 8.4, and the manual shows DRBD 9; run fair-race.sh --side drbd with DRBD9_MODULES")
+    missing = {f"--side {side} {figure.row}" for figure in FIGURES for side in RIVALS if (side, figure.key) not in results}
     if missing:
         sys.exit(f"results are missing; run fair-race.sh with: {', '.join(sorted(missing))}")
     for name, new in {"docs/reference/figures.md": table(results), "README.md": headlines(results)}.items():
         head = new.splitlines()[0]
-        text, found = re.subn(rf"(?m)^{re.escape(head)}\n(\|.*\n)*", new, (ROOT / name).read_text())
+        any_version = re.escape(head).replace(re.escape(results.title("drbd")), r"DRBD[^|]*")
+        text, found = re.subn(rf"(?m)^{any_version}\n(\|.*\n)*", new, (ROOT / name).read_text())
         if found != 1:
             sys.exit(f"{name} has no table that begins with {head}; give the results of all sides")
         (ROOT / name).write_text(text)

@@ -31,13 +31,48 @@ row_nvme() { commits 10gbit nvme nvme; }
 row_sata() { commits 1gbit sata sata; }
 row_cloud() { commits cloud cloud cloud; }
 row_three() { commits 1gbit sata slow sata; }
+row_three_nvme() { commits 10gbit nvme nvme nvme; }
+row_three_cloud() { commits cloud cloud cloud cloud; }
 
-row_writers() {
-    start_database 32 1gbit slow slow
-    for n in 2 3 4; do quietly load copy /mnt/log$n 1; done
+logs() { seq "$1" | sed 's|^|/mnt/log|'; }
+
+# start_writers WRITERS LINK DISK...: a site with a log for each writer
+start_writers() {
+    files=$(logs "$1")
+    shift
+    start_site 32 "$@"
+    make_ext4 "$device" /mnt "${volume_mib}M"
+    for file in $files; do quietly load copy "$file" 1; done
     settle
-    measure_commits writers-one 0 1300 /mnt/log
-    measure_commits writers 0 1000 /mnt/log*
+}
+
+# These commits fill half of the journal, and repld writes its stores after a quarter.
+crowd_commits=4000
+
+# measure_writers NAME WRITERS [COMMITS]
+# shellcheck disable=SC2046
+measure_writers() { measure_commits "$1" 0 "${3:-$crowd_commits}" $(logs "$2"); }
+
+# One or two writers need fewer commits, because those take more than 5 s.
+row_writers() {
+    start_writers 32 1gbit slow slow
+    measure_writers writers-1 1 1300
+    measure_writers writers-2 2 2600
+    measure_writers writers 4
+    for writers in 16 32; do measure_writers writers-$writers $writers; done
+}
+
+row_depth() {
+    start_writers 8 10gbit nvme nvme
+    measure_writers depth-4 4
+    measure_writers depth 8
+}
+
+row_gp3() {
+    start_writers 16 cloud gp3 gp3
+    count_operations gp3-1 600 measure_commits gp3-1 $commit_pause_ms 600 /mnt/log1
+    settle
+    count_operations gp3 $crowd_commits measure_writers gp3 16
 }
 
 # The standby's write takes 10 ms, and its flush 10 ms more. So a commit of less than 20 ms has not
@@ -64,14 +99,17 @@ copies() {
 row_copy() { copies 1gbit nvme nvme; }
 row_limit() { copies cloud cloud cloud; }
 
-# The recordings replace deleted ones, so undo must save those. They are more than twice the journal.
-row_recordings() {
-    start_database 64 cloud cloud cloud
+# recordings DISK: they replace deleted ones, so undo must save those. They are more than twice the journal.
+recordings() {
+    start_database 64 cloud "$1" "$1"
     quietly load copy /mnt/old 224
     rm /mnt/old
     settle
-    measure recordings load record /mnt 20
+    # The unit is one second of one of the 500 calls.
+    count_operations "$row" $((500 * 20)) measure "$row" load record /mnt 20
 }
+row_recordings() { recordings cloud; }
+row_gp3_recordings() { recordings gp3; }
 
 row_silent() {
     start_database 32 1gbit sata sata

@@ -9,7 +9,7 @@ if [ "$side" = raw ]; then program=repld; else program=$side; fi
 # takes_part ROW: DRBD 8.4 has only two hosts, and the floor serves one request at a time
 takes_part() {
     case $side:$1 in
-        drbd:three) false ;;
+        drbd:three*) [ "${drbd_version%%.*}" = 9 ] ;;
         drbd:* | raw:* | repld:* | *:nvme | *:sata | *:cloud | *:write | *:read | *:mib) true ;;
         *) false ;;
     esac
@@ -61,29 +61,91 @@ floor_stop() {
     within 10 has_size 0
 }
 
-# drbd_host MINOR HOST PORT PEER-PORT: the options are those of the chapter "Optimizing DRBD
-# throughput" in the User's Guide. It allows turning off flushes only without a volatile cache.
+# DRBD's options are those of the chapter "Optimizing DRBD throughput" in its User's Guide, which
+# allows turning off flushes only without a volatile cache.
+drbd_net_options='--protocol=C --max-buffers=8000 --max-epoch-size=8000 --sndbuf-size=0'
+drbd_disk_options() {
+    if has_cache "$1"; then flushes=yes; else flushes=no; fi
+    echo "--al-extents=6007 --disk-barrier=no --disk-flushes=$flushes --md-flushes=$flushes"
+}
 # A resync may fill the link, like that of repld; by default it would fall to 250 KiB/s beside commits.
-drbd_host() {
-    if has_cache "$2"; then flushes=yes; else flushes=no; fi
+drbd_resync_options='--c-plan-ahead=0 --resync-rate=120M --c-min-rate=0'
+
+# drbd8_host MINOR HOST PORT PEER-PORT
+# shellcheck disable=SC2046,SC2086
+drbd8_host() {
     quietly drbdmeta --force "$1" v08 "/dev/disk-$2" internal create-md
     must drbdsetup-84 new-resource "$2"
     must drbdsetup-84 new-minor "$2" "$1" 0
-    must drbdsetup-84 attach "$1" "/dev/disk-$2" "/dev/disk-$2" internal --al-extents=3389 --disk-barrier=no --disk-flushes=$flushes \
-        --c-plan-ahead=0 --resync-rate=120M --c-min-rate=0
-    must drbdsetup-84 connect "$2" "ipv4:127.0.0.1:$3" "ipv4:127.0.0.1:$4" --protocol=C --max-buffers=8000 --max-epoch-size=8000 --sndbuf-size=0
+    must drbdsetup-84 attach "$1" "/dev/disk-$2" "/dev/disk-$2" internal $(drbd_disk_options "$2") $drbd_resync_options
+    must drbdsetup-84 connect "$2" "ipv4:127.0.0.1:$3" "ipv4:127.0.0.1:$4" $drbd_net_options
 }
-drbd_start() {
-    device=/dev/drbd0 status=/proc/drbd resyncing=SyncSource in_sync='cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate'
+drbd8_start() {
+    status=/proc/drbd in_sync='cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate'
     must modprobe drbd usermode_helper=/bin/true
-    drbd_host 0 a "$port_a" "$port_b"
-    drbd_host 1 b "$port_b" "$port_a"
+    drbd8_host 0 a "$port_a" "$port_b"
+    drbd8_host 1 b "$port_b" "$port_a"
     for minor in 0 1; do must load await $status "$minor: cs:Connected"; done
     must drbdsetup-84 new-current-uuid 0 --clear-bitmap
     within 10 drbdsetup-84 primary 0
     await_sync
 }
-drbd_stop() { for host in a b; do must drbdsetup-84 down $host; done; }
+drbd8_stop() { for host in a b; do must drbdsetup-84 down $host; done; }
+
+# The hosts share a kernel, so each has its own resource and minor. Two resources cannot share
+# an address, not even that of a peer, so each end of a connection has its own.
+drbd9_id() { case $1 in a) echo 0 ;; b) echo 1 ;; c) echo 2 ;; esac; }
+# drbd9_address HOST PEER
+drbd9_address() { echo "ipv4:127.1.$(drbd9_id "$1").1$(drbd9_id "$2"):$(eval "echo \$port_$1")"; }
+drbd9_peers() { echo "$drbd_hosts" | tr -d "$1"; }
+# drbd9_status HOST PEER: prints the path of a file in the format of 8.4's /proc/drbd
+drbd9_status() { echo "/sys/kernel/debug/drbd/resources/$1/connections/$2/0/proc_drbd"; }
+drbd9_await_all() {
+    for host in $drbd_hosts; do
+        for peer in $(drbd9_peers "$host"); do must load await "$(drbd9_status "$host" "$peer")" "$1"; done
+    done
+}
+
+# shellcheck disable=SC2046,SC2086
+drbd9_host() {
+    id=$(drbd9_id "$1")
+    quietly drbdmeta --force "$id" v09 "/dev/disk-$1" internal create-md $(drbd9_peers "$1" | wc -w)
+    must drbdsetup new-resource "$1" "$id" ${third_disk:+--quorum=majority --on-no-quorum=io-error}
+    must drbdsetup new-minor "$1" "$id" 0
+    for peer in $(drbd9_peers "$1"); do
+        peer_id=$(drbd9_id $peer)
+        must drbdsetup new-peer "$1" $peer_id --_name=$peer $drbd_net_options
+        must drbdsetup new-path "$1" $peer_id $(drbd9_address "$1" $peer) $(drbd9_address $peer "$1")
+        must drbdsetup peer-device-options "$1" $peer_id 0 $drbd_resync_options
+    done
+    must drbdsetup attach "$id" "/dev/disk-$1" "/dev/disk-$1" internal $(drbd_disk_options "$1")
+    for peer in $(drbd9_peers "$1"); do must drbdsetup connect "$1" $(drbd9_id $peer); done
+}
+drbd9_start() {
+    drbd_hosts="a b${third_disk:+ c}" status=$(drbd9_status a b) in_sync='cs:Established ro:Primary/Secondary ds:UpToDate/UpToDate'
+    if [ ! -d /sys/module/drbd ]; then
+        must mount -t debugfs debugfs /sys/kernel/debug
+        must modprobe drbd usermode_helper=/bin/true
+        must modprobe drbd_transport_tcp
+    fi
+    for host in $drbd_hosts; do drbd9_host "$host"; done
+    drbd9_await_all cs:Established
+    must drbdsetup new-current-uuid 0 --clear-bitmap
+    drbd9_await_all ds:UpToDate/UpToDate
+    within 10 drbdsetup primary a
+    await_sync
+}
+drbd9_stop() {
+    # A host that has lost a peer would have had less work.
+    for peer in $(drbd9_peers a); do must load await "$(drbd9_status a "$peer")" "$in_sync"; done
+    for host in $drbd_hosts; do within 10 drbdsetup down "$host"; done
+}
+
+drbd_start() {
+    device=/dev/drbd0 resyncing=SyncSource
+    "drbd${drbd_version%%.*}_start"
+}
+drbd_stop() { "drbd${drbd_version%%.*}_stop"; }
 drbd_lose_standby() { drop_packets "$port_a" "$port_b"; }
 drbd_regain_standby() { pass_packets; }
 
