@@ -27,6 +27,17 @@ expect_rate() {
     expect "$subject" mib_per_s $((mib * 85 / 100)) $((mib * 115 / 100)) "$@" $((mib / 4))
 }
 
+# expect_operations SUBJECT PER-S: DRBD passes on the writes of the page cache, and repld makes
+# direct ones. Both must get the whole rate.
+# shellcheck disable=SC2046
+expect_operations() {
+    expect "$1, direct" count_per_s $(($2 * 98 / 100)) $(($2 * 101 / 100)) load crowd /dev/disk-a 600
+    make_ext4 /dev/disk-a /mnt 64M
+    for file in $(logs 8); do quietly load copy "$file" 1; done
+    expect "$1, commits" count_per_s $(($2 * 98 / 100)) $(($2 * 101 / 100)) load commit 0 600 $(logs 8)
+    must umount /mnt
+}
+
 check_hardware() {
     quietly load check
     expect processor per_us $((instructions_per_ns * 990)) $((instructions_per_ns * 1010)) load spin
@@ -35,7 +46,7 @@ check_hardware() {
         expect_time "disk $kind" "$command_us" load read /dev/disk-a 1 21
         expect_rate "disk $kind" "$disk_mib_per_s" load scan /dev/disk-a
         expect "disk $kind" kib 256 256 sed 's/^/kib /' /sys/block/disk-a/queue/max_sectors_kb
-        [ $kind != gp3 ] || expect "disk $kind" count_per_s 2970 3030 load crowd /dev/disk-a 600
+        [ $kind != gp3 ] || expect_operations "disk $kind" 3000
         remove_hardware
     done
     for kind in 10gbit 1gbit cloud; do

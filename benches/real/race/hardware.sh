@@ -36,6 +36,8 @@ add_disk() {
         echo "${setting#*=}" > "$disks/disk-$1/${setting%=*}" || fail "$setting"
     done
     echo none > "/sys/block/disk-$1/queue/scheduler"
+    # Linux's write-back throttling would give writes from the page cache only half of that short queue.
+    [ "$2" != gp3 ] || echo 0 > "/sys/block/disk-$1/queue/wbt_lat_usec" || fail wbt_lat_usec
 }
 
 has_cache() { grep -q 'write back' "/sys/block/disk-$1/queue/write_cache"; }

@@ -69,6 +69,7 @@ drbd_disk_options() {
     echo "--al-extents=6007 --disk-barrier=no --disk-flushes=$flushes --md-flushes=$flushes"
 }
 # A resync may fill the link, like that of repld; by default it would fall to 250 KiB/s beside commits.
+# The Guide names a fixed rate for benchmarks. Its controller, with a fill target of 1 MiB, is no faster.
 drbd_resync_options='--c-plan-ahead=0 --resync-rate=120M --c-min-rate=0'
 
 # drbd8_host MINOR HOST PORT PEER-PORT
