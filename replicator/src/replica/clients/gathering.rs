@@ -33,7 +33,7 @@ const HOLD_DIVISOR: u64 = 2;
 
 /// After this fraction of a commit's time, a batch needs only half of the writers. A single batch
 /// is better until then, because the second of two may have to wait for the first one's flush.
-const HALF_DIVISOR: u64 = 16;
+const HALF_DIVISOR: u64 = 32;
 
 /// Each round in which all writers return adds one to the score. Holds need this much of it.
 const SCORE_MIN: u8 = 4;
