@@ -33,6 +33,20 @@ pub(super) fn unused(node: &str) -> Stopping {
     Stopping::Safe(format!("{node} does not answer, so nothing relies on it"))
 }
 
+/// A reboot may be the cure for a node that hangs, so only a known service forbids it.
+fn hanging(cluster: &ClusterView<'_>, node: &str) -> Stopping {
+    let promoted = cluster.pacemaker.view().and_then(|v| v.promoted.as_deref());
+    let text = format!("{node} does not answer in time");
+    match promoted == Some(node) {
+        true => Stopping::NotYet(format!(
+            "{text}, and Pacemaker still shows the service there"
+        )),
+        false => Stopping::Degrades(format!(
+            "{text}, so it is unknown whether the service needs it"
+        )),
+    }
+}
+
 pub(super) fn judge(
     cluster: &ClusterView<'_>,
 
@@ -102,9 +116,7 @@ fn judge_alone(
         _ if cluster.is_silenced(node) => Stopping::NotYet(format!(
             "the silenced service on {node} can still continue with its calls"
         )),
-        _ if cluster.hangs(node) => Stopping::Degrades(format!(
-            "{node} does not answer in time, so it is unknown whether the service needs it"
-        )),
+        _ if cluster.hangs(node) => hanging(cluster, node),
         _ if cluster.is_away(node) => unused(node),
         _ if cluster.is_locked_out() => Stopping::Degrades(format!(
             "{node} is locked out and serves nothing; the state of the other nodes is unknown here"

@@ -150,6 +150,7 @@ fn the_stop_of_a_host_whose_node_hangs_is_not_called_harmless() {
         scene.silence(hung, SilenceKind::NoAnswer);
         scene.ails(other, Health::Down, Ailment::NoMajority, "no majority");
         let stop = scene.verdict().stop_of(hung);
-        assert!(matches!(stop, Stopping::Degrades(_)), "{hung}: {stop:?}");
+        assert!(!matches!(stop, Stopping::Safe(_)), "{hung}: {stop:?}");
+        assert_eq!(stop.is_allowed(), hung == "b", "{hung}: {stop:?}");
     }
 }
