@@ -43,7 +43,6 @@ fn seeds(bug: Bug) -> u64 {
         | Bug::ScanTrustsPayload
         | Bug::BodyUnchecked
         | Bug::DrainBeforeApplied
-        | Bug::HoldBeforeApplied
         | Bug::FeedsInStep
         | Bug::SumsUnchecked
         | Bug::SumsAfterFloor
@@ -71,6 +70,7 @@ fn seeds(bug: Bug) -> u64 {
         Bug::EarlyWritesHidden | Bug::EarlyWritesOvertake => 200,
         // These bugs need a rare fault, or two faults at once.
         Bug::ForkKeepsHistory
+        | Bug::HoldBeforeApplied
         | Bug::CutAcknowledged
         | Bug::AppliedBeforeKnown
         | Bug::RecycledTooEarly
