@@ -8,11 +8,12 @@ hangs() {
 }
 undisturbed hangs
 
+has_more_fences() { [ "$(fences "$1")" != "$2" ]; }
 stays_unreachable() {
     local before
     before=$(fences "$standby")
     block_replication add "$active"
-    wait_for 40 "$standby is fenced" eval '[ "$(fences "$standby")" != "$before" ]'
+    wait_for 40 "$standby is fenced" has_more_fences "$standby" "$before"
     wait_for 40 "$standby shows Pacemaker's view" gives "$standby" 0 "replctl status --all" "Pacemaker shows the service on $active"
     ! grep -q -e --force "$T/said.log" || die "the status offers a force beside a running service"
     expect "$standby" 0 "! echo pbx | replctl promote --force" "answers for"
