@@ -34,6 +34,10 @@ const FILE_LIMITS_PER_PERIOD: u64 = 2;
 /// writes. Otherwise the two may share a device, and have waited in the same queue.
 const DISTANT_FACTOR: u64 = 2;
 
+/// The journal's longest write is remembered for one or two such periods. A disk at its limit lets
+/// many writes pass quickly before the next one waits.
+const JOURNAL_PERIOD_NS: u64 = 200_000_000;
+
 /// The smallest limit (512 KiB).
 const LIMIT_BLOCKS_MIN: u64 = 128;
 
@@ -191,6 +195,36 @@ impl Done {
     }
 }
 
+/// The longest journal write of the current period, and of the one before it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Longest {
+    period_began: Time,
+    ns: u64,
+    ns_before: u64,
+}
+
+impl Longest {
+    #[inline]
+    fn note(&mut self, ns: u64, now: Time) {
+        let elapsed_ns = now.since(self.period_began);
+        if elapsed_ns >= JOURNAL_PERIOD_NS {
+            let ns_before = std::mem::take(&mut self.ns);
+            self.ns_before = if elapsed_ns < 2 * JOURNAL_PERIOD_NS {
+                ns_before
+            } else {
+                0
+            };
+            self.period_began = now;
+        }
+        self.ns = self.ns.max(ns);
+    }
+
+    /// An idle journal keeps its last value, which is all that is known of its device.
+    fn ns(&self) -> u64 {
+        self.ns.max(self.ns_before)
+    }
+}
+
 /// The measurements of one [`DataFile`].
 #[derive(Clone, Copy, Debug, Default)]
 struct FileTime {
@@ -230,8 +264,7 @@ pub(crate) struct DiskTime {
     blocks: [u64; 4],
     /// The latency of the journal and of the other small files.
     latency_ns: u64,
-    /// The longest of the journal's recent writes.
-    journal_ns: u64,
+    journal: Longest,
     /// The work of all files.
     done: Done,
     files: [FileTime; VOLUMES_MAX + 1],
@@ -306,7 +339,7 @@ impl DiskTime {
             let file = &mut self.files[file.index()];
             file.operations -= 1;
             if started.is_probe {
-                file.note_probe(ns, self.journal_ns);
+                file.note_probe(ns, self.journal.ns());
             }
             file.end_period_if_due(now);
             file.done.blocks += blocks;
@@ -316,7 +349,7 @@ impl DiskTime {
             self.latency_ns = old_ns.midpoint(ns).min(old_ns + old_ns / 4);
         }
         if matches!(started.target, Target::JournalWrite) {
-            self.journal_ns = ns.max(self.journal_ns - self.journal_ns / 8);
+            self.journal.note(ns, now);
         }
         self.end_period_if_due(now);
         self.done.blocks += blocks;

@@ -108,3 +108,13 @@ fn neither_one_stall_nor_the_journals_queue_makes_a_store_distant() {
     (0..5).for_each(|_| file.note_probe(30 * MS, 20 * MS));
     assert_eq!(file.latency_ns, MS);
 }
+
+#[test]
+fn a_journal_write_that_has_waited_is_remembered_across_many_quick_ones() {
+    let mut longest = Longest::default();
+    longest.note(20 * MS, Time(0));
+    for (until_ms, expected_ms) in [(300, 20), (500, 1)] {
+        (until_ms - 200..until_ms).for_each(|ms| longest.note(MS, Time(ms * MS)));
+        assert_eq!(longest.ns(), expected_ms * MS);
+    }
+}

@@ -9,8 +9,8 @@
 //! - while two earlier batches are unanswered, because the journal has only two slots. The writers
 //!   of the older one then join it.
 //!
-//! Many writers would wait long for each other, and then for their batch's transfer. So once half of
-//! all writers are in a batch that has waited for a while, it takes a free slot.
+//! Many writers would wait long for each other, and then for their batch's transfer. So if both slots
+//! are free, a batch that has waited for a while leaves with half of the writers.
 //!
 //! NBD does not name writers, so any small write that closely follows an answer counts as a return.
 //! Batches are held only while that guess has lately been right for several writers at once. One
@@ -130,8 +130,9 @@ impl Gathering {
         };
         self.end_round_if_due(now);
         let lacks_writers = |round: Round| {
-            let all = self.admitted - self.answered + u64::from(round.away);
-            now < hold.half_suffices_at || 2 * (self.admitted - self.released[1]) < all
+            now < hold.half_suffices_at
+                || self.answered < self.released[1]
+                || self.admitted - self.released[1] < u64::from(round.away)
         };
         self.answered < self.released[0] || self.round.is_some_and(lacks_writers)
     }

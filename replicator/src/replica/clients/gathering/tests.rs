@@ -71,6 +71,16 @@ fn many_writers_form_two_batches() {
 }
 
 #[test]
+fn many_writers_stay_together_if_their_second_half_would_find_no_slot() {
+    let mut rig = Rig::trained();
+    rig.commit(32);
+    assert!(!rig.write(COMMIT_NS / 2));
+    rig.answer(32);
+    assert!((0..31).all(|_| rig.write(30 * US)));
+    assert!(!rig.write(30 * US));
+}
+
+#[test]
 fn one_writer_never_waits_whatever_it_sends_for_a_commit() {
     for pattern in [
         &[1][..],
