@@ -12,6 +12,7 @@
 pub mod activity;
 #[doc(hidden)]
 pub mod adjusted;
+pub(crate) mod admitted;
 pub(crate) mod advice;
 pub(crate) mod backup;
 pub(crate) mod catalogue;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::admin::admitted::{are_all_admitted, has_second_copy, is_admitted};
 use crate::admin::{
     Advice, Code, Connection, DiskState, Finding, Membership, PeerStatus, Role, Severity, Status,
 };
@@ -86,26 +87,6 @@ pub fn finished_path(node: &Node) -> PathBuf {
 #[must_use]
 pub fn retired_meta_path(node: &Node) -> PathBuf {
     node.meta_path().with_extension("reverting")
-}
-
-/// Whether a node has been admitted. One that was dropped since then returns by itself.
-#[must_use]
-pub fn is_admitted(membership: Option<Membership>) -> bool {
-    matches!(membership, Some(Membership::Member | Membership::Dropped))
-}
-
-/// Whether `status` shows that its own node and all others have been admitted.
-#[must_use]
-pub fn are_all_admitted(status: &Status) -> bool {
-    is_admitted(status.membership) && status.peers.iter().all(|p| is_admitted(p.membership))
-}
-
-/// Whether `status` shows that another data node has been admitted.
-#[must_use]
-pub fn has_second_copy(config: &Config, status: &Status) -> bool {
-    let is_data = |name: &str| matches!(config.node(name), Ok((_, n)) if n.role == NodeRole::Data);
-    let mut peers = status.peers.iter();
-    peers.any(|peer| is_admitted(peer.membership) && is_data(&peer.name))
 }
 
 /// Returns a clause with the number of copies.

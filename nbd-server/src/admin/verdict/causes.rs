@@ -12,13 +12,13 @@ use super::cluster_view::{ClusterView, Service, ailment, followed, outsider};
 use super::harm::Harm;
 use super::redundancy::{Redundancy, Standing};
 use super::{Cause, Quote, Urgency, interruption, older, outage, pacemaker, plan};
+use crate::admin::admitted::has_second_copy;
 use crate::admin::inventory::awaits_protect;
 use crate::admin::primary::primary_among;
 use crate::admin::{
     Advice, Code, Finding, Health, Membership, PeerStatus, Report, Role, Severity, repairs,
 };
 use crate::config::{Node, NodeRole};
-use crate::node::migration::has_second_copy;
 
 /// Returns the causes, the most urgent first. A node that is not `ok` always leads to one.
 pub(super) fn find(cluster: &ClusterView<'_>, redundancy: Option<&Redundancy<'_>>) -> Vec<Cause> {
