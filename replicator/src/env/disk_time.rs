@@ -26,8 +26,8 @@ const LATENCIES: u64 = 2;
 /// The rate is measured over a period that is this many times as long as the limit.
 const LIMITS_PER_PERIOD: u64 = 8;
 
-/// The same for the limit of one file. Its rate can double in each period, so a short one lets a
-/// copy reach its speed soon.
+/// One file's rate is measured over a period that is this many times as long as its limit. That rate
+/// can double in each period, so a short period lets a copy reach its speed soon.
 const FILE_LIMITS_PER_PERIOD: u64 = 2;
 
 /// A file's latency rises only by a transfer that takes this many times as long as the journal's

@@ -188,8 +188,8 @@ impl<B: Buffer> OpenBatch<B> {
         self.expected_blocks = OPEN_BLOCKS_MAX;
     }
 
-    /// Whether there are records since the last release, and none of them is in the log. Otherwise
-    /// a journal write starts anyway, and the open batch can share it.
+    /// Whether the open batch has every record since the last release. If the log has some, a
+    /// journal write starts anyway, and the open batch can share that write.
     pub(super) fn has_all_new_records(&self) -> bool {
         !self.draft.is_empty() && !self.has_appended
     }
