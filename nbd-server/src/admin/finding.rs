@@ -20,6 +20,7 @@ use super::placement::{Reach, Route};
 use super::remount::Remount;
 use super::service::{Phase, ServiceView};
 use super::undo::UndoStatus;
+use super::verdict::older::Notice;
 use super::votes::Votes;
 use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus};
 pub use crate::compat::service::{NetworkNames, ServiceStatus};
@@ -260,7 +261,13 @@ impl Report {
         findings.truncate(FINDINGS_MAX);
         limit_advice(&mut findings);
         let mut reasons = Vec::new();
-        let mut notices = vec![std::mem::take(&mut status.notice)];
+        let own = std::mem::take(&mut status.notice);
+        // A move from DRBD has its own steps, because DRBD may serve on another host.
+        let is_moving = findings.iter().any(|f| f.code() == Some(Code::DrbdMove));
+        let mut notices = match is_moving {
+            true => Vec::from_iter(Notice::others_in(&own).map(str::to_owned)),
+            false => vec![own],
+        };
         for finding in &findings {
             match finding.severity.health() {
                 Health::Ok => notices.push(finding.to_string()),
@@ -441,6 +448,21 @@ mod tests {
             "free space",
             "type this",
         )])
+    }
+
+    #[test]
+    fn a_move_from_drbd_replaces_the_advice_to_promote() {
+        let mut status = example();
+        status.notice = "nobody serves: no node is Primary; run replctl promote on the node that \
+                         is to serve; expires"
+            .into();
+        let worn = finding(Severity::Degraded, "worn");
+        assert_eq!(
+            Report::merge(status.clone(), vec![worn]).notice,
+            status.notice
+        );
+        let moving = Finding::new(Code::DrbdMove, Severity::Degraded, "switched", "look first");
+        assert_eq!(Report::merge(status, vec![moving]).notice, "expires");
     }
 
     #[test]

@@ -22,7 +22,7 @@ mod harm;
 mod interruption;
 mod moving;
 mod notices;
-mod older;
+pub(super) mod older;
 mod outage;
 mod pacemaker;
 mod pacemaker_view;

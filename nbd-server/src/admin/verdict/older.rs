@@ -27,7 +27,7 @@ pub(super) const NO_PRIMARY: &str =
     "nobody serves: no node is Primary; run replctl promote on the node that is to serve";
 
 /// One part of a node's notice, apart from its findings.
-pub(super) enum Notice<'a> {
+pub(in crate::admin) enum Notice<'a> {
     NoPrimary,
     Other(&'a str),
 }
@@ -40,6 +40,16 @@ impl<'a> Notice<'a> {
             Some((before, after)) => vec![other(before), Self::NoPrimary, other(after)],
             None => vec![Self::Other(text)],
         }
+    }
+
+    /// Returns the parts of the text that do not advise a promotion.
+    pub(in crate::admin) fn others_in(text: &'a str) -> impl Iterator<Item = &'a str> {
+        Self::all_in(text)
+            .into_iter()
+            .filter_map(|part| match part {
+                Self::NoPrimary => None,
+                Self::Other(text) => Some(text),
+            })
     }
 }
 
