@@ -37,6 +37,13 @@ pub trait Memory {
     /// Returns `None` if the share of `purpose` is currently exhausted.
     fn alloc(&mut self, purpose: Purpose, blocks: u32) -> Option<Self::Buffer>;
 
+    /// Like [`Memory::alloc`], for a buffer of which only the first blocks may be kept for long. The
+    /// rest should be usable for the next such buffer. This method is no interface.
+    #[doc(hidden)]
+    fn alloc_to_shrink(&mut self, purpose: Purpose, blocks: u32) -> Option<Self::Buffer> {
+        self.alloc(purpose, blocks)
+    }
+
     /// Returns the number of free blocks in the share of `purpose`.
     fn free_blocks(&self, purpose: Purpose) -> u32;
 

@@ -23,7 +23,7 @@ use nix::sys::mman::{MapFlags, MmapAdvise, ProtFlags, madvise, mlock, mmap_anony
 use replicator::memory::{Buffer, Memory, Purpose};
 use replicator::types::BLOCK_BYTES;
 
-use super::runs::{CHUNK_BLOCKS, Runs};
+use super::runs::{CHUNK_BLOCKS, End, Runs};
 use crate::channel::Usage;
 
 const SHARES: usize = 6;
@@ -199,12 +199,12 @@ impl Pool {
 
     /// Allocates `blocks` blocks from the connection share. Returns `None` if they do not fit.
     pub fn alloc_connection(&self, blocks: u32) -> Option<PoolBuffer> {
-        self.alloc_from(CONNECTIONS, blocks)
+        self.alloc_from(CONNECTIONS, End::for_size(blocks), blocks)
     }
 
-    fn alloc_from(&self, share: usize, blocks: u32) -> Option<PoolBuffer> {
+    fn alloc_from(&self, share: usize, end: End, blocks: u32) -> Option<PoolBuffer> {
         let share = &self.shared.shares[share];
-        let first = share.first + share.runs.borrow_mut().alloc(blocks)?;
+        let first = share.first + share.runs.borrow_mut().alloc_at(end, blocks)?;
         let info = &self.shared.infos[first as usize];
         info.handles.set(1);
         info.blocks.set(blocks);
@@ -238,7 +238,13 @@ impl Memory for Pool {
     type Buffer = PoolBuffer;
 
     fn alloc(&mut self, purpose: Purpose, blocks: u32) -> Option<PoolBuffer> {
-        self.alloc_from(share_of(purpose), blocks)
+        self.alloc_from(share_of(purpose), End::for_size(blocks), blocks)
+    }
+
+    /// At the top, the freed rest would lie between two used parts, and be too small for the next
+    /// such buffer. At the bottom it joins the free space.
+    fn alloc_to_shrink(&mut self, purpose: Purpose, blocks: u32) -> Option<PoolBuffer> {
+        self.alloc_from(share_of(purpose), End::Bottom, blocks)
     }
 
     #[inline]
@@ -569,6 +575,18 @@ mod tests {
         assert_eq!(buffer.slice(0, 2).bytes().len(), 2 * BLOCK_BYTES);
         drop(filling);
         assert_eq!(buffer.bytes().len(), 4 * BLOCK_BYTES);
+    }
+
+    #[test]
+    fn shrunk_buffers_leave_the_rest_of_their_share_in_one_piece() {
+        let mut pool = small_pool();
+        let shrunk = |_| {
+            let mut buffer = pool.alloc_to_shrink(Purpose::Core, 129).unwrap();
+            buffer.shrink(8);
+            buffer
+        };
+        let _held = Vec::from_iter((0..CHUNK_BLOCKS / 16).map(shrunk));
+        assert!(pool.alloc(Purpose::Core, CHUNK_BLOCKS / 2).is_some());
     }
 
     #[test]

@@ -19,6 +19,23 @@ const WORD_BITS: u32 = u64::BITS;
 
 const _: () = assert!(CHUNK_BLOCKS.is_multiple_of(WORD_BITS));
 
+/// The end of the share at which a search begins.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum End {
+    Bottom,
+    Top,
+}
+
+impl End {
+    #[inline]
+    pub(super) fn for_size(blocks: u32) -> Self {
+        match blocks < LARGE_BLOCKS {
+            true => Self::Bottom,
+            false => Self::Top,
+        }
+    }
+}
+
 /// The allocator for the blocks of one share.
 #[derive(Debug)]
 pub struct Runs {
@@ -66,7 +83,13 @@ impl Runs {
     ///
     /// # Panics
     /// Panics if `blocks` is 0 or more than [`ALLOC_BLOCKS_MAX`].
+    #[inline]
     pub fn alloc(&mut self, blocks: u32) -> Option<u32> {
+        self.alloc_at(End::for_size(blocks), blocks)
+    }
+
+    /// Like [`Runs::alloc`], and searches from `end` whatever the size.
+    pub(super) fn alloc_at(&mut self, end: End, blocks: u32) -> Option<u32> {
         assert!(
             (1..=ALLOC_BLOCKS_MAX).contains(&blocks),
             "an allocation has 1 to {ALLOC_BLOCKS_MAX} blocks"
@@ -74,10 +97,9 @@ impl Runs {
         if blocks > self.free_blocks {
             return None;
         }
-        let first = if blocks < LARGE_BLOCKS {
-            self.find_from_below(blocks)
-        } else {
-            self.find_from_above(blocks)
+        let first = match end {
+            End::Bottom => self.find_from_below(blocks),
+            End::Top => self.find_from_above(blocks),
         }?;
         self.mark(first, blocks, true);
         self.free_blocks -= blocks;

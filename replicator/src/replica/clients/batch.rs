@@ -90,7 +90,8 @@ impl<B: Buffer> OpenBatch<B> {
             return false;
         }
         let expected = self.expected_blocks.clamp(1, OPEN_BLOCKS_MAX);
-        let buffer = env.alloc(Purpose::Core, 1 + expected.max(blocks));
+        let memory = env.memory_mut();
+        let buffer = memory.alloc_to_shrink(Purpose::Core, 1 + expected.max(blocks));
         let buffer = buffer.or_else(|| env.alloc(Purpose::Core, 1 + blocks));
         self.open = buffer.map(|buffer| (buffer, term.epoch));
         self.open.is_some()
