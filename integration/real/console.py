@@ -4,10 +4,9 @@
     console.py DIR PAGE               fails if a block of the page has not been run
 
 console.sh sets up the hosts in DIR. In a block, a line `pbx-a# COMMAND` is run on that host, and
-the lines below it are its screen. A last line `...` cuts a screen short. A command must exit 0,
-unless it ends in a comment such as `# exits 1`. With TAG=WORD, the blocks are those marked
-`console WORD` instead, so that several tests can share a page. DIR/bin/type_on runs each command,
-and answers its questions.
+the lines below it are its screen. A last line `...` cuts a screen short. A command must exit 0.
+With TAG=WORD, the blocks are those marked `console WORD` instead, so that several tests can share
+a page. DIR/bin/type_on runs each command, and answers its questions.
 
 The key words of a screen (nodes, states, verdicts and suggested commands) must appear in the real
 output in the same order. Numbers and wording may differ. With REFRESH=1 the real output replaces
@@ -124,20 +123,18 @@ def matches(screen: list[str], real: list[str]) -> bool:
 
 def follow(hosts: Path, page: Path, step: Step) -> list[str]:
     """Runs one step, and returns its real screen. Exits if the step differs from the page."""
-    expected = re.search(r"# exits (\d+)$", step.command)
     deadline = time.monotonic() + STATE_TIMEOUT_S
     while True:
         code, output = run(hosts, step)
         real = as_printed(output, step.screen)
-        exits_right = code == (int(expected[1]) if expected else 0)
-        if exits_right and matches(step.screen, real):
+        if code == 0 and matches(step.screen, real):
             return real
         if not REPEATABLE.match(step.command) or time.monotonic() > deadline:
             break
         time.sleep(0.2)
     report = [f"{page.name}:{step.line + 1}: {step.host}# {step.command}"]
     report += ["--- the page shows", *step.screen, f"--- the real screen, exit {code}", *output]
-    if not (REFRESH and exits_right):
+    if not (REFRESH and code == 0):
         sys.exit("\n".join([*report, "--- REFRESH=1 writes the real screens to the page"]))
     print("\n".join([*report, "--- the key words changed: check the text around this screen"]))
     return real

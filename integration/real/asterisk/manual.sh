@@ -306,7 +306,7 @@ cut_power() {
 
 replace_machines() {
     cut_power pbx-a
-    steps "The Primary is lost"
+    steps "Three hosts, or two and a witness: one host is lost"
     serves_on pbx-b
     buy pbx-a
     set_up_odbc pbx-a
@@ -340,13 +340,18 @@ repair_the_service() {
 }
 
 is_peer() { on "$1" "replctl status" | grep -E "^ *$2 .* $3 " > /dev/null; }
+# rejoin FILE: first saves that file of the volume from pbx-a
 rejoin() {
     local heading="Rejoin after a forced promotion"
     power_on pbx-a
+    typed pbx-a "systemctl disable --now replicator-failover@pbx"
     wait_for 30 "pbx-a finds the forced host" is_peer pbx-a pbx-b StandAlone
+    run pbx-a "replctl attach data /dev/old --at now && mount -o X-mount.mkdir /dev/old /mnt/old-data && cp -a /mnt/old-data$1 . &&
+        umount /mnt/old-data && replctl detach /dev/old"
     plain_steps "$heading" 1
     wait_for 30 "pbx-a is connected" is_peer pbx-b pbx-a Connected
     plain_steps "$heading" 2
+    typed pbx-a "systemctl enable --now replicator-failover@pbx"
     [ -d "$T/cgroup/pbx-w" ] || power_on pbx-w
     on pbx-w "repl-witness list" | grep -om 1 'pbx-[0-9a-f]\{16\}' > "$T/witness-name"
     plain_steps "Rejoin the witness" 1
@@ -357,9 +362,9 @@ rejoin() {
 force_promotions() {
     cut_power pbx-w pbx-a
     wait_for 20 "the service is down" says pbx-b "pbx is down"
-    steps "Two hosts are lost"
+    plain_steps "Force a promotion"
     serves_on pbx-b
-    rejoin
+    rejoin "$mailbox"
 
     # pbx-a continues alone and is then lost, so pbx-b has an old copy.
     move_to pbx-a
@@ -368,10 +373,10 @@ force_promotions() {
     power_off pbx-a
     power_on pbx-b
     wait_for 30 "pbx-b reaches the witness" is_peer pbx-b pbx-w Connected
-    steps "Two hosts are lost"
+    plain_steps "Force a promotion"
     serves_on pbx-b
     run pbx-b "[ ! -e /srv/pbx/newest ]"
-    rejoin
+    rejoin /newest
 }
 
 page_recovery() {

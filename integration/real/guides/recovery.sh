@@ -8,7 +8,7 @@ has_recording() { run "$1" "cmp $T/recording /srv/pbx/recording"; }
 bring_up() { power_on "$1" && run "$1" "systemctl start repld@pbx"; }
 # These hosts have no [service], so they also need the steps of clients.md.
 by_hand() { TAG=recovery follow clients "$@"; }
-force() { follow recovery "Two hosts are lost" && by_hand "Mounts during a forced promotion" 2; }
+force() { follow recovery "Force a promotion" && by_hand "Mounts during a forced promotion" 2; }
 replace_pbx_a() { follow recovery "Replace a dead disk or host" && until_healthy pbx-b; }
 serve_after_power_cut() { serve pbx-a && run pbx-a "mount $T/pbx-a/disk0 /srv/pbx" && until_healthy pbx-a; }
 
@@ -40,6 +40,7 @@ store=$T/pbx-c/var/lib/replicator/pbx/data.img
 block=$(debugfs -R "bmap recording 0" "$store" 2> /dev/null)
 [ "${block:-0}" -gt 0 ] || die "the store of pbx-c has no recording"
 dd if=/dev/urandom of="$store" bs=4096 seek="$block" count=1 conv=notrunc,fsync status=none
+run pbx-b "replctl verify; [ \$? = 1 ]"
 follow recovery "Blocks are damaged"
 run pbx-b "replctl verify"
 
@@ -74,9 +75,9 @@ for n in pbx-a pbx-c; do
     run $n "! repl-fence fence pbx-b --timeout 5"
 done
 rejoin_old_host
-# "Repeat both steps for pbx-c."
+# "Repeat these steps for pbx-c."
 repeated=$(printed recovery "$rejoin" console | sed -En 's/pbx-a/pbx-c/g; s/^pbx-.# (replctl (invalidate|replace) )/\1/p')
-"$T/bin/type_on" pbx-c "$(head -n 1 <<< "$repeated")" 2> "$T/invalidate.log"
+"$T/bin/type_on" pbx-c "$(head -n 1 <<< "$repeated")" 2> "$T/invalidate.log" || die "pbx-c has kept its data"
 sees pbx-b pbx-c Connected
 "$T/bin/type_on" pbx-b "$(tail -n 1 <<< "$repeated")" > "$T/replace.log" 2>&1 || die "pbx-c is not admitted"
 follow recovery "$rejoin" 3
@@ -104,7 +105,7 @@ no_third_host='/^\[\[node\]\]/ { N; /pbx-c/ { N; N; N; N; d } }'
 configure "$no_third_host"
 install_cluster pbx-a pbx-b
 power_off pbx-a
-follow recovery "One of two hosts is lost"
+follow recovery "Two hosts without a witness: one is lost"
 
 # The survivor of two hosts lacks the newest writes, so it has to be forced.
 bring_up pbx-a
