@@ -6,7 +6,7 @@
 # Two outside clients use only the virtual IP: one commits numbered rows, and one appends to
 # recordings. The script causes one fault after another. After each fault, all acknowledged data
 # must exist and the cluster must recover unaided. Each outage is measured and split into steps.
-# In the end the volumes are rewound, as docs/guides/rewind.md says.
+# In the end the volumes are rewound, as docs/guides/undo.md says.
 #
 #   integration/real/pacemaker/cluster.sh [OPTION...]     by default, each fault of a short list once
 #

@@ -576,7 +576,7 @@ pub(super) const VERBS: &[VerbHelp] = &[
         verb: "mark",
         examples: &[("Before a risky change", "replctl mark before-upgrade")],
         related: &["undo", "rewind"],
-        page: "guides/rewind.md",
+        page: "guides/undo.md",
     },
     VerbHelp {
         verb: "rewind",
@@ -585,7 +585,7 @@ pub(super) const VERBS: &[VerbHelp] = &[
             ("Continue after an interruption", "replctl rewind --finish"),
         ],
         related: &["undo", "mark"],
-        page: "guides/rewind.md",
+        page: "guides/undo.md",
     },
     VerbHelp {
         verb: "undo",
