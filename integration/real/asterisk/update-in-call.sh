@@ -22,7 +22,7 @@ keeps_call() {
 }
 runs_no_old_program() { on "$1" "! grep '/repl.* (deleted)' <(ls -l /proc/[0-9]*/exe 2> /dev/null)" >> "$T/commands.log"; }
 is_before_0_4() { [[ $commit == @(1c358ee0|31148070) ]]; }
-is_0_6() { [[ $commit == @(e71e5833|530c67b7) ]]; }
+is_0_6() { [ "$commit" = 530c67b7 ]; }
 
 # The old and the new host judge the cluster, and give each other a changed config.
 adjust_each_other() {

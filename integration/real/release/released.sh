@@ -13,7 +13,7 @@
 # That build has feature level 1, so the resource has no write leases and no restart in place until
 # `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
 # RELEASED=31148070 is 0.3.0, at level 6. RELEASED=1ebca25f is 0.4.0, at level 7.
-# RELEASED=d1305a0f is 0.5.0, and RELEASED=e71e5833 is 0.6.0. Both are at level 8, so they need no
+# RELEASED=d1305a0f is 0.5.0, and RELEASED=530c67b7 is 0.6.0. Both are at level 8, so they need no
 # upgrade and are never excluded.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
@@ -30,7 +30,7 @@ level_now=8 old_level=1
 [ "$commit" != 31148070 ] || old_level=6
 [ "$commit" != 1ebca25f ] || old_level=7
 [ "$commit" != d1305a0f ] || old_level=8
-[ "$commit" != e71e5833 ] || old_level=8
+[ "$commit" != 530c67b7 ] || old_level=8
 
 # by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {

@@ -2,7 +2,7 @@
 # The adjust of 0.6.0 prints only text, and its adjust --all reads only text. Such a host and this
 # version decide alike in both directions, also while only its replctl is updated.
 spoils_site
-RELEASED=${RELEASED:-e71e5833} . "$here/release/released-build.sh"
+RELEASED=${RELEASED:-530c67b7} . "$here/release/released-build.sh"
 build_released
 old=$standby new=$active
 run "$old" "systemctl stop replicator-failover@pbx"
