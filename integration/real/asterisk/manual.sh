@@ -346,8 +346,8 @@ rejoin() {
     power_on pbx-a
     typed pbx-a "systemctl disable --now replicator-failover@pbx"
     wait_for 30 "pbx-a finds the forced host" is_peer pbx-a pbx-b StandAlone
-    run pbx-a "replctl attach data /dev/old --at now && mount -o X-mount.mkdir /dev/old /mnt/old-data && cp -a /mnt/old-data$1 . &&
-        umount /mnt/old-data && replctl detach /dev/old"
+    steps "$heading"
+    run pbx-a "cp -a /mnt/old-data$1 . && umount /mnt/old-data && replctl detach /dev/old1"
     plain_steps "$heading" 1
     wait_for 30 "pbx-a is connected" is_peer pbx-b pbx-a Connected
     plain_steps "$heading" 2
@@ -379,6 +379,25 @@ force_promotions() {
     rejoin /newest
 }
 
+# pbx-b continues alone, and then loses the witness too.
+replace_both() {
+    cut_power pbx-a
+    run pbx-b "touch /srv/pbx/alone && sync -f /srv/pbx"
+    wait_for 20 "pbx-b needs no vote" on pbx-b "replctl status --json | grep '\"is_exempt\": *true' > /dev/null"
+    power_off pbx-w
+    wait_for 20 "both are down" says pbx-b "pbx-a and pbx-w are down"
+    plain_steps "Force a promotion"
+    serves_on pbx-b
+    buy pbx-a
+    set_up_odbc pbx-a
+    put pbx-a /usr/local/bin "$(command -v restic)"
+    steps "Replace a dead disk or host" 1
+    buy pbx-w
+    steps "The witness is lost"
+    works_on pbx-b
+    run pbx-b "test -e /srv/pbx/alone"
+}
+
 page_recovery() {
     replace_machines
     repair_the_service
@@ -387,12 +406,14 @@ page_recovery() {
     settle
     move_to pbx-b
     force_promotions
+    replace_both
     move_to pbx-a
 }
 
 page_security() {
     local before
     steps "Ports and encryption"
+    run pbx-a "replctl status --verbose | grep 'all connections are encrypted'"
     run pbx-a "! runuser -u asterisk -- ls /run/replicator/pbx/ && ! runuser -u asterisk -- cat /etc/replicator/pbx.secret"
     before=$(asterisk_pid pbx-a && on pbx-a "sha256sum /etc/replicator/pbx.secret")
     steps "Replace the secret" 1

@@ -398,7 +398,14 @@ fn of_membership(cluster: &ClusterView<'_>, primary: Option<&str>, node: &Node) 
         {
             repairs::create_with_volumes(config, name).into()
         }
-        (Ailment::NotAdmitted, Some(primary)) => vec![repairs::admit(config, primary, name)],
+        (Ailment::NotAdmitted, Some(primary)) => {
+            let force = outage::force_for_admission(cluster, primary);
+            Vec::from_iter(
+                force
+                    .into_iter()
+                    .chain([repairs::admit(config, primary, name)]),
+            )
+        }
         (Ailment::Dropped, Some(primary)) => {
             let (text, arguments) = (format!("take {name} back"), format!("return {name}"));
             vec![Advice::replctl(config, primary, text, &arguments)]

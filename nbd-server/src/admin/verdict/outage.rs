@@ -214,6 +214,24 @@ pub(super) fn kept_history(cluster: &ClusterView<'_>) -> Option<Cause> {
     Some(cause.with([promote(old, forced)]).with(other_choice))
 }
 
+/// Returns the force for a Primary that serves without votes (O1), if too many voters have lost
+/// their disks. An admission needs a majority, which can then never return.
+pub(super) fn force_for_admission(cluster: &ClusterView<'_>, primary: &str) -> Option<Advice> {
+    let report = cluster.report(primary)?;
+    let recreated = &report.diagnosis.as_ref()?.recreated;
+    let at_best = quorum_of(cluster.config, report)
+        .with_all_present()
+        .without(|name| recreated.iter().any(|lost| lost == name));
+    (at_best.keeps_lease() && !at_best.votes().is_majority()).then(|| {
+        let condition = format!(
+            "if the former disks of {} are gone",
+            recreated.join(" and ")
+        );
+        repairs::force(cluster.config, report, &condition)
+            .losing("the calls and the unsynced writes, because the volumes must be mounted again")
+    })
+}
+
 fn lacks_quorum(report: &Report) -> bool {
     report.quorum != Some(true)
 }

@@ -40,6 +40,23 @@ fn the_only_member_needs_no_witness() {
 }
 
 #[test]
+fn a_last_host_is_forced_before_it_admits_a_node_if_no_other_vote_can_return() {
+    let admit = "a# echo b | replctl replace b";
+    let force = "!a# echo pbx | replctl promote --force";
+    for (recreated, steps) in [("b", &[admit][..]), ("bw", &[force, admit])] {
+        let mut scene = pair(true);
+        let names = |letters: &str| Vec::from_iter(letters.chars().map(String::from));
+        for name in names(recreated) {
+            scene.exclude(&name, Ailment::NotAdmitted);
+        }
+        let diagnosis = scene.diagnosis("a");
+        (diagnosis.voters, diagnosis.members) = (names("abw"), names("a"));
+        diagnosis.recreated = names(recreated);
+        assert_eq!(scene.commands(), steps, "{recreated}");
+    }
+}
+
+#[test]
 fn the_advice_to_force_confirms_that_the_other_host_is_off() {
     let mut scene = pair(false);
     scene.kill("a");
