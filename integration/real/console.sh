@@ -22,7 +22,8 @@ END
 cat > "$T/bin/type_on" << END
 #!/bin/bash
 $(declare -f confirmations)
-exec "$T/bin/on" "\$@" <<< "\$(confirmations "\$2")"
+# The test's volumes are smaller than those of the guides.
+exec "$T/bin/on" "\$1" "\${2/48GiB/512MiB}" <<< "\$(confirmations "\$2")"
 END
 cat > "$T/bin/systemctl" << 'END'
 #!/bin/bash

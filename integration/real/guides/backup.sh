@@ -76,6 +76,8 @@ accepted pbx-b 'replctl backup --if-due && { replctl backup || code=$?; [ "$code
 expect_output "backups run on pbx-a"
 run pbx-a ". /etc/replicator/restic.env && restic init"
 follow backup "Set up backups"
+accepted pbx-a "replctl status --verbose"
+expect_output "last good backup"
 accepted pbx-a "replctl backup --if-due"
 expect_output "already has a good backup"
 
