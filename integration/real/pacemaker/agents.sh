@@ -316,8 +316,9 @@ load "$T/awseip-crm.xml" < <(reference_block crm awseip && echo 'property stonit
 (cd "$T/pcs" && reference_block pcs awseip | sh -e && pcs -f new.xml property set stonith-enabled=false) > "$T/page.log" 2>&1 &&
     config same "$T/awseip-crm.xml" "$T/pcs/new.xml" || die "the Elastic IP is another one in pcs's words"
 # The cluster test must have every fault that the manual lists.
-faults=$(sed -n '/^## Faults and their effects/,/^## /s/^|.*| \(`.*\) |$/\1/p' "$here/../../docs/reference/pacemaker.md" | tr -d '`,' | tr ' ' '\n' | grep -v /) ||
-    die "docs/reference/pacemaker.md lists no faults"
+section=$(sed -n '/^## Faults and their effects/,/^## /p' "$here/../../docs/reference/pacemaker.md")
+faults=$(sed -n 's/.*cluster.sh --only "\(.*\)"$/\1/p' <<< "$section" | grep .) || die "docs/reference/pacemaker.md lists no faults"
+[ "$(wc -w <<< "$faults")" = "$(grep -c '^| [A-Z]' <<< "$section")" ] || die "docs/reference/pacemaker.md has another number of faults than of tests"
 for fault in $faults; do
     grep -q "^fault_${fault//-/_}()" "$here/cluster-faults.sh" || die "docs/reference/pacemaker.md names a test $fault that does not exist"
 done
