@@ -109,6 +109,18 @@ impl Store {
         }
     }
 
+    fn remove_with_journal(&self, name: &str) -> io::Result<()> {
+        self.remove(name)?;
+        self.remove(&format!("{name}-journal"))
+    }
+
+    /// Renames a database, and drops its journal.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.remove(&format!("{from}-journal"))?;
+        let [from, to] = [from, to].map(|name| Entry::of(&self.dir.join(name)));
+        std::fs::rename(from?, to?)
+    }
+
     fn is_damaged(&self, name: &str) -> bool {
         match self.run(name, "PRAGMA integrity_check(1)") {
             Ok(output) => output.lines().next_back() != Some("ok"),
@@ -116,34 +128,53 @@ impl Store {
         }
     }
 
-    /// Renames each damaged database that the server can create anew, and returns the messages. Such
+    /// Creates the database `name` from the readable rows of a damaged one. A power cut mostly tears
+    /// the tables that each call changes, and without the registrations no phone would ring.
+    fn copy_rows(&self, damaged: &str, name: &str) -> Result<(), String> {
+        // A profile's name must not become part of a command, and a copy may end halfway.
+        const DRAFT: &str = "replctl-draft.db";
+        let draft = self.dir.join(DRAFT);
+        // The two settings let SQLite read a file that is shorter than its header says.
+        let sql = format!(
+            ".dbconfig defensive off\nPRAGMA writable_schema = ON;\n.clone '{}'\n",
+            draft.display()
+        );
+        self.remove_with_journal(DRAFT)
+            .map_err(|error| error.to_string())?;
+        self.run(damaged, &sql)?;
+        self.rename(DRAFT, name).map_err(|error| error.to_string())
+    }
+
+    /// Replaces each damaged database that the server can create anew, and returns the messages. Such
     /// damage can prevent the start, or all registrations.
     pub fn set_damaged_aside(&self) -> Vec<String> {
         let is_transient = |name: &String| {
             [CORE, CALLS].contains(&name.as_str())
                 || name.starts_with("sofia_reg_") && name.ends_with(".db")
         };
-        let set_aside = |name: &String| {
-            let aside = self.dir.join(format!("{name}.damaged"));
-            self.remove(&format!("{name}-journal"))?;
-            std::fs::rename(Entry::of(&self.dir.join(name))?, Entry::of(&aside)?)
+        let replace = |name: String| {
+            let aside = format!("{name}.damaged");
+            if let Err(error) = self.rename(&name, &aside) {
+                return format!("{name} is damaged, and cannot be renamed: {error}");
+            }
+            let rows = match self.copy_rows(&aside, &name) {
+                Ok(()) => "the new one has the rows that could be read".to_owned(),
+                Err(why) => format!("its rows are not copied ({why})"),
+            };
+            format!("{name} was damaged, and is kept as {aside}; {rows}")
         };
         let names = entries_in(&self.dir).filter_map(|entry| entry.file_name().into_string().ok());
         let if_damaged = |name: String| self.is_damaged(&name).then_some(name);
         let damaged = ask_each(names.filter(is_transient), if_damaged)
             .into_iter()
             .flatten();
-        Vec::from_iter(damaged.map(|name| match set_aside(&name) {
-            Ok(()) => format!("{name} was damaged, and is kept as {name}.damaged"),
-            Err(error) => format!("{name} is damaged, and cannot be renamed: {error}"),
-        }))
+        Vec::from_iter(damaged.map(replace))
     }
 
     /// Deletes the stored calls. The server must be stopped.
     pub fn discard(&self) -> Result<(), String> {
         let remove = || {
-            self.remove(CALLS)?;
-            self.remove(&format!("{CALLS}-journal"))?;
+            self.remove_with_journal(CALLS)?;
             Entry::of(&self.dir.join(CALLS))?.dir.sync()
         };
         remove().map_err(|error| format!("cannot delete {CALLS}: {error}"))

@@ -101,6 +101,46 @@ fn the_store_follows_the_server_and_outlives_its_database() {
 }
 
 #[test]
+fn registrations_outlive_the_damage_of_another_table() {
+    const NAME: &str = "sofia_reg_internal.db";
+    const PAGE_BYTES: usize = 4096;
+    if !programs::is_in_path(PROGRAM) {
+        return repl_testing::report_skip(&programs::missing(PROGRAM));
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o777)).unwrap();
+    let store = Store {
+        dir: dir.path().into(),
+    };
+    let run = |sql| store.run(NAME, sql).unwrap();
+    let file = store.dir.join(NAME);
+    run("CREATE TABLE sip_registrations (user, pings DEFAULT 7);
+         CREATE TABLE sip_dialogs (id, body);
+         CREATE INDEX sd_id ON sip_dialogs (id);
+         INSERT INTO sip_registrations (user) VALUES (1000), (1001)");
+    let old = std::fs::read(&file).unwrap();
+    run("INSERT INTO sip_dialogs VALUES (1, zeroblob(9000))");
+    let new = std::fs::read(&file).unwrap();
+
+    // A power cut keeps any of the changed pages, and either length of the file.
+    let old_index = 3 * PAGE_BYTES..4 * PAGE_BYTES;
+    let mut with_old_index = new.clone();
+    with_old_index[old_index.clone()].copy_from_slice(&old[old_index]);
+    for torn in [&with_old_index, &new[..old.len()]] {
+        std::fs::write(&file, torn).unwrap();
+        assert_eq!(store.set_damaged_aside().len(), 1);
+        assert!(store.set_damaged_aside().is_empty());
+        assert_eq!(
+            run("INSERT INTO sip_registrations (user) VALUES (1002);
+                 SELECT * FROM sip_registrations"),
+            "1000|7\n1001|7\n1002|7\n"
+        );
+        let aside = store.dir.join(format!("{NAME}.damaged"));
+        assert_eq!(std::fs::read(aside).unwrap(), torn);
+    }
+}
+
+#[test]
 fn a_new_host_gets_the_registrations_but_no_table_of_the_admin() {
     if !programs::is_in_path(PROGRAM) {
         return repl_testing::report_skip(&programs::missing(PROGRAM));
