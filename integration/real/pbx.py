@@ -1,10 +1,11 @@
 """What pbx.sh knows of its phones, from the traces that SIPp writes, and of what was recorded of them.
 
-pbx.py silence TRACE               the longest time without any answer, of phones that try all the time
+pbx.py silence TRACE SINCE         the longest time without any answer that ends after SINCE, of phones that try all the time
 pbx.py patience TRACE              the longest time between a request, however often it was sent, and its answer
 pbx.py answered TRACE METHOD [SINCE [UNTIL]]
                                    the Call-IDs of all requests that got a 200, each on a line
-pbx.py heard FILE...               what the recordings of a call have of it, in the order of time; fails if that is not rightpbx.py medians FILE                of lines as "1.300 until the next answer, 1.100 started, ...", for each of these words
+pbx.py heard FILE...               what the recordings of a call have of it, in the order of time; fails if that is not right
+pbx.py medians FILE                of lines as "1.300 until the next answer, 1.100 started, ...", for each of these words
 """
 
 import statistics
@@ -24,9 +25,9 @@ def is_ok(first_line):
     return first_line.startswith("SIP/2.0 200 ")
 
 
-def silence(path):
+def silence(path, since):
     answers = [at for at, way, _, _, line in messages(path) if way == "R"]
-    return max((after - before, before, after) for before, after in zip(answers, answers[1:]))
+    return max((after - before, before, after) for before, after in zip(answers, answers[1:]) if after > float(since))
 
 
 def patience(path):

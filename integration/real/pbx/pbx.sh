@@ -79,7 +79,7 @@ steps() {
 # report KILLED: prints the time from the loss to the phones' next answer, and each step's share
 report() {
     local silence
-    read -ra silence <<< "$(python silence "$round/phones.txt")"
+    read -ra silence <<< "$(python silence "$round/phones.txt" "$1")"
     # Each step is charged with the time since the previous step.
     awk -v killed="$1" -v answer="${silence[2]}" '
         BEGIN { from = killed; printf "%.3f until the next answer", answer - killed }
