@@ -17,6 +17,8 @@ wanted() { [[ " ${INTERRUPTIONS:-kill power lost} " == *" $1 "* ]]; }
 for how in kill power; do
     wanted $how || continue
     for i in "${!switch_points[@]}"; do
+        # This point stands for the attach. A fresh switch already asks blockdev before it changes anything.
+        [ "${switch_points[i]}" != "before blockdev" ] || interrupt kill "after systemctl enable --now" "$switch"
         interrupt $how "${switch_points[i]}" "$switch"
         run pbx-a "$switch"
         serves /dev/nbd0
