@@ -34,6 +34,9 @@ start_s3() {
 install_restic() {
     put "$1" /usr/local/bin "$(command -v restic)" "$here"/restore/{kill-once,killed-restore}
     put "$1" /etc/replicator "$T/restic.env"
+    # At a full hour the timer would begin a backup, and the next one of a case would be refused.
+    printf '[Timer]\nOnCalendar=\nOnActiveSec=1h\n' > "$T/later.conf"
+    put "$1" /etc/systemd/system/replicator-backup@.timer.d -m644 "$T/later.conf"
 }
 await_ok() { wait_for 60 "the cluster is ok" says "$active" "pbx is ok"; }
 back_up() { run "$active" "replctl backup"; }
@@ -56,7 +59,7 @@ set_up() {
     for n in pbx-a pbx-b; do
         install_restic $n
         run $n "$(page=$guides/backup.md block sh enable | grep -v adjust)"
-        # The timer would wait for the next full hour.
+        # The timer would wait for an hour.
         printf '[Timer]\nOnActiveSec=1\nAccuracySec=1\n' > "$T/soon.conf"
         put $n /etc/systemd/system/replicator-backup@.timer.d -m644 "$T/soon.conf"
         # The backup would yield to all other tests on this machine.
