@@ -99,12 +99,19 @@ run_plain_tests() {
         --lib --test={reactor,cluster,faults,nbd,power} "${others[@]}" -- --skip engines::
 }
 
+# To install one package, apt can remove another one that is needed too, such as a backport of qemu-utils.
+install_missing() {
+    install_packages "${missing[@]}" || return
+    mapfile -t missing < <(missing_for "${wanted[@]}")
+    [ ${#missing[@]} = 0 ] || install_packages "${missing[@]}"
+}
+
 # run PART
 run() {
     local words
     has_packages "$1" || return 77
     case $1 in
-        packages) install_packages "${missing[@]}" ;;
+        packages) install_missing ;;
         format) cargo fmt --all --check ;;
         scripts) check_scripts ;;
         python) check_python ;;
