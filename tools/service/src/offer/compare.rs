@@ -37,12 +37,22 @@ struct Doubt {
     is_decided: bool,
 }
 
+/// The kinds of settings that name an item, as in an [`Entry`].
+#[derive(Clone, Copy, Default)]
+struct Settings {
+    is_configured: bool,
+    has_side_setting: bool,
+}
+
 /// The state of one run. All times count from its start.
 pub struct Comparison {
     host: String,
     doubts: BTreeMap<Item, Doubt>,
     /// When the server last listed each failed item.
     listed_at: BTreeMap<Item, Duration>,
+    /// The settings that have named each listed item on this host. A deleted setting stays in effect
+    /// until a reload, and its item may fail, leave the record and return meanwhile.
+    named_by: BTreeMap<Item, Settings>,
 }
 
 impl Comparison {
@@ -51,6 +61,7 @@ impl Comparison {
             host: host.to_owned(),
             doubts: BTreeMap::new(),
             listed_at: BTreeMap::new(),
+            named_by: BTreeMap::new(),
         }
     }
 
@@ -80,6 +91,7 @@ impl Comparison {
             .chain(record.entries.keys());
         let mut earlier = std::mem::take(&mut self.doubts);
         for item in BTreeSet::from_iter(items.cloned()) {
+            self.note_settings(record, look, &item);
             let state = judged_state(record, look, &item, &self.host);
             let is_recorded = record.entries.contains_key(&item);
             let is_orphan = item
@@ -103,6 +115,8 @@ impl Comparison {
         }
         self.listed_at
             .retain(|item, _| record.awaits(item, &self.host));
+        self.named_by
+            .retain(|item, _| look.state(item) != Some(State::Absent));
         if has_fewer_parts {
             // Any port without a known setting may have belonged to the removed unit or module.
             record.entries.retain(|item, entry| {
@@ -113,6 +127,16 @@ impl Comparison {
         }
     }
 
+    fn note_settings(&mut self, record: &Record, look: &Look, item: &Item) {
+        let answers = look.answers.as_ref();
+        let entry = record.entries.get(item).filter(|old| old.host == self.host);
+        let named_by = self.named_by.entry(item.clone()).or_default();
+        named_by.is_configured |= answers.is_some_and(|own| own.names(item))
+            || entry.is_some_and(|old| old.is_configured);
+        named_by.has_side_setting |= answers.is_some_and(|own| own.side.names(item))
+            || entry.is_some_and(|old| old.has_side_setting);
+    }
+
     fn confirm(&self, record: &mut Record, look: &Look, item: Item) {
         let old = record.entries.get(&item);
         if old.is_none() && record.entries.len() >= ENTRIES_MAX {
@@ -121,15 +145,13 @@ impl Comparison {
         let mut lacking_hosts = record.dormant.remove(&item).unwrap_or_default();
         lacking_hosts.extend(old.iter().flat_map(|old| old.lacking_hosts.clone()));
         lacking_hosts.remove(&self.host);
-        // A deleted setting stays in effect until a reload. Only an item that returns on another
-        // host without it has another source.
-        let answers = look.answers.as_ref();
-        let kept = old.filter(|old| old.host == self.host || answers.is_none());
+        // Only an item that returns on another host without its setting has another source.
+        let kept = old.filter(|old| old.host == self.host || look.answers.is_none());
+        let named_by = self.named_by[&item];
         let entry = Entry {
             host: self.host.clone(),
-            is_configured: answers.is_some_and(|own| own.names(&item))
-                || kept.is_some_and(|old| old.is_configured),
-            has_side_setting: answers.is_some_and(|own| own.side.names(&item))
+            is_configured: named_by.is_configured || kept.is_some_and(|old| old.is_configured),
+            has_side_setting: named_by.has_side_setting
                 || kept.is_some_and(|old| old.has_side_setting),
             is_phone_port: look.is_phone_port(&item) || kept.is_some_and(|old| old.is_phone_port),
             lost_on: None,

@@ -422,3 +422,43 @@ fn an_item_that_was_deleted_without_a_reload_is_no_loss_unless_it_has_another_so
         assert_eq!(bench.start("pbx-b").lost_after(200), losses);
     }
 }
+
+#[test]
+fn an_item_that_was_deleted_while_it_failed_is_no_loss_although_it_has_worked_since() {
+    let registration = Item::Registration("out".into());
+    for seconds_before_deletion in [0, 2, 60] {
+        let mut bench = Bench::new();
+        bench.answers().configured.insert(trunk());
+        bench.answers().side.registrations.insert("out".into(), 1);
+        bench.lost_after(2);
+        bench
+            .start("pbx-a")
+            .set(&trunk(), State::Fails)
+            .set(&registration, State::Fails)
+            .lost_after(seconds_before_deletion);
+        bench.answers().configured.clear();
+        bench.answers().side.registrations.clear();
+        for state in [State::Fails, State::Works] {
+            bench.set(&trunk(), state).set(&registration, state);
+            bench.lost_after(4);
+        }
+        bench
+            .set(&trunk(), State::Absent)
+            .set(&registration, State::Absent);
+        let losses = bench.start("pbx-b").lost_after(200);
+        assert_eq!(losses, 0, "after {seconds_before_deletion} s");
+    }
+}
+
+#[test]
+fn an_item_that_returns_after_a_reload_without_its_setting_has_another_source() {
+    let mut bench = Bench::new();
+    bench.answers().configured.insert(trunk());
+    bench.lost_after(2);
+    bench.answers().configured.clear();
+    for state in [State::Absent, State::Works] {
+        bench.set(&trunk(), state).lost_after(4);
+    }
+    bench.set(&trunk(), State::Absent);
+    assert_eq!(bench.start("pbx-b").lost_after(200), 1);
+}
