@@ -26,8 +26,22 @@ hinder() {
 }
 # Each monitor renews a score, and 1000 shows that it has seen the stop.
 has_new_scores() { ! on "$1" "cibadmin -Q -o status" | grep -q 'name="master-repl" value="10000"'; }
-# A verdict names no ban while the service moves, or while a returning host causes an election.
-is_mended() { is_idle "$1" && follow_status "$1" && is_whole; }
+# A verdict names no ban while the service moves, or while a returning host causes an election. But
+# Pacemaker is never idle while a ban keeps it from unfencing that host.
+is_mended() {
+    local code
+    on "$1" "crm_resource --wait --timeout 20s" > /dev/null 2>&1
+    code=$?
+    follow_status "$1" && [ $code = 0 ] && is_whole
+}
+
+# The simulation of a failure would succeed, although no other host may use the fence device.
+for n in "${hosts[@]}"; do [ "$n" = "$active" ] || run "$active" "crm_resource --ban -r fence -N $n"; done
+expect "$active" 0 "replctl check" "fence is banned from .*cannot fence $active"
+wait_for 20 "the verdict names the ban" gives "$active" 0 "replctl status --all" "^pbx is degraded" "cannot fence $active"
+wait_for 40 "the verdict's command ends the ban" is_mended "$active"
+run "$active" "crm_resource --clear -r fence"
+settle
 
 for ((round = seed; round < seed + ${STATES:-10}; round++)); do
     RANDOM=$round state=()

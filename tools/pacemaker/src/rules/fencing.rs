@@ -29,10 +29,12 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
         let unused = |host: &String| unused_power_fence(graph.cib, host);
         return Vec::from_iter(site.hosts.iter().find_map(unused));
     };
+    let unused = |host: &String| unused_fence(graph.cib, host);
     let mut faults = Vec::from_iter(
         unfencing(graph)
             .into_iter()
-            .chain(levels(graph, site, fence)),
+            .chain(levels(graph, site, fence))
+            .chain(site.hosts.iter().find_map(unused)),
     );
     let id = fence.id();
     if !site.renamed.is_empty() && parameter(fence, "pcmk_host_map").is_none() {
@@ -60,6 +62,20 @@ pub(super) fn judge(graph: &Graph<'_>, site: &Site) -> Vec<Problem> {
 pub(crate) fn unused_power_fence(cib: &Element, host: &str) -> Option<Problem> {
     let mut devices = fences::meant_for(cib, host).filter(|e| fences::cuts_power(cib, e));
     let device = devices.next().filter(|_| !fences::can_stop(cib, host))?;
+    unused_device(cib, device, host, "cut the power of")
+}
+
+/// Names a device for `host` that Pacemaker may not use, if nothing else can fence that host.
+pub(crate) fn unused_fence(cib: &Element, host: &str) -> Option<Problem> {
+    if table::has_watchdog(cib) || !fences::devices_for(cib, host).is_empty() {
+        return None;
+    }
+    unused_power_fence(cib, host)
+        .or_else(|| unused_device(cib, fences::meant_for(cib, host).next()?, host, "fence"))
+}
+
+/// `action` is the device's work, worded to precede the host's name.
+fn unused_device(cib: &Element, device: &Element, host: &str, action: &str) -> Option<Problem> {
     let (id, mut others) = (
         device.id(),
         cib::node_names(cib).filter(|node| *node != host),
@@ -73,7 +89,7 @@ pub(crate) fn unused_power_fence(cib: &Element, host: &str) -> Option<Problem> {
         let command = commands::meta(owner.or(Some(device)), "target-role", "Started");
         ("is disabled".to_owned(), command)
     };
-    let text = format!("{id} {state}, so Pacemaker cannot cut the power of {host}");
+    let text = format!("{id} {state}, so Pacemaker cannot {action} {host}");
     Some(problem(text, command))
 }
 

@@ -333,6 +333,21 @@ fn with_resource(mut cib: Element, id: &str, agent: &str, requires: &str) -> Ele
 }
 
 #[test]
+fn each_host_needs_another_one_that_may_use_fence_repl() {
+    let banned = "fence is banned from a (ban-a), so Pacemaker cannot fence c: cibadmin --delete";
+    for (hosts, wanted) in [(&["a"][..], &[][..]), (&["a", "b"], &[banned])] {
+        let mut cib = edited("");
+        let nodes = ["a", "b", "c"].map(|n| Element::new("node", &[("id", n), ("uname", n)]));
+        cib.children.push(Element::new("nodes", &[]).with(nodes));
+        for host in hosts {
+            let ban = build::never_on(&format!("ban-{host}"), "fence", host);
+            cib.append("constraints", &ban);
+        }
+        assert_faults(&faults(&cib, &site()), wanted);
+    }
+}
+
+#[test]
 fn the_fences_of_all_disks_share_a_level() {
     let mut cib = with_resource(edited(""), "fence_rec", "stonith:fence_repl", "quorum");
     cib.children[0]

@@ -221,9 +221,7 @@ impl<'a> Finder<'a> {
             self.add(None, Kind::NoFence, text.to_owned(), "enable one", command);
         } else if is_needed {
             for host in crate::host::data_hosts(self.scene.config, cib) {
-                let unused = fencing::unused_power_fence(cib, &host);
-                let has_none = fences::devices_for(cib, &host).is_empty();
-                let Some(problem) = unused.filter(|_| has_none) else {
+                let Some(problem) = fencing::unused_fence(cib, &host) else {
                     continue;
                 };
                 let command = String::from_iter(problem.commands());
