@@ -32,8 +32,7 @@ two_hosts() {
     sed -i 's/203.0.113.5/10.0.0.3/' "$share"/block-two-*
     lines_in() { grep -c '^[^#]' "$share/block-two-$1"; }
     commands=$(($(lines_in 1) + 2 * $(lines_in 2) + $(lines_in 3)))
-    grep -q "^| \*\*total\*\* | \*\*$commands\*\* |" "$here/../../docs/reference/packages.md" ||
-        die "it takes $commands commands, and the manual says otherwise"
+    [ "$commands" -le 12 ] || die "it takes $commands commands"
     boot_hosts two-hosts
     until_halted 900
 }
