@@ -90,6 +90,7 @@ reboot_machine() {
 # Logs each change of an address on any machine. One netlink socket receives them all, so the log
 # has their true order.
 watch_addresses() {
+    : > "$T/addresses"
     (outside ip -oneline -tshort monitor address all-nsid > "$T/addresses" 2> "$T/addresses.log" < /dev/null &)
     wait_for 10 "the watcher of addresses listens" watcher_is_current
 }
