@@ -1,5 +1,6 @@
 //! The rules for other file systems at, above or inside the service's directories.
 
+use std::iter::successors;
 use std::path::Path;
 
 use nbd_server::internal::config::ServiceConfig;
@@ -32,6 +33,32 @@ pub fn inside<'a>(table: &'a [Mount], service: &ServiceConfig) -> Vec<&'a Mount>
             .any(|other| other.id == mount.parent && other.point != mount.point)
     };
     all.iter().copied().filter(is_outer).collect()
+}
+
+/// Whether `share` has mounts inside it, and their unmount would reach nothing outside the service's
+/// directories. The kernel repeats an unmount in the source of a bind mount.
+pub fn has_own_mounts(table: &[Mount], share: &Mount, service: &ServiceConfig) -> bool {
+    let parent_of = |mount: &Mount| {
+        let is_parent = |other: &&Mount| other.id == mount.parent && other.id != mount.id;
+        table.iter().find(is_parent)
+    };
+    let is_inner = |mount: &&Mount| {
+        successors(parent_of(mount), |above| parent_of(above))
+            .take(table.len())
+            .any(|above| above.id == share.id)
+    };
+    let paths = (service.mounts.iter()).flat_map(|own| own.directories.iter().chain([&own.point]));
+    let roots = Vec::from_iter(paths.map(|path| mounts::point_for(table, path)));
+    let is_repeated_outside = |inner: &Mount| {
+        let device_below = |mount| parent_of(mount).map(|parent| &parent.device);
+        table.iter().any(|other| {
+            (&other.device, &other.root) == (&inner.device, &inner.root)
+                && device_below(other) == device_below(inner)
+                && !roots.iter().any(|root| other.point.starts_with(root))
+        })
+    };
+    let inner = Vec::from_iter(table.iter().filter(is_inner));
+    !inner.is_empty() && !inner.into_iter().any(is_repeated_outside)
 }
 
 fn is_network(mount: &Mount) -> bool {
@@ -81,9 +108,8 @@ mod tests {
         9 2 0:52 / /srv/auto rw - autofs systemd-1 rw\n\
         10 1 0:53 / /memory rw - tmpfs tmpfs rw\n";
 
-    #[test]
-    fn shares_and_local_paths_stay_on_top_of_the_volume() {
-        let service = ServiceConfig {
+    fn service() -> ServiceConfig {
+        ServiceConfig {
             mounts: vec![VolumeMount {
                 volume: "data".into(),
                 point: "/srv".into(),
@@ -91,8 +117,27 @@ mod tests {
             }],
             local: vec!["/spool/own".into()],
             ..ServiceConfig::default()
+        }
+    }
+
+    #[test]
+    fn inner_mounts_are_a_shares_own_unless_it_is_bound_from_elsewhere() {
+        let has_own = |more: &str, id| {
+            let table = parse(&[TABLE, more].concat());
+            let share = table.iter().find(|mount| mount.id == id).unwrap();
+            has_own_mounts(&table, share, &service())
         };
-        let table = parse(TABLE);
+        let on_volume = "11 5 0:51 / /srv/spool/nas/more rw - nfs4 nas:/more rw\n";
+        let separate = "11 1 0:51 / /mnt/more rw - nfs4 nas:/more rw\n";
+        let source = "11 1 0:50 / /mnt/nas rw - nfs4 nas:/ rw\n\
+            12 11 0:51 / /mnt/nas/more rw - nfs4 nas:/more rw\n";
+        assert!(has_own(on_volume, 4) && has_own(separate, 4));
+        assert!(!has_own(source, 4) && !has_own("", 8));
+    }
+
+    #[test]
+    fn shares_and_local_paths_stay_on_top_of_the_volume() {
+        let (table, service) = (parse(TABLE), service());
         let found = inside(&table, &service).into_iter();
         let found = Vec::from_iter(found.map(|mount| (mount.id, stays(mount, &service))));
         assert_eq!(found, [(4, true), (7, false), (8, true), (9, false)]);

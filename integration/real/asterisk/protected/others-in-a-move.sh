@@ -2,6 +2,8 @@
 # A move needs no lock that another account can hold, and keeps a share inside a directory.
 share=/var/spool/asterisk/monitor file=/etc/asterisk/udptl.conf dead=/var/spool/asterisk/dead
 has_share() { both "grep -x \$(hostname) $share/host && [ -e $share/more/file ] && grep -x mounted $file"; }
+# is_released HOST: no process has the volume mounted, not even in a sandbox
+is_released() { run "$1" "! grep -sl ' /srv/pbx ' /proc/[0-9]*/mountinfo | grep ."; }
 # A tmpfs stands in for NFS.
 both "mount -t tmpfs -o X-mount.mkdir share $share && hostname > $share/host"
 both "mount -t tmpfs -o X-mount.mkdir more $share/more && touch $share/more/file"
@@ -26,10 +28,12 @@ run "$standby" "systemd-run -u holder -p User=nobody perl /tmp/hold.pl $device $
 wait_for 10 "nobody has both names" on "$standby" "[ \$(grep -c @replctl-attach /proc/net/unix) = 2 ]"
 run "$standby" "replctl move $standby && systemctl stop holder"
 has_share
+is_released "$active"
 reports "$standby" "the volume hides the file system on $dead"
 run "$active" "umount -R $share $file && replctl move $active"
+is_released "$standby"
 run "$standby" "systemctl stop dead && umount -cl $dead && [ -e $share/more/file ] && umount -R $share $file"
-both "! grep -e $share -e $file /proc/mounts && ! journalctl -b -u replicator-failover@pbx | grep 'had left'"
+both "! grep -e $share -e $file /proc/mounts && ! journalctl -b -u replicator-failover@pbx | grep 'ha[ds] left'"
 
 run "$standby" "mount --bind /opt $share"
 reports "$standby" "the volume will hide the file system on $share"

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -203,19 +203,25 @@ impl Mounted {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE
             | OpenTreeFlags::OPEN_TREE_CLOEXEC
             | OpenTreeFlags::AT_RECURSIVE;
-        Ok(Unplaced(mount::open_tree(CWD, self.path(), flags)?))
+        Ok(Unplaced(mount::open_tree(CWD, self.path(), flags)?.into()))
     }
 
-    /// Unmounts lazily. The copies of this mount keep the mounts inside them.
+    /// Unmounts lazily. The copies of this mount keep the mounts inside them. So a copy with such
+    /// mounts stays in each sandbox, and keeps the file system below it busy.
     pub fn detach(self) -> io::Result<()> {
         let flags = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
         mount::mount_change(self.path(), flags)?;
+        self.detach_with_copies()
+    }
+
+    /// Unmounts lazily. The copies of this mount lose the mounts inside them.
+    pub fn detach_with_copies(self) -> io::Result<()> {
         Ok(mount::unmount(self.path(), UnmountFlags::DETACH)?)
     }
 }
 
 /// A mount without a mount point. It ends when it is dropped.
-pub struct Unplaced(OwnedFd);
+pub struct Unplaced(File);
 
 impl Unplaced {
     /// Whether this is the mount of a directory, and not of one file. Asks no server.
@@ -223,6 +229,12 @@ impl Unplaced {
         let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
         !statx(&self.0, "", flags, StatxFlags::TYPE)
             .is_ok_and(|file| FileType::from_raw_mode(file.stx_mode.into()) != FileType::Directory)
+    }
+
+    /// Keeps an unmount inside the original from reaching this copy. Some kernels refuse that.
+    pub fn make_private(&self) -> io::Result<()> {
+        let flags = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+        Ok(mount::mount_change(path_of(&self.0), flags)?)
     }
 
     pub fn place(self, dir: &Anchor) -> io::Result<()> {

@@ -18,20 +18,33 @@ use repl_service::{say, shares};
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A copy of each share. The shares return to their places when this value is dropped.
-pub(super) struct InnerMounts(Vec<(Mount, Unplaced)>);
+pub(super) struct InnerMounts(Vec<Share>);
+
+struct Share {
+    mount: Mount,
+    copy: Unplaced,
+    /// Whether an original that the volume hides has lost the mounts inside it.
+    is_emptied: bool,
+}
 
 impl InnerMounts {
     /// Leaves out a share whose server does not answer. The units would wait for it.
     pub(super) fn before_start(record: &Record) -> Self {
         let mut shares = Self::copy(record);
         let ask = |mount: &Mount| Ok(statfs(&Mounted::find(mount)?.path()).is_ok());
-        shares.0.retain(|(mount, _)| in_time(mount, ask).is_some());
+        shares.0.retain(|own| in_time(&own.mount, ask).is_some());
         shares
     }
 
     /// Also unmounts the originals, which would keep a volume busy.
     pub(super) fn before_stop(record: &Record) -> Self {
-        let shares = Self::copy(record);
+        let (mut shares, table) = (Self::copy(record), mounts::table());
+        // A sandbox, such as that of `repld`, keeps the volume until the inner mounts are gone there.
+        for share in &mut shares.0 {
+            share.is_emptied = shares::has_own_mounts(&table, &share.mount, &record.declared)
+                && share.copy.make_private().is_ok()
+                && in_time(&share.mount, |m| Mounted::find(m)?.detach_with_copies()).is_some();
+        }
         let is_on_volume = |mount: &Mount, table: &[Mount]| {
             let parent = table.iter().find(|parent| parent.id == mount.parent);
             table.iter().any(|other| other.id == mount.id)
@@ -39,7 +52,7 @@ impl InnerMounts {
         };
         // The kernel repeats each share below the volume's mount point, and may unmount both at once.
         for mount in mounts::table() {
-            let is_copied = |(own, _): &(Mount, _)| own.device == mount.device;
+            let is_copied = |own: &Share| own.mount.device == mount.device;
             if shares.0.iter().any(is_copied) && is_on_volume(&mount, &mounts::table()) {
                 in_time(&mount, |mount| Mounted::find(mount)?.detach());
             }
@@ -55,22 +68,36 @@ impl InnerMounts {
                 && mounts::holding(&table, &mount.point) == Some(mount)
                 && !is_volume(record, mount)
         });
-        let copy =
-            |mount: &Mount| Some((mount.clone(), in_time(mount, |m| Mounted::find(m)?.copy())?));
+        let copy = |mount: &Mount| {
+            Some(Share {
+                mount: mount.clone(),
+                copy: in_time(mount, |m| Mounted::find(m)?.copy())?,
+                is_emptied: false,
+            })
+        };
         Self(found.into_iter().filter_map(copy).collect())
     }
 }
 
 impl Drop for InnerMounts {
     fn drop(&mut self) {
-        for (mount, copy) in self.0.drain(..) {
-            let is_same = |top: &Mount| {
-                (&top.point, &top.device, &top.root) == (&mount.point, &mount.device, &mount.root)
-            };
-            if !mounts::holding(&mounts::table(), &mount.point).is_some_and(is_same) {
-                in_time(&mount, |mount| place(copy, &mount.point));
+        self.0.drain(..).for_each(Share::put_back);
+    }
+}
+
+impl Share {
+    fn put_back(self) {
+        let (mount, table) = (&self.mount, mounts::table());
+        let is_same = |top: &&Mount| {
+            (&top.point, &top.device, &top.root) == (&mount.point, &mount.device, &mount.root)
+        };
+        if let Some(original) = mounts::holding(&table, &mount.point).filter(is_same) {
+            if !self.is_emptied {
+                return;
             }
+            in_time(original, |original| Mounted::find(original)?.detach());
         }
+        in_time(mount, |mount| place(self.copy, &mount.point));
     }
 }
 
