@@ -23,8 +23,9 @@ pub(super) struct InnerMounts(Vec<Share>);
 struct Share {
     mount: Mount,
     copy: Unplaced,
-    /// Whether an original that the volume hides has lost the mounts inside it.
-    is_emptied: bool,
+    /// Whether an original that the volume hides may have lost the mounts inside it. An unmount
+    /// that has timed out can still take effect.
+    may_be_empty: bool,
 }
 
 impl InnerMounts {
@@ -41,9 +42,11 @@ impl InnerMounts {
         let (mut shares, table) = (Self::copy(record), mounts::table());
         // A sandbox, such as that of `repld`, keeps the volume until the inner mounts are gone there.
         for share in &mut shares.0 {
-            share.is_emptied = shares::has_own_mounts(&table, &share.mount, &record.declared)
-                && share.copy.make_private().is_ok()
-                && in_time(&share.mount, |m| Mounted::find(m)?.detach_with_copies()).is_some();
+            share.may_be_empty = shares::has_own_mounts(&table, &share.mount, &record.declared)
+                && share.copy.make_private().is_ok();
+            if share.may_be_empty {
+                in_time(&share.mount, |m| Mounted::find(m)?.detach_with_copies());
+            }
         }
         let is_on_volume = |mount: &Mount, table: &[Mount]| {
             let parent = table.iter().find(|parent| parent.id == mount.parent);
@@ -72,7 +75,7 @@ impl InnerMounts {
             Some(Share {
                 mount: mount.clone(),
                 copy: in_time(mount, |m| Mounted::find(m)?.copy())?,
-                is_emptied: false,
+                may_be_empty: false,
             })
         };
         Self(found.into_iter().filter_map(copy).collect())
@@ -92,7 +95,7 @@ impl Share {
             (&top.point, &top.device, &top.root) == (&mount.point, &mount.device, &mount.root)
         };
         if let Some(original) = mounts::holding(&table, &mount.point).filter(is_same) {
-            if !self.is_emptied {
+            if !self.may_be_empty {
                 return;
             }
             in_time(original, |original| Mounted::find(original)?.detach());
