@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use nbd_server::reactor::record::io_trace::Part;
 use replicator::journal::batch::Kind;
-use replicator::journal::scan::Decision;
+use replicator::journal::scan::{Decision, scan_applied};
 use replicator::recover::{Recovered, recover};
 use replicator::store::sums::GROUP_BLOCKS;
 use replicator::types::*;
@@ -23,17 +23,19 @@ pub(crate) struct Verdict {
     pub(crate) through: Seq,
 }
 
-/// Runs the recovery code on a node's disks.
+/// Runs the recovery code on a node's disks, and adds the applied batches to its log.
 pub(crate) fn recovered(node: usize, walk: &Walk) -> Result<Recovered, String> {
     let file = |part| Reader(walk.media.bytes(part));
     let (mut meta, mut journal) = (file(Part::Meta), file(Part::Journal));
-    recover(
+    let mut found = recover(
         &mut meta,
         &mut journal,
         &mut file(Part::Sums),
         &config(node),
     )
-    .map_err(|error| error.to_string())
+    .map_err(|error| error.to_string())?;
+    scan_applied(&found.superblock, &mut journal, &mut found.scanned.parts);
+    Ok(found)
 }
 
 /// Checks the current disk image of a node. `nanos` is the time of the power cut.

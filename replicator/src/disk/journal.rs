@@ -2,10 +2,12 @@
 //! evicting them from memory.
 
 mod loads;
+mod search;
 mod writer;
 
 pub(super) use self::loads::LOADS_MAX;
 pub(crate) use self::loads::{Load, LoadFor};
+pub(super) use self::search::Search;
 pub(super) use self::writer::Writer;
 
 use super::{Disk, Failure, Restart, Version, failure};

@@ -97,6 +97,11 @@ impl<B: Buffer> Metadata<B> {
         }
     }
 
+    /// The superblock with all pending changes.
+    pub(super) fn wanted(&self) -> &Superblock {
+        &self.wanted
+    }
+
     /// Resets the durable committed floor, because the log was discarded.
     pub(super) fn forget_committed(&mut self) {
         self.durable_state.committed = Seq(0);

@@ -45,7 +45,7 @@ use std::collections::VecDeque;
 
 use self::apply::{Applier, unapplied_extents};
 use self::jobs::Current;
-use self::journal::{LOADS_MAX, Writer};
+use self::journal::{LOADS_MAX, Search, Writer};
 use self::metadata::Metadata;
 use self::pages::Pages;
 use self::room::Room;
@@ -90,6 +90,7 @@ pub(crate) struct Disk<M: Memory> {
     writer: Writer,
     /// The journal reads in progress, by slot.
     loads: Vec<Option<Load<M::Buffer>>>,
+    search: Option<Search<M::Buffer>>,
     /// The entry at which eviction resumes. No unapplied batch before it is in memory.
     evict_from: u64,
     /// The last record that is known to be committed.
@@ -177,6 +178,7 @@ impl<M: Memory> Disk<M> {
             },
             writer: Writer::from_entry(log.next_number()),
             loads: (0..LOADS_MAX).map(|_| None).collect(),
+            search: None,
             evict_from: 0,
             log,
         };

@@ -13,6 +13,8 @@ pub(crate) enum For {
     Load {
         slot: usize,
     },
+    /// A read of applied batches that the log has no entries for.
+    Search,
     /// An operation of the current disk job.
     Job,
     /// The write of a checksum page.
@@ -58,6 +60,7 @@ impl For {
             Self::Journal { .. }
             | Self::Metadata
             | Self::Load { .. }
+            | Self::Search
             | Self::Page { .. }
             | Self::PageRead { .. }
             | Self::Room => None,

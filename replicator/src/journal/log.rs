@@ -7,6 +7,7 @@
 
 mod bulk;
 mod contents;
+mod older;
 
 use self::bulk::Bulk;
 pub(crate) use self::bulk::LARGE_BLOCKS;
@@ -16,6 +17,7 @@ use std::collections::VecDeque;
 use crate::io::PARTS_MAX;
 use crate::journal::batch::{Descriptor, Header, Kind};
 use crate::journal::ring::LABEL_BLOCKS;
+use crate::journal::walk::Walk;
 use crate::meta::config::{ClusterConfig, ConfigAt};
 use crate::meta::volumes::Volumes;
 use crate::meta::write_leases::{WriteLeases, WriteLeasesAt};
@@ -118,7 +120,7 @@ pub struct Tail {
 layout!(Tail: 32 { id: 0, position: 16, blocks: 24, checksum: 28 });
 
 /// The initial contents of a [`Log`], as produced by [`scan`](crate::journal::scan).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LogParts {
     /// The size of the ring in blocks.
     pub ring_blocks: u64,
@@ -126,8 +128,11 @@ pub struct LogParts {
     pub start: Tail,
     /// Batches, oldest first.
     pub entries: Vec<Entry<()>>,
-    /// The number of leading entries that are applied.
+    /// The number of leading entries that are applied. Only
+    /// [`scan_applied`](crate::journal::scan::scan_applied) adds such entries.
     pub applied_entries: usize,
+    /// The ring holds no record before this one.
+    pub ring_floor: Seq,
     /// The durable applied floor.
     pub applied: Tail,
     /// The records of the unapplied entries.
@@ -160,6 +165,10 @@ pub struct Log<B> {
     /// The number of `entries[0]`. Entry numbers are reused only after a cut.
     base: u64,
     start: Tail,
+    /// Finds the batches before `start` that an earlier process has applied.
+    walk: Walk,
+    /// The ring held no record before this one when the process started.
+    ring_floor: Seq,
     descriptors: VecDeque<Descriptor>,
     descriptors_max: usize,
     /// The bulk work among the unapplied records.
@@ -212,18 +221,23 @@ impl<B: Clone> Log<B> {
         let descriptors_max = descriptors_max.max(parts.descriptors.len());
         let mut descriptors = VecDeque::with_capacity(descriptors_max);
         descriptors.extend(parts.descriptors);
+        let end = entries.back().map_or(parts.start.position, Entry::end);
+        // Keep the lower numbers for older batches. Each has at least one record.
+        let base = parts.start.id.seq.0.min(entries_max as u64);
         Self {
             ring_blocks: parts.ring_blocks,
-            durable: entries.len() as u64,
+            durable: base + entries.len() as u64,
             last_control: entries.back().map_or(Seq(0), |entry| entry.last),
             entries,
             entries_max,
-            base: 0,
+            base,
             start: parts.start,
+            walk: Walk::new(parts.ring_blocks, end),
+            ring_floor: parts.ring_floor,
             bulk: Bulk::of(&descriptors),
             descriptors,
             descriptors_max,
-            applied: parts.applied_entries as u64,
+            applied: base + parts.applied_entries as u64,
             floor_position: parts.applied.position,
             epochs: parts.epochs,
             configs: parts.configs,
@@ -462,6 +476,7 @@ impl<B: Clone> Log<B> {
         self.start = self.tail_before(self.base + 1);
         self.entries.pop_front();
         self.base += 1;
+        self.walk.end();
     }
 
     /// Appends a batch, and returns its entry number.
@@ -488,6 +503,7 @@ impl<B: Clone> Log<B> {
         let blocks = header.blocks();
         assert!(self.has_room(blocks, usize::from(header.records), 0));
         let needed = tail.position + u64::from(blocks);
+        self.walk.note_written(needed);
         while let Some(oldest) = self.entries.front() {
             let overwritten = oldest.position + self.ring_blocks < needed;
             if !overwritten && self.entries.len() < self.entries_max {
@@ -601,6 +617,7 @@ impl<B: Clone> Log<B> {
         self.descriptors.clear();
         (self.bulk, self.last_control) = (Bulk::default(), Seq(0));
         self.start = start;
+        self.walk.end();
         self.applied = self.base;
         self.durable = self.base;
         self.adopted = None;
@@ -673,6 +690,11 @@ pub(crate) fn note_epoch(epochs: &mut EpochHistory, header: &Header) {
             seq: header.first,
         });
     }
+}
+
+/// Returns the epoch of record `seq`, or `None` if the history does not reach back to it.
+pub(crate) fn epoch_of(epochs: &EpochHistory, seq: Seq) -> Option<Epoch> {
+    epochs.iter().rfind(|e| e.seq <= seq).map(|e| e.epoch)
 }
 
 /// Returns the last record that two logs have in common (protocol C1), or `None` if they share no

@@ -7,6 +7,7 @@ pub mod batch;
 pub mod log;
 pub(crate) mod ring;
 pub mod scan;
+mod walk;
 
 #[cfg(test)]
 pub(crate) mod testing;

@@ -9,9 +9,10 @@ use crate::io::disk::BlockRead;
 use crate::io::disk::DiskError;
 use crate::journal::batch::{self, BATCH_BLOCKS_MAX, BatchFault, Header};
 use crate::journal::log::{
-    Entry, INFLIGHT_BATCHES_MAX, INFLIGHT_BLOCKS_MAX, LogParts, TableAt, Tail, note_epoch,
-    ring_parts,
+    Entry, INFLIGHT_BATCHES_MAX, INFLIGHT_BLOCKS_MAX, LogParts, TableAt, Tail, epoch_of,
+    note_epoch, ring_parts,
 };
+use crate::journal::walk::{Walk, belongs_to_log};
 use crate::meta::config::ConfigAt;
 use crate::meta::label::LABEL_BLOCKS;
 use crate::meta::superblock::Superblock;
@@ -120,6 +121,7 @@ impl Scanned {
                 start: superblock.applied,
                 entries: Vec::new(),
                 applied_entries: 0,
+                ring_floor: Seq(1),
                 applied: superblock.applied,
                 descriptors: Vec::new(),
                 epochs: superblock.epochs.clone(),
@@ -221,6 +223,12 @@ impl<'a, R: BlockRead> Window<'a, R> {
         Ok(&self.bytes[at..at + blocks as usize * BLOCK_BYTES])
     }
 
+    /// Reads these blocks, and none ahead.
+    fn exactly(&mut self, position: u64, blocks: u32) -> Result<&[u8], DiskError> {
+        self.fill(position, blocks)?;
+        Ok(&self.bytes[..blocks as usize * BLOCK_BYTES])
+    }
+
     fn fill(&mut self, position: u64, blocks: u32) -> Result<(), DiskError> {
         self.blocks = 0;
         let length = blocks as usize * BLOCK_BYTES;
@@ -237,10 +245,6 @@ impl<'a, R: BlockRead> Window<'a, R> {
         (self.from, self.blocks) = (position, blocks);
         Ok(())
     }
-}
-
-fn belongs_to_log(header: &Header, superblock: &Superblock) -> bool {
-    header.uuid == superblock.uuid && header.history == superblock.history_of(header.last())
 }
 
 /// Classifies the position after `tail`. Also returns the header if the next batch is there and
@@ -285,19 +289,28 @@ fn classify_next<R: BlockRead>(
     }
 }
 
-/// Batches that can only have been written after the end that was found.
+/// The batches past the end that was found. *Survivors* can only have been written after that end.
 #[derive(Clone, Copy, Default)]
 struct Survivors {
-    /// Whether any such batch was found.
+    /// Whether any survivor was found.
     found: bool,
     /// The last record that the survivors prove to have been committed, or durable on this node.
     proven: Seq,
     /// The newest record among the survivors.
     last: RecordId,
+    /// The first record of the oldest applied batch. The ring overwrites its oldest batches, so
+    /// they lie directly past the end.
+    oldest_applied: Option<Seq>,
 }
 
 /// The number of unreadable blocks after which the search for survivors stops.
 const FAULTS_MAX: u32 = 64;
+
+/// Whether a batch was applied. A batch of a cut tail has the wrong epoch for its records.
+fn is_applied(header: &Header, superblock: &Superblock) -> bool {
+    header.last() <= superblock.applied.id.seq
+        && epoch_of(&superblock.epochs, header.first).is_none_or(|epoch| epoch == header.epoch)
+}
 
 /// Looks for survivors in the `reach` blocks past the end.
 fn find_survivors<R: BlockRead>(
@@ -311,7 +324,7 @@ fn find_survivors<R: BlockRead>(
     let mut batches = 0;
     let mut faults = 0;
     let end = tail.position + reach.min(window.ring_blocks);
-    let mut from = tail.position + 1;
+    let mut from = tail.position;
     while let Some(position) = window.next_data(from, end) {
         from = position + 1;
         let Ok(block) = window.get(position, 1) else {
@@ -321,11 +334,14 @@ fn find_survivors<R: BlockRead>(
             }
             continue;
         };
-        if let Ok(header) = batch::read_header(block)
-            && belongs_to_log(&header, superblock)
-            && header.epoch >= tail.id.epoch
-            && header.first > next
-        {
+        let header = batch::read_header(block).ok();
+        let Some(header) = header.filter(|header| belongs_to_log(header, superblock)) else {
+            continue;
+        };
+        if is_applied(&header, superblock) {
+            let oldest = survivors.oldest_applied.get_or_insert(header.first);
+            *oldest = header.first.min(*oldest);
+        } else if position > tail.position && header.epoch >= tail.id.epoch && header.first > next {
             survivors.found = true;
             survivors.last = survivors.last.max(header.last_id());
             // A batch from before the promised epoch may belong to a cut tail, and proves nothing
@@ -346,17 +362,8 @@ fn find_survivors<R: BlockRead>(
     survivors
 }
 
-/// Reads the log of a node.
+/// Reads the log of a node, from its applied floor on.
 pub fn scan<R: BlockRead>(superblock: &Superblock, journal: &mut R) -> Scanned {
-    scan_with_limit(superblock, journal, APPLIED_BLOCKS_MAX)
-}
-
-/// Like [`scan`], but reads at most `applied_blocks_max` blocks of applied batches.
-fn scan_with_limit<R: BlockRead>(
-    superblock: &Superblock,
-    journal: &mut R,
-    applied_blocks_max: u64,
-) -> Scanned {
     let empty = Scanned::no_log(superblock);
     // The ring of an invalidated node holds batches of its former incarnation. (A node that became
     // Inconsistent and kept its log has recorded its tail in `acked`.)
@@ -388,6 +395,7 @@ fn scan_with_limit<R: BlockRead>(
             let forgotten = superblock.acked > tail.id && !planted!(CutAcknowledged);
             let acknowledged = proven >= tail.id.seq.next() || forgotten;
             let case = decide(seen, acknowledged, survivors.found);
+            parts.ring_floor = survivors.oldest_applied.unwrap_or(parts.ring_floor);
             break (case, seen, proven);
         };
         let bytes = window
@@ -455,16 +463,7 @@ fn scan_with_limit<R: BlockRead>(
         Seq(0)
     };
     let committed = committed.max(known).min(tail.id.seq);
-    scan_applied(
-        &mut window,
-        superblock,
-        &mut parts,
-        tail.position,
-        applied_blocks_max,
-    );
-    let last = parts.entries.last();
-    let last = last.and_then(|batch| window.get(batch.position, 1).ok());
-    let demoted = committed == tail.id.seq && last.is_some_and(is_demotion);
+    let demoted = committed == tail.id.seq && ends_with_demotion(&mut window, &tail);
     Scanned {
         parts,
         committed,
@@ -475,71 +474,37 @@ fn scan_with_limit<R: BlockRead>(
     }
 }
 
-/// Whether a batch with this header block ends its epoch.
-fn is_demotion(block: &[u8]) -> bool {
+/// Whether the batch before `tail` ends its epoch.
+fn ends_with_demotion<R: BlockRead>(window: &mut Window<'_, R>, tail: &Tail) -> bool {
+    // A demote record has no payload, and is alone in its batch.
+    let position = tail.position.checked_sub(1).filter(|_| tail.blocks == 1);
+    let Some(Ok(block)) = position.map(|position| window.exactly(position, 1)) else {
+        return false;
+    };
     batch::read_header(block).is_ok_and(|header| {
         let mut records = batch::descriptors(block, &header).flatten();
-        records.any(|record| record.kind == batch::Kind::Demote)
+        header.checksum == tail.checksum && records.any(|r| r.kind == batch::Kind::Demote)
     })
 }
 
-/// The most blocks of applied batches that a scan reads (1 GiB).
-const APPLIED_BLOCKS_MAX: u64 = 1 << 18;
-
-/// Walks back along the chain from the applied floor, and adds the applied batches that the ring
-/// still holds. A lagging peer can catch up from them.
-///
-/// Each batch is verified in full, because an interrupted write past the log's end may have
-/// overwritten its payload but not its header. At most `blocks_max` blocks are read, because
-/// startup waits for the scan. A peer that needs older batches gets a resync.
-fn scan_applied<R: BlockRead>(
-    window: &mut Window<'_, R>,
-    superblock: &Superblock,
-    parts: &mut LogParts,
-    end: u64,
-    blocks_max: u64,
-) {
-    let mut before = Vec::new();
-    let mut at = parts.start;
-    let floor = at.position;
-    while at.blocks > 0 {
-        let Some(position) = at.position.checked_sub(u64::from(at.blocks)) else {
-            break;
+/// Adds all applied batches that the ring still holds to the result of a [`scan`]. That can read
+/// the whole journal.
+pub fn scan_applied<R: BlockRead>(superblock: &Superblock, journal: &mut R, parts: &mut LogParts) {
+    let end = parts.entries.last();
+    let end = end.map_or(parts.start.position, Entry::end);
+    let mut walk = Walk::new(parts.ring_blocks, end);
+    let (mut window, mut applied) = (Window::new(journal, parts.ring_blocks), Vec::new());
+    while let Some(range) = walk.next_read(parts.start, WINDOW_BLOCKS_MAX.into()) {
+        let blocks = u32::try_from(range.end - range.start).expect("a read has few blocks");
+        let Ok(bytes) = window.exactly(range.start, blocks) else {
+            walk.on_read_failed();
+            continue;
         };
-        if end - position > window.ring_blocks || floor - position > blocks_max {
-            break;
-        }
-        // The window fills forwards. Position it to end with this batch, so that it also holds the
-        // preceding batches.
-        if position < window.from {
-            let end = position + u64::from(at.blocks);
-            let _ = window.get(end.saturating_sub(u64::from(window.ahead)), 1);
-        }
-        let Ok(bytes) = window.get(position, at.blocks) else {
-            break;
-        };
-        let Ok(header) = batch::verify(bytes) else {
-            break;
-        };
-        if header.checksum != at.checksum
-            || header.last_id() != at.id
-            || !belongs_to_log(&header, superblock)
-        {
-            break;
-        }
-        before.push(Entry::new(&header, position, None));
-        at = Tail {
-            id: header.prev_id(),
-            position,
-            blocks: header.prev_blocks,
-            checksum: header.prev_checksum,
-        };
+        let step = || walk.step(&mut parts.start, range.start, bytes, superblock);
+        applied.extend(std::iter::from_fn(step));
     }
-    before.reverse();
-    parts.applied_entries = before.len();
-    parts.start = at;
-    before.append(&mut parts.entries);
-    parts.entries = before;
+    parts.applied_entries += applied.len();
+    parts.entries.splice(..0, applied.into_iter().rev());
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ fn newest(migration: &Migration<'_>, volume: &str, uuid: u64) -> Newest {
 pub(super) fn has_unapplied_writes(migration: &Migration<'_>) -> Result<bool, Failure> {
     let mut journal = Disk::open(&migration.node.journal_path())?;
     let log = scan(&read_superblock(migration)?, &mut journal).parts;
-    Ok(log.applied_entries < log.entries.len())
+    Ok(!log.entries.is_empty())
 }
 
 /// Takes the disks from the stopped node, so that `repld` cannot start on them again.

@@ -47,6 +47,11 @@ impl Rings {
     pub(crate) fn on_recovery(&mut self, node: usize, parts: &LogParts) {
         let ring = &mut self.0[node];
         ring.batches.clear();
+        assert!(
+            parts.ring_floor <= parts.start.id.seq.next(),
+            "C1: node {node} would not search its journal before record {}, but has older ones",
+            parts.ring_floor
+        );
         ring.newest = parts.entries.last().map_or(0, |e| e.last.0);
         for entry in &parts.entries {
             let at = LABEL_BLOCKS + entry.position % parts.ring_blocks;

@@ -3,7 +3,7 @@
 use replicator::io::AdminCommand;
 
 use super::*;
-use crate::model::disk_queue::KINDS;
+use crate::model::disk_queue::{JOURNAL, KINDS};
 
 #[test]
 fn resync() {
@@ -286,4 +286,67 @@ fn resync_to_older() {
     c.until_caught_up(A);
     c.crash(A, POWER);
     c.finish_on(B);
+}
+
+/// Returns a cluster in which C lacks 60 batches that A and B have applied. A and B were restarted
+/// since, and `laps` gives the number of times that their journals had wrapped before.
+fn lagging_behind_restarted_nodes(seed: u64, laps: u64) -> Cluster {
+    let mut c = serving(seed, Options::default());
+    (0..laps).for_each(|_| resync::fill_the_journal(&mut c, A));
+    c.until_caught_up(A);
+    c.crash(C, KILL);
+    for batch in 0..60 {
+        c.must_write(A, 0, batch, 1 + batch % 7 * 10);
+    }
+    c.run_for(WRITE_BACK);
+    for node in [A, B] {
+        assert_eq!(c.nodes[node].view.applied, c.nodes[A].view.admitted);
+    }
+    for node in [A, B] {
+        c.crash(node, seed.is_multiple_of(2));
+        c.restart(node);
+    }
+    c
+}
+
+#[test]
+fn a_peer_catches_up_from_batches_that_were_applied_before_a_restart() {
+    for (seed, laps) in [(0, 0), (1, 1), (2, 2)] {
+        let mut c = lagging_behind_restarted_nodes(seed, laps);
+        c.must_promote(A);
+        c.must_write(A, 0, 0, 3);
+        c.restart_and_catch_up(A, C);
+        assert_eq!(c.resyncs, 0);
+        c.conclude();
+    }
+}
+
+#[test]
+fn a_candidate_fetches_batches_that_were_applied_before_a_restart() {
+    for (seed, laps) in [(0, 0), (1, 1)] {
+        let mut c = lagging_behind_restarted_nodes(seed, laps);
+        c.crash(A, KILL);
+        c.restart(C);
+        c.must_promote(C);
+        c.read_all(C);
+        assert_eq!(c.resyncs, 0);
+        c.conclude();
+    }
+}
+
+#[test]
+fn a_peer_past_the_journal_of_a_restarted_primary_costs_no_search() {
+    let mut c = resync::past_the_journal(1, Options::default());
+    c.run_for(WRITE_BACK);
+    c.crash(A, KILL);
+    c.restart(A);
+    c.must_promote(A);
+    c.run_for(WRITE_BACK);
+    c.restart(C);
+    let is_told = |c: &Cluster| {
+        assert!(!c.nodes[A].io.flights.values().any(|f| f.reads_from(JOURNAL)));
+        c.is_too_far(A, C)
+    };
+    assert!(c.run_until(5 * SECOND, is_told));
+    c.conclude();
 }

@@ -5,6 +5,7 @@
 //! node that starts must end up with all the correct data.
 
 use replicator::meta::superblock::{COPIES, copy_offset};
+use replicator::journal::scan::scan_applied;
 use replicator::recover::{RecoverError, Recovered, read_superblock, recover};
 use replicator::store::sums::{self, BlockSum, GROUP_BLOCKS, SumTable, Table};
 use replicator::types::*;
@@ -16,16 +17,15 @@ use crate::model::disk_queue::Flight;
 /// Selects one of C's disks.
 type DiskOfC = fn(&mut Cluster) -> &mut Disk;
 
-/// Runs recovery on the disks of a stopped node, without starting it.
+/// Runs recovery on the disks of a stopped node, without starting it. The log has its applied
+/// batches too.
 fn recover_node(c: &Cluster, node: usize) -> Result<Recovered, RecoverError> {
     let n = &c.nodes[node];
     let (mut meta, mut journal) = (Reading(&n.disks.meta), Reading(&n.disks.journal));
-    recover(
-        &mut meta,
-        &mut journal,
-        &mut Reading(&n.disks.sums),
-        &n.config,
-    )
+    let sums = &mut Reading(&n.disks.sums);
+    let mut found = recover(&mut meta, &mut journal, sums, &n.config)?;
+    scan_applied(&found.superblock, &mut journal, &mut found.scanned.parts);
+    Ok(found)
 }
 
 fn assert_has_advice(error: &RecoverError) {

@@ -1,6 +1,7 @@
 //! Creates, starts and crashes nodes, and replaces their disks.
 
 use replicator::meta::label::{FormatParams, format_node, format_witness};
+use replicator::journal::scan::scan_applied;
 use replicator::recover::{Recovered, Summary, recover_with, recover_witness};
 use replicator::store::sums::{BlockSum, SumTable, Table};
 use replicator::types::*;
@@ -89,11 +90,16 @@ impl Cluster {
         self.observe_invalidation(node);
         self.nodes[node].begin_boot();
         self.wrapped_writes.remove(&node);
-        let Some(recovered) = self.recover(node) else {
+        let Some(mut recovered) = self.recover(node) else {
             self.nodes[node].damage.fatal = true;
             return;
         };
+        // The checks cover the applied batches too, which the node looks for only on demand.
+        let unapplied = recovered.scanned.parts.clone();
+        let journal = &mut Reading(&self.nodes[node].disks.journal);
+        scan_applied(&recovered.superblock, journal, &mut recovered.scanned.parts);
         self.check_recovered(node, &recovered);
+        recovered.scanned.parts = unapplied;
         self.checks.points[node].on_start(recovered.scanned.committed);
         // A crash may have completed a write whose completion was never reported.
         self.observe_witness(node);

@@ -13,7 +13,7 @@ use crate::types::*;
 pub(in crate::disk) const LOADS_MAX: usize = 32;
 
 /// The most blocks in one load (1 MiB), unless a single batch is larger.
-const LOAD_BLOCKS_MAX: u64 = 256;
+pub(super) const LOAD_BLOCKS_MAX: u64 = 256;
 
 /// The purpose of a load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

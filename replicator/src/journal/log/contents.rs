@@ -1,7 +1,7 @@
 //! The state of the resource that the log's records define: volumes, write leases, epochs and
 //! membership.
 
-use super::{Log, TableAt};
+use super::{Log, TableAt, epoch_of};
 use crate::meta::config::{ClusterConfig, ConfigAt};
 use crate::meta::volumes::Volumes;
 use crate::meta::write_leases::{WriteLeases, WriteLeasesAt};
@@ -105,13 +105,7 @@ impl<B: Clone> Log<B> {
         id == RecordId::NONE
             || id == self.start.id
             || entry.is_some_and(|e| e.epoch == id.epoch && id.seq <= e.last)
-            || (id.seq <= self.tail().id.seq
-                && self
-                    .epochs
-                    .iter()
-                    .rev()
-                    .find(|e| e.seq <= id.seq)
-                    .is_some_and(|e| e.epoch == id.epoch))
+            || (id.seq <= self.tail().id.seq && epoch_of(&self.epochs, id.seq) == Some(id.epoch))
     }
 
     /// Returns the configs, starting with the one at the applied floor.

@@ -12,6 +12,7 @@ fn empty(ring_blocks: u64, descriptors_max: usize) -> Log<u64> {
         start: Tail::default(),
         entries: Vec::new(),
         applied_entries: 0,
+        ring_floor: Seq(1),
         applied: Tail::default(),
         descriptors: Vec::new(),
         epochs: EpochHistory::new(),

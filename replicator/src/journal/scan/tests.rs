@@ -39,9 +39,12 @@ fn node(log: &[TestBatch], applied: Option<usize>, acked: Option<usize>) -> Supe
     superblock
 }
 
-/// Scans the disk, and asserts the invariants that hold for every scan.
+/// Scans the disk with its applied batches, and asserts the invariants that hold for every scan.
 fn scanned(superblock: &Superblock, disk: &mut Disk) -> Scanned {
-    let found = scan(superblock, disk);
+    let mut found = scan(superblock, disk);
+    assert_eq!(found.parts.start, superblock.applied);
+    scan_applied(superblock, disk, &mut found.parts);
+    assert!(found.parts.ring_floor <= found.parts.start.id.seq.next());
     let parts = &found.parts;
     let mut at = (parts.start.id.seq, parts.start.position);
     for entry in &parts.entries {
@@ -591,16 +594,31 @@ fn history_reaches_back_as_far_as_the_ring_holds_it() {
 }
 
 #[test]
-fn the_scan_of_applied_batches_is_limited() {
+fn a_start_reads_no_more_of_a_used_ring_than_the_search_for_survivors_needs() {
     let mut chain = Chain::new();
     let log = more_than_a_lap(&mut chain, 40);
     let mut disk = Disk::with(&log);
-    let floor = log.len() - 5;
-    let superblock = node(&log, Some(floor), Some(floor));
-    let found = scan_with_limit(&superblock, &mut disk, 500);
-    assert_eq!(end_of(&found), chain.tail.id);
-    let behind = superblock.applied.position - found.parts.start.position;
-    assert!((400..=500).contains(&behind), "{behind}");
+    let reach = INFLIGHT_BLOCKS_MAX + u64::from(BATCH_BLOCKS_MAX + WINDOW_BLOCKS_MAX);
+    let end = chain.tail.position;
+    let unread = end + reach..end + RING_BLOCKS;
+    assert!(unread.end - unread.start > 1000);
+    let superblock = node(&log, Some(log.len() - 1), None);
+    let whole = format!("{:?}", scan(&superblock, &mut disk));
+    let reads = std::mem::take(&mut disk.reads);
+    (disk.unreadable).extend(unread.map(|position| LABEL_BLOCKS + position % RING_BLOCKS));
+    let found = scan(&superblock, &mut disk);
+    assert_eq!((format!("{found:?}"), disk.reads), (whole, reads));
+    let oldest = log.iter().find(|m| m.position + RING_BLOCKS > end).unwrap();
+    assert!((Seq(2)..=oldest.header.first).contains(&found.parts.ring_floor));
+}
+
+#[test]
+fn a_bad_sector_hides_no_newer_applied_batch() {
+    let log = six();
+    let mut disk = Disk::with(&log);
+    disk.unreadable.insert(LABEL_BLOCKS + log[2].position + 1);
+    let found = scanned(&node(&log, Some(5), None), &mut disk);
+    assert_eq!(found.parts.start, log[2].tail());
 }
 
 #[test]

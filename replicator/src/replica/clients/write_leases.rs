@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use crate::disk::Disk;
 use crate::env::Env;
 use crate::io::{AdminError, AdminResult};
+use crate::journal::log::epoch_of;
 use crate::memory::Memory;
 use crate::meta::bookmark::BOOKMARK_LEVEL;
 use crate::meta::fences::FenceMarks;
@@ -390,8 +391,8 @@ impl Leases {
         } else {
             known.seq < self.epoch_record.seq
         };
-        let has_epoch = match disk.log().end_of(known.seq) {
-            Some(batch) => batch.id.epoch == known.epoch,
+        let has_epoch = match epoch_of(disk.log().epochs(), known.seq) {
+            Some(epoch) => epoch == known.epoch,
             None => known.epoch <= disk.log().start().id.epoch,
         };
         (is_in_range && has_epoch)

@@ -56,9 +56,9 @@ pub(crate) fn durable_config<'a, M: Memory>(
     }
 }
 
-/// The oldest record that the journal still has.
+/// The oldest record that the journal may still have.
 pub(crate) fn journal_floor<M: Memory>(disk: &Disk<M>) -> Seq {
-    disk.log().start().id.seq.next()
+    disk.log().floor()
 }
 
 /// The volume table that the stores have, with the record that introduced it.

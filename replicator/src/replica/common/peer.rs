@@ -27,6 +27,8 @@ pub(crate) enum Feed {
     Sending(u64),
     /// The log entry with this number is being read from the journal, and is sent next.
     Loading(u64),
+    /// The journal is searched for this record, which the peer needs next.
+    Searching(Seq),
     /// The journal cannot bring the peer up to date.
     NeedsResync,
     /// No config in force lists the peer's incarnation.
@@ -114,6 +116,8 @@ struct Link {
     queued: u32,
     /// The peer, as Primary, has told this node to resync, and this node has not started yet.
     demands_resync: bool,
+    /// The token and the record of a candidate's fetch request that waits for a search.
+    waiting_fetch: Option<(u64, Seq)>,
     progress: Progress,
 }
 
@@ -391,6 +395,15 @@ impl Peer {
         self.link.demands_resync = demands;
     }
 
+    /// Keeps a fetch request until the journal has been searched.
+    pub(crate) fn defer_fetch(&mut self, token: u64, after: Seq) {
+        self.link.waiting_fetch = Some((token, after));
+    }
+
+    pub(crate) fn take_deferred_fetch(&mut self) -> Option<(u64, Seq)> {
+        self.link.waiting_fetch.take()
+    }
+
     /// Whether the peer has announced a clean stop, and has not connected again since (M7).
     pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping
@@ -461,7 +474,7 @@ impl Peer {
 
     /// Whether batches are streamed to the peer.
     pub(crate) fn is_fed(&self) -> bool {
-        matches!(self.feed(), Feed::Sending(_) | Feed::Loading(_))
+        matches!(self.feed(), Feed::Sending(_) | Feed::Loading(_) | Feed::Searching(_))
     }
 
     /// Restarts the feed at journal position `position`, while the log ends at `tail`.

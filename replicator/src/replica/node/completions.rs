@@ -23,6 +23,7 @@ impl<M: Memory> Replica<M> {
             For::Page { index } => self.disk.on_page_written(index, result),
             For::PageRead { index } => self.on_sums_page_read(index, result),
             For::Load { slot } => self.on_journal_read(slot, result),
+            For::Search => return self.disk.on_search_read(result),
             For::Room => return self.disk.on_room_op_done(&mut self.env, result),
             For::Undo => return self.disk.on_undo_op_done(&mut self.env, result),
             For::OldBlocks { first, end } => {

@@ -122,6 +122,9 @@ impl<M: Memory> Replica<M> {
         self.advance_early_start();
         self.clients.end_batch(&mut self.disk, self.env.now());
         self.disk.write_journal(&mut self.env);
+        if !self.routine.is_on() {
+            self.feeder().continue_searches();
+        }
         self.feed_peers();
     }
 

@@ -67,7 +67,7 @@ impl<M: Memory> Feeder<'_, M> {
                 self.invite_newcomer(conn);
                 position = self.disk.log().tail_before(next).position;
             }
-            Feed::Off | Feed::Loading(_) | Feed::Witness(_) => {}
+            Feed::Off | Feed::Loading(_) | Feed::Searching(_) | Feed::Witness(_) => {}
         }
         if let Some(peer) = self.peers.on_mut(conn) {
             peer.restart_feed(feed, position, self.disk.log().tail().id.seq);
@@ -105,12 +105,35 @@ impl<M: Memory> Feeder<'_, M> {
         );
         // The batch with the last common record is sent too, so that the peer can verify the match.
         let next = log.number_of(common.max(Seq(1)));
-        match next.filter(|_| common > forked_at || forked_at == Seq(0)) {
+        let is_after_fork = common > forked_at || forked_at == Seq(0);
+        match next.filter(|_| is_after_fork) {
             Some(next) => Feed::Sending(next),
             None if common == log.start().id.seq && common >= forked_at => {
                 Feed::Sending(log.first_number())
             }
+            None if is_after_fork && log.may_find(common.next()) => Feed::Searching(common.next()),
             None => Feed::NeedsResync,
+        }
+    }
+
+    /// Searches the journal for the records that peers wait for, and serves those peers once the
+    /// result is known.
+    pub(crate) fn continue_searches(&mut self) {
+        for conn in self.peers.conns() {
+            let Some(peer) = self.peers.on_mut(conn) else {
+                continue;
+            };
+            let (node, fetch) = (peer.node(), peer.take_deferred_fetch());
+            if let Feed::Searching(seq) = peer.feed() {
+                // The peer is not stuck while it waits for this node.
+                peer.set_advanced_at(self.env.now());
+                if !self.disk.search_journal(self.env, seq) {
+                    self.start(node);
+                }
+            }
+            if let Some((token, after)) = fetch {
+                self.on_fetch(conn, token, after);
+            }
         }
     }
 
@@ -173,7 +196,7 @@ impl<M: Memory> Feeder<'_, M> {
                 Feed::Witness(_) if is_excluded => peer.set_feed(Feed::NotMember),
                 // A dropped peer gets no later records, so it must catch up again before it returns
                 // (M4).
-                Feed::Sending(_) | Feed::Loading(_) if is_excluded => peer.fall_behind(tail),
+                _ if is_excluded && peer.is_fed() => peer.fall_behind(tail),
                 _ => {}
             }
         }
@@ -200,7 +223,7 @@ impl<M: Memory> Feeder<'_, M> {
         let has_all = |peer: &Peer| match peer.feed() {
             Feed::Sending(next) => next >= log.next_number(),
             Feed::Witness(sent) => log.config().is_none_or(|config| sent >= config.at.seq),
-            Feed::Off | Feed::Loading(_) | Feed::NeedsResync | Feed::NotMember => true,
+            Feed::Off | Feed::Loading(_) | Feed::Searching(_) | Feed::NeedsResync | Feed::NotMember => true,
         };
         if self.peers.iter().all(has_all) {
             return false;
@@ -489,6 +512,12 @@ impl<M: Memory> Feeder<'_, M> {
     /// Handles a candidate's request for the batch after record `after` (T3). Any data node answers
     /// it.
     pub(crate) fn on_fetch(&mut self, conn: ConnId, token: u64, after: Seq) {
+        if self.disk.search_journal(self.env, after.next()) {
+            if let Some(peer) = self.peers.on_mut(conn) {
+                peer.defer_fetch(token, after);
+            }
+            return;
+        }
         let number = self
             .entry_after(after)
             .filter(|n| *n < self.disk.log().durable_number());

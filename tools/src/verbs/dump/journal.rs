@@ -8,7 +8,7 @@ use repl_base::Failure;
 use replicator::internal::undo::{bookmark_of, time_of};
 use replicator::journal::batch::{self, BATCH_BLOCKS_MAX, BatchFault, Header, Kind};
 use replicator::journal::log::INFLIGHT_BLOCKS_MAX;
-use replicator::journal::scan::{Decision, Seen, scan};
+use replicator::journal::scan::{Decision, Seen, scan, scan_applied};
 use replicator::meta::label;
 use replicator::meta::superblock::Superblock;
 use replicator::recover::BlockRead;
@@ -121,7 +121,11 @@ pub(super) fn dump(
     if blocks == 0 {
         return Ok(());
     }
-    let scanned = superblock.map(|superblock| (superblock, scan(superblock, disk)));
+    let scanned = superblock.map(|superblock| {
+        let mut scanned = scan(superblock, disk);
+        scan_applied(superblock, disk, &mut scanned.parts);
+        (superblock, scanned)
+    });
     let mut ring = Ring {
         disk,
         blocks,
