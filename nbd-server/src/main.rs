@@ -28,9 +28,9 @@ use nbd_server::{running, startup, stores};
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use replicator::meta::superblock::META_BYTES;
-use replicator::recover::{RecoverError, Recovered, Summary, recover_witness};
+use replicator::recover::{RecoverError, Recovered, recover_witness};
 use replicator::store::recognition::Strange;
-use replicator::store::sums::{Found, SUMMARY_FILE};
+use replicator::store::sums::Found;
 use replicator::{Replica, ReplicaConfig};
 use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -339,18 +339,10 @@ fn open_core(
         now,
     } = ground;
     let paths = [node.meta_path(), node.journal_path()];
-    let path = node.data_dir.join(SUMMARY_FILE);
-    let written_at = |path: &Path| std::fs::metadata(path).and_then(|m| m.modified()).ok();
-    let summary = std::fs::read(&path).ok();
-    let summary = summary.as_deref().map(|bytes| Summary {
-        bytes,
-        // The first release updates the checksums but not the summary, so a summary older than the
-        // checksum file is stale.
-        is_newest: written_at(&path) >= written_at(&node.sums_path()),
-    });
+    let sums_path = node.sums_path();
     let recovered = match (&mut journal, &mut sums) {
         (Some(journal), Some(sums)) => {
-            data_thread::recover_data_node(summary, &mut meta, journal, sums, &replica_config)
+            data_thread::recover_data_node(&sums_path, &mut meta, journal, sums, &replica_config)
         }
         _ => recover_witness(&mut meta, &replica_config),
     };

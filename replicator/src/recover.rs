@@ -168,11 +168,11 @@ fn check_level(config: Option<&ConfigAt>) -> Result<(), RecoverError> {
 }
 
 /// A summary of the checksum table that this node saved for its next start.
-#[derive(Clone, Copy, Debug)]
-pub struct Summary<'a> {
+#[derive(Clone, Debug)]
+pub struct Summary {
     /// The bytes that [`Replica::sums_summary`](crate::replica::Replica::sums_summary) or
     /// [`Replica::summarize`](crate::replica::Replica::summarize) returned.
-    pub bytes: &'a [u8],
+    pub bytes: Vec<u8>,
     /// Whether the checksum file is unchanged since the summary, as far as the driver can detect.
     pub is_newest: bool,
 }
@@ -194,12 +194,13 @@ pub fn recover(
     recover_with(None, meta, journal, sums, config)
 }
 
-/// Like [`recover`], but uses a checksum summary to avoid reading the entire checksum table.
+/// Like [`recover`], but uses the first valid one of `summaries` to avoid reading the entire
+/// checksum table.
 ///
 /// # Errors
 /// As [`recover`].
 pub fn recover_with(
-    summary: Option<Summary<'_>>,
+    summaries: impl IntoIterator<Item = Summary>,
     meta: &mut impl BlockRead,
     journal: &mut impl BlockRead,
     sums: &mut impl BlockRead,
@@ -222,14 +223,17 @@ pub fn recover_with(
         empty_table
     };
     let applied = superblock.applied.id.seq;
-    let summarized = summary.and_then(|summary| {
-        let of_stop = (summary.is_newest && is_of_stop(summary.bytes)).then_some(SummaryAt {
+    // A summary that is unavailable now may reappear at the next start.
+    let mut summaries = summaries.into_iter().peekable();
+    let has_summary = summaries.peek().is_some() || superblock.summary.is_some();
+    let summarized = summaries.find_map(|summary| {
+        let of_stop = (summary.is_newest && is_of_stop(&summary.bytes)).then_some(SummaryAt {
             superblock: superblock.version,
             written: Regions::NONE,
         });
         let mut candidates = of_stop.into_iter().chain(superblock.summary);
         candidates.find_map(|at| {
-            let bytes = summary.bytes;
+            let bytes = &summary.bytes;
             let (mut table, found) =
                 SumTable::from_summary(bytes, &at, volumes(), sums, SUMS_PAGES_MAX, applied)?;
             // A lower count means that the disk lost writes, or that a version without summaries
@@ -238,8 +242,6 @@ pub fn recover_with(
             is_complete.then_some((at, table, found))
         })
     });
-    // A summary that is unavailable now may reappear at the next start.
-    let has_summary = summary.is_some() || superblock.summary.is_some();
     superblock.summary = summarized.as_ref().map(|(at, ..)| *at);
     let (mut table, sums_found, sums_forgotten) = match summarized {
         Some((_, table, found)) => (table, found, false),

@@ -130,10 +130,37 @@ fn a_start_after_a_crash_reads_only_the_checksum_pages_changed_since_the_last_st
     let since = pages_read(&mut scene);
 
     scene.cluster.terminate(VICTIM).expect("stopped");
-    let summary = scene.cluster.data_dir(VICTIM).join("sums.summary");
-    fs::remove_file(summary).expect("it is there");
+    for name in ["sums.summary", "sums.previous"] {
+        fs::remove_file(scene.cluster.data_dir(VICTIM).join(name)).expect("it is there");
+    }
     scene.cluster.start(VICTIM).expect("it starts again");
     let all = pages_read(&mut scene);
     assert!((1..all).contains(&since), "{since} of {all}");
     scene.stop_and_compare(0);
+}
+
+#[test]
+fn a_start_after_a_crash_reads_few_checksum_pages_after_writes_all_over_a_large_volume() {
+    const PAGES: u64 = 9000;
+    const PAGE_BYTES: u64 = replicator::store::sums::PAGE_BLOCKS * 4096;
+    let mut spec = small();
+    spec.volumes[1].1 = PAGES * PAGE_BYTES;
+    let mut scene = Scene::serving(spec);
+    let mut client = scene.open(0, "recordings");
+    for page in (0..PAGES).step_by(10) {
+        client
+            .write_at(page * PAGE_BYTES, &[1; 4096], false)
+            .expect("written");
+    }
+    await_applied(&mut scene);
+    let config = nbd_server::config::Config::load(scene.cluster.config()).expect("valid");
+    scene.await_status(VICTIM, "a summary covers the writes", |_| {
+        let summary =
+            nbd_server::startup::superblock(&config.nodes[VICTIM]).and_then(|s| s.summary);
+        let regions = summary.map(|at| at.written.to_raw().map(|word| word.get().count_ones()));
+        regions.is_some_and(|regions| regions.iter().sum::<u32>() < 450)
+    });
+    scene.cluster.kill(VICTIM).expect("killed");
+    scene.cluster.start(VICTIM).expect("it starts again");
+    assert!(pages_read(&mut scene) < 450);
 }

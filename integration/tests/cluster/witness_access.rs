@@ -106,6 +106,7 @@ fn a_witness_that_asks_for_data_or_acts_as_primary_is_disconnected() {
             token,
             volume,
             group: 0,
+            since: Seq(0),
         },
         Frame::ResyncAsk {
             token,

@@ -218,10 +218,17 @@ impl Truth {
         version.map_or(&ZEROES, |version| self.contents(version))
     }
 
-    /// Returns the last of records 1 to `through` that changed a block, or 0 if none did.
+    /// Returns the last of records 1 to `through` that changed a block, or 0 if none did. Zeroing
+    /// changes no block that is zeroes already.
     pub(crate) fn changed(&self, volume: VolumeId, block: u64, through: Seq) -> Seq {
-        let version = self.version(volume, block, through);
-        version.map_or(Seq(0), |version| version.seq)
+        let versions = self.blocks.get(&(volume, block)).into_iter().flatten();
+        let (mut changed, mut has_data) = (Seq(0), false);
+        for version in versions.take_while(|version| version.seq <= through) {
+            if std::mem::replace(&mut has_data, version.from.is_some()) || has_data {
+                changed = version.seq;
+            }
+        }
+        changed
     }
 
     /// Returns whether `sum` is a correct checksum of a block after records 1 to `through`.

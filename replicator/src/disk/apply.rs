@@ -14,7 +14,7 @@ use crate::journal::batch::{self, Kind};
 use crate::journal::log::Log;
 use crate::memory::{Buffer, Memory, Purpose};
 use crate::store::extents::{Extent, ExtentMap, Source, extent_of};
-use crate::store::sums::BlockSum;
+use crate::store::sums::{BlockSum, GROUP_BLOCKS};
 use crate::types::*;
 
 /// The most records in one window.
@@ -580,6 +580,16 @@ impl<M: Memory> Disk<M> {
     /// the overlay or the log overrides the store for these blocks.
     pub(super) fn record_window_sums(&mut self) {
         let sums = &mut self.sums;
+        if self.log.zeroed_blocks() > 0 {
+            // The plan lacks a write that a later record zeroes, but a peer may have stopped
+            // between the two. So the zeroing must count as a change, even of empty space.
+            let extents = unapplied_extents(&self.log, self.applier.end);
+            for write in extents.filter(|e| matches!(e.source, Source::Batch { .. })) {
+                for group in write.start / GROUP_BLOCKS..write.end().div_ceil(GROUP_BLOCKS) {
+                    sums.raise_changed(write.volume, group, write.seq);
+                }
+            }
+        }
         self.applier.plan.for_each(|extent| {
             let (volume, start, blocks, seq) =
                 (extent.volume, extent.start, extent.blocks, extent.seq);

@@ -552,11 +552,9 @@ impl<M: Memory> Disk<M> {
                 let all = self.volumes().iter();
                 all.fold(0, |bits, (id, _)| bits | 1 << id.0)
             }
-            Job::Save { .. } => {
-                let file = SideFile::Stage;
-                env.issue(For::Job, DiskOp::SideFlush { file });
-                return 1;
-            }
+            Job::Save { .. } => return flush_side(env, SideFile::Stage),
+            // A resync writes only the pages that it needs. A crash must not bring back the others.
+            Job::Clear { .. } => return flush_side(env, SideFile::Sums),
             _ => 0,
         };
         for volume in (0..VOLUMES_MAX as u16).filter(|id| touched & 1 << id != 0) {
@@ -614,6 +612,12 @@ impl<M: Memory> Disk<M> {
             }
         }
     }
+}
+
+/// Flushes a side file as an operation of the running job. Returns the number of operations issued.
+fn flush_side<M: Memory>(env: &mut Env<M>, file: SideFile) -> u32 {
+    env.issue(For::Job, DiskOp::SideFlush { file });
+    1
 }
 
 const STORE: &str = "a store cannot be written";

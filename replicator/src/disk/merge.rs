@@ -151,7 +151,7 @@ impl<B: Buffer> Merge<B> {
                 self.cursor = (volume, end);
                 // No staged block is left in this volume. A marked group changed, but the store
                 // already held the right data, so only the group's last-changed record is updated.
-                let Some(group) = staged.next_changed(volume, self.next_group) else {
+                let Some(group) = staged.next_marked(volume, self.next_group) else {
                     (self.next_group, self.cursor) = (0, (VolumeId(volume.0 + 1), 0));
                     continue;
                 };

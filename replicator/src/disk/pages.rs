@@ -295,9 +295,12 @@ impl<M: Memory> Disk<M> {
 
     /// Adds up to `pages` pages to a summary that is built while the node runs, for a start after a
     /// crash. Returns the summary once it is complete.
-    pub(crate) fn summarize(&mut self, pages: usize) -> Option<Vec<u8>> {
-        if !self.sums.is_summarizing() && self.has_no_jobs() && self.is_superblock_idle() {
-            self.sums.begin_summary(self.metadata.durable_version());
+    pub(crate) fn summarize(&mut self, pages: usize, start_bytes_max: u64) -> Option<Vec<u8>> {
+        // The superblock's version identifies a summary, so it must have risen since the last one.
+        let has_new_version = self.is_version_durable(self.pages_after.max(self.jobs_after));
+        if !self.sums.is_summarizing() && has_new_version {
+            let version = self.metadata.durable_version();
+            (self.sums).begin_summary(version, &self.pages.unflushed, start_bytes_max);
         }
         self.sums.summarize(pages)
     }

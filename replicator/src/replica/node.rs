@@ -330,14 +330,14 @@ impl<M: Memory> Replica<M> {
             .then(|| self.disk.sums_summary())?
     }
 
-    /// Builds a summary of the checksums while the node runs, for a start after a crash. Each call
-    /// examines at most `pages` pages. The call that finishes returns the summary, unless nothing
-    /// has changed. Report with [`Replica::summary_kept`] whether it was saved before calling
-    /// again.
-    pub fn summarize(&mut self, pages: usize) -> Option<Vec<u8>> {
+    /// Builds a summary of the checksums while the node runs, if a start after a crash would
+    /// otherwise read more than `start_bytes_max` of them. Each call examines at most `pages` pages,
+    /// and the last one returns the summary. Report with [`Replica::summary_kept`] whether it was
+    /// saved before calling again.
+    pub fn summarize(&mut self, pages: usize, start_bytes_max: u64) -> Option<Vec<u8>> {
         self.conditions()
             .allow(Action::Summarize)
-            .then(|| self.disk.summarize(pages))?
+            .then(|| self.disk.summarize(pages, start_bytes_max))?
     }
 
     /// Reports whether the last summary from [`Replica::summarize`] is durable.

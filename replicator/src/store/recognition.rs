@@ -12,7 +12,6 @@
 //! differs, the store is foreign. A volume with very little data has no large sample. Its store is
 //! foreign if it has none of that data, and is either blank or holds other data.
 
-use std::collections::BinaryHeap;
 use std::ops::Range;
 
 use crate::io::disk::BlockRead;
@@ -181,6 +180,9 @@ impl<'a> Expected<'a> {
     }
 
     fn holds_data(&self, volume: VolumeId, group: u64) -> bool {
+        if self.recovered.sums.is_page_zero(volume, group) {
+            return false;
+        }
         let mut sums = self.blocks(volume, group).map(|b| self.sum(volume, b));
         sums.any(|sum| sum.is_some_and(|sum| sum != BlockSum::ZERO))
     }
@@ -189,16 +191,11 @@ impl<'a> Expected<'a> {
     fn latest(&self, volume: VolumeId) -> Vec<u64> {
         let sums = &self.recovered.sums;
         let applied = self.recovered.superblock.applied.id.seq;
-        let mut latest = BinaryHeap::with_capacity(LATEST_GROUPS + 1);
-        for (group, changed) in sums.changed_groups(volume) {
-            if changed <= applied {
-                latest.push(std::cmp::Reverse((changed, group)));
-                if latest.len() > LATEST_GROUPS {
-                    latest.pop();
-                }
-            }
-        }
-        latest.into_iter().map(|entry| entry.0.1).collect()
+        let runs = sums.changes(volume).filter(|(_, seq)| *seq <= applied);
+        let mut runs: Vec<_> = runs.map(|(run, seq)| (seq, run.end, run.start)).collect();
+        runs.sort_unstable();
+        let groups = runs.into_iter().flat_map(|(_, end, start)| start..end);
+        groups.rev().take(LATEST_GROUPS).collect()
     }
 
     fn count(&self, volume: VolumeId, groups: &[u64], store: &mut impl BlockRead) -> Count {

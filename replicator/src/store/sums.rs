@@ -14,7 +14,7 @@
 //!
 //! A group is *in doubt* if its checksums may be older than the store's contents.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use arrayvec::ArrayVec;
 
@@ -180,8 +180,8 @@ pub struct SumTable {
 enum OnDisk {
     /// The disk matches memory, or the write is in flight.
     Clean,
-    /// Memory has doubt marks that the disk lacks. No write is needed, because the next load
-    /// derives them again.
+    /// Memory has doubt marks or a resync's progress that the disk lacks. No write is needed,
+    /// because the next start derives them again.
     Behind,
     /// The page must be written.
     Dirty,
@@ -412,36 +412,67 @@ impl SumTable {
         self.pages[page].group(at).seq()
     }
 
-    /// Returns each group that a record may have changed, with the last such record.
-    pub fn changed_groups(&self, volume: VolumeId) -> impl Iterator<Item = (u64, Seq)> {
+    /// Returns the runs of groups that a record may have changed, each with the last such record.
+    /// A uniform or evicted page is one run, so empty space costs little.
+    pub fn changes(&self, volume: VolumeId) -> impl Iterator<Item = (Range<u64>, Seq)> {
         let part = &self.parts[usize::from(volume.0)];
-        let first = part.first_page as usize;
-        // Startup iterates over all groups. Skip unchanged pages, because most of a large volume
-        // may never have been written.
-        let pages = self.pages[first..first + part.pages()].iter();
-        let changed = pages
+        let pages = self.pages[part.first_page as usize..][..part.pages()].iter();
+        let runs = pages
             .zip((0..).step_by(PAGE_GROUPS))
-            .filter(|(page, _)| page.newest(PAGE_GROUPS) > Seq(0));
-        let groups = changed.flat_map(move |(page, from)| {
-            let count = (PAGE_GROUPS as u64).min(part.groups() - from);
-            (from..from + count).zip((0..).map(|at| page.group(at).seq()))
-        });
-        groups.filter(|(_, seq)| *seq > Seq(0))
+            .flat_map(move |(page, first)| {
+                let length = PAGE_GROUPS / page.groups().len();
+                let runs = std::iter::zip((first..).step_by(length), page.groups());
+                runs.map(move |(from, changed)| {
+                    (from..part.groups().min(from + length as u64), changed.seq())
+                })
+            });
+        runs.filter(|(groups, seq)| !groups.is_empty() && *seq > Seq(0))
     }
 
-    /// Returns the first group at or after `from` that a record may have changed.
+    /// Returns the first marked group at or after `from`. All groups of an evicted page are marked.
     #[must_use]
-    pub fn next_changed(&self, volume: VolumeId, from: u64) -> Option<u64> {
+    pub fn next_marked(&self, volume: VolumeId, from: u64) -> Option<u64> {
         let (groups, mut group) = (self.groups(volume), from);
         while group < groups {
             let (page, at) = self.locate_group(volume, group);
             let first = group - at as u64;
-            if let Some(found) = self.pages[page].next_changed(at) {
+            if let Some(found) = self.pages[page].next_marked(at) {
                 return Some(first + found as u64).filter(|found| *found < groups);
             }
             group = first + PAGE_GROUPS as u64;
         }
         None
+    }
+
+    /// Returns the oldest and the newest last-changed record in the page of `group`. For an evicted
+    /// page, both are its upper bound.
+    #[must_use]
+    pub fn page_changes(&self, volume: VolumeId, group: u64) -> RangeInclusive<Seq> {
+        let (page, _) = self.locate_group(volume, group);
+        self.pages[page].oldest(self.extent_of(page).0)..=self.newest_of(page)
+    }
+
+    /// Whether the page of `group` is known to cover only zeroes.
+    #[must_use]
+    pub fn is_page_zero(&self, volume: VolumeId, group: u64) -> bool {
+        self.pages[self.locate_group(volume, group).0].has_only(BlockSum::ZERO)
+    }
+
+    /// Notes in a staged table that the stores have the whole page of `group`, as of record `seq`.
+    /// Returns `false`, and does nothing, if any of its groups has been staged.
+    ///
+    /// The page needs no write, because a restarted resync asks about every group again.
+    pub fn pass_page(&mut self, volume: VolumeId, group: u64, seq: Seq) -> bool {
+        assert_eq!(self.table, Table::Staged);
+        let (page, _) = self.locate_group(volume, group);
+        if !self.pages[page].has_only(BlockSum::UNKNOWN) {
+            return false;
+        }
+        self.pages[page] = Contents::new(BlockSum::UNKNOWN, self.newest_of(page).max(seq));
+        if self.on_disk[page] == OnDisk::Clean {
+            self.on_disk[page] = OnDisk::Behind;
+        }
+        true
     }
 
     /// Returns whether a group is marked. The meaning depends on the table:
@@ -562,8 +593,18 @@ impl SumTable {
 
     /// Records that record `seq` zeroed `blocks` blocks from `start`. This is efficient even for an
     /// entire volume.
+    ///
+    /// A page that has only zeroes stays unchanged, so a trim of empty space costs no write and no
+    /// resync. The caller must first raise the groups of any write that it leaves out.
     pub fn zero(&mut self, volume: VolumeId, start: u64, blocks: u64, seq: Seq) {
-        self.fill(volume, start..start + blocks, seq, BlockSum::ZERO);
+        let (mut block, end) = (start, start + blocks);
+        while block < end {
+            let next = end.min((block + 1).next_multiple_of(PAGE_BLOCKS));
+            if !self.is_page_zero(volume, block / GROUP_BLOCKS) {
+                self.fill(volume, block..next, seq, BlockSum::ZERO);
+            }
+            block = next;
+        }
     }
 
     /// Forgets the checksums of `blocks` blocks from `start`. This is efficient even for an entire
@@ -681,4 +722,4 @@ pub use regions::Regions;
 use residency::Residency;
 pub use residency::{LATEST_GROUPS, PageAt, ends, spread};
 use summary::Draft;
-pub use summary::{SUMMARY_FILE, SummaryAt, is_of_stop};
+pub use summary::{PREVIOUS_SUMMARY_FILE, SUMMARY_FILE, SummaryAt, is_of_stop};

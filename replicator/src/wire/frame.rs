@@ -311,6 +311,8 @@ pub enum Frame {
         volume: VolumeId,
         /// The first group.
         group: u64,
+        /// The last record in the sender's stores, for [`Changed::unchanged_after`].
+        since: Seq,
     },
     /// Answers [`Frame::ChangedAsk`].
     Changed(Box<Changed>),

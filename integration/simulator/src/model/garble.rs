@@ -219,14 +219,17 @@ fn garble(frame: &mut Frame, rng: &mut Rng) {
             token,
             volume,
             group,
+            since,
         } => {
             *token = skew(*token, rng);
+            seq(since, rng);
             *group = skew(*group, rng);
             if rng.chance(20) {
                 volume.0 = u16::try_from(rng.below(1 << 16)).unwrap_or(0);
             }
         }
-        Frame::Changed(changed) => match rng.below(4) {
+        Frame::Changed(changed) => match rng.below(5) {
+            4 => changed.unchanged_after = u32::MAX,
             3 => while changed.groups.try_push(Seq(rng.below(900))).is_ok() {},
             0 => changed.token = skew(changed.token, rng),
             1 => changed.groups.truncate(rng.index(3)),

@@ -101,7 +101,11 @@ fn a_source_that_sends_unrequested_replies_is_disconnected() {
     let mut replica = c.nodes[C].replica.take().expect("the node is up");
     for token in 0..2 * INCOMING_MAX as u64 {
         let groups = [Seq(1)].into_iter().collect();
-        let frame = Frame::Changed(Box::new(Changed { token, groups }));
+        let frame = Frame::Changed(Box::new(Changed {
+            token,
+            groups,
+            unchanged_after: 0,
+        }));
         let batch = None;
         let conn = id;
         replica.on_event(now, Input::Frame { conn, frame, batch });

@@ -344,7 +344,13 @@ fn a_peer_past_the_journal_of_a_restarted_primary_costs_no_search() {
     c.run_for(WRITE_BACK);
     c.restart(C);
     let is_told = |c: &Cluster| {
-        assert!(!c.nodes[A].io.flights.values().any(|f| f.reads_from(JOURNAL)));
+        assert!(
+            !c.nodes[A]
+                .io
+                .flights
+                .values()
+                .any(|f| f.reads_from(JOURNAL))
+        );
         c.is_too_far(A, C)
     };
     assert!(c.run_until(5 * SECOND, is_told));

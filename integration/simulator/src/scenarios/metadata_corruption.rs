@@ -4,8 +4,8 @@
 //! Recovery must find the original state, or report a loss, or refuse to start and give advice. A
 //! node that starts must end up with all the correct data.
 
-use replicator::meta::superblock::{COPIES, copy_offset};
 use replicator::journal::scan::scan_applied;
+use replicator::meta::superblock::{COPIES, copy_offset};
 use replicator::recover::{RecoverError, Recovered, read_superblock, recover};
 use replicator::store::sums::{self, BlockSum, GROUP_BLOCKS, SumTable, Table};
 use replicator::types::*;

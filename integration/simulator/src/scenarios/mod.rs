@@ -14,6 +14,7 @@ mod damage;
 mod disk_faults;
 mod disk_stalls;
 mod early_start;
+mod empty_space;
 mod existing_image;
 mod failed_repair;
 mod fairness;

@@ -1,7 +1,7 @@
 //! Creates, starts and crashes nodes, and replaces their disks.
 
-use replicator::meta::label::{FormatParams, format_node, format_witness};
 use replicator::journal::scan::scan_applied;
+use replicator::meta::label::{FormatParams, format_node, format_witness};
 use replicator::recover::{Recovered, Summary, recover_with, recover_witness};
 use replicator::store::sums::{BlockSum, SumTable, Table};
 use replicator::types::*;
@@ -144,16 +144,16 @@ impl Cluster {
     fn recover(&self, node: usize) -> Option<Recovered> {
         let (n, log) = (&self.nodes[node], &self.history.log);
         let (config, meta) = (n.core_config(), &mut Reading(&n.disks.meta));
-        // The summary may be from a much earlier stop.
-        let summary = n.summaries.saved.as_deref().map(|bytes| Summary {
-            bytes,
+        // A summary may be from a much earlier stop.
+        let summaries = n.summaries.saved.iter().map(|bytes| Summary {
+            bytes: bytes.clone(),
             is_newest: true,
         });
         let result = if n.is_witness() {
             recover_witness(meta, &config)
         } else {
             let (journal, sums) = (&mut Reading(&n.disks.journal), &mut Reading(&n.disks.sums));
-            recover_with(summary, meta, journal, sums, &config)
+            recover_with(summaries, meta, journal, sums, &config)
         };
         let mut recovered = match result {
             Ok(recovered) => recovered,
@@ -163,7 +163,7 @@ impl Cluster {
                 return None;
             }
         };
-        if n.summaries.saved.is_some() && !n.is_witness() {
+        if !n.summaries.saved.is_empty() && !n.is_witness() {
             recovery::check_summary(n, &recovered);
         }
         recovered.strange = recovery::find_foreign_stores(n, &recovered, log);

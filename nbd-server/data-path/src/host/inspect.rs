@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +22,16 @@ use crate::host::mounts;
 
 /// A device counts as blank if this many bytes at each end are zero.
 const ENDS_BYTES: u64 = 1 << 20;
+
+/// Returns the first offset at or after `offset` that may hold data, or `None` if only holes follow.
+pub fn next_data(file: impl AsFd, offset: u64) -> Option<u64> {
+    match lseek(file, offset.cast_signed(), Whence::SeekData) {
+        Ok(at) => Some(at.cast_unsigned()),
+        Err(Errno::ENXIO) => None,
+        // Devices and some file systems do not report holes.
+        Err(_) => Some(offset),
+    }
+}
 
 /// The type of object that a path leads to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

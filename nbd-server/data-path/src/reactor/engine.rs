@@ -57,9 +57,8 @@ pub trait Core {
     fn summary(&self) -> Option<Vec<u8>> {
         None
     }
-    /// Scans the next `_pages` checksum pages for a summary that is valid after a crash. Returns
-    /// the summary when the scan is complete.
-    fn summarize(&mut self, _pages: usize) -> Option<Vec<u8>> {
+    /// See [`Replica::summarize`].
+    fn summarize(&mut self, _pages: usize, _start_bytes_max: u64) -> Option<Vec<u8>> {
         None
     }
     /// Reports whether the last result of [`Core::summarize`] was saved durably.
@@ -114,8 +113,8 @@ impl Core for Replica<Pool> {
     fn summary(&self) -> Option<Vec<u8>> {
         self.sums_summary()
     }
-    fn summarize(&mut self, pages: usize) -> Option<Vec<u8>> {
-        Self::summarize(self, pages)
+    fn summarize(&mut self, pages: usize, start_bytes_max: u64) -> Option<Vec<u8>> {
+        Self::summarize(self, pages, start_bytes_max)
     }
     fn summary_kept(&mut self, is_kept: bool) {
         Self::summary_kept(self, is_kept);

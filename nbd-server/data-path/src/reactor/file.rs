@@ -15,7 +15,6 @@ use nix::sys::stat::{SFlag, fstat};
 use nix::sys::statfs::{
     BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, TMPFS_MAGIC, XFS_SUPER_MAGIC, fstatfs,
 };
-use nix::unistd::{Whence, lseek};
 use replicator::io::DiskError;
 use replicator::memory::Buffer;
 use replicator::recover::BlockRead;
@@ -26,6 +25,7 @@ use super::ring::{Medium, Target};
 use super::submission;
 use super::thin::Storage;
 use crate::host::file_id::FileId;
+use crate::host::inspect;
 use crate::host::lock::{self, ClaimError};
 
 /// The size of the bounce buffer, which is also the largest single read.
@@ -387,14 +387,6 @@ impl BlockRead for BlockingReader<'_> {
     }
 
     fn next_data(&mut self, offset: u64) -> Option<u64> {
-        let Ok(from) = i64::try_from(offset) else {
-            return Some(offset);
-        };
-        match lseek(&self.file.fd, from, Whence::SeekData) {
-            Ok(at) => u64::try_from(at).ok(),
-            Err(Errno::ENXIO) => None,
-            // Devices and some file systems do not report holes.
-            Err(_) => Some(offset),
-        }
+        inspect::next_data(&self.file.fd, offset)
     }
 }

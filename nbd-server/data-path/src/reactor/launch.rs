@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 
 use replicator::internal::Event;
-use replicator::recover::{RecoverError, Recovered, Summary, recover_with};
+use replicator::recover::{RecoverError, Recovered, recover_with};
 use replicator::store::sums;
 use replicator::types::Time;
 use replicator::{Replica, ReplicaConfig};
@@ -20,6 +20,7 @@ use super::holes::Mapper;
 use super::pool::{Pool, PoolBuffer};
 use super::record::Recorder;
 use super::ring::{Ring, RingError};
+use super::summary;
 use super::{Ground, MEMORY_BYTES_MIN, OPERATIONS_MAX, ReactorError, data_path_bytes, sizes};
 use crate::channel::{DataEnd, UndoParams};
 
@@ -225,13 +226,13 @@ pub fn start_replica(
 /// See [`recover_with`].
 #[inline(never)]
 pub fn recover_data_node(
-    summary: Option<Summary<'_>>,
+    sums_path: &Path,
     meta: &mut BlockingReader<'_>,
     journal: &mut BlockingReader<'_>,
     sums: &mut BlockingReader<'_>,
     config: &ReplicaConfig,
 ) -> Result<Recovered, RecoverError> {
-    recover_with(summary, meta, journal, sums, config)
+    recover_with(summary::saved(sums_path), meta, journal, sums, config)
 }
 
 /// Opens the core, and gives it its first `events`. Like [`start_replica`], this function keeps generic

@@ -56,7 +56,8 @@ impl<M: Memory> Disk<M> {
         search.has_failed |= result.is_err();
         if let Some(search) = self.search.take_if(|search| search.pending == 0) {
             let bytes = (!search.has_failed).then(|| search.buffer.bytes());
-            self.log.add_older(search.from, bytes, self.metadata.wanted());
+            self.log
+                .add_older(search.from, bytes, self.metadata.wanted());
         }
     }
 }

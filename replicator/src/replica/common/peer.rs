@@ -474,7 +474,10 @@ impl Peer {
 
     /// Whether batches are streamed to the peer.
     pub(crate) fn is_fed(&self) -> bool {
-        matches!(self.feed(), Feed::Sending(_) | Feed::Loading(_) | Feed::Searching(_))
+        matches!(
+            self.feed(),
+            Feed::Sending(_) | Feed::Loading(_) | Feed::Searching(_)
+        )
     }
 
     /// Restarts the feed at journal position `position`, while the log ends at `tail`.

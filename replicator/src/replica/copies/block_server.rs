@@ -28,7 +28,7 @@ use crate::replica::common::store_reads::{BlockBuffer, Reader, StoreReads};
 use crate::replica::common::unapplied;
 use crate::store::block_set::BlockSet;
 use crate::store::extents::Source;
-use crate::store::sums::{BlockSum, GROUP_BLOCKS};
+use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_GROUPS};
 use crate::types::*;
 use crate::wire::frame::{
     ASKED_BLOCKS_MAX, ASKED_GROUPS_MAX, Blocks, Changed, Compare, Compared, Frame,
@@ -38,6 +38,9 @@ use crate::wire::frame::{
 pub(crate) const QUERIES_MAX: usize = 32;
 /// A query that lacks memory or an evicted batch is retried after this long.
 const RETRY_NS: u64 = 1_000_000;
+
+/// The most unchanged groups that one answer reports (112 GiB), so that a turn stays short.
+const UNCHANGED_GROUPS_MAX: u64 = (1 << 15) * PAGE_GROUPS as u64;
 
 type Sums = ArrayVec<BlockSum, ASKED_BLOCKS_MAX>;
 
@@ -57,8 +60,9 @@ pub(crate) struct Context<'a, M: Memory> {
 
 #[derive(PartialEq, Eq, Debug)]
 enum Kind {
-    /// The last record that changed each group.
-    Changes,
+    /// The last record that changed each group, and the further groups that have not changed since
+    /// this record.
+    Changes(Seq),
     /// The contents of all blocks, for a read repair.
     Contents,
     /// The contents of the blocks that differ from these checksums, for a resync.
@@ -105,14 +109,14 @@ impl Query {
         )
     }
 
-    pub(crate) fn changes(token: u64, volume: VolumeId, first_group: u64) -> Self {
+    pub(crate) fn changes(token: u64, volume: VolumeId, first_group: u64, since: Seq) -> Self {
         let count = ASKED_GROUPS_MAX as u64 * GROUP_BLOCKS;
         Self::new(
             token,
             volume,
             first_group.saturating_mul(GROUP_BLOCKS),
             count,
-            Kind::Changes,
+            Kind::Changes(since),
         )
     }
 
@@ -185,7 +189,8 @@ impl<B: Buffer> BlockServer<B> {
         query: Query,
     ) -> Result<(), Fault> {
         let count = query.blocks.end - query.blocks.start;
-        let is_too_long = count > ASKED_BLOCKS_MAX as u64 && query.kind != Kind::Changes;
+        let is_too_long =
+            count > ASKED_BLOCKS_MAX as u64 && !matches!(query.kind, Kind::Changes(_));
         let waiting = self.queue.iter().filter(|p| p.conn == conn).count();
         if count == 0 || is_too_long || waiting >= QUERIES_MAX {
             return Err(Fault::protocol(
@@ -300,7 +305,7 @@ impl<B: Buffer> Pending<B> {
             return None;
         }
         // `send` looks up the changes.
-        if self.query.kind == Kind::Changes {
+        if matches!(self.query.kind, Kind::Changes(_)) {
             return Some(Answer::empty(Seq(0), Seq(0)));
         }
         let peer = cx.peers.on(self.conn);
@@ -487,10 +492,11 @@ impl<B: Buffer> Pending<B> {
             cx.throttle.on_sent(bytes, cx.env.now());
         }
         let frame = match kind {
-            Kind::Changes => {
-                let groups = group_changes(cx.disk, volume, blocks);
-                Frame::Changed(Box::new(Changed { token, groups }))
-            }
+            Kind::Changes(since) => Frame::Changed(Box::new(Changed {
+                token,
+                groups: group_changes(cx.disk, volume, blocks),
+                unchanged_after: unchanged_groups(cx.disk, volume, blocks.end, *since),
+            })),
             Kind::Contents => Frame::Blocks(Box::new(Blocks {
                 token,
                 changed,
@@ -548,6 +554,21 @@ fn group_changes<M: Memory>(
         }
     }
     changes
+}
+
+/// Counts the groups from `block` on that have not changed after record `since`. It judges whole
+/// pages of checksums, and so reads none.
+fn unchanged_groups<M: Memory>(disk: &Disk<M>, volume: VolumeId, block: u64, since: Seq) -> u32 {
+    let (sums, first) = (disk.sums(), block / GROUP_BLOCKS);
+    let limit = (sums.blocks(volume).div_ceil(GROUP_BLOCKS)).min(first + UNCHANGED_GROUPS_MAX);
+    if first >= limit || !first.is_multiple_of(PAGE_GROUPS as u64) {
+        return 0;
+    }
+    let unapplied = unapplied::extents(disk).filter(|e| e.volume == volume && e.end() > block);
+    let limit = unapplied.fold(limit, |limit, e| limit.min(e.start / GROUP_BLOCKS));
+    let mut pages = (first..limit).step_by(PAGE_GROUPS);
+    let end = pages.find(|group| *sums.page_changes(volume, *group).end() > since);
+    u32::try_from(end.unwrap_or(limit).saturating_sub(first)).expect("the count is limited")
 }
 
 #[cfg(test)]

@@ -253,13 +253,14 @@ impl<M: Memory> Replica<M> {
                     token,
                     volume,
                     group,
+                    since,
                 },
                 None,
             ) => {
                 self.block_server.enqueue(
                     &mut self.env,
                     conn,
-                    Query::changes(token, volume, group),
+                    Query::changes(token, volume, group, since),
                 )?;
             }
             (Frame::Compare(compare), None) => {

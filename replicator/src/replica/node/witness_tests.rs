@@ -294,6 +294,7 @@ fn a_witness_answers_requests_for_data_without_data() {
         token: 6,
         volume: VolumeId(0),
         group: 0,
+        since: Seq(0),
     });
     let none = |f: &Frame| matches!(f, Frame::Changed(c) if c.token == 6 && c.groups.is_empty());
     assert!(bench.sent.iter().any(none), "{:?}", bench.sent);

@@ -223,7 +223,11 @@ impl<M: Memory> Feeder<'_, M> {
         let has_all = |peer: &Peer| match peer.feed() {
             Feed::Sending(next) => next >= log.next_number(),
             Feed::Witness(sent) => log.config().is_none_or(|config| sent >= config.at.seq),
-            Feed::Off | Feed::Loading(_) | Feed::Searching(_) | Feed::NeedsResync | Feed::NotMember => true,
+            Feed::Off
+            | Feed::Loading(_)
+            | Feed::Searching(_)
+            | Feed::NeedsResync
+            | Feed::NotMember => true,
         };
         if self.peers.iter().all(has_all) {
             return false;

@@ -146,7 +146,7 @@ impl Contents {
     }
 
     /// Returns the entries of all groups, or a single entry that stands for all of them.
-    fn groups(&self) -> &[Changed] {
+    pub(super) fn groups(&self) -> &[Changed] {
         match self {
             Self::PerBlock(per_block) => &per_block.changed,
             Self::Uniform { changed, .. } | Self::Evicted(Evicted { changed, .. }) => {
@@ -175,9 +175,23 @@ impl Contents {
         first.map(|changed| changed.seq()).max().unwrap_or_default()
     }
 
-    /// Returns the first group at or after `from` that a record may have changed.
-    pub(super) fn next_changed(&self, from: usize) -> Option<usize> {
-        (from..PAGE_GROUPS).find(|group| self.group(*group).seq() > Seq(0))
+    /// Returns the oldest last-changed record among the first `groups` groups.
+    pub(super) fn oldest(&self, groups: usize) -> Seq {
+        let first = self.groups().iter().take(groups);
+        first.map(|changed| changed.seq()).min().unwrap_or_default()
+    }
+
+    /// Returns the first marked group at or after `from`.
+    pub(super) fn next_marked(&self, from: usize) -> Option<usize> {
+        match self.groups() {
+            [all] => all.is_marked().then_some(from),
+            each => (from..PAGE_GROUPS).find(|group| each[*group].is_marked()),
+        }
+    }
+
+    /// Whether the page is uniform, has the checksum `wanted`, and has no mark.
+    pub(super) fn has_only(&self, wanted: BlockSum) -> bool {
+        matches!(self, Self::Uniform { changed, sum } if *sum == wanted && !changed.is_marked())
     }
 
     /// Returns the per-block form of the page, expanding a uniform page first. Panics if the page

@@ -257,7 +257,7 @@ impl SumTable {
         let mut found = Found::default();
         let mut loaded = Self::new(table, volumes);
         loaded.keep_at_most(pages);
-        loaded.read(disk, applied, None, |page| found += page.found);
+        loaded.read(disk, applied, Regions::ALL, |page| found += page.found);
         (loaded, found)
     }
 
@@ -270,37 +270,43 @@ impl SumTable {
         report: impl FnMut(PageRead),
     ) -> Self {
         let mut loaded = Self::new(table, volumes);
-        loaded.read(disk, applied, None, report);
+        loaded.read(disk, applied, Regions::ALL, report);
         loaded
     }
 
-    /// Reads all pages, or only the stripes that overlap `regions`.
+    /// Reads the pages of `regions`.
     pub(super) fn read(
         &mut self,
         disk: &mut impl BlockRead,
         applied: Seq,
-        regions: Option<&Regions>,
+        regions: Regions,
         mut report: impl FnMut(PageRead),
     ) {
-        let pages = self.versions.len();
+        for pages in self.pages_in(regions) {
+            self.read_pages(disk, applied, pages, &mut report);
+        }
+    }
+
+    fn read_pages(
+        &mut self,
+        disk: &mut impl BlockRead,
+        applied: Seq,
+        pages: Range<usize>,
+        mut report: impl FnMut(PageRead),
+    ) {
+        // A summary is out of date for these pages.
+        self.pages[pages.clone()].fill(Contents::new(self.table.unwritten(), Seq(0)));
+        self.versions[pages.clone()].fill(0);
         let mut slots = [vec![0; AREA_BYTES as usize], vec![0; AREA_BYTES as usize]];
-        let (mut first, mut hole) = (0, 0..0);
-        while first < pages {
+        let (mut first, mut hole) = (pages.start, 0..0);
+        while first < pages.end {
             // Read one stripe at a time, because its pages are contiguous.
             let part = &self.parts[self.part_of(first)];
             let (of_part, at) = (part.pages(), first - part.first_page as usize);
-            let count = (STRIPE_PAGES as usize - at % STRIPE_PAGES as usize).min(of_part - at);
+            let count = (STRIPE_PAGES as usize - at % STRIPE_PAGES as usize)
+                .min(of_part - at)
+                .min(pages.end - first);
             let length = count * BLOCK_BYTES;
-            if let Some(regions) = regions {
-                if !self.any_within(first..first + count, regions) {
-                    first += count;
-                    continue;
-                }
-                // The summary is out of date for these pages.
-                self.pages[first..first + count]
-                    .fill(Contents::new(self.table.unwritten(), Seq(0)));
-                self.versions[first..first + count].fill(0);
-            }
             // Skip holes, because most of a large volume may never have been written. Remember the
             // last hole, because the time to find the next data grows with its length.
             let is_blank = [0, 1].iter().all(|&slot| {

@@ -3,14 +3,20 @@
 //! A start after a crash reads these regions, and takes the rest from the summary. The superblock
 //! lists a region before any of its pages is written.
 
+use std::ops::Range;
+
 use zerocopy::little_endian::U64;
 
-use super::{OnDisk, SumTable};
+use super::{OnDisk, PageAt, SumTable};
+use crate::types::*;
 
 /// The number of regions in a table. The number of pages per region depends on the table's size.
 const REGIONS: usize = 2048;
 
 const WORDS: usize = REGIONS / 64;
+
+/// The number of pages whose transfer takes about as long as the latency of one read.
+const READ_PAGES: usize = 16;
 
 /// A set of regions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +25,9 @@ pub struct Regions([u64; WORDS]);
 impl Regions {
     /// The empty set.
     pub const NONE: Self = Self([0; WORDS]);
+
+    /// All regions.
+    pub(super) const ALL: Self = Self([u64::MAX; WORDS]);
 
     /// Adds a region. Returns `true` if it was not in the set.
     fn add(&mut self, region: usize) -> bool {
@@ -50,10 +59,28 @@ impl SumTable {
         page * REGIONS / self.pages.len()
     }
 
-    /// Returns whether any of `pages` lies in `regions`.
-    pub(super) fn any_within(&self, pages: std::ops::Range<usize>, regions: &Regions) -> bool {
-        let (first, last) = (self.region_of(pages.start), self.region_of(pages.end - 1));
-        (first..=last).any(|region| regions.has(region))
+    /// Returns the pages of `regions`, in order. Ranges are joined if the gap costs less than a
+    /// further read.
+    pub(super) fn pages_in(&self, regions: Regions) -> impl Iterator<Item = Range<usize>> + use<> {
+        let pages = self.pages.len();
+        let first_page = move |region: usize| (region * pages).div_ceil(REGIONS);
+        let regions = (0..REGIONS).filter(move |region| regions.has(*region));
+        let mut ranges = regions
+            .map(move |region| first_page(region)..first_page(region + 1))
+            .peekable();
+        std::iter::from_fn(move || {
+            let mut joined = ranges.next()?;
+            while let Some(next) = ranges.next_if(|next| next.start <= joined.end + READ_PAGES) {
+                joined.end = next.end;
+            }
+            Some(joined)
+        })
+    }
+
+    /// Returns the cost of reading both slots of the pages in `regions`, in bytes.
+    pub(super) fn cost_bytes(&self, regions: Regions) -> u64 {
+        let pages = self.pages_in(regions).map(|pages| pages.len() + READ_PAGES);
+        pages.sum::<usize>() as u64 * 2 * BLOCK_BYTES_U64
     }
 
     /// Adds the region of a page that is about to be written.
@@ -67,11 +94,13 @@ impl SumTable {
         }
     }
 
-    /// Returns the regions that contain pages that differ from the disk. A start must read these
-    /// instead of trusting the summary.
-    pub(super) fn regions_to_write(&self) -> Regions {
+    /// Returns the regions of the pages that differ from the disk, or whose write is `unflushed`. A
+    /// start must read these instead of trusting the summary.
+    pub(super) fn regions_to_write(&self, unflushed: &[PageAt]) -> Regions {
         let mut regions = Regions::NONE;
-        for page in (0..self.pages.len()).filter(|&page| self.on_disk[page] != OnDisk::Clean) {
+        let differing = (0..self.pages.len()).filter(|&page| self.on_disk[page] != OnDisk::Clean);
+        let unflushed = unflushed.iter().filter(|at| at.table == self.table);
+        for page in differing.chain(unflushed.map(|at| at.page)) {
             regions.add(self.region_of(page));
         }
         regions

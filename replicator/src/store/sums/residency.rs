@@ -64,7 +64,7 @@ impl Residency {
 pub struct PageAt {
     /// The page's table.
     pub table: Table,
-    page: usize,
+    pub(super) page: usize,
     /// The byte offset of the page's slot in the file.
     pub offset: u64,
 }

@@ -5,7 +5,8 @@
 //! written since. A start after a crash reads only those regions.
 //!
 //! A stopping node builds its summary in one step. A running node builds it incrementally. A page
-//! that changes meanwhile lies in a written region, so its entry in the summary is ignored.
+//! that changes meanwhile lies in a written region, so its entry in the summary is ignored. A new
+//! summary is due when the written regions would make a start slow.
 //!
 //! ```text
 //! byte 0     header, 24 bytes: magic, superblock version, checksum of the entries and the
@@ -18,7 +19,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::contents::{Changed, Contents};
-use super::{BlockSum, Found, OnDisk, Regions, SumTable, Table};
+use super::{BlockSum, Found, OnDisk, PageAt, Regions, SumTable, Table};
 use crate::io::disk::BlockRead;
 use crate::types::*;
 
@@ -51,6 +52,10 @@ struct RawState {
 /// The size of a summary for each page of the table.
 pub(super) const BYTES_PER_PAGE: u64 = size_of::<RawState>() as u64;
 
+/// A summary is due only if it spares a start this many times its own size. Otherwise the summaries
+/// of a large volume would wear the disk.
+const GAIN_MIN: u64 = 16;
+
 const PER_BLOCK: u32 = 0;
 const UNIFORM: u32 = 1;
 const UNIFORM_MARKED: u32 = 2;
@@ -77,14 +82,14 @@ pub struct SummaryAt {
 
 impl SumTable {
     /// Starts a summary that is identified by the superblock version `superblock`.
-    fn new_draft(&self, superblock: u64) -> Draft {
+    fn new_draft(&self, superblock: u64, written: Regions) -> Draft {
         let pages = self.pages.len() * size_of::<RawState>();
         let mut bytes = Vec::with_capacity(size_of::<RawHeader>() + pages);
         bytes.resize(size_of::<RawHeader>(), 0);
         Draft {
             at: SummaryAt {
                 superblock,
-                written: self.regions_to_write(),
+                written,
             },
             bytes,
             next_page: 0,
@@ -142,7 +147,8 @@ impl SumTable {
         if self.on_disk.iter().any(|p| *p != OnDisk::Clean) {
             return None;
         }
-        self.extend_draft(&mut self.new_draft(superblock), usize::MAX, STOPPED)
+        let mut draft = self.new_draft(superblock, Regions::NONE);
+        self.extend_draft(&mut draft, usize::MAX, STOPPED)
     }
 
     /// Returns whether an incremental summary is in progress.
@@ -151,11 +157,18 @@ impl SumTable {
         self.draft.is_some()
     }
 
-    /// Starts an incremental summary, unless the current summary is still up to date. No page write
-    /// may be in flight.
-    pub fn begin_summary(&mut self, superblock: u64) {
-        if self.written != Some(Regions::NONE) {
-            self.draft = Some(self.new_draft(superblock));
+    /// Starts an incremental summary if a start after a crash would read more than `start_bytes_max`
+    /// of the table, and the summary would at least halve that. `unflushed` has the pages whose
+    /// writes are not durable yet.
+    pub fn begin_summary(&mut self, superblock: u64, unflushed: &[PageAt], start_bytes_max: u64) {
+        let start_bytes = self.cost_bytes(self.written.unwrap_or(Regions::ALL));
+        let summary_bytes = u64::from(self.pages()) * BYTES_PER_PAGE;
+        if start_bytes <= start_bytes_max.max(GAIN_MIN * summary_bytes) {
+            return;
+        }
+        let written = self.regions_to_write(unflushed);
+        if self.cost_bytes(written) <= start_bytes / 2 {
+            self.draft = Some(self.new_draft(superblock, written));
         }
     }
 
@@ -216,9 +229,9 @@ impl SumTable {
             };
         }
         let (mut found, versions) = (Found::default(), table.versions.clone());
-        table.read(disk, applied, Some(&at.written), |page| found += page.found);
-        // A page that is older than its entry in the summary means that the disk lost a write.
-        if std::iter::zip(&table.versions, &versions).any(|(now, then)| now < then) {
+        table.read(disk, applied, at.written, |page| found += page.found);
+        // One write of a page may have been in flight. An older page means that the disk lost one.
+        if std::iter::zip(&table.versions, &versions).any(|(now, then)| now + 1 < *then) {
             return None;
         }
         table.written = Some(at.written);
@@ -249,3 +262,6 @@ pub fn is_of_stop(summary: &[u8]) -> bool {
 
 /// The name of the summary's file in the data directory.
 pub const SUMMARY_FILE: &str = "sums.summary";
+
+/// The name of the previous summary's file. The superblock may still refer to that one.
+pub const PREVIOUS_SUMMARY_FILE: &str = "sums.previous";

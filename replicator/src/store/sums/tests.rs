@@ -463,6 +463,9 @@ fn uniform_pages_take_no_heap_memory() {
     let whole = TIB / BLOCK_BYTES_U64;
     let volume = VolumeId(0);
     let mut table = SumTable::new(Table::Stores, [TIB].into_iter());
+    table.zero(volume, 0, whole, Seq(2));
+    assert!(table.is_clean(), "empty space does not change");
+    table.doubt(Seq(2));
     table.zero(volume, 0, whole, Seq(3));
     assert_eq!(
         (cached_pages(&table), table.changed(volume, 5)),
@@ -533,7 +536,7 @@ fn change(tables: [&mut SumTable; 2], what: u64, n: u64) {
     for table in tables {
         match what {
             0..=3 => table.write(volume, block, count, seq, |b| sum(b + n % 100)),
-            4 => table.zero(volume, block, count, seq),
+            4 => table.fill(volume, block..block + count, seq, BlockSum::ZERO),
             5 => table.set(volume, block, BlockSum::UNKNOWN),
             6 => table.set_changed(volume, group, seq),
             7 => table.raise_changed(volume, group, seq),
@@ -686,7 +689,7 @@ fn a_summary_and_the_written_regions_rebuild_the_table() {
     is_the_same(&back, &table);
 
     // Build a summary page by page, while pages keep changing.
-    table.begin_summary(20);
+    table.begin_summary(20, &[], 0);
     let mut round = 8;
     let summary = loop {
         if let Some(summary) = table.summarize(1) {
@@ -702,7 +705,9 @@ fn a_summary_and_the_written_regions_rebuild_the_table() {
         &back.expect("the summary matches the superblock version"),
         &table,
     );
-    table.begin_summary(21);
+    table.begin_summary(21, &[], u64::MAX);
+    assert!(!table.is_summarizing(), "a start is quick enough");
+    table.begin_summary(21, &[], 0);
     assert!(table.is_summarizing(), "something was written since");
 }
 

@@ -120,7 +120,7 @@ frames! {
         12 TooFarBehind { journal_floor: 0 },
         13 Ping {},
         20 BlocksAsk { token: 0, volume: VOLUME_AT, block: 16, blocks: 48 },
-        22 ChangedAsk { token: 0, volume: VOLUME_AT, group: 16 },
+        22 ChangedAsk { token: 0, volume: VOLUME_AT, group: 16, since: 24 },
         24 ResyncAsk { token: 0, staged: 8, committed: 24 },
         26 Staged { epoch: 0, seq: 8, left_bytes: 16, total_bytes: 24 },
         52 Renew { token: 0, incarnation: 32 },

@@ -47,9 +47,15 @@ pub struct Changed {
     /// One record per group, starting with the requested group. The list is shorter at the volume's
     /// end.
     pub groups: ArrayVec<Seq, ASKED_GROUPS_MAX>,
+    /// At least this many groups after the list have not changed since the request's record.
+    pub unchanged_after: u32,
 }
 
-layout!(Changed: 16 { token: 0, groups: List { length_at: 8, items_at: 16 } } then groups);
+layout!(Changed: 16 {
+    token: 0,
+    unchanged_after: 12,
+    groups: List { length_at: 8, items_at: 16 },
+} then groups);
 
 /// The start of a resync's record stream, and the state of the sender's log at that point.
 #[derive(Clone, PartialEq, Eq, Debug)]

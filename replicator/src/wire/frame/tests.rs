@@ -218,6 +218,7 @@ fn every_kind() -> Vec<(Frame, u32)> {
                 token: 21,
                 volume: VolumeId(22),
                 group: 23,
+                since: Seq(0),
             },
             0,
         ),
@@ -225,6 +226,7 @@ fn every_kind() -> Vec<(Frame, u32)> {
             Frame::Changed(Box::new(Changed {
                 token: 24,
                 groups: (25..30).map(Seq).collect(),
+                unchanged_after: 0,
             })),
             0,
         ),

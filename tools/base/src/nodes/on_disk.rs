@@ -93,4 +93,10 @@ impl BlockRead for Disk {
             .read_exact_at(buffer, offset)
             .map_err(|error| error.raw_os_error().map_or(DiskError::Short, DiskError::Os))
     }
+
+    fn next_data(&mut self, offset: u64) -> Option<u64> {
+        // The missing part of a truncated file is no hole: its read must fail.
+        let next = nbd_server::inspect::next_data(&self.file, offset);
+        Some(next.unwrap_or(offset.max(self.bytes)))
+    }
 }

@@ -173,7 +173,7 @@ pub(super) struct Checksums {
     pub(super) torn: u32,
     pub(super) lost: u32,
     pub(super) groups: u64,
-    pub(super) groups_never_written: usize,
+    pub(super) groups_never_written: u64,
     /// The newest record that changed a group.
     pub(super) newest: u64,
 }

@@ -109,7 +109,10 @@ fn show(
             found += page.found;
         }
         let groups = loaded.groups(volume.id);
-        let changed = || (0..groups).map(|group| loaded.changed(volume.id, group));
+        let (mut written, mut newest) = (0, Seq(0));
+        for (run, seq) in loaded.changes(volume.id) {
+            (written, newest) = (written + run.end - run.start, newest.max(seq));
+        }
         out.line(Line::Checksums(line::Checksums {
             table: if is_staged { "staged" } else { "stores" },
             volume: volume.name.clone(),
@@ -118,8 +121,8 @@ fn show(
             torn: found.doubtful,
             lost: found.lost,
             groups,
-            groups_never_written: changed().filter(|&seq| seq == Seq(0)).count(),
-            newest: changed().max().unwrap_or(Seq(0)).0,
+            groups_never_written: groups - written,
+            newest: newest.0,
         }))?;
         for page in of_volume().filter(|page| page.found.lost > 0) {
             let text = format!(

@@ -286,7 +286,9 @@ fn format_node(
     }
     // The last verification result and the checksum summary describe the old data.
     let _ = std::fs::remove_file(node.verify_file());
-    let _ = std::fs::remove_file(node.data_dir.join(sums::SUMMARY_FILE));
+    for name in [sums::SUMMARY_FILE, sums::PREVIOUS_SUMMARY_FILE] {
+        let _ = std::fs::remove_file(node.data_dir.join(name));
+    }
     // A new cluster has no backup, and a replaced node gets the results from its peers.
     for file in nbd_server::internal::backup::ResultFile::ALL {
         let _ = std::fs::remove_file(file.path(node));

@@ -153,7 +153,7 @@ fn the_list_of_changes_includes_unapplied_records() {
     let mut bench = Bench::new();
     bench.write(0);
     bench.append(2 * GROUP_BLOCKS);
-    let (Frame::Changed(list), _) = ask(&mut bench, Query::changes(7, VOLUME, 0)) else {
+    let (Frame::Changed(list), _) = ask(&mut bench, Query::changes(7, VOLUME, 0, Seq(0))) else {
         panic!()
     };
     assert_eq!(list.groups[..4], [Seq(1), Seq(0), Seq(2), Seq(0)]);

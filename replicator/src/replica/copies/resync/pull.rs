@@ -8,7 +8,7 @@ use crate::store::sums::{GROUP_BLOCKS, PAGE_GROUPS};
 use crate::types::*;
 use crate::wire::frame::{ASKED_BLOCKS_MAX, Compare, Frame, ResyncFrom};
 
-/// The most groups that one scan examines, so that a turn stays short.
+/// The most groups or known pages that one scan examines, so that a turn stays short.
 const SCANNED_MAX: usize = 1024 * PAGE_GROUPS;
 /// The most groups in one request for blocks.
 const GROUPS_MAX: u64 = ASKED_BLOCKS_MAX as u64 / GROUP_BLOCKS;
@@ -114,7 +114,9 @@ impl Transfer {
         let covers = |l: &&Listed| l.volume == volume && l.groups.contains(&group);
         let Some(listed_end) = self.listed.as_ref().filter(covers).map(|l| l.groups.end) else {
             if self.list_request.is_none() {
-                let token = cx.env.next_token();
+                // Lists cover whole pages, because an unchanged page needs no write.
+                let group = group - group % PAGE_GROUPS as u64;
+                let (token, since) = (cx.env.next_token(), cx.disk.log().applied_id().seq);
                 self.list_request = Some((token, volume, group));
                 cx.events.push(Event::Send(
                     conn,
@@ -122,6 +124,7 @@ impl Transfer {
                         token,
                         volume,
                         group,
+                        since,
                     },
                 ));
             }
@@ -189,10 +192,14 @@ impl Transfer {
                     return None;
                 }
             }
+            scanned += 1;
+            if group.is_multiple_of(PAGE_GROUPS as u64) && self.is_page_known(volume, group) {
+                self.scan = (volume, group + PAGE_GROUPS as u64);
+                continue;
+            }
             if self.lacks(volume, group) {
                 return Some(self.scan);
             }
-            scanned += 1;
             self.scan = (volume, group + 1);
         }
         None

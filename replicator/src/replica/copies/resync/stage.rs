@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use arrayvec::ArrayVec;
+
 use super::transfer::{Listed, Phase, Transfer};
 use super::{Context, Event, RETRY_NS, Resync};
 use crate::disk::{Disk, Job};
@@ -16,7 +18,7 @@ use crate::replica::common::fault::Fault;
 use crate::replica::common::local::is_damaged;
 use crate::replica::common::role::StreamItem;
 use crate::store::block_set::BlockSet;
-use crate::store::sums::{BlockSum, GROUP_BLOCKS};
+use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_GROUPS};
 use crate::types::*;
 use crate::wire::frame::{ASKED_GROUPS_MAX, Changed, Compared};
 
@@ -161,29 +163,25 @@ impl Transfer {
             former_sums.extend(self.store_sums(cx.disk, volume, blocks.clone()));
         }
         let base = cx.disk.log().applied_id().seq;
-        let name = self.volumes.volumes.get(volume).map(|v| v.name);
-        let has_other_slot = name.is_some_and(|name| !cx.disk.volumes().may_have(volume, &name));
+        let is_unchanged = |(group, changed): (u64, &Seq)| {
+            *changed <= base && self.is_store_at_base(cx.disk, volume, group)
+        };
+        let unchanged: ArrayVec<_, ASKED_GROUPS_MAX> =
+            (first..end).zip(&list.groups).map(is_unchanged).collect();
+        let pages = (first..end).step_by(PAGE_GROUPS);
+        for (group, page) in pages.zip(unchanged.chunks(PAGE_GROUPS)) {
+            if !page.contains(&false) {
+                self.stage.pass_page(volume, group, self.at.id.seq);
+            }
+        }
         let mut has_forgotten = false;
-        for ((group, blocks), &changed) in by_group(blocks).zip(&list.groups) {
+        let groups = by_group(blocks).zip(&list.groups).zip(unchanged);
+        for (((group, blocks), &changed), is_unchanged) in groups {
             if self.is_known(volume, group) {
                 continue;
             }
-            let sums = cx.disk.sums_mut();
-            let store_is_at_base = if self.is_direct() {
-                // Without a log, only zeroes can be trusted, because the store may be a seed. A
-                // group whose checksums were forgotten must be fetched, or they would stay unknown.
-                let is_recorded = |block| sums.sum(volume, block) != BlockSum::UNKNOWN;
-                let is_zero = |block| sums.sum_for_sure(volume, block) == BlockSum::ZERO;
-                blocks
-                    .clone()
-                    .all(|block| is_zero(block) || base > Seq(0) && is_recorded(block))
-            } else {
-                !self.is_in_place && !has_other_slot
-            };
             let staged_as_of = self.stage.changed(volume, group);
-            if store_is_at_base && changed <= base
-                || staged_as_of > Seq(0) && changed <= staged_as_of
-            {
+            if is_unchanged || staged_as_of > Seq(0) && changed <= staged_as_of {
                 // The local copy is current at this point of the stream. Later records about the
                 // group will be staged.
                 if !self.is_recent(volume, group) {
@@ -196,10 +194,13 @@ impl Transfer {
                 self.stage.forget(volume, group);
             }
             if self.is_direct() {
+                let sums = cx.disk.sums_mut();
                 has_forgotten |= sums.forget_sums(volume, blocks.start, blocks.end - blocks.start);
             }
         }
-        self.listed_until = self.listed_until.max((volume, end));
+        let passed_end =
+            self.pass_pages(cx.disk, volume, end..end + u64::from(list.unchanged_after));
+        self.listed_until = self.listed_until.max((volume, passed_end));
         self.list_request = None;
         self.listed = Some(Listed {
             volume,
@@ -210,6 +211,49 @@ impl Transfer {
             self.persist_forgotten_sums(cx.disk);
         }
         Staged::Done
+    }
+
+    /// Whether the stores have a group as of their last applied record. Its checksums must be in
+    /// memory.
+    fn is_store_at_base<M: Memory>(&self, disk: &Disk<M>, volume: VolumeId, group: u64) -> bool {
+        if !self.is_direct() {
+            let name = self.volumes.volumes.get(volume).map(|v| v.name);
+            return !self.is_in_place
+                && name.is_none_or(|name| disk.volumes().may_have(volume, &name));
+        }
+        // Without a log, only zeroes can be trusted, because the store may be a seed. A group whose
+        // checksums were forgotten must be fetched, or they would stay unknown.
+        let (sums, has_log) = (disk.sums(), disk.log().applied_id().seq > Seq(0));
+        let end = self.stage.blocks(volume).min((group + 1) * GROUP_BLOCKS);
+        (group * GROUP_BLOCKS..end).all(|block| {
+            sums.sum_for_sure(volume, block) == BlockSum::ZERO
+                || has_log && sums.sum(volume, block) != BlockSum::UNKNOWN
+        })
+    }
+
+    /// Makes whole pages of `unchanged` groups known, up to the first one that needs a list. Returns
+    /// the first group that is left.
+    fn pass_pages<M: Memory>(
+        &mut self,
+        disk: &Disk<M>,
+        volume: VolumeId,
+        unchanged: Range<u64>,
+    ) -> u64 {
+        let (mut first, groups) = (unchanged.start, self.stage.groups(volume));
+        while first < groups {
+            let end = groups.min(first + PAGE_GROUPS as u64);
+            // A direct transfer judges each block, and only a page of zeroes needs no read for that.
+            let is_at_base = match self.is_direct() {
+                true => disk.sums().is_page_zero(volume, first),
+                false => self.is_store_at_base(disk, volume, first),
+            };
+            let is_current = end <= unchanged.end && is_at_base;
+            if !is_current || !self.stage.pass_page(volume, first, self.at.id.seq) {
+                break;
+            }
+            first = end;
+        }
+        first
     }
 
     /// Before blocks are written in place, their checksums must durably be unknown (C3).

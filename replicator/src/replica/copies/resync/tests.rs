@@ -130,7 +130,11 @@ impl Fixture {
                     Event::Send(B, Frame::ChangedAsk { token, group, .. }) => {
                         let changed = |n| if group + n == 0 { END.seq } else { Seq(0) };
                         let groups = (0..ASKED_GROUPS_MAX as u64).map(changed).collect();
-                        self.offer(&StreamItem::Changed(Box::new(Changed { token, groups })));
+                        self.offer(&StreamItem::Changed(Box::new(Changed {
+                            token,
+                            groups,
+                            unchanged_after: 0,
+                        })));
                     }
                     Event::Send(B, Frame::Compare(compare)) => self.send_blocks(&compare, sent),
                     _ => {}

@@ -9,7 +9,7 @@ use crate::meta::config::ConfigAt;
 use crate::meta::superblock;
 use crate::meta::volumes::Volumes;
 use crate::meta::write_leases::WriteLeases;
-use crate::store::sums::{BlockSum, GROUP_BLOCKS, SumTable, Table};
+use crate::store::sums::{BlockSum, GROUP_BLOCKS, PAGE_GROUPS, SumTable, Table};
 use crate::types::*;
 use crate::wire::frame::{ASKED_BLOCKS_MAX, EpochHistory};
 
@@ -233,8 +233,18 @@ impl Transfer {
 
     /// Whether a group was staged as of a record of the current stream.
     pub(super) fn is_recent(&self, volume: VolumeId, group: u64) -> bool {
-        let as_of = self.stage.changed(volume, group);
+        self.is_of_stream(self.stage.changed(volume, group))
+    }
+
+    fn is_of_stream(&self, as_of: Seq) -> bool {
         as_of > Seq(0) && as_of >= self.since
+    }
+
+    /// Whether all groups of the page that begins with group `first` are known.
+    pub(super) fn is_page_known(&self, volume: VolumeId, first: u64) -> bool {
+        let end = self.stage.groups(volume).min(first + PAGE_GROUPS as u64);
+        (volume, end) <= self.listed_until
+            && self.is_of_stream(*self.stage.page_changes(volume, first).start())
     }
 
     /// Whether a group is neither known nor requested.
