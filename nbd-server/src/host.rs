@@ -20,6 +20,7 @@ pub(crate) mod send_queues;
 pub(crate) mod service_units;
 pub mod settings;
 pub mod shell;
+pub(crate) mod small_file;
 pub(crate) mod threads;
 pub(crate) mod ticks;
 pub(crate) mod unit_properties;

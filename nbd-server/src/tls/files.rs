@@ -14,6 +14,7 @@ use x509_parser::time::ASN1Time;
 
 use super::authority::fingerprint;
 use crate::config::{TlsFiles, decode};
+use crate::host::small_file;
 
 /// Warnings start this long, one month, before a certificate expires.
 const WARN_BEFORE: Duration = Duration::from_secs(31 * 24 * 3600);
@@ -241,7 +242,7 @@ fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
 /// Reads a PEM file in any text encoding, and removes indentation and quotes left by copy and
 /// paste.
 pub(crate) fn read(file: &Path, command: &'static str) -> Result<Vec<u8>, FileError> {
-    let bytes = std::fs::read(file).map_err(|source| FileError::Read {
+    let bytes = small_file::read(file).map_err(|source| FileError::Read {
         file: file.to_owned(),
         source,
     })?;

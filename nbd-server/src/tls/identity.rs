@@ -33,6 +33,7 @@ use super::names::{self, Named, dns_name};
 use super::secret::{Secret, SecretError};
 use crate::config::{Config, DEFAULT_FILE, Node};
 use crate::host::shell::quoted;
+use crate::host::small_file;
 
 /// The tolerated clock skew between hosts. A certificate issued from a secret is valid for this
 /// long before and after its creation.
@@ -168,7 +169,7 @@ pub fn replctl(config: &Config) -> String {
 pub fn secrets(config: &Config, node: &Node) -> Result<Option<Vec<Secret>>, IdentityError> {
     let file = config.secret_file(&node.name);
     let missing_is_fine = config.tls.secret.is_none() || config.tls.insecure;
-    let bytes = match std::fs::read(&file) {
+    let bytes = match small_file::read(&file) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && missing_is_fine => {
             return Ok(None);

@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 
 use nbd_server::atomic_file;
 use nbd_server::config::{Config, Node};
-use nbd_server::tls::identity::{replctl, secrets};
+use nbd_server::tls::identity::{IdentityError, replctl, secrets};
 use nbd_server::tls::secret::{Secret, SecretError};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
@@ -117,8 +117,11 @@ pub fn join(
 ) -> Result<(), Failure> {
     let secret = read(typed)?;
     let file = config.secret_file(&node.name);
-    // `--force` also replaces a secret file that cannot be read.
+    // `--force` also replaces a secret file that cannot be read, but no device or disk image.
     let existing = match secrets(config, node) {
+        Err(IdentityError::Read { source, .. }) if source.kind() == io::ErrorKind::InvalidInput => {
+            bail!("{} is no place for the secret: {source}", file.display())
+        }
         Err(_) if force || !file.exists() => Vec::new(),
         existing => existing.map_err(failed)?.unwrap_or_default(),
     };
