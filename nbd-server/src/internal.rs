@@ -64,6 +64,7 @@ pub mod backup {
 
 pub mod config {
     pub use crate::config::compare::changed_sections;
+    pub use crate::config::edits::{Row as EditRow, Rule as EditRule, TABLE as EDITS};
     pub use crate::config::history::{Digest, History};
     pub use crate::config::limits::UNDO_BYTES_MIN;
     pub use crate::config::programs::in_config as programs;

@@ -238,6 +238,8 @@ fn run_node(
     extend_metadata(&meta).map_err(Failure::failed)?;
     raise_limits()?;
     startup::check_memory(&config, nix::unistd::getpid().as_raw()).map_err(Failure::failed)?;
+    let config = startup::keeping_points(&config, me).unwrap_or(config);
+    let node = &config.nodes[me];
     let places = backing_files::locate(&config, node)?;
     let listeners = Listeners::bind(node).map_err(Failure::failed)?;
 
@@ -269,6 +271,8 @@ fn run_node(
         open_core(ground, replica_config, &core_config, node, &advice)
     });
     let data = data_thread::start_replica(params, standby, open).map_err(Failure::failed)?;
+    // Only now is it certain that `data_dir` belongs to this node.
+    node.record_undo();
     let ready = || {
         // This thread confirms the lease to `auto-failover`, and reconnects the peers.
         host::priority::raise_thread();

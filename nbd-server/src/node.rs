@@ -20,4 +20,5 @@ pub mod service_run;
 pub(crate) mod software;
 pub mod stores;
 mod undo_place;
+mod undo_record;
 pub mod version;

@@ -2,6 +2,7 @@
 //! `check` apply the same functions to a changed config, so that the next reboot does not fail.
 
 mod changes;
+mod undo;
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
@@ -15,6 +16,8 @@ use replicator::recover::{RecoverError, identified, read_superblock};
 use replicator::types::ResourceUuid;
 
 pub use self::changes::{Daemon, check_changes};
+#[doc(hidden)]
+pub use self::undo::keeping_points;
 use crate::config::{Config, Node, NodeRole, Volume, size};
 use crate::host::cached::CachedFile;
 use crate::host::lossy;

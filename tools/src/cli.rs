@@ -226,14 +226,16 @@ fn run(cli: Cli) -> Result<(), Failure> {
                 |config: &Config, other: &Node| Client::connect_remote(config, node, other).is_ok();
             // A config may be unusable until its secret exists, so `new` and `join` write that first.
             let is_roll = args.is_roll();
+            let locked_out = config.nodes.iter().filter(|_| args.is_forced());
+            let may_lose = Vec::from_iter(locked_out.map(|node| node.name.clone()));
             if is_roll {
-                requests::refuse_edits_beside_tls(node)?;
+                requests::refuse_edits_beside_tls(node, &may_lose)?;
             }
             let adjust = || {
                 if !is_roll {
-                    requests::refuse_edits_beside_tls(node)?;
+                    requests::refuse_edits_beside_tls(node, &may_lose)?;
                 }
-                requests::adjust_if_running(node)
+                requests::adjust_if_running(node, &may_lose)
             };
             certs::certs(config, node, args, &adjust, &answers)
         }

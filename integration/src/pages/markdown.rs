@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use clap::{Arg, Command};
 use nbd_server::config::keys;
+use nbd_server::internal::config::{EDITS, EditRule};
 
 use super::{CONFIG_INTRO, sections, verbs};
 
@@ -107,6 +108,20 @@ pub(super) fn config() -> String {
             let (name, values, about) = (key.name, key.values(), key.about);
             let _ = writeln!(page, "| `{name}` | {default} | {values} | {about} |");
         }
+    }
+    page.push_str(
+        "\n## The effect of a change\n\n\
+         Neither a reload nor a start destroys data unasked. A key that this table lacks applies at \
+         once, and affects no data.\n\n\
+         | keys | `replctl adjust` | a start of `repld` |\n|---|---|---|\n",
+    );
+    for row in EDITS {
+        let keys = match row.rule {
+            EditRule::Harmless | EditRule::Record => continue,
+            EditRule::Service => "`[service]`, `failover.provider`".to_owned(),
+            _ => format!("`{}`", row.keys.join("`, `")),
+        };
+        let _ = writeln!(page, "| {keys} | {} | {} |", row.reload, row.start);
     }
     page
 }

@@ -104,6 +104,12 @@ fn settings_addresses_and_volumes_change_while_clients_write() {
     let mut scene = Scene::serving(small());
     let load = scene.start_load(0, scene.calm_streams());
     scene.await_writes(&load, 50);
+    for node in [0, 1] {
+        scene.await_status(node, "pbx-c is connected", |status| {
+            let peer = status.peer("pbx-c");
+            peer.is_some_and(|p| p.connection.as_deref() == Some("Connected"))
+        });
+    }
     let all = fs::read_to_string(scene.cluster.config()).expect("readable");
 
     // The last table is [policy]. One invalid value must block all changes in the file.
@@ -132,14 +138,18 @@ fn settings_addresses_and_volumes_change_while_clients_write() {
     let changed = format!("pbx-c has the address {free}\nchanged: [metrics]\nchanged: lease_ms\n");
     let (code, message) = adjust(&scene, 0, &["--dry-run"]);
     let expected = format!(
-        "would change: {}would change: volume logs is new\nby a restart of repld: memory\n",
+        "would change: {}would change: volume logs is new\nby a restart of repld: memory\n\
+         left to do: pbx-c does not answer at {free}: correct the addresses of pbx-c. If they are \
+         right, run replctl adjust there first, or replctl adjust --all\n",
         changed.replace("changed:", "would change:")
     );
     assert_eq!((code, message), (exit::DONE, expected));
-    for node in [2, 1] {
+    let first =
+        "left to do: apply this file on pbx-a and pbx-b too, or no new connection reaches pbx-c\n";
+    for (node, step) in [(2, first), (1, "")] {
         let (code, message) = adjust(&scene, node, &[]);
         let left = "left to do: volume logs is new: once all nodes have the file, run replctl adjust on the Primary, pbx-a\n";
-        let expected = format!("changed: {changed}by a restart of repld: memory\n{left}");
+        let expected = format!("changed: {changed}by a restart of repld: memory\n{step}{left}");
         assert_eq!((code, message), (exit::DONE, expected));
     }
     let (code, message) = adjust(&scene, 0, &[]);

@@ -215,9 +215,10 @@ fn swapped_addresses_are_blamed_on_the_host_that_has_them() {
     let [b, c] = [1, 2].map(|node| config.nodes[node].address.to_string());
     let swapped = good.replace(&b, "@").replace(&c, &b).replace('@', &c);
     fs::write(&file, swapped).expect("written");
-    scene.cluster.expect_done(0, &["adjust"]).expect("adjusted");
+    // A reload would refuse this file.
+    scene.cluster.terminate(0).expect("stopped");
+    scene.cluster.start(0).expect("started");
     fs::write(&file, good).expect("written");
-    scene.cluster.kill(1).expect("killed");
     let reason =
         "answered at the address of \"pbx-b\"; correct the addresses in the config of pbx-a";
     let named = scene.cluster.wait(reason, BOUND, |cluster| {

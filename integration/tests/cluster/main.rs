@@ -6,6 +6,7 @@
 
 mod add_node;
 mod adjust;
+mod adopted;
 mod advice;
 mod all_nodes;
 mod auto_failover;
@@ -16,6 +17,7 @@ mod contract;
 mod damage;
 mod data;
 mod early;
+mod edits;
 mod encryption;
 mod engines;
 mod examples;

@@ -7,7 +7,6 @@ pub(crate) mod steps;
 use std::ops::Range;
 
 use integration::{BOUND, Scene, small};
-use nbd_server::config::Config;
 use nbd_server::internal::points::Files;
 use nbd_server::nbd::client::{Client, ClientError, ClientRequest, Uri};
 use replicator::internal::undo::{CLOSE_MS, Catalogue, Image, Point};
@@ -48,17 +47,8 @@ pub(crate) fn await_undo(scene: &mut Scene) {
 }
 
 fn await_points(scene: &mut Scene, at: usize, condition: impl Fn(&[Point]) -> bool) -> Vec<Point> {
-    let (config, node) = (
-        Config::load(scene.cluster.config()).expect("a config"),
-        node(scene, at),
-    );
-    let load = || {
-        Some(
-            Catalogue::load(&mut Files::open(&config, &node).ok()?)
-                .ok()?
-                .points,
-        )
-    };
+    let node = node(scene, at);
+    let load = || Some(Catalogue::load(&mut Files::open(&node).ok()?).ok()?.points);
     let found = scene.cluster.wait("the node has the points", BOUND, |_| {
         Ok(match load() {
             Some(points) if condition(&points) => Ok(points),
@@ -213,8 +203,7 @@ fn the_oldest_point_of_a_full_ring_is_reached_although_the_rewind_drops_it() {
     let oldest = await_points(&mut scene, A, |_| true)[0];
     assert!(!is_named(&oldest, "step0"), "the ring is full");
     let mut expected = vec![0; 20 * MIB];
-    let config = Config::load(scene.cluster.config()).expect("a config");
-    let mut files = Files::open(&config, &node(&scene, A)).expect("readable");
+    let mut files = Files::open(&node(&scene, A)).expect("readable");
     let point = Image::open(&mut files, &oldest, VolumeId(0));
     point
         .expect("offered")

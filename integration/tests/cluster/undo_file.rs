@@ -139,7 +139,14 @@ fn adjust_adds_a_file_and_destroys_points_only_after_a_confirmation() {
     kill(pid, Signal::SIGHUP).expect("it is ours");
     scene.await_logged(0, "after SIGHUP: the config file's undo settings");
     assert_eq!(oldest_ms(&mut scene, 0), first);
+    scene.cluster.kill(0).expect("killed");
+    expect(&scene, 0, "check", exit::DONE, &["undo-kept"]);
+    scene.cluster.start(0).expect("started");
+    scene.promote(0);
+    assert_eq!(oldest_ms(&mut scene, 0), first);
+    await_report(&mut scene, 0, |r| r.has(Code::UndoKept).then_some(()));
     adjust_confirmed(&scene);
+    await_report(&mut scene, 0, |r| (!r.has(Code::UndoKept)).then_some(()));
     assert_eq!(path.metadata().expect("replaced").len(), 80 * MIB);
     assert!(oldest_ms(&mut scene, 0) > first);
 
@@ -154,7 +161,13 @@ fn adjust_adds_a_file_and_destroys_points_only_after_a_confirmation() {
     fs::create_dir(dir).expect("a directory");
     adjust_confirmed(&scene);
     assert!(moved.exists() && !path.exists());
-    oldest_ms(&mut scene, 0);
+    let first = oldest_ms(&mut scene, 0);
+    // Only the node's record leads a start and the tools to that directory.
+    edit(&scene, "undo_dir", "# undo_dir");
+    scene.cluster.terminate(0).expect("stopped");
+    scene.cluster.start(0).expect("started");
+    assert_eq!(oldest_ms(&mut scene, 0), first);
+    expect(&scene, 0, "points", exit::DONE, &[]);
     edit(&scene, &larger, "");
     adjust_confirmed(&scene);
     assert!(!moved.exists());
@@ -214,6 +227,8 @@ fn files_with_old_data_are_removed_at_the_start_or_named_by_check() {
         "[[node]]\n",
         &format!("[[node]]\nundo_dir = \"{dir}\"\n"),
     );
+    // A file without points.
+    fs::write(file(&scene, 0), "old data").expect("written");
     scene.cluster.start(0).expect("started");
     oldest_ms(&mut scene, 0);
     assert!(!file(&scene, 0).exists());

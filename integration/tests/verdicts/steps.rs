@@ -299,7 +299,12 @@ impl Site {
             let text = text.replace(one, "@").replace(other, one);
             text.replace('@', other)
         });
-        self.try_on(host, "replctl adjust");
+        // A reload accepts that only from an `adjust --all` that is about to move both nodes.
+        let hosts = others.join(",");
+        self.try_on(
+            host,
+            &format!("REPLICATOR_ADJUST_HOSTS={hosts} replctl adjust"),
+        );
         self.try_on(host, "ss -K -t state established > /dev/null");
     }
 

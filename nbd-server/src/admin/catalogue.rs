@@ -82,6 +82,7 @@ codes! {
     SlowLink "slow-link",
     SlowWrites "slow-writes",
     UndoFailed "undo-failed",
+    UndoKept "undo-kept",
     UndoRoom "undo-room",
     UndoClock "undo-clock",
     UndoLostBlocks "undo-lost-blocks",

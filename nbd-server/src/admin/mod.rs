@@ -70,7 +70,7 @@ pub mod votes;
 pub(crate) use advice::Advice;
 pub use catalogue::Code;
 pub(crate) use catalogue::paths as path_faults;
-pub(crate) use catalogue::points::{explain_undo_fault, undo_findings};
+pub(crate) use catalogue::points::{explain_undo_fault, undo_findings, undo_kept};
 pub(crate) use catalogue::rewinds;
 pub(crate) use catalogue::{backups, faults, load, networks, provider};
 pub use data_path::channel::{AdminError, ExitCode, UnknownExitCode};

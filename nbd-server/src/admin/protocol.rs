@@ -192,11 +192,17 @@ pub enum Request {
         /// Whether the operator has confirmed a loss of undo points. Older versions refuse the key.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         discard_points: bool,
+        /// The peers that the new config need not reach. Versions up to 0.7.0 refuse the key.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        may_lose: Vec<String>,
     },
     /// Reports what [`Request::Adjust`] would do if the config file had this text. Changes nothing.
     PreviewConfig {
         /// The text of the file.
         text: String,
+        /// As in [`Request::Adjust`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        may_lose: Vec<String>,
     },
     /// Describes this host for `replctl protect`: [`Response::Inventory`]. Changes nothing.
     Inventory {

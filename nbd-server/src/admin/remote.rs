@@ -278,6 +278,41 @@ pub fn config_digest(config: &Config, from: &Node, to: &Node) -> Result<[u8; 16]
     Ok(answer.digest)
 }
 
+/// Why a node cannot open a new connection to another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// Nothing answers at the addresses.
+    Silence(String),
+    /// Another node answers, or one side rejects the other's credentials.
+    Refusal(String),
+}
+
+/// Tests whether `from` can connect to `to` with `config`, and with the secret and certificates as
+/// they are now.
+pub(crate) fn try_connection(config: &Config, from: &Node, to: &Node) -> Result<(), Obstacle> {
+    let (hello, timeout) = (
+        status_query(config, from, to),
+        TIMEOUT.max(least_timeout(config, from, to)),
+    );
+    match exchange_hellos(config, from, to, &hello, &Choice::of(from, to), timeout) {
+        Ok((_, answer)) => match answer.refusal {
+            None => Ok(()),
+            Some(why) if to.runs_repl_witness() => Err(Obstacle::Refusal(why.to_string())),
+            Some(_) => Err(Obstacle::Refusal(format!(
+                "{} accepts only encrypted connections",
+                to.name
+            ))),
+        },
+        // With TLS 1.3, the rejection of a client's certificate arrives after its handshake.
+        Err(Failure::Socket(error)) => Err(explain_dialling(&error, to).map_or_else(
+            || Obstacle::Silence(format!("{} does not answer at {}", to.name, to.endpoint())),
+            Obstacle::Refusal,
+        )),
+        Err(Failure::WrongAddress(wrong)) => Err(Obstacle::Refusal(wrong.cause)),
+        Err(refused) => Err(Obstacle::Refusal(refused.to_string())),
+    }
+}
+
 /// Opens a status connection to `to`, and checks that the right node answers.
 pub(super) fn open_status(
     config: &Config,

@@ -65,6 +65,24 @@ impl Node {
         }
     }
 
+    /// Returns all addresses as the config has them.
+    fn endpoints(&self) -> impl Iterator<Item = String> + '_ {
+        let spares = self.spare_addresses.iter().map(ToString::to_string);
+        std::iter::once(self.endpoint()).chain(spares)
+    }
+
+    /// Whether `before` has an address that this node lacks.
+    pub(crate) fn lacks_address_of(&self, before: &Self) -> bool {
+        (before.endpoints()).any(|old| self.endpoints().all(|own| own != old))
+    }
+
+    /// Whether this node has one of the addresses of `before`. This is no interface of the crate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shares_address_with(&self, before: &Self) -> bool {
+        (before.endpoints()).any(|old| self.endpoints().any(|own| own == old))
+    }
+
     /// Whether the node replicates at this IP address.
     pub(crate) fn has_ip(&self, ip: IpAddr) -> bool {
         self.addresses().any(|own| own.ip() == ip)

@@ -8,6 +8,7 @@ pub(crate) mod addresses;
 mod adjust;
 pub(crate) mod backup;
 pub(crate) mod compare;
+pub(crate) mod edits;
 mod error;
 mod failover;
 mod fencing;

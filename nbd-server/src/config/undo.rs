@@ -1,8 +1,9 @@
 //! The `[undo]` table, and the keys under `[[node]]` that override it for one node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use data_path::channel::UndoParams;
+use serde::{Deserialize, Serialize};
 
 use super::limits::UNDO_BYTES_MIN;
 use super::scrub::parse_duration;
@@ -35,13 +36,13 @@ impl From<UndoFile> for UndoParams {
 }
 
 /// The undo settings of one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// `None` if undo is off.
-    bytes: Option<u64>,
-    keep_ms: u64,
+    pub(crate) bytes: Option<u64>,
+    pub(crate) keep_ms: u64,
     /// `None` for `data_dir`.
-    dir: Option<PathBuf>,
+    pub(crate) dir: Option<PathBuf>,
 }
 
 impl Config {
@@ -72,10 +73,14 @@ impl Config {
 }
 
 impl Node {
+    pub(crate) fn undo_path(&self) -> PathBuf {
+        self.undo_path_in(self.undo.dir.as_deref())
+    }
+
     /// Resources and nodes may share an `undo_dir`, so the file there has both names. No name can
     /// contain the `@` between them.
-    pub(crate) fn undo_path(&self) -> PathBuf {
-        match &self.undo.dir {
+    pub(crate) fn undo_path_in(&self, undo_dir: Option<&Path>) -> PathBuf {
+        match undo_dir {
             Some(dir) => dir.join(format!("{}@{}.{FILE_NAME}", self.resource, self.name)),
             None => self.data_dir.join(FILE_NAME),
         }

@@ -1,14 +1,17 @@
 //! Reloads the config file of a running node. An invalid file changes nothing.
 
+mod peers;
 mod undo;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use replicator::io::AdminCommand;
 use replicator::meta::config::Name;
 use replicator::meta::volumes::Volumes;
 use replicator::types::{NodeId, Time};
 
+use self::peers::Keys;
 use self::undo::UndoChange;
 use crate::admin::adjusted::{self, Line, Meaning};
 use crate::admin::{AdminError, ExitCode};
@@ -53,10 +56,25 @@ impl Adjusted {
 pub(super) trait Parts {
     /// Returns the state of the connection to a peer.
     fn link(&self, peer: usize) -> LinkState;
+    /// Returns the shortest recent round trip of that connection, as the kernel has measured it.
+    fn round_trip(&self, peer: usize) -> Option<Duration>;
     /// Listens on the addresses of `now` instead of those of `before`, or changes nothing.
     fn move_listeners(&self, before: &Node, now: &Node) -> Result<(), ListenError>;
     /// Applies the active config, which has just replaced `before`.
     fn follow_config(&self, before: &Config);
+}
+
+/// The operator's choices for one reload.
+#[derive(Default)]
+pub(super) struct Order {
+    /// Whether to change nothing.
+    pub(super) dry_run: bool,
+    /// How long the changes of volumes and of the undo file may take.
+    pub(super) timeout_ms: u64,
+    /// Whether a loss of undo points is confirmed.
+    pub(super) discard_points: bool,
+    /// The peers that the new config need not reach.
+    pub(super) may_lose: Vec<String>,
 }
 
 /// One reload.
@@ -67,27 +85,19 @@ pub(super) struct Reload<'a> {
 }
 
 impl Reload<'_> {
-    /// Reloads the config file and returns the outcome. With `dry_run`, changes nothing.
-    /// A change that destroys undo points needs `discard_points`.
-    pub(super) async fn adjust(
-        &self,
-        dry_run: bool,
-        timeout_ms: u64,
-        discard_points: bool,
-    ) -> Result<Vec<Line>, AdminError> {
+    /// Reloads the config file and returns the outcome.
+    pub(super) async fn adjust(&self, order: &Order) -> Result<Vec<Line>, AdminError> {
         let bytes = Config::read(&self.cx.config().file).map_err(refused)?;
-        self.adjust_to(&bytes, dry_run, timeout_ms, discard_points)
-            .await
+        self.adjust_to(&bytes, order).await
     }
 
     /// As [`Self::adjust`], with `bytes` as the contents of the file.
     pub(super) async fn adjust_to(
         &self,
         bytes: &[u8],
-        dry_run: bool,
-        timeout_ms: u64,
-        discard_points: bool,
+        order: &Order,
     ) -> Result<Vec<Line>, AdminError> {
+        let dry_run = order.dry_run;
         let file = Config::from_bytes(&self.cx.config().file, bytes).map_err(refused)?;
         self.cx.await_first_snapshot().await;
         let volumes = self
@@ -126,12 +136,18 @@ impl Reload<'_> {
         warnings.extend(self.removed_member_warnings(&active, &config));
         adjusted.left.extend(warnings.iter().map(Line::left));
         self.check_clear_peers(&active, identity.is_some() && !config.tls.insecure)?;
+        let keys = match same {
+            true => Keys::Same,
+            false => Keys::New(identity.as_ref()),
+        };
+        let steps = self.check_peers(&active, &config, keys, &order.may_lose);
+        adjusted.left.extend(steps.await?);
         let undo = UndoChange::plan(self.cx, &config).await?;
         if !Arc::ptr_eq(&active, &self.cx.config()) {
             return Err(refused("another reload ran at the same time: try again"));
         }
         if !dry_run {
-            if !discard_points {
+            if !order.discard_points {
                 next_start::check_points(self.cx, &config)?;
             }
             self.apply_config(&active, config, identity)?;
@@ -149,7 +165,7 @@ impl Reload<'_> {
             tracing::info!("reloaded the config file: {text}");
         }
         if self.cx.node().role == NodeRole::Data {
-            let deadline = (!dry_run).then(|| deadline_in(timeout_ms));
+            let deadline = (!dry_run).then(|| deadline_in(order.timeout_ms));
             self.adjust_volumes(&wanted, &volumes, deadline, &mut adjusted)
                 .await;
             if let Some(undo) = undo {
@@ -217,34 +233,6 @@ impl Reload<'_> {
             )
         })
         .collect()
-    }
-
-    /// Refuses to change the node list while an old peer is connected. That version identifies
-    /// nodes by their position in the file, so it needs the same list.
-    fn check_old_peers(&self, active: &Config, config: &Config) -> Result<(), AdminError> {
-        let peers = active.peers_of(self.cx.me);
-        match peers.iter().find(|n| self.parts.link(**n).lacks_node_list) {
-            Some(old) if active.digest() != config.digest() => Err(refused(format!(
-                "{} runs an older version, which requires all nodes to start with the same config file: upgrade it first",
-                active.nodes[*old].name
-            ))),
-            _ => Ok(()),
-        }
-    }
-
-    /// Refuses to require TLS while a peer is connected in clear text, which would cut that peer
-    /// off.
-    fn check_clear_peers(&self, active: &Config, closes: bool) -> Result<(), AdminError> {
-        let is_clear = |peer: &usize| self.parts.link(*peer).is_encrypted == Some(false);
-        match active.peers_of(self.cx.me).into_iter().find(is_clear) {
-            Some(peer) if closes => {
-                let name = &active.nodes[peer].name;
-                Err(refused(format!(
-                    "the connection with {name} is not encrypted yet: give {name} this host's secret, and keep insecure = true under [tls] until `replctl status --verbose` shows all connections as encrypted"
-                )))
-            }
-            _ => Ok(()),
-        }
     }
 
     fn apply_config(

@@ -190,6 +190,11 @@ impl Peers {
         }
     }
 
+    /// Returns the shortest recent round trip of the connection to the node with this index.
+    pub(super) fn round_trip(&self, peer: usize) -> Option<Duration> {
+        Some(self.links[peer].tcp_info()?.shortest_round_trip)
+    }
+
     /// Notes the end of the connection that the data thread was `given` as the last.
     pub(super) fn on_down(&self, peer: NodeId, given: u64) {
         // A newer connection may have replaced the one that ended.

@@ -148,7 +148,7 @@ impl Points {
         let judge = move || {
             let names = Names::beside(&config.undo_path(&node));
             let has_file = is_owner && (names.ready.exists() || names.written.exists());
-            let load = || Catalogue::load(&mut Files::open(&config, &node).ok()?).ok();
+            let load = || Catalogue::load(&mut Files::open(&node).ok()?).ok();
             let catalogue = (!has_file).then(load).flatten();
             let points = catalogue.map(|found| found.points).unwrap_or_default();
             BTreeMap::from_iter(locks.iter().map(|(volume, lease)| {
@@ -171,9 +171,9 @@ impl Points {
         &self,
         look: impl FnOnce(&Catalogue) -> T + Send + 'static,
     ) -> Result<Option<T>, String> {
-        let (config, node) = (self.cx.config(), self.cx.node());
+        let node = self.cx.node();
         let read = move || {
-            let mut files = Files::open(&config, &node).map_err(|error| error.to_string())?;
+            let mut files = Files::open(&node).map_err(|error| error.to_string())?;
             match Catalogue::load(&mut files) {
                 Ok(catalogue) => Ok(Some(look(&catalogue))),
                 Err(PointError::Withdrawn) => Ok(None),

@@ -16,7 +16,7 @@ use replicator::io::DiskError;
 use replicator::recover::{BlockRead, read_superblock};
 use replicator::types::BLOCK_BYTES;
 
-use crate::config::{Config, Node};
+use crate::config::Node;
 
 /// The largest single read, which bounds the aligned buffer.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -42,20 +42,25 @@ impl Files {
     ///
     /// # Errors
     /// If they are not. The error keeps its kind, and its message names the file.
-    pub fn open(config: &Config, node: &Node) -> io::Result<Self> {
-        let undo = config.undo_path(node);
+    pub fn open(node: &Node) -> io::Result<Self> {
+        let undo = node.undo_path_in_use();
         for path in [&node.meta_path(), &undo] {
             open_direct(path).map_err(|error| {
                 let message = format!("cannot read {}: {error}", path.display());
                 io::Error::new(error.kind(), message)
             })?;
         }
-        Ok(Self {
+        Ok(Self::unchecked(node, undo))
+    }
+
+    /// Takes `undo` as the node's undo file. A missing file fails only its reads.
+    pub(crate) fn unchecked(node: &Node, undo: PathBuf) -> Self {
+        Self {
             node: node.clone(),
             undo,
             paths: Vec::new(),
             buffer: vec![0; READ_BYTES_MAX + BLOCK_BYTES],
-        })
+        }
     }
 
     fn path(&mut self, file: NodeFile) -> Option<PathBuf> {

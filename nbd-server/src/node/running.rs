@@ -91,7 +91,7 @@ pub fn published_text(pid: i32, node: &str) -> Option<String> {
 }
 
 /// Returns the config that this process has published.
-pub(super) fn own(file: &Path) -> Option<Config> {
+pub(crate) fn own(file: &Path) -> Option<Config> {
     let copy = lock(&COPY);
     let bytes = std::fs::read(format!("/proc/self/fd/{}", copy.as_ref()?.as_raw_fd())).ok()?;
     drop(copy);

@@ -5,6 +5,7 @@ use std::path::Path;
 use nbd_server::config::size;
 use nbd_server::internal::admin::Problem;
 use nbd_server::internal::config::UndoFile;
+use nbd_server::startup::keeping_points;
 use repl_base::nodes::on_disk;
 use repl_base::ui::explain::Code;
 use repl_base::ui::when::Clock;
@@ -18,18 +19,18 @@ pub(super) fn check(host: &Host<'_>) -> Vec<Outcome> {
     let (config, node, report) = (host.config, host.node, host.report.as_ref());
     let (wanted, running) = (config.undo_file(node), report.and_then(|r| r.undo.as_ref()));
     let loses_points = match running {
+        // The node's own finding has a line already.
+        Some(_) if report.is_some_and(|report| report.has(Code::UndoKept)) => false,
         Some(undo) => undo
             .lost_by(wanted.as_ref(), Clock::system().now())
             .is_some(),
-        None => {
-            let found = config.undo_path(node).metadata();
-            found.is_ok_and(|found| Some(found.len()) != wanted.as_ref().map(|file| file.bytes))
-        }
+        None => (config.node(&node.name)).is_ok_and(|(me, _)| keeping_points(config, me).is_some()),
     };
     let mut findings = Vec::from_iter(loses_points.then(|| {
-        let seen = "the undo settings have changed, so the next start of repld destroys points";
-        let remedy = "restore the settings to keep them";
-        Err(Problem::warning(Code::StaleConfig, seen).fix(remedy))
+        let seen = "the change of the undo settings destroys points, so a start of repld keeps the \
+                    earlier ones";
+        let remedy = "restore the settings, or run replctl adjust and confirm the loss";
+        Err(Problem::warning(Code::UndoKept, seen).fix(remedy))
     }));
     // The disk of a failed file may hang, and has its own line.
     let has_failed = report.is_some_and(|report| report.has(Code::UndoFailed));

@@ -217,7 +217,8 @@ pub(super) fn remove_node_files(migration: &Migration<'_>) -> Result<(), Failure
         retired_meta_path(node),
         node.sums_path(),
         node.stage_path(),
-        migration.config.undo_path(node),
+        node.undo_path_in_use(),
+        node.undo_record_path(),
         node.journal_path(),
     ];
     let mut files = files.into_iter().filter(|path| path.is_file());

@@ -10,6 +10,7 @@ extern crate repl_base;
 
 pub mod outdated;
 pub mod released;
+pub mod reload;
 pub mod relocate;
 pub mod rollout;
 pub mod unapplied;

@@ -14,7 +14,7 @@ use repl_base::Failure;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::released;
+use crate::{released, reload};
 
 const PREVIEW_TIMEOUT_MS: u64 = 30_000;
 
@@ -35,21 +35,24 @@ impl Pending {
     /// Fails if `repld` does not answer, or would refuse its file. Finds no key if `/proc` does not
     /// show the config of `repld`, as in another container.
     pub fn observe(node: &Node) -> Result<Self, Failure> {
-        let mut client = Client::connect_to(node)?;
-        let preview = Request::Adjust {
+        Self::observe_losing(node, &[])
+    }
+
+    /// Like [`Self::observe`], for a reload that need not reach the peers in `may_lose`.
+    pub fn observe_losing(node: &Node, may_lose: &[String]) -> Result<Self, Failure> {
+        let pid = Client::connect_to(node)?.process().ok();
+        let preview = |may_lose| Request::Adjust {
             dry_run: true,
             timeout_ms: PREVIEW_TIMEOUT_MS,
             discard_points: false,
+            may_lose,
         };
-        let lines = match client.request(&preview)? {
+        let lines = match reload::request(node, may_lose, preview)? {
             Response::Done { notice, lines } => released::adjusted(notice, lines),
             other => return Err(Failure::of(other)),
         };
         // An edit may have no effect, such as the size that `resize` has already set.
-        let pid = client
-            .process()
-            .ok()
-            .filter(|_| lines.iter().all(|line| line.meaning != Meaning::Unchanged));
+        let pid = pid.filter(|_| lines.iter().all(|line| line.meaning != Meaning::Unchanged));
         let keys = pid.and_then(|pid| {
             let file = Config::text(&Config::read(&running::config_file(pid)?).ok()?)?;
             let runs = running::published_text(pid, &node.name)?;

@@ -51,8 +51,9 @@ pub(super) fn adjust(
         drop(client);
         let discard_points = !dry_run && lost_points::confirm_reload(&wanted, node)?;
         let before = pid.and_then(|pid| running::published(pid, file, name));
+        let moving = rollout::moving_hosts(before.as_ref(), &wanted);
         return storage::growing(node, || {
-            let lines = requests::adjust(node, dry_run, timeout_ms, discard_points)?;
+            let lines = requests::adjust(node, dry_run, timeout_ms, discard_points, &moving)?;
             adjust_others(lines, before.as_ref(), &wanted, node, dry_run)
         });
     };
@@ -71,7 +72,13 @@ pub(super) fn adjust(
         ));
     }
     let text = Config::text(&bytes).unwrap_or_default();
-    match client.request(&Request::PreviewConfig { text })? {
+    let preview = |may_lose| Request::PreviewConfig {
+        text: text.clone(),
+        may_lose,
+    };
+    let moving = rollout::moving_hosts(before.as_ref(), &wanted);
+    drop(client);
+    match repl_operate::reload::request(node, &moving, preview)? {
         Response::Done { notice, lines } => adjust_others(
             released::adjusted(notice, lines),
             before.as_ref(),
@@ -79,7 +86,9 @@ pub(super) fn adjust(
             node,
             true,
         ),
-        Response::Error(error) if error.code == ExitCode::Usage => Err(error.into()),
+        Response::Error(error) if matches!(error.code, ExitCode::Usage | ExitCode::NoQuorum) => {
+            Err(error.into())
+        }
         // An older `repld` does not support the request.
         Response::Error(error) => refuse(format!(
             "repld cannot preview {new} ({error}). Copy it to {own}, then run: {adjust} --dry-run"

@@ -127,7 +127,7 @@ pub(super) fn volume(volume: &str, what: &str) -> Result<(), Failure> {
 pub(super) fn wipe(config: &Config, node: &Node, contents: Contents) -> Result<(), Failure> {
     let mut lost = vec![node.meta_path()];
     if node.role == NodeRole::Data {
-        lost.extend([node.journal_path(), config.undo_path(node)]);
+        lost.extend([node.journal_path(), node.undo_path_in_use()]);
         let stores = config.volumes.iter().map(|volume| node.store_path(volume));
         lost.extend(stores.filter(|_| contents == Contents::Zeroed));
     }

@@ -16,7 +16,8 @@ use repl_base::nodes::send::{delay, report_in, send_with_bar};
 use repl_base::ui::bar::{Waiting, Watcher};
 use repl_base::ui::output::{Reader, print, print_styled, to_json};
 use repl_base::ui::{explain, status};
-use repl_operate::unapplied::Unapplied;
+use repl_operate::reload;
+use repl_operate::unapplied::Pending;
 use repl_operate::{released, rollout};
 use replicator::wire::hello::FEATURE_LEVEL;
 use serde::Serialize;
@@ -48,15 +49,17 @@ pub(super) fn adjust(
     dry_run: bool,
     timeout_ms: u64,
     discard_points: bool,
+    may_lose: &[String],
 ) -> Result<Vec<Line>, Failure> {
-    let request = Request::Adjust {
+    let request = |may_lose| Request::Adjust {
         dry_run,
         timeout_ms,
         discard_points,
+        may_lose,
     };
     let bar = Waiting::start("adjust", timeout_ms);
     let explained = delay::explain(node);
-    let answer = Client::connect_to(node)?.request(&request)?;
+    let answer = reload::request(node, may_lose, request)?;
     drop((explained, bar));
     match answer {
         Response::Done { notice, lines } => Ok(released::adjusted(notice, lines)),
@@ -82,17 +85,17 @@ pub(super) fn upgrade(node: &Node, timeout_ms: u64) -> Result<(), Failure> {
 }
 
 /// Fails if a running node would load more than its secret and `[tls]`.
-pub(super) fn refuse_edits_beside_tls(node: &Node) -> Result<(), Failure> {
-    match Unapplied::observe(node) {
+pub(super) fn refuse_edits_beside_tls(node: &Node, may_lose: &[String]) -> Result<(), Failure> {
+    match Pending::observe_losing(node, may_lose) {
         Err(Failure::Daemon(ClientError::Absent { .. })) => Ok(()),
-        edits => edits?.require_only("tls"),
+        edits => edits?.keys.require_only("tls"),
     }
 }
 
 /// Makes a running node reload its files. A stopped node reads them at its next start.
-pub(super) fn adjust_if_running(node: &Node) -> Result<(), Failure> {
+pub(super) fn adjust_if_running(node: &Node, may_lose: &[String]) -> Result<(), Failure> {
     match Client::connect_to(node) {
-        Ok(_) => rollout::print_outcome(&adjust(node, false, 30_000, false)?),
+        Ok(_) => rollout::print_outcome(&adjust(node, false, 30_000, false, may_lose)?),
         Err(ClientError::Absent { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }

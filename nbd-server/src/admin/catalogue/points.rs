@@ -48,6 +48,27 @@ pub(crate) fn undo_findings(
     findings
 }
 
+/// A start has kept the earlier undo settings, `file`, because the config's would destroy points.
+pub(crate) fn undo_kept(config: &Config, node: &str, file: &UndoFile) -> Finding {
+    let text = format!(
+        "{node} keeps its undo file {} with {} and keep = \"{}\", because the settings in its \
+         config would destroy points",
+        file.path.display(),
+        size::text(file.bytes),
+        keep_text(file.keep_ms)
+    );
+    let remedy =
+        format!("restore the settings, or run replctl adjust on {node} and confirm the loss");
+    sparing(Code::UndoKept, Severity::Notice, &text, &remedy).with_advice([
+        Advice::manual(
+            node,
+            "to keep the points, restore the undo settings in the config",
+        ),
+        Advice::replctl(config, node, "otherwise apply the new settings", "adjust")
+            .losing(format!("the undo points of {node}")),
+    ])
+}
+
 fn failed(config: &Config, node: &str, file: &UndoFile, fault: UndoFault) -> Finding {
     let (cause, work) = explain_undo_fault(fault);
     let text = format!(

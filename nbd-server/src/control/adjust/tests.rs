@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use replicator::view::Membership;
+use replicator::view::{ConnectionState, Membership};
 
 use super::*;
 use crate::admin::Role;
@@ -12,6 +12,7 @@ use crate::control::testing::{Bench, peer};
 #[derive(Default)]
 struct Others {
     link: LinkState,
+    round_trip: Option<Duration>,
     is_port_taken: bool,
     reloads: Cell<u32>,
 }
@@ -19,6 +20,10 @@ struct Others {
 impl Parts for Others {
     fn link(&self, _: usize) -> LinkState {
         self.link.clone()
+    }
+
+    fn round_trip(&self, _: usize) -> Option<Duration> {
+        self.round_trip
     }
 
     fn move_listeners(&self, _: &Node, now: &Node) -> Result<(), ListenError> {
@@ -72,13 +77,17 @@ fn reload(
         },
         Vec::new(),
     );
+    let order = Order {
+        dry_run,
+        ..Order::default()
+    };
     let core = |command| {
         sent.push(command);
         Ok(())
     };
     (
         bench
-            .run_with(core, reload.adjust_to(text.as_bytes(), dry_run, 0, false))
+            .run_with(core, reload.adjust_to(text.as_bytes(), &order))
             .map(|lines| adjusted::text(&lines)),
         sent,
     )
@@ -226,4 +235,96 @@ fn a_member_that_is_replaced_by_a_new_node_gets_no_warning() {
         outcome.unwrap(),
         "would change: b is gone\nwould change: c is new\n"
     );
+}
+
+/// Returns a Primary `a` of three nodes, with these members connected, and the matching links.
+fn primary_with(connected: &[u8]) -> (Bench, Others) {
+    let bench = Bench::new(3);
+    bench.publish(|snapshot| {
+        let view = &mut snapshot.view;
+        (view.role, view.primary) = (Role::Primary, Some(NodeId(0)));
+        view.membership = Membership::Full;
+        view.peers = [1, 2]
+            .map(|node| peer(node, Role::Secondary))
+            .into_iter()
+            .collect();
+        for peer in view
+            .peers
+            .iter_mut()
+            .filter(|p| !connected.contains(&p.node.0))
+        {
+            peer.connection = ConnectionState::Connecting;
+        }
+    });
+    let mut parts = Others::default();
+    parts.link.is_up = !connected.is_empty();
+    (bench, parts)
+}
+
+/// Returns whether a reload refuses `text` for its peers. The dry run must agree.
+fn is_cut_off(bench: &Bench, parts: &Others, text: &str) -> bool {
+    let trust = Trust::new(&bench.cx, None);
+    let [dry, real] =
+        [true, false].map(|dry_run| reload(bench, &trust, parts, text, dry_run).0.err());
+    assert_eq!(dry, real);
+    real.inspect(|error| assert_eq!(error.code, ExitCode::NoQuorum, "{error}"))
+        .is_some()
+}
+
+#[test]
+fn a_connected_node_may_leave_the_file_only_while_the_others_are_a_majority() {
+    for (connected, is_refused) in [(&[1, 2][..], false), (&[2], true), (&[], false)] {
+        let (bench, parts) = primary_with(connected);
+        let text = &bench.site.text;
+        let without_c = &text[..text.rfind("[[node]]").unwrap()];
+        assert_eq!(
+            is_cut_off(&bench, &parts, without_c),
+            is_refused,
+            "{connected:?}"
+        );
+    }
+}
+
+#[test]
+fn a_secondary_keeps_its_primary_in_the_file() {
+    let (bench, parts) = primary_with(&[1, 2]);
+    bench.publish(|snapshot| {
+        (snapshot.view.role, snapshot.view.primary) = (Role::Secondary, Some(NodeId(2)));
+    });
+    let text = &bench.site.text;
+    assert!(is_cut_off(
+        &bench,
+        &parts,
+        &text[..text.rfind("[[node]]").unwrap()]
+    ));
+}
+
+#[test]
+fn a_shorter_lease_must_allow_for_the_round_trip() {
+    for (lease_ms, round_trip_ms, is_refused) in
+        [(200, 101, true), (200, 100, false), (1100, 600, false)]
+    {
+        let (bench, mut parts) = primary_with(&[1, 2]);
+        parts.round_trip = Some(Duration::from_millis(round_trip_ms));
+        let text = format!("{}[policy]\nlease_ms = {lease_ms}\n", bench.site.text);
+        assert_eq!(
+            is_cut_off(&bench, &parts, &text),
+            is_refused,
+            "{round_trip_ms}"
+        );
+    }
+}
+
+#[test]
+fn continue_alone_stays_while_the_writes_depend_on_it() {
+    for (connected, is_exempt, is_refused) in [
+        (&[][..], true, true),
+        (&[1], true, false),
+        (&[], false, false),
+    ] {
+        let (bench, parts) = primary_with(connected);
+        bench.configure(|config| config.continues_alone = true);
+        bench.publish(|snapshot| snapshot.diagnosis.last_host.is_exempt = is_exempt);
+        assert_eq!(is_cut_off(&bench, &parts, &bench.site.text), is_refused);
+    }
 }

@@ -86,6 +86,12 @@ impl UndoChange {
         deadline: Option<Time>,
         adjusted: &mut Adjusted,
     ) {
+        if let Some(deadline) = deadline {
+            let node = cx.node();
+            let recording = cx.worker.run(move || node.record_undo());
+            // A start finds the new file without the record.
+            let _ = tokio::time::timeout(time_until(deadline), recording).await;
+        }
         let result = match (self.obstacle, deadline) {
             (Some(why), _) => Err(why),
             (None, Some(deadline)) => {

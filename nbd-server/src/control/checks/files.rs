@@ -10,12 +10,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 
-use crate::admin::{Finding, Role, Severity, faults};
+use crate::admin::{Finding, Role, Severity, faults, undo_kept};
 use crate::config::{Config, ConfigError};
 use crate::control::common::{Probes, Subject};
 use crate::host::file_id::FileId;
 use crate::host::memo::Memo;
 use crate::host::path_watch::PathWatch;
+use crate::node::running;
 use crate::tls::identity::Identity;
 
 const DATA_PERIOD: Duration = Duration::from_secs(1);
@@ -225,6 +226,7 @@ impl StartFiles {
             };
             findings.push(faults::bad_config(severity, name, error));
         }
+        findings.extend(in_file.ok().and_then(|file| kept_undo(subject, file)));
         // An expired certificate has its own finding.
         let ends = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
         let expired = status
@@ -239,6 +241,18 @@ impl StartFiles {
         }
         findings
     }
+}
+
+/// Reports the undo settings that the start has kept, until `file` has them too or a reload has
+/// replaced them. A later edit that waits for its `adjust` is no finding.
+fn kept_undo(Subject { config, node, .. }: &Subject, file: &Config) -> Option<Finding> {
+    let active = config.undo_file(node)?;
+    let differs = |other: &Config| {
+        let found = other.node(&node.name);
+        found.is_ok_and(|(_, node)| other.undo_file(node).as_ref() != Some(&active))
+    };
+    (differs(file) && differs(&running::own(&config.file)?))
+        .then(|| undo_kept(config, &node.name, &active))
 }
 
 #[cfg(test)]

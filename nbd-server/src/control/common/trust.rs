@@ -176,6 +176,19 @@ impl Trust {
         closures.flatten().collect()
     }
 
+    /// Whether such a reload closes the connection to the node `peer`.
+    pub(crate) fn would_close(
+        &self,
+        peer: &str,
+        config: &Config,
+        identity: Option<&Identity>,
+    ) -> bool {
+        self.admitted.borrow().iter().any(|connection| {
+            matches!(&connection.party, Party::Peer { name, .. } if name == peer)
+                && connection.closure(config, identity).is_some()
+        })
+    }
+
     /// Takes the identity of a reloaded config, and closes every connection that this node would
     /// not admit now.
     pub(crate) fn reload(&self, identity: Option<Identity>) {

@@ -18,7 +18,7 @@ use crate::admin::{AdminError, ExitCode, Report};
 use crate::channel::Stream;
 use crate::config::{Config, Node};
 use crate::control::ListenError;
-use crate::control::adjust::{Parts, Reload};
+use crate::control::adjust::{Order, Parts, Reload};
 use crate::control::admin::Handler;
 use crate::control::common::LinkState;
 use crate::control::common::deadlines::deadline_in;
@@ -74,6 +74,10 @@ impl Parts for Daemon {
         self.peers.state(peer)
     }
 
+    fn round_trip(&self, peer: usize) -> Option<Duration> {
+        self.peers.round_trip(peer)
+    }
+
     fn move_listeners(&self, before: &Node, now: &Node) -> Result<(), ListenError> {
         self.sockets.move_to(before, now)
     }
@@ -98,6 +102,7 @@ impl Daemon {
             dry_run: false,
             timeout_ms: ADJUST_TIMEOUT_MS,
             discard_points: false,
+            may_lose: Vec::new(),
         };
         if let Err(error) = self.answer(request, None).await {
             tracing::warn!("cannot reload the config file after SIGHUP: {error}");
@@ -153,10 +158,16 @@ impl Daemon {
                 dry_run,
                 timeout_ms,
                 discard_points,
-            } => reload
-                .adjust(dry_run, timeout_ms, discard_points)
-                .await
-                .map(adjusted),
+                may_lose,
+            } => {
+                let order = Order {
+                    dry_run,
+                    timeout_ms,
+                    discard_points,
+                    may_lose,
+                };
+                reload.adjust(&order).await.map(adjusted)
+            }
             Request::Counters => Ok(Response::Counters(self.activity.counters())),
             Request::LastHour => Ok(Response::LastHour(self.activity.last_hour())),
             Request::Points => Ok(Response::Points(self.points.offer().await)),
@@ -173,9 +184,16 @@ impl Daemon {
                 .repair_block(&volume, block, timeout_ms)
                 .await
                 .map(done),
-            Request::PreviewConfig { text } => {
-                let preview = reload.adjust_to(text.as_bytes(), true, 0, false).await;
-                preview.map(adjusted)
+            Request::PreviewConfig { text, may_lose } => {
+                let order = Order {
+                    dry_run: true,
+                    may_lose,
+                    ..Order::default()
+                };
+                reload
+                    .adjust_to(text.as_bytes(), &order)
+                    .await
+                    .map(adjusted)
             }
             Request::FileSummary { offset_bytes } | Request::OfferRecord { offset_bytes } => {
                 let file = match request {
@@ -274,6 +292,10 @@ impl Daemon {
             AdminCommand::Demote => run.await.map(|_| self.service.demotion_notice()),
             AdminCommand::StopVerify => {
                 self.scrub.skip_running();
+                run.await
+            }
+            AdminCommand::Verify { .. } => {
+                self.scrub.give_way().await;
                 run.await
             }
             _ => run.await,

@@ -133,6 +133,7 @@ impl Link {
             connection_count: self.connection_count.get(),
             socket: self.socket.get(),
             is_encrypted: self.is_encrypted(),
+            digest: self.digest.get(),
             lacks_node_list: self.lacks_node_list(),
             stands_alone: !self.wanted.get(),
             standalone_reason: self.standalone_reason(),

@@ -73,7 +73,7 @@ pub(super) fn apply(hosts: &Hosts<'_>, step: &Step) -> Result<(), Failure> {
             } else {
                 ""
             };
-            let script = outcome::ask(&login.replctl(&words));
+            let script = outcome::ask(&login.replctl(&words), &hosts.names());
             let output = login.run(&script, confirmation.as_bytes())?;
             for line in planned.rest(&outcome::read(&output)) {
                 say(&format!("{}: {line}", step.host));

@@ -28,7 +28,7 @@ use repl_base::ui::output::{print, to_json};
 
 pub use facts::task_path;
 use observe::Hosts;
-pub use outcome::print_outcome;
+pub use outcome::{moving_hosts, print_outcome};
 pub use request::{ClassChange, Request};
 use step::Step;
 

@@ -60,6 +60,11 @@ impl<'a> Hosts<'a> {
         login.ok_or_else(|| Failure::Failed(format!("there is no login on {name}")))
     }
 
+    /// Returns the hosts with a login.
+    pub(super) fn names(&self) -> Vec<&str> {
+        self.logins.iter().map(|login| &*login.node.name).collect()
+    }
+
     /// Returns the recorded tasks. A host that has stopped answering is left to its own rescue.
     pub(super) fn tasks(&self) -> Vec<(String, Task)> {
         let task = |login: &Login<'_>| Some((login.node.name.clone(), self.task(login).ok()??));
@@ -111,7 +116,7 @@ impl<'a> Hosts<'a> {
             let undo = report.and_then(|report| report.undo.as_ref());
             let lost = undo.and_then(|undo| undo.lost_by(file.as_ref(), Clock::system().now()));
             host.loses_points = lost.is_some();
-            host.answer = answer(login, &host.file, &text)?;
+            host.answer = answer(login, &host.file, &text, &self.names())?;
             Ok(())
         });
         checks.into_iter().collect::<Result<(), Failure>>()?;
@@ -203,13 +208,18 @@ fn primary(report: &Report) -> Primary {
 
 /// Lets the host's own `replctl` and `repld` judge the config, so that an older version refuses the
 /// keys that it lacks.
-fn answer(login: &Login<'_>, file: &RemoteFile, text: &str) -> Result<Answer, Failure> {
+fn answer(
+    login: &Login<'_>,
+    file: &RemoteFile,
+    text: &str,
+    hosts: &[&str],
+) -> Result<Answer, Failure> {
     let script = match file.text().as_deref() == Some(text) {
-        true => outcome::ask(&login.replctl(&["adjust", "--dry-run"])),
+        true => outcome::ask(&login.replctl(&["adjust", "--dry-run"]), hosts),
         false => format!(
             r#"d=$(mktemp -d); trap 'rm -r "$d"' EXIT; cd "$d"; cat > new.toml
             {} --config new.toml adjust --dry-run"#,
-            outcome::ask(&login.program())
+            outcome::ask(&login.program(), hosts)
         ),
     };
     let output = login.attempt(&script, text.as_bytes())?;

@@ -1,5 +1,6 @@
-//! Carries the outcome of a host's `adjust` to `adjust --all`.
+//! The exchange between `adjust --all` and the `adjust` of each host.
 
+use nbd_server::config::Config;
 use nbd_server::internal::admin::adjusted::{self, Line};
 use repl_base::Failure;
 use repl_base::ui::output::{print, readable};
@@ -9,9 +10,30 @@ use crate::released;
 /// Makes `adjust` print each line as JSON. A released version would refuse an option.
 const AS_JSON: &str = "REPLICATOR_ADJUST_JSON";
 
-/// Returns the script that asks the `adjust` in `command` for data.
-pub(super) fn ask(command: &str) -> String {
-    format!("{AS_JSON}=1 {command}")
+/// Gives `adjust` the names of the hosts that get the config in this run, with commas between them.
+const HOSTS: &str = "REPLICATOR_ADJUST_HOSTS";
+
+/// Returns the script that asks the `adjust` in `command` for data, in a run on `hosts`.
+pub(super) fn ask(command: &str, hosts: &[&str]) -> String {
+    format!("{HOSTS}={} {AS_JSON}=1 {command}", hosts.join(","))
+}
+
+/// Returns the hosts that the calling `adjust --all` is about to move to new addresses. They cannot
+/// answer there yet, but each has tested its own.
+#[must_use]
+pub fn moving_hosts(before: Option<&Config>, file: &Config) -> Vec<String> {
+    let hosts = std::env::var(HOSTS).unwrap_or_default();
+    let has_moved = |name: &&str| {
+        let both = before
+            .and_then(|old| old.node(name).ok())
+            .zip(file.node(name).ok());
+        both.is_some_and(|((_, old), (_, new))| !new.shares_address_with(old))
+    };
+    hosts
+        .split(',')
+        .filter(has_moved)
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Prints the outcome of `adjust`, in the form that its caller has asked for.

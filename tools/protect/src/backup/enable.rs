@@ -147,6 +147,7 @@ fn reload(node: &Node) -> Result<(), Failure> {
         dry_run: false,
         timeout_ms: TIMEOUT.as_secs() * 1000,
         discard_points: false,
+        may_lose: Vec::new(),
     };
     send(node, &request)?;
     super::await_status(node, |status| status.storage == Storage::load(node));

@@ -301,6 +301,7 @@ impl<'a> Job<'a> {
             dry_run: false,
             timeout_ms: ADJUST_TIMEOUT_MS,
             discard_points: undo_file::is_removed(self),
+            may_lose: Vec::new(),
         })? {
             Response::Done { .. } => Ok(()),
             other => Err(Failure::of(other)),

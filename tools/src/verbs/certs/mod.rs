@@ -24,6 +24,14 @@ impl CertsArgs {
     pub(crate) fn is_roll(&self) -> bool {
         matches!(self.verb, Some(Verb::Roll { .. }))
     }
+
+    /// Whether the operator accepts the loss of the hosts that lack this host's new secret.
+    pub(crate) fn is_forced(&self) -> bool {
+        matches!(
+            self.verb,
+            Some(Verb::Roll { force: true, .. } | Verb::Join { force: true, .. })
+        )
+    }
 }
 
 #[derive(Debug, Subcommand)]

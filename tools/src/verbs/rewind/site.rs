@@ -45,7 +45,7 @@ impl<'a> Site<'a> {
             config,
             node,
             timeout,
-            names: Names::beside(&config.undo_path(node)),
+            names: Names::beside(&node.undo_path_in_use()),
             _lock: lock,
         })
     }

@@ -404,11 +404,13 @@ fn remove_meta(meta: &Path) -> Result<(), CreateError> {
 
 /// Removes the old data of a former node. `repld` creates a new undo file when it starts.
 fn remove_undo_file(config: &Config, node: &Node) -> Result<(), CreateError> {
-    let path = config.undo_path(node);
-    if !path.is_file() {
-        return Ok(());
-    }
-    durable::remove(&path).map_err(failed("remove", &path))
+    let paths = [
+        node.undo_path_in_use(),
+        config.undo_path(node),
+        node.undo_record_path(),
+    ];
+    let mut files = paths.iter().filter(|path| path.is_file());
+    files.try_for_each(|path| durable::remove(path).map_err(failed("remove", path)))
 }
 
 fn make_dir(dir: &Path) -> Result<(), CreateError> {

@@ -17,7 +17,7 @@ pub fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure>
     if node.role == NodeRole::Witness {
         bail!("{name} is a witness and has no points; run this command on a data node");
     }
-    let mut files = Files::open(config, node).map_err(|error| {
+    let mut files = Files::open(node).map_err(|error| {
         Failure::Failed(match error.kind() {
             ErrorKind::NotFound if config.undo_file(node).is_none() => format!(
                 "undo is off on {name}, so it has no points. To keep points from now on, set \
@@ -52,7 +52,7 @@ pub fn overwritten_bytes(
 
 /// Returns the file of a running or interrupted rewind on this host, also from an earlier config.
 pub fn rewind_file(config: &Config, node: &Node) -> Option<PathBuf> {
-    let mut places = [config.undo_path(node)]
+    let mut places = [node.undo_path_in_use(), config.undo_path(node)]
         .into_iter()
         .chain(config.obsolete_undo_path(node));
     places.find_map(|path| Names::beside(&path).existing().next().cloned())

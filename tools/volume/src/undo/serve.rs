@@ -64,7 +64,7 @@ impl Server {
         let id = volume_at(&catalogue, point, volume)?;
         let reader = PointReader::open(node, files, point, (id, volume))
             .map_err(|error| failed!("{error}; choose a later point, or use another node"))?;
-        let scratch = (!read_only).then(|| Scratch::create(config, node, &catalogue.volumes));
+        let scratch = (!read_only).then(|| Scratch::create(node, &catalogue.volumes));
         let export = Export {
             name: volume.to_owned(),
             size_bytes: reader.image().bytes(),

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use nbd_server::config::{Config, Node, Volume};
+use nbd_server::config::{Node, Volume};
 use nbd_server::stores::space;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
@@ -75,8 +75,8 @@ fn share(room_bytes: u64, promised_bytes: u64) -> u64 {
 impl Scratch {
     /// Creates the file beside the node's own. Those are never on a replicated volume, and are
     /// encrypted if the data must be.
-    pub(super) fn create(config: &Config, node: &Node, volumes: &Volumes) -> Result<Self, Failure> {
-        let undo = config.undo_path(node);
+    pub(super) fn create(node: &Node, volumes: &Volumes) -> Result<Self, Failure> {
+        let undo = node.undo_path_in_use();
         let is_on_disk =
             |dir: &&Path| statfs(*dir).is_ok_and(|s| s.filesystem_type() != TMPFS_MAGIC);
         let own = undo.parent().into_iter().chain([node.data_dir.as_path()]);
