@@ -7,6 +7,7 @@ pub use crate::meta::cautions::{
     Cautions, Distrust, DistrustReason, HistoryTag, KnownFork, WitnessTag,
 };
 pub use crate::status::ailment::Ailment;
+pub use crate::store::sums::lacking::lacks_sums;
 pub use crate::view::contact::MajorityContact;
 pub use crate::view::votes::{LastHost, Share, Votes, WitnessAhead};
 pub use crate::wire::frame::codec::{SHORT_BATCH_LEVEL, encode_short};

@@ -262,6 +262,7 @@ impl Daemon {
         self.service.watch();
         runtime::spawn(Rc::clone(&self.trust).run());
         runtime::spawn(Rc::clone(&self.scrub).run());
+        runtime::spawn(Rc::clone(&self.scrub).complete_sums());
         runtime::spawn(Rc::clone(&self.backups).follow_host());
         runtime::spawn(Rc::clone(&self.points).follow_rewinds());
         runtime::spawn(Rc::clone(&self.status).run());

@@ -4,9 +4,10 @@
 //! verification sends the result to the others. The Primary starts the next one when it is due. If
 //! the file is lost or damaged, only the dates are lost.
 
+mod adopted;
 mod damage;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use replicator::view::View;
 use replicator::wire::frame::Verified;
 use serde::{Deserialize, Serialize};
 
+use self::adopted::FirstRun;
 use crate::admin::{
     Finding, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus, timestamp,
 };
@@ -58,6 +60,9 @@ struct Saved {
     /// The nodes on which a verification left damaged blocks, as far as this node knows.
     #[serde(default)]
     damaged: BTreeSet<String>,
+    /// Whether every block of this node is known to have a checksum. Version 0.7.0 did not record it.
+    #[serde(default)]
+    has_all_sums: bool,
 }
 
 /// The verification schedule and the last result.
@@ -305,6 +310,7 @@ fn counts(verified: &Verified) -> VerifyCounts {
 pub(super) struct Scrub {
     cx: Rc<Context>,
     dates: RefCell<Dates>,
+    first_run: Cell<FirstRun>,
 }
 
 impl Scrub {
@@ -312,6 +318,7 @@ impl Scrub {
         Self {
             cx: Rc::clone(cx),
             dates: RefCell::new(Dates::load(&cx.config(), cx.me)),
+            first_run: Cell::default(),
         }
     }
 
@@ -362,6 +369,7 @@ impl Scrub {
     pub(super) fn skip_running(&self) {
         if self.cx.snapshot().view.verify.running.is_some() {
             self.dates.borrow_mut().skip();
+            self.first_run.set(FirstRun::Over);
         }
     }
 
