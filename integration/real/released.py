@@ -1,20 +1,24 @@
-# A client that writes without a pause and finds the Primary again when it loses it. For released.sh, which starts several.
+# A client that writes without a pause and finds the Primary again when it loses it. For released.sh.
 #
-#   released.py DIR NUMBER    of the nodes in DIR; each number has a part of the volume of its own, and records of its own size
+#   released.py DIR    of the nodes in DIR; each of its three forks has a part of the volume of its own, and records of its own size
 #
 # After each loss, and at the end, all that it was told is durable has to be there. For each 4 KiB of that DIR/written gets a byte longer;
 # with DIR/written.stop there it ends.
 import glob, os, sys, time, nbd
 
 PART = 8 << 20
-dir, number = sys.argv[1], int(sys.argv[2])
+dir, parent = sys.argv[1], os.getpid()
+# A volume has one writer, and the forks of a program count as one.
+number = next((n for n in range(3) if os.fork() == 0), None)
+if number is None:
+    sys.exit(any(os.wait()[1] for _ in range(3)))
 size = (4096, 262144)[number % 2]
 written = os.open(f"{dir}/written", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 
 
 def connect():
     end = time.monotonic() + 300
-    while time.monotonic() < end:
+    while time.monotonic() < end and os.getppid() == parent:
         for socket in glob.glob(f"{dir}/*/run/nbd.sock"):
             server = nbd.NBD()
             server.set_export_name("db")
@@ -45,7 +49,7 @@ def check(unanswered=None):
 
 
 server, n = connect(), 0
-while not os.path.exists(f"{dir}/written.stop"):
+while not os.path.exists(f"{dir}/written.stop") and os.getppid() == parent:
     n += 1
     place = n * 7919 % len(durable)
     while True:

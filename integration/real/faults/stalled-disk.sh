@@ -35,12 +35,6 @@ is_applied() {
         /usr/bin/python3 -c 'import json, sys; seq = json.load(sys.stdin)["seq"]; sys.exit(seq["applied"] != seq["committed"])'
 }
 client() { /usr/bin/python3 -u -m nbd -u "$(uri pbx-a db)" "$@"; }
-# commits WHAT NBDSH-OPTION...: waits only for the write, because a read needs the stalled disk
-commits() {
-    client "${@:2}" -c 'h.pwrite(b"n" * 4096, 8 << 20); print("wrote")' -c 'while h.aio_in_flight(): h.poll(-1)' > "$T/$1.log" &
-    waiting+=($!)
-    wait_for 4 "$1 commits on the other nodes" grep -qs '^wrote' "$T/$1.log"
-}
 
 client -c 'h.pwrite(b"o" * (4 << 20), 0)' || die "the first write"
 wait_for 10 "the store has the write" is_applied
@@ -55,9 +49,22 @@ if [ "$1" != raw ]; then
 fi
 fill_queue "$disk"
 
-commits "a write"
-commits "a write beside reads" -c 'for n, kib in enumerate([4, 16, 64, 1024]): h.aio_pread(nbd.Buffer(kib << 10), n << 20)'
-commits "a write after the reads"
+# The client waits for its reads last, because they need the stalled disk.
+client -c '
+def commit(connection, what):
+    connection.pwrite(b"n" * 4096, 8 << 20)
+    print(what)
+commit(h, "a write")
+for n, kib in enumerate([4, 16, 64, 1024]): h.aio_pread(nbd.Buffer(kib << 10), n << 20)
+commit(h, "a write beside reads")
+other = nbd.NBD()
+other.connect_uri(h.get_uri())
+commit(other, "a write on another connection")
+while h.aio_in_flight(): h.poll(-1)' > "$T/commits.log" &
+waiting+=($!)
+for what in "a write" "a write beside reads" "a write on another connection"; do
+    wait_for 4 "$what commits on the other nodes" grep -qsx "$what" "$T/commits.log"
+done
 
 resume_queued_disk "$disk"
 for job in "${waiting[@]}"; do wait "$job" || die "a request has failed after the stall"; done

@@ -41,25 +41,19 @@ by() {
 
 # --- Clients. Each one exits with an error if an acknowledged write is missing.
 
-clients=()
 begin_load() {
-    local number
     : > "$T/written"
-    for number in 0 1 2; do
-        /usr/bin/python3 "$here/released.py" "$T" $number >> "$T/clients.log" 2>&1 < /dev/null &
-        clients+=($!)
-        at_end "kill $!"
-    done
+    /usr/bin/python3 "$here/released.py" "$T" >> "$T/clients.log" 2>&1 < /dev/null &
+    clients=$!
+    at_end "kill $clients"
 }
 end_load() {
-    local client
     touch "$T/written.stop"
-    for client in "${clients[@]}"; do wait "$client" || die "a client has failed"; done
+    wait "$clients" || die "a client has failed"
 }
 written() { stat -c %s "$T/written"; }
 more_than() {
-    local client
-    for client in "${clients[@]}"; do kill -0 "$client" 2> /dev/null || die "a client has failed"; done
+    kill -0 "$clients" 2> /dev/null || die "a client has failed"
     [ "$(written)" -gt "$1" ]
 }
 # goes_on WHAT [BLOCKS]: waits until that many more 4 KiB blocks are durable

@@ -22,16 +22,12 @@ for n in "${hosts[@]}"; do
     ln -s "/proc/${holder[$n]:-1}/root/run/replicator/pbx" "$clients/$n/run"
 done
 : > $clients/written
-client=()
 # At normal priority the clients would take most of the one processor from apt and systemd.
-for number in 0 1 2; do
-    nice /usr/bin/python3 $share/released.py $clients $number >> $share/clients.log 2>&1 &
-    client+=($!)
-done
+nice /usr/bin/python3 $share/released.py $clients >> $share/clients.log 2>&1 &
+client=$!
 written() { stat -c %s $clients/written; }
 more_than() {
-    local pid
-    for pid in "${client[@]}"; do kill -0 "$pid" 2> /dev/null || fail "a client has failed: $(tail -n 1 $share/clients.log)"; done
+    kill -0 $client 2> /dev/null || fail "a client has failed: $(tail -n 1 $share/clients.log)"
     [ "$(written)" -gt "$1" ]
 }
 goes_on() { within 60 more_than $(($(written) + 200)); }
@@ -63,7 +59,7 @@ done
 run $primary "replctl upgrade"
 goes_on
 touch $clients/written.stop
-for pid in "${client[@]}"; do wait "$pid" || fail "a client has failed: $(tail -n 1 $share/clients.log)"; done
+wait $client || fail "a client has failed: $(tail -n 1 $share/clients.log)"
 say "the resource is upgraded, and nothing is lost of $(written) blocks"
 touch $share/passed
 off
