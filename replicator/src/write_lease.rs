@@ -135,6 +135,9 @@ pub enum TakeRefusal {
         /// When the lease can be taken, if the owner stays disconnected.
         free_at: Time,
     },
+    /// A plain client is the volume's writer (W4). Only the driver knows such clients.
+    #[error("another client writes to the volume: stop it, or use --take-over")]
+    Written,
     /// All lease numbers are used up.
     #[error("the resource has used up its write lease numbers")]
     Exhausted,

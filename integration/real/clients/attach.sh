@@ -6,7 +6,7 @@
 need_root
 # Use a private mount namespace. Otherwise a process that copies all mounts would keep ours busy.
 [ -n "${ATTACH_NAMESPACE:-}" ] || ATTACH_NAMESPACE=1 exec unshare --mount -- "$0" "$@"
-need nbdfuse fusermount3 losetup mkfs.ext4 findmnt pgrep
+need nbdcopy nbdfuse fusermount3 losetup mkfs.ext4 findmnt pgrep
 [ -e /dev/fuse ] || skip "no /dev/fuse"
 scratch
 mkdir "$T/files"
@@ -22,7 +22,7 @@ sys.exit(not count '"$1"')'
 }
 no_loop() { ! losetup -a | grep -q "$T\|$(kept "$1")"; }
 
-cluster 64MiB data=64MiB rec=64MiB
+MORE_CONFIG=$'[undo]\nsize = "64MiB"' cluster 64MiB data=64MiB rec=64MiB
 promote pbx-a
 for device in disk other rec; do at_end "ctl pbx-a detach --force --timeout 2 $T/$device"; done
 at_end "umount -l $T/files"
@@ -136,6 +136,13 @@ does 0 pbx-a detach "$T/dsik"
 expect_text "$T/dsik is not attached, so nothing was detached; attached on this host:"
 mkfs.ext4 -q "$T/disk" && mount "$T/disk" "$T/files" || die "no file system"
 echo text > "$T/files/text" && sync -f "$T/files"
+nbdcopy "$(uri pbx-a data)" "$T/image" || die "a reader beside the mount is refused"
+ctl pbx-a backup -- sh -c "nbdcopy \"\$REPLICATOR_URI_data\" null:" > "$T/backup.log" 2>&1 || die "a backup beside the mount: $(cat "$T/backup.log")"
+echo newer > "$T/files/newer" && sync -f "$T/files"
+nbdcopy --flush "$T/image" "$(uri pbx-a data)" 2> "$T/said.log" && die "an image was restored under the mount"
+expect_text "read-only"
+grep -qx newer <(dd if="$T/files/newer" iflag=direct bs=4096 status=none) || die "the refused copy has changed the volume"
+say "beside the mount, a backup works and a restore is refused"
 does 1 pbx-a attach data "$T/other"
 expect_text "$T/disk, in use by the file system at $T/files"
 expect_text "replctl detach $T/disk"

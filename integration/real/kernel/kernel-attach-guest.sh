@@ -60,11 +60,13 @@ few_pids() {
     "$@"
     echo 32768 > /proc/sys/kernel/pid_max
 }
-few_pids attach_by_hand data /dev/nbd0
+few_pids attach_by_hand data /dev/nbd0 -C 2
 must mkfs.ext4 -q -F -E lazy_itable_init=0,lazy_journal_init=0 /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 echo old > /mnt/fs/text
 must sync -f /mnt/fs
+! nbdcopy - 'nbd+unix:///data?socket=/run/pbx-a/nbd.sock' <<< lost || fail "nbdcopy writes under the mount"
+answers pbx-a && grep -q '^  data: nbd-client (pid [0-9]*) is the writer' /run/status || fail "status does not name nbd-client"
 does 1 pbx-a attach data /dev/nbd1
 expect_text "/dev/nbd0, in use by the file system at /mnt/fs"
 does 1 pbx-a attach data /run/disk

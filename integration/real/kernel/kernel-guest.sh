@@ -17,7 +17,7 @@ must ip link set vec0 up
 load_nbd
 
 tls=/mnt/share/tls
-must nbd-client -b 4096 -N db "$SERVER" 10809 /dev/nbd0 -cacertfile $tls/ca-cert.pem -certfile $tls/client-cert.pem -keyfile $tls/client-key.pem
+must nbd-client -C 2 -b 4096 -N db "$SERVER" 10809 /dev/nbd0 -cacertfile $tls/ca-cert.pem -certfile $tls/client-cert.pem -keyfile $tls/client-key.pem
 must mkfs.ext4 -q -F /dev/nbd0
 must mount /dev/nbd0 /mnt/fs
 must dd if=/dev/urandom of=/mnt/fs/first bs=1M count=24 conv=fsync status=none
@@ -41,10 +41,11 @@ host go-2
 # survive.
 nbd-client -d /dev/nbd1
 umount -l /mnt/fs
-must nbd-client -b 4096 -N db "$SERVER" 10811 /dev/nbd2
+must nbd-client -C 2 -b 4096 -N db "$SERVER" 10811 /dev/nbd2
 must mount /dev/nbd2 /mnt/fs
 same first
 same second
+! nbdcopy - "nbd://$SERVER:10811/db" < /mnt/fs/second || fail "nbdcopy writes under this host's mount"
 must fstrim /mnt/fs
 must umount /mnt/fs
 e2fsck -fn /dev/nbd2 > /run/fsck 2>&1 || fail "e2fsck: $(cat /run/fsck)"

@@ -32,6 +32,7 @@ mod invalidate;
 mod membership;
 mod metrics;
 mod needrestart;
+mod one_writer;
 mod oracle;
 mod pages;
 mod paused;

@@ -98,7 +98,7 @@ pub(crate) fn block(client: &mut Client, number: usize) -> Vec<u8> {
     data
 }
 
-fn write_of(offset: usize, data: &[u8]) -> ClientRequest<'_> {
+pub(crate) fn write_of(offset: usize, data: &[u8]) -> ClientRequest<'_> {
     let (offset, fua) = (offset as u64, true);
     ClientRequest::Write { offset, data, fua }
 }

@@ -261,6 +261,7 @@ impl Cluster {
         assert!(self.nodes[node].handle.send(ToData::Client {
             stream: Stream::Unix(theirs),
             admission: Admission::Plain {
+                client: None,
                 volume,
                 start: None
             },

@@ -7,6 +7,7 @@
 //! the control thread: it only tries the snapshot's lock.
 
 mod admission;
+pub(crate) mod client_id;
 mod damage;
 mod error;
 mod messages;
@@ -21,6 +22,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::admission::{Admission, EarlyStart, Opening, may_serve};
+pub use self::client_id::{ClientId, PlainClients, ProcessId, Program, Source};
 pub use self::damage::DamageFlags;
 pub use self::error::{AdminError, ExitCode, UnknownExitCode};
 pub use self::messages::{

@@ -22,7 +22,9 @@ use super::service::{Phase, ServiceView};
 use super::undo::UndoStatus;
 use super::verdict::older::Notice;
 use super::votes::Votes;
-use super::{Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus};
+use super::{
+    Advice, Code, Diagnosis, Health, RestartStatus, Status, WriteLeaseStatus, WriterStatus,
+};
 pub use crate::compat::service::{NetworkNames, ServiceStatus};
 
 /// The most findings in a report. With the limits below, a report always fits into one line.
@@ -196,6 +198,9 @@ pub struct Report {
     /// The write leases that are in force, sorted by volume.
     #[serde(default)]
     pub write_leases: Vec<WriteLeaseStatus>,
+    /// The writers of the volumes that this node serves, sorted by volume.
+    #[serde(default)]
+    pub writers: Vec<WriterStatus>,
     /// The file systems that are mounted from the volumes on this host. Null from `repl-witness`,
     /// and from a version that has neither them nor the requests `counters` and `last-hour`.
     #[doc(hidden)]
@@ -323,6 +328,7 @@ impl From<Status> for Report {
             findings: Vec::new(),
             unlisted_nodes: Vec::new(),
             write_leases: Vec::new(),
+            writers: Vec::new(),
             file_systems: None,
             undo: None,
             restart: None,

@@ -86,7 +86,7 @@ pub use replicator::status::{
 pub(crate) use silence::{Silence, SilenceKind};
 pub use status::{
     EarlyStatus, IntegrityStatus, JournalStatus, Limits, MemoryStatus, PeerStatus, RestartStatus,
-    SeqStatus, Status, VolumeStatus, WriteLeaseStatus,
+    SeqStatus, Status, VolumeStatus, WriteLeaseStatus, WriterStatus,
 };
 pub use verdict::Stopping;
 pub(crate) use verdict::{Cause, Judgement};

@@ -134,6 +134,17 @@ pub struct WriteLeaseStatus {
     pub can_finish: Option<bool>,
 }
 
+/// The one client that may write to a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriterStatus {
+    /// The volume's name.
+    pub volume: String,
+    /// The writer, in words.
+    pub writer: String,
+    /// A client that is read-only because of the writer, or was so in the last ten minutes.
+    pub read_only_client: Option<String>,
+}
+
 /// A reservation for a restart, which keeps this node from voting for any other node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -298,6 +298,7 @@ pub mod publish {
                 view,
                 diagnosis: Diagnosis::default(),
                 write_leases: Default::default(),
+                plain_clients: Default::default(),
                 reservation: None,
                 undo: Default::default(),
                 nbd_clients,

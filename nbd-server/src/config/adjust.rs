@@ -76,7 +76,10 @@ impl Config {
         compare_local_settings(own, &mut file.nodes[me], volumes, &mut changes);
 
         for Volume {
-            name, read_only, ..
+            name,
+            read_only,
+            multi_writer,
+            ..
         } in &file.volumes
         {
             let what = if *read_only {
@@ -86,6 +89,8 @@ impl Config {
             };
             let what = format!("volume {name} {what}");
             changes.apply_now(what, &self.is_read_only(name), read_only);
+            let what = format!("multi_writer of volume {name}");
+            changes.apply_now(what, &self.is_multi_writer(name), multi_writer);
         }
 
         let (running, policy) = (&self.policy, &mut file.policy);

@@ -269,6 +269,14 @@ pub(super) const VOLUME: Section = Section {
             values: BOOLEAN,
             unset: Unset::Literal("false"),
         },
+        Key {
+            name: "multi_writer",
+            about: "Lets several clients write at the same time, as a cluster file system or the \
+                    live migration of a virtual machine needs. Two writers corrupt ext4 and XFS. \
+                    Connect clients again after a change.",
+            values: BOOLEAN,
+            unset: Unset::Literal("false"),
+        },
     ],
 };
 

@@ -213,6 +213,8 @@ pub struct Volume {
     pub store: Option<String>,
     /// Whether writes from clients are refused.
     pub read_only: bool,
+    /// Whether several clients may write at the same time.
+    pub multi_writer: bool,
     /// The line of the `size` key, for errors found after parsing.
     pub size_line: usize,
 }
@@ -375,6 +377,12 @@ impl Config {
         volumes.any(|v| v.name == volume && v.read_only)
     }
 
+    /// Whether the config lets several clients write to the volume at the same time.
+    pub fn is_multi_writer(&self, volume: &str) -> bool {
+        let mut volumes = self.volumes.iter();
+        volumes.any(|v| v.name == volume && v.multi_writer)
+    }
+
     /// Refuses a store that is smaller than its volume.
     ///
     /// # Errors
@@ -498,6 +506,7 @@ impl Volume {
             size_line: 0,
             store: None,
             read_only: false,
+            multi_writer: false,
         }
     }
 }

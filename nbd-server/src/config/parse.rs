@@ -126,12 +126,17 @@ fn volumes(root: &Table<'_>) -> Result<Vec<Located<Volume>>> {
         let store = store.map(|store| store.value.to_owned());
         let size_line = table.line(&size.span);
         let read_only = table.opt_bool("read_only", "read_only = true or read_only = false")?;
+        let multi_writer = table.opt_bool(
+            "multi_writer",
+            "multi_writer = true or multi_writer = false",
+        )?;
         volumes.push(Located {
             value: Volume {
                 name,
                 size_bytes: size.value,
                 store,
                 read_only: read_only.unwrap_or(false),
+                multi_writer: multi_writer.unwrap_or(false),
                 size_line,
             },
             span,

@@ -4,6 +4,8 @@
 mod aliases;
 mod devices;
 mod leases;
+mod plain;
+mod program;
 mod rewinds;
 
 use std::cell::{Cell, RefCell};
@@ -11,11 +13,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use replicator::types::VolumeId;
+use replicator::types::{VOLUMES_MAX, VolumeId};
 
 use self::aliases::Aliases;
 use self::leases::{Leases, OpenedWriter};
-use crate::channel::{Admission, Command, EarlyStart, Stream, ToData, may_serve};
+use self::plain::{Plain, Streak};
+use crate::channel::{Admission, ClientId, Command, EarlyStart, Stream, ToData, may_serve};
 use crate::control::common::limits::{NBD_CONNECTIONS_MAX, NBD_NEGOTIATING_MAX};
 use crate::control::common::{Context, Party, Trust};
 use crate::control::runtime::{self, Socket};
@@ -32,9 +35,18 @@ const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 const READ_BYTES: usize = 4096;
 
-/// The chosen export, the other negotiated options, the bytes that were read past the negotiation,
-/// and the writer if the client has claimed the write lease.
-type Choice = (ExportIndex, Terms, Vec<u8>, Option<OpenedWriter>);
+/// The result of a negotiation.
+struct Choice {
+    export: ExportIndex,
+    /// The other negotiated options.
+    terms: Terms,
+    /// The bytes that were read past the negotiation.
+    leftover: Vec<u8>,
+    /// The writer, if the client has claimed the write lease.
+    writer: Option<OpenedWriter>,
+    /// The plain client, if its volume has only one writer.
+    client: Option<ClientId>,
+}
 
 /// The NBD clients of this node, until the data thread has them.
 pub(super) struct Clients {
@@ -44,6 +56,8 @@ pub(super) struct Clients {
     waiting: WaitingRoom,
     aliases: Aliases,
     leases: Leases,
+    /// By volume slot.
+    streaks: RefCell<[Streak; VOLUMES_MAX]>,
     /// Whether clients are refused because the lease expired too long ago.
     is_refusing: Cell<bool>,
 }
@@ -66,6 +80,7 @@ impl Clients {
             waiting: WaitingRoom::new(NBD_NEGOTIATING_MAX, "NBD clients"),
             aliases: Aliases::default(),
             leases: Leases::default(),
+            streaks: RefCell::default(),
             is_refusing: Cell::new(false),
         })
     }
@@ -107,7 +122,13 @@ impl Clients {
             () = ticket.evicted() => return,
         };
         match chosen {
-            Ok(Ok(Some((ExportIndex(index), terms, leftover, writer)))) => {
+            Ok(Ok(Some(Choice {
+                export: ExportIndex(index),
+                terms,
+                leftover,
+                writer,
+                client,
+            }))) => {
                 let Ok(volume) = u16::try_from(index) else {
                     return;
                 };
@@ -123,6 +144,7 @@ impl Clients {
                     None => Admission::Plain {
                         volume: VolumeId(volume),
                         start,
+                        client,
                     },
                 };
                 if !self.cx.data.send(ToData::Client {
@@ -159,15 +181,24 @@ impl Clients {
         };
         let mut session = begin(Limits::default());
         let mut input = Vec::new();
+        let mut plain: Option<Plain> = None;
         loop {
             // Trust comes first, because judging a claim closes the lease's earlier connection.
             let verdict = match (
                 self.trust.trusts(socket, &Party::Client),
-                session.claim_query(),
+                session.export_query(),
             ) {
                 (Err(why), _) => Err(format!("this client is refused: {why}")),
                 (Ok(()), None) => self.serving(start).map(|()| None),
+                (Ok(()), Some(query)) if !query.has_claim() => {
+                    let serving = self.serving(start);
+                    if serving.is_ok() {
+                        plain = self.judge_plain(socket, query, plain).await?;
+                    }
+                    serving.map(|()| None)
+                }
                 (Ok(()), Some(query)) => {
+                    plain = None;
                     let verdict = self.judge_claim(query, is_local).await;
                     verdict.map_err(|refusal| refusal.to_message())
                 }
@@ -180,11 +211,13 @@ impl Clients {
                     exports.stop();
                 }
                 if let Some(volumes) = self.cx.volumes() {
-                    let exports_of = volumes.slots().map(|v| Export {
+                    let barred = plain.filter(|p| p.is_barred).map(|p| p.volume);
+                    let exports_of = (0..).zip(volumes.slots()).map(|(slot, v)| Export {
                         name: v.name.to_string(),
                         size_bytes: v.bytes,
                         trims: self.trims(&v.name),
-                        read_only: self.cx.config().is_read_only(&v.name),
+                        read_only: self.cx.config().is_read_only(&v.name)
+                            || barred == Some(VolumeId(slot)),
                     });
                     exports.set_exports(exports_of);
                 }
@@ -211,12 +244,13 @@ impl Clients {
                     input.extend_from_slice(&bytes);
                 }
                 NegotiationEvent::Transmission { export } => {
-                    return Ok(Some((
+                    return Ok(Some(Choice {
                         export,
-                        session.terms(),
-                        input,
-                        verdict.ok().flatten(),
-                    )));
+                        terms: session.terms(),
+                        leftover: input,
+                        writer: verdict.ok().flatten(),
+                        client: plain.map(|plain| plain.client),
+                    }));
                 }
                 NegotiationEvent::Close(reason) => {
                     tracing::debug!("an NBD client's negotiation ended: {reason}");

@@ -561,6 +561,7 @@ fn clients_are_refused_or_handed_over_with_what_they_sent_early() {
                 Admission::Plain {
                     volume,
                     start: None,
+                    client: Some(_),
                 },
             terms,
             leftover,

@@ -125,13 +125,9 @@ impl Peer {
                 is_encrypted,
             } => (client, server, is_encrypted),
         };
-        let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
-        let socket = tables.find_map(|file| socket_in(&lossy::read(file).ok()?, client, server))?;
-        let processes = fs::read_dir("/proc").ok()?.flatten();
-        let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let clients = Vec::from_iter(pids.filter(|pid| is_nbd_client(*pid)));
-        let has_socket = |pid: &i32| sockets_of(*pid).is_ok_and(|all| all.contains(&socket));
-        let owner = clients.iter().copied().find(has_socket)?;
+        let mut clients = processes();
+        clients.retain(|pid| is_nbd_client(*pid));
+        let owner = tcp_owner(client, server, &clients)?;
         if !is_encrypted {
             return Some(owner);
         }
@@ -140,6 +136,22 @@ impl Peer {
         let image = |pid| read(pid, "cmdline").zip(fs::read(format!("/proc/{pid}/auxv")).ok());
         only_twin(owner, &clients, image)
     }
+}
+
+/// Returns the pids of all processes.
+pub(crate) fn processes() -> Vec<i32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.collect()
+}
+
+/// Returns the process among `pids` that has the client's end of a TCP connection.
+pub(crate) fn tcp_owner(client: SocketAddr, server: SocketAddr, pids: &[i32]) -> Option<i32> {
+    let mut tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
+    let socket = tables.find_map(|file| socket_in(&lossy::read(file).ok()?, client, server))?;
+    let has_socket = |pid: &i32| sockets_of(*pid).is_ok_and(|all| all.contains(&socket));
+    // A client is usually among the newest processes.
+    pids.iter().copied().rfind(has_socket)
 }
 
 /// Returns the other process with the same `image` as `pid`, if there is exactly one.

@@ -479,6 +479,7 @@ impl Node {
         assert!(self.handle.send(ToData::Client {
             stream: Stream::Unix(theirs),
             admission: Admission::Plain {
+                client: None,
                 volume: VolumeId(0),
                 start: None
             },

@@ -524,12 +524,11 @@ pub(super) enum Verb {
     /// becomes a link to a loop device on top of nbdfuse.
     ///
     /// Without a quorum, I/O on the device waits indefinitely. From feature level 2 on, the command
-    /// takes the volume's write lease, and is refused while another host has it. /dev/nbdN then
-    /// also reconnects after a restart of repld.
+    /// takes the volume's write lease, and is refused while the volume has another writer.
+    /// /dev/nbdN then also reconnects after a restart of repld.
     ///
-    /// No other client may write to an attached volume, because the device's cache would corrupt
-    /// it: detach before you restore a backup. A second device for the same volume on this host is
-    /// refused.
+    /// An attached volume is read-only for other clients, so detach before you restore a backup. A
+    /// second device for the same volume on this host is refused.
     ///
     /// With --at, the device shows the last point before that time, and the command prints how to
     /// mount it. This works on any node that has the point, even while repld is stopped. Writes to

@@ -6,6 +6,8 @@
 use replicator::types::VolumeId;
 use replicator::view::View;
 
+use super::client_id::ClientId;
+
 /// Why the control thread has accepted a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admission {
@@ -15,6 +17,8 @@ pub enum Admission {
         volume: VolumeId,
         /// The early start that the client belongs to.
         start: Option<EarlyStart>,
+        /// The client, or `None` if W5 does not apply: the config lets all clients write, or none.
+        client: Option<ClientId>,
     },
     /// The client's claim was accepted, and has opened this writer.
     Writer(Opening),

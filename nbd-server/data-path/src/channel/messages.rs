@@ -14,6 +14,7 @@ use replicator::write_lease::{Claim, ClaimRefusal, TakeRefusal};
 use tokio::sync::oneshot;
 
 use super::admission::{Admission, EarlyStart, Opening};
+use super::client_id::ClientId;
 use super::error::AdminError;
 use crate::nbd::Terms;
 use crate::tls::Encryption;
@@ -113,13 +114,22 @@ pub enum ToData {
         /// Answered at once.
         answer: oneshot::Sender<Result<(), ClaimRefusal>>,
     },
+    /// Asks whether a volume is read-only for a plain client that is still negotiating (W5).
+    IsBarred {
+        /// The volume that the client names.
+        volume: VolumeId,
+        /// The client.
+        client: ClientId,
+        /// Answered at once.
+        answer: oneshot::Sender<bool>,
+    },
     /// Closes an opened writer, unless its connection has arrived.
     AbandonWriter(Opening),
     /// Takes a write lease.
     TakeLease {
         /// The volume.
         volume: VolumeId,
-        /// Whether to end the lease of a host that still uses it.
+        /// Whether to end the lease of a host that still uses it, and a plain writer.
         take_over: bool,
         /// Whether the lease is for a rewind, which disconnects all other clients of the volume.
         for_rewind: bool,

@@ -10,6 +10,8 @@ use replicator::types::{NODES_MAX, NodeId, Time, VOLUMES_MAX};
 use replicator::view::{Diagnosis, View};
 use replicator::write_lease::LeaseView;
 
+use super::client_id::PlainClients;
+
 /// The state that the data thread publishes.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
@@ -19,6 +21,8 @@ pub struct Snapshot {
     pub diagnosis: Diagnosis,
     /// The write leases, by volume slot.
     pub write_leases: [Option<LeaseView>; VOLUMES_MAX],
+    /// The plain writers and the clients that are kept from writing, by volume slot.
+    pub plain_clients: [PlainClients; VOLUMES_MAX],
     /// The reservation that this node keeps, for itself or for another node.
     pub reservation: Option<ReservationView>,
     /// The latest unbroken contact with a majority of the voters.

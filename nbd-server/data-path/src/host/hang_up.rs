@@ -11,6 +11,12 @@ pub fn is_hung_up(socket: BorrowedFd<'_>) -> bool {
     matches!(events, Ok(Some(events)) if events.contains(PollFlags::POLLHUP))
 }
 
+/// Whether the other side of a socket sends nothing more. Its last bytes may still be unread.
+pub fn has_ended(socket: BorrowedFd<'_>) -> bool {
+    let ended = PollFlags::from_bits_retain(nix::libc::POLLRDHUP);
+    poll(&mut [PollFd::new(socket, ended)], PollTimeout::ZERO) == Ok(1)
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::Shutdown;
@@ -18,6 +24,15 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     use super::*;
+
+    #[test]
+    fn a_socket_ends_with_a_half_close_and_not_with_unread_bytes() {
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        std::io::Write::write_all(&mut theirs, b"x").unwrap();
+        assert!(!has_ended(ours.as_fd()));
+        theirs.shutdown(Shutdown::Write).unwrap();
+        assert!(has_ended(ours.as_fd()));
+    }
 
     #[test]
     fn a_socket_has_hung_up_only_once_both_directions_are_closed() {

@@ -3,6 +3,7 @@
 use thiserror::Error;
 
 use super::protocol::STRING_BYTES_MAX;
+use super::terms::Headers;
 
 /// The position of an export in the [`ExportTable`], counted from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,14 +16,23 @@ pub const CLAIM_SEPARATOR: char = '@';
 const REWINDING: &str =
     "the volume has an unfinished rewind: replctl status shows how to finish or abandon it";
 
-/// An option whose export name claims a write lease.
+/// An option that names an export, and whose answer depends on the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
-pub struct ClaimQuery {
-    /// The export name, with the claim.
+pub struct ExportQuery {
+    /// The export name, with the claim if it has one.
     pub export: String,
+    /// The format that the client has negotiated so far.
+    pub headers: Headers,
     /// Whether the option opens the export. Any other option must have no side effects.
     pub opens: bool,
+}
+
+impl ExportQuery {
+    /// Whether the export name claims a write lease.
+    pub fn has_claim(&self) -> bool {
+        self.export.contains(CLAIM_SEPARATOR)
+    }
 }
 
 /// A volume as NBD clients see it.
@@ -117,15 +127,20 @@ impl ExportTable {
         self.serving = serving;
     }
 
-    /// Allows export names with a claim. The owner of each session must then judge them: see
-    /// [`Session::claim_query`](super::Session::claim_query).
+    /// Allows export names with a claim. The owner of each session must then judge every name: see
+    /// [`Session::export_query`](super::Session::export_query).
     #[doc(hidden)]
     pub fn take_claims(&mut self) {
         self.takes_claims = true;
     }
 
+    /// Whether the owner of each session judges the export names.
+    pub(super) fn judges_names(&self) -> bool {
+        self.takes_claims
+    }
+
     /// Returns the volume's name if `name` has a claim and claims are allowed.
-    pub(super) fn claimed_volume<'a>(&self, name: &'a str) -> Option<&'a str> {
+    fn claimed_volume<'a>(&self, name: &'a str) -> Option<&'a str> {
         let parts = name.split_once(CLAIM_SEPARATOR);
         parts.filter(|_| self.takes_claims).map(|parts| parts.0)
     }

@@ -10,7 +10,7 @@ use thiserror::Error;
 use zerocopy::byteorder::big_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-use super::exports::{ClaimQuery, Export, ExportIndex, ExportTable};
+use super::exports::{Export, ExportIndex, ExportQuery, ExportTable};
 use super::protocol::{
     BLOCK_BYTES_MIN, BLOCK_BYTES_PREFERRED, EXPORT_NAME_ZEROES_BYTES, FLAG_FIXED_NEWSTYLE,
     FLAG_NO_ZEROES, GREETING_MAGIC, InfoType, OPTION_MAGIC, OPTION_REPLY_MAGIC, OptionCode,
@@ -138,8 +138,8 @@ pub(super) struct Negotiation {
     options: u32,
     state: State,
     buffer: Vec<u8>,
-    /// The claim in the buffered option, which the next step answers.
-    pub(super) claim_query: Option<ClaimQuery>,
+    /// The query for the buffered option, which the next step answers.
+    pub(super) export_query: Option<ExportQuery>,
 }
 
 /// The parsed data of an INFO or GO option.
@@ -169,7 +169,7 @@ impl Negotiation {
             options: 0,
             state: State::ClientFlags,
             buffer: Vec::new(),
-            claim_query: None,
+            export_query: None,
         }
     }
 
@@ -228,9 +228,9 @@ impl Negotiation {
                 if !self.fill(rest, received.len) {
                     return Ok(Some(Outcome::NeedInput));
                 }
-                if self.claim_query.take().is_none() {
-                    self.claim_query = self.claim_in(received.option, exports);
-                    if self.claim_query.is_some() {
+                if self.export_query.take().is_none() {
+                    self.export_query = self.query_in(received.option, exports);
+                    if self.export_query.is_some() {
                         return Ok(Some(Outcome::Answered));
                     }
                 }
@@ -251,8 +251,8 @@ impl Negotiation {
         }
     }
 
-    /// Returns the claim in the buffered option, if it has one.
-    fn claim_in(&self, option: OptionCode, exports: &ExportTable) -> Option<ClaimQuery> {
+    /// Returns the query for the buffered option, if the session's owner has to judge it.
+    fn query_in(&self, option: OptionCode, exports: &ExportTable) -> Option<ExportQuery> {
         let (name, opens) = match option {
             OptionCode::ExportName => {
                 (valid_name(&self.buffer)?, self.headers != Headers::Extended)
@@ -260,8 +260,9 @@ impl Negotiation {
             OptionCode::Go => (Query::parse(&self.buffer).ok()?.name, true),
             _ => (valid_name(split_string(&self.buffer)?.0)?, false),
         };
-        exports.claimed_volume(name).map(|_| ClaimQuery {
+        exports.judges_names().then(|| ExportQuery {
             export: name.to_owned(),
+            headers: self.headers,
             opens,
         })
     }

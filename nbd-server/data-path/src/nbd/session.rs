@@ -9,7 +9,8 @@
 //! It then moves the session to the thread that serves requests, together with any input that
 //! `negotiate` did not consume. That input goes first to [`next_request`](Session::next_request).
 
-use super::exports::{ClaimQuery, ExportIndex, ExportTable};
+use super::Echo;
+use super::exports::{ExportIndex, ExportQuery, ExportTable};
 use super::negotiation::{CloseReason, Negotiation, NegotiationEvent, Outcome, Tls};
 pub use super::terms::{Headers, Limits, Terms};
 use super::transmission::{FatalReason, Transmission, TransmissionEvent};
@@ -142,12 +143,12 @@ impl Session {
         (taken, event)
     }
 
-    /// Returns the claim that the next call of [`negotiate`](Self::negotiate) answers. The caller
-    /// must first judge it, and put the verdict into [`ExportTable::set_serving`].
+    /// Returns the option that the next call of [`negotiate`](Self::negotiate) answers. The caller
+    /// must first judge it, and put the verdict into the [`ExportTable`].
     #[doc(hidden)]
-    pub fn claim_query(&self) -> Option<&ClaimQuery> {
+    pub fn export_query(&self) -> Option<&ExportQuery> {
         match &self.phase {
-            Phase::Negotiation(negotiation, _) => negotiation.claim_query.as_ref(),
+            Phase::Negotiation(negotiation, _) => negotiation.export_query.as_ref(),
             Phase::Transmission(..) | Phase::Closed(_) => None,
         }
     }
@@ -165,6 +166,14 @@ impl Session {
             Phase::Negotiation(..) | Phase::Closed(_) => {
                 (0, TransmissionEvent::Fatal(FatalReason::NotInTransmission))
             }
+        }
+    }
+
+    /// Refuses the write that [`next_request`](Self::next_request) has just returned, with EPERM. The
+    /// following calls discard its payload of `len` bytes, and then return the rejection.
+    pub(crate) fn reject_write(&mut self, echo: Echo, len: u32, text: &'static str) {
+        if let Phase::Transmission(transmission, _) = &mut self.phase {
+            transmission.reject_write(echo, len, text);
         }
     }
 

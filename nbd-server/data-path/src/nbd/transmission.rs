@@ -188,6 +188,15 @@ impl Transmission {
         self.size_bytes = size_bytes;
     }
 
+    pub(super) fn reject_write(&mut self, echo: Echo, left_bytes: u32, text: &'static str) {
+        self.skipping = Some(Skip {
+            echo,
+            error: NbdError::Perm,
+            text,
+            left_bytes,
+        });
+    }
+
     /// Consumes input up to the end of one request. Returns the number of bytes consumed and the
     /// event.
     pub(super) fn step(&mut self, input: &[u8]) -> (usize, TransmissionEvent) {

@@ -18,13 +18,14 @@ use std::collections::VecDeque;
 
 use nix::errno::Errno;
 use replicator::io::{Answer, ClientError, ClientOp, READ_BYTES_MAX};
-use replicator::types::VolumeId;
+use replicator::types::{Time, VolumeId};
 use replicator::write_lease::WriterId;
 
 use self::pieces::{LargeRead, LargeWrite};
 use self::status::Status;
 use self::zeroes::Zeroes;
 
+use super::access::Access;
 pub use super::bounds::JOBS_MAX;
 use super::bounds::READ_AHEAD;
 use super::engine::{Asked, Core, Engine, Progress, ReadBudget};
@@ -44,6 +45,9 @@ const REQUESTS_PER_TURN: u32 = 32;
 
 /// The error message for clients with structured replies when the core fails a request.
 const FAILED: &str = "the request failed on the server: see replctl status and the repld log there";
+
+/// The error message for the write of a client that is not the volume's writer.
+const BARRED: &str = "the volume has another writer: replctl status on the server names it";
 
 const _: () = assert!(UNFRAGMENTED_BYTES_MAX <= READ_BYTES_MAX);
 
@@ -74,7 +78,10 @@ pub struct Client {
     volume: VolumeId,
     /// The core's name for this connection, if it has claimed the volume's write lease.
     writer: Option<WriterId>,
-    /// Whether the core has closed `writer`. No further request of this connection may run.
+    access: Access,
+    /// When the data thread received the connection.
+    since: Time,
+    /// Whether the connection's time as a writer is over. No further request of it may run.
     is_superseded: bool,
     session: Session,
     intake: Intake,
@@ -106,6 +113,8 @@ pub struct Client {
 enum Intake {
     /// Waiting for the next request.
     Requests,
+    /// A write, trim or zeroing on a connection that has no right to write yet.
+    FirstWrite(Request),
     /// A read that fits into one piece.
     Read {
         job: u32,
@@ -154,6 +163,8 @@ impl Client {
             link,
             volume,
             writer: None,
+            access: Access::Exempt,
+            since: Time(0),
             is_superseded: false,
             session,
             intake: Intake::Requests,
@@ -172,16 +183,63 @@ impl Client {
         }
     }
 
-    /// Makes the connection submit its requests as `writer`.
-    pub(super) fn with_writer(self, writer: Option<WriterId>) -> Self {
-        Self { writer, ..self }
+    /// Sets the connection's rights. It submits its requests as `writer`.
+    pub(super) fn admitted(self, since: Time, writer: Option<WriterId>, access: Access) -> Self {
+        Self {
+            writer,
+            access,
+            since,
+            ..self
+        }
+    }
+
+    pub(super) fn since(&self) -> Time {
+        self.since
+    }
+
+    pub(super) fn access(&self) -> Access {
+        self.access
+    }
+
+    pub(super) fn set_access(&mut self, access: Access) {
+        self.access = access;
+    }
+
+    /// Whether the client can still send requests. Asks the socket, because the next client may
+    /// arrive before the ring reports the end of this one.
+    pub(super) fn is_open(&self) -> bool {
+        self.over.is_none() && !matches!(self.intake, Intake::Ended) && !self.link.has_ended()
+    }
+
+    /// Finds out soon whether the client's host still has this connection.
+    pub(super) fn probe(&self) {
+        self.link.probe();
+    }
+
+    /// Parks the first write, so that it is judged again in every turn. Discards it if the client
+    /// has hung up, like any other blocked request.
+    pub(super) fn hold_back(&mut self, reads: &mut ReadBudget) -> Progress {
+        if !self.hung_up {
+            return Progress::Starved;
+        }
+        self.close(reads, LinkError::Closed.into());
+        Progress::Over
+    }
+
+    /// Makes sure that no further write of this plain connection runs. Closes it if it has written.
+    pub(super) fn end_writing(&mut self, reads: &mut ReadBudget) {
+        match self.access {
+            Access::Writer(_) => self.supersede(reads),
+            Access::Reader(client) => self.access = Access::Barred(client),
+            Access::Exempt | Access::Barred(_) => {}
+        }
     }
 
     pub(super) fn writer(&self) -> Option<WriterId> {
         self.writer
     }
 
-    /// Closes the connection because the core has closed its writer. The requests in its buffers
+    /// Closes the connection because its time as a writer is over. The requests in its buffers
     /// and in its socket are never read.
     pub(super) fn supersede(&mut self, reads: &mut ReadBudget) {
         self.is_superseded |= self.over.is_none();
@@ -301,6 +359,14 @@ impl Client {
                     left -= 1;
                     self.next_request(engine, key)
                 }
+                Intake::FirstWrite(_) if matches!(self.access, Access::Reader(_)) => {
+                    self.flush(engine, key);
+                    return Progress::AsksToWrite;
+                }
+                Intake::FirstWrite(request) => {
+                    self.admit(request);
+                    Ok(())
+                }
                 Intake::Read { job, length } => self.submit_read(engine, key, job, length),
                 Intake::SmallWrite {
                     job,
@@ -367,7 +433,7 @@ impl Client {
         self.link.consume(taken);
         match event {
             TransmissionEvent::NeedInput => {}
-            TransmissionEvent::Request(request) => self.begin(request),
+            TransmissionEvent::Request(request) => self.admit(request),
             TransmissionEvent::Done { echo } => self.replies.done(echo),
             TransmissionEvent::Reject { echo, error, text } => {
                 self.replies.error(echo, error, text);
@@ -378,6 +444,25 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// Begins a request, unless it would change the volume without the right to.
+    fn admit(&mut self, request: Request) {
+        let changes = matches!(
+            request.op,
+            Op::Write { .. } | Op::Trim { .. } | Op::WriteZeroes { .. }
+        );
+        match self.access {
+            Access::Reader(_) if changes => self.intake = Intake::FirstWrite(request),
+            Access::Barred(_) if changes => {
+                self.intake = Intake::Requests;
+                match request.op {
+                    Op::Write { len, .. } => self.session.reject_write(request.echo, len, BARRED),
+                    _ => self.replies.error(request.echo, NbdError::Perm, BARRED),
+                }
+            }
+            _ => self.begin(request),
+        }
     }
 
     fn begin(&mut self, request: Request) {

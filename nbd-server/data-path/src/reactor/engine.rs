@@ -426,6 +426,8 @@ pub enum Progress {
     Starved,
     /// The connection has more work, but yields to the others.
     More,
+    /// The connection of a plain client has its first write, on which the server must decide.
+    AsksToWrite,
     /// The connection is closed and its socket is shut down.
     Over,
 }

@@ -8,6 +8,7 @@
 mod hung_disks;
 mod light_turns;
 mod messages;
+mod plain_writers;
 mod snapshot;
 mod undo;
 mod writers;
@@ -27,6 +28,7 @@ use replicator::types::*;
 
 use self::undo::Undo;
 use self::writers::Writers;
+use super::access::Access;
 use super::acks::Acknowledgements;
 use super::admin::PendingCommands;
 use super::client::{Client, CloseReason};
@@ -45,7 +47,7 @@ use super::slab::Slab;
 use super::summary::SummaryFile;
 use super::tag::Tag;
 use super::{CLIENTS_MAX, PEERS_MAX};
-use crate::channel::{AdminError, DataEnd, ExitCode, ToControl, ToData};
+use crate::channel::{AdminError, ClientId, DataEnd, ExitCode, ToControl, ToData};
 use crate::nbd::{ExportIndex, Limits, Session, Terms};
 
 /// How long a stop waits for the core to apply the committed records. Giving up loses nothing,
@@ -105,6 +107,8 @@ pub struct Server<C> {
     bell: Rc<OwnedFd>,
     commands: PendingCommands,
     writers: Writers,
+    /// By volume slot, the last read-only client of the latest writer, and when it disconnected.
+    last_barred: [Option<(ClientId, Time)>; VOLUMES_MAX],
     undo: Undo,
     publisher: Publisher,
     acks: Acknowledgements,
@@ -201,6 +205,7 @@ impl<C: Core> Server<C> {
             bell,
             commands: PendingCommands::default(),
             writers: Writers::new(),
+            last_barred: [None; VOLUMES_MAX],
             undo: Undo::default(),
             acks: Acknowledgements::default(),
             has_news: true,
@@ -457,8 +462,13 @@ impl<C: Core> Server<C> {
                     let Some(client) = self.clients.get_mut(key) else {
                         continue;
                     };
-                    let progress = client.advance(&mut self.engine, key);
-                    client.queued = matches!(progress, Progress::Starved | Progress::More);
+                    let progress = match client.advance(&mut self.engine, key) {
+                        Progress::AsksToWrite => self.judge_first_write(key),
+                        progress => progress,
+                    };
+                    if let Some(client) = self.clients.get_mut(key) {
+                        client.queued = matches!(progress, Progress::Starved | Progress::More);
+                    }
                     self.reap_client(key);
                     progress
                 }
@@ -474,7 +484,7 @@ impl<C: Core> Server<C> {
             match progress {
                 Progress::More => self.runnable.push_back(runner),
                 Progress::Starved => self.parked.push_back(runner),
-                Progress::Waits | Progress::Over => {}
+                Progress::Waits | Progress::AsksToWrite | Progress::Over => {}
             }
         }
         if !self.parked.is_empty() {
@@ -492,12 +502,15 @@ impl<C: Core> Server<C> {
         if client.counted {
             let volume = name_of(&self.volumes, client.volume());
             let reason: &dyn std::fmt::Display = if client.is_superseded() {
-                &"its write lease has ended, or has a newer connection"
+                &"its write lease has ended, or a newer connection has replaced it"
             } else {
                 reason
             };
             tracing::info!("an NBD client of volume {volume} disconnected: {reason}");
             self.writers.end(client.writer());
+            if let Access::Barred(id) = client.access() {
+                self.last_barred[usize::from(client.volume().0)] = Some((id, self.engine.now));
+            }
             (client.counted, self.has_news) = (false, true);
             self.nbd_clients[usize::from(client.volume().0)] -= 1;
         }

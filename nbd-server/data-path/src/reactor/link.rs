@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
-use nix::sys::socket::{MsgFlags, Shutdown, send, shutdown};
+use nix::sys::socket::{MsgFlags, Shutdown, send, setsockopt, shutdown, sockopt};
 use replicator::memory::Buffer;
 use replicator::types::BLOCK_BYTES;
 
@@ -16,7 +16,7 @@ use super::sealed::{expect_no_padding, send_record};
 use super::stage::Stage;
 use super::tag::Tag;
 use crate::channel::Stream;
-use crate::host::hang_up::is_hung_up;
+use crate::host::hang_up::{has_ended, is_hung_up};
 use crate::tls::kernel::KernelRecords;
 use crate::tls::records::{ALERT, CLOSE_ALERT, HANDSHAKE, KEY_UPDATE};
 use crate::tls::{Encryption, RecordError};
@@ -205,6 +205,18 @@ impl Link {
         if !std::mem::replace(&mut self.half_closed, true) {
             self.watch(ring, tag);
         }
+    }
+
+    /// Whether the other side has closed at least its sending direction.
+    pub(super) fn has_ended(&self) -> bool {
+        has_ended(self.fd.as_fd())
+    }
+
+    /// Sends TCP keepalive probes after each idle second. A host that has given the connection up
+    /// answers with a reset. A silent host has as much time as before, by `TCP_USER_TIMEOUT`.
+    pub(super) fn probe(&self) {
+        // A Unix socket refuses the option, and its end is never lost.
+        let _ = setsockopt(&*self.fd, sockopt::TcpKeepIdle, &1);
     }
 
     /// Returns the received plaintext that has not been consumed.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `launch`, `event_loop` | the start of the thread, and its loop |
 //! | [`client`], [`replies`] | an NBD connection and its reply queue |
+//! | `access` | which plain client may write |
 //! | [`peer`] | a connection to a peer |
 //! | [`link`], [`stage`], [`sealed`] | a socket and its encryption |
 //! | [`disk`], [`mod@file`] | I/O on journal, metadata, stores, checksums and stage |
@@ -25,6 +26,7 @@
 //! | [`record`] | the I/O trace for power-cut tests |
 //! | [`counting_allocator`] | the count of allocations for tests |
 
+mod access;
 pub mod acks;
 pub mod admin;
 pub mod backing_files;

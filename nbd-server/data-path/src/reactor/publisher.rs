@@ -16,7 +16,7 @@ use replicator::write_lease::LeaseView;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::pool::Pool;
-use crate::channel::{IoEngine, Queues, Snapshot, ToControl, Trouble};
+use crate::channel::{IoEngine, PlainClients, Queues, Snapshot, ToControl, Trouble};
 
 /// The age at which the snapshot is renewed, to show that the data thread is running.
 pub const HEARTBEAT_NANOS: u64 = 250_000_000;
@@ -38,6 +38,7 @@ pub struct State<'a> {
     pub view: View,
     pub diagnosis: Diagnosis,
     pub write_leases: [Option<LeaseView>; VOLUMES_MAX],
+    pub plain_clients: [PlainClients; VOLUMES_MAX],
     pub reservation: Option<ReservationView>,
     pub contact: MajorityContact,
     pub undo: UndoView,
@@ -158,6 +159,7 @@ impl Publisher {
             view: state.view,
             diagnosis: state.diagnosis,
             write_leases: state.write_leases,
+            plain_clients: state.plain_clients,
             reservation: state.reservation,
             contact: state.contact,
             undo: state.undo,
@@ -211,6 +213,7 @@ impl Publisher {
             || self.last.trouble != *state.trouble
             || self.last.diagnosis != state.diagnosis
             || self.last.write_leases != state.write_leases
+            || self.last.plain_clients != state.plain_clients
             || self.last.reservation != state.reservation
             || discriminant(&self.last.undo) != discriminant(&state.undo)
             || last.peers.len() != view.peers.len()
@@ -241,6 +244,7 @@ mod tests {
                 view: empty.view,
                 diagnosis: empty.diagnosis,
                 write_leases: empty.write_leases,
+                plain_clients: empty.plain_clients,
                 reservation: empty.reservation,
                 contact: empty.contact,
                 undo: empty.undo,

@@ -114,6 +114,7 @@ pub(in crate::compat) fn for_control_thread(end: ControlEnd) -> io::Result<chann
                     Admission::Plain {
                         volume,
                         start: None,
+                        ..
                     },
                 terms,
                 leftover,
@@ -255,6 +256,7 @@ fn current(message: ToData) -> channel::ToData {
             admission: Admission::Plain {
                 volume,
                 start: None,
+                client: None,
             },
             terms,
             leftover,

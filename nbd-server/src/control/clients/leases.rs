@@ -18,7 +18,7 @@ use crate::control::common::deadlines::{deadline_in, time_until};
 use crate::control::common::{ANSWER_TIMEOUT, await_data_thread};
 use crate::host::clock::now as boottime;
 use crate::nbd::client::claim::OpenError;
-use crate::nbd::exports::{CLAIM_SEPARATOR, ClaimQuery};
+use crate::nbd::exports::{CLAIM_SEPARATOR, ExportQuery};
 
 /// The control thread's state of the write leases.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Clients {
     /// volume's writer, and the earlier writer is closed.
     pub(super) async fn judge_claim(
         &self,
-        query: &ClaimQuery,
+        query: &ExportQuery,
         is_local: bool,
     ) -> Result<Option<OpenedWriter>, OpenError> {
         let (name, claim, known) = parse(&query.export).map_err(OpenError::NotNow)?;
@@ -161,6 +161,15 @@ impl Clients {
         let granted = match await_data_thread(decided, ANSWER_TIMEOUT).await? {
             Ok(granted) => granted,
             Err(TakeRefusal::Level) => return Ok(None),
+            Err(TakeRefusal::Written) => {
+                let writer = self.writer_of(&self.cx.snapshot(), volume);
+                let text = format!(
+                    "{} is the writer of {name}: stop or disconnect it, or add --take-over to make \
+                     its writes fail",
+                    writer.as_deref().unwrap_or("another client")
+                );
+                return Err(AdminError::new(ExitCode::InUse, text));
+            }
             Err(refusal) => return Err(self.take_refusal(name, start, refusal)),
         };
         let timeout = time_until(deadline) + ANSWER_TIMEOUT;
@@ -306,8 +315,9 @@ mod tests {
         let bench = Bench::new(1);
         let clients = Clients::new(&bench.cx, &Rc::new(Trust::new(&bench.cx, None))).unwrap();
         let export = format!("rec@{:032}.17.00f00d", 1);
-        let query = ClaimQuery {
+        let query = ExportQuery {
             export,
+            headers: crate::nbd::Headers::Simple,
             opens: true,
         };
         for (serving, lease_until, is_sure) in [

@@ -26,6 +26,7 @@ impl Daemon {
         Report {
             io_engine: snapshot.io_engine.map(|engine| engine.name().to_owned()),
             write_leases,
+            writers: self.clients.writer_statuses(snapshot),
             majority_contact_ms: Some(snapshot.contact.length_ms(clock::now())),
             file_systems: Some(self.space.file_systems()),
             restart: self.restarts.status(snapshot),

@@ -22,6 +22,10 @@ use crate::write_lease::*;
 /// A disconnected owner keeps other hosts out for this many leases of the Primary (W2).
 const ABSENCE_LEASES: u64 = 3;
 
+/// How long a disconnected owner delays the first write of a plain client (W5). A device that still
+/// works needs less than a second to reconnect.
+const OWNER_WAIT_NS: u64 = 3_000_000_000;
+
 /// How far this node can serve a claim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Service {
@@ -300,6 +304,22 @@ impl Leases {
             self.end(env, disk, volume, reason);
         }
         self.checked_marks = Some(*disk.fences());
+    }
+
+    /// Whether the owner of the volume's lease is connected, or may be about to connect (W5).
+    /// `term_began_at` is `None` in an early phase, which serves only its own leases.
+    pub(crate) fn expects_owner<M: Memory>(
+        &self,
+        disk: &Disk<M>,
+        (now, term_began_at): (Time, Option<Time>),
+        volume: VolumeId,
+    ) -> bool {
+        let usage = self.usage(volume);
+        let can_connect = term_began_at.is_some() || usage.provisional.is_some();
+        let absent_since = usage.seen_at.max(term_began_at.unwrap_or_default());
+        self.newest(disk).get(volume).is_live()
+            && can_connect
+            && (usage.writer.is_some() || now < absent_since.after(OWNER_WAIT_NS))
     }
 
     /// Ends the lease of an owner that may be disconnected, because a client without a claim writes

@@ -84,6 +84,11 @@ impl<B: Buffer> Clients<B> {
         self.drop_writes_of_closed_writers();
     }
 
+    /// Drops the parked writes of a volume's plain clients, whose writer has ended (W4).
+    pub(crate) fn drop_plain_writes(&mut self, volume: VolumeId) {
+        self.drop_parked(|write, _| write.origin == Origin::Plain && write.span.volume == volume);
+    }
+
     /// Whether `writer` is still open for the request `op`.
     pub(crate) fn accepts(&self, writer: WriterId, op: &ClientOp<'_, B>) -> bool {
         let volume = match *op {

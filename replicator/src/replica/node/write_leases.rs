@@ -106,6 +106,24 @@ impl<M: Memory> Replica<M> {
         Ok(self.clients.open_writer(self.env.now(), volume))
     }
 
+    /// Whether the owner of the volume's lease is connected, or may be about to connect. The driver
+    /// holds the first write of a plain client back meanwhile (W5).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expects_owner(&self, now: Time, volume: VolumeId) -> bool {
+        let began_at = self.role().term().map(|term| term.began_at);
+        let leases = self.clients.leases();
+        leases.expects_owner(&self.disk, (now, began_at), volume)
+    }
+
+    /// Drops the writes of a volume's plain clients that have no place in the log. The driver calls
+    /// this when a plain writer gets a successor (W4).
+    #[doc(hidden)]
+    pub fn drop_plain_writes(&mut self, volume: VolumeId) {
+        self.routine.end();
+        self.clients.drop_plain_writes(volume);
+    }
+
     /// Whether `writer` is still open for the request `op`.
     #[doc(hidden)]
     #[must_use]

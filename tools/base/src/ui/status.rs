@@ -4,7 +4,7 @@
 
 use nbd_server::admin::{
     Connection, DiskState, Health, IntegrityStatus, Membership, PeerStatus, Report, Role,
-    VerifyRun, VerifyStatus, WriteLeaseStatus,
+    VerifyRun, VerifyStatus, WriteLeaseStatus, WriterStatus,
 };
 use nbd_server::config::size;
 use nbd_server::internal::admin::{Cause, Judgement};
@@ -268,7 +268,9 @@ pub fn table(status: &Report, causes: &[Cause], colour: bool) -> String {
         }
     }
     out.extend(status.write_leases.iter().map(write_lease));
-    if status.volumes.iter().any(|v| v.nbd_clients > Some(0)) {
+    out.extend(status.writers.iter().map(writer));
+    let mut in_use = status.volumes.iter().filter(|v| v.nbd_clients > Some(0));
+    if in_use.any(|v| status.writers.iter().all(|w| w.volume != v.name)) {
         out.push_str(
             "  clients: detach a volume before you restore a backup to it, or cached writes will \
              damage it\n",
@@ -295,6 +297,17 @@ fn write_lease(lease: &WriteLeaseStatus) -> String {
     let (volume, number) = (&lease.volume, lease.number);
     let purpose = if lease.rewinding { " for a rewind" } else { "" };
     format!("  {volume}: write lease {number} of {owner}{purpose}{state}\n")
+}
+
+fn writer(status: &WriterStatus) -> String {
+    let others = match &status.read_only_client {
+        Some(client) => format!("{client} got read-only access"),
+        None => "other clients are read-only".to_owned(),
+    };
+    format!(
+        "  {}: {} is the writer, so {others}\n",
+        status.volume, status.writer
+    )
 }
 
 /// Draws a progress bar that is `percent` full.

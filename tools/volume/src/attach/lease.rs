@@ -7,7 +7,7 @@ use nbd_server::admin::ExitCode;
 use nbd_server::admin::client::Client;
 use nbd_server::admin::lease::{self, Lease, LeaseError};
 use nbd_server::config::{Config, Node};
-use nbd_server::nbd::protocol::TransmissionFlags;
+use nbd_server::nbd::client::Client as NbdClient;
 use nbd_server::pacemaker;
 use repl_base::Failure;
 use repl_base::nodes::queries::{ask_each, other_hosts};
@@ -156,19 +156,15 @@ pub(super) fn take(
     Ok(Some(attachment.lease))
 }
 
-/// Whether the export is read-only, or `--socket` names a server that has no admin socket beside
-/// it.
+/// Whether the volume is read-only, or `--socket` names a server that has no admin socket beside
+/// it. The export's flag cannot tell the former, because it is also set beside another writer.
 fn needs_no_lease(request: &AttachRequest<'_>, error: &LeaseError) -> bool {
-    let Ok(client) = server::open(request) else {
-        return false;
-    };
-    let is_read_only = client
-        .details()
-        .flags
-        .contains(TransmissionFlags::READ_ONLY);
-    let _ = client.disconnect();
     let is_alone = !server::admin_socket(request.socket).exists();
-    is_read_only || (is_alone && matches!(error, LeaseError::Client(_)))
+    let is_exempt = match error {
+        LeaseError::Client(_) if is_alone => true,
+        _ => server::is_read_only(request.socket, request.volume),
+    };
+    is_exempt && server::open(request).map(NbdClient::disconnect).is_ok()
 }
 
 /// Releases the lease of a device that can no longer write, so that another host need not wait.

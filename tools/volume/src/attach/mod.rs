@@ -100,7 +100,7 @@ pub struct AttachArgs {
     /// Attach read-only
     #[arg(long)]
     pub read_only: bool,
-    /// End another host's write lease on the volume; that host's device fails
+    /// Take the volume from another host or client that writes to it; their writes fail
     #[arg(long, conflicts_with = "read_only")]
     take_over: bool,
     /// Reconnect only to this host's repld, and never follow the Primary to another host
@@ -296,7 +296,9 @@ pub fn attach(config: &Path, node: Option<String>, args: &AttachArgs) -> Result<
             let Err(failure) = create_device(&state, &request, method, &terms, &mut deadline)
             else {
                 rollback.commit();
-                warn_of_other_clients(&request, clients);
+                if !state.lease().exists() {
+                    warn_of_other_clients(&request, clients);
+                }
                 if is_bare(&args.device) && !kernel::is_nbd(&device) {
                     eprintln!("replctl: the device is the link {}", device.display());
                 }
@@ -358,13 +360,15 @@ fn warn_of_other_block_size(device: &Path, requested_bytes: u32) {
     }
 }
 
-/// Warns if other clients, such as a backup being restored, may write to the volume.
+/// Warns if other clients, such as a backup being restored, may be the volume's writer. Only a
+/// device without a write lease can be attached beside one.
 fn warn_of_other_clients(request: &AttachRequest<'_>, clients: Option<u32>) {
-    // A former owner's connection was counted before, and the device's own is counted now.
-    if clients > Some(0) && server::clients(request.socket, request.volume) != Some(1) {
+    // The device's own connection is counted now.
+    let is_alone = || server::clients(request.socket, request.volume) == Some(1);
+    if !request.read_only && clients > Some(0) && !is_alone() {
         eprintln!(
-            "replctl: other clients are connected to {}: their writes would damage a file system \
-             mounted from {}; detach the volume before you restore a backup",
+            "replctl: other clients are connected to {}: if one of them writes first, {} cannot \
+             write; replctl status --verbose names the writer",
             request.volume,
             request.device.display()
         );

@@ -95,9 +95,18 @@ pub(super) fn has_no_clients(socket: &Path, volume: &str) -> bool {
 /// Returns the number of NBD connections to the volume. Returns `None` if no `repld` serves the
 /// socket, or it does not answer.
 pub(super) fn clients(socket: &Path, volume: &str) -> Option<u32> {
+    volume_status(socket, volume)?.nbd_clients
+}
+
+fn volume_status(socket: &Path, volume: &str) -> Option<admin::VolumeStatus> {
     // An empty export name selects the only volume.
-    let named = |v: &&admin::VolumeStatus| volume.is_empty() || v.name == volume;
-    status(socket)?.volumes.iter().find(named)?.nbd_clients
+    let named = |v: &admin::VolumeStatus| volume.is_empty() || v.name == volume;
+    status(socket)?.volumes.into_iter().find(named)
+}
+
+/// Returns whether the config of the `repld` that has this NBD socket makes the volume read-only.
+pub(super) fn is_read_only(socket: &Path, volume: &str) -> bool {
+    volume_status(socket, volume).is_some_and(|volume| volume.read_only == Some(true))
 }
 
 /// Opens an NBD connection to the volume, with a short time-out.

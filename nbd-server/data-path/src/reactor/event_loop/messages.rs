@@ -8,6 +8,7 @@ use replicator::write_lease::{TakeRefusal, WriterId};
 
 use super::*;
 use crate::channel::{Admission, AnswerSender, Command, may_serve};
+use crate::reactor::access::Decision;
 
 impl<C: Core> Server<C> {
     /// Handles all messages that the control thread has sent. Stops the node if that thread has
@@ -55,9 +56,18 @@ impl<C: Core> Server<C> {
                     Admission::Plain { volume, .. } if self.is_rewinding(volume) => {
                         tracing::info!("refused an NBD client: {}", TakeRefusal::Rewinding);
                     }
-                    Admission::Plain { volume, start } => {
+                    Admission::Plain {
+                        volume,
+                        start,
+                        client,
+                    } => {
                         let serving = may_serve(&self.engine.core.view(), start);
-                        self.add_client(link, (volume, terms), serving, None);
+                        let access = match client {
+                            None => Access::Exempt,
+                            Some(client) if terms.read_only => Access::Barred(client),
+                            Some(client) => Access::Reader(client),
+                        };
+                        self.add_client(link, (volume, terms), serving, (None, access));
                     }
                     Admission::Writer(opening) => self.add_writer(link, opening, terms),
                 }
@@ -101,6 +111,13 @@ impl<C: Core> Server<C> {
             } => {
                 let _ = answer.send(self.check_claim(volume, (claim, known), opening));
             }
+            ToData::IsBarred {
+                volume,
+                client,
+                answer,
+            } => {
+                let _ = answer.send(matches!(self.decide(volume, &client), Decision::Bar(_)));
+            }
             ToData::AbandonWriter(opening) => self.writers.abandon(opening),
             ToData::TakeLease {
                 volume,
@@ -142,7 +159,7 @@ impl<C: Core> Server<C> {
         link: std::io::Result<Link>,
         (volume, terms): (VolumeId, Terms),
         serving: bool,
-        writer: Option<WriterId>,
+        (writer, access): (Option<WriterId>, Access),
     ) -> bool {
         let serving = serving && self.stop.is_none();
         let known = self.engine.core.volumes().get(volume);
@@ -170,7 +187,8 @@ impl<C: Core> Server<C> {
         };
         let export = ExportIndex(usize::from(volume.0));
         let session = Session::transmitting_on(export, bytes, terms, Limits::default());
-        let client = Client::new(link, volume, session, replies).with_writer(writer);
+        let client =
+            Client::new(link, volume, session, replies).admitted(self.engine.now, writer, access);
         if let Some(key) = self.clients.insert(client) {
             let name = super::name_of(&self.volumes, volume);
             tracing::info!("an NBD client of volume {name} is attached");

@@ -34,7 +34,7 @@ impl<C: Core> Server<C> {
     }
 
     fn publish_snapshot(&mut self) {
-        let undo = self.undo_view();
+        let (undo, plain_clients) = (self.undo_view(), self.plain_clients());
         let core = &mut self.engine.core;
         let both = core.replica().map(|replica| replica.view_and_diagnosis());
         let (view, diagnosis) = both.unwrap_or_else(|| (core.view(), core.diagnosis()));
@@ -48,6 +48,7 @@ impl<C: Core> Server<C> {
                 .unwrap_or_default(),
             reservation: core.replica().and_then(|r| r.reservation()),
             undo,
+            plain_clients,
             nbd_clients: self.nbd_clients,
             volumes: &self.volumes,
             trouble: self.disks.watch().trouble(),

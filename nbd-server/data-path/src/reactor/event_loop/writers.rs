@@ -68,7 +68,7 @@ impl<C: Core> Server<C> {
         let Some((volume, writer)) = self.writers.take_opened(opening) else {
             return tracing::info!("refused an NBD client: its claim was superseded");
         };
-        if !self.add_client(link, (volume, terms), true, Some(writer)) {
+        if !self.add_client(link, (volume, terms), true, (Some(writer), Access::Exempt)) {
             self.writers.end(Some(writer));
         }
     }
@@ -89,6 +89,11 @@ impl<C: Core> Server<C> {
         };
         let writer = replica.open_writer(self.engine.now, volume, claim)?;
         self.writers.opened[usize::from(volume.0)] = Some((opening, writer));
+        // The first write of a plain writer ends the lease only once its payload has arrived.
+        let has_plain_writer = |c: &Client| c.volume() == volume && c.access().writer().is_some();
+        if self.clients.find(has_plain_writer).is_some() {
+            self.end_plain_writer(volume, None);
+        }
         Ok(())
     }
 
@@ -101,6 +106,7 @@ impl<C: Core> Server<C> {
         committed: AnswerSender,
     ) -> Result<Granted, TakeRefusal> {
         let view = self.engine.core.view();
+        let is_written = self.plain_writers(volume).next().is_some();
         let replica = self.engine.core.replica();
         let replica = replica.filter(|_| view.level >= WRITE_LEASE_LEVEL);
         let replica = replica.ok_or(TakeRefusal::Level)?;
@@ -108,12 +114,16 @@ impl<C: Core> Server<C> {
         if self.stop.is_some() || !may_serve(&view, start) {
             return Err(TakeRefusal::NotServing);
         }
+        if is_written && !take_over {
+            return Err(TakeRefusal::Written);
+        }
         let id = self.commands.open(committed);
         let claim = match for_rewind {
             true => replica.take_rewind_lease(self.engine.now, id, volume, deadline),
             false => replica.take_write_lease(self.engine.now, id, volume, take_over, deadline),
         };
         let claim = claim.inspect_err(|_| self.commands.cancel(id))?;
+        self.end_plain_writer(volume, None);
         // A plain client may have connected since the rewind found the volume detached.
         let is_attached = |c: &Client| for_rewind && c.volume() == volume && c.over().is_none();
         while let Some(key) = self.clients.find(is_attached) {

@@ -296,6 +296,56 @@ fn a_rewind_drops_the_parked_writes_of_plain_clients() {
 }
 
 #[test]
+fn the_parked_writes_of_an_ended_plain_writer_neither_land_nor_end_the_new_lease() {
+    let mut node = Node::at_level(WRITE_LEASE_LEVEL);
+    node.is_held = true;
+    node.write(None, 1);
+    let claim = node.take(true).unwrap();
+    node.commit();
+    let writer = node.open(claim);
+    node.write(Some(writer), 2);
+    node.clients.drop_plain_writes(VolumeId(VOLUME.0 + 1));
+    assert_eq!(node.events(), []);
+    node.clients.drop_plain_writes(VOLUME);
+    assert_eq!(node.events(), [WriterEvent::Dropped(ReqId(1))]);
+    node.is_held = false;
+    node.commit();
+    assert_eq!(node.records()[1..], [Record::Write(2)]);
+}
+
+#[test]
+fn an_owner_is_expected_for_three_seconds_after_the_grant_its_connection_and_a_new_term() {
+    const WAIT_NS: u64 = 3_000_000_000;
+    let is_expected = |node: &Node, began_at| {
+        let (rig, leases) = (&node.bench.rig, &node.clients.leases);
+        leases.expects_owner(&rig.disk, (rig.env.now(), began_at), VOLUME)
+    };
+    let runs_out = |node: &mut Node, began_at| {
+        node.pass(WAIT_NS - 1);
+        assert!(is_expected(node, Some(began_at)));
+        node.pass(1);
+        assert!(!is_expected(node, Some(began_at)));
+    };
+    assert!(!is_expected(
+        &Node::at_level(WRITE_LEASE_LEVEL),
+        Some(Time(0))
+    ));
+    let (mut node, claim) = Node::attached();
+    assert!(
+        !is_expected(&node, None),
+        "an early phase refuses the claim"
+    );
+    runs_out(&mut node, Time(0));
+    let writer = node.open(claim);
+    node.pass(100 * WAIT_NS);
+    assert!(is_expected(&node, Some(Time(0))), "silence ends nothing");
+    node.clients.close_writer(node.bench.rig.env.now(), writer);
+    runs_out(&mut node, Time(0));
+    let now = node.bench.rig.env.now();
+    runs_out(&mut node, now);
+}
+
+#[test]
 fn a_parked_write_of_an_earlier_connection_never_lands() {
     let (mut node, claim) = Node::attached();
     let old = node.open(claim);

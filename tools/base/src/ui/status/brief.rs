@@ -10,7 +10,7 @@ use nbd_server::internal::admin::{FileSystem, Judgement};
 use super::all::{self, Asked};
 use super::{
     backup, bytes, headline, health, mounts, paint, paragraphs, paths, process_faults, served,
-    steps, title, undo,
+    steps, title, undo, writer,
 };
 use crate::ui::explain::hint_for;
 
@@ -30,6 +30,8 @@ pub fn brief(
                 .all(|c| c.node.as_deref() != Some(answer.node))
     };
     let mut facts = hosts(&me.name, answers) + &space(answers, &reports);
+    let writers = reports.iter().flat_map(|report| &report.writers);
+    facts.extend(writers.filter(|w| w.read_only_client.is_some()).map(writer));
     facts += &served::calls(reports.iter().copied());
     facts += &match backup::line(reports.iter().copied()) {
         line if line.is_empty()
