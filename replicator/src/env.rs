@@ -2,6 +2,7 @@
 //! queue of outputs for the driver.
 
 mod disk_time;
+mod rereads;
 mod tickets;
 
 use std::collections::VecDeque;
@@ -10,6 +11,7 @@ pub(crate) use self::disk_time::{Background, DataFile, Target, Work};
 pub(crate) use self::tickets::For;
 
 use self::disk_time::DiskTime;
+use self::rereads::Rereads;
 use self::tickets::Tickets;
 use crate::checksum::mix;
 use crate::config::ReplicaConfig;
@@ -27,6 +29,7 @@ pub(crate) struct Env<M: Memory> {
     token: u64,
     out: VecDeque<Output<M::Buffer>>,
     tickets: Tickets,
+    rereads: Rereads<M::Buffer>,
     disk_time: DiskTime,
     /// Nodes that were removed from the config since the process started.
     gone: Vec<NodeId>,
@@ -52,6 +55,7 @@ impl<M: Memory> Env<M> {
             token: mix(rng) >> 1,
             out: VecDeque::with_capacity(1024),
             tickets: Tickets::new(),
+            rereads: Rereads::new(),
             disk_time: DiskTime::default(),
             gone: Vec::new(),
             leaves_stores_alone: false,
@@ -197,7 +201,13 @@ impl<M: Memory> Env<M> {
             "a store that this node did not write is left as it is"
         );
         let ticket = self.ticket(what, Target::of(&op), Work::of(&op));
-        self.put(Output::Disk { ticket, op });
+        self.rereads.issue(ticket, op, &mut self.out);
+    }
+
+    /// Repeats a failed operation if it is a read whose error may be that of an adjacent read. If
+    /// this returns `true`, the ticket completes once more.
+    pub(crate) fn repeat_failed_read(&mut self, ticket: Ticket) -> bool {
+        self.rereads.on_error(ticket, &mut self.out)
     }
 
     /// Returns the ticket for a new disk operation.
@@ -211,6 +221,7 @@ impl<M: Memory> Env<M> {
     /// Releases the ticket of a finished disk operation, and returns the operation's purpose.
     pub(crate) fn complete(&mut self, ticket: Ticket) -> For {
         let (what, started) = self.tickets.take(ticket);
+        self.rereads.on_end(ticket, &mut self.out);
         self.disk_time.end(started, self.now);
         what
     }

@@ -70,7 +70,13 @@ impl For {
 
 /// The initial capacity. It exceeds the number of operations in flight in practice, so the table
 /// does not grow under load.
-const ROOM: usize = 1024;
+pub(super) const ROOM: usize = 1024;
+
+/// A small number that no two operations in flight share.
+#[inline]
+pub(super) fn slot(ticket: Ticket) -> usize {
+    ticket.0 as u32 as usize
+}
 
 /// The disk operations in flight. A ticket consists of a slot and the slot's use count, so a second
 /// completion of the same ticket is detected.

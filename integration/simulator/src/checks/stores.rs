@@ -98,6 +98,12 @@ pub(crate) fn check_disk_op(n: &Node, op: &DiskOp<SimBuffer>) {
             length,
             ..
         } => (*volume, *offset, *length),
+        // The repetition of a failed read may come after a shrink, and then only fails again.
+        DiskOp::StoreRead { volume, .. }
+            if (disks.stores.get(usize::from(volume.0))).is_some_and(|s| s.corruptions() > 0) =>
+        {
+            return;
+        }
         DiskOp::StoreRead {
             volume,
             offset,

@@ -197,7 +197,8 @@ impl Disk {
         Ok(pieces.map(|piece| piece[0].share(piece.len())).collect())
     }
 
-    fn readable(&self, block: u64, blocks: u64) -> Result<(), DiskError> {
+    /// Fails if one of the blocks is unreadable.
+    pub(crate) fn readable(&self, block: u64, blocks: u64) -> Result<(), DiskError> {
         let overlaps = |set: &BTreeSet<u64>| set.range(block..block + blocks).next().is_some();
         if overlaps(&self.bad) || overlaps(&self.worn) {
             return Err(DiskError::Os(EIO));

@@ -1,6 +1,7 @@
 //! The disk operations that one node has in flight, and the faults that are planned for them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use replicator::internal::undo::UndoOp;
 use replicator::io::*;
@@ -77,6 +78,14 @@ impl From<SideFile> for Target {
     }
 }
 
+/// The request into which the kernel has merged a read.
+#[derive(Clone, PartialEq, Eq)]
+struct Merged {
+    /// The ticket of its newest read.
+    newest: Ticket,
+    blocks: Range<u64>,
+}
+
 enum Operation {
     Write {
         block: u64,
@@ -90,6 +99,7 @@ enum Operation {
         buffer: SimBuffer,
         /// The result, if the disk was read when the operation started.
         early: Option<Result<Vec<Shared>, DiskError>>,
+        merged: Merged,
     },
     Flush {
         /// The flush covers the writes that had completed at this value of the disk's clock.
@@ -165,12 +175,16 @@ impl Flight {
         now: u64,
         rng: &mut Rng,
     ) -> Self {
-        let mut start_read = |disks: &mut Disks, target, offset, buffer| {
+        let mut start_read = |disks: &mut Disks, target, offset, buffer: SimBuffer| {
             let block = block_at(offset);
             let early = rng.chance(50).then(|| read(disks, target, block, &buffer));
             (
                 target,
                 Operation::Read {
+                    merged: Merged {
+                        newest: ticket,
+                        blocks: block..block + u64::from(buffer.blocks()),
+                    },
                     block,
                     buffer,
                     early,
@@ -417,6 +431,7 @@ impl DiskQueue {
             *fate = planned.unwrap_or(*fate);
         }
         let device_ns = self.start_on_device(&flight);
+        self.merge_with_adjacent_reads(&mut flight);
         self.flights.insert(id, flight);
         let mean = mean_ns * self.slow[kind];
         let duration = if rng.chance(2) {
@@ -425,6 +440,36 @@ impl DiskQueue {
             rng.between(mean / 4, mean * 2)
         };
         (device_ns + duration, planned)
+    }
+
+    /// Merges a new read with the adjacent reads in flight, as the kernel may do. One unreadable
+    /// block then fails all of them.
+    fn merge_with_adjacent_reads(&mut self, flight: &mut Flight) {
+        let Operation::Read { merged: all, .. } = &mut flight.operation else {
+            return;
+        };
+        let (own, mut joined) = (all.blocks.clone(), Vec::new());
+        for other in self.flights.values().filter(|f| f.target == flight.target) {
+            if let Operation::Read {
+                block,
+                buffer,
+                merged,
+                ..
+            } = &other.operation
+                && (*block == own.end || block + u64::from(buffer.blocks()) == own.start)
+            {
+                let (a, b) = (&all.blocks, &merged.blocks);
+                all.blocks = a.start.min(b.start)..a.end.max(b.end);
+                joined.push(merged.clone());
+            }
+        }
+        for other in self.flights.values_mut() {
+            if let Operation::Read { merged, .. } = &mut other.operation
+                && joined.contains(merged)
+            {
+                *merged = all.clone();
+            }
+        }
     }
 
     /// Returns the time that the operation's device adds to it.
@@ -478,9 +523,15 @@ impl DiskQueue {
                 block,
                 buffer,
                 early,
-            } => early
-                .unwrap_or_else(|| read(disks, target, block, &buffer))
-                .map(|pieces| buffer.fill(pieces)),
+                merged: Merged { blocks: merged, .. },
+            } => {
+                let (disk, end) = (target.disk(disks), block + u64::from(buffer.blocks()));
+                let before = disk.readable(merged.start, block - merged.start);
+                let others = before.and(disk.readable(end, merged.end - end));
+                others
+                    .and_then(|()| early.unwrap_or_else(|| read(disks, target, block, &buffer)))
+                    .map(|pieces| buffer.fill(pieces))
+            }
             Operation::Flush { mark } => self.flush(target, mark, disks, rng),
             // Equal tables give back the space of a change that did not happen.
             Operation::MakeRoom { own, volumes } if own == volumes => self.fit(&own, disks, rng),

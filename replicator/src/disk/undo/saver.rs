@@ -96,7 +96,7 @@ pub(super) struct Saver<B> {
     shared: Option<Shared>,
     /// The slots whose read has not been issued.
     unread: BlockSet,
-    /// The slots whose last read has failed. They are tried once more, one at a time.
+    /// The slots whose last read has failed. After a read of several, each is read separately.
     failed: BlockSet,
     /// The blocks that the earlier pieces have read.
     pub(super) read_blocks: u64,
@@ -310,9 +310,11 @@ impl<B: Buffer> Saver<B> {
     pub(super) fn on_read(&mut self, slots: Range<u32>, result: Result<(), DiskError>) {
         if result.is_ok() {
             slots.for_each(|slot| self.failed.remove(slot));
-        } else if !self.failed.has(slots.start) {
+        } else {
             self.failed.add(slots.start, slots.end - slots.start);
-            self.unread.add(slots.start, slots.end - slots.start);
+            if slots.len() > 1 {
+                self.unread.add(slots.start, slots.end - slots.start);
+            }
         }
     }
 

@@ -12,6 +12,9 @@ use crate::types::*;
 
 impl<M: Memory> Replica<M> {
     pub(super) fn on_disk_done(&mut self, ticket: Ticket, result: Result<(), DiskError>) {
+        if result.is_err() && self.env.repeat_failed_read(ticket) {
+            return;
+        }
         let purpose = self.env.complete(ticket);
         if !matches!(purpose, For::Journal { .. } | For::Read { .. }) {
             self.routine.end();
