@@ -85,7 +85,7 @@ pub mod data_thread {
 
 pub mod host {
     pub use data_path::host::{clock, durable, mount_table};
-    pub use data_path::reactor::{bpf, priority, thin};
+    pub use data_path::reactor::{bpf, priority, space_map, thin};
 
     pub use crate::host::memo::Memo;
     pub use crate::host::{

@@ -87,6 +87,18 @@ pub enum Event<'a, B> {
         /// The block's number.
         block: u64,
     },
+    /// Overwrites a block with zeroes, if no reachable node can read it (C5). Succeeds once that is
+    /// committed, or once the block turns out not to be lost.
+    ZeroLostBlock {
+        /// The id that the reply will carry.
+        id: AdminId,
+        /// The block's volume.
+        volume: VolumeId,
+        /// The block's number.
+        block: u64,
+        /// When to stop waiting.
+        deadline: Time,
+    },
     /// Appends a bookmark record (U9). Succeeds once the record is committed.
     Bookmark {
         /// The id that the reply will carry.

@@ -7,6 +7,8 @@ pub(crate) mod votes;
 use std::fmt::{self, Write as _};
 use std::ops::Deref;
 
+use std::sync::Arc;
+
 use arrayvec::{ArrayString, ArrayVec};
 
 use self::votes::{LastHost, Share, Votes};
@@ -153,7 +155,8 @@ pub struct Integrity {
     pub bad_blocks: u64,
     /// The bad blocks that were rewritten from a repair copy.
     pub repaired_blocks: u64,
-    /// The bad blocks of which no node has an intact copy.
+    /// The bad blocks of which no node had an intact copy. Each counts once, and the count starts
+    /// over when a verification finds this node intact.
     pub lost_blocks: u64,
     /// The pages of the checksum table that could not be read. Their blocks' checksums are unknown.
     pub sums_pages_lost: u32,
@@ -172,6 +175,20 @@ pub struct Finding {
     pub kind: FindingKind,
 }
 
+/// The most runs of lost blocks that a verification lists.
+pub const LOST_RUNS_MAX: usize = 128;
+
+/// Consecutive blocks that are bad on every node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LostRun {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The number of the first block.
+    pub block: u64,
+    /// The number of blocks.
+    pub blocks: u64,
+}
+
 /// The running verification, and the result of the last one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct VerifyView {
@@ -187,6 +204,8 @@ pub struct VerifyView {
     pub last: Option<(NodeId, Verified)>,
     /// The first findings of the latest verification that this node ran.
     pub findings: ArrayVec<Finding, 16>,
+    /// The first lost blocks of the last verification, if this node ran it.
+    pub lost: Option<Arc<[LostRun]>>,
 }
 
 /// A snapshot of a replica.
@@ -278,8 +297,8 @@ pub struct Diagnosis {
     pub unlisted: ArrayVec<Standing, NODES_MAX>,
     /// The same number as [`VerifyView::ended`].
     pub verifications_ended: u64,
-    /// One bit for each node on which the last verification left damaged blocks. A node that did
-    /// not run that verification knows only its own bit.
+    /// One bit for each node on which the last verification left damaged blocks other than lost
+    /// ones. A node that did not run that verification knows only its own bit.
     pub damaged_nodes: u8,
     /// The code behind [`View::health_reason`].
     #[doc(hidden)]

@@ -346,18 +346,22 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Verb::Verify { stop: true, .. } => send(node, &Request::StopVerify),
         Verb::Verify {
             repair,
+            zero_lost,
             rate,
             json,
             if_primary,
             ..
         } => {
             let options = verify::Options {
-                repair,
+                repair: repair || zero_lost,
                 bytes_per_second: rate.unwrap_or(0),
                 json,
                 if_primary,
             };
-            verify::verify(node, &options)
+            match zero_lost {
+                true => verify::zero_lost(node, &options, &confirm),
+                false => verify::verify(node, &options),
+            }
         }
         Verb::Connect { peer } => {
             let peer = known_peer(config, node, peer)?;

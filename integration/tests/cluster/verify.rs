@@ -202,3 +202,99 @@ fn a_scheduled_scrub_starts_automatically() {
     }
     scene.stop_and_compare(0);
 }
+
+/// Returns a cluster whose blocks 0 to 7 of `db` hold ones, and of which `lost` are bad on all nodes.
+fn with_lost_blocks(lost: &[u64]) -> Scene {
+    let mut scene = Scene::serving(small());
+    let mut client = scene.open(0, "db");
+    client.write_at(0, &[1; 8 * 4096], true).expect("written");
+    client.disconnect().expect("detached");
+    (1..3).for_each(|node| scene.await_caught_up(node, 0));
+    // The hold moves all writes to the stores.
+    for verb in ["suspend-io", "resume-io"] {
+        scene.cluster.expect_done(0, &[verb]).expect("done");
+    }
+    for node in 0..3 {
+        for block in lost {
+            flip(&scene.cluster.store(node, "db"), *block);
+        }
+    }
+    scene
+}
+
+#[test]
+fn a_block_that_no_node_has_is_an_alarm_until_it_is_zeroed_and_makes_no_node_unfit() {
+    let mut scene = with_lost_blocks(&[2, 3]);
+    for options in [&[][..], &["--repair"], &["--repair"]] {
+        let (code, result) = verify(&scene, 1, options);
+        assert_eq!(code, exit::FAILED);
+        let run = serde_json::json!({"volume": "db", "block": 2, "blocks": 2});
+        assert_eq!(result["lost"], Value::Array(vec![run]));
+        for node in 0..3 {
+            scene.await_status(node, "it reports the loss", |s| {
+                s.health_reason.contains("no node has a good copy")
+            });
+        }
+        scene
+            .cluster
+            .expect_done(0, &["can-stop"])
+            .expect("another node can take over");
+    }
+    let status = scene.cluster.ctl(0, &["status"], BOUND).expect("it runs");
+    assert!(status.stdout.contains("LOST BLOCKS 2"), "{}", status.stdout);
+
+    let zero = |scene: &Scene, node| {
+        let verb = ["verify", "--zero-lost", "--confirm", "pbx"];
+        scene.cluster.ctl(node, &verb, BOUND).expect("it runs")
+    };
+    assert!(zero(&scene, 1).message().contains("on pbx-a"));
+    // This host cannot see what an NBD client keeps in the blocks.
+    let client = scene.open(0, "db");
+    assert!(zero(&scene, 0).message().contains("unmount and detach"));
+    client.disconnect().expect("detached");
+    assert_eq!(zero(&scene, 0).code, exit::DONE);
+    for node in 0..3 {
+        scene.await_status(node, "it is ok", |s| s.health_reason.is_empty());
+    }
+    let status = scene.cluster.ctl(0, &["status"], BOUND).expect("it runs");
+    assert!(!status.stdout.contains("LOST"), "{}", status.stdout);
+}
+
+#[test]
+fn a_block_is_zeroed_only_if_it_is_still_lost() {
+    use nbd_server::admin::client::Client;
+    use nbd_server::internal::admin::{Request, Response};
+
+    let scene = with_lost_blocks(&[1, 2]);
+    // Block 0 is intact, 1 is lost, 2 is written again, and 3 has a copy on the other nodes.
+    flip(&scene.cluster.store(0, "db"), 3);
+    let mut client = scene.open(0, "db");
+    client
+        .write_at(2 * 4096, &[1; 4096], true)
+        .expect("written");
+    let config = nbd_server::config::Config::load(scene.cluster.config()).expect("valid");
+    for (block, is_done) in [
+        (0, true),
+        (1, true),
+        (2, true),
+        (3, true),
+        (u64::MAX, false),
+    ] {
+        let request = Request::ZeroLostBlock {
+            volume: "db".into(),
+            block,
+            timeout_ms: 60_000,
+        };
+        let mut admin = Client::connect_to(&config.nodes[0]).expect("it runs");
+        let answer = admin.request(&request).expect("an answer");
+        assert_eq!(
+            matches!(answer, Response::Done { .. }),
+            is_done,
+            "{answer:?}"
+        );
+    }
+    let (mut found, mut expected) = (vec![0; 8 * 4096], vec![1; 8 * 4096]);
+    client.read_at(0, &mut found).expect("no block is lost");
+    expected[4096..2 * 4096].fill(0);
+    assert!(found == expected);
+}

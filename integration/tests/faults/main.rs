@@ -14,6 +14,7 @@ mod full;
 mod idle;
 mod links;
 mod loops;
+mod lost_blocks;
 mod mounts;
 mod patience;
 mod stage;
@@ -99,6 +100,8 @@ fn main() {
     );
     let on_loops = cases!(LoopMount:
         patience::a_frozen_file_system_under_all_nodes_costs_no_term_or_request,
+        lost_blocks::lost_blocks_of_ext4_are_named_and_zeroed,
+        lost_blocks::lost_blocks_of_xfs_are_named_and_zeroed,
         idle::a_disk_that_stops_taking_writes_is_reported_without_a_write,
     );
     let (disk, device) = (Disk::missing(), Device::missing());

@@ -447,6 +447,7 @@ pub(super) fn answer_timeout(request: &Request) -> Duration {
         | Request::TakeLease { timeout_ms, .. }
         | Request::ReleaseLease { timeout_ms, .. }
         | Request::RepairBlock { timeout_ms, .. }
+        | Request::ZeroLostBlock { timeout_ms, .. }
         | Request::Mark { timeout_ms, .. }
         | Request::BeginRewind { timeout_ms, .. }
         | Request::EndRewind { timeout_ms, .. }

@@ -90,7 +90,7 @@ pub use status::{
 };
 pub use verdict::Stopping;
 pub(crate) use verdict::{Cause, Judgement};
-pub use verify::{VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
+pub use verify::{LostBlocks, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus};
 
 pub use crate::compat::admin::{Request, Response, read_request};
 pub use crate::compat::verdict::{Answer, Verdict, stopping, verdict, verdict_of_reports};

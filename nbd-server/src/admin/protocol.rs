@@ -237,6 +237,15 @@ pub enum Request {
         #[serde(default)]
         bytes_per_second: u64,
     },
+    /// Overwrites a block with zeroes, if no reachable node can read it. Any other block stays.
+    ZeroLostBlock {
+        /// The name of the volume.
+        volume: String,
+        /// The number of the block.
+        block: u64,
+        /// How long to try, in milliseconds.
+        timeout_ms: u64,
+    },
     /// Ends the verification that this node runs.
     StopVerify,
     /// Replaces the findings that a program on this host reports about the node.
@@ -384,6 +393,9 @@ impl Request {
             Self::Mark { name, .. } => {
                 let name = name.parse::<replicator::internal::undo::Bookmark>().ok()?;
                 format!("mark {}", crate::host::shell::quoted(name.as_str()))
+            }
+            Self::ZeroLostBlock { volume, block, .. } => {
+                format!("verify --zero-lost (block {block} of {volume})")
             }
             Self::BeginRewind { volume, .. } => format!("rewind {volume}"),
             Self::EndRewind { export, .. } => {

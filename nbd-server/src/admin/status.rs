@@ -162,7 +162,7 @@ pub struct IntegrityStatus {
     pub bad_blocks: Option<u64>,
     /// Bad blocks that were rewritten from an intact copy.
     pub repaired_blocks: Option<u64>,
-    /// Bad blocks of which no node has an intact copy.
+    /// Bad blocks of which no node had an intact copy, since a verification last found none.
     pub lost_blocks: Option<u64>,
     /// Pages of the checksum table that could not be read.
     pub sums_pages_lost: Option<u32>,

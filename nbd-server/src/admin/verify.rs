@@ -43,6 +43,9 @@ pub struct VerifyCounts {
     pub differing_blocks: u64,
     /// Bad or differing blocks that were not repaired.
     pub left_blocks: u64,
+    /// Blocks that are bad on every node. Each copy of one counts in `left_blocks`.
+    #[serde(default)]
+    pub lost_blocks: u64,
 }
 
 /// The result of a verification.
@@ -63,6 +66,20 @@ pub struct VerifyResult {
     /// The first faulty blocks. Only the node that ran the verification has them.
     #[serde(default)]
     pub findings: Vec<VerifyFinding>,
+    /// The first blocks that are bad on every node. Only the node that ran the verification has them.
+    #[serde(default)]
+    pub lost: Vec<LostBlocks>,
+}
+
+/// Consecutive blocks that are bad on every node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostBlocks {
+    /// The volume.
+    pub volume: String,
+    /// The number of the first 4 KiB block, counted from 0.
+    pub block: u64,
+    /// The number of blocks.
+    pub blocks: u64,
 }
 
 /// A faulty copy of a block.

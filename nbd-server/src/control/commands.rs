@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use replicator::internal::undo::BadBookmark;
 use replicator::io::AdminCommand;
 use replicator::meta::volumes::VolumeRecord;
-use replicator::types::Time;
+use replicator::types::{Time, VolumeId};
 
 use crate::admin::votes::{DECISION_TIMEOUT, Decision};
 use crate::admin::{AdminError, ExitCode};
@@ -100,20 +100,38 @@ impl Commands {
         block: u64,
         timeout_ms: u64,
     ) -> Result<(), AdminError> {
-        let volume = self.cx.volumes().and_then(|all| Some(all.find(name)?.0));
-        let unknown = || {
-            AdminError::new(
-                ExitCode::Failed,
-                format!("this node serves no volume {name:?}"),
-            )
-        };
-        let command = Command::RepairBlock {
-            volume: volume.ok_or_else(unknown)?,
-            block,
-        };
+        let volume = self.served_volume(name)?;
+        let command = Command::RepairBlock { volume, block };
         self.cx
             .run(command, time_until(deadline_in(timeout_ms)))
             .await
+    }
+
+    /// Overwrites a block with zeroes, if no reachable node can read it.
+    pub(super) async fn zero_lost_block(
+        &self,
+        name: &str,
+        block: u64,
+        timeout_ms: u64,
+    ) -> Result<(), AdminError> {
+        self.cx.refuse_if_stopping()?;
+        let (volume, deadline) = (self.served_volume(name)?, deadline_in(timeout_ms));
+        let command = Command::ZeroLostBlock {
+            volume,
+            block,
+            deadline,
+        };
+        self.cx
+            .run(command, time_until(deadline) + ANSWER_TIMEOUT)
+            .await
+    }
+
+    fn served_volume(&self, name: &str) -> Result<VolumeId, AdminError> {
+        let volume = self.cx.volumes().and_then(|all| Some(all.find(name)?.0));
+        volume.ok_or_else(|| {
+            let text = format!("this node serves no volume {name:?}");
+            AdminError::new(ExitCode::Failed, text)
+        })
     }
 
     async fn demote(&self, command: Command) -> Result<(), AdminError> {

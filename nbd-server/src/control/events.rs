@@ -148,9 +148,11 @@ mod tests {
                 bad_blocks: 0,
                 differing_blocks: 0,
                 left_blocks: 0,
+                lost_blocks: 0,
             };
             let mut status = example();
             status.verify.last = Some(VerifyResult {
+                lost: Vec::new(),
                 ended: ended.into(),
                 by: "a".into(),
                 finished,

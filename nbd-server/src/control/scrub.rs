@@ -24,7 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use self::adopted::FirstRun;
 use crate::admin::{
-    Finding, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun, VerifyStatus, timestamp,
+    Finding, LostBlocks, Status, VerifyCounts, VerifyFinding, VerifyResult, VerifyRun,
+    VerifyStatus, timestamp,
 };
 use crate::channel::Snapshot;
 use crate::config::{Config, NodeRole};
@@ -63,6 +64,9 @@ struct Saved {
     /// Whether every block of this node is known to have a checksum. Version 0.7.0 did not record it.
     #[serde(default)]
     has_all_sums: bool,
+    /// Whether a verification has found blocks that are bad on every node.
+    #[serde(default)]
+    has_lost_blocks: bool,
 }
 
 /// The verification schedule and the last result.
@@ -77,8 +81,6 @@ struct Dates {
     ended_count: u64,
     /// The same count at the last update of `saved.damaged`.
     damage_ended_count: u64,
-    /// The count of lost blocks when a verification last left nothing damaged.
-    lost_repaired: u64,
     saver: Arc<Mutex<Saver>>,
 }
 
@@ -136,7 +138,6 @@ impl Dates {
             ahead_since: None,
             ended_count: 0,
             damage_ended_count: 0,
-            lost_repaired: 0,
             saver: Arc::default(),
         };
         if is_new && node.role == NodeRole::Data {
@@ -221,6 +222,14 @@ impl Dates {
                 kind: f.kind.to_string(),
             })
         });
+        let runs = view.verify.lost.iter().flat_map(|runs| runs.iter());
+        let lost = runs.filter_map(|run| {
+            Some(LostBlocks {
+                volume: volumes.get(run.volume)?.name.to_string(),
+                block: run.block,
+                blocks: run.blocks,
+            })
+        });
         if verified.is_clean() {
             self.saved.clean_at = Some(now());
         }
@@ -235,6 +244,7 @@ impl Dates {
             missed: missed.filter_map(name).collect(),
             counts: counts(&verified),
             findings: findings.collect(),
+            lost: lost.collect(),
         });
         self.save();
     }
@@ -302,6 +312,7 @@ fn counts(verified: &Verified) -> VerifyCounts {
         bad_blocks: verified.bad,
         differing_blocks: verified.differing,
         left_blocks: verified.left,
+        lost_blocks: verified.lost.into(),
     }
 }
 

@@ -5,8 +5,8 @@
 //! while the log has no room, or while their stream has used up its part of it (`shares`). `reads`
 //! assembles the newest committed contents of blocks. `early` serves clients before a promotion,
 //! and `hold` pauses writes for a backup. `write_leases` decides which host may reconnect, and
-//! `writers` applies that to the requests. `bookmarks` names points for undo. Answers are released
-//! only while the Primary's lease is valid.
+//! `writers` applies that to the requests. `bookmarks` names points for undo, and `lost_block`
+//! zeroes a block that no node has. Answers are released only while the Primary's lease is valid.
 
 mod admission;
 mod batch;
@@ -14,6 +14,7 @@ pub(super) mod bookmarks;
 pub(super) mod early;
 mod gathering;
 pub(super) mod hold;
+pub(super) mod lost_block;
 mod parked;
 mod reads;
 mod request;

@@ -10,6 +10,7 @@
 //! | `frames`, `commands`, `completions` | dispatch each input to its mechanism |
 //! | `write_leases`, `reservation` | the events and queries for write leases and reservations |
 //! | `undo` | the events and queries for the undo file, bookmarks and rewinds |
+//! | `lost_blocks` | the zeroing of blocks that no node has |
 //! | `service_continuity` | demotions that keep the lease, and stalled disks |
 //! | `votes` | withheld votes and distrusted witnesses |
 //! | `lend` | the context that each mechanism gets |
@@ -24,6 +25,7 @@ mod facts;
 mod following;
 mod frames;
 mod lend;
+mod lost_blocks;
 mod reservation;
 mod role;
 mod routine;
@@ -46,6 +48,7 @@ use self::role::Role;
 use self::routine::Routine;
 use super::clients::bookmarks::Bookmarks;
 use super::clients::hold::Hold;
+use super::clients::lost_block::LostBlockZeroer;
 use super::clients::{self, CLIENT_BLOCKS_MIN, Clients, Origin};
 use super::common::append::AppendGate;
 use super::common::condition::Action;
@@ -132,6 +135,7 @@ pub struct Replica<M: Memory> {
     clients: Clients<M::Buffer>,
     hold: Hold,
     bookmarks: Bookmarks,
+    zeroer: LostBlockZeroer<M::Buffer>,
     volume_changes: VolumeChanges,
 
     resync: Resync,
@@ -222,6 +226,12 @@ impl<M: Memory> Replica<M> {
             Event::TimeOfDay(time) => self.disk.set_time_of_day(time),
             Event::Undo(change) => self.disk.change_undo(&mut self.env, change),
             Event::BadBlock { id, volume, block } => self.repair_block(id, volume, block),
+            Event::ZeroLostBlock {
+                id,
+                volume,
+                block,
+                deadline,
+            } => self.request_zeroing(id, (volume, block), deadline),
             Event::Bookmark { id, name, deadline } => self.request_bookmark(id, name, deadline),
         }
     }

@@ -330,4 +330,6 @@ impl Repairs<Heap> for NoCopies {
     fn overlaps(&self, _: VolumeId, _: Range<u64>) -> bool {
         false
     }
+
+    fn forget_losses(&mut self) {}
 }

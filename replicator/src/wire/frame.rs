@@ -415,6 +415,7 @@ impl Frame {
             }
             Self::Verify(VerifyFrame::Verified(verified)) => {
                 verified.missed = numbers.of_bits(verified.missed);
+                verified.damaged = numbers.of_bits(verified.damaged);
             }
             _ => {}
         }

@@ -300,11 +300,16 @@ pub(super) enum Verb {
     ///
     /// I/O continues meanwhile. Run it on any data node; one verification runs at a time. It exits
     /// 0 if all copies are intact and equal, or were repaired. It exits 1 if damage remains or a
-    /// node was left out. Ctrl-C does not stop the verification; --stop does.
+    /// node was left out. Ctrl-C does not stop the verification; --stop does. On the host that has
+    /// a volume mounted, it names the files with blocks that no node can read.
     Verify {
         /// Repair bad blocks from a good copy
         #[arg(long)]
         repair: bool,
+        /// Repair, and then overwrite the blocks that no node can read with zeroes; asks for the
+        /// resource's name, unless they are all in free space
+        #[arg(long, conflicts_with_all = ["json", "if_primary"])]
+        zero_lost: bool,
         /// Read at most this much per second, such as 50MiB [default: as fast as the client load
         /// allows]
         #[arg(long, value_name = "SIZE", value_parser = rate)]
@@ -316,7 +321,7 @@ pub(super) enum Verb {
         #[arg(long)]
         if_primary: bool,
         /// Stop the verification that this node runs
-        #[arg(long, conflicts_with_all = ["repair", "rate", "json", "if_primary"])]
+        #[arg(long, conflicts_with_all = ["repair", "zero_lost", "rate", "json", "if_primary"])]
         stop: bool,
     },
     /// Resume replication with a peer

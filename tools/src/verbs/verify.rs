@@ -1,5 +1,7 @@
 //! `replctl verify`: starts a verification, shows its progress, and prints the result.
 
+mod lost;
+
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
@@ -35,23 +37,84 @@ pub(crate) struct Options {
 
 /// Starts a verification and waits for it to end. Fails unless the result is clean.
 pub(crate) fn verify(node: &Node, options: &Options) -> Result<(), Failure> {
-    let first = status(&mut Client::connect_to(node)?)?;
-    if options.if_primary && first.role != Role::Primary {
+    if options.if_primary && status(&mut Client::connect_to(node)?)?.role != Role::Primary {
         return Ok(());
     }
+    run(node, options)?.into_result(options)
+}
+
+/// Verifies, and zeroes the lost blocks until a verification finds no more that can be zeroed. The
+/// last verification ends the alarm on all nodes.
+pub(crate) fn zero_lost(
+    node: &Node,
+    options: &Options,
+    confirm: &dyn Fn(&str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let first = status(&mut Client::connect_to(node)?)?;
+    if first.role != Role::Primary {
+        let primary = first.primary.as_deref().unwrap_or("a promoted node");
+        bail!("only the Primary can zero lost blocks: run this command on {primary}");
+    }
+    let mut outcome = run(node, options)?;
+    while let Some(report) = lost::zero(node, &outcome.losses, confirm)? {
+        print(&report)?;
+        let before = std::mem::replace(&mut outcome, run(node, options)?);
+        if outcome.result.counts.lost_blocks >= before.result.counts.lost_blocks {
+            bail!("zeroes did not reduce the lost blocks: the disks keep failing, so replace them");
+        }
+    }
+    outcome.into_result(options)
+}
+
+/// A verification that has ended.
+struct Outcome {
+    result: VerifyResult,
+    losses: Vec<lost::Loss>,
+    /// The result of [`unfit_peers`] at the end.
+    unfit: Vec<String>,
+}
+
+impl Outcome {
+    fn into_result(self, options: &Options) -> Result<(), Failure> {
+        let result = &self.result;
+        if result.clean {
+            return Ok(());
+        }
+        let mut reasons = vec![match result.counts.lost_blocks {
+            lost if lost > 0 && result.finished => format!(
+                "no node has a good copy of {}: {}",
+                counted(lost, "block"),
+                lost::next_step(&self.losses)
+            ),
+            _ => failure_reason(result, options.repair),
+        }];
+        if !result.missed.is_empty() {
+            reasons.extend(self.unfit);
+        }
+        Err(Failure::Failed(reasons.join("; ")))
+    }
+}
+
+/// Runs one verification, and prints its result.
+fn run(node: &Node, options: &Options) -> Result<Outcome, Failure> {
+    let first = status(&mut Client::connect_to(node)?)?;
     let mut client = begin(node, options)?;
     for reason in unfit_peers(&first) {
         eprintln!("replctl: {reason}; verify waits 10 s for it after the other nodes are compared");
     }
     let bar = bar::bytes(0, "verify");
-    let (result, unfit) = loop {
+    let last = loop {
         let status = status(&mut client)?;
-        let unfit = unfit_peers(&status);
         // The status shows the run before the request is answered, so no run means that it has
         // ended.
-        match status.verify.running.filter(|run| run.counts.is_some()) {
-            Some(run) => show(&bar, &run),
-            None => break (status.verify.last, unfit),
+        match status
+            .verify
+            .running
+            .as_ref()
+            .filter(|run| run.counts.is_some())
+        {
+            Some(run) => show(&bar, run),
+            None => break status,
         }
         if status.last_progress_ms > Some(STALL_MS) {
             bail!(
@@ -63,20 +126,21 @@ pub(crate) fn verify(node: &Node, options: &Options) -> Result<(), Failure> {
         std::thread::sleep(PAUSE);
     };
     bar.finish_and_clear();
-    let result = result.ok_or(Failure::UnexpectedAnswer)?;
+    let result = last.verify.last.clone().ok_or(Failure::UnexpectedAnswer)?;
     if options.json {
         print(&(to_json(&result, true)? + "\n"))?;
     } else {
         print(&format_result(&result, options.repair))?;
     }
-    if result.clean {
-        return Ok(());
+    let losses = lost::examine(node, &last, &result.lost);
+    if !losses.is_empty() && !options.json {
+        print(&lost::format(&losses, result.counts.lost_blocks))?;
     }
-    let mut reasons = vec![failure_reason(&result, options.repair)];
-    if !result.missed.is_empty() {
-        reasons.extend(unfit);
-    }
-    Err(Failure::Failed(reasons.join("; ")))
+    Ok(Outcome {
+        result,
+        losses,
+        unfit: unfit_peers(&last),
+    })
 }
 
 /// Starts a verification. A node that has just started may need a moment to catch up first.
@@ -200,10 +264,7 @@ fn failure_reason(result: &VerifyResult, repair: bool) -> String {
     if result.counts.left_blocks > 0 {
         let blocks = counted(result.counts.left_blocks, "block");
         return if repair {
-            format!(
-                "{blocks} could not be repaired: no good copy was reachable; see repld's \
-                 log"
-            )
+            format!("{blocks} could not be repaired: no good copy was reachable; see repld's log")
         } else {
             format!("damage or differences in {blocks}: run replctl verify --repair")
         };
@@ -233,6 +294,7 @@ mod tests {
             missed: Vec::new(),
             counts: VerifyCounts::default(),
             findings: Vec::new(),
+            lost: Vec::new(),
         };
         result.counts.wire_bytes = 1000;
         let text = format_result(&result, false);

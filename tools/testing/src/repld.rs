@@ -142,6 +142,7 @@ pub fn verified(left_blocks: u64) -> VerifyResult {
             ..VerifyCounts::default()
         },
         findings: Vec::new(),
+        lost: Vec::new(),
     }
 }
 

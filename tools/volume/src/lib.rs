@@ -8,6 +8,7 @@
 extern crate repl_base;
 
 pub mod attach;
+pub mod block_use;
 pub mod create;
 pub mod hiding;
 pub mod mount;

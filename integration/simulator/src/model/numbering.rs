@@ -100,6 +100,7 @@ impl Numbering {
         let verify = &mut view.verify;
         if let Some((_, verified)) = &mut verify.last {
             verified.missed = self.index_bits(verified.missed);
+            verified.damaged = self.index_bits(verified.damaged);
         }
         let numbers = (view.peers.iter_mut().map(|peer| &mut peer.node))
             .chain(&mut view.primary)

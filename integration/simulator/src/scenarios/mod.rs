@@ -3,6 +3,7 @@
 //! `rules` and `witness_rules` cover the protocol rules one by one. Scenarios that correspond to a
 //! test of DRBD's suite have that test's name, and `integration/drbd-tests.md` lists them.
 
+mod bad_sector;
 mod bit_rot;
 mod blank_nodes;
 mod block_server;

@@ -208,6 +208,15 @@ pub enum Command {
         /// The block's number.
         block: u64,
     },
+    /// Overwrites a block with zeroes, if no reachable node can read it.
+    ZeroLostBlock {
+        /// The block's volume.
+        volume: VolumeId,
+        /// The block's number.
+        block: u64,
+        /// When to stop waiting for the commit.
+        deadline: Time,
+    },
     /// Commits a bookmark.
     Bookmark {
         /// The name for the point.

@@ -21,6 +21,7 @@
 //! | `exec` | descriptors and signals across a restart in place |
 //! | `bpf`, `priority` | packet filters, priority and locked memory: system calls without a safe wrapper |
 //! | `point_reads` | concurrent reads for the process that serves an undo point |
+//! | `space_map` | the use of a mounted file system's space, for `replctl verify` |
 //! | `thin` | thin storage below the files, and the free space of its pools |
 //! | `tcp_info` | the kernel's state of a TCP connection |
 //! | [`record`] | the I/O trace for power-cut tests |
@@ -56,6 +57,7 @@ pub mod ring;
 pub mod runs;
 pub mod sealed;
 pub mod slab;
+pub mod space_map;
 pub mod stage;
 mod submission;
 pub mod summary;

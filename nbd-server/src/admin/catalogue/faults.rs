@@ -171,18 +171,37 @@ pub(crate) fn lock_file_gone(resource: &str, node: &str, cause: &str) -> Finding
     finding.with_advice([step.doing(Action::StopNode)])
 }
 
-/// A verification left damaged blocks on these nodes.
+/// A verification left damaged blocks on these nodes, of which another node may have good copies.
 pub(crate) fn damaged_blocks(config: &Config, node: &str, nodes: &[&str]) -> Finding {
     let text = format!("verify found damaged blocks on {}", nodes.join(" and "));
-    degraded(Code::DamagedBlocks, text, "run replctl verify --repair")
-        .with_advice([repairs::repair_blocks(config, node)])
+    let finding = degraded(Code::DamagedBlocks, text, "run replctl verify --repair")
+        .with_advice([repairs::repair_blocks(config, node)]);
+    match nodes.contains(&node) {
+        true => finding,
+        false => finding.sparing(),
+    }
 }
 
-/// Read repair found no intact copy of a block.
+/// A verification found blocks that are bad on every node. So no node is less fit than another.
+pub(crate) fn lost_everywhere(config: &Config, primary: &str) -> Finding {
+    let text = "verify found blocks of which no node has a good copy";
+    let remedy = "on the Primary, replctl verify names their files: restore or delete those, then \
+                  run replctl verify --zero-lost";
+    let step = |text, arguments| Advice::replctl(config, primary, text, arguments);
+    let finding = degraded(Code::LostBlocks, text, remedy).sparing();
+    finding.with_advice([
+        step("list their files, and restore or delete those", "verify"),
+        step("overwrite the blocks with zeroes", "verify --zero-lost"),
+    ])
+}
+
+/// Read repair found no intact copy of a block. The other nodes lack it too, but may not know that.
 pub(crate) fn lost_blocks(config: &Config, node: &str) -> Finding {
     let text = format!("{node} has damaged blocks, and no connected node had a good copy");
     let remedy = "start all data nodes, then run replctl verify --repair";
-    degraded(Code::LostBlocks, text, remedy).with_advice([repairs::repair_blocks(config, node)])
+    degraded(Code::LostBlocks, text, remedy)
+        .sparing()
+        .with_advice([repairs::repair_blocks(config, node)])
 }
 
 /// A writable loop device is on top of a store. `undo` says how to remove `device`.

@@ -124,6 +124,7 @@ impl Commands {
             | Request::TakeLease { .. }
             | Request::ReleaseLease { .. }
             | Request::RepairBlock { .. }
+            | Request::ZeroLostBlock { .. }
             | Request::Mark { .. }
             | Request::BeginRewind { .. }
             | Request::EndRewind { .. }

@@ -184,6 +184,15 @@ impl Daemon {
                 .repair_block(&volume, block, timeout_ms)
                 .await
                 .map(done),
+            Request::ZeroLostBlock {
+                volume,
+                block,
+                timeout_ms,
+            } => self
+                .commands
+                .zero_lost_block(&volume, block, timeout_ms)
+                .await
+                .map(done),
             Request::PreviewConfig { text, may_lose } => {
                 let order = Order {
                     dry_run: true,

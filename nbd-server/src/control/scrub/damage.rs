@@ -15,7 +15,7 @@ impl Dates {
         view: &View,
         diagnosis: &Diagnosis,
     ) -> Vec<Finding> {
-        let before = self.saved.damaged.clone();
+        let before = (self.saved.damaged.clone(), self.saved.has_lost_blocks);
         let ended = diagnosis.verifications_ended;
         if ended != self.damage_ended_count
             && let Some((_, verified)) = view.verify.last
@@ -31,9 +31,11 @@ impl Dates {
                 self.saved.damaged.retain(was_missed);
             }
             let is_compared = names(verified.missed).all(|name| name != status.node);
-            if verified.finished && verified.left == 0 && is_compared {
-                self.lost_repaired = view.integrity.lost_blocks;
+            // Without all nodes, a verification cannot tell whether a bad block is lost.
+            if verified.finished && is_compared && (verified.left == 0 || verified.missed == 0) {
+                self.saved.has_lost_blocks = false;
             }
+            self.saved.has_lost_blocks |= verified.lost > 0;
             if !verified.is_clean() {
                 self.saved.damaged.extend(names(diagnosis.damaged_nodes));
             }
@@ -41,7 +43,7 @@ impl Dates {
         self.saved
             .damaged
             .retain(|name| keeps_its_data(status, name));
-        if self.saved.damaged != before {
+        if (&self.saved.damaged, self.saved.has_lost_blocks) != (&before.0, before.1) {
             self.save();
         }
 
@@ -50,7 +52,10 @@ impl Dates {
             let names: Vec<_> = self.saved.damaged.iter().map(String::as_str).collect();
             findings.push(faults::damaged_blocks(config, &status.node, &names));
         }
-        if view.integrity.lost_blocks > self.lost_repaired {
+        if self.saved.has_lost_blocks {
+            let host = status.primary.as_ref().unwrap_or(&status.node);
+            findings.push(faults::lost_everywhere(config, host));
+        } else if view.integrity.lost_blocks > 0 {
             findings.push(faults::lost_blocks(config, &status.node));
         }
         findings

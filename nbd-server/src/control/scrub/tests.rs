@@ -114,6 +114,8 @@ struct Verifying {
     dates: Dates,
     view: View,
     status: Status,
+    /// The lost blocks that the next verification finds.
+    lost: u32,
 }
 
 impl Verifying {
@@ -125,15 +127,22 @@ impl Verifying {
             dates,
             view: View::default(),
             status,
+            lost: 0,
         }
     }
 
     /// Ends a verification. `missed` and `damaged` have one bit for each node.
     fn end(&mut self, finished: bool, missed: u8, damaged: u8) -> Vec<Code> {
+        let findings = self.findings_after(finished, missed, damaged);
+        findings.iter().filter_map(|f| f.code()).collect()
+    }
+
+    fn findings_after(&mut self, finished: bool, missed: u8, damaged: u8) -> Vec<super::Finding> {
         let verified = Verified {
             finished,
             missed,
-            left: damaged.into(),
+            left: u64::from(damaged) + u64::from(self.lost),
+            lost: self.lost,
             ..Verified::default()
         };
         self.view.verify.ended += 1;
@@ -144,13 +153,8 @@ impl Verifying {
         let config = self.bench.cx.config();
         self.dates
             .record_result(&config, &Volumes::default(), &self.view);
-        let findings = self
-            .dates
-            .damage(&self.status, &config, &self.view, &diagnosis);
-        findings
-            .iter()
-            .filter_map(|finding| finding.code())
-            .collect()
+        self.dates
+            .damage(&self.status, &config, &self.view, &diagnosis)
     }
 }
 
@@ -181,14 +185,31 @@ fn damage_ends_when_the_node_is_refilled_or_has_left() {
 }
 
 #[test]
-fn lost_blocks_count_until_this_node_is_found_intact_and_again_with_the_next_one() {
+fn lost_blocks_count_until_this_node_is_found_intact() {
     let mut node = Verifying::new();
-    node.view.integrity.lost_blocks = 2;
-    assert_eq!(node.end(false, 0, 0).len(), 1);
-    assert_eq!(node.end(true, 0b01, 0).len(), 1);
+    node.lost = 1;
+    assert_eq!(node.end(true, 0, 0), [Code::LostBlocks]);
+    node.lost = 0;
+    assert_eq!(node.end(false, 0, 0), [Code::LostBlocks]);
+    assert_eq!(node.end(true, 0b01, 0), [Code::LostBlocks]);
+    assert!(node.end(true, 0b10, 0b01).contains(&Code::LostBlocks));
     assert_eq!(node.end(true, 0, 0), []);
-    node.view.integrity.lost_blocks = 3;
-    assert_eq!(node.end(false, 0, 0).len(), 1);
+}
+
+#[test]
+fn a_node_is_unfit_only_for_its_own_damage_that_others_may_lack() {
+    for (verified_lost, read_lost, damaged, is_spared) in [
+        (1, 0, 0, true),
+        (0, 1, 0, true),
+        (1, 1, 0b10, true),
+        (1, 1, 0b01, false),
+    ] {
+        let mut node = Verifying::new();
+        (node.lost, node.view.integrity.lost_blocks) = (verified_lost, read_lost);
+        let findings = node.findings_after(true, 0, damaged);
+        assert!(!findings.is_empty());
+        assert_eq!(findings.iter().all(|f| f.spares_service), is_spared);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::types::*;
 
 impl<M: Memory> Context<'_, M> {
     /// The term, if it allows new records. Ignores a hold.
-    fn writable_term(&self) -> Option<TermView> {
+    pub(super) fn writable_term(&self) -> Option<TermView> {
         self.role
             .term()
             .filter(|t| t.is_established && !t.is_demoting && self.has_lease)

@@ -18,7 +18,7 @@ use crate::types::*;
 use crate::view::{Holds, Unapplied};
 
 /// The result of one attempt to assemble blocks.
-enum Gathered<B> {
+pub(super) enum Gathered<B> {
     Complete(BlockBuffer<B>),
     /// A store read for the missing blocks has started.
     Reading,
@@ -197,7 +197,7 @@ impl<B: Buffer> Clients<B> {
         }
     }
 
-    fn gather<M: Memory<Buffer = B>>(
+    pub(super) fn gather<M: Memory<Buffer = B>>(
         &self,
         cx: &mut Context<'_, M>,
         volume: VolumeId,
@@ -207,6 +207,7 @@ impl<B: Buffer> Clients<B> {
     ) -> Gathered<B> {
         let purpose = match reader {
             Reader::Edge(..) => Purpose::Edge,
+            Reader::LostBlock(_) => Purpose::Core,
             _ => Purpose::Client,
         };
         let blocks = partial.or_else(|| {

@@ -95,4 +95,7 @@ pub(crate) trait Repairs<M: Memory> {
 
     /// Whether any block in the range has a repair, in any state.
     fn overlaps(&self, volume: VolumeId, blocks: Range<u64>) -> bool;
+
+    /// Resets the count of lost blocks, because a verification has found this node intact.
+    fn forget_losses(&mut self);
 }

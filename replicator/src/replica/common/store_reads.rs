@@ -1,7 +1,8 @@
 //! Reads blocks from a store and compares each with its recorded checksum.
 //!
 //! A client's range is read in one operation, and any other in pieces. If an operation fails, each of
-//! its blocks is read separately to find the bad ones.
+//! its blocks is read separately to find the bad ones. `env::rereads` ensures that a block does not
+//! fail because of its neighbour.
 
 use std::ops::Range;
 
@@ -135,6 +136,8 @@ pub(crate) enum Reader {
     Client(RequestKey),
     /// A client's write, which needs the old contents of its first (0) or last (1) block.
     Edge(RequestKey, usize),
+    /// An operator's request to zero a lost block.
+    LostBlock(AdminId),
     BlockServer {
         serial: u64,
     },
@@ -149,7 +152,7 @@ struct Read<B> {
     blocks: BlockBuffer<B>,
     /// Blocks of a scan that wait for room on the disk.
     unread: BlockSet,
-    /// Blocks whose last disk read returned an error.
+    /// Blocks that are unreadable.
     failed: BlockSet,
     ops_in_flight: u32,
 }
@@ -218,12 +221,10 @@ impl<B: Buffer> StoreReads<B> {
     ) {
         let read = self.slots[slot].as_mut().expect("the read is in flight");
         read.ops_in_flight -= 1;
-        let is_retry = read.failed.has(part.start);
-        if result.is_ok() {
-            part.for_each(|index| read.failed.remove(index));
-        } else if !is_retry {
-            read.failed.add(part.start, part.end - part.start);
-            part.for_each(|index| read.issue(env, slot, index..index + 1));
+        match result {
+            Ok(()) => {}
+            Err(_) if part.len() == 1 => read.failed.add(part.start, 1),
+            Err(_) => part.for_each(|index| read.issue(env, slot, index..index + 1)),
         }
         if read.is_scan() {
             read.continue_scan(env, slot);

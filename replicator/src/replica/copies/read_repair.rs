@@ -11,6 +11,7 @@
 mod history;
 mod search;
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use self::history::{History, REMEMBERED_NS};
@@ -33,6 +34,8 @@ use crate::wire::frame::{Blocks, Frame, Mend};
 
 /// The most blocks that are repaired at once. Further bad blocks wait for a free slot.
 pub(crate) const REPAIRS_MAX: usize = 12;
+/// The most lost blocks that are counted.
+const COUNTED_LOSSES_MAX: usize = 16_384;
 /// Only this many events of each kind are logged.
 const LOGGED_MAX: u64 = 20;
 /// A block that was repaired this often recently is *worn*: its disk does not keep it.
@@ -81,11 +84,12 @@ struct Report {
     block: u64,
 }
 
-/// Totals since the start.
+/// Totals since the start. A lost block counts once, however often it is read.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Counts {
     pub(crate) found: u64,
     pub(crate) repaired: u64,
+    /// Starts over when a verification finds this node intact.
     pub(crate) lost: u64,
     worn: u64,
 }
@@ -102,6 +106,8 @@ pub(crate) struct ReadRepair<B> {
     overflowed_at: Option<Time>,
     repaired: History,
     lost: History,
+    /// The blocks in `counts.lost` for which no copy has arrived since.
+    counted_losses: BTreeSet<(VolumeId, u64)>,
     worn_at: Option<Time>,
     counts: Counts,
 }
@@ -115,6 +121,7 @@ impl<B: Buffer> ReadRepair<B> {
             overflowed_at: None,
             repaired: History::new(),
             lost: History::new(),
+            counted_losses: BTreeSet::new(),
             worn_at: None,
             counts: Counts::default(),
         }
@@ -181,8 +188,9 @@ impl<B: Buffer> ReadRepair<B> {
                 "is bad (unreadable, or wrong checksum): fetching it from a peer; check that disk",
             )
         };
-        *count += 1;
-        if *count <= LOGGED_MAX {
+        let is_news = !self.counted_losses.contains(&(volume, block));
+        *count += u64::from(is_news);
+        if is_news && *count <= LOGGED_MAX {
             let name = volume_name(io.disk, volume);
             io.env
                 .error(format!("block {block} of volume {name} {what}"));
@@ -281,8 +289,13 @@ impl<B: Buffer> ReadRepair<B> {
         volume: VolumeId,
         block: u64,
     ) {
-        self.counts.lost += 1;
         self.lost.add(volume, block, env.now());
+        if self.counted_losses.len() == COUNTED_LOSSES_MAX
+            || !self.counted_losses.insert((volume, block))
+        {
+            return;
+        }
+        self.counts.lost += 1;
         if self.counts.lost <= LOGGED_MAX {
             let name = volume_name(disk, volume);
             env.error(format!(
@@ -352,6 +365,7 @@ impl<B: Buffer> ReadRepair<B> {
             return;
         }
         if let Some(sum) = repair.accept(cx.disk, cx.role, peer, answer, data) {
+            self.counts.found += u64::from(self.counted_losses.remove(&(volume, block)));
             let copy = data.filter(|_| sum != BlockSum::ZERO).cloned();
             if repair.is_worn {
                 repair.state = State::Found {
@@ -533,7 +547,7 @@ impl<M: Memory> Repairs<M> for ReadRepair<M::Buffer> {
             if self.lost.count(volume, block, io.env.now(), trusts_loss_ns) > 0 {
                 filled.lost.add(blocks.index_of(block), 1);
             } else if self.would_deadlock(io, demand) {
-                self.counts.found += 1;
+                self.counts.found += u64::from(!self.counted_losses.contains(&(volume, block)));
                 self.record_loss(io.env, io.disk, volume, block);
                 filled.lost.add(blocks.index_of(block), 1);
             } else {
@@ -577,6 +591,11 @@ impl<M: Memory> Repairs<M> for ReadRepair<M::Buffer> {
 
     fn overlaps(&self, volume: VolumeId, blocks: Range<u64>) -> bool {
         self.within(volume, blocks).next().is_some()
+    }
+
+    fn forget_losses(&mut self) {
+        self.counted_losses.clear();
+        self.counts.lost = 0;
     }
 }
 

@@ -15,8 +15,11 @@
 
 mod checker;
 mod compare;
+mod lost;
 mod run;
 mod unconfirmed;
+
+use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
@@ -34,7 +37,7 @@ use crate::replica::common::role::RoleView;
 use crate::replica::common::store_reads::{BlockBuffer, StoreReads};
 use crate::store::sums::BlockSum;
 use crate::types::*;
-use crate::view::{Finding, VerifyView};
+use crate::view::{Finding, LostRun, VerifyView};
 use crate::wire::frame::{BAD_NAMED_MAX, Frame, Verified, VerifyFrame};
 
 /// Only this many findings are logged.
@@ -81,8 +84,11 @@ impl<M: Memory> Context<'_, M> {
 struct Findings {
     shown: ArrayVec<Finding, FINDINGS_MAX>,
     count: u64,
-    /// The nodes that are left with damaged blocks.
-    damaged: NodeSet,
+    /// Whether this node is left with bad blocks.
+    is_damaged: bool,
+    /// Those blocks on the page that this node has last read for its own run.
+    left_on_page: Vec<u64>,
+    lost: Vec<LostRun>,
 }
 
 impl Findings {
@@ -106,6 +112,7 @@ pub(crate) struct Verifier {
     /// The node that ran the last verification, and its result.
     last: Option<(NodeId, Verified)>,
     last_damaged: NodeSet,
+    last_lost: Option<Arc<[LostRun]>>,
 }
 
 impl Verifier {
@@ -204,16 +211,28 @@ impl Verifier {
         if let Some(run) = self.run.take() {
             self.checker.cancel(None);
             let result = run.into_result(cx, is_finished);
-            self.record_result(cx.env.me(), result);
+            self.record_result(cx, cx.env.me(), result);
             cx.peers
                 .broadcast(cx.env, &Frame::Verify(VerifyFrame::Verified(result)));
         }
     }
 
-    fn record_result(&mut self, by: NodeId, result: Verified) {
+    fn record_result<M: Memory>(&mut self, cx: &mut Context<'_, M>, by: NodeId, result: Verified) {
         self.ended += 1;
         self.last = Some((by, result));
-        self.last_damaged = std::mem::take(&mut self.findings.damaged);
+        let me = cx.env.me();
+        let has = |bits: u8, node: NodeId| bits >> node.0 & 1 == 1;
+        let known = cx.env.nodes().filter(|node| by == me || *node == me);
+        self.last_damaged = known.filter(|node| has(result.damaged, *node)).collect();
+        // Only the runner can tell lost blocks from others, and one of version 0.7 names no node.
+        if std::mem::take(&mut self.findings.is_damaged) && result.lost == 0 {
+            self.last_damaged.insert(me);
+        }
+        let is_compared = result.finished && !has(result.missed, me);
+        if is_compared && result.left == 0 {
+            cx.repairs.forget_losses();
+        }
+        self.last_lost = (by == me).then(|| std::mem::take(&mut self.findings.lost).into());
     }
 
     pub(crate) fn on_frame<M: Memory>(
@@ -244,7 +263,7 @@ impl Verifier {
             }
             VerifyFrame::Verified(result) if !cx.env.is_witness() => {
                 self.last_asker = None;
-                self.record_result(node, result);
+                self.record_result(cx, node, result);
                 self.findings.shown.clear();
             }
             VerifyFrame::Mend(_) | VerifyFrame::Verified(_) => {}
@@ -288,6 +307,7 @@ impl Verifier {
             ended: self.ended,
             last: self.last,
             findings: self.findings.shown.clone(),
+            lost: self.last_lost.clone(),
         }
     }
 

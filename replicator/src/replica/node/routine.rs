@@ -143,6 +143,7 @@ impl<M: Memory> Replica<M> {
             && self.reservations.is_idle()
             && self.ballots.is_idle()
             && self.bookmarks.deadline().is_none()
+            && self.zeroer.deadline().is_none()
             && self.membership.deadline().is_none()
             && !self.membership.has_departures()
             && self.volume_changes.is_idle(&self.disk, role)

@@ -105,6 +105,7 @@ impl<M: Memory> Replica<M> {
             clients: Clients::new(requests_max),
             hold: Hold::default(),
             bookmarks: Bookmarks::default(),
+            zeroer: Default::default(),
             volume_changes: VolumeChanges::default(),
             resync,
             block_server: BlockServer::new(),

@@ -230,6 +230,7 @@ impl<M: Memory> Replica<M> {
         self.exemption.on_term_ended();
         self.hold.on_term_ended(&mut self.env);
         self.bookmarks.on_term_ended(&mut self.env);
+        self.zeroer.on_term_ended(&mut self.env);
         let (membership, mut cx) = self.lend_membership();
         membership.on_term_ended(&mut cx);
         let (volumes, mut cx) = self.lend_volumes();

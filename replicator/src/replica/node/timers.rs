@@ -53,6 +53,7 @@ impl<M: Memory> Replica<M> {
         timer(self.clients.leases().deadline());
         // The timeout of a bookmark.
         timer(self.bookmarks.deadline());
+        timer(self.zeroer.deadline());
         // The end of a reservation, or the timeout of a request for one.
         timer(self.reservations.deadline());
         // An early phase may start, or must end.

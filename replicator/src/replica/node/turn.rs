@@ -119,6 +119,7 @@ impl<M: Memory> Replica<M> {
             let (clients, mut cx) = self.lend_clients();
             clients.admit_parked(&mut cx);
         }
+        self.advance_zeroing();
         self.advance_early_start();
         self.clients.end_batch(&mut self.disk, self.env.now());
         self.disk.write_journal(&mut self.env);
@@ -174,6 +175,7 @@ impl<M: Memory> Replica<M> {
                     clients.on_read(&mut cx, key, blocks);
                 }
                 Reader::Edge(key, which) => self.clients.on_edge_read(key, which, blocks),
+                Reader::LostBlock(operator) => self.zeroer.on_read(operator, blocks),
                 Reader::BlockServer { serial } => self.block_server.on_read(serial, blocks),
                 Reader::Verification { serial } => {
                     let has_clients = self.clients.in_progress() > 0;

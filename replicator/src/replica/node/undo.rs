@@ -75,9 +75,16 @@ impl<M: Memory> Replica<M> {
     fn check_bookmark(&self) -> AdminResult {
         self.role()
             .require_primary(&self.env, self.conditions(), "set the mark")?;
-        let obstacle = if Configs::of(&self.disk).level() < BOOKMARK_LEVEL {
-            "the resource has no marks yet: update all nodes, then run replctl upgrade"
-        } else if self.hold.holds_writes() {
+        if Configs::of(&self.disk).level() < BOOKMARK_LEVEL {
+            let text = "the resource has no marks yet: update all nodes, then run replctl upgrade";
+            return Err(AdminError::Failed(text.into()));
+        }
+        self.check_new_record()
+    }
+
+    /// Fails unless this Primary may append a record for an operator among the clients' writes.
+    pub(super) fn check_new_record(&self) -> AdminResult {
+        let obstacle = if self.hold.holds_writes() {
             "writes are held: run replctl resume-io first"
         } else if !self.is_serving() {
             // The record must follow all answered writes, also those of an early start (E3).

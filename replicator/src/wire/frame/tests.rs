@@ -292,6 +292,8 @@ fn every_kind() -> Vec<(Frame, u32)> {
                 differing: 40,
                 left: 41,
                 missed: 42,
+                damaged: 0,
+                lost: 0,
                 repair: false,
                 finished: true,
             })),

@@ -98,6 +98,10 @@ pub struct Verified {
     pub left: u64,
     /// A bit for each node that was not compared in full, by node number.
     pub missed: u8,
+    /// A bit for each node that is left with a faulty block other than a lost one.
+    pub damaged: u8,
+    /// The number of lost blocks: those that are bad on every node. Each copy counts in `left`.
+    pub lost: u32,
     /// Whether repairs were requested.
     pub repair: bool,
     /// Whether the verification ran to completion.
@@ -159,6 +163,8 @@ layout!(Verified: 48 {
     missed: 40,
     finished: Flag(41, 1),
     repair: LastFlag(41, 2),
+    damaged: 42,
+    lost: 44,
 });
 
 impl Checked {

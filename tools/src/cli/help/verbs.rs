@@ -625,6 +625,10 @@ pub(super) const VERBS: &[VerbHelp] = &[
                 "Only compare, at 50 MiB per second",
                 "replctl verify --rate 50MiB",
             ),
+            (
+                "Give up the blocks that no node can read",
+                "replctl verify --zero-lost",
+            ),
         ],
         related: &["dump", "status"],
         page: "guides/operate.md",

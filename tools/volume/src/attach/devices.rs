@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use nbd_server::admin::client::as_it_runs;
 use nbd_server::config::Node;
+use nbd_server::internal::host::mount_table::Mount;
 use repl_base::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::attachment::Attachment;
-use super::block::{is_read_only, mounted_at, user};
+use super::block::{is_read_only, mounted_at, mounts, user};
 use super::holder::{self, control};
 use super::state::State;
 use super::{Method, server};
@@ -58,6 +59,13 @@ pub fn attached(node: &Node) -> Vec<Attached> {
     };
     let socket = as_it_runs(node).nbd_socket();
     records(&socket).map(describe).collect()
+}
+
+/// Returns this host's mounts of one volume of a node.
+pub(crate) fn mounts_of(node: &Node, volume: &str) -> Vec<Mount> {
+    let socket = as_it_runs(node).nbd_socket();
+    let own = records(&socket).filter(|(state, _)| state.has_volume(volume, &socket));
+    own.flat_map(|(state, _)| mounts(state.device())).collect()
 }
 
 /// Returns a device of a node that has a user, also one that has lost its server, and that user.

@@ -66,6 +66,7 @@ use state::State;
 
 pub use choice::{device_for, fail, lease_number, reconnects, uses_fuse, why_fuse, works};
 pub use detach::{DetachArgs, detach};
+pub(crate) use devices::mounts_of;
 pub use devices::{
     Attached, attached, devices, fail_waiting, holder_obstacles, in_use, replace_holders,
     without_lease,

@@ -280,6 +280,16 @@ impl<C: Core> Server<C> {
                 deadline,
             },
             Command::RepairBlock { volume, block } => CoreEvent::BadBlock { id, volume, block },
+            Command::ZeroLostBlock {
+                volume,
+                block,
+                deadline,
+            } => CoreEvent::ZeroLostBlock {
+                id,
+                volume,
+                block,
+                deadline,
+            },
             Command::Bookmark { name, deadline } => CoreEvent::Bookmark { id, name, deadline },
             Command::RestoreVote => CoreEvent::RestoreVote(id),
             Command::OverruleWitness => CoreEvent::OverruleWitness(id),

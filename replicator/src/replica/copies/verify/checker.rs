@@ -66,8 +66,8 @@ struct Check {
     next_block: u64,
     /// The bad blocks, by their index in the page.
     bad: ArrayVec<u16, CHECKED_BLOCKS_MAX>,
-    /// The number of bad blocks that were not repaired.
-    left: u16,
+    /// The bad blocks that were not repaired.
+    left: Vec<u64>,
     /// Bad blocks of the current read whose repair has not started.
     to_repair: BlockList,
     /// Bad blocks of the current read whose repair has failed.
@@ -119,7 +119,7 @@ impl Checker {
             },
             next_block: cx.disk.sums().blocks_of_page(ask.volume, ask.page).start,
             bad: ArrayVec::new(),
-            left: 0,
+            left: Vec::new(),
             to_repair: BlockList::new(),
             unrepairable: BlockList::new(),
             reread_after: None,
@@ -179,8 +179,9 @@ impl Checker {
                 self.unconfirmed
                     .complete(check.asker, &check.ask, &mut checked.sums);
             }
-            if check.ask.read && checked.left > 0 {
-                findings.damaged.insert(cx.env.me());
+            findings.is_damaged |= check.ask.read && checked.left > 0;
+            if check.ask.read && check.asker.is_none() {
+                findings.left_on_page = std::mem::take(&mut check.left);
             }
             return self
                 .checks
@@ -375,7 +376,7 @@ impl Check {
             (self.state, self.to_repair) = (State::Repairing, repairable);
             return;
         }
-        self.left += u16::try_from(bad.len()).expect("at most 256 blocks");
+        self.left.extend(&bad);
         self.unrepairable.clear();
         (self.reread_after, self.next_block) = (None, range.end);
         for block in bad.into_iter().filter(|_| ask.read && !ask.repair) {
@@ -440,7 +441,7 @@ impl Check {
         };
         checked.bad = u16::try_from(bad().count()).expect("at most 896 blocks");
         checked.named = bad().take(BAD_NAMED_MAX).collect();
-        checked.left = self.left.min(checked.bad);
+        checked.left = u16::try_from(self.left.len()).map_or(checked.bad, |n| n.min(checked.bad));
         if ask.sums && (as_of == ask.as_of || planted!(VerifyUnaligned)) {
             // A doubtful checksum that does not match the store says nothing about this copy.
             let sum = |(index, block): (u16, u64)| {

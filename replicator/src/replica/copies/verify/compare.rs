@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use arrayvec::ArrayVec;
 
-use super::run::{Page, Run, UNABLE_NS};
-use super::{Context, Findings};
+use super::run::{Page, Run, UNABLE_NS, participants};
+use super::{Context, Findings, lost};
 use crate::memory::Memory;
 use crate::replica::common::local::volume_name;
 use crate::replica::common::node_set::NodeSet;
@@ -69,6 +69,15 @@ impl Run {
         } else {
             NodeSet::default()
         };
+        // An absent node may have a good copy.
+        if (participants(cx) - (uncounted & page.nodes)).is_empty() {
+            let answers = page.answers.iter().map(|(_, answer)| &**answer);
+            page.lost = lost::on_page(&findings.left_on_page, blocks.start, answers);
+            for block in &page.lost {
+                self.tally.lost = self.tally.lost.saturating_add(1);
+                lost::add(&mut findings.lost, page.volume, *block);
+            }
+        }
         for (node, answer) in page
             .answers
             .iter()
@@ -76,8 +85,8 @@ impl Run {
         {
             self.tally.bad += u64::from(answer.bad);
             self.tally.left += u64::from(answer.left);
-            if answer.left > 0 {
-                findings.damaged.insert(*node);
+            if usize::from(answer.left) > page.lost.len() {
+                self.tally.damaged |= NodeSet::of(*node).bits();
             }
             for index in &answer.named {
                 report(
@@ -161,7 +170,8 @@ impl Run {
             page.aligned_at = page.answers.iter().map(|(_, a)| a.as_of).chain([at]).max();
             return self.retry_unaligned(cx.env.now(), page, at);
         }
-        let wrong = wrong_copies(cx, &page, blocks.start);
+        let mut wrong = wrong_copies(cx, &page, blocks.start);
+        wrong.retain(|copy| !page.lost.contains(&copy.block));
         if page.is_trial && wrong.is_empty() {
             self.confirm(cx, &page, at, blocks.start);
         } else if page.is_trial && self.tally.repair {
@@ -204,7 +214,7 @@ impl Run {
         let is_hopeless = wrong.iter().all(|w| w.right.is_none()) || page.stalls > STALLS_MAX;
         if !self.tally.repair || is_hopeless {
             self.tally.left += uncounted;
-            findings.damaged |= wrong.iter().map(|w| w.node).collect();
+            self.tally.damaged |= NodeSet::from_iter(wrong.iter().map(|w| w.node)).bits();
             return self.finish_page(cx, &page, page.answers[0].1.sums.len() as u64);
         }
         let mut orders = [0; NODES_MAX];

@@ -41,6 +41,8 @@ pub(super) struct Page {
     pub(super) aligned_at: Option<Seq>,
     /// Whether nodes without checksums answer with computed ones, which must decide no repair.
     pub(super) is_trial: bool,
+    /// The blocks that are bad on every node.
+    pub(super) lost: Vec<u64>,
     pub(super) attempts: u32,
     /// The number of wrong copies in the last comparison.
     pub(super) wrong: Option<usize>,
@@ -85,7 +87,7 @@ pub(super) struct Run {
 }
 
 /// The nodes to compare: this one, and all data nodes that are not out of the membership.
-fn participants<M: Memory>(cx: &Context<'_, M>) -> NodeSet {
+pub(super) fn participants<M: Memory>(cx: &Context<'_, M>) -> NodeSet {
     let takes_part = |p: &&Peer| {
         !cx.env.config().is_witness(p.node())
             && Configs::of(cx.disk).membership_of(cx.env, p) != Membership::Out
@@ -332,6 +334,9 @@ impl Run {
         let end = if finished { "done" } else { "stopped early" };
         let mut text =
             format!("verify: {end}; {found} bad or differing blocks, {left} not repaired");
+        if result.lost > 0 {
+            text += &format!("; {} blocks have no good copy on any node", result.lost);
+        }
         for node in missed.iter() {
             text += &format!("; {} was not fully compared", cx.env.name(node));
         }
