@@ -22,6 +22,9 @@ const RESERVE_BYTES: u64 = 16 << 20;
 const WINDOW_BLOCKS: u64 = (CHANGE_BYTES_MAX / BLOCK_BYTES) as u64;
 /// Unchanged blocks between two ranges are read too, up to this many. Each read has a fixed cost.
 const BRIDGE_BLOCKS: u64 = 16;
+/// The windows that are read at once. They share one look at the undo file's header, which costs
+/// more than a small window.
+const BATCH_BYTES: usize = 2 * CHANGE_BYTES_MAX;
 
 struct Pair<'a> {
     part: &'a Part,
@@ -50,7 +53,10 @@ impl<'a> Differences<'a> {
         parts: &'a [Part],
         present: Option<&Point>,
     ) -> Result<Self, Failure> {
-        let (files, catalogue) = local::open(site.config, site.node)?;
+        let (files, catalogue) = match present {
+            Some(_) => local::open_marks(site.config, site.node)?,
+            None => local::open(site.config, site.node)?,
+        };
         let mut pairs = Vec::new();
         for part in parts {
             let Some(target) = &part.target else { continue };
@@ -73,9 +79,7 @@ impl<'a> Differences<'a> {
 
     fn bytes_max(&self) -> u64 {
         let windows = self.pairs.iter().flat_map(|pair| &pair.windows);
-        windows
-            .map(|blocks| (blocks.end - blocks.start) * BLOCK_BYTES_U64)
-            .sum()
+        windows.map(|blocks| bytes_of(blocks) as u64).sum()
     }
 
     /// Fails unless the rewind file fits. Reads all differences if that is in doubt, or if
@@ -120,35 +124,22 @@ impl<'a> Differences<'a> {
     ) -> Result<(), Failure> {
         let bar = bar::bytes(self.bytes_max(), activity);
         let (mut old, mut new) = (Vec::new(), Vec::new());
-        for Pair {
-            part,
-            then,
-            now,
-            windows,
-        } in &mut self.pairs
-        {
-            for window in &*windows {
-                read(then, window, &mut old).map_err(|e| unreadable(part, &e))?;
-                // Present blocks that cannot be read are overwritten.
-                let is_known = read(now, window, &mut new).is_ok();
-                let pairs = old
-                    .chunks_exact(BLOCK_BYTES)
-                    .zip(new.chunks_exact(BLOCK_BYTES));
-                let blocks =
-                    Vec::from_iter(pairs.map(|(old, new)| compare(old, is_known.then_some(new))));
+        for pair in &mut self.pairs {
+            let part = pair.part;
+            for batch in batches(&pair.windows) {
+                let has_old = read_together(&mut pair.then, batch, &mut old);
+                let has_new = read_together(&mut pair.now, batch, &mut new);
                 let mut at = 0;
-                for run in blocks.chunk_by(Block::eq) {
-                    let data = &old[at..][..run.len() * BLOCK_BYTES];
-                    let change = Change {
-                        slot: part.id.0,
-                        offset: window.start * BLOCK_BYTES_U64 + at as u64,
-                        bytes: u32::try_from(data.len()).expect("at most one window"),
-                        data: (run[0] != Block::Zeroes).then_some(data),
-                    };
-                    if run[0] != Block::Same {
-                        each(change, run[0] == Block::Data(true))?;
+                for window in batch {
+                    let bytes = at..at + bytes_of(window);
+                    at = bytes.end;
+                    let (old, new) = (&mut old[bytes.clone()], &mut new[bytes]);
+                    if !has_old {
+                        read(&mut pair.then, window, old).map_err(|e| unreadable(part, &e))?;
                     }
-                    at += data.len();
+                    // Present blocks that cannot be read are overwritten.
+                    let is_known = has_new || read(&mut pair.now, window, new).is_ok();
+                    list_changes(part, window, old, is_known.then_some(new), &mut each)?;
                 }
                 bar.inc(at as u64);
             }
@@ -156,6 +147,35 @@ impl<'a> Differences<'a> {
         bar.finish_and_clear();
         Ok(())
     }
+}
+
+/// Calls `each` with the changes that turn the `new` contents of a window into the `old` ones.
+fn list_changes(
+    part: &Part,
+    window: &Range<u64>,
+    old: &[u8],
+    new: Option<&[u8]>,
+    each: &mut impl FnMut(Change<'_>, bool) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut new = new.map(|new| new.chunks_exact(BLOCK_BYTES));
+    let blocks = old.chunks_exact(BLOCK_BYTES);
+    let blocks =
+        Vec::from_iter(blocks.map(|old| compare(old, new.as_mut().and_then(Iterator::next))));
+    let mut at = 0;
+    for run in blocks.chunk_by(Block::eq) {
+        let data = &old[at..][..run.len() * BLOCK_BYTES];
+        let change = Change {
+            slot: part.id.0,
+            offset: window.start * BLOCK_BYTES_U64 + at as u64,
+            bytes: u32::try_from(data.len()).expect("at most one window"),
+            data: (run[0] != Block::Zeroes).then_some(data),
+        };
+        if run[0] != Block::Same {
+            each(change, run[0] == Block::Data(true))?;
+        }
+        at += data.len();
+    }
+    Ok(())
 }
 
 fn compare(old: &[u8], new: Option<&[u8]>) -> Block {
@@ -169,14 +189,21 @@ fn compare(old: &[u8], new: Option<&[u8]>) -> Block {
     }
 }
 
+fn bytes_of(blocks: &Range<u64>) -> usize {
+    (blocks.end - blocks.start) as usize * BLOCK_BYTES
+}
+
+/// Gives `buffer` the size of all `windows`, and tries to read them at once. After `false`, each
+/// window needs its own [`read`], which also has bad blocks repaired.
+fn read_together(reader: &mut PointReader, windows: &[Range<u64>], buffer: &mut Vec<u8>) -> bool {
+    buffer.resize(windows.iter().map(bytes_of).sum(), 0);
+    let end = reader.image().bytes() / BLOCK_BYTES_U64;
+    windows.iter().all(|window| window.end <= end) && reader.try_ranges(windows, buffer).is_ok()
+}
+
 /// Reads `blocks`. Those past the image's end are zeroes, as they were when the volume grew.
-fn read(
-    reader: &mut PointReader,
-    blocks: &Range<u64>,
-    buffer: &mut Vec<u8>,
-) -> Result<(), ReadError> {
+fn read(reader: &mut PointReader, blocks: &Range<u64>, buffer: &mut [u8]) -> Result<(), ReadError> {
     let bytes_until = |end: u64| end.saturating_sub(blocks.start) as usize * BLOCK_BYTES;
-    buffer.resize(bytes_until(blocks.end), 0);
     let end = blocks.end.min(reader.image().bytes() / BLOCK_BYTES_U64);
     let (inside, outside) = buffer.split_at_mut(bytes_until(end));
     outside.fill(0);
@@ -202,6 +229,19 @@ fn windows(ranges: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     all
 }
 
+/// Groups the windows, so that each group has at most [`BATCH_BYTES`].
+fn batches(windows: &[Range<u64>]) -> impl Iterator<Item = &[Range<u64>]> {
+    let mut bytes = 0;
+    windows.chunk_by(move |last, next| {
+        bytes += bytes_of(last);
+        let fits = bytes + bytes_of(next) <= BATCH_BYTES;
+        if !fits {
+            bytes = 0;
+        }
+        fits
+    })
+}
+
 fn unreadable(part: &Part, error: &ReadError) -> Failure {
     failed!(
         "{} cannot be rewound: {error}; replctl points lists the other points and nodes",
@@ -219,6 +259,15 @@ mod tests {
         assert_eq!(
             windows(ranges.into_iter()),
             [0..19, 36..292, 292..548, 548..602]
+        );
+    }
+
+    #[test]
+    fn batches_have_all_windows_and_a_bounded_size() {
+        let all = [0..256, 256..511, 600..601, 700..701, 800..1056, 1056..1312];
+        assert_eq!(
+            Vec::from_iter(batches(&all)),
+            [&all[..3], &all[3..5], &all[5..]]
         );
     }
 }

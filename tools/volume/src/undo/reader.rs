@@ -69,7 +69,7 @@ impl PointReader {
     }
 
     /// See [`Image::read_ranges`]. It starts no repair.
-    pub(crate) fn try_ranges(
+    pub fn try_ranges(
         &mut self,
         ranges: &[Range<u64>],
         buffer: &mut [u8],
