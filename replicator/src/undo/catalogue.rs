@@ -2,8 +2,10 @@
 
 use std::cmp::Reverse;
 
-use super::contents::Contents;
+use super::contents::read_table;
 use super::files::{NodeFile, NodeFiles, One};
+use super::geometry::RingId;
+use super::header::Header;
 use super::point::Point;
 use crate::io::disk::DiskError;
 use crate::meta::bookmark::UnixMs;
@@ -59,11 +61,28 @@ impl Catalogue {
     /// # Errors
     /// If one of these is unreadable, or the node has withdrawn its points.
     pub fn load(files: &mut dyn NodeFiles) -> Result<Self, PointError> {
+        Self::load_rings(files, &RingId::ALL)
+    }
+
+    /// Like [`Self::load`], with only the hourly points, which include all marks. After two days of
+    /// use, the recent points are a hundred times as many, and their table has 16 MiB.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn load_marks(files: &mut dyn NodeFiles) -> Result<Self, PointError> {
+        Self::load_rings(files, &[RingId::Hourly])
+    }
+
+    fn load_rings(files: &mut dyn NodeFiles, rings: &[RingId]) -> Result<Self, PointError> {
         // The header runs ahead of the superblock, so it is read second.
         let superblock = superblock(files)?;
-        let contents = Contents::load(&mut One(files, NodeFile::Undo))?;
-        let contents = contents.filter(|contents| contents.header.matches(&superblock));
-        let mut points = contents.ok_or(PointError::Withdrawn)?.points.concat();
+        let file = &mut One(files, NodeFile::Undo);
+        let header = Header::load(file)?.filter(|header| header.matches(&superblock));
+        let header = header.ok_or(PointError::Withdrawn)?;
+        let mut points = Vec::new();
+        for ring in rings {
+            points.extend(read_table(file, &header, *ring, 0)?);
+        }
         // A point enters the table before its write-back begins (U2).
         let applied = superblock.applied.id.seq;
         points.retain(|point| point.record.seq <= applied || planted!(PointBeforeWriteBack));

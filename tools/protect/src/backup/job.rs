@@ -53,7 +53,7 @@ impl Job<'_> {
         let name = clock.format(clock.now(), &format!("{MARK_PREFIX}%Y-%m-%d %H:%M:%S"));
         let bookmark = name.parse().expect("a date is one short line");
         let point = mark::set(config, node, bookmark, MARK_TIMEOUT)?;
-        let (_, catalogue) = local::open(config, node)?;
+        let (_, catalogue) = local::open_marks(config, node)?;
         let volumes = catalogue.volumes.iter();
         let volumes = volumes.filter(|(id, _)| point.sizes[usize::from(id.0)] > 0);
         let volumes = Vec::from_iter(volumes.map(|(_, volume)| volume.name.as_str()));
@@ -128,7 +128,7 @@ impl Job<'_> {
 
     /// Finds the mistakes that show without a mark.
     fn check(&self, config: &Config, node: &Node) -> Result<(), Failure> {
-        let (_, catalogue) = local::open(config, node)?;
+        let (_, catalogue) = local::open_marks(config, node)?;
         if let Method::Command { mount, .. } = self.method
             && let Some(name) = mount
                 .iter()

@@ -47,7 +47,7 @@ impl Parent {
             .ok_or("this is the first backup of this host, or its last one did not finish")?;
         let snapshot = all.iter().find(|s| s.id == baseline.snapshot);
         let snapshot = snapshot.ok_or("the repository lacks the last backup of this host")?;
-        let (_, catalogue) = local::open(config, node).map_err(|why| why.line())?;
+        let (_, catalogue) = local::open_marks(config, node).map_err(|why| why.line())?;
         let mut points = catalogue.points.iter();
         let point = points.find(|point| {
             point.record.to_string() == baseline.record

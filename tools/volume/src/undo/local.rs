@@ -8,11 +8,24 @@ use nbd_server::config::{Config, Node, NodeRole};
 use nbd_server::internal::points::{ConcurrentFiles, Files};
 use nbd_server::internal::rewind::Names;
 use repl_base::Failure;
-use replicator::internal::undo::{Catalogue, Image, Point};
+use replicator::internal::undo::{Catalogue, Image, NodeFiles, Point, PointError};
 use replicator::types::{BLOCK_BYTES_U64, VolumeId};
 
 /// Returns the node's files and its points, or explains why it has none.
 pub fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure> {
+    open_with(config, node, Catalogue::load)
+}
+
+/// Like [`open`], but reads only the hourly points and the marks, which is much cheaper.
+pub fn open_marks(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure> {
+    open_with(config, node, Catalogue::load_marks)
+}
+
+fn open_with(
+    config: &Config,
+    node: &Node,
+    load: fn(&mut dyn NodeFiles) -> Result<Catalogue, PointError>,
+) -> Result<(Files, Catalogue), Failure> {
     let name = &node.name;
     if node.role == NodeRole::Witness {
         bail!("{name} is a witness and has no points; run this command on a data node");
@@ -31,7 +44,7 @@ pub fn open(config: &Config, node: &Node) -> Result<(Files, Catalogue), Failure>
             _ => error.to_string(),
         })
     })?;
-    let catalogue = Catalogue::load(&mut files)
+    let catalogue = load(&mut files)
         .map_err(|error| failed!("{name} has no points: {error}; see replctl status"))?;
     Ok((files, catalogue))
 }
@@ -43,7 +56,7 @@ pub fn overwritten_bytes(
     point: &Point,
     volume: VolumeId,
 ) -> Result<Vec<Range<u64>>, Failure> {
-    let mut files = ConcurrentFiles::from(open(config, node)?.0);
+    let mut files = ConcurrentFiles::from(open_marks(config, node)?.0);
     let image = Image::open(&mut files, point, volume);
     let image = image.map_err(|error| failed!("{error}"))?;
     let bytes = |blocks: Range<u64>| blocks.start * BLOCK_BYTES_U64..blocks.end * BLOCK_BYTES_U64;

@@ -62,7 +62,7 @@ pub fn run(config: &Config, node: &Node, args: &MarkArgs) -> Result<(), Failure>
     }
     let shown = quoted(name.as_str());
     sync_volumes(node, timeout)?;
-    let line = match local::open(config, node) {
+    let line = match local::open_marks(config, node) {
         Ok(_) => {
             let point = make_point(config, node, name, timeout)?;
             let time = Clock::system().exact(point.time);
@@ -111,7 +111,7 @@ pub fn make_point(
     name: Bookmark,
     timeout: Duration,
 ) -> Result<Point, Failure> {
-    let points = || local::open(config, node).map(|(_, catalogue)| catalogue.points);
+    let points = || local::open_marks(config, node).map(|(_, catalogue)| catalogue.points);
     // Earlier marks may have the same name, and the status may be a moment older than the points.
     let newest = points()?.last().map(|point| point.record.seq.0);
     let floor = report_of(node)?.seq.committed.max(newest);

@@ -60,7 +60,7 @@ impl Server {
         volume: &str,
         read_only: bool,
     ) -> Result<Self, Failure> {
-        let (files, catalogue) = local::open(config, node)?;
+        let (files, catalogue) = local::open_marks(config, node)?;
         let id = volume_at(&catalogue, point, volume)?;
         let reader = PointReader::open(node, files, point, (id, volume))
             .map_err(|error| failed!("{error}; choose a later point, or use another node"))?;

@@ -29,7 +29,7 @@ const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn facts(config: &Config, node: &Node) -> Result<(Facts, Repository), Failure> {
     let file = access_file(config, node)?;
-    local::open(config, node)?;
+    local::open_marks(config, node)?;
     programs::require(&repl_service::backups::MOUNT_PROGRAMS)?;
     let repository = Repository::from_file(&file)?;
     repository.refuse_relative_paths()?;

@@ -70,7 +70,7 @@ pub(super) fn orders(job: &Job<'_>) -> Orders {
 
 /// Returns [`Facts::marks`], or `None` if this node has no points.
 pub(super) fn marks(job: &Job<'_>) -> Option<Vec<Mark>> {
-    let (_, catalogue) = local::open(job.config, job.node).ok()?;
+    let (_, catalogue) = local::open_marks(job.config, job.node).ok()?;
     let marks = catalogue.points.iter().filter_map(|point| {
         Some(Mark {
             record: point.record.to_string(),
