@@ -39,6 +39,9 @@ pub enum BenchError {
     /// A `repld` cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
+    /// A cluster could not be aged.
+    #[error(transparent)]
+    Age(#[from] integration::past::AgeError),
     /// The workspace's programs could not be built.
     #[error(transparent)]
     Build(#[from] integration::BuildError),

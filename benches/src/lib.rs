@@ -19,15 +19,18 @@
 //! | [`run`] | the schedule of systems, jobs and rounds |
 //! | [`results`] | medians, ratios and JSON |
 //! | [`drift`] | drift detection for long runs |
+//! | [`cloud_disk`], [`growth`] | a disk with a cloud's limits; costs that grow with age or size |
 //! | [`table`], [`chart`] | the results as Markdown and SVG |
 
 pub mod chart;
+pub mod cloud_disk;
 pub mod cost;
 pub mod day;
 pub mod drift;
 pub mod error;
 pub mod fault;
 pub mod fio;
+pub mod growth;
 pub mod jobs;
 pub mod lower_bound;
 pub mod pgbench;

@@ -6,7 +6,7 @@ queue_places=64
 # The kernel does not count a request that waits for a flush, although it has a place.
 queue_full=62
 
-# make_queued_disk DISK SIZE MB-PER-SECOND [MKFS...]: the contents are in DISK.image
+# make_queued_disk DISK SIZE MB-PER-SECOND|cloud [MKFS...]: the contents are in DISK.image
 make_queued_disk() {
     # Even a stat of a stalled medium hangs, so its name is hidden from patterns.
     local device medium=${1%/*}/.${1##*/}.medium
@@ -44,6 +44,8 @@ mount_queued_disk() {
 
 stall_queued_disk() { kill -STOP "$(< "$1.pid")" || die "cannot stall $1"; }
 resume_queued_disk() { kill -CONT "$(< "$1.pid")"; }
+lift_disk_limits() { kill -USR1 "$(< "$1.pid")" || die "cannot lift the limits of $1"; }
+restore_disk_limits() { kill -USR2 "$(< "$1.pid")" || die "cannot limit $1"; }
 
 # has_in_queue DISK COUNT: whether the device has at least that many requests
 has_in_queue() { awk -v count="$2" '{ exit $1 + $2 < count }' "$(sysfs_of "$1")/inflight"; }

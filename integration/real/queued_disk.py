@@ -1,15 +1,20 @@
 #!/usr/bin/python3
 """The medium of queued-disk.sh: shows IMAGE at the file MOUNTPOINT, with a limited bandwidth.
 
-    queued_disk.py IMAGE MOUNTPOINT MB_PER_SECOND
+    queued_disk.py IMAGE MOUNTPOINT MB_PER_SECOND|cloud
 
 Reads and writes share the bandwidth, and are served in their order. The limits of nbdkit and of
 control groups count the two apart. The program speaks FUSE itself, and ends with its mount.
+
+"cloud" is a cloud's ordinary volume: 125 MB/s, and 3,000 operations of up to 256 KiB a second.
+SIGUSR1 lifts the limits, so that a test can prepare its data quickly, and SIGUSR2 restores them.
 """
 
 import ctypes
 import errno
+import math
 import os
+import signal
 import stat
 import struct
 import sys
@@ -26,18 +31,38 @@ REQUEST_BYTES_MAX = 1 << 20
 # The disk makes up for this much delay, so that a busy machine does not lower its bandwidth.
 CATCH_UP_SECONDS = 0.005
 
+CLOUD_MB_PER_SECOND, CLOUD_OPERATIONS_PER_SECOND = 125, 3000
+OPERATION_BYTES_MAX = 256 << 10
 
-class Medium:
-    def __init__(self, image: str, mb_per_second: float) -> None:
-        self.image = os.open(image, os.O_RDWR)
-        self.bytes_per_second = mb_per_second * 1e6
+
+class Limit:
+    def __init__(self, per_second: float) -> None:
+        self.per_second = per_second
         self.busy_until = 0.0
 
+    def take(self, now: float, amount: int) -> float:
+        """Returns the time at which the disk has done that much more."""
+        self.busy_until = max(self.busy_until, now - CATCH_UP_SECONDS) + amount / self.per_second
+        return self.busy_until
+
+
+class Medium:
+    def __init__(self, image: str, mb_per_second: float, operations_per_second: float) -> None:
+        self.image = os.open(image, os.O_RDWR)
+        self.bandwidth = Limit(mb_per_second * 1e6)
+        self.operations = Limit(operations_per_second)
+        self.is_limited = True
+
+    def on_signal(self, number: int, _frame: object) -> None:
+        self.is_limited = number == signal.SIGUSR2
+
     def take_time(self, length: int) -> None:
+        if not self.is_limited:
+            return
         now = time.monotonic()
-        self.busy_until = max(self.busy_until, now - CATCH_UP_SECONDS) + length / self.bytes_per_second
-        if self.busy_until > now:
-            time.sleep(self.busy_until - now)
+        done = max(self.bandwidth.take(now, length), self.operations.take(now, math.ceil(length / OPERATION_BYTES_MAX)))
+        if done > now:
+            time.sleep(done - now)
 
     def answer(self, kind: int, body: memoryview) -> bytes:
         if kind in (READ, WRITE):
@@ -84,8 +109,13 @@ def serve(channel: int, medium: Medium) -> None:
         os.writev(channel, [struct.pack("IiQ", 16 + len(reply), code, number), reply])
 
 
-def main(image: str, mountpoint: str, mb_per_second: str) -> None:
-    medium = Medium(image, float(mb_per_second))
+def main(image: str, mountpoint: str, limits: str) -> None:
+    if limits == "cloud":
+        medium = Medium(image, CLOUD_MB_PER_SECOND, CLOUD_OPERATIONS_PER_SECOND)
+    else:
+        medium = Medium(image, float(limits), math.inf)
+    for number in (signal.SIGUSR1, signal.SIGUSR2):
+        signal.signal(number, medium.on_signal)
     try:
         serve(mount(mountpoint), medium)
     except OSError as error:

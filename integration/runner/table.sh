@@ -4,7 +4,7 @@
 parts=() wanted=() without_row=()
 declare -A run_of=() kind_of=() seconds_of=() paths_of=() longer_of=() command_of=() script_of=() reason_of=()
 declare -A packages_of=() files_of=() own_of=() shorter_of=() host_of=() core_seconds_of=() is_in_table_of=()
-declare -A script=([debian-root]=integration/runner/debian-root.sh [compare]=benches/real/compare.sh [soak]=integration/soak.sh [runner]=integration/runner/self-test.sh)
+declare -A script=([debian-root]=integration/runner/debian-root.sh [age-costs]=benches/real/age-costs.sh [compare]=benches/real/compare.sh [soak]=integration/soak.sh [runner]=integration/runner/self-test.sh)
 
 is_in() { [[ " ${*:2} " == *" $1 "* ]]; }
 refuse() { echo "test.sh: $*" >&2; exit 2; }

@@ -12,6 +12,7 @@ mod disk;
 pub mod machine;
 mod network;
 pub mod pages;
+pub mod past;
 mod reader;
 mod rng;
 mod scene;

@@ -3,6 +3,7 @@
 # leaves them, with no time-out changed. Both hold a call with audio, and get the events of
 # events.sh. After each, both must take a new call and store its record. The cluster must also keep
 # all earlier records, and its virtual address must not have been on two hosts.
+# The hosts' disks have a cloud's limits, and the cluster is aged first.
 #
 # The script prints the table of docs/reference/figures.md. It fails if the cluster ends a call that
 # the single host keeps, or is silent for much longer, unless the event names the promise for that.
@@ -13,7 +14,7 @@
 #   twin.sh --list               the names
 . "$(dirname "$0")/../lib.sh"
 . "$here/asterisk/protected-site.sh"
-. "$here/queued-disk.sh"
+. "$here/past.sh"
 
 # The cluster may be silent for this much longer, which covers the noise of a busy machine.
 margin_seconds=3
@@ -40,14 +41,9 @@ at_both() {
     wait $first && return $code
 }
 
-# Makes pbx-a a guest, on a disk that can stall.
-make_guest() {
-    give_own_kernel pbx-a
-    mv "$T/pbx-a/root.disk"{,.image} && make_queued_disk "$T/pbx-a/root.disk" +0 2000
-}
-
 start_twin() {
-    if is_cluster && [ -z "$kernel" ]; then boot_protected_site && find_roles; else boot_site; fi
+    if is_cluster && [ -z "$kernel" ]; then without_limits boot_protected_site; else without_limits boot_site; fi
+    ! is_cluster || { find_roles; age_cluster "$active" /srv/pbx; }
     start_held_call
 }
 
@@ -58,6 +54,7 @@ undergo() {
     find_active
     records=$(count_records %) changes=$(address_history "$address" | wc -l)
     echo "--- $1, at $(date +%T)" >> "$T/commands.log"
+    empty_disk_caches
     if is_cluster || [ -z "${only_cluster[$1]:-}" ]; then eval "${action[$1]}"; fi
     settle_site
     if is_cluster; then
@@ -106,15 +103,13 @@ mkdir "$single" "$cluster"
 T=$single make_site "twin${kernel:+-kernel}-single" pbx-a
 T=$cluster make_site "twin${kernel:+-kernel}-cluster" pbx-a pbx-b pbx-w
 if [ -n "$kernel" ]; then
-    T=$cluster make_guest
+    T=$cluster give_own_kernel pbx-a
     # A guest is slow, so the single host is one only if an event acts on it.
     for name in "${chosen[@]}"; do
-        [ -n "${only_cluster[$name]:-}" ] || { T=$single make_guest; break; }
+        [ -n "${only_cluster[$name]:-}" ] || { T=$single give_own_kernel pbx-a; break; }
     done
-else
-    T=$single make_disks
-    T=$cluster make_disks
 fi
+for site in "$single" "$cluster"; do T=$site each_host give_cloud_disk; done
 at_both start_twin && at_both set_mark || exit 1
 [ -z "$kernel" ] || T=$cluster return_to_guest
 say "both sites hold a call"

@@ -2,9 +2,11 @@
 # Protects Asterisk with a released version, and updates one machine after the other as "replctl
 # check" says. The active host is a guest with the kernel's NBD client. A call with audio must outlive
 # the update, and an outage of the switch afterwards. RELEASED names the released commit.
+# The hosts' disks have a cloud's limits, and the released version ages the cluster first.
 . "$(dirname "$0")/../lib.sh"
 . "$here/asterisk/site.sh"
 . "$here/asterisk/events.sh"
+. "$here/past.sh"
 RELEASED=${RELEASED:-1c358ee0}
 . "$here/release/released-build.sh"
 . "$here/release/update-steps.sh"
@@ -12,6 +14,7 @@ RELEASED=${RELEASED:-1c358ee0}
 # keeps_call LABEL COMMAND...
 keeps_call() {
     local ended silence
+    empty_disk_caches
     "${@:2}"
     settle_site
     takes_calls "$1"
@@ -61,12 +64,14 @@ build_released
 keep_in_memory
 make_site update-in-call pbx-a pbx-b pbx-w
 give_own_kernel pbx-a
-bin=$released/ci tools=$released/source/tools start_site
+each_host give_cloud_disk
+bin=$released/ci tools=$released/source/tools without_limits start_site
 # The upgrade step of 0.3.0. Until it is done, a stall of under a second can move the service.
 lease=$(grep -o -m 1 'add `lease_ms = [0-9]*`' "$root/CHANGELOG.md" | cut -d '`' -f 2)
 [ -n "$lease" ] || die "the changelog has no upgrade step for the lease"
 for n in pbx-b pbx-a; do run $n "grep lease_ms /etc/replicator/pbx.toml || { printf '\n[policy]\n$lease\n' >> /etc/replicator/pbx.toml && replctl adjust; }"; done
 settle_site
+is_before_0_4 || { age_cluster "$active" /srv/pbx; settle_site; }
 run pbx-b "replctl move pbx-a"
 settle_site
 run pbx-a "grep '^/dev/nbd.* $mariadb_data ' /proc/mounts"

@@ -12,6 +12,7 @@
 #   --lease MS          sets lease_ms, and leaves disk_timeout_ms at its default
 #   --loss WHAT         instead of a power cut, kills repld (repld) or the SIP server (pbx), or
 #                       stops auto-failover (stop)
+#   --aged              ages the cluster first, on disks with a cloud's limits
 #   --pacemaker         uses Corosync and Pacemaker instead of `replctl auto-failover`
 . "$(dirname "$0")/../lib.sh"
 . "$here/cluster-page.sh"
@@ -21,8 +22,9 @@
 . "$here/pbx/pbx-hosts.sh"
 . "$here/pbx/pbx-pacemaker.sh"
 . "$here/pbx/pbx-phones.sh"
+. "$here/past.sh"
 
-planted=() rounds=1 SWEEP=${SWEEP:-0} loss=power
+planted=() rounds=1 SWEEP=${SWEEP:-0} loss=power aged=
 while [ $# -gt 0 ]; do
     case $1 in
         --pacemaker)
@@ -30,11 +32,16 @@ while [ $# -gt 0 ]; do
             shift
             continue
             ;;
+        --aged)
+            aged=yes
+            shift
+            continue
+            ;;
         --plant) read -ra planted <<< "$2" ;;
         --rounds) rounds=$2 ;;
         --lease) timeouts="lease_ms = $2" ;;
         --loss) loss=$2 ;;
-        *) echo "usage: pbx.sh [--pacemaker] [--plant \"NAME...\" | --rounds N] [--lease MS] [--loss power|repld|pbx|stop]" >&2; exit 2 ;;
+        *) echo "usage: pbx.sh [--aged] [--pacemaker] [--plant \"NAME...\" | --rounds N] [--lease MS] [--loss power|repld|pbx|stop]" >&2; exit 2 ;;
     esac
     shift 2
 done
@@ -61,6 +68,7 @@ plant() {
 }
 for fault in "${planted[@]}"; do plant "$fault"; done
 
+[ -z "$aged" ] || for n in "${names[@]}"; do mount_cloud_disk "$n" "$T/$n/data"; done
 boot_pbx
 
 # has_moved HOST: whether another host serves, and this one does not
@@ -135,6 +143,7 @@ lose_host() {
 
 wait_for 30 "the phone system serves" serves
 say "$active serves"
+[ -z "$aged" ] || age_cluster "$active" /srv/pbx "$bin/age"
 run_said "$active" account
 softphone alice correct-horse
 for ((n = 1; n <= rounds; n++)); do

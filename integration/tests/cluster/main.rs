@@ -8,6 +8,7 @@ mod add_node;
 mod adjust;
 mod adopted;
 mod advice;
+mod aged;
 mod all_nodes;
 mod auto_failover;
 mod bad_input;

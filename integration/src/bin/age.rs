@@ -1,0 +1,41 @@
+//! Ages a running cluster, for the scripts in `integration/real`.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::Parser;
+use integration::MIB;
+use integration::past::{Replctl, Scratch, age};
+
+/// Trims and overwrites a volume until each node's journal has wrapped, and its undo file is full.
+/// Run it on the Primary.
+#[derive(Debug, Parser)]
+struct Options {
+    /// The mount point of a volume, whose files stay; or the NBD URI of one, whose contents are lost
+    volume: String,
+    /// The command replctl, with the options that it needs
+    #[arg(default_value = "replctl", trailing_var_arg = true)]
+    replctl: Vec<OsString>,
+}
+
+fn run(Options { volume, replctl }: Options) -> Result<u64, Box<dyn std::error::Error>> {
+    let scratch = match volume.starts_with('/') {
+        true => Scratch::free_space(Path::new(&volume))?,
+        false => Scratch::export(&volume.parse()?)?,
+    };
+    Ok(age(&Replctl(replctl), scratch)?)
+}
+
+fn main() -> ExitCode {
+    match run(Options::parse()) {
+        Ok(bytes) => {
+            println!("aged with {} MiB of writes", bytes / MIB);
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("age: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
