@@ -75,7 +75,7 @@ run_tests() {
 unit_tests='not (package(integration) | binary(reactor)) | binary(docs)'
 verb_tests="$unit_tests | binary(syncs) | test(/^(commands|contract|examples|failed_tools|metrics|needrestart|pages|programs|rewind::(interruptions|origins))::/)"
 # A test that cannot run has its reason before its name.
-sample='(^| )(failover|contract|pages|links|chunks|media|scenarios::(fencing|flushes|quorum_lost|write_leases))::|^every_power_cut'
+sample='(^| )(failover|contract|packs|pages|links|chunks|media|scenarios::(fencing|flushes|quorum_lost|write_leases))::|^every_power_cut'
 plain_sample='(^| )(failover::killing|chunks::|allocations::requests_allocate|every_command_|disks::a_(journal|store)_that_(fails|hangs)_on_the_primary)|^every_power_cut'
 # The tests of each short form that can be ignored with a reason. The report leaves out all others.
 declare -A skips_of=([tests-short]=$sample [tests-plain]=. [tests-plain-short]=$plain_sample [tests-verbs]=' failed_tools::')

@@ -134,7 +134,7 @@ equals "$(packages_of[mount]=${packages_of[mount]//user-mode-linux/}; undeclared
 equals "$(packages_for "${parts[@]}" | xargs)" "$(printf '%s\n' "${!files_of[@]}" | sort | xargs)"
 ! grep -E '^[a-z].*([-/][0-9]|[0-9]\.[0-9])' integration/runner/packages.txt || wrong "packages.txt names a version"
 ! git grep -E '/usr/lib/(postgresql/|python3\.)[0-9]' -- 'integration/*.sh' 'integration/*.py' || wrong "a script has a path with a version"
-equals "$(of_run default packages_for | xargs)" "iproute2 nftables openssl procps python3 sqlite3"
+equals "$(of_run default packages_for | xargs)" "iproute2 nftables openssl procps python3 sqlite3 xz-utils"
 equals "$(want_named audit/revert; packages_for audit.revert)" "$(packages_for audit)"
 equals "$( (add_paths @one %unknown) 2> /dev/null; echo $?)" 2
 (
@@ -202,7 +202,7 @@ chooses tools/supervisor/src/lease.rs core tests verdicts twin-short !twin !fio
 chooses tools/supervisor/src/provider.rs cloud-short
 chooses replicator/src/lib.rs core tests mount cluster manual-short !fio !twin-short !oldest
 chooses replicator/src/replica/copies/resync.rs resync full flips
-chooses replicator/src/wire/mod.rs released-0.6 update-in-call !released-0.2
+chooses replicator/src/wire/mod.rs released update-in-call !released-0.6
 chooses nbd-server/data-path/src/nbd/transmission.rs fio qemu kernel tests-plain-short
 chooses nbd-server/data-path/src/reactor/ring.rs tests-plain-short oldest !soak
 chooses tools/failover/src/declared/run.rs protected-short audit-short twin-short year-short !protected
@@ -228,7 +228,7 @@ situations_for() (want_affected "${@:2}"; is_in "$1" "${wanted[@]}" && echo ${co
 folder=integration/real/asterisk/offer
 equals "$(situations_for offer.changed $folder/{idle,known}.sh)" "$folder.sh idle known"
 folder=integration/real/pacemaker/managed
-equals "$(situations_for managed-update.changed $folder/update.sh)" "LAYOUT=kernel RELEASED=d1305a0f $folder.sh update"
+equals "$(situations_for managed-update.changed $folder/update.sh)" "LAYOUT=kernel RELEASED=0d4d2a5f $folder.sh update"
 chooses $folder/deleted.sh scripts !managed.changed !managed-short
 
 # within_budget PATH...: prints the run's lines about the parts that it leaves out

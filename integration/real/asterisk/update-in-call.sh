@@ -7,7 +7,6 @@
 . "$here/asterisk/site.sh"
 . "$here/asterisk/events.sh"
 . "$here/past.sh"
-RELEASED=${RELEASED:-1c358ee0}
 . "$here/release/released-build.sh"
 . "$here/release/update-steps.sh"
 

@@ -10,7 +10,7 @@ need_root
 [ -n "${OWN_MOUNTS:-}" ] || OWN_MOUNTS=1 exec unshare --mount -- "$0" "$@"
 . "$here/namespaces.sh"
 . "$here/bad-networks.sh"
-RELEASED=${RELEASED:-1ebca25f} . "$here/release/released-build.sh"
+. "$here/release/released-build.sh"
 
 cases=(one_way single_path beside_released overload)
 check_names "${cases[*]}" "$@"
@@ -125,8 +125,8 @@ single_path() {
     done
 }
 
-# A released node has no bursts. That must cause no alert, and must not keep the connection from
-# returning.
+# A released node must cause no alert, and must not keep the connection from returning. That also holds
+# for 0.4.0, which has no bursts.
 beside_released() {
     local old
     build_released
@@ -140,8 +140,10 @@ beside_released() {
         mend_cable pbx-b replication
         wait_for 30 "the first path is in use again" uses 10.0.0.2
         wait_for 30 "all is well" is_well
-        wait_for 10 "a burst is refused" grep -q Unsupported "$T"/pbx-?.log
-        [ "$(count_rounds)" -le "$(grep -c 'connected to' "$T/pbx-a.log")" ] || die "refused bursts are repeated"
+        if [ "$commit" = 1ebca25f ]; then
+            wait_for 10 "a burst is refused" grep -q Unsupported "$T"/pbx-?.log
+            [ "$(count_rounds)" -le "$(grep -c 'connected to' "$T/pbx-a.log")" ] || die "refused bursts are repeated"
+        fi
         ! grep bad-path "$T"/pbx-?.log || die "a sound path was reported"
         finish
         say "$old of $commit works beside a new node"

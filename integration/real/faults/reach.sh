@@ -1,13 +1,12 @@
 #!/bin/bash
 # Commands, the web page and repl-fence must reach each node that replication reaches, also while
-# the local repld hangs, is down, or is of 0.4.0. Only a network's fault may count as a lost path.
+# the local repld hangs, is down, or is a released one. Only a network's fault may count as a lost path.
 #
 # Two hosts have a direct cable, and the phones' network as their spare path. The witness is called
 # arbiter, so it is the one that dials, and it does not reach the cable.
 # shellcheck disable=SC2154,SC2034
 . "$(dirname "$0")/../lib.sh"
 . "$here/namespaces.sh"
-RELEASED=${RELEASED:-1ebca25f}
 . "$here/release/released-build.sh"
 need_root
 need curl nft ss

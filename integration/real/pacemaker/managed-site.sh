@@ -117,10 +117,12 @@ start_corosync() {
     run pbx-b "crm_attribute -n load-threshold -v 5000% && crm_attribute -n node-action-limit -v 16"
 }
 
+has_old_guide() { [ "$commit" = d1305a0f ]; }
+
 create_disk() {
     local n command
     command=$(block sh init | adapted)
-    [ -z "${RELEASED:-}" ] || command=${command//,192.0.2.1?/}
+    ! has_old_guide || command=${command//,192.0.2.1?/}
     expect pbx-a 0 "$command"
     command=$(grep -m 1 -e --secret "$T/said.log")
     for n in "${hosts[@]:1}"; do run "$n" "$command"; done
@@ -138,7 +140,7 @@ create_disk() {
     typed pbx-a last
 }
 
-# Takes the steps of the released guide that today's guide no longer has, and writes its pbx.crm.
+# Takes the steps of the guide of 0.5.0 that today's guide no longer has, and writes its pbx.crm.
 follow_released_guide() {
     local page=$released/source/docs/guides/pacemaker.md n
     block ini | sed -n '1,/^ExecStopPost=/p' | adapted > "$T/override.conf"
@@ -149,7 +151,7 @@ follow_released_guide() {
 }
 
 configure() {
-    if [ -n "${RELEASED:-}" ]; then
+    if has_old_guide; then
         follow_released_guide
     elif [ "$layout" = kernel ]; then
         on pbx-a "$(block sh crm | adapted | head -n 1) && cat pbx.crm" > "$T/pbx.crm" 2> "$T/said.log" || die "replctl pacemaker"

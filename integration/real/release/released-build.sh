@@ -1,12 +1,17 @@
 # shellcheck shell=bash disable=SC2154
 # Builds the programs of a released commit into $released/ci. RELEASED names the commit; the default
-# is the early 0.1.0 build. Source this file after lib.sh. Several scripts may use it at once.
+# is the last release, 0.7.0. Source this file after lib.sh. Several scripts may use it at once.
 
-commit=${RELEASED:-c70ab7e}
+commit=${RELEASED:-0d4d2a5f}
 root=$here/../..
 # The build is kept under this name, so a branch or a tag must become its commit.
 [[ $commit =~ ^[0-9a-f]{7,}$ ]] || commit=$(git -C "$root" rev-parse --short=8 "$commit^{commit}") || exit 2
 released=$(realpath -m "$bin/../released/$commit")
+
+# level_in COMMAND...: prints the highest feature level, from the source file that the command prints
+level_in() { "$@" | sed -n 's/^pub const FEATURE_LEVEL: u16 = \([0-9]*\);/\1/p'; }
+current_level() { level_in cat "$root/replicator/src/wire/hello.rs"; }
+released_level() { level_in git -C "$root" show "$commit:replicator/src/wire/hello.rs"; }
 
 # Builds the release once, beside the current build. Most libraries are reused from the current
 # build, so their features and profiles must match. The product's own crates are not optimized, to save

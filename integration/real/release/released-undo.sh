@@ -2,7 +2,7 @@
 # Tests that an undo file keeps its points through an update, the way back, and `replctl upgrade`.
 # After each step, that version reads every point, and compares it with the image that was written.
 #
-#   RELEASED=COMMIT   the older version; the default is 0.4.0
+#   RELEASED=COMMIT   the older version; the default is the last release
 #   PACK=FILE         only packs the files of the current version, for integration/simulator/released
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
@@ -10,7 +10,7 @@
 need nbdfuse
 scratch
 
-RELEASED=${RELEASED:-1ebca25f} . "$here/release/released-build.sh"
+. "$here/release/released-build.sh"
 . "$here/release/update-steps.sh"
 names=(pbx-a) new=$bin old=$released/ci round=0
 if [ -n "${PACK:-}" ]; then old=$new; else build_released; fi
@@ -97,7 +97,7 @@ fi
 start_with "$new"
 overwrite 2 4
 check_points "after the update"
-! shares_data || die "the format has changed before replctl upgrade"
+(($(released_level) >= 8)) || ! shares_data || die "the format has changed before replctl upgrade"
 kill9 pbx-a
 start_with "$old"
 overwrite 2 4
@@ -111,7 +111,7 @@ list_steps pbx-a
 lacks_step ": run .*upgrade"
 take_step "serves the point"
 list_steps pbx-a
-take_step "feature level"
+(($(released_level) == $(current_level))) || take_step "feature level"
 has_no_steps pbx-a
 overwrite 4 4
 shares_data || die "the rings share no data after replctl upgrade"

@@ -9,12 +9,13 @@
 # 3. `replctl upgrade` permanently excludes the released version.
 # 4. The upgraded cluster gets undo, and is backed up, resized, rewound and given a new node.
 #
-# With RELEASED=cc2b0b3 the old nodes run the final 0.1.0 build, and all connections are encrypted.
-# That build has feature level 1, so the resource has no write leases and no restart in place until
-# `replctl upgrade` shuts it out. RELEASED=86447a2d is 0.2.0, which has both, at level 3.
+# The old nodes run the last release. RELEASED=c70ab7e is the early 0.1.0 build, which has no encryption.
+# RELEASED=cc2b0b3 is the final one. It has feature level 1, so the resource has no write leases and
+# no restart in place until `replctl upgrade` shuts it out.
+# RELEASED=86447a2d is 0.2.0, which has both, at level 3.
 # RELEASED=31148070 is 0.3.0, at level 6. RELEASED=1ebca25f is 0.4.0, at level 7.
-# RELEASED=d1305a0f is 0.5.0, and RELEASED=530c67b7 is 0.6.0. Both are at level 8, so they need no
-# upgrade and are never excluded.
+# RELEASED=d1305a0f is 0.5.0, and RELEASED=530c67b7 is 0.6.0. Both are at level 8, like 0.7.0.
+# A release with the current level needs no upgrade, and is never excluded.
 . "$(dirname "$0")/../lib.sh"
 /usr/bin/python3 -c 'import nbd' 2> /dev/null || skip "no python3-libnbd"
 need nbdcopy
@@ -25,12 +26,8 @@ scratch
 build_released
 is_early_build() { [ "$commit" = c70ab7e ]; }
 is_early_build || ENCRYPTED=1
-level_now=8 old_level=1
-[ "$commit" != 86447a2d ] || old_level=3
-[ "$commit" != 31148070 ] || old_level=6
-[ "$commit" != 1ebca25f ] || old_level=7
-[ "$commit" != d1305a0f ] || old_level=8
-[ "$commit" != 530c67b7 ] || old_level=8
+level_now=$(current_level) old_level=1
+is_early_build || old_level=$(released_level)
 
 # by VERSION COMMAND...: runs the command with the programs of that version, "old" or "new"
 by() {

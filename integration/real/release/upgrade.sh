@@ -2,7 +2,7 @@
 # Upgrades three hosts one by one, from the released version installed from source to the package.
 # Follows "Update with a move" in docs/guides/operate.md, and docs/reference/packages.md. Each host
 # runs systemd, in a User-mode Linux guest. Clients write throughout, and must find every
-# acknowledged write. RELEASED names the released commit; the default is the final 0.1.0 build.
+# acknowledged write. RELEASED names the released commit; the default is the last release.
 . "$(dirname "$0")/../lib.sh"
 . "$here/guest.sh"
 need_root
@@ -11,7 +11,6 @@ need mkfs.ext4 modprobe ip nsenter dh apt awk
 need_systemd
 need_guest
 scratch
-RELEASED=${RELEASED:-cc2b0b3}
 . "$here/release/released-build.sh"
 build_released
 

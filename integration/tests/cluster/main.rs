@@ -35,6 +35,7 @@ mod metrics;
 mod needrestart;
 mod one_writer;
 mod oracle;
+mod packs;
 mod pages;
 mod paused;
 mod points;

@@ -7,7 +7,7 @@ mod votes;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ const B: usize = 1;
 /// The witness's name sorts first, so by the rule for names it would have to dial.
 const WITNESS: &str = "a-witness";
 
-struct Witness {
+pub(crate) struct Witness {
     dir: TempDir,
     port: Port,
     child: Option<Child>,
@@ -39,17 +39,35 @@ fn program() -> PathBuf {
 }
 
 impl Witness {
-    fn started() -> Self {
-        let mut witness = Self {
+    pub(crate) fn stopped() -> Self {
+        Self {
             dir: tempfile::tempdir_in("/tmp").expect("a directory"),
             port: Port::reserve().expect("a port"),
             child: None,
-        };
+        }
+    }
+
+    fn started() -> Self {
+        let mut witness = Self::stopped();
         witness.start();
         witness
     }
 
-    fn start(&mut self) {
+    /// Copies a file to the witness's directory, for the user that the witness runs as.
+    pub(crate) fn copy_in(&self, file: &Path) {
+        const NOBODY: Option<u32> = Some(65534);
+        let copy = self.dir.path().join(file.file_name().expect("a name"));
+        std::fs::copy(file, &copy).expect("copied");
+        if nix::unistd::geteuid().is_root() {
+            std::os::unix::fs::chown(copy, NOBODY, NOBODY).expect("root may");
+        }
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        self.port.number()
+    }
+
+    pub(crate) fn start(&mut self) {
         let child = Command::new(SANDBOX[0])
             .args([SANDBOX[1], "--as-nobody"])
             .args([self.dir.path(), &program()])
@@ -117,7 +135,7 @@ impl Witness {
         id.expect("an id").to_owned()
     }
 
-    fn list(&self) -> Vec<Value> {
+    pub(crate) fn list(&self) -> Vec<Value> {
         serde_json::from_str(&self.succeeds(&["list", "--json"], "")).expect("JSON")
     }
 }
@@ -128,7 +146,7 @@ impl Drop for Witness {
     }
 }
 
-fn spec(port: u16) -> Spec {
+pub(crate) fn spec(port: u16) -> Spec {
     Spec {
         nodes: vec!["pbx-a".into(), "pbx-b".into()],
         more: format!(
@@ -171,6 +189,13 @@ fn await_output(cluster: &mut Cluster, verb: &[&str], text: &str) {
         Ok(output.contains(text).then_some(()).ok_or(output))
     });
     result.unwrap_or_else(|error| panic!("{error}"));
+}
+
+pub(crate) fn await_witness(scene: &mut Scene, node: usize, connection: &str) {
+    scene.await_status(node, connection, |status| {
+        let witness = status.peer(WITNESS);
+        witness.is_some_and(|peer| peer.connection.as_deref() == Some(connection))
+    });
 }
 
 /// Reads the witness's status with the credentials of `config`.

@@ -100,7 +100,7 @@ fn fill(scene: &Scene, at: usize, volume: &str, range: Range<usize>, version: u8
     assert!(replies.iter().all(|reply| reply.result.is_ok()));
 }
 
-fn image(scene: &Scene, at: usize, volume: &str) -> Vec<u8> {
+pub(crate) fn image(scene: &Scene, at: usize, volume: &str) -> Vec<u8> {
     let mut client = scene.open(at, volume);
     let mut data = vec![0; client.size() as usize];
     for (part, offset) in data.chunks_mut(32 * MIB).zip((0..).step_by(32 * MIB)) {

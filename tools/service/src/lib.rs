@@ -26,6 +26,8 @@ pub mod ports;
 pub mod processes;
 pub mod protocols;
 pub mod record;
+#[cfg(test)]
+mod released;
 pub mod required_settings;
 pub mod shares;
 pub mod systems;

@@ -5,6 +5,7 @@
 #![allow(missing_docs, clippy::unwrap_used)]
 
 pub mod model;
+pub mod released;
 mod repld;
 #[path = "../../../integration/src/skip.rs"]
 mod skip;

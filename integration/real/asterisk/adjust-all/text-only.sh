@@ -1,8 +1,8 @@
 # shellcheck shell=bash disable=SC2154,SC2034
-# The adjust of 0.6.0 prints only text, and its adjust --all reads only text. Such a host and this
-# version decide alike in both directions, also while only its replctl is updated.
+# A host with a released version and one with this version decide alike in both directions, also while
+# only its replctl is updated. With RELEASED=530c67b7, its adjust prints and reads only text.
 spoils_site
-RELEASED=${RELEASED:-530c67b7} . "$here/release/released-build.sh"
+. "$here/release/released-build.sh"
 build_released
 old=$standby new=$active
 run "$old" "systemctl stop replicator-failover@pbx"

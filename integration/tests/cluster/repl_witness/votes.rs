@@ -7,7 +7,7 @@ use std::process::Command;
 use integration::{BOUND, Scene, programs};
 use tools::cluster::{Cluster, exit};
 
-use super::{A, B, WITNESS, Witness, await_ok, await_output, serving, spec};
+use super::{A, B, WITNESS, Witness, await_ok, await_output, await_witness, serving, spec};
 
 fn copy_tree(from: &Path, to: &Path) {
     let copied = Command::new("cp")
@@ -40,13 +40,6 @@ fn first_byte(scene: &Scene, node: usize) -> u8 {
     let mut block = [0; 4096];
     scene.open(node, "db").read_at(0, &mut block).expect("read");
     block[0]
-}
-
-fn await_witness(scene: &mut Scene, node: usize, connection: &str) {
-    scene.await_status(node, connection, |status| {
-        let witness = status.peer(WITNESS);
-        witness.is_some_and(|peer| peer.connection.as_deref() == Some(connection))
-    });
 }
 
 #[test]

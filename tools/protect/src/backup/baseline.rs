@@ -87,4 +87,14 @@ mod tests {
             assert_eq!(Baseline::decode(&bytes[..at]), None);
         }
     }
+
+    #[test]
+    fn the_baseline_of_a_release_belongs_to_its_last_backup() {
+        for host in repl_testing::released::standbys() {
+            let baseline = Baseline::take(&host.node).unwrap();
+            let results = nbd_server::internal::backup::ResultFile::Run.load(&host.node);
+            let snapshot = results.good.unwrap().snapshot.unwrap();
+            assert!(baseline.snapshot.starts_with(&snapshot) && !baseline.digests.is_empty());
+        }
+    }
 }

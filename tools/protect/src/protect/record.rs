@@ -106,3 +106,19 @@ impl Record {
             .inspect_err(|_| self.step = before)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use repl_testing::released::{active_hosts, assert_read_whole, standbys};
+
+    use super::*;
+
+    #[test]
+    fn the_record_of_a_release_opens_whole() {
+        for host in active_hosts().iter().chain(&standbys()) {
+            let record = Record::load(&host.node).unwrap();
+            assert_eq!(record.step, Step::Protected);
+            assert_read_whole(&record_path(&host.node), serde_json::to_value(record));
+        }
+    }
+}

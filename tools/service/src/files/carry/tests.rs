@@ -480,3 +480,21 @@ fn a_certificate_without_extensions_fits_its_key() {
     assert!(pairs::belong_together(&certificate, &key), "{certificate}");
     assert!(!pairs::belong_together(&certificate, &pair().1));
 }
+
+#[test]
+fn the_carried_files_of_a_release_open_whole() {
+    use repl_testing::released::{active_hosts, assert_read_whole, standbys};
+
+    for host in active_hosts().iter().chain(&standbys()) {
+        let dir = ledger::Ledger::dir(&host.node.data_dir);
+        let ledger: ledger::Ledger = Store::open(&dir).unwrap().load().unwrap();
+        assert_read_whole(&dir.join("index.json"), serde_json::to_value(&ledger));
+        let file = dir.join(&ledger.files[Path::new("/etc/greeting.conf")].sum.0);
+        assert_eq!(fs::read(file).unwrap(), b"greeting = hello\n");
+    }
+    for host in active_hosts() {
+        let file = host.volume.join(".carried/files/index.json");
+        let index: index::Index = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+        assert_read_whole(&file, serde_json::to_value(index));
+    }
+}

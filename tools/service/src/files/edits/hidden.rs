@@ -303,3 +303,20 @@ pub fn forget<'a>(
     }
     session.save()
 }
+
+#[cfg(test)]
+mod tests {
+    use repl_testing::released::{assert_read_whole, standbys};
+
+    use super::*;
+
+    #[test]
+    fn the_baseline_of_a_release_opens_whole() {
+        for host in standbys() {
+            let baseline = Session::open(&host.node).unwrap().baseline;
+            assert!(baseline.since.contains_key(Path::new("/etc/asterisk")));
+            let file = dir(&host.node.data_dir).join("index.json");
+            assert_read_whole(&file, serde_json::to_value(baseline));
+        }
+    }
+}
